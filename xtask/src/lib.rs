@@ -23,3 +23,6 @@ pub fn hex(bytes: &[u8]) -> String {
         text
     })
 }
+
+/// The variable that tells tests that others run beside them.
+pub const CROWDED: &str = "DRUID_CROWDED";

@@ -10,7 +10,7 @@ mod table;
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Instant;
 
-use xtask::command::{cargo, line, run as run_command};
+use xtask::command::{CommandError, cargo, line, run as run_command};
 use xtask::packages::PackageError;
 
 use self::job::Job;
@@ -19,13 +19,22 @@ use self::table::Table;
 use crate::deny;
 
 /// What is done before the tests, the quickest to fail first.
-fn stages() -> Result<[(&'static str, Command); 3], PackageError> {
+fn stages() -> Result<[(&'static str, Command); 2], PackageError> {
     Ok([
         ("format", cargo(["fmt", "--all", "--check"])),
         ("dependencies", deny::command()?),
-        // Tests would get it too, without a word.
-        ("Kubernetes", cargo(["xtask", "cluster", "build"])),
     ])
+}
+
+fn stage(name: &'static str, mut command: Command, table: &mut Table) -> Result<(), CommandError> {
+    let (line, began) = (line(&command), Instant::now());
+    println!("== {name}: {line}");
+    let status = run_command(command.stdin(Stdio::null()))?;
+    if !status.success() {
+        return Err(CommandError::Failed { line, status });
+    }
+    table.stage(name, began.elapsed());
+    Ok(())
 }
 
 /// Runs them all, then the tests. With `words` only the tests that have one of them in their name.
@@ -33,28 +42,20 @@ pub(crate) fn run(words: &[String]) -> Result<ExitCode, Box<dyn std::error::Erro
     let began = Instant::now();
     let mut table = Table::default();
     let stages = words.is_empty().then(stages).transpose()?;
-    for (name, mut command) in stages.into_iter().flatten() {
-        println!("== {name}: {}", line(&command));
-        let stage_began = Instant::now();
-        let status = run_command(command.env("CARGO_INCREMENTAL", "0").stdin(Stdio::null()))?;
-        let took = stage_began.elapsed();
-        if !status.success() {
-            println!(
-                "== {name} failed after {:.0} s; again: {}",
-                took.as_secs_f64(),
-                line(&command)
-            );
-            return Ok(ExitCode::FAILURE);
-        }
-        table.stage(name, took);
+    for (name, command) in stages.into_iter().flatten() {
+        stage(name, command, &mut table)?;
     }
     println!("== tests are built");
     let building = Instant::now();
-    let mut programs = TestProgram::build()?;
+    let (mut programs, testbed) = TestProgram::build()?;
     programs.retain(|it| words.is_empty() || words.iter().any(|word| it.name().contains(word)));
     table.stage("building the tests", building.elapsed());
     let mut jobs: Vec<_> = programs.into_iter().map(Job::Tests).collect();
     if words.is_empty() {
+        // Tests would get it too, without a word. By `cargo xtask`, thirty crates would be compiled once more.
+        let mut kubernetes = Command::new(testbed);
+        kubernetes.args(["cluster", "build"]);
+        stage("Kubernetes", kubernetes, &mut table)?;
         jobs.extend([Job::Lints, Job::Documentation]);
     }
     let failed = run::all(jobs, &mut table)?;

@@ -39,7 +39,10 @@ fn install_and_rehearse(source: &[&str]) {
     };
     let mut install = cargo(["install", "--offline", "--debug", "--locked", "--root"]);
     install.arg(made.path()).args(source);
-    install.env("CARGO_TARGET_DIR", target());
+    // Cargo moves what it installs out of the target directory, where other tests run it.
+    install
+        .env("CARGO_TARGET_DIR", make("target"))
+        .env("CARGO_BUILD_BUILD_DIR", target());
     run(install.env("CARGO_INCREMENTAL", "0"));
 
     let [home, here, temporary] = ["home", "here", "temporary"].map(make);
@@ -69,9 +72,8 @@ fn installed_druid_rehearses_where_there_is_no_etcd() {
     install_and_rehearse(&["--path", "druid"]);
 }
 
-/// Not beside other tests: cargo moves the program that they run out of the target directory.
 #[test]
-#[ignore = "compiles druid once more, and takes its program from other tests"]
+#[ignore = "compiles druid once more"]
 fn druid_can_be_installed_from_a_git_repository() {
     let repository = Repository::of_the_tree();
     let url = format!("file://{}", repository.path.display());

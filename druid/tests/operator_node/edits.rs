@@ -137,7 +137,7 @@ fn volumes_grow_where_their_class_lets_them_and_nothing_else_stops() {
         return;
     };
     let _works = Operator::works();
-    let space = Space::new(operator, "volumes");
+    let space = Space::new(operator, "grows");
     let class = json!({
         "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": { "name": "grows" },
         "provisioner": "kubernetes.io/host-path", "allowVolumeExpansion": true,

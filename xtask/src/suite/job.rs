@@ -81,6 +81,7 @@ fn command(program: &TestProgram, tests: Option<&[String]>) -> Command {
     }
     // A change is judged by the same cases as the one before. Whoever runs a test by hand searches others.
     command.env("PROPTEST_RNG_SEED", "1");
+    command.env(xtask::CROWDED, "1");
     match tests {
         None => command.args(program.arguments()),
         Some(tests) => command.args(["--test-threads=1", "--exact"]).args(tests),

@@ -51,8 +51,8 @@ struct Profile {
 }
 
 impl TestProgram {
-    /// Builds them all.
-    pub(crate) fn build() -> Result<Vec<Self>, CommandError> {
+    /// Builds them all, and with them the program `testbed`: where that is.
+    pub(crate) fn build() -> Result<(Vec<Self>, PathBuf), CommandError> {
         // Always the whole workspace: a part of it would be given other features of its dependencies, and
         // these were compiled a second time.
         let mut build = cargo([
@@ -65,7 +65,14 @@ impl TestProgram {
         build.env("CARGO_INCREMENTAL", "0");
         let built = output(&mut build)?;
         let programs = built.lines().filter_map(Self::read);
-        Ok(programs.flat_map(Self::parts).collect())
+        let mut executables = built
+            .lines()
+            .filter_map(|it| serde_json::from_str::<Message>(it).ok()?.executable);
+        let program = "testbed";
+        let testbed = executables
+            .find(|it| it.ends_with(program))
+            .ok_or(CommandError::NoExecutable { program })?;
+        Ok((programs.flat_map(Self::parts).collect(), testbed))
     }
 
     fn parts(self) -> Vec<Self> {
@@ -86,7 +93,8 @@ impl TestProgram {
     pub(crate) fn arguments(&self) -> Vec<String> {
         let words: &[&str] = match self.part {
             None => &["--test-threads=2"],
-            Some(Part::Alone) => &["--test-threads=1", ALONE],
+            // The second one waits for the operator, and keeps the node from being made anew for each.
+            Some(Part::Alone) => &["--test-threads=2", ALONE],
             Some(Part::Shared) => &["--test-threads=2", "--skip", ALONE],
         };
         words.iter().map(|it| (*it).to_owned()).collect()

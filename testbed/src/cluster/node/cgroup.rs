@@ -17,8 +17,9 @@ const EMPTY_WITHIN: Duration = Duration::from_secs(10);
 /// Processor time for a node beside whatever else the machine does, ten times what a group gets by default: its
 /// members have deadlines. The files of the older and the newer kind of hierarchy.
 const PROCESSORS: [(&str, &str); 2] = [("cpu.shares", "10240"), ("cpu.weight", "1000")];
-/// The group of the node's own processes. They come before its pods in the same way: when many of these start at
-/// once, the API server would not answer for seconds.
+/// The group of the node's own processes. On a crowded machine they come before its pods in the same way: when many
+/// of these start at once, the API server would not answer for seconds. Elsewhere they do not, as on any node: each
+/// start of a pod would keep all members from the processors, and show as a gap in their writes.
 const SYSTEM: &str = "system";
 /// What the kubelet wants to limit in the newer kind of hierarchy, where the root has to allow it.
 const CONTROLLERS: [&str; 6] = ["cpu", "cpuset", "hugetlb", "io", "memory", "pids"];
@@ -78,7 +79,8 @@ pub(crate) fn make(init: &Identity) -> Result<(), CgroupError> {
             if path.join(file).exists() {
                 let system = path.join(SYSTEM);
                 std::fs::create_dir(&system).map_err(failed(&system))?;
-                for group in [&path, &system] {
+                let crowded = std::env::var_os(xtask::CROWDED).is_some();
+                for group in [&path].into_iter().chain(crowded.then_some(&system)) {
                     let file = group.join(file);
                     // The newer kind has no such file where the controller is not handed down.
                     if file.exists() {

@@ -20,7 +20,7 @@ const PROGRAMS: [(&str, &str); 8] = [
 
 /// Where distributions keep the plugins that connect containers, and the package.
 const CNI_DIRECTORIES: [&str; 3] = ["/usr/lib/cni", "/opt/cni/bin", "/usr/libexec/cni"];
-const CNI_PLUGINS: [&str; 3] = ["ptp", "host-local", "portmap"];
+const CNI_PLUGINS: [&str; 2] = ["ptp", "host-local"];
 pub(crate) const CNI_PACKAGE: &str = "containernetworking-plugins";
 
 /// What the kubelet limits pods by.

@@ -195,7 +195,6 @@ state = "/run/containerd"
                         "routes": [{ "dst": "0.0.0.0/0" }],
                     },
                 },
-                { "type": "portmap", "capabilities": { "portMappings": true } },
             ],
         })
     }
