@@ -25,6 +25,7 @@ mod kubectl;
 mod rehearse;
 
 // What all of them use.
+mod body_budget;
 mod clock;
 #[cfg_attr(not(feature = "full"), path = "rehearse/commands.rs")]
 mod commands;
@@ -37,7 +38,6 @@ mod logging;
 #[cfg(feature = "full")]
 mod memory;
 mod output;
-mod room;
 mod terminal;
 mod text;
 mod units;

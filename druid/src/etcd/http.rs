@@ -16,7 +16,7 @@ use serde::Deserialize;
 
 use super::error::{Error, Kind, of_transport};
 use super::{Endpoint, TlsConfig};
-use crate::room;
+use crate::body_budget;
 
 /// The largest answer that is read, bytes; `/metrics` of a busy member has some 100 KiB.
 const MAX_BODY: usize = 16 << 20;
@@ -191,7 +191,7 @@ impl Http {
                 .await
                 .map_err(|error| of_transport(&error))?;
             let status = response.status();
-            let body = room::collect(response.into_body(), MAX_BODY).await;
+            let body = body_budget::collect(response.into_body(), MAX_BODY).await;
             let body = body.map_err(|error| of_transport(error.as_ref()))?;
             Ok((status, body))
         };

@@ -16,7 +16,7 @@ use rustls::RootCertStore;
 use rustls::pki_types::{InvalidDnsNameError, ServerName};
 use thiserror::Error;
 
-use crate::room;
+use crate::body_budget;
 use crate::web::certificates::{self, Unreadable, certificates};
 
 /// The largest answer that is read, bytes.
@@ -223,7 +223,7 @@ impl Web {
                 }
             })?;
             let (head, body) = response.into_parts();
-            let body = room::collect(body, MAX_BODY).await;
+            let body = body_budget::collect(body, MAX_BODY).await;
             let body = body.map_err(|error| failed(innermost(error.as_ref())))?;
             Ok(Answer {
                 status: head.status,

@@ -3,7 +3,7 @@
 
 mod clients;
 mod connections;
-mod leaves;
+mod response_budget;
 pub(crate) mod tls;
 
 use std::convert::Infallible;
@@ -22,9 +22,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, watch};
 
-use crate::room;
+use crate::body_budget;
 use connections::{Busy, Connections};
-use leaves::Leaves;
+use response_budget::ResponseBudget;
 use tls::{Acceptor, Certificates};
 
 /// How long a client may take to say what it wants; also for TLS to be agreed on.
@@ -79,7 +79,7 @@ pub(crate) async fn serve(
     mut stop: watch::Receiver<bool>,
 ) {
     let mut connections = Connections::default();
-    let leaves = Leaves::default();
+    let response_budget = ResponseBudget::default();
     let mut stopping = stop.clone();
     let accepting = async {
         loop {
@@ -95,9 +95,9 @@ pub(crate) async fn serve(
             };
             let acceptor = certificates.as_ref().map(Certificates::acceptor);
             let (service, stop) = (Arc::clone(&service), stop.clone());
-            let leaves = leaves.clone();
+            let response_budget = response_budget.clone();
             connections.begin(peer, |busy| async move {
-                let room = (busy, leaves);
+                let room = (busy, response_budget);
                 connection((stream, peer), acceptor, service, stop, room).await;
             });
         }
@@ -117,7 +117,7 @@ async fn connection(
     acceptor: Option<Acceptor>,
     service: Arc<impl Service>,
     stop: watch::Receiver<bool>,
-    room: (Busy, Leaves),
+    room: (Busy, ResponseBudget),
 ) {
     let _ = stream.set_nodelay(true);
     let mut caller = Caller {
@@ -139,14 +139,14 @@ async fn requests<S: Service>(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     service: Arc<S>,
     mut stop: watch::Receiver<bool>,
-    (busy, leaves): (Busy, Leaves),
+    (busy, response_budget): (Busy, ResponseBudget),
     (caller, tls): (Caller, bool),
 ) {
     let late = Arc::new(Notify::new());
     let told = Arc::clone(&late);
     let answer = service_fn(move |mut request: Request<Incoming>| {
         let (service, busy) = (Arc::clone(&service), busy.clone());
-        let (leaves, late) = (leaves.clone(), Arc::clone(&told));
+        let (response_budget, late) = (response_budget.clone(), Arc::clone(&told));
         async move {
             request.extensions_mut().insert(busy.clone());
             request.extensions_mut().insert(caller);
@@ -155,7 +155,7 @@ async fn requests<S: Service>(
             if tls {
                 secure(&mut answer);
             }
-            Ok::<_, Infallible>(leaves.hold(answer, &late).await)
+            Ok::<_, Infallible>(response_budget.hold(answer, &late).await)
         }
     });
     let serving = http1::Builder::new()
@@ -181,7 +181,7 @@ pub(crate) async fn body(
 ) -> Result<Bytes, String> {
     let busy = request.extensions().get::<Busy>().cloned();
     let _waiting = busy.as_ref().map(Busy::wait);
-    let body = room::collect(request.into_body(), longest);
+    let body = body_budget::collect(request.into_body(), longest);
     match tokio::time::timeout(deadline, body).await {
         Ok(body) => body.map_err(|error| error.to_string()),
         Err(_) => Err("the request did not end in time".to_owned()),

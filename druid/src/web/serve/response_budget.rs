@@ -9,7 +9,7 @@ use http_body_util::{BodyExt as _, Collected, Full};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use super::{Answer, text};
-use crate::room::{ALL, SMALL, kib};
+use crate::body_budget::{ALL, SMALL, kib};
 
 /// How long somebody may take for a larger answer.
 const TAKEN: Duration = Duration::from_secs(30);
@@ -18,9 +18,9 @@ const WAITS: Duration = Duration::from_secs(5);
 
 /// For the answers of one server.
 #[derive(Clone, Debug)]
-pub(super) struct Leaves(Arc<Semaphore>);
+pub(super) struct ResponseBudget(Arc<Semaphore>);
 
-impl Default for Leaves {
+impl Default for ResponseBudget {
     fn default() -> Self {
         Self(Arc::new(Semaphore::new(ALL >> 10)))
     }
@@ -39,7 +39,7 @@ impl AsRef<[u8]> for Held {
     }
 }
 
-impl Leaves {
+impl ResponseBudget {
     /// The same answer, or that there is no room for it. `late` is told if nobody takes it.
     pub(super) async fn hold(&self, answer: Answer, late: &Arc<Notify>) -> Answer {
         let (head, body) = answer.into_parts();
