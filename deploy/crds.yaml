@@ -1543,6 +1543,12 @@ spec:
                   paused:
                     description: Touch no further member.
                     type: boolean
+                  version:
+                    description: |-
+                      The series of etcd to run, such as `"3.6"`: the latest release of it in the operator's image vector, reached
+                      one series at a time, up or down. It goes before `enabled` and before what the operator says.
+                    pattern: ^3\.[0-9]{1,2}$
+                    type: string
                 type: object
               volumeClaimTemplate:
                 description: The name of the volumes; without it, that of the Etcd.

@@ -207,6 +207,9 @@ fn facts(case: &str, folder: &Path, etcd: &Etcd) -> Facts {
         scale_in: None,
         member_prefix: etcd.spec.member_name_prefix.clone(),
         runtime_components: true,
+        addresses: Vec::new(),
+        source: Vec::new(),
+        held: None,
         backup: backup(etcd, &leases),
         leases: member_leases(&leases),
         stateful_set: match golden.etcd {

@@ -109,6 +109,23 @@ fn refusals() -> Vec<Refusal> {
             expected: NEW.minor,
         },
         Refusal::SidecarCannotVerify,
+        Refusal::ZombieMember {
+            member: m1(),
+            id: MemberId(0xab),
+        },
+        Refusal::PromotionLost {
+            member: m1(),
+            id: MemberId(0xab),
+        },
+        Refusal::LearnerFlagLost {
+            member: m1(),
+            id: MemberId(0xab),
+        },
+        Refusal::RaftMembersDiffer { member: m1() },
+        Refusal::V2Data {
+            member: m1(),
+            in_log: true,
+        },
     ]
 }
 
@@ -322,6 +339,8 @@ fn no_name_that_others_rely_on_goes() {
         ("annotation", names::DISABLE_RUNTIME_COMPONENTS),
         ("annotation", names::ALLOW_UNHEALTHY_EVICTION),
         ("annotation", names::ACKNOWLEDGE_HALT),
+        ("annotation", names::REPAIR),
+        ("annotation", names::MOVED_FROM),
         ("annotation", names::CONFIRM_RECOVERY),
         ("annotation", names::ACCEPT_LOSS),
         ("annotation", names::SKIP_UPDATE_SNAPSHOT),

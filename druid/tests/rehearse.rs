@@ -1,10 +1,8 @@
 //! `druid rehearse`, held on real processes: the undisturbed runs, every fault, and bad input. One
 //! rehearsal at a time: they are to be disturbed by their faults and not by each other.
 
-mod common_etcd;
 mod common_rehearse;
 
-use common_etcd::etcd_of;
 use common_rehearse::{Held, no_orphans, rehearse, rehearse_in};
 use druid_core::etcd::version::Version;
 use druid_core::rehearse::report::{Outcome, Pass, Report};
@@ -76,8 +74,7 @@ fn one_member_goes_up_back_and_up_again() {
 /// One series at a time, and back the same way with etcd's own downgrade job where there is one.
 fn there_and_back(way: &[Version], words: &[&str]) {
     let binary = |version: &&Version| {
-        let series = version.minor;
-        let path = etcd_of(&format!("v{}_{}", series.major, series.minor));
+        let path = testbed::etcd::path(&version.to_string()).expect("that release");
         format!("--etcd={version}={}", path.display())
     };
     let others = way.iter().filter(|version| **version != OLD);

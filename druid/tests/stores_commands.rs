@@ -38,7 +38,12 @@ fn compact(place: &Place) -> Command {
 
 #[test]
 fn what_is_compacted_restores_to_what_a_compacted_cluster_has() {
-    for release in [Release::V3_4_34, Release::V3_5_27] {
+    for release in [
+        Release::V3_4_34,
+        Release::V3_5_27,
+        Release::V3_6_15,
+        Release::V3_7_2,
+    ] {
         let live = Live::start(release);
         let url = live.url();
         live.once("full");

@@ -16,8 +16,8 @@ pub(crate) struct Image {
     /// Build druid without optimisation, which is quicker, and larger
     #[arg(long)]
     debug: bool,
-    /// The etcd to put beside it; may be given twice [default: all]
-    #[arg(long = "etcd", value_name = "RELEASE", value_parser = images::RELEASES)]
+    /// The etcd to put beside it; may be given more than once [default: 3.4.34 and 3.5.27]
+    #[arg(long = "etcd", value_name = "RELEASE", value_parser = images::ALL_RELEASES)]
     releases: Vec<String>,
     /// Make images for others to run: with the etcd of the official release archives in this
     /// directory, and a druid that names the crates it is made of. Archives that are not there are

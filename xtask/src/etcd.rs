@@ -60,7 +60,8 @@ pub fn flags() -> Result<Vec<String>, EtcdError> {
         .collect())
 }
 
-fn path(version: &str) -> Result<PathBuf, EtcdError> {
+/// The binary of a release.
+pub fn path(version: &str) -> Result<PathBuf, EtcdError> {
     let mut own = OWN_MANIFESTS.iter();
     if let Some((_, manifest)) = own.find(|(known, _)| *known == version) {
         let mut run = cargo(["run", "--quiet", "--locked", "--manifest-path", manifest]);

@@ -79,9 +79,7 @@ impl Kind {
             Self::AllMembersReady => "every member serves",
             Self::AllMembersUpdated => "every pod is made from what is asked for",
             Self::BackupReady => "snapshots are taken as planned",
-            Self::BootstrappedWithExistingCluster => {
-                "the members have joined another cluster; etcd-druid wrote it"
-            }
+            Self::BootstrappedWithExistingCluster => "the members have joined another cluster",
             Self::ClusterIdMismatch => "members belong to different clusters: look at once",
             Self::DataVolumesReady => "no warnings about the volumes",
             Self::LastSnapshotCompactionSucceeded => "the last compaction of snapshots succeeded",

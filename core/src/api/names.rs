@@ -32,6 +32,11 @@ pub const ALLOW_UNHEALTHY_EVICTION: &str =
     "resources.druid.gardener.cloud/allow-unhealthy-pod-eviction";
 /// Annotation: clears the halt of the upgrade attempt whose number is its value.
 pub const ACKNOWLEDGE_HALT: &str = "druid.gardener.cloud/acknowledge-upgrade-halt";
+/// Annotation with any value: what refuses an upgrade is repaired, as far as the refusal says that it can be. The
+/// operator removes it when it begins.
+pub const REPAIR: &str = "druid.gardener.cloud/repair";
+/// Annotation, by `kubectl druid move`: the uid of the Etcd whose cluster this one was made to take over.
+pub const MOVED_FROM: &str = "druid.gardener.cloud/moved-from";
 
 /// Annotation of an `EtcdOpsTask`: with the value `true`, confirms that a cluster may be recovered from
 /// the loss of its quorum.

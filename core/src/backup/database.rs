@@ -8,6 +8,7 @@ use crate::etcd::Revision;
 use crate::etcd::bolt::{BoltDamage, ReadAt, Reader, Row, Sink, WalkError};
 use crate::etcd::mvcc::{KeyValue, RowKey, WireError, bucket, compaction_mark};
 use crate::etcd::snapshot_file::hex;
+use crate::etcd::version::Minor;
 
 /// Why rows were not copied. `R` is what the source says, `W` what the sink says.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -24,6 +25,11 @@ pub enum CopyError<R, W> {
     /// A database of somebody else.
     #[error("it has no bucket `key`: it is no database of etcd")]
     NotEtcd,
+    /// A layout that druid has never been run against.
+    #[error(
+        "the backup is of etcd {0}, which this druid does not know: restore it with a later druid"
+    )]
+    UnknownSeries(Minor),
     /// A row of bucket `key` whose key is no revision.
     #[error("its bucket `key` has a row that is no revision: {key}")]
     NotARevision {

@@ -18,6 +18,7 @@ use super::delta::{Change, Event};
 use crate::etcd::Revision;
 use crate::etcd::bolt::{ReadAt, Reader, Row, Sink};
 use crate::etcd::mvcc::{Alarm, AlarmKind, KeyValue, Lease, RowKey, bucket, meta};
+use crate::etcd::version::MINORS;
 
 /// What the new cluster is to be.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -120,7 +121,14 @@ impl<S: ReadAt> Replay<S> {
         let mut base = database::open(base)?;
         let known = leases(&mut base)?;
         let alarms = alarms(&mut base)?;
-        let (_, mut revision) = database::meta(&mut base)?;
+        let (marks, mut revision) = database::meta(&mut base)?;
+        // The known series read each other's rows, so the mark is left out. etcd could not refuse another then.
+        let layout = marks
+            .get(meta::STORAGE_VERSION)
+            .and_then(|it| str::from_utf8(it).ok()?.parse().ok());
+        if let Some(series) = layout.filter(|it| !MINORS.contains(it)) {
+            return Err(CopyError::UnknownSeries(series));
+        }
         let mut rows = 0;
         sink.bucket(bucket::KEY).map_err(CopyError::Write)?;
         database::history(&mut base, |key, _, row| {

@@ -114,7 +114,7 @@ impl Judged {
                 UpgradeBlocker::Suspended,
             ),
             (
-                upgrade.and_then(|it| it.enabled) == Some(false),
+                upgrade.is_some_and(|it| it.enabled == Some(false) && it.version.is_none()),
                 UpgradeBlocker::OptedOut,
             ),
             (is_paused(etcd), UpgradeBlocker::Paused),

@@ -14,6 +14,7 @@ use thiserror::Error;
 
 use super::gates::Gates;
 use super::reader::{ConfigProblem, ConfigWarning, Notes, Section};
+use crate::etcd::version::Minor;
 use crate::operator::election::Terms;
 use crate::operator::status::Thresholds;
 
@@ -106,6 +107,8 @@ pub struct EtcdController {
     pub thresholds: Thresholds,
     /// How many upgrades are under way at once. 0: none begins.
     pub max_upgrades: u32,
+    /// The series of etcd for Etcds that ask for none themselves.
+    pub etcd_version: Option<Minor>,
     /// Whether a full snapshot is taken before a cluster is hibernated.
     pub snapshot_before_hibernation: bool,
 }

@@ -64,7 +64,7 @@ pub enum ImageVectorError {
     )]
     Missing {
         /// Which.
-        name: &'static str,
+        name: String,
     },
 }
 
@@ -97,12 +97,17 @@ pub enum ImageWarning {
 }
 
 fn names() -> String {
-    ImageVector::names().join(", ")
+    format!(
+        "{}, {LATER}RELEASE (as in {LATER}3.6.15)",
+        ImageVector::names().join(", ")
+    )
 }
 
 const WRAPPER: [&str; 2] = ["etcd-wrapper", "etcd-wrapper-next"];
 const BACKUP_RESTORE: [&str; 2] = ["etcd-backup-restore", "etcd-backup-restore-next"];
 const INIT: &str = "alpine";
+/// What the name of a later release's image begins with. Its sidecar is that of the next release.
+const LATER: &str = "etcd-wrapper-";
 
 /// Name, repository, tag, and the release of etcd that is in it; as in etcd-druid v0.37.1.
 const BUILT_IN: [(&str, &str, &str, Option<Version>); 5] = [
@@ -229,9 +234,9 @@ impl ImageVector {
     /// # Errors
     /// If one is missing.
     pub fn images(&self, release: Release) -> Result<Images, ImageVectorError> {
-        let at = number(release);
+        let at = usize::from(release != Release::Base);
         Ok(Images {
-            etcd: self.reference(WRAPPER[at])?,
+            etcd: self.reference(&wrapper(release))?,
             backup_restore: self.reference(BACKUP_RESTORE[at])?,
             init: self.reference(INIT)?,
         })
@@ -240,7 +245,16 @@ impl ImageVector {
     /// The release of etcd that the image of a release has in it, if the image vector says so. An
     /// overridden image whose `etcdVersion` is not given has an unknown one.
     pub fn etcd_version(&self, release: Release) -> Option<Version> {
-        self.find(WRAPPER[number(release)])?.etcd_version
+        let entry = self.find(&wrapper(release))?;
+        later(&entry.key.name).or(entry.etcd_version)
+    }
+
+    /// The releases that it names beside the two of the feature gate.
+    pub fn later(&self) -> BTreeSet<Version> {
+        self.entries
+            .iter()
+            .filter_map(|it| later(&it.key.name))
+            .collect()
     }
 
     fn find(&self, name: &str) -> Option<&Entry> {
@@ -250,8 +264,10 @@ impl ImageVector {
         named().find(unbound).or_else(|| named().next())
     }
 
-    fn reference(&self, name: &'static str) -> Result<String, ImageVectorError> {
-        let missing = ImageVectorError::Missing { name };
+    fn reference(&self, name: &str) -> Result<String, ImageVectorError> {
+        let missing = ImageVectorError::Missing {
+            name: name.to_owned(),
+        };
         let Some(entry) = self.find(name) else {
             return Err(missing);
         };
@@ -267,11 +283,18 @@ impl ImageVector {
     }
 }
 
-fn number(release: Release) -> usize {
+fn wrapper(release: Release) -> String {
     match release {
-        Release::Base => 0,
-        Release::Next => 1,
+        Release::Base => WRAPPER[0].to_owned(),
+        Release::Next => WRAPPER[1].to_owned(),
+        Release::Later(version) => format!("{LATER}{version}"),
     }
+}
+
+fn later(name: &str) -> Option<Version> {
+    let version: Version = name.strip_prefix(LATER)?.parse().ok()?;
+    (version >= Version::new(3, 5, 0) && wrapper(Release::Later(version)) == name)
+        .then_some(version)
 }
 
 fn warnings(entry: &Value) -> Vec<ImageWarning> {
@@ -285,7 +308,7 @@ fn warnings(entry: &Value) -> Vec<ImageWarning> {
         })
         .collect();
     let says = |field: &str| entry[field].as_str().is_some_and(|it| !it.is_empty());
-    if !BUILT_IN.iter().any(|(known, ..)| *known == name()) {
+    if !BUILT_IN.iter().any(|(known, ..)| *known == name()) && later(&name()).is_none() {
         warnings.push(ImageWarning::Name { name: name() });
     } else if !["ref", "repository", "tag"].into_iter().any(says) {
         warnings.push(ImageWarning::Nothing { name: name() });
@@ -436,7 +459,7 @@ mod tests {
         assert_eq!(
             error,
             ImageVectorError::Missing {
-                name: "etcd-wrapper"
+                name: "etcd-wrapper".to_owned()
             }
         );
     }

@@ -10,6 +10,7 @@ use thiserror::Error;
 
 use super::gates::GateError;
 use crate::duration::GoDuration;
+use crate::etcd::version::{MINORS, Minor};
 use crate::text;
 
 /// A length of time as people write one.
@@ -246,6 +247,17 @@ impl Section {
         self.ask(field, json!({ "type": "string" }), notes);
         let text = self.read(field, "a text", notes, |it| it.as_str().map(str::to_owned));
         text.filter(|text| !text.is_empty())
+    }
+
+    /// A series of etcd. YAML makes a number of one that is not in quotes.
+    pub(super) fn series(&mut self, field: &str, notes: &mut Notes) -> Option<Minor> {
+        self.ask(field, json!({ "type": "string" }), notes);
+        self.read(field, "a series of etcd, such as \"3.6\"", notes, |value| {
+            let text = value
+                .as_str()
+                .map_or_else(|| value.to_string(), str::to_owned);
+            MINORS.iter().copied().find(|it| it.to_string() == text)
+        })
     }
 
     pub(super) fn texts(&mut self, field: &str, notes: &mut Notes) -> Vec<String> {

@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value};
 use thiserror::Error;
 
+use super::initialize::Origin;
 use super::membership::{Listed, Seen};
 use super::yaml;
 use crate::etcd::data_dir::{ClusterId, IdentityError, InitialCluster};
@@ -109,6 +110,26 @@ impl Mounted {
     pub fn several(&self) -> bool {
         let names: BTreeSet<_> = self.founders.iter().map(|(name, _)| name).collect();
         names.len() > 1
+    }
+
+    /// Where the cluster comes from.
+    pub fn origin(&self) -> Origin {
+        if text(&self.keys, STATE) == Ok("existing") {
+            Origin::Existing
+        } else {
+            Origin::New
+        }
+    }
+
+    /// A member that the cluster has and this file has not.
+    pub fn stranger(&self, seen: &Seen) -> Option<MemberName> {
+        let Seen::List(listed) = seen else {
+            return None;
+        };
+        let is_unknown = |name: &&MemberName| {
+            !name.0.is_empty() && self.founders.iter().all(|it| it.0 != **name)
+        };
+        listed.iter().map(|it| &it.name).find(is_unknown).cloned()
     }
 
     /// The other members, and where their pods are to be reached.

@@ -19,6 +19,7 @@ use super::lease;
 use super::recovery::{Course, Follow, Instruction, Memory, Order};
 use crate::backup::history::History;
 use crate::etcd::Revision;
+use crate::etcd::member::MemberName;
 
 /// What is known. What a [`Probe`] asks for is filled in, and [`decide`] asked again.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,10 +48,23 @@ pub struct Facts {
     pub others: Others,
     /// Whether this is one of several members, by `initial-cluster`.
     pub several: bool,
+    /// Where its cluster comes from, by `initial-cluster-state`.
+    pub origin: Origin,
+    /// A member of the cluster that answers, which `initial-cluster` does not name.
+    pub stranger: Option<MemberName>,
     /// Whether every page and the whole log are to be checked.
     pub mode: Mode,
     /// `--accept-empty-store`: a person wants a member that lost its data to begin anew.
     pub accept_empty_store: bool,
+}
+
+/// Where a cluster comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// These members begin it.
+    New,
+    /// It runs elsewhere, and these members join it.
+    Existing,
 }
 
 /// Whose volume it is.
@@ -253,6 +267,21 @@ pub enum Wait {
     /// Its pod is about to go.
     #[error("this member has left the cluster, which is to have fewer (spec.replicas)")]
     Left,
+    /// The cluster that is to be joined.
+    #[error(
+        "this member is to join a running cluster, and no member of that answers: see that its clientEndpoints are \
+         reached from here, and that both sides trust each other's certificates"
+    )]
+    Source,
+    /// A configuration that has all members.
+    #[error(
+        "the cluster has the member {member}, which the configuration of this one does not name: the cluster has \
+         moved, or is moving, and this member does not join it"
+    )]
+    Stranger {
+        /// Who.
+        member: MemberName,
+    },
     /// The API server.
     #[error(
         "there is no data here, and whether there ever was is in this member's Lease, which cannot be read: {why}"
@@ -380,6 +409,8 @@ impl Wait {
         match self {
             Self::Held { .. } | Self::HeldBefore { .. } | Self::Left => Duration::from_secs(1),
             Self::Lease { .. }
+            | Self::Source
+            | Self::Stranger { .. }
             | Self::Unlisted { .. }
             | Self::Member { .. }
             | Self::Unheard { .. } => {
@@ -393,8 +424,8 @@ impl Wait {
 type Rule = fn(&Facts) -> Result<Option<Decision>, Probe>;
 
 /// Every rule, the most cautious first.
-const RULES: [Rule; 10] = [
-    foreign, ordered, locked, listed, whole, rejoined, rebuilt, restored, lost, unproven,
+const RULES: [Rule; 11] = [
+    foreign, ordered, locked, listed, whole, rejoined, existing, rebuilt, restored, lost, unproven,
 ];
 
 /// Decides. The same values always give the same decision.
@@ -488,12 +519,12 @@ fn listed(facts: &Facts) -> Result<Option<Decision>, Probe> {
             }
             LeaseInstruction::Leave => Some(Decision::Wait(Wait::Left)),
             LeaseInstruction::Nothing | LeaseInstruction::Order(_) => {
-                Some(Decision::Do(Action::Join))
+                Some(join(facts, Action::Join))
             }
         },
         // The others may have to reach it before it can vote, and before etcd 3.5.31 and 3.6.12 a learner
         // whose addresses are changed never votes.
-        (Cluster::Elsewhere, _) => Some(Decision::Do(Action::Rejoin)),
+        (Cluster::Elsewhere, _) => Some(join(facts, Action::Rejoin)),
         (Cluster::Added, Data::Absent | Data::Incomplete) => Some(Decision::Do(Action::Follow)),
         (Cluster::Added | Cluster::Listed | Cluster::Silent, _) => None,
     })
@@ -511,7 +542,22 @@ fn whole(facts: &Facts) -> Result<Option<Decision>, Probe> {
 /// The others have what this member lacks.
 fn rejoined(facts: &Facts) -> Result<Option<Decision>, Probe> {
     let answers = matches!(facts.cluster, Cluster::Listed | Cluster::Added);
-    Ok((facts.several && answers).then_some(Decision::Do(Action::Rejoin)))
+    Ok((facts.several && answers).then(|| join(facts, Action::Rejoin)))
+}
+
+/// etcd does not start in a cluster of which it is not told every member, and would stay a learner that is in the
+/// way. That also keeps a member out that the Etcd which its cluster has moved to has removed.
+fn join(facts: &Facts, how: Action) -> Decision {
+    match facts.stranger.clone() {
+        Some(member) => Decision::Wait(Wait::Stranger { member }),
+        None => Decision::Do(how),
+    }
+}
+
+/// Data comes from the cluster that is joined and from nowhere else, however long that is silent.
+fn existing(facts: &Facts) -> Result<Option<Decision>, Probe> {
+    let joins = facts.several && facts.origin == Origin::Existing;
+    Ok(joins.then_some(Decision::Wait(Wait::Source)))
 }
 
 /// A damaged log does not make the database beside it worthless. What it takes is a cluster of this member

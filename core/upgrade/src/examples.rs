@@ -137,6 +137,7 @@ impl Changed for Observation {
             terms: (2, 2),
             write: None,
             verifier: None,
+            files: [].into(),
         });
         self
     }

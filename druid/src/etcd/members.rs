@@ -91,9 +91,9 @@ impl Members {
     }
 
     /// What they answer, and their clients, by the names in their list.
-    pub(crate) async fn survey(self, deadline: Duration) -> (Vec<(MemberName, Client)>, Survey) {
+    pub(crate) async fn survey(&self, deadline: Duration) -> (Vec<(MemberName, Client)>, Survey) {
         let mut seen = observe::survey(&self.0, deadline).await;
-        let members = named(self.0, &seen.etcd, &seen.listed);
+        let members = named(self.0.clone(), &seen.etcd, &seen.listed);
         seen.etcd.members = renamed(seen.etcd.members, &members);
         (members, seen)
     }

@@ -116,6 +116,7 @@ pub(crate) async fn deep(
         terms,
         write,
         verifier: None,
+        files: BTreeMap::new(),
     }
 }
 

@@ -309,7 +309,7 @@ impl Cluster {
         }
     }
 
-    async fn within<T>(
+    pub(super) async fn within<T>(
         &self,
         what: &'static str,
         request: impl Future<Output = Result<T, Error>>,

@@ -1,5 +1,6 @@
 //! The command line.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Subcommand, ValueEnum};
@@ -63,6 +64,8 @@ Exit codes: 0 nothing stands against it; 1 something does, or could not be found
     },
     Doctor(Box<DoctorArgs>),
     RestorePlan(Box<RestorePlanArgs>),
+    Move(Box<MoveArgs>),
+    Takeover(TakeoverArgs),
     Snapshot(SnapshotArgs),
     Defrag(DefragArgs),
     Compact(CompactArgs),
@@ -88,6 +91,68 @@ pub(super) struct One {
     /// The name of the Etcd: NAME, or NAMESPACE/NAME.
     #[arg(value_name = ETCD)]
     pub(super) name: Name,
+}
+
+/// Move a running cluster to another Etcd, here or in another Kubernetes, while it takes writes.
+///
+/// Makes the target like the source and waits until its members have joined: both then serve the
+/// same data. Point your clients at the target, and run it again with --finish. It can be
+/// interrupted at any time, and goes on where it was.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_long_help = "\
+Examples:
+  kubectl druid move main next --dry-run
+  kubectl druid move main next
+  kubectl druid move main next --finish
+  kubectl druid move shoot/main shoot/main --to-context other --patch target.yaml")]
+pub(super) struct MoveArgs {
+    #[command(flatten)]
+    pub(super) source: One,
+    /// The Etcd to make: NAME, or NAMESPACE/NAME.
+    pub(super) target: Name,
+    /// The context of the kubeconfig that the target is in; without it that of the source.
+    #[arg(long, value_name = "CONTEXT")]
+    pub(super) to_context: Option<String>,
+    /// What is to be different in the target: a merge patch, in YAML or JSON.
+    #[arg(long, value_name = "FILE")]
+    pub(super) patch: Option<PathBuf>,
+    /// Also remove the members of the source and stop its pods. Its volumes and backups stay.
+    #[arg(long, group = "goal")]
+    pub(super) finish: bool,
+    /// Take the members of the target out again and delete it. Not after --finish.
+    #[arg(long, group = "goal")]
+    pub(super) back: bool,
+    /// Check, print the target, and change nothing.
+    #[arg(long, group = "goal")]
+    pub(super) dry_run: bool,
+    /// How long to wait.
+    #[arg(long, default_value = "30m", value_name = "DURATION")]
+    pub(super) timeout: GoDuration,
+    /// How to say it: with json and yaml, the target as it is in the end.
+    #[arg(long, short, value_enum, default_value_t)]
+    pub(super) output: Format,
+}
+
+/// Check the Etcds of etcd-druid v0.37 to v0.39, say what changes with druid, and hand them over.
+///
+/// Without --stop and --start nothing is changed. No pod of an Etcd is restarted.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_long_help = "\
+Examples:
+  kubectl druid takeover
+  kubectl druid takeover --stop garden/etcd-druid --start druid-system/druid
+
+Exit codes: 0 nothing stands against it; 1 something does, and nothing was changed.")]
+pub(super) struct TakeoverArgs {
+    /// The Deployment of etcd-druid: it is scaled to 0, and its webhook `etcd-druid` is deleted.
+    #[arg(long, value_name = "NAMESPACE/NAME")]
+    pub(super) stop: Option<Name>,
+    /// The Deployment of druid, if it is installed and scaled to 0: it is started after that.
+    #[arg(long, value_name = "NAMESPACE/NAME", requires = "stop")]
+    pub(super) start: Option<Name>,
+    /// How to say it.
+    #[arg(long, short, value_enum, default_value_t)]
+    pub(super) output: Format,
 }
 
 /// Which Etcds.

@@ -39,6 +39,12 @@ pub(super) enum KubectlError {
          wanted: kubectl druid recover {0} --confirm"
     )]
     Unconfirmed(String),
+    /// A cluster cannot be moved.
+    #[error(transparent)]
+    Move(#[from] druid_core::kubectl::move_cluster::Refusal),
+    /// What was begun takes longer.
+    #[error("it is not done yet: {0}; the same command goes on with it")]
+    Unfinished(String),
     /// No context was chosen.
     #[error("the kubeconfig has no current context; {}", choices(contexts))]
     NoCurrentContext {
@@ -208,6 +214,8 @@ impl KubectlError {
             Self::Answer { code, .. } => *code == 429 || *code >= 500,
             Self::NoKubeconfig { .. }
             | Self::Unconfirmed(_)
+            | Self::Move(_)
+            | Self::Unfinished(_)
             | Self::Kubeconfig(_)
             | Self::NoContext { .. }
             | Self::NoCurrentContext { .. }

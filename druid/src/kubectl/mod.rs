@@ -10,6 +10,7 @@ mod doctor;
 mod error;
 mod list;
 mod maintenance;
+mod move_cluster;
 mod output;
 mod preflight;
 mod reconciliation;
@@ -19,6 +20,7 @@ mod restore_plan;
 mod several;
 mod sidecar;
 mod snapshot;
+mod takeover;
 mod task;
 mod tasks;
 mod upgrade;
@@ -163,6 +165,8 @@ async fn done(args: Args) -> Result<ExitCode, KubectlError> {
             }
         },
         Command::ListResources(of) => return Box::pin(resources::run(&cluster, of)).await,
+        Command::Move(it) => Box::pin(move_cluster::run(&args.connection, &cluster, it)).await?,
+        Command::Takeover(it) => return Box::pin(takeover::run(&cluster, it)).await,
         Command::Version(_) => {}
     }
     Ok(ExitCode::SUCCESS)

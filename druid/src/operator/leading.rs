@@ -140,6 +140,9 @@ async fn stateful_set(
 
 async fn in_pods(client: &Client, sidecar: &Sidecar) -> Result<(Web, Bases), Trouble> {
     let set = stateful_set(client, &sidecar.namespace, &sidecar.etcd).await?;
+    if !sidecar.addresses.is_empty() {
+        return at_addresses(client, sidecar, set).await;
+    }
     let labels = owner_labels(&sidecar.etcd);
     let labels: Vec<_> = labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
     let params = ListParams::default().labels(&labels.join(","));
@@ -165,6 +168,33 @@ async fn in_pods(client: &Client, sidecar: &Sidecar) -> Result<(Web, Bases), Tro
         own = own.or(known);
     }
     Ok((trusting(client, sidecar, &cas, own).await?, bases))
+}
+
+/// Those that somebody else runs, from the template of the StatefulSet.
+async fn at_addresses(
+    client: &Client,
+    sidecar: &Sidecar,
+    set: StatefulSet,
+) -> Result<(Web, Bases), Trouble> {
+    let template = Pod {
+        spec: set.spec.and_then(|it| it.template.spec),
+        ..Pod::default()
+    };
+    let SidecarConnection {
+        ca, client: own, ..
+    } = sidecar_connection(&template);
+    let scheme = if ca.is_some() { "https" } else { "http" };
+    let bases = sidecar.addresses.iter().map(|it| {
+        (
+            it.clone(),
+            Some(format!("{scheme}://{it}:{}", sidecar.port)),
+        )
+    });
+    let bases = bases.collect();
+    Ok((
+        trusting(client, sidecar, &ca.into_iter().collect(), own).await?,
+        bases,
+    ))
 }
 
 /// A client that trusts whoever is in these Secrets. `own`: the Secret with what it shows if it is asked.

@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use druid_core::operator::etcds::Releases;
 use druid_core::operator::images::{ImageVector, ImageVectorError};
-use druid_core::operator::render::Release;
 use druid_core::operator::{Config, ConfigErrors, Loaded};
 use serde_json::Value;
 use thiserror::Error;
@@ -12,8 +12,6 @@ use super::args::Args;
 
 /// The variable that names a file with an image vector.
 const IMAGES: &str = "IMAGEVECTOR_OVERWRITE";
-/// A release without either of these is none.
-const RELEASES: [Release; 2] = [Release::Base, Release::Next];
 
 /// What is configured.
 #[derive(Debug)]
@@ -96,9 +94,7 @@ fn images(overridden: Option<PathBuf>) -> Result<(ImageVector, Vec<String>), Set
     let warnings = ImageVector::warnings(&file);
     let images = ImageVector::parse(&file).map_err(wrong)?;
     let images = ImageVector::default().overridden_by(images);
-    for release in RELEASES {
-        images.images(release).map_err(wrong)?;
-    }
+    Releases::new(&images).map_err(wrong)?;
     Ok((images, warnings.iter().map(ToString::to_string).collect()))
 }
 

@@ -78,6 +78,7 @@ impl Service for Api {
             "/config" => self.config().await,
             "/metrics" => self.metrics(),
             "/member" => self.member().await,
+            "/member/files" => self.member_files().await,
             delegate::HISTORY => self.history().await,
             "/snapshot/full" => match is_final(query) {
                 Ok(is_final) => self.snapshot(&request, move |it| it.full(is_final)).await,
@@ -179,6 +180,14 @@ impl Api {
         match serde_json::to_value(&seen) {
             Ok(seen) => json(StatusCode::OK, &seen),
             Err(error) => serve::text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
+        }
+    }
+
+    /// For the preflight on the way to 3.6.
+    async fn member_files(&self) -> Answer {
+        match self.initialization.member_files().await {
+            Ok(files) => json(StatusCode::OK, &json!(files)),
+            Err(why) => serve::text(StatusCode::INTERNAL_SERVER_ERROR, format!("{why}\n")),
         }
     }
 

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use druid_core::backup::history::Fingerprint;
 use druid_core::etcd::Revision;
 use druid_core::etcd::member::MemberId;
+use druid_core::etcd::member_files::MemberFiles;
 use druid_core::sidecar::initialize::{Data, Looked, Probe, Volume};
 use druid_core::sidecar::recovery::{Holding, Memory};
 
@@ -81,6 +82,20 @@ impl parts::DataDir for OnDisk {
     fn member(&self) -> Later<'_, Result<Option<MemberId>, String>> {
         let dir = self.dir.clone();
         Box::pin(blocking(move || dir.member()))
+    }
+
+    fn member_files(&self) -> Later<'_, Result<MemberFiles, String>> {
+        // Anybody may ask, and all of the log is read for it.
+        static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+        let dir = self.dir.clone();
+        Box::pin(async {
+            let turn = ONE_AT_A_TIME.lock().await;
+            blocking(move || {
+                let _turn = turn;
+                dir.member_files()
+            })
+            .await
+        })
     }
 
     fn holding(&self) -> Later<'_, Result<Holding, String>> {

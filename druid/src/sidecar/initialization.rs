@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use druid_core::backup::history::History;
 use druid_core::etcd::Revision;
 use druid_core::etcd::member::{MemberId, MemberName};
+use druid_core::etcd::member_files::MemberFiles;
 use druid_core::sidecar::handshake::Status;
 use druid_core::sidecar::history::{self, Others, others};
 use druid_core::sidecar::initialize::{
@@ -108,6 +109,11 @@ impl Initialization {
     /// Whether this member ever ran, for the others.
     pub(crate) async fn history(&self) -> Result<history::History, InitError> {
         self.parts.history().await
+    }
+
+    /// What etcd 3.6 would find in the data directory.
+    pub(crate) async fn member_files(&self) -> Result<MemberFiles, String> {
+        self.parts.data.member_files().await
     }
 
     /// Begins a run, unless one is under way.
@@ -219,7 +225,7 @@ impl Parts {
                 Some(Probe::Store) => facts.store = self.store().await,
                 Some(Probe::History) => facts.continued = self.continued(&facts.data).await?,
                 Some(Probe::Cluster) => {
-                    facts.cluster = self.cluster(ours, &facts.data).await?;
+                    (facts.cluster, facts.stranger) = self.cluster(ours, &facts.data).await?;
                     // Whoever removes a member has told it before.
                     facts.told = self.leases.read(&ours.name).await.1;
                 }
@@ -256,6 +262,8 @@ impl Parts {
             cluster: Cluster::NotYet,
             others: Others::NotYet,
             several: ours.file.several(),
+            origin: ours.file.origin(),
+            stranger: None,
             mode,
             accept_empty_store: self.accept_empty_store,
         })
@@ -293,7 +301,11 @@ impl Parts {
         Ok(found.map_or_else(Looked::Broken, Looked::Found))
     }
 
-    async fn cluster(&self, ours: &Ours, data: &Data) -> Result<Cluster, InitError> {
+    async fn cluster(
+        &self,
+        ours: &Ours,
+        data: &Data,
+    ) -> Result<(Cluster, Option<MemberName>), InitError> {
         let patience = match data {
             Data::Readable { .. } | Data::Locked => Patience::Little,
             Data::Absent | Data::Incomplete | Data::Broken(_) => Patience::Much,
@@ -302,7 +314,10 @@ impl Parts {
         let taken = self.taken(&seen, &ours.name).await;
         let member = self.data.member().await.map_err(InitError::Data)?;
         let peer_urls = &ours.peer_urls;
-        Ok(standing(&seen, &ours.name, peer_urls, taken, member))
+        Ok((
+            standing(&seen, &ours.name, peer_urls, taken, member),
+            ours.file.stranger(&seen),
+        ))
     }
 
     /// Whether a member with the name of this one answers, which does not run.

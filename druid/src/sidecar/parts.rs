@@ -9,6 +9,7 @@ use std::sync::Arc;
 use druid_core::backup::history::{Fingerprint, History};
 use druid_core::etcd::Revision;
 use druid_core::etcd::member::{MemberId, MemberName};
+use druid_core::etcd::member_files::MemberFiles;
 use druid_core::sidecar::initialize::{Data, Looked, Probe, Store, Volume};
 use druid_core::sidecar::recovery::{Holding, Memory};
 use serde_json::Value;
@@ -39,6 +40,8 @@ pub(crate) trait DataDir: fmt::Debug + Send + Sync {
     fn last(&self) -> Later<'_, Result<Option<Fingerprint>, String>>;
     /// Whose it is, by its log.
     fn member(&self) -> Later<'_, Result<Option<MemberId>, String>>;
+    /// What etcd 3.6 would find in it. An etcd may run on it.
+    fn member_files(&self) -> Later<'_, Result<MemberFiles, String>>;
     /// What it holds, as far as a recovery has to know.
     fn holding(&self) -> Later<'_, Result<Holding, String>>;
     /// Makes its member a cluster of its own. Returns whom that had besides.

@@ -5,3 +5,5 @@ pub(crate) mod downgrade_job;
 pub(crate) mod engine;
 #[cfg(feature = "full")]
 pub(crate) mod preflight;
+#[cfg(feature = "full")]
+pub(crate) mod repair;

@@ -3,19 +3,25 @@
 mod config;
 mod output;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::ValueEnum;
+use druid_core::etcd::cluster::{Answered, ClusterState};
+use druid_core::etcd::member::MemberName;
+use druid_core::etcd::member_files::MemberFiles;
 use druid_core::etcd::version::Version;
 use druid_core::upgrade::config_keys::{self, Config};
-use druid_core::upgrade::preflight::{self, Ask, PreflightVerdict};
+use druid_core::upgrade::preflight::{self, Ask, Preflight, PreflightVerdict};
+use druid_core::upgrade::{flags, member_files};
 use thiserror::Error;
 
 use crate::etcd::Endpoint;
+use crate::etcd::data_dir::DataDir;
 use crate::etcd::members::{Members, MembersError, Reach};
 use crate::etcd::observe;
+use config::Settings;
 use output::Report;
 
 const EXAMPLES: &str = "\
@@ -28,13 +34,17 @@ Examples:
     druid preflight --to 3.5.27 --endpoints https://etcd-0:2379,https://etcd-1:2379,https://etcd-2:2379 \\
       --cacert ca.crt --cert client.crt --key client.key --config etcd.yaml --output json
 
+  May kubeadm's etcd go to 3.6? On each node of the control plane, with the flags of TLS:
+    druid preflight --to 3.6.15 --endpoints https://10.0.0.1:2379,https://10.0.0.2:2379,https://10.0.0.3:2379 \\
+      --config /etc/kubernetes/manifests/etcd.yaml --data-dir /var/lib/etcd
+
 Exit status:
    0  allowed
    1  could not find out
    3  refused; every reason comes with its remedy
   64  the command line is wrong
 
-Nothing is written to the cluster, unless --probe-writes is given.";
+Nothing is written to the cluster, unless --probe-writes or --repair is given.";
 
 /// Check whether an etcd cluster may be upgraded, or taken back, to another release.
 #[derive(Clone, Debug, clap::Args)]
@@ -48,9 +58,16 @@ pub(crate) struct Args {
     to: Version,
     #[command(flatten)]
     reach: Reach,
-    /// The members' configuration file; its keys are checked against both releases
+    /// The members' configuration file, or the manifest of their pod; keys and flags are checked against both releases
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
+    /// The data directory of a member, which may run; once for each that is on this machine. It is read for what keeps
+    /// a cluster from 3.6: removed members, learners that never vote, data of the v2 API
+    #[arg(long, value_name = "DIRECTORY")]
+    data_dir: Vec<PathBuf>,
+    /// Do the repairs that are listed without it, and check again
+    #[arg(long, requires = "data_dir")]
+    repair: bool,
     /// Also write the key druid.gardener.cloud/probe through one member and read it through another
     #[arg(long)]
     probe_writes: bool,
@@ -80,6 +97,8 @@ enum UsageError {
 struct Question {
     members: Members,
     ask: Ask,
+    /// The command line of the members, where that is known.
+    flags: Option<Config>,
 }
 
 /// Prints the answer, and gives the exit status that goes with it.
@@ -91,7 +110,20 @@ pub(crate) async fn run(args: Args) -> ExitCode {
             return ExitCode::from(crate::exit::USAGE);
         }
     };
-    let report = answer(question, args.reach.timeout, args.probe_writes).await;
+    let (mut seen, mut found) = answer(&question, &args).await;
+    let repairs = member_files::repairs(&found.refusals);
+    if args.repair && !repairs.is_empty() {
+        let (members, _) = question.members.survey(args.reach.timeout).await;
+        for repair in &repairs {
+            crate::output::tell(format_args!("repair: {repair}"));
+            if let Err(why) = super::repair::repair(repair, &members).await {
+                crate::output::tell(format_args!("error: {why}"));
+                break;
+            }
+        }
+        (seen, found) = answer(&question, &args).await;
+    }
+    let report = Report::new(args.to, &seen, &found);
     // Nobody reads it: the exit code still tells.
     let _ = match args.output {
         Output::Text => crate::output::say(report.text()),
@@ -106,8 +138,13 @@ pub(crate) async fn run(args: Args) -> ExitCode {
 
 fn question(args: &Args) -> Result<Question, UsageError> {
     let members = Members::new(&args.endpoints, &args.reach)?;
-    let config: Option<Config> = args.config.as_deref().map(config::read).transpose()?;
+    let (config, flags) = match args.config.as_deref().map(config::read).transpose()? {
+        Some(Settings::File(config)) => (Some(config), None),
+        Some(Settings::Flags(flags)) => (None, Some(flags)),
+        None => (None, None),
+    };
     Ok(Question {
+        flags,
         members,
         ask: Ask {
             to: args.to,
@@ -117,21 +154,61 @@ fn question(args: &Args) -> Result<Question, UsageError> {
     })
 }
 
-async fn answer(question: Question, deadline: Duration, probe_writes: bool) -> Report {
-    let Question { members, ask } = question;
-    let (members, seen) = members.survey(deadline).await;
-    let (deep, saved) = tokio::join!(
-        observe::deep(&members, &seen, deadline, probe_writes),
+async fn answer(question: &Question, args: &Args) -> (ClusterState, Preflight) {
+    let (ask, deadline) = (&question.ask, args.reach.timeout);
+    let (members, seen) = question.members.survey(deadline).await;
+    let (mut deep, saved) = tokio::join!(
+        observe::deep(&members, &seen, deadline, args.probe_writes),
         observe::raft_snapshots(&members, deadline),
     );
-    let mut found = preflight::judge(&ask, &seen.etcd, &deep);
+    let unread;
+    (deep.files, unread) = files(&args.data_dir, &seen.etcd);
+    let mut found = preflight::judge(ask, &seen.etcd, &deep);
+    found.unknowns.extend(unread);
     found
         .warnings
         .extend(preflight::raft_snapshot_warning(&saved));
-    if let (None, Some(from)) = (&ask.config, found.from) {
-        found.warnings.extend(config_keys::unseen(from, ask.to));
+    if let Some(from) = found.from {
+        if ask.config.is_none() {
+            found.warnings.extend(config_keys::unseen(from, ask.to));
+        }
+        if let Some(flags) = &question.flags {
+            found.refusals.extend(flags::judge(flags, from, ask.to));
+        }
+        if member_files::matter(from, ask.to) {
+            found
+                .warnings
+                .extend(member_files::unseen(&seen.etcd, &deep.files));
+        }
     }
-    Report::new(ask.to, &seen.etcd, &found)
+    (seen.etcd, found)
+}
+
+/// What the data directories say, by member, and why others say nothing.
+fn files(
+    paths: &[PathBuf],
+    etcd: &ClusterState,
+) -> (BTreeMap<MemberName, Answered<MemberFiles>>, Vec<String>) {
+    let read = |path| {
+        let files = DataDir::new(path)
+            .map_err(|it| it.to_string())?
+            .member_files()?;
+        match etcd.answers().find(|(_, it)| it.id == files.member) {
+            Some((name, _)) => Ok((name.clone(), Answered::Known(files))),
+            None => Err(format!(
+                "it is of member {}, which is none of those that answer",
+                files.member
+            )),
+        }
+    };
+    let (mut files, mut unread) = (BTreeMap::new(), Vec::new());
+    for path in paths {
+        match read(path) {
+            Ok(found) => files.extend([found]),
+            Err(why) => unread.push(format!("--data-dir {}: {why}", path.display())),
+        }
+    }
+    (files, unread)
 }
 
 #[cfg(test)]

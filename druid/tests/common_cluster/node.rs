@@ -26,14 +26,18 @@ impl Cluster {
             return Some(one);
         }
         let one = Self::start_node()?;
-        let archive = one.layout().directory().join("druid.tar");
-        let druid = assert_cmd::cargo::cargo_bin("druid");
-        image::druid(&druid, &image::RELEASES, &archive).unwrap();
-        one.the_node().load(&archive).unwrap();
-        std::fs::remove_file(archive).unwrap();
+        one.load_images(&image::RELEASES);
         let one = Arc::new(one);
         *shared = Arc::downgrade(&one);
         Some(one)
+    }
+
+    /// Gives the node our images with these releases of etcd.
+    pub(crate) fn load_images(&self, releases: &[&str]) {
+        let archive = self.layout().directory().join("druid.tar");
+        image::druid(&assert_cmd::cargo::cargo_bin("druid"), releases, &archive).unwrap();
+        self.the_node().load(&archive).unwrap();
+        std::fs::remove_file(archive).unwrap();
     }
 
     /// One of its own, without our images.

@@ -12,6 +12,7 @@
 
 pub(crate) mod audit;
 pub(crate) mod etcd;
+mod roles;
 pub(crate) mod space;
 pub(crate) mod writer;
 
@@ -92,6 +93,7 @@ impl Operator {
         let _only = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
         let build = Build::loaded("of-the-test".to_owned());
         let mut objects = deploy::objects(gate, Some(&build)).unwrap();
+        roles::limit_if_asked(&self.cluster, &mut objects);
         change(&mut objects);
         self.cluster.apply(&objects);
         self.cluster.await_rollout(NAMESPACE, DEPLOYMENT);

@@ -320,8 +320,15 @@ impl Drop for Space {
             eprintln!("{}", self.operator.says());
         }
         // Room for others. Its Etcds have finalizers, which the operator takes off.
-        let delete = ["delete", "namespace", self.name, "--wait=false"];
-        let _ = self.cluster().try_kubectl(&delete);
+        let what: &[&str] = if super::roles::are_asked_for() {
+            // Its Role would go with the namespace.
+            &[KIND, "--all", "--namespace", self.name]
+        } else {
+            &["namespace", self.name]
+        };
+        let _ = self
+            .cluster()
+            .try_kubectl(&[&["delete", "--wait=false"], what].concat());
     }
 }
 

@@ -12,6 +12,8 @@ use crate::common_cluster::eventually;
 const PREFIX: &str = "written/";
 /// Three members write each of them to their disks, and others need the machine too.
 const PAUSE: Duration = Duration::from_millis(20);
+/// They take turns. A write that a change of the leader drops keeps its client waiting, and is no gap of the cluster.
+const CLIENTS: usize = 4;
 
 pub(crate) struct Writer {
     address: Address,
@@ -26,14 +28,28 @@ pub(crate) struct Writer {
 impl Writer {
     /// Begins, and returns when something was acknowledged.
     pub(crate) fn start(address: Address) -> Self {
+        Self::after(BTreeMap::new(), 0, address)
+    }
+
+    /// Goes on at another address, where all that was written so far has to be in the end.
+    pub(crate) fn move_to(mut self, address: Address) -> Self {
+        self.stop.store(true, Ordering::Relaxed);
+        let written = self.thread.take().unwrap().join().unwrap();
+        Self::after(written, self.tried.load(Ordering::Relaxed), address)
+    }
+
+    fn after(mut written: BTreeMap<String, (String, i64)>, tried: usize, address: Address) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let count = Arc::new(AtomicUsize::new(0));
-        let tried = Arc::new(AtomicUsize::new(0));
+        let tried = Arc::new(AtomicUsize::new(tried));
         let gap = Arc::new(Mutex::new(Gap::default()));
         let thread = std::thread::spawn({
             let (address, stop, count) = (address.clone(), Arc::clone(&stop), Arc::clone(&count));
             let (tried, gap) = (Arc::clone(&tried), Arc::clone(&gap));
-            move || etcd::block(write(&address, &stop, (&count, &tried), &gap))
+            move || {
+                written.extend(etcd::block(write(&address, &stop, (&count, &tried), &gap)));
+                written
+            }
         });
         let writer = Self {
             address,
@@ -141,23 +157,36 @@ async fn write(
     (count, tried): (&AtomicUsize, &AtomicUsize),
     gap: &Mutex<Gap>,
 ) -> BTreeMap<String, (String, i64)> {
-    let mut written = BTreeMap::new();
-    let mut channel = address.channel();
-    let mut number: usize = 0;
-    while !stop.load(Ordering::Relaxed) {
-        number += 1;
-        tried.store(number, Ordering::Relaxed);
-        let (key, value) = (key(number), format!("value {number}"));
-        match etcd::put(&channel, &key, &value).await {
-            Ok(revision) => {
-                written.insert(key, (value, revision));
-                count.fetch_add(1, Ordering::Relaxed);
-                gap.lock().unwrap().note();
+    let mut turns = tokio::time::interval(PAUSE);
+    turns.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let turns = tokio::sync::Mutex::new(turns);
+    // Beside other tests nobody measures, and one client that pauses after each answer writes less when others need more.
+    let crowded = std::env::var_os(testbed::CROWDED).is_some();
+    let clients = (0..if crowded { 1 } else { CLIENTS }).map(|_| async {
+        let mut written = Vec::new();
+        let mut channel = address.channel();
+        while !stop.load(Ordering::Relaxed) {
+            turns.lock().await.tick().await;
+            let number = tried.fetch_add(1, Ordering::Relaxed) + 1;
+            let (key, value) = (key(number), format!("value {number}"));
+            match etcd::put(&channel, &key, &value).await {
+                Ok(revision) => {
+                    written.push((key, (value, revision)));
+                    count.fetch_add(1, Ordering::Relaxed);
+                    gap.lock().unwrap().note();
+                }
+                // Whether it was written is not known. Another member may answer.
+                Err(_) => channel = address.channel(),
             }
-            // Whether it was written is not known. Another member may answer.
-            Err(_) => channel = address.channel(),
+            if crowded {
+                turns.lock().await.reset();
+            }
         }
-        tokio::time::sleep(PAUSE).await;
-    }
-    written
+        written
+    });
+    futures_util::future::join_all(clients)
+        .await
+        .into_iter()
+        .flatten()
+        .collect()
 }

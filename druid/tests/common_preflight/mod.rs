@@ -3,9 +3,6 @@
 #![allow(dead_code, reason = "each test file uses its part")]
 #![allow(clippy::unwrap_used, reason = "a test that cannot start fails")]
 
-#[path = "../common_etcd/mod.rs"]
-mod common_etcd;
-
 use std::fs::File;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -35,7 +32,9 @@ pub(crate) fn keeps(report: &serde_json::Value, fields: &str) {
 pub(crate) enum Release {
     V3_4_34,
     V3_5_27,
+    V3_5_34,
     V3_6_15,
+    V3_7_2,
 }
 
 pub(crate) struct Cluster {
@@ -50,7 +49,7 @@ pub(crate) struct Node {
     pub(crate) client_url: String,
     pub(crate) peer_url: String,
     pub(crate) data: PathBuf,
-    extra: Vec<String>,
+    pub(crate) extra: Vec<String>,
     log: PathBuf,
     child: Option<Child>,
 }
@@ -60,7 +59,9 @@ impl Release {
         match self {
             Self::V3_4_34 => etcd34::etcd_bin_path().unwrap().into(),
             Self::V3_5_27 => etcd35::etcd_bin_path().unwrap().into(),
-            Self::V3_6_15 => common_etcd::etcd_of("v3_6"),
+            Self::V3_5_34 => testbed::etcd::path("3.5.34").unwrap(),
+            Self::V3_6_15 => testbed::etcd::path("3.6.15").unwrap(),
+            Self::V3_7_2 => testbed::etcd::path("3.7.2").unwrap(),
         }
     }
 }

@@ -175,11 +175,19 @@ pub(crate) fn sidecar_text() -> String {
 
 /// Those that etcd has whichever release it is.
 pub(crate) fn etcd() -> Exported {
-    let [old, new] = [Release::V3_4_34, Release::V3_5_27].map(|release| {
+    let all = [
+        Release::V3_4_34,
+        Release::V3_5_27,
+        Release::V3_6_15,
+        Release::V3_7_2,
+    ]
+    .map(|release| {
         let cluster = Cluster::start(&[release]);
         let answer = http_get(&cluster.nodes[0].client_url, "/metrics").unwrap();
         let (_, body) = answer.split_once("\r\n\r\n").unwrap();
         Exported::read(body)
     });
-    old.common(&new)
+    all.into_iter()
+        .reduce(|one, other| one.common(&other))
+        .unwrap()
 }

@@ -36,7 +36,7 @@ impl Shell {
         shell
     }
 
-    fn run(&self, commands: &str, code: i32) {
+    pub(crate) fn run(&self, commands: &str, code: i32) {
         let path = std::env::var("PATH").unwrap_or_default();
         let output = Command::new("bash")
             .args(["-euo", "pipefail", "-c", commands])

@@ -22,6 +22,7 @@ mod faults;
 mod gate;
 mod life;
 mod maintenance;
+mod moving;
 mod recovery;
 mod scaling;
 mod tasks;

@@ -15,17 +15,16 @@ use crate::common_operator::space::{Space, enabled};
 use crate::common_operator::writer::Writer;
 use crate::common_operator::{NEW, OLD, Operator, eventually};
 
-/// All names that a member goes by.
+/// All names that a member goes by, also in the Etcds that a cluster moves to.
 fn names(namespace: &str) -> Vec<String> {
-    let mut names = vec![
-        "localhost".to_owned(),
-        "127.0.0.1".to_owned(),
-        "main-local".to_owned(),
-    ];
-    for service in ["main-client", "*.main-peer"] {
-        names.push(service.to_owned());
-        for domain in ["", ".svc", ".svc.cluster.local"] {
-            names.push(format!("{service}.{namespace}{domain}"));
+    let mut names = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
+    for etcd in ["main", "next", "trial"] {
+        names.push(format!("{etcd}-local"));
+        for service in [format!("{etcd}-client"), format!("*.{etcd}-peer")] {
+            for domain in ["", ".svc", ".svc.cluster.local"] {
+                names.push(format!("{service}.{namespace}{domain}"));
+            }
+            names.push(service);
         }
     }
     names

@@ -219,9 +219,11 @@ pub fn rendered(spec: &Spec, facts: &Facts<'_>) -> Objects {
         insert(&mut objects, &runtime.service_account);
         insert(&mut objects, &runtime.role);
         insert(&mut objects, &runtime.role_binding);
-        insert(&mut objects, &runtime.disruption_budget);
-        insert(&mut objects, &runtime.client_service);
-        insert(&mut objects, &runtime.peer_service);
+        if let Some(services) = &runtime.services {
+            insert(&mut objects, &services.disruption_budget);
+            insert(&mut objects, &services.client_service);
+            insert(&mut objects, &services.peer_service);
+        }
         for lease in runtime.member_leases.iter().chain(&runtime.snapshot_leases) {
             insert(&mut objects, lease);
         }

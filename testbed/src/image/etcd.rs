@@ -11,14 +11,16 @@ use xtask::fetch;
 
 use super::archive::architecture;
 
-/// The releases of etcd that there is an image of.
+/// The releases of etcd that the feature gate chooses between.
 pub const RELEASES: [&str; 2] = ["3.4.34", "3.5.27"];
+/// All that an image can be made of.
+pub const ALL_RELEASES: [&str; 5] = ["3.4.34", "3.5.27", "3.5.34", "3.6.15", "3.7.2"];
 
 /// Where etcd publishes its releases.
 const PUBLISHED: &str = "https://github.com/etcd-io/etcd/releases/download";
 
 /// The SHA-256 of the program `etcd` in each archive: release, kind of machine, digest.
-const PROGRAMS: [(&str, &str, &str); 4] = [
+const PROGRAMS: [(&str, &str, &str); 10] = [
     (
         "3.4.34",
         "amd64",
@@ -39,13 +41,43 @@ const PROGRAMS: [(&str, &str, &str); 4] = [
         "arm64",
         "546bdab12894efd01ad14e7d605f30c8d73b05df9c4efb76ab244f3b8730beaf",
     ),
+    (
+        "3.5.34",
+        "amd64",
+        "235b5c632c16933ea7daa8bea36f0b19639a6ba22751cf073e48b10a5cf74839",
+    ),
+    (
+        "3.5.34",
+        "arm64",
+        "a5873c70479adfaa274382118e1103f8f381604ac685761cc2769e0248ed0545",
+    ),
+    (
+        "3.6.15",
+        "amd64",
+        "75fb09e834e9f14aaf2d06bfefdb94c5a31c1e2418a26612973f66e318da46c5",
+    ),
+    (
+        "3.6.15",
+        "arm64",
+        "117cc09981c0f1eb378e7520be6969756c2d6a762f376944e53f7bc9800c0c59",
+    ),
+    (
+        "3.7.2",
+        "amd64",
+        "7a0c00e4ee33bea9bdec0c8abd771ef4e1685deb134a17cf58c11985d2fe51ca",
+    ),
+    (
+        "3.7.2",
+        "arm64",
+        "17122293e6713e3d8b14b33964af8f6eae0a83af03e87487f34731ee0e28112d",
+    ),
 ];
 
 /// Why there is no etcd.
 #[derive(Debug, Error)]
 pub enum EtcdError {
     /// There is no such release.
-    #[error("there is no image of etcd {release}; there are {}", RELEASES.join(", "))]
+    #[error("there is no image of etcd {release}; there are {}", ALL_RELEASES.join(", "))]
     Release {
         /// Which was asked for.
         release: String,
@@ -106,7 +138,7 @@ struct Program {
 impl Program {
     fn of(release: &str) -> Result<Self, EtcdError> {
         let release = release.to_owned();
-        if !RELEASES.contains(&release.as_str()) {
+        if !ALL_RELEASES.contains(&release.as_str()) {
             return Err(EtcdError::Release { release });
         }
         let known = PROGRAMS
@@ -141,17 +173,12 @@ impl Program {
 /// There is none, or it is another program.
 pub fn of_tests(release: &str) -> Result<PathBuf, EtcdError> {
     let program = Program::of(release)?;
-    let path = if release == "3.4.34" {
-        etcd34::etcd_bin_path().map_err(|why| why.to_string())
-    } else {
-        etcd35::etcd_bin_path().map_err(|why| why.to_string())
-    };
-    let path = path.map_err(|why| EtcdError::Machine {
+    let path = xtask::etcd::path(release).map_err(|why| EtcdError::Machine {
         release: release.to_owned(),
-        why,
+        why: why.to_string(),
     })?;
-    program.check(path, path)?;
-    Ok(path.to_owned())
+    program.check(&path, &path)?;
+    Ok(path)
 }
 
 /// Takes the program out of the release's archive, which is in a directory, or is fetched into it.

@@ -14,6 +14,11 @@ pub struct Upgrade {
     /// one. Without it, as the gate says; if nobody names that either, it keeps the one that it runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub enabled: Option<bool>,
+    /// The series of etcd to run, such as `"3.6"`: the latest release of it in the operator's image vector, reached
+    /// one series at a time, up or down. It goes before `enabled` and before what the operator says.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("pattern" = r"^3\.[0-9]{1,2}$"))]
+    pub version: Option<String>,
     /// Touch no further member.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub paused: Option<bool>,

@@ -387,3 +387,13 @@ proptest! {
         prop_assert_eq!(pieced, whole);
     }
 }
+
+#[test]
+fn a_database_of_a_series_that_is_not_known_is_refused() {
+    let mut base = base();
+    base.get_mut(&b"meta"[..])
+        .unwrap()
+        .insert(b"storageVersion".to_vec(), b"3.8.0".to_vec());
+    let why = replay(&base, plan(), &[]).unwrap_err().to_string();
+    assert!(why.starts_with("the backup is of etcd 3.8"), "{why}");
+}

@@ -1,11 +1,10 @@
-//! Whether a database and a write-ahead log belong together, and which release may start with them.
+//! Whether a database and a write-ahead log belong together.
 
 use thiserror::Error;
 
 use super::facts::Database;
 use super::wal_read::{Pending, Tail};
 use crate::etcd::Revision;
-use crate::etcd::version::Minor;
 
 /// Why a member with this database and this log would not start, or would start and not work.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -55,39 +54,6 @@ pub fn newest_revision(
     Ok((newest.unwrap_or(database.revision), pending))
 }
 
-/// Why a release must not be started with a database.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum TooNew {
-    /// Its layout.
-    #[error("the database is laid out for etcd {written}; start {written}, not {started}")]
-    Layout {
-        /// Its storage version.
-        written: Minor,
-        /// What is to be started.
-        started: Minor,
-    },
-    /// Its cluster.
-    #[error("the database is of a cluster of version {written}; start {written}, not {started}")]
-    Cluster {
-        /// Its cluster version.
-        written: Minor,
-        /// What is to be started.
-        started: Minor,
-    },
-}
-
-/// Whether a series may start with a database. Not every release refuses where this does, but none
-/// is meant to go back.
-pub fn may_start(database: &Database, started: Minor) -> Result<(), TooNew> {
-    if let Some(written) = database.storage_version.filter(|it| *it > started) {
-        return Err(TooNew::Layout { written, started });
-    }
-    if let Some(written) = database.cluster_version.filter(|it| *it > started) {
-        return Err(TooNew::Cluster { written, started });
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -131,25 +97,5 @@ mod tests {
         }
         let (newest, pending) = newest_revision(&applied(3), &log, true).unwrap();
         assert_eq!((newest.get(), pending.entries), (53, 4));
-    }
-
-    #[test]
-    fn no_release_starts_with_what_a_later_one_wrote() {
-        let [old, new] = [Minor::new(3, 5), Minor::new(3, 6)];
-        let mut database = applied(1);
-        assert_eq!(may_start(&database, old), Ok(()));
-        database.cluster_version = Some(new);
-        let said = may_start(&database, old).unwrap_err().to_string();
-        assert_eq!(
-            said,
-            "the database is of a cluster of version 3.6; start 3.6, not 3.5"
-        );
-        database.storage_version = Some(new);
-        let said = may_start(&database, old).unwrap_err().to_string();
-        assert_eq!(
-            said,
-            "the database is laid out for etcd 3.6; start 3.6, not 3.5"
-        );
-        assert_eq!(may_start(&database, new), Ok(()));
     }
 }

@@ -1,5 +1,5 @@
 //! The data directory of an etcd member: what a restore writes into it, and what is true of one
-//! that is found. Names, frames, checksums and fields are as etcd 3.4 to 3.6 have them.
+//! that is found. Names, frames, checksums and fields are as etcd 3.4 to 3.7 have them.
 //!
 //! ```text
 //! <data-dir>/member/snap/db                                      the database (bbolt)
@@ -9,12 +9,13 @@
 //!
 //! Reading order: [`identity`] (who is restored), [`members`], [`wal`] and [`snap_file`] (what is
 //! written), [`wal_read`] and [`facts`] (what is found), [`check`] (do log and database fit?), [`alone`] (a member
-//! without the others), [`rebuild`] (one with a damaged log).
+//! without the others), [`rebuild`] (one with a damaged log), [`member_files`] (what 3.6 would find).
 
 pub mod alone;
 pub mod check;
 pub mod facts;
 pub mod identity;
+pub mod member_files;
 pub mod members;
 mod proto;
 pub mod rebuild;

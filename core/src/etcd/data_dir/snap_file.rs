@@ -8,6 +8,8 @@ use super::identity::{Identity, InitialCluster};
 use super::members;
 use super::proto::Message;
 use super::wal::conf_state;
+use crate::etcd::member::MemberId;
+use crate::etcd::member_files::ConfState;
 use crate::etcd::mvcc::wire::{Fields, WireError};
 
 /// The file name: term and index.
@@ -63,8 +65,24 @@ pub enum SnapDamage {
     },
 }
 
+/// What is in a file.
+#[derive(Debug, Default)]
+pub struct Snap<'a> {
+    /// Where in raft's log it stands.
+    pub position: Position,
+    /// Raft's members there.
+    pub raft: ConfState,
+    /// The tree of the v2 store, as JSON.
+    pub v2_store: &'a [u8],
+}
+
 /// Where in raft's log a file stands, if it is whole.
 pub fn decode(file: &[u8]) -> Result<Position, SnapDamage> {
+    read(file).map(|it| it.position)
+}
+
+/// What is in a file, if it is whole.
+pub fn read(file: &[u8]) -> Result<Snap<'_>, SnapDamage> {
     let malformed = |_| SnapDamage::Malformed;
     let (says, data) = outer(file).map_err(malformed)?;
     if data.is_empty() {
@@ -74,9 +92,11 @@ pub fn decode(file: &[u8]) -> Result<Position, SnapDamage> {
     if says != u64::from(has) || says == 0 {
         return Err(SnapDamage::Checksum { says, has });
     }
-    let (has_state, position) = inner(data).map_err(malformed)?;
+    let snap = inner(data).map_err(malformed)?;
     // Without the state every release refuses it.
-    has_state.then_some(position).ok_or(SnapDamage::Malformed)
+    (!snap.v2_store.is_empty())
+        .then_some(snap)
+        .ok_or(SnapDamage::Malformed)
 }
 
 /// The checksum and what it is of.
@@ -93,19 +113,19 @@ fn outer(file: &[u8]) -> Result<(u64, &[u8]), WireError> {
     Ok((crc, data))
 }
 
-/// Whether there are members, and where in raft's log.
-fn inner(data: &[u8]) -> Result<(bool, Position), WireError> {
-    let (mut has_state, mut position) = (false, Position::default());
+fn inner(data: &[u8]) -> Result<Snap<'_>, WireError> {
+    let mut snap = Snap::default();
     let mut fields = Fields::of(data);
     while let Some(field) = fields.next()? {
         match field.number {
-            1 => has_state = !field.bytes()?.is_empty(),
+            1 => snap.v2_store = field.bytes()?,
             2 => {
                 let mut fields = Fields::of(field.bytes()?);
                 while let Some(field) = fields.next()? {
                     match field.number {
-                        2 => position.index = field.unsigned()?,
-                        3 => position.term = field.unsigned()?,
+                        1 => snap.raft = raft_members(field.bytes()?)?,
+                        2 => snap.position.index = field.unsigned()?,
+                        3 => snap.position.term = field.unsigned()?,
                         _ => {}
                     }
                 }
@@ -113,7 +133,18 @@ fn inner(data: &[u8]) -> Result<(bool, Position), WireError> {
             _ => {}
         }
     }
-    Ok((has_state, position))
+    Ok(snap)
+}
+
+fn raft_members(message: &[u8]) -> Result<ConfState, WireError> {
+    let mut members = Vec::new();
+    let mut fields = Fields::of(message);
+    while let Some(field) = fields.next()? {
+        if let (1 | 2, Ok(id)) = (field.number, field.unsigned()) {
+            members.push((MemberId(id), field.number == 1));
+        }
+    }
+    Ok(ConfState::of(members))
 }
 
 /// The position in the name of a `.snap` file; `None` if it is no such name.

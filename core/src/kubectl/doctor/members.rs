@@ -117,14 +117,26 @@ impl Member {
 impl Sources<'_> {
     fn member(&self, ordinal: i64) -> Member {
         let etcd = self.etcd.metadata.name.as_deref().unwrap_or_default();
-        let pod_name = format!("{etcd}-{ordinal}");
+        let addresses = self
+            .etcd
+            .spec
+            .externally_managed_member_addresses
+            .iter()
+            .flatten();
+        let address = (0..)
+            .zip(addresses)
+            .find_map(|(at, it)| (at == ordinal).then_some(it));
+        let pod_name = format!("{etcd}-{}", address.unwrap_or(&ordinal.to_string()));
         let prefix = self.etcd.spec.member_name_prefix.as_deref();
         let name = match prefix.filter(|it| !it.is_empty()) {
             Some(prefix) => format!("{prefix}-{pod_name}"),
             None => pod_name.clone(),
         };
         let name = MemberName(name);
-        let pod = self.pod(&pod_name);
+        let pod = match address {
+            Some(_) => Err("somebody else runs it".to_owned()),
+            None => self.pod(&pod_name),
+        };
         let known = self.status.members.iter().flatten();
         let known = known.into_iter().find(|it| it.name == name.0);
         let answer = self.live.and_then(|it| it.members.get(&name));

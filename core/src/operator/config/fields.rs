@@ -28,7 +28,7 @@ const fn without(path: &'static str, what: &'static str) -> Field {
 }
 
 /// All of them, in the order of their paths. A test compares them with what is read.
-pub const FIELDS: [Field; 45] = [
+pub const FIELDS: [Field; 46] = [
     without(
         "clientConnection.acceptContentTypes",
         "Has no effect: the operator and the API server talk JSON.",
@@ -111,6 +111,10 @@ pub const FIELDS: [Field; 45] = [
         "controllers.etcd.etcdStatusSyncPeriod",
         "15s",
         "Has no effect: an Etcd is looked at when something is heard of it, or time changes what is told.",
+    ),
+    without(
+        "controllers.etcd.etcdVersion",
+        "The series of etcd, such as `\"3.6\"`, for Etcds that name none and do not say `upgrade.enabled: false`. Without it, the feature gate decides.",
     ),
     field(
         "controllers.etcd.maxConcurrentUpgrades",

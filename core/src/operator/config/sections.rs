@@ -178,6 +178,7 @@ fn etcd(controllers: &mut Section, notes: &mut Notes) -> EtcdController {
         without_token: etcd.flag("disableEtcdServiceAccountAutomount", notes),
         thresholds,
         max_upgrades: upgrades.unwrap_or(5),
+        etcd_version: etcd.series("etcdVersion", notes),
         snapshot_before_hibernation: etcd.flag("snapshotBeforeHibernation", notes),
     };
     etcd.duration("etcdStatusSyncPeriod", seconds(15), notes);

@@ -63,6 +63,7 @@ fn without_a_word_everything_is_as_etcd_druid_has_it() {
                 not_ready: seconds(300),
             },
             max_upgrades: 5,
+            etcd_version: None,
             snapshot_before_hibernation: false,
         },
         compaction: None,
@@ -109,7 +110,7 @@ fn everything() -> Value {
                 "concurrentSyncs": 7, "enableEtcdSpecAutoReconcile": true,
                 "disableEtcdServiceAccountAutomount": true, "etcdStatusSyncPeriod": "1m30s",
                 "etcdMember": {"notReadyThreshold": "6m", "unknownThreshold": "2m"},
-                "maxConcurrentUpgrades": 0, "snapshotBeforeHibernation": true,
+                "maxConcurrentUpgrades": 0, "etcdVersion": "3.6", "snapshotBeforeHibernation": true,
             },
             "compaction": {
                 "enabled": true, "concurrentSyncs": 4, "eventsThreshold": 15,
@@ -158,6 +159,7 @@ fn everything_that_is_said_is_followed() {
             not_ready: seconds(360),
         },
         max_upgrades: 0,
+        etcd_version: Some(Minor::new(3, 6)),
         snapshot_before_hibernation: true,
     };
     assert_eq!(config.etcd, expected);

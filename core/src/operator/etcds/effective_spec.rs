@@ -38,18 +38,6 @@ pub fn effective_spec(etcd: &Etcd, approved: bool) -> Result<EffectiveSpec, Prob
         || observed == etcd.metadata.generation
         || status.is_some_and(|it| it.observed_spec.is_some() && it.observed_spec == written(&etcd.spec).ok());
     let newest = Spec::parse(etcd);
-    if let Ok(spec) = &newest
-        && let Some(problem) = &spec.unsupported
-    {
-        return Ok(EffectiveSpec {
-            etcd: etcd.clone(),
-            spec: spec.clone(),
-            applies: false,
-            newest: true,
-            fewer: None,
-            problems: vec![problem.clone()],
-        });
-    }
     let problems = match &newest {
         Ok(spec) => spec.pods.as_ref().err().cloned(),
         Err(problems) => Some(problems.clone()),
@@ -87,7 +75,9 @@ impl EffectiveSpec {
         let replicas = self.spec.replicas;
         let known = before(&self.etcd);
         let members = known.as_ref().map_or(in_set, |(_, it)| it.replicas);
-        if replicas == 0 || replicas >= members {
+        // Members that share their cluster leave it before they sleep: the others would lose their quorum.
+        let sleeps = replicas == 0 && self.spec.source.kept.is_empty();
+        if sleeps || replicas >= members || !self.spec.has_pods() {
             return self;
         }
         let (etcd, spec) = known.unwrap_or_else(|| {
@@ -262,15 +252,6 @@ mod tests {
                 "{replicas} {in_set}"
             );
         }
-    }
-
-    #[test]
-    fn what_is_not_done_yet_is_followed_by_nobody() {
-        let mut etcd = etcd("8Gi", 1);
-        etcd.spec.externally_managed_member_addresses = Some(vec!["10.0.0.1".to_owned()]);
-        let found = effective_spec(&etcd, true).unwrap();
-        assert!(!found.applies && found.spec.suspended);
-        assert_eq!(found.problems, [Problem::ExternalMembers]);
     }
 
     #[test]

@@ -9,11 +9,14 @@ mod claims;
 mod connection;
 mod effective_spec;
 mod hibernation;
+pub mod join;
 mod pace;
 mod processes;
+mod releases;
 mod revisions;
 pub mod scale_in;
 mod snapshot;
+mod target;
 mod template_hash;
 mod upgrade_slots;
 
@@ -23,9 +26,8 @@ pub use effective_spec::{EffectiveSpec, effective_spec, is_reconcile_requested, 
 pub use hibernation::registered_members;
 pub use pace::{Pace, Writing};
 pub use processes::{Process, changed_by_hand, endpoint, incarnation, process, ready, stranded};
-pub use revisions::{
-    MemberTemplate, OwnImage, Releases, RevisionHistory, UnknownRelease, release_of,
-};
+pub use releases::{BASE, NEXT, NoImage, OwnImage, Releases, UnknownRelease, release_of};
+pub use revisions::{MemberTemplate, RevisionHistory};
 pub use snapshot::{SNAPSHOT_KEPT, snapshot_task, snapshot_work, task_name};
 pub use template_hash::template_hash;
 pub use upgrade_slots::{UpgradeProgress, UpgradeSlots, moves};

@@ -158,6 +158,13 @@ fn next(facts: &Facts<'_>, listed: &[Listed]) -> Step {
     if leads(facts, member.id)
         && let Some(to) = facts.stay.first()
     {
+        // Only the leader itself can be asked for it.
+        if facts.seen.etcd.answers().all(|(_, it)| it.id != member.id) {
+            return Step::Wait(Obstacle::MembersUnknown(format!(
+                "{} leads, and the operator does not reach it",
+                member.name
+            )));
+        }
         let (from, to) = (member.name.clone(), to.clone());
         return Step::MoveLeader { from, to };
     }

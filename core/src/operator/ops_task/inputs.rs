@@ -7,7 +7,7 @@ use super::task::{Kind, Operation, Stage, Task};
 use super::trouble::Trouble;
 use crate::api::conditions::{self, find};
 use crate::api::{Condition, Etcd, EtcdStatus, UpgradeStatus};
-use crate::operator::render::{Problem, unsupported};
+use crate::operator::render::{Problem, Source};
 
 /// The volume of the StatefulSet that has the CA of the sidecars' certificates.
 pub const CA_VOLUME: &str = "backup-restore-ca";
@@ -42,8 +42,8 @@ pub struct Cluster {
     name: String,
     life: Life,
     replicas: i64,
-    /// Why it is left as it is, if it is.
-    unsupported: Option<Box<Problem>>,
+    /// Whether its cluster has members of another Etcd.
+    shared: bool,
     /// Whether it has backups.
     pub store: bool,
     /// What the condition says if it is not `True`.
@@ -73,6 +73,8 @@ pub struct Sidecar {
     pub port: u16,
     /// If they speak TLS: under which keys of a Secret their CA may be, the first one first.
     pub ca_keys: Option<Vec<String>>,
+    /// Where they are, if somebody else runs them.
+    pub addresses: Vec<String>,
 }
 
 /// Another task of the same Etcd.
@@ -120,7 +122,7 @@ impl Cluster {
         Self {
             life,
             replicas: object.spec.replicas.0,
-            unsupported: unsupported(object).map(Box::new),
+            shared: !Source::of(object).is_empty(),
             store: backup.store.is_some(),
             not_ready: not_ready(conditions.unwrap_or_default()),
             port: number.map(drop).ok_or(port),
@@ -128,6 +130,11 @@ impl Cluster {
             sidecar: Sidecar {
                 namespace: metadata.namespace.clone().unwrap_or_default(),
                 etcd: name.clone(),
+                addresses: object
+                    .spec
+                    .externally_managed_member_addresses
+                    .clone()
+                    .unwrap_or_default(),
                 port: number.unwrap_or(PORT),
                 ca_keys: backup
                     .tls
@@ -151,7 +158,10 @@ fn rolling(upgrade: &UpgradeStatus) -> bool {
 /// Whether members are leaving for good.
 fn leaving(status: &EtcdStatus) -> bool {
     let scaling = find(status, conditions::Kind::ScaleOperationComplete);
-    scaling.is_some_and(|it| it.status == "False" && it.reason == "ScalingIn")
+    scaling.is_some_and(|it| {
+        it.status == "False"
+            && ["ScalingIn", "BootstrapMembersRemoval"].contains(&it.reason.as_str())
+    })
 }
 
 fn not_ready(conditions: &[Condition]) -> Option<(String, String)> {
@@ -204,12 +214,12 @@ impl EtcdSeen {
             Kind::SnapshotCompaction => (true, false),
             Kind::Maintenance(_) | Kind::Recovery(_) => (false, false),
         };
-        // Members elsewhere may have a quorum, or no sidecar that can be asked.
         let recovers = matches!(operation.kind, Kind::Recovery(_));
-        if let Some(problem) = &cluster.unsupported
-            && (recovers || **problem == Problem::ExternalMembers)
-        {
-            return Err(Trouble::Spec(Problem::clone(problem)));
+        if !store && !cluster.sidecar.addresses.is_empty() {
+            return Err(Trouble::Spec(Problem::ExternalMembers));
+        }
+        if recovers && cluster.shared {
+            return Err(Trouble::Spec(Problem::ExistingCluster));
         }
         if recovers && cluster.replicas == 1 {
             return Err(Trouble::OneMember(name));

@@ -56,7 +56,7 @@ pub enum Trouble {
     /// The cluster cannot be recovered.
     #[error(transparent)]
     Recovery(#[from] Obstacle),
-    /// The Etcd is left as it is.
+    /// It is not for such an Etcd.
     #[error("{0}; {remedy}", remedy = .0.remedy())]
     Spec(Problem),
     /// It needs no recovery.

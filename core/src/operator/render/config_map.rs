@@ -45,13 +45,15 @@ pub fn checksum(config_map: &ConfigMap) -> String {
 /// The file.
 fn file(spec: &Spec, release: Release) -> String {
     let config = &spec.config;
-    let scheme = |tls: bool| if tls { "https" } else { "http" };
     let client = scheme(config.client_ca.is_some());
     let peer = scheme(config.peer_ca.is_some());
     let ports = spec.ports;
     let mut keys: BTreeMap<String, Yaml> = BTreeMap::new();
     let mut set = |key: &str, value: Yaml| keys.insert(key.to_owned(), value);
-    set("advertise-client-urls", client_urls(spec, client));
+    set(
+        "advertise-client-urls",
+        Yaml::Mapping(by_member(client_urls(spec))),
+    );
     set(
         "auto-compaction-mode",
         config.auto_compaction_mode.clone().into(),
@@ -60,15 +62,12 @@ fn file(spec: &Spec, release: Release) -> String {
         "auto-compaction-retention",
         config.auto_compaction_retention.clone().into(),
     );
-    match release {
-        // 3.4 does not know the key.
-        Release::Base => {}
-        Release::Next => {
-            set(
-                "backend-bbolt-freelist-type",
-                config.freelist_type.clone().into(),
-            );
-        }
+    // 3.4 does not know the key.
+    if release != Release::Base {
+        set(
+            "backend-bbolt-freelist-type",
+            config.freelist_type.clone().into(),
+        );
     }
     if let Some(key) = &config.client_ca {
         set(
@@ -78,13 +77,19 @@ fn file(spec: &Spec, release: Release) -> String {
     }
     set("data-dir", DATA_DIR.into());
     set("enable-grpc-gateway", Yaml::Bool(config.grpc_gateway));
-    let urls = peer_urls(spec, peer);
+    let urls = peer_urls(spec);
     set("initial-cluster", initial_cluster(spec, &urls).into());
     set(
         "initial-advertise-peer-urls",
         Yaml::Mapping(by_member(urls)),
     );
-    set("initial-cluster-state", "new".into());
+    // It keeps sidecars from beginning a cluster, or restoring one, while the source does not answer.
+    let state = if spec.source.is_empty() {
+        "new"
+    } else {
+        "existing"
+    };
+    set("initial-cluster-state", state.into());
     set("initial-cluster-token", "etcd-cluster".into());
     set(
         "listen-client-urls",
@@ -136,12 +141,19 @@ fn host(spec: &Spec, ordinal: u16) -> String {
     format!("{pod}.{peers}.{}.svc", identity.namespace)
 }
 
-fn client_urls(spec: &Spec, scheme: &str) -> Yaml {
-    let (more, port) = (&spec.config.client_urls, spec.ports.client);
-    Yaml::Mapping(by_member(urls(spec, scheme, port, more)))
+fn scheme(tls: bool) -> &'static str {
+    if tls { "https" } else { "http" }
 }
 
-fn peer_urls(spec: &Spec, scheme: &str) -> Vec<(String, Vec<String>)> {
+/// Each member, with where clients reach it.
+pub fn client_urls(spec: &Spec) -> Vec<(String, Vec<String>)> {
+    let scheme = scheme(spec.config.client_ca.is_some());
+    urls(spec, scheme, spec.ports.client, &spec.config.client_urls)
+}
+
+/// Each member, with where its peers reach it.
+pub fn peer_urls(spec: &Spec) -> Vec<(String, Vec<String>)> {
+    let scheme = scheme(spec.config.peer_ca.is_some());
     urls(spec, scheme, spec.ports.peer, &spec.config.peer_urls)
 }
 
@@ -153,6 +165,12 @@ fn urls(
     more: &BTreeMap<String, AdvertisedUrls>,
 ) -> Vec<(String, Vec<String>)> {
     let all = (0..spec.replicas).map(|at| {
+        if let Some(address) = spec.addresses.get(usize::from(at)) {
+            return (
+                spec.member(at),
+                vec![format!("{scheme}://{address}:{port}")],
+            );
+        }
         let (member, own) = (
             spec.member(at),
             format!("{scheme}://{}:{port}", host(spec, at)),
@@ -164,12 +182,11 @@ fn urls(
 }
 
 fn initial_cluster(spec: &Spec, urls: &[(String, Vec<String>)]) -> String {
-    let entries = urls
-        .iter()
-        .flat_map(|(member, urls)| urls.iter().map(move |url| format!("{member}={url}")));
-    let mut all: Vec<String> = Vec::with_capacity(spec.replicas.into());
-    all.extend(entries);
-    all.join(",")
+    let own = urls.iter().map(|(member, urls)| (member, urls));
+    let all = own.chain(spec.source.members().map(|it| (&it.name, &it.peer_urls)));
+    let entries =
+        all.flat_map(|(member, urls)| urls.iter().map(move |url| format!("{member}={url}")));
+    entries.collect::<Vec<_>>().join(",")
 }
 
 fn by_member(urls: Vec<(String, Vec<String>)>) -> BTreeMap<String, Yaml> {

@@ -9,7 +9,7 @@ use super::spec::Spec;
 
 /// How a StatefulSet brings a change of its template to the pods: it does not. The operator picks
 /// the pod that may go. (etcd-druid: `RollingUpdate`, which knows nothing of quorum.)
-pub(super) const UPDATE_STRATEGY: &str = "OnDelete";
+pub(crate) const UPDATE_STRATEGY: &str = "OnDelete";
 
 /// When a member counts as ready. (etcd-druid: first asked after 15 s, then every 5 s; that is up to
 /// 20 s of each restart, a minute of each roll.)

@@ -7,15 +7,18 @@ use std::path::{Component, Path};
 use k8s_openapi::api::core::v1::Secret;
 
 use crate::duration::GoDuration;
+use crate::etcd::version::Version;
 use crate::operator::render::problem::Problem;
 
-/// Which of the two releases of etcd that the operator knows.
+/// Which of the releases of etcd that the operator knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Release {
     /// That of today (feature gate `UpgradeEtcdVersion` off).
     Base,
     /// The next one (gate on).
     Next,
+    /// One that the image vector names beyond these, from 3.5 on.
+    Later(Version),
 }
 
 /// The images of one release.

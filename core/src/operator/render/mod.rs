@@ -15,6 +15,7 @@ mod config_map;
 mod copy_job;
 mod difference;
 mod disruption_budget;
+mod elsewhere;
 mod etcd_container;
 mod facts;
 mod go_yaml;
@@ -34,7 +35,6 @@ mod sidecar;
 mod spec;
 mod stateful_set;
 mod store;
-mod unsupported;
 
 #[cfg(test)]
 mod tests;
@@ -45,17 +45,18 @@ pub mod stored;
 pub use access::{role, role_binding, role_rules, service_account};
 pub use additions::Additions;
 pub use compaction_job::compaction_job;
-pub use config_map::{checksum, config_map};
+pub use config_map::{checksum, client_urls, config_map, peer_urls};
 pub use copy_job::{
     Bucket, COPY_JOB, CopySpec, Wait, accepts_loss, copy_accepts_loss, copy_job, copy_job_name,
 };
 pub use difference::{Difference, compare};
 pub use disruption_budget::disruption_budget;
+pub use elsewhere::Source;
 pub use facts::{BUCKETS, Facts, HostPaths, Images, Release, Settings};
 pub use healing::{applicable, before_apply};
 pub use lease::{member_leases, snapshot_leases};
 pub use meta::owner_labels;
-pub use objects::{Objects, Runtime, objects};
+pub use objects::{Objects, Runtime, Services, objects};
 pub use ownership::{Foreign, is_its_own};
 pub use problem::{Notice, Problem, ProblemReport, Problems};
 pub use secrets::{
@@ -70,4 +71,3 @@ pub use spec::{
 };
 pub use stateful_set::stateful_set;
 pub use store::{Cloud, Provider, Store};
-pub use unsupported::unsupported;

@@ -40,6 +40,13 @@ pub struct Runtime {
     pub member_leases: Vec<Lease>,
     /// Two if there are backups.
     pub snapshot_leases: Vec<Lease>,
+    /// `None` if somebody else runs the members.
+    pub services: Option<Services>,
+}
+
+/// What selects the pods.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Services {
     /// What evictions leave.
     pub disruption_budget: PodDisruptionBudget,
     /// For clients.
@@ -56,9 +63,11 @@ pub fn objects(spec: &Spec, facts: &Facts<'_>) -> Objects {
         role_binding: role_binding(spec),
         member_leases: member_leases(spec),
         snapshot_leases: snapshot_leases(spec),
-        disruption_budget: disruption_budget(spec),
-        client_service: client_service(spec),
-        peer_service: peer_service(spec),
+        services: spec.has_pods().then(|| Services {
+            disruption_budget: disruption_budget(spec),
+            client_service: client_service(spec),
+            peer_service: peer_service(spec),
+        }),
     };
     Objects {
         runtime: spec.runtime_components.then(runtime),

@@ -6,7 +6,6 @@ use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Written;
 
 use super::additions::{self, Additions};
-use super::advertised;
 use super::problem::{Notice, Problem, Problems};
 use super::reader::Reader;
 use super::spec::{
@@ -14,7 +13,7 @@ use super::spec::{
     Ports, Sidecar, Spec, Tls, UpgradeWish, User, Volume,
 };
 use super::store::{self, Store};
-use super::unsupported::unsupported;
+use super::{advertised, elsewhere};
 use crate::api::{self, names};
 use crate::quantity::Quantity;
 
@@ -41,13 +40,12 @@ impl Spec {
             Quantity::binary(8 << 30),
         );
         let most = i64::from(api::MOST_MEMBERS);
-        let unsupported = unsupported(etcd);
         let mut spec = Self {
             replicas: reader.number("spec.replicas", Some(wanted.replicas), 0, most, 0),
-            runtime_components: !annotated(etcd, names::DISABLE_RUNTIME_COMPONENTS)
-                && unsupported != Some(Problem::ExternalMembers),
-            suspended: annotated(etcd, names::SUSPEND_RECONCILE) || unsupported.is_some(),
-            unsupported,
+            runtime_components: !annotated(etcd, names::DISABLE_RUNTIME_COMPONENTS),
+            suspended: annotated(etcd, names::SUSPEND_RECONCILE),
+            source: elsewhere::source(etcd, &mut reader),
+            addresses: elsewhere::addresses(etcd, &mut reader),
             unhealthy_eviction: annotated(etcd, names::ALLOW_UNHEALTHY_EVICTION),
             deletes_volumes: deletes_volumes(wanted),
             member_prefix: filled(wanted.member_name_prefix.as_ref()),
@@ -75,10 +73,7 @@ impl Spec {
     /// Everything for which an Etcd, or its pods, are not made what it asks for.
     pub fn problems(etcd: &api::Etcd) -> Vec<Problem> {
         match Self::parse(etcd) {
-            Ok(spec) => {
-                let pods = spec.pods.err().into_iter().flat_map(|it| it.0);
-                spec.unsupported.into_iter().chain(pods).collect()
-            }
+            Ok(spec) => spec.pods.err().map(|it| it.0).unwrap_or_default(),
             Err(problems) => problems.0,
         }
     }
@@ -213,6 +208,8 @@ fn client_service(wanted: &api::EtcdSpec, reader: &mut Reader) -> ClientService 
 fn upgrade(wanted: &api::Upgrade) -> UpgradeWish {
     UpgradeWish {
         enabled: wanted.enabled,
+        // The API server takes nothing else.
+        version: wanted.version.as_ref().and_then(|it| it.parse().ok()),
         paused: wanted.paused.unwrap_or(false),
         hold_last: wanted.hold_last.unwrap_or(false),
     }

@@ -5,6 +5,8 @@ use std::fmt;
 use serde::Serialize;
 use thiserror::Error;
 
+use crate::etcd::version::Minor;
+
 /// Something in an object that the API server admits and that cannot work.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Error)]
 pub enum Problem {
@@ -140,17 +142,22 @@ pub enum Problem {
         /// What it is.
         found: String,
     },
-    /// Members that somebody else runs, which is not done yet. Nothing of such an Etcd is changed.
+    /// Something that takes pods of our own.
     #[error(
-        "druid does not look after members that somebody else runs yet, and changes nothing of this Etcd"
+        "members that somebody else runs are neither maintained, recovered nor joined to another cluster"
     )]
     ExternalMembers,
-    /// Members of another cluster that were joined, or are to be, which is not done yet. Nothing of such an
-    /// Etcd is changed.
+    /// Addresses that members cannot be named by.
     #[error(
-        "druid does not join members to a running cluster yet, and changes nothing of this Etcd"
+        "spec.externallyManagedMemberAddresses is empty, or has what is neither an IPv4 address nor a host name"
     )]
+    Addresses,
+    /// A recovery of half a cluster.
+    #[error("its cluster has members elsewhere, which may have a quorum")]
     ExistingCluster,
+    /// The cluster to join is no longer named.
+    #[error("spec.etcd.bootstrapWithExistingCluster was removed before all members had joined")]
+    JoinUnfinished,
     /// A Secret that is referred to is not there.
     #[error("Secret `{name}`, which {field} names, is not there")]
     SecretMissing {
@@ -190,6 +197,12 @@ pub enum Problem {
         /// What is asked for.
         wanted: String,
     },
+    /// A series of etcd that the operator has no image of.
+    #[error("etcd {series} is asked for, and the operator's image vector has no release of it")]
+    NoImage {
+        /// Which.
+        series: Minor,
+    },
     /// A volume that does not grow.
     #[error("PersistentVolumeClaim {claim} does not grow to {wanted}: {why}")]
     VolumeStays {
@@ -224,11 +237,14 @@ impl Problem {
             Self::Url { .. } => "Url",
             Self::ExternalMembers => "ExternalMembers",
             Self::ExistingCluster => "ExistingCluster",
+            Self::Addresses => "Addresses",
+            Self::JoinUnfinished => "JoinUnfinished",
             Self::SecretMissing { .. } => "SecretMissing",
             Self::HostPath { .. } => "HostPath",
             Self::FewerThanMembers { .. } => "FewerThanMembers",
             Self::VolumeSmaller { .. } => "VolumeSmaller",
             Self::VolumeStays { .. } => "VolumeStays",
+            Self::NoImage { .. } => "NoImage",
         }
     }
 
@@ -252,10 +268,13 @@ impl Problem {
             | Self::Url { field, .. }
             | Self::SecretMissing { field, .. }
             | Self::HostPath { field, .. } => field,
-            Self::ExternalMembers => "spec.externallyManagedMemberAddresses",
-            Self::ExistingCluster => "spec.etcd.bootstrapWithExistingCluster",
+            Self::ExternalMembers | Self::Addresses => "spec.externallyManagedMemberAddresses",
+            Self::ExistingCluster | Self::JoinUnfinished => {
+                "spec.etcd.bootstrapWithExistingCluster"
+            }
             Self::FewerThanMembers { .. } => "spec.replicas",
             Self::VolumeSmaller { .. } | Self::VolumeStays { .. } => "spec.storageCapacity",
+            Self::NoImage { .. } => "spec.upgrade.version",
         }
     }
 
@@ -300,17 +319,10 @@ impl Problem {
             Self::Url { field, .. } => {
                 format!("write URLs such as https://10.0.0.1:2380 in {field}, without a path")
             }
-            Self::ExternalMembers => {
-                "leave it to etcd-druid v0.39, or create an Etcd without \
-                 spec.externallyManagedMemberAddresses from a backup"
-                    .to_owned()
-            }
-            Self::ExistingCluster => {
-                "let etcd-druid v0.39 finish it: remove spec.etcd.bootstrapWithExistingCluster there, \
-                 and wait until status.bootstrapWithExistingCluster is gone; or create an Etcd without \
-                 the field from a backup"
-                    .to_owned()
-            }
+            Self::ExternalMembers => "leave that to whoever runs them".to_owned(),
+            Self::Addresses => "write one for each member, in lower case".to_owned(),
+            Self::ExistingCluster => "start a majority of all members; or stop these, and recover the Etcd that was joined".to_owned(),
+            Self::JoinUnfinished => "wait until they have; if none of them has a pod yet, delete the Etcd".to_owned(),
             Self::SecretMissing { field, name } => {
                 format!("create Secret `{name}`, or set {field} to one that is there")
             }
@@ -324,6 +336,7 @@ impl Problem {
                  all of them; then lower it"
             ),
             Self::VolumeSmaller { has, .. } => format!("set spec.storageCapacity to {has}"),
+Self::NoImage { series } => format!("add an image named etcd-wrapper-{series}.PATCH to it"),
             Self::VolumeStays { .. } => {
                 "set spec.storageCapacity to what the volumes have, or let their StorageClass grow \
                  volumes (allowVolumeExpansion)"

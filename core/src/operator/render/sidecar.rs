@@ -86,7 +86,14 @@ pub(super) fn image(pods: &Pods, images: &Images) -> String {
 /// What it is told beside flags. Where no URL of a member has to lead to its pod, that is how pods are called.
 pub(super) fn own_environment(spec: &Spec, pods: &Pods) -> Vec<EnvVar> {
     let mut environment = environment(pods.store.as_ref());
-    if spec.config.peer_urls.values().any(|it| it.alone) {
+    if !spec.addresses.is_empty() {
+        let name = EnvVar {
+            name: "POD_NAME".to_owned(),
+            value: Some(format!("{}-$(POD_IP)", spec.identity.name)),
+            ..EnvVar::default()
+        };
+        environment.splice(..1, [field("POD_IP", "status.podIP"), name]);
+    } else if spec.config.peer_urls.values().any(|it| it.alone) {
         let identity = &spec.identity;
         let service = format!("{}.{}.svc", identity.peer_service(), identity.namespace);
         environment.push(EnvVar {
@@ -100,7 +107,16 @@ pub(super) fn own_environment(spec: &Spec, pods: &Pods) -> Vec<EnvVar> {
 
 /// Which pod it is, and how to get to the store.
 pub(super) fn environment(store: Option<&Store>) -> Vec<EnvVar> {
-    let field = |name: &str, path: &str| EnvVar {
+    let mut environment = vec![
+        field("POD_NAME", "metadata.name"),
+        field("POD_NAMESPACE", "metadata.namespace"),
+    ];
+    environment.extend(store.into_iter().flat_map(|it| variables(it, Role::Target)));
+    environment
+}
+
+fn field(name: &str, path: &str) -> EnvVar {
+    EnvVar {
         name: name.to_owned(),
         value_from: Some(EnvVarSource {
             field_ref: Some(ObjectFieldSelector {
@@ -110,13 +126,7 @@ pub(super) fn environment(store: Option<&Store>) -> Vec<EnvVar> {
             ..EnvVarSource::default()
         }),
         ..EnvVar::default()
-    };
-    let mut environment = vec![
-        field("POD_NAME", "metadata.name"),
-        field("POD_NAMESPACE", "metadata.namespace"),
-    ];
-    environment.extend(store.into_iter().flat_map(|it| variables(it, Role::Target)));
-    environment
+    }
 }
 
 /// A command line in the making.
@@ -247,8 +257,10 @@ fn connections(spec: &Spec, pods: &Pods, all: &mut Arguments) {
     let port = spec.ports.client;
     let url = |host: String| format!("{scheme}://{host}:{port}");
     all.flag("endpoints", url(identity.local_host()));
-    if spec.runtime_components {
-        all.flag("service-endpoints", url(identity.client_service()));
+    if spec.has_pods() {
+        let mut endpoints = vec![url(identity.client_service())];
+        endpoints.extend_from_slice(&spec.source.client_endpoints);
+        all.flag("service-endpoints", endpoints.join(","));
     }
     if pods.backup_tls.is_some() {
         all.flag("server-cert", "/var/etcdbr/ssl/server/tls.crt");

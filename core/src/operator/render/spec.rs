@@ -8,9 +8,11 @@ use k8s_openapi::api::core::v1::{
 };
 
 use super::additions::Additions;
-use super::problem::{Notice, Problem, Problems};
+use super::elsewhere::Source;
+use super::problem::{Notice, Problems};
 use super::store::Store;
 use crate::duration::GoDuration;
+use crate::etcd::version::Minor;
 use crate::quantity::Quantity;
 
 /// What an Etcd asks for.
@@ -26,10 +28,12 @@ pub struct Spec {
     pub replicas: u16,
     /// Whether anything but the `ConfigMap` and a StatefulSet without replicas is wanted.
     pub runtime_components: bool,
-    /// Whether the spec is to be left alone: somebody says so, or it is [`Spec::unsupported`].
+    /// Whether the spec is to be left alone.
     pub suspended: bool,
-    /// What it asks for that etcd-druid does and druid does not yet.
-    pub unsupported: Option<Problem>,
+    /// The cluster that it joins, or has joined.
+    pub source: Source,
+    /// Where its members are, if somebody else runs them.
+    pub addresses: Vec<String>,
     /// Whether pods that are not ready may be evicted whatever the budget says.
     pub unhealthy_eviction: bool,
     /// Whether the volumes of members that leave for good are deleted.
@@ -140,6 +144,8 @@ pub struct ClientService {
 pub struct UpgradeWish {
     /// Whether it is to be on the next release; without it, the feature gate says so.
     pub enabled: Option<bool>,
+    /// The series that it is to run.
+    pub version: Option<Minor>,
     /// Touch no further member.
     pub paused: bool,
     /// Leave the last member on the old release.
@@ -307,7 +313,15 @@ pub struct Compaction {
 impl Spec {
     /// The name of a pod.
     pub fn pod(&self, ordinal: u16) -> String {
-        format!("{}-{ordinal}", self.identity.name)
+        match self.addresses.get(usize::from(ordinal)) {
+            Some(address) => format!("{}-{address}", self.identity.name),
+            None => format!("{}-{ordinal}", self.identity.name),
+        }
+    }
+
+    /// Whether its StatefulSet runs the members. If not, that is a template for whoever does.
+    pub fn has_pods(&self) -> bool {
+        self.runtime_components && self.addresses.is_empty()
     }
 
     /// The name of the member in a pod.
@@ -326,11 +340,7 @@ impl Spec {
 
     /// How many members are to run: none while it is hibernated.
     pub fn running(&self) -> u16 {
-        if self.runtime_components {
-            self.replicas
-        } else {
-            0
-        }
+        if self.has_pods() { self.replicas } else { 0 }
     }
 
     /// Whether an upgrade begins with a snapshot.
@@ -381,7 +391,7 @@ impl Identity {
     }
 
     /// By what name the containers of a pod call each other.
-    pub(super) fn local_host(&self) -> String {
+    pub fn local_host(&self) -> String {
         format!("{}-local", self.name)
     }
 }

@@ -37,7 +37,7 @@ pub(super) const HOMES: [&str; 2] = ["etcd-home", "backup-restore-home"];
 pub fn stateful_set(spec: &Spec, facts: &Facts<'_>) -> Result<StatefulSet, Problems> {
     let pods = spec.pods.as_ref().map_err(Clone::clone)?;
     let identity = &spec.identity;
-    let service = spec.runtime_components.then(|| identity.peer_service());
+    let service = spec.has_pods().then(|| identity.peer_service());
     Ok(StatefulSet {
         metadata: meta::of_etcd(identity, identity.name.clone(), COMPONENT),
         spec: Some(StatefulSetSpec {

@@ -593,20 +593,76 @@ fn a_store_without_credentials_is_left_to_the_identity_of_the_workload() {
 }
 
 #[test]
-fn an_etcd_with_members_elsewhere_is_read_and_left_alone() {
-    let addresses = (
-        "/spec/externallyManagedMemberAddresses",
-        json!(["10.0.0.1"]),
+fn members_that_somebody_else_runs_get_leases_a_configuration_and_a_template() {
+    const FIELD: &str = "/spec/externallyManagedMemberAddresses";
+    let spec = spec(&[
+        (FIELD, json!(["10.0.0.1", "b"])),
+        ("/spec/replicas", json!(2)),
+        ("/metadata/name", json!("e")),
+    ]);
+    let objects = render(&spec, &HostPaths::default(), objects);
+    let runtime = objects.runtime.unwrap();
+    assert_eq!(runtime.services, None);
+    assert_eq!(
+        json!(runtime.member_leases)[0]["metadata"]["name"],
+        "e-10.0.0.1"
     );
-    let outside = spec(&[addresses]);
-    assert_eq!(outside.unsupported, Some(Problem::ExternalMembers));
-    assert!(outside.suspended && !outside.runtime_components);
-    let cluster = json!({ "clientEndpoints": ["http://a:1"], "members": [] });
-    let shared = spec(&[("/spec/etcd/bootstrapWithExistingCluster", cluster)]);
-    assert_eq!(shared.unsupported, Some(Problem::ExistingCluster));
-    assert!(shared.suspended && shared.runtime_components);
-    let plain = spec(&[]);
-    assert!(plain.unsupported.is_none() && !plain.suspended);
+    assert_eq!(json!(runtime.role)["rules"][0]["resourceNames"][1], "e-b");
+    let file = &objects.config_map.data.unwrap()["etcd.conf.yaml"];
+    assert!(
+        file.contains("initial-cluster: e-10.0.0.1=http://10.0.0.1:2380,e-b=http://b:2380\n"),
+        "{file}"
+    );
+    let set = &json!(objects.stateful_set.unwrap())["spec"];
+    assert_eq!(
+        (&set["replicas"], &set["serviceName"]),
+        (&json!(0), &Value::Null)
+    );
+    let sidecar = &set["template"]["spec"]["containers"][1];
+    assert_eq!(sidecar["env"][0]["name"], "POD_IP");
+    assert_eq!(
+        sidecar["env"][1],
+        json!({ "name": "POD_NAME", "value": "e-$(POD_IP)" })
+    );
+    assert!(!sidecar["args"].to_string().contains("service-endpoints"));
+    for wrong in [json!([]), json!(["fd00::1"])] {
+        assert_eq!(
+            Spec::problems(&with(&[(FIELD, wrong)])),
+            [Problem::Addresses]
+        );
+    }
+}
+
+#[test]
+fn members_of_a_cluster_that_is_joined_are_in_the_configuration_until_they_have_left() {
+    let members = json!([{ "name": "a-0", "peerUrls": ["http://a:2"] }]);
+    let asked = (
+        "/spec/etcd/bootstrapWithExistingCluster",
+        json!({ "clientEndpoints": ["http://a:1"], "members": members }),
+    );
+    let joined = (
+        "/status/bootstrapWithExistingCluster",
+        json!({ "joinedAt": "2026-01-01T00:00:00Z", "members": members }),
+    );
+    for (change, is_asked) in [(asked.clone(), true), (joined, false)] {
+        let objects = render(&spec(&[change]), &HostPaths::default(), objects);
+        let file = &objects.config_map.data.unwrap()["etcd.conf.yaml"];
+        assert!(
+            file.contains(":2380,a-0=http://a:2\ninitial-cluster-state: existing"),
+            "{file}"
+        );
+        assert_eq!(
+            json!(objects.stateful_set.unwrap())
+                .to_string()
+                .contains("-client:2379,http://a:1"),
+            is_asked
+        );
+    }
+    let both = [
+        asked,
+        ("/spec/externallyManagedMemberAddresses", json!(["b"])),
+    ];
+    assert_eq!(Spec::problems(&with(&both)), [Problem::ExternalMembers]);
 }
 
 #[test]

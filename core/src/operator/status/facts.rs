@@ -5,7 +5,7 @@ use std::fmt;
 
 use jiff::{SignedDuration, Timestamp};
 
-use crate::api::EtcdStatus;
+use crate::api::{EtcdStatus, JoinedMember};
 use crate::backup::snapshotter::Schedule;
 use crate::etcd::cluster::ClusterState;
 use crate::etcd::member::MemberName;
@@ -16,6 +16,8 @@ use crate::operator::etcds::scale_in::Obstacle;
 pub struct ScaleIn {
     /// How many are asked for.
     pub members: u16,
+    /// Whether members of the cluster that was joined are among those that leave.
+    pub of_source: bool,
     /// Why none leaves now, if that is so.
     pub waits: Option<Obstacle>,
 }
@@ -23,7 +25,12 @@ pub struct ScaleIn {
 impl ScaleIn {
     /// Why there are not yet as many as are asked for, as a word.
     pub fn reason(&self) -> &'static str {
-        self.waits.as_ref().map_or("ScalingIn", Obstacle::code)
+        let leaving = if self.of_source {
+            "BootstrapMembersRemoval"
+        } else {
+            "ScalingIn"
+        };
+        self.waits.as_ref().map_or(leaving, Obstacle::code)
     }
 }
 
@@ -31,6 +38,7 @@ impl fmt::Display for ScaleIn {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let members = self.members;
         match &self.waits {
+            None if self.of_source => write!(f, "Members of the cluster that was joined leave"),
             None => write!(f, "Members leave until there are {members}"),
             Some(why) => write!(
                 f,
@@ -56,6 +64,12 @@ pub struct Facts {
     pub scale_in: Option<ScaleIn>,
     /// `spec.memberNamePrefix`.
     pub member_prefix: Option<String>,
+    /// Where its members are, if somebody else runs them.
+    pub addresses: Vec<String>,
+    /// The members of the cluster that it joins, as the spec lists them.
+    pub source: Vec<JoinedMember>,
+    /// What keeps members from joining that cluster.
+    pub held: Option<String>,
     /// Whether anything but the `ConfigMap` and a StatefulSet without replicas is wanted. If not,
     /// the status stays as it is.
     pub runtime_components: bool,
@@ -231,7 +245,12 @@ impl Facts {
     /// The members that there are to be, with the names of their pods.
     pub(super) fn expected(&self) -> impl Iterator<Item = (MemberName, String)> {
         (0..self.replicas).map(|ordinal| {
-            let pod = format!("{}-{ordinal}", self.name);
+            let address = self.addresses.get(usize::from(ordinal)).cloned();
+            let pod = format!(
+                "{}-{}",
+                self.name,
+                address.unwrap_or_else(|| ordinal.to_string())
+            );
             let member = match &self.member_prefix {
                 Some(prefix) => format!("{prefix}-{pod}"),
                 None => pod.clone(),

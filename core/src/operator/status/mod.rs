@@ -31,6 +31,7 @@ mod backup;
 mod cluster_id;
 mod facts;
 mod identity;
+mod joining;
 mod members;
 pub mod metrics;
 pub mod operation;
@@ -88,12 +89,16 @@ pub fn status(facts: &Facts, now: Timestamp) -> StatusUpdate {
     let ready = |it: &Finding| it.kind == Kind::AllMembersReady && it.status == Truth::True.word();
     let all_ready = found.iter().any(ready);
     put(&mut status, &BY_STATUS, found, now);
-    if facts.replicas > 0
+    joining::note(facts, all_ready, &mut status, now);
+    if (facts.replicas > 0 || !facts.source.is_empty())
         && let Some(scaled) = scaling::complete(facts, all_ready)
     {
         put(&mut status, &[scaled.kind], vec![scaled], now);
     }
     pods::count(facts, &mut status);
+    if !facts.addresses.is_empty() {
+        status.ready = Some(all_ready);
+    }
     status.selector = Some(format!("{MANAGED_BY}={MANAGER},{PART_OF}={}", facts.name));
     StatusUpdate {
         status,

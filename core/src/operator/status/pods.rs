@@ -19,7 +19,10 @@ pub(super) fn all_updated(facts: &Facts) -> Finding {
             let message = not_found(facts);
             found(Truth::Unknown, "StatefulSetNotFound", &message)
         }
-        Lookup::Found(set) if observed(set) && updated(facts, set) == facts.replicas => {
+        Lookup::Found(set)
+            if observed(set)
+                && (updated(facts, set) == facts.replicas || !facts.addresses.is_empty()) =>
+        {
             let message = "All members reflect latest desired spec";
             found(Truth::True, "AllMembersUpdated", message)
         }

@@ -23,11 +23,8 @@ pub(super) fn complete(facts: &Facts, all_ready: bool) -> Option<Finding> {
     let adds = set.wanted > 0 && facts.replicas > set.wanted;
     let before = find(&facts.previous, kind).filter(|it| it.status == Truth::False.word());
     let was = |reason: &str| before.is_some_and(|it| it.reason == reason);
-    // Of members of another cluster, which only etcd-druid removes.
-    if was("BootstrapMembersRemoval") {
-        return None;
-    }
-    if adds || before.is_some() && !was("ScalingIn") && !all_ready {
+    let have_left = was("ScalingIn") || was("BootstrapMembersRemoval") || facts.replicas == 0;
+    if adds || before.is_some() && !have_left && !all_ready {
         let message = format!("The cluster is to have {} members", facts.replicas);
         Some(Finding::new(kind, Truth::False, "ScalingOut", message))
     } else if before.is_some() {

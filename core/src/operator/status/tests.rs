@@ -43,6 +43,9 @@ fn facts() -> Facts {
         scale_in: None,
         member_prefix: None,
         runtime_components: true,
+        addresses: Vec::new(),
+        source: Vec::new(),
+        held: None,
         backup: None,
         leases: (0..3)
             .map(|it| (MemberName(format!("e-{it}")), lease(it)))
@@ -429,6 +432,7 @@ fn scaling_is_over_when_the_new_members_are_ready() {
     let obstacle = Obstacle::Task("t".to_owned());
     facts.scale_in = Some(ScaleIn {
         members: 1,
+        of_source: false,
         waits: Some(obstacle),
     });
     let (status, waits) = told(&facts);
@@ -443,15 +447,19 @@ fn scaling_is_over_when_the_new_members_are_ready() {
     facts.previous = status;
     facts.scale_in = None;
     facts.leases.clear();
-    let (mut status, left) = told(&facts);
+    let (status, left) = told(&facts);
     assert_eq!(left, done);
-    // What etcd-druid has begun with another cluster, it has to end.
-    for condition in status.conditions.iter_mut().flatten() {
-        condition.status = "False".to_owned();
-        condition.reason = "BootstrapMembersRemoval".to_owned();
-    }
+    // So do those of a cluster that was joined.
     facts.previous = status;
-    assert_eq!(told(&facts).1, said("False", "BootstrapMembersRemoval"));
+    facts.scale_in = Some(ScaleIn {
+        members: 1,
+        of_source: true,
+        waits: None,
+    });
+    let (status, leaving) = told(&facts);
+    assert_eq!(leaving, said("False", "BootstrapMembersRemoval"));
+    (facts.previous, facts.scale_in) = (status, None);
+    assert_eq!(told(&facts).1, done);
 }
 
 #[test]

@@ -247,6 +247,8 @@ impl World {
             cluster: Cluster::NotYet,
             others: Others::NotYet,
             several: self.size > 1,
+            origin: Origin::New,
+            stranger: None,
             mode: Mode::Full,
             accept_empty_store: false,
         };

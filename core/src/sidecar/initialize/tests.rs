@@ -31,6 +31,8 @@ fn facts() -> Facts {
         cluster: Cluster::Silent,
         others: Others::NeverRan,
         several: false,
+        origin: Origin::New,
+        stranger: None,
         mode: Mode::Full,
         accept_empty_store: false,
     }

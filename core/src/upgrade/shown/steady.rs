@@ -91,6 +91,11 @@ pub(super) fn refusal(refusal: &Refusal) -> String {
         | Refusal::DowngradeInProgress { .. }
         | Refusal::ConfigKeyUnsupported { .. }
         | Refusal::ClusterVersionUnexpected { .. }
+        | Refusal::ZombieMember { .. }
+        | Refusal::PromotionLost { .. }
+        | Refusal::LearnerFlagLost { .. }
+        | Refusal::RaftMembersDiffer { .. }
+        | Refusal::V2Data { .. }
         | Refusal::SidecarCannotVerify => refusal.to_string(),
     }
 }

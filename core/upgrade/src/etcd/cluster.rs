@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::etcd::member::{MemberId, MemberName};
+use crate::etcd::member_files::MemberFiles;
 use crate::etcd::member_template::MemberTemplate;
 use crate::etcd::version::{Minor, Version};
 
@@ -219,6 +220,9 @@ pub struct PreflightReads {
     /// Whether the leading sidecar can read a snapshot again; asked only if an upgrade takes one.
     #[serde(default)]
     pub verifier: Option<Answered<Verifier>>,
+    /// What the data directories say, of the members whose directories were to be read.
+    #[serde(default)]
+    pub files: BTreeMap<MemberName, Answered<MemberFiles>>,
 }
 
 /// Whether a sidecar can read a snapshot again.

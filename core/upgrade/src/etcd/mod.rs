@@ -3,5 +3,6 @@
 pub mod cluster;
 pub mod hashkv;
 pub mod member;
+pub mod member_files;
 pub mod member_template;
 pub mod version;

@@ -1,8 +1,8 @@
 //! Which keys a configuration file may have. etcd never reads its file strictly: what it does not
 //! know, or no longer knows, it ignores without a word. So these tables do the reading.
 //!
-//! Source: `etcd --help` and the field names in the binaries of 3.4.34, 3.5.27 and 3.6.15. Flags
-//! that a file cannot set (TLS, which is nested there, and a few others) are not in here.
+//! Source: `etcd --help` and the field names in the binaries of 3.4.34, 3.5.27, 3.6.15 and 3.7.2. Flags
+//! that a file cannot set (TLS, which is nested there, and a few others) are in [`super::flags`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use crate::upgrade::refusal::Refusal;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Config(pub BTreeMap<String, String>);
 
-/// In every series.
+/// In 3.4 and later. 3.7 has dropped some of each table: see [`keys`].
 const ALWAYS: &[&str] = &[
     "advertise-client-urls",
     "auth-token",
@@ -108,7 +108,7 @@ const ONLY_3_4: &[&str] = &[
     COMPATIBLE,
 ];
 
-/// In 3.5 and 3.6.
+/// In 3.5 and later.
 const SINCE_3_5: &[&str] = &[
     FREELIST_3_5,
     "client-transport-security.allowed-cn",
@@ -141,7 +141,7 @@ const SINCE_3_5: &[&str] = &[
     "v2-deprecation",
 ];
 
-/// In 3.6 alone.
+/// In 3.6 and later.
 const SINCE_3_6: &[&str] = &[
     "bootstrap-defrag-threshold-megabytes",
     "compact-hash-check-time",
@@ -167,7 +167,7 @@ const SINCE_3_6: &[&str] = &[
 ];
 
 /// Lets a 3.4 member run in a cluster that has agreed on 3.5.
-const COMPATIBLE: &str = "next-cluster-version-compatible";
+pub(super) const COMPATIBLE: &str = "next-cluster-version-compatible";
 /// How 3.4 spells the type of the freelist.
 const FREELIST_3_4: &str = "experimental-backend-bbolt-freelist-type";
 /// How 3.5 and later spell it.
@@ -176,16 +176,57 @@ const FREELIST_3_5: &str = "backend-bbolt-freelist-type";
 const V3_4: Minor = Minor::new(3, 4);
 const V3_5: Minor = Minor::new(3, 5);
 const V3_6: Minor = Minor::new(3, 6);
+const V3_7: Minor = Minor::new(3, 7);
+
+/// The feature gates of 3.6, each with the key that it takes the place of.
+const GATES_3_6: &[(&str, &str)] = &[
+    ("AllAlpha", ""),
+    ("AllBeta", ""),
+    (
+        "CompactHashCheck",
+        "experimental-compact-hash-check-enabled",
+    ),
+    ("InitialCorruptCheck", "experimental-initial-corrupt-check"),
+    ("LeaseCheckpoint", "experimental-enable-lease-checkpoint"),
+    (
+        "LeaseCheckpointPersist",
+        "experimental-enable-lease-checkpoint-persist",
+    ),
+    ("SetMemberLocalAddr", ""),
+    (
+        "StopGRPCServiceOnDefrag",
+        "experimental-stop-grpc-service-on-defrag",
+    ),
+    (
+        "TxnModeWriteWithSharedBuffer",
+        "experimental-txn-mode-write-with-shared-buffer",
+    ),
+];
+const GATES_SINCE_3_7: &[&str] = &["FastLeaseKeepAlive", "PriorityRequest"];
+
+/// The feature gates that a series knows.
+pub fn gates(series: Minor) -> BTreeSet<&'static str> {
+    let first = GATES_3_6
+        .iter()
+        .map(|(gate, _)| gate)
+        .filter(|_| series >= V3_6);
+    let later = GATES_SINCE_3_7.iter().filter(|_| series >= V3_7);
+    first.chain(later).copied().collect()
+}
 
 /// The keys that a series reads; `None` if there is no table for it.
 pub fn keys(series: Minor) -> Option<BTreeSet<&'static str>> {
     let parts: &[&[&str]] = match series {
         V3_4 => &[ALWAYS, UNTIL_3_5, ONLY_3_4],
         V3_5 => &[ALWAYS, UNTIL_3_5, SINCE_3_5],
-        V3_6 => &[ALWAYS, SINCE_3_5, SINCE_3_6],
+        V3_6 | V3_7 => &[ALWAYS, SINCE_3_5, SINCE_3_6],
         _ => return None,
     };
-    Some(parts.iter().flat_map(|part| part.iter().copied()).collect())
+    let dropped = |key: &str| {
+        key.starts_with("experimental-") || ["discovery", "discovery-proxy"].contains(&key)
+    };
+    let all = parts.iter().flat_map(|part| part.iter().copied());
+    Some(all.filter(|key| series < V3_7 || !dropped(key)).collect())
 }
 
 /// What a configuration file does on the way from one release to another.
@@ -226,7 +267,7 @@ pub fn judge(config: &Config, from: Version, to: Version) -> Findings {
             )),
         }
     }
-    found.refusals.extend(capnslog(config, to));
+    found.refusals.extend(values(config, to));
     found.refusals.extend(compatible(config, from, to));
     found.warnings.extend(freelist(config, from, to));
     found.warnings.extend(v2(config, to));
@@ -279,15 +320,49 @@ fn gone(key: &str, to: Version) -> Refusal {
     let remedy = match key {
         FREELIST_3_4 => format!("write `{FREELIST_3_5}` with the same value beside it"),
         FREELIST_3_5 => format!("write `{FREELIST_3_4}` with the same value beside it"),
-        "debug" | "log-package-levels" => "write `log-level` instead".to_owned(),
-        "log-output" => "write `log-outputs` instead".to_owned(),
-        _ => format!("remove `{key}`"),
+        _ => instead(key, to.minor),
     };
     Refusal::ConfigKeyUnsupported {
         key: key.to_owned(),
         why: format!("etcd {} does not know it and ignores it", to.minor),
         remedy,
     }
+}
+
+/// What to do about a key or a flag that a series does not have.
+pub(super) fn instead(key: &str, series: Minor) -> String {
+    let gate = GATES_3_6.iter().find(|(_, of)| *of == key);
+    if let Some((gate, _)) = gate.filter(|_| series >= V3_6) {
+        return format!("set `{gate}` in `feature-gates` instead");
+    }
+    let successor = match key {
+        "debug" | "log-package-levels" => "log-level",
+        "log-output" => "log-outputs",
+        "experimental-snapshot-catch-up-entries" => "snapshot-catchup-entries",
+        _ => key.trim_start_matches("experimental-"),
+    };
+    if keys(series).is_some_and(|it| it.contains(successor)) {
+        format!("write `{successor}` instead")
+    } else {
+        format!("remove `{key}`")
+    }
+}
+
+/// The values that a release does not start with.
+pub(super) fn values(config: &Config, to: Version) -> Vec<Refusal> {
+    let known = gates(to.minor);
+    let set = config.0.get("feature-gates").filter(|_| !known.is_empty());
+    let pairs = set.into_iter().flat_map(|it| it.split(','));
+    let named = pairs.filter_map(|it| Some(it.split_once('=')?.0.trim()));
+    let unknown =
+        named
+            .filter(|it| !known.contains(it))
+            .map(|gate| Refusal::ConfigKeyUnsupported {
+                key: "feature-gates".to_owned(),
+                why: format!("etcd {} does not start with the gate `{gate}`", to.minor),
+                remedy: format!("remove `{gate}` from it"),
+            });
+    unknown.chain(capnslog(config, to)).collect()
 }
 
 fn capnslog(config: &Config, to: Version) -> Option<Refusal> {
@@ -492,7 +567,7 @@ mod tests {
 
     #[test]
     fn a_series_without_a_table_is_unknown() {
-        let found = judge(&with(&[]), NEW, Version::new(3, 7, 0));
+        let found = judge(&with(&[]), NEW, Version::new(3, 8, 0));
         assert_eq!((found.refusals.len(), found.unknowns.len()), (0, 1));
     }
 
@@ -502,5 +577,32 @@ mod tests {
         let all: Vec<_> = tables.concat();
         let distinct: BTreeSet<_> = all.iter().collect();
         assert_eq!(all.len(), distinct.len());
+    }
+
+    #[test]
+    fn what_was_experimental_has_another_name_in_3_7() {
+        let (six, seven) = (Version::new(3, 6, 15), Version::new(3, 7, 2));
+        let remedies = |key: &str, value: &str, from, to| -> Vec<_> {
+            let config = Config([(key.to_owned(), value.to_owned())].into());
+            judge(&config, from, to)
+                .refusals
+                .iter()
+                .map(Refusal::remedy)
+                .collect()
+        };
+        assert_eq!(
+            remedies("experimental-initial-corrupt-check", "true", six, seven),
+            ["set `InitialCorruptCheck` in `feature-gates` instead"]
+        );
+        assert_eq!(
+            remedies("experimental-corrupt-check-time", "1h", six, seven),
+            ["write `corrupt-check-time` instead"]
+        );
+        let gates = "LeaseCheckpoint=true, PriorityRequest=true";
+        assert_eq!(
+            remedies("feature-gates", gates, seven, six),
+            ["remove `PriorityRequest` from it"]
+        );
+        assert!(remedies("feature-gates", gates, seven, seven).is_empty());
     }
 }

@@ -5,7 +5,9 @@
 
 pub mod config_keys;
 mod downgrade_job;
+pub mod flags;
 mod health;
+pub mod member_files;
 mod order;
 pub mod preflight;
 mod record;

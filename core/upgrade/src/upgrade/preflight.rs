@@ -12,6 +12,7 @@ use crate::etcd::cluster::{
 use crate::etcd::member::{MemberId, MemberName};
 use crate::etcd::version::{self, Direction, Minor, Version};
 use crate::upgrade::config_keys::{self, Config};
+use crate::upgrade::member_files;
 use crate::upgrade::refusal::{MAX_QUOTA_PERCENT, Refusal};
 
 /// What is asked.
@@ -74,6 +75,7 @@ pub fn at_sight(ask: &Ask, etcd: &ClusterState) -> Vec<Refusal> {
         terms: (0, 0),
         write: None,
         verifier: None,
+        files: BTreeMap::new(),
     };
     judge(ask, etcd, &nothing).refusals
 }
@@ -101,6 +103,7 @@ pub fn judge(ask: &Ask, etcd: &ClusterState, deep: &PreflightReads) -> Preflight
     downgrade(etcd, deep, &mut found);
     writes(deep, &mut found);
     verifier(direction, deep, &mut found);
+    files(ask, from, etcd, deep, &mut found);
     if let Some(config) = &ask.config {
         let keys = config_keys::judge(config, from, ask.to);
         found.refusals.extend(keys.refusals);
@@ -444,6 +447,31 @@ fn verifier(direction: Direction, deep: &PreflightReads, found: &mut Preflight) 
         Some(Answered::Unknown(why)) => {
             let what = format!("whether the leading sidecar can verify a snapshot: {why}");
             found.unknowns.push(what);
+        }
+    }
+}
+
+/// What stops 3.6 is worth a warning on the way to 3.5.
+fn files(
+    ask: &Ask,
+    from: Version,
+    etcd: &ClusterState,
+    deep: &PreflightReads,
+    found: &mut Preflight,
+) {
+    let refusals = member_files::judge(etcd, &deep.files);
+    if !member_files::matter(from, ask.to) {
+        found
+            .warnings
+            .extend(refusals.iter().map(Refusal::to_string));
+        return;
+    }
+    found.refusals.extend(refusals);
+    for (name, files) in &deep.files {
+        if let Answered::Unknown(why) = files {
+            found
+                .unknowns
+                .push(format!("the data directory of {name}: {why}"));
         }
     }
 }

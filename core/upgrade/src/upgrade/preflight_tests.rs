@@ -1,5 +1,6 @@
 use super::*;
 use crate::etcd::cluster::Alarm;
+use crate::etcd::member_files::{ConfState, MemberFiles};
 
 const OLD: Version = Version::new(3, 4, 34);
 const NEW: Version = Version::new(3, 5, 27);
@@ -69,6 +70,7 @@ fn sized(members: u64, from: Version, to: Version) -> Scene {
             terms: (5, 5),
             write: None,
             verifier: None,
+            files: BTreeMap::new(),
         },
     }
 }
@@ -715,4 +717,77 @@ fn a_sidecar_is_known_by_how_it_asks_back() {
     for odd in [200, 405, 429, 500, 503] {
         assert!(matches!(Verifier::of(odd), Answered::Unknown(_)), "{odd}");
     }
+}
+
+/// A cluster on its way to 3.6, with the files of `m2` as they are after a change.
+fn with_files(change: fn(&mut MemberFiles)) -> Scene {
+    let mut scene = healthy(Version::new(3, 5, 34), Version::new(3, 6, 15));
+    let mut files = MemberFiles {
+        member: MemberId(2),
+        database: voting(3, 3),
+        raft: Some(voting(3, 3)),
+        v2_in_snapshot: false,
+        v2_in_log: false,
+    };
+    change(&mut files);
+    scene.deep.files.insert("m2".into(), Answered::Known(files));
+    scene
+}
+
+fn voting(voters: u64, of: u64) -> ConfState {
+    ConfState::of((1..=of).map(|id| (MemberId(id), id <= voters)))
+}
+
+#[test]
+fn what_3_6_would_find_refuses_the_way_there_and_no_other() {
+    assert_eq!(
+        with_files(|_| {}).judge().verdict(),
+        PreflightVerdict::Allowed
+    );
+    for (mut scene, code, repairs) in [
+        (
+            with_files(|it| it.database = voting(4, 4)),
+            "ZombieMember",
+            0,
+        ),
+        (
+            with_files(|it| it.database = voting(2, 3)),
+            "PromotionLost",
+            0,
+        ),
+        (
+            with_files(|it| it.database = voting(2, 2)),
+            "PromotionLost",
+            0,
+        ),
+        (
+            with_files(|it| it.raft = Some(voting(2, 3))),
+            "LearnerFlagLost",
+            1,
+        ),
+        (
+            with_files(|it| it.raft = Some(voting(4, 4))),
+            "RaftMembersDiffer",
+            0,
+        ),
+        (with_files(|it| it.v2_in_log = true), "V2Data", 1),
+        (with_files(|it| it.v2_in_snapshot = true), "V2Data", 0),
+    ] {
+        assert_eq!(scene.codes(), [code]);
+        assert_eq!(
+            member_files::repairs(&scene.judge().refusals).len(),
+            repairs,
+            "{code}"
+        );
+        scene.silence("m3");
+        assert_eq!(member_files::repairs(&scene.judge().refusals), []);
+        scene.ask.to = OLD;
+        assert_eq!(scene.codes(), ["MemberUnreachable"]);
+    }
+    let mut scene = with_files(|_| {});
+    scene
+        .deep
+        .files
+        .insert("m1".into(), Answered::Unknown("no answer".to_owned()));
+    assert_eq!(scene.judge().verdict(), PreflightVerdict::Unknown);
 }

@@ -138,10 +138,61 @@ pub enum Refusal {
     /// Nobody could verify the snapshot that an upgrade begins with.
     #[error("the sidecar of the leading member is not druid's, and cannot verify a snapshot")]
     SidecarCannotVerify,
+    /// A database has a member that the cluster has not.
+    #[error(
+        "the database of {member} still has the removed member {id}, which etcd 3.6 brings back"
+    )]
+    ZombieMember {
+        /// Whose database.
+        member: MemberName,
+        /// The one that is too many.
+        id: MemberId,
+    },
+    /// A database has a voter as a learner, or not at all.
+    #[error(
+        "the database of {member} does not say that member {id} votes, and etcd 3.6 goes by it"
+    )]
+    PromotionLost {
+        /// Whose database.
+        member: MemberName,
+        /// The voter.
+        id: MemberId,
+    },
+    /// The member list has a learner as a voter.
+    #[error(
+        "{member} is listed as a voter and is a learner to raft: it never votes, and cannot be promoted"
+    )]
+    LearnerFlagLost {
+        /// The learner.
+        member: MemberName,
+        /// Its number.
+        id: MemberId,
+    },
+    /// Raft and the member list differ in another way.
+    #[error("the raft of {member} counts other members than the member list has")]
+    RaftMembersDiffer {
+        /// Whose raft.
+        member: MemberName,
+    },
+    /// Something is left of the v2 API.
+    #[error(
+        "the {} of {member} has data of the v2 API, with which etcd 3.6 does not start",
+        if *in_log { "write-ahead log" } else { "raft snapshot" }
+    )]
+    V2Data {
+        /// Where.
+        member: MemberName,
+        /// Whether there are requests since the last raft snapshot, so that the next one may be clean.
+        in_log: bool,
+    },
 }
 
 /// The part of the quota that a database may use when an upgrade begins, percent.
 pub const MAX_QUOTA_PERCENT: u64 = 80;
+
+/// How a repair is asked for.
+const REPAIR: &str =
+    "`druid preflight --repair`, or the annotation druid.gardener.cloud/repair on an Etcd";
 
 fn missing(absent: &[String]) -> String {
     if absent.is_empty() {
@@ -182,6 +233,11 @@ impl Refusal {
             Self::ConfigKeyUnsupported { .. } => "ConfigKeyUnsupported",
             Self::ClusterVersionUnexpected { .. } => "ClusterVersionUnexpected",
             Self::SidecarCannotVerify => "SidecarCannotVerify",
+            Self::ZombieMember { .. } => "ZombieMember",
+            Self::PromotionLost { .. } => "PromotionLost",
+            Self::LearnerFlagLost { .. } => "LearnerFlagLost",
+            Self::RaftMembersDiffer { .. } => "RaftMembersDiffer",
+            Self::V2Data { .. } => "V2Data",
         }
     }
 
@@ -191,6 +247,11 @@ impl Refusal {
             Self::HashMismatch { .. }
             | Self::AuthEnabled
             | Self::DowngradeInProgress { .. }
+            | Self::ZombieMember { .. }
+            | Self::PromotionLost { .. }
+            | Self::LearnerFlagLost { .. }
+            | Self::RaftMembersDiffer { .. }
+            | Self::V2Data { .. }
             | Self::SidecarCannotVerify => true,
             Self::VersionStepUnsupported(_)
             | Self::VersionSkew { .. }
@@ -208,6 +269,10 @@ impl Refusal {
     }
 
     /// What the user can do about it, as an instruction.
+    #[expect(
+        clippy::too_many_lines,
+        reason = "a table, with one entry for each refusal"
+    )]
     pub fn remedy(&self) -> String {
         match self {
             Self::VersionStepUnsupported(step) => step.remedy(),
@@ -264,6 +329,20 @@ impl Refusal {
                  that is down holds the cluster version back"
                     .to_owned()
             }
+            Self::ZombieMember { .. } | Self::PromotionLost { .. } => {
+                "restart the members one at a time on 3.5.32 or a later 3.5, which mends its database"
+                    .to_owned()
+            }
+            Self::LearnerFlagLost { member, .. } => {
+                format!("remove {member} ({REPAIR}), and let it join with an empty data directory")
+            }
+            Self::RaftMembersDiffer { member } => {
+                format!("replace {member} (remove it, empty its data directory, add it again)")
+            }
+            Self::V2Data { .. } => format!(
+                "save what you need of the v2 keys and users and delete them (`ETCDCTL_API=2 etcdctl`, \
+                 with --enable-v2), then have a raft snapshot saved ({REPAIR})"
+            ),
             Self::SidecarCannotVerify => {
                 "set spec.upgrade.enabled to false and spec.backup.image to the image of druid, which \
                  restarts the members with it on the release that they run, then enable the upgrade \
@@ -285,6 +364,11 @@ impl Refusal {
             | Self::RaftLag { member, .. }
             | Self::QuotaHeadroom { member, .. }
             | Self::DowngradeInProgress { member }
+            | Self::ZombieMember { member, .. }
+            | Self::PromotionLost { member, .. }
+            | Self::LearnerFlagLost { member, .. }
+            | Self::RaftMembersDiffer { member }
+            | Self::V2Data { member, .. }
             | Self::ClusterVersionUnexpected { member, .. } => Some(member),
             Self::VersionStepUnsupported(_)
             | Self::MemberCountMismatch { .. }

@@ -171,6 +171,7 @@ fn of_copy(key: &Key, error: CopyError<io::Error, DrainError<io::Error>>) -> Fai
         CopyError::Write(DrainError::Row(error)) => {
             of_object(ReadError::Damaged(error.to_string()))
         }
+        CopyError::UnknownSeries(_) => Failure::Plan(error.to_string()),
         CopyError::Damage(_)
         | CopyError::NotEtcd
         | CopyError::NotARevision { .. }

@@ -18,7 +18,12 @@ use crate::etcd::tests::common::{Cluster, Node, Release};
 use crate::etcd::{Client, HashKv, Keys};
 
 const D: Duration = Duration::from_secs(10);
-const ALL: [Release; 3] = [Release::V3_4_34, Release::V3_5_27, Release::V3_6_15];
+const ALL: [Release; 4] = [
+    Release::V3_4_34,
+    Release::V3_5_27,
+    Release::V3_6_15,
+    Release::V3_7_2,
+];
 
 fn client(node: &Node) -> Client {
     Client::new(node.client_url.parse().unwrap(), None).unwrap()
@@ -456,6 +461,7 @@ async fn a_database_with_a_damaged_log_gets_a_new_one_and_has_every_write() {
         (Release::V3_5_27, Damage::Sector),
         (Release::V3_5_27, Damage::All),
         (Release::V3_6_15, Damage::Value),
+        (Release::V3_7_2, Damage::Value),
     ] {
         let mut cluster = Cluster::start(&[release]);
         let etcd = client(&cluster.nodes[0]);

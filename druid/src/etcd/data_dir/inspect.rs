@@ -225,7 +225,10 @@ impl DataDir {
         Ok(bytes)
     }
 
-    fn segments(&self, names: &[String]) -> Result<Segments<impl Fn(SegmentName) -> Opened>, Stop> {
+    pub(super) fn segments(
+        &self,
+        names: &[String],
+    ) -> Result<Segments<impl Fn(SegmentName) -> Opened>, Stop> {
         let dir = wal_dir(&self.path);
         let names = names.iter().filter_map(|name| SegmentName::parse(name));
         let segments = Segments::new(names.collect(), move |name: SegmentName| {
@@ -236,7 +239,7 @@ impl DataDir {
         segments.map_err(|damage| self.stop(damage.into()))
     }
 
-    fn stop(&self, error: WalError) -> Stop {
+    pub(super) fn stop(&self, error: WalError) -> Stop {
         match error {
             WalError::Damage(damage) => Stop::Broken(format!("its log: {damage}")),
             WalError::Read { segment, source } => {
@@ -274,7 +277,7 @@ impl DataDir {
 
     /// The position of the `.snap` file that etcd would start from: the newest that is whole, and
     /// recorded and committed in the log. Before all entries if there is none.
-    fn start(&self, snaps: &[String], overview: &Overview) -> Result<Position, Stop> {
+    pub(super) fn start(&self, snaps: &[String], overview: &Overview) -> Result<Position, Stop> {
         let named = snaps
             .iter()
             .filter_map(|name| Some((position_of_name(name)?, name)));
@@ -304,7 +307,7 @@ pub(crate) enum StandingError {
 }
 
 /// A segment and its length.
-type Opened = io::Result<(File, u64)>;
+pub(super) type Opened = io::Result<(File, u64)>;
 
 /// What is broken is an answer too.
 fn looked<T>(answer: Result<T, Stop>) -> Result<Looked<T>, DataDirError> {
@@ -375,7 +378,7 @@ fn members<T>(
 }
 
 /// `None` if it is absent, or empty, which etcd takes for the same.
-fn open_database(path: &Path) -> Result<Option<FileAt>, Stop> {
+pub(super) fn open_database(path: &Path) -> Result<Option<FileAt>, Stop> {
     let file = match FileAt::open(path) {
         Ok(file) => file,
         Err(error) if is_absent(&error) => return Ok(None),
@@ -384,7 +387,7 @@ fn open_database(path: &Path) -> Result<Option<FileAt>, Stop> {
     Ok((druid_core::etcd::bolt::ReadAt::size(&file) > 0).then_some(file))
 }
 
-fn unreadable(path: &Path, error: WalkError<io::Error, RowDamage>) -> Stop {
+pub(super) fn unreadable(path: &Path, error: WalkError<io::Error, RowDamage>) -> Stop {
     match error {
         WalkError::Read(error) => DataDirError::io(path)(error).into(),
         WalkError::Damage(damage) => Stop::Broken(format!("its database: {damage}")),

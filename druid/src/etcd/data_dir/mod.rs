@@ -20,6 +20,7 @@
 pub(crate) mod alone;
 pub(crate) mod build;
 pub(crate) mod inspect;
+mod member_files;
 mod rebuild;
 pub(crate) mod recovered;
 mod swap;

@@ -239,6 +239,18 @@ impl Apis {
         gone_is_fine(deleted.map(drop))
     }
 
+    /// The same for one of a known kind.
+    pub(super) async fn delete<K: Resource<DynamicType = ()>>(
+        &self,
+        object: &K,
+    ) -> Result<(), ApiError> {
+        let kind = ApiResource::erase::<K>(&());
+        let mut any = DynamicObject::new(&object.name_any(), &kind);
+        any.metadata.uid = object.uid();
+        self.delete_child(&object.namespace().unwrap_or_default(), &kind, &any)
+            .await
+    }
+
     /// Deletes a pod if it is as it was seen. False if it is not.
     pub(super) async fn delete_pod(&self, pod: &Pod) -> Result<bool, ApiError> {
         let as_seen = Preconditions {

@@ -51,12 +51,14 @@ pub(super) fn children(objects: &Objects) -> Result<Vec<Child>, serde_json::Erro
         for lease in &runtime.snapshot_leases {
             all.push(child(Component::SnapshotLease, lease)?);
         }
+    }
+    if let Some(services) = objects.runtime.as_ref().and_then(|it| it.services.as_ref()) {
         all.push(child(
             Component::PodDisruptionBudget,
-            &runtime.disruption_budget,
+            &services.disruption_budget,
         )?);
-        all.push(child(Component::ClientService, &runtime.client_service)?);
-        all.push(child(Component::PeerService, &runtime.peer_service)?);
+        all.push(child(Component::ClientService, &services.client_service)?);
+        all.push(child(Component::PeerService, &services.peer_service)?);
     }
     all.push(child(Component::ConfigMap, &objects.config_map)?);
     if let Ok(set) = &objects.stateful_set {

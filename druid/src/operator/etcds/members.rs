@@ -62,6 +62,25 @@ pub(super) async fn certificates(
     Certificates(all)
 }
 
+/// What members elsewhere are reached with: the certificates that the Etcd's own sidecars have.
+pub(super) async fn client_tls(apis: &Apis, spec: &Spec) -> Result<Option<TlsConfig>, String> {
+    let Some(tls) = spec.pods.iter().find_map(|it| it.client_tls.clone()) else {
+        return Ok(None);
+    };
+    let tls = ClientTls {
+        ca: tls.ca.secret,
+        ca_key: tls.ca.key,
+        client: tls.client,
+    };
+    let namespace = &spec.identity.namespace;
+    let pair = pair(apis, namespace, &tls)
+        .await
+        .map_err(|it| it.to_string())?;
+    pair.config(namespace, &tls)
+        .map(Some)
+        .map_err(|it| it.to_string())
+}
+
 async fn pair(apis: &Apis, namespace: &str, tls: &ClientTls) -> Result<Pair, MembersError> {
     let signer = secret(apis, namespace, &tls.ca).await?;
     let own = secret(apis, namespace, &tls.client).await?;

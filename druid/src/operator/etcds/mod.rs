@@ -8,6 +8,7 @@ mod apis;
 mod children;
 mod claims;
 mod cluster_objects;
+mod in_sync;
 mod member_access;
 mod members;
 mod metrics;
@@ -21,6 +22,7 @@ mod scale_in;
 mod sidecar;
 #[cfg(test)]
 mod simulation;
+mod source;
 mod sync;
 mod watches;
 
@@ -28,12 +30,11 @@ use std::collections::HashMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use druid_core::etcd::version::Version;
 use druid_core::operator::config::EtcdController;
 use druid_core::operator::etcds::{Releases, UpgradeProgress, UpgradeSlots};
 use druid_core::operator::gates::Gates;
 use druid_core::operator::images::ImageVector;
-use druid_core::operator::render::{HostPaths, Release, Settings as RenderSettings};
+use druid_core::operator::render::{HostPaths, Settings as RenderSettings};
 use druid_core::upgrade::Limits;
 use kube::Client;
 use tokio::sync::mpsc;
@@ -44,6 +45,7 @@ pub(crate) use metrics::Counts;
 
 use crate::operator::store::{Namespaces, ObjectKey};
 use crate::operator::workqueue::{self, Urgency};
+use in_sync::InSync;
 use network::Network;
 use reconcile::Memo;
 
@@ -74,10 +76,6 @@ pub(crate) struct Settings {
     pub(crate) metrics: Counts,
 }
 
-/// The releases that are in images which do not say so: those of etcd-druid v0.37.1.
-const BASE: Version = Version::new(3, 4, 34);
-const NEXT: Version = Version::new(3, 5, 27);
-
 /// What every look has in common.
 struct Context {
     apis: Apis,
@@ -89,6 +87,7 @@ struct Context {
     host_paths: HostPaths,
     metrics: Counts,
     memos: Mutex<HashMap<ObjectKey, Memo>>,
+    in_sync: InSync,
     network: Network,
     /// How long an upgrade may take for what it does.
     limits: Limits,
@@ -123,6 +122,7 @@ impl Context {
             host_paths: settings.host_paths,
             metrics: settings.metrics,
             memos: Mutex::default(),
+            in_sync: InSync::default(),
             network,
             limits: Limits::default(),
             rolling: Mutex::new(UpgradeSlots::new(most)),
@@ -157,6 +157,7 @@ impl Context {
         let mut memos = self.memos.lock().unwrap_or_else(PoisonError::into_inner);
         memos.remove(named);
         drop(memos);
+        self.in_sync.forget(named);
         self.metrics.forget(named);
         self.leave(named);
     }
@@ -186,7 +187,7 @@ pub(crate) async fn run(
     settings: Settings,
     shutdown: impl Future<Output = ()> + Send,
 ) {
-    let releases = match releases(&settings.images) {
+    let releases = match Releases::new(&settings.images) {
         Ok(releases) => releases,
         Err(error) => {
             tracing::error!(%error, "no Etcd is looked at");
@@ -217,14 +218,4 @@ async fn look_at_all(context: Arc<Context>, told: mpsc::UnboundedReceiver<Object
         }
     };
     workqueue::run(told, most.max(AT_ONCE), urgency, look).await;
-}
-
-fn releases(
-    images: &ImageVector,
-) -> Result<Releases, druid_core::operator::images::ImageVectorError> {
-    let version = |release, otherwise| images.etcd_version(release).unwrap_or(otherwise);
-    Ok(Releases {
-        base: (version(Release::Base, BASE), images.images(Release::Base)?),
-        next: (version(Release::Next, NEXT), images.images(Release::Next)?),
-    })
 }

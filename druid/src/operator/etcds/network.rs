@@ -6,13 +6,18 @@ use druid_core::etcd::cluster::{
     Answered, ClusterState, DeepReads, Hashes, PreflightReads, SnapshotWork, Verifier,
 };
 use druid_core::etcd::member::{MemberId, MemberName};
+use druid_core::etcd::member_files::MemberFiles;
+use druid_core::etcd::version::Minor;
 use druid_core::operator::ops_task::Sidecar;
+use druid_core::upgrade::member_files::Repair;
 use tokio::sync::watch;
 
 use super::sidecar;
 use crate::etcd::observe::{self, Survey};
 use crate::etcd::{Client, Error};
 use crate::operator::leading::Sidecars;
+use crate::upgrade::downgrade_job::set_downgrade_job;
+use crate::upgrade::repair::repair;
 
 /// For one answer of a member.
 const DEADLINE: Duration = Duration::from_millis(1500);
@@ -85,6 +90,40 @@ impl Network {
             #[cfg(test)]
             Self::Simulated(it) => {
                 it.remove(member);
+                Ok(())
+            }
+        }
+    }
+
+    /// Starts etcd's downgrade job, or cancels it.
+    pub(super) async fn set_downgrade_job(&self, members: &Members, to: Option<Minor>) {
+        match self {
+            Self::Real => set_downgrade_job(members, to).await,
+            #[cfg(test)]
+            Self::Simulated(it) => it.set_downgrade_job(members, to),
+        }
+    }
+
+    /// What the sidecar in each of these pods finds in its member's data directory.
+    pub(super) async fn member_files(
+        &self,
+        client: &kube::Client,
+        asked: &Sidecar,
+        pods: &[String],
+    ) -> Vec<Answered<MemberFiles>> {
+        match self {
+            Self::Real => sidecar::member_files(client, asked, pods).await,
+            #[cfg(test)]
+            Self::Simulated(it) => it.member_files(pods),
+        }
+    }
+
+    pub(super) async fn repair(&self, what: &Repair, members: &Members) -> Result<(), String> {
+        match self {
+            Self::Real => repair(what, members).await,
+            #[cfg(test)]
+            Self::Simulated(it) => {
+                it.repair(what);
                 Ok(())
             }
         }

@@ -1,17 +1,21 @@
 //! Pods, as what the engine of upgrades runs on.
 
+use std::collections::BTreeMap;
+
 use druid_core::etcd::cluster::{Answered, DeepReads, Observation, SnapshotWork, Verifier};
+use druid_core::etcd::member::MemberName;
+use druid_core::etcd::member_files::MemberFiles;
 use druid_core::etcd::version::Version;
 use druid_core::operator::etcds::{incarnation, snapshot_task, snapshot_work, task_name};
 use druid_core::operator::ops_task::Cluster;
 use druid_core::operator::status::operation::Component;
-use druid_core::upgrade::{Act, Decision, Needs, Record, SnapshotTask, shown};
+use druid_core::upgrade::{Act, Decision, Needs, Record, SnapshotTask, member_files, shown};
 
 use super::children;
 use super::cluster_objects;
 use super::reconcile::{Reconcile, ReconcileError};
 use crate::clock::now;
-use crate::upgrade::downgrade_job::set_downgrade_job;
+use crate::etcd::observe::Members;
 use crate::upgrade::engine::Platform;
 
 impl Platform for Reconcile<'_> {
@@ -22,13 +26,17 @@ impl Platform for Reconcile<'_> {
         snapshot: &str,
         needs: &Needs,
     ) -> Result<Observation, ReconcileError> {
-        self.objects =
-            cluster_objects::cluster_objects(&self.context.apis, self.named, &self.spec).await?;
+        if !std::mem::take(&mut self.fresh) {
+            self.objects =
+                cluster_objects::cluster_objects(&self.context.apis, self.named, &self.spec)
+                    .await?;
+            self.ask().await;
+        }
         if self.objects.newest().is_none() {
             return Err(ReconcileError::Behind);
         }
         self.note();
-        let members = self.ask().await.members;
+        let members = self.members().members;
         let network = &self.context.network;
         let survey = self
             .survey
@@ -40,6 +48,7 @@ impl Platform for Reconcile<'_> {
                 let deep = network.deep(&members, &survey);
                 let (mut deep, verifier) = tokio::join!(Box::pin(deep), Box::pin(self.verifier()));
                 deep.verifier = verifier;
+                deep.files = Box::pin(self.member_files()).await;
                 DeepReads::Preflight(deep)
             }
             Needs::Data => DeepReads::Data(network.hashes(&members, &survey.etcd).await),
@@ -110,6 +119,7 @@ impl Platform for Reconcile<'_> {
             name = self.named.name,
             "{act}"
         );
+        let network = &self.context.network;
         match act {
             Act::TakeSnapshot(name) => {
                 let task = snapshot_task(&self.spec.identity, name);
@@ -119,27 +129,24 @@ impl Platform for Reconcile<'_> {
                 if let Some(snapshot) = self.snapshot.clone() {
                     let asked = Cluster::of(&self.etcd).sidecar;
                     let client = &self.context.apis.client;
-                    let told = self.context.network.verify(client, asked, snapshot);
+                    let told = network.verify(client, asked, snapshot);
                     self.memo.verified = Some((name.clone(), told));
                 }
             }
             Act::SetTemplate(version) => self.set_template(*version).await?,
             Act::StartDowngradeJob(to) => {
-                set_downgrade_job(&self.members().members, Some(*to)).await;
+                network
+                    .set_downgrade_job(&self.members().members, Some(*to))
+                    .await;
             }
-            Act::CancelDowngradeJob => set_downgrade_job(&self.members().members, None).await,
+            Act::CancelDowngradeJob => {
+                network
+                    .set_downgrade_job(&self.members().members, None)
+                    .await;
+            }
             Act::MoveLeader { from, to } => {
                 let members = self.members().members;
-                let client = members.iter().find(|(name, _)| name == from);
-                let survey = self.survey.as_ref();
-                let status = survey.and_then(|it| it.etcd.members.get(to)?.status());
-                if let (Some((_, client)), Some(status)) = (client, status) {
-                    // Whether it was done is seen in the next look.
-                    let moved = self.context.network.move_leader(client, status.id);
-                    if let Err(error) = moved.await {
-                        tracing::warn!(%error, "the leadership was not handed over");
-                    }
-                }
+                self.move_leader(&members, from, to).await;
             }
             Act::Restart {
                 member,
@@ -159,6 +166,27 @@ impl Platform for Reconcile<'_> {
 }
 
 impl Reconcile<'_> {
+    /// Whether it was done is seen in the next look.
+    pub(super) async fn move_leader(&self, members: &Members, from: &MemberName, to: &MemberName) {
+        let client = members.iter().find(|(name, _)| name == from);
+        let successor = self
+            .survey
+            .iter()
+            .flat_map(|it| &it.listed)
+            .find(|it| it.name == *to);
+        let answered = self
+            .survey
+            .as_ref()
+            .and_then(|it| it.etcd.members.get(to)?.status());
+        if let (Some((_, client)), Some(id)) = (
+            client,
+            answered.map(|it| it.id).or(successor.map(|it| it.id)),
+        ) && let Err(error) = self.context.network.move_leader(client, id).await
+        {
+            tracing::warn!(%error, "the leadership was not handed over");
+        }
+    }
+
     /// Whether the snapshot of an upgrade could be verified; nothing if none would be taken.
     async fn verifier(&self) -> Option<Answered<Verifier>> {
         if !self.spec.takes_snapshot_first() {
@@ -167,6 +195,26 @@ impl Reconcile<'_> {
         let asked = Cluster::of(&self.etcd).sidecar;
         let client = &self.context.apis.client;
         Some(self.context.network.verifier(client, &asked).await)
+    }
+
+    /// What the members' data directories say, if the step depends on it.
+    async fn member_files(&self) -> BTreeMap<MemberName, Answered<MemberFiles>> {
+        if !self
+            .current_record()
+            .is_ok_and(|it| member_files::matter(it.from.version, it.to.version))
+        {
+            return BTreeMap::new();
+        }
+        let asked = Cluster::of(&self.etcd).sidecar;
+        let pods: Vec<_> = (0..self.spec.replicas)
+            .map(|it| self.spec.pod(it))
+            .collect();
+        let files = self
+            .context
+            .network
+            .member_files(&self.context.apis.client, &asked, &pods)
+            .await;
+        self.spec.members().map(MemberName).zip(files).collect()
     }
 
     async fn snapshot_work(&mut self, name: &str) -> Result<SnapshotWork, ReconcileError> {

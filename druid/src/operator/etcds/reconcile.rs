@@ -23,7 +23,7 @@ use super::Context;
 use super::claims;
 use super::cluster_objects::{self, ClusterObjects};
 use super::members::{self, Certificates, Clients, ReachableMembers};
-use super::removal::remove;
+use super::removal::{leaves_first, remove};
 use super::watches::WatchedLease;
 use crate::clock::now;
 use crate::etcd::observe::Survey;
@@ -161,11 +161,22 @@ async fn try_reconcile(
     let Some(found) = context.apis.etcd(named).await? else {
         return Ok(None);
     };
-    let (metadata, etcd) = match found.0 {
+    let (metadata, mut etcd) = match found.0 {
         Ok(etcd) => (etcd.metadata.clone(), Ok(etcd)),
         Err(invalid) => (invalid.metadata.clone(), Err(invalid.error)),
     };
-    if metadata.deletion_timestamp.is_some() {
+    let deleted = metadata.deletion_timestamp.is_some();
+    if let Ok(etcd) = &mut etcd
+        && deleted
+        && leaves_first(&context.apis, named, etcd).await?
+    {
+        etcd.spec.replicas.0 = 0;
+        // They may name no member beyond `replicas`.
+        (
+            etcd.spec.etcd.additional_advertised_urls,
+            etcd.spec.etcd.additional_advertise_peer_urls,
+        ) = (None, None);
+    } else if deleted {
         let gone = remove(&context.apis, named, &metadata, etcd.as_ref().ok()).await?;
         return Ok(Some(if gone {
             Next::AwaitChange
@@ -181,6 +192,7 @@ async fn try_reconcile(
         }
     };
     if std::mem::take(&mut memo.unfinished) {
+        context.in_sync.forget(named);
         let event = druid_core::upgrade::Event {
             warning: true,
             reason: "ReconciliationBroke".to_owned(),
@@ -193,7 +205,7 @@ async fn try_reconcile(
     }
     let unknown = !guarded(&etcd);
     let etcd = with_finalizer(context, etcd).await?;
-    match effective_spec(&etcd, context.config.auto_reconcile) {
+    match effective_spec(&etcd, context.config.auto_reconcile || deleted) {
         Err(problems) => {
             let next = super::report::unusable(context, &etcd, &problems).await;
             next.map(Some)
@@ -260,6 +272,8 @@ pub(super) struct Reconcile<'a> {
     /// The volumes that its pods wait for.
     pub(super) claims: Lookup<BTreeMap<String, Vec<ClaimWarning>>>,
     pub(super) survey: Option<Survey>,
+    /// Whether objects and answers are those that this reconcile began with, and nothing was decided by them yet.
+    pub(super) fresh: bool,
     pub(super) certificates: Certificates,
     /// When certificates expire, once the Secrets that it refers to were looked at.
     pub(super) expiries: Option<Expiries>,
@@ -318,11 +332,12 @@ impl<'a> Reconcile<'a> {
             objects,
             claims: Lookup::Missing,
             survey: None,
+            fresh: true,
             certificates: Certificates::default(),
             expiries: None,
             hosts: context.host_paths.clone(),
             revisions,
-            template: MemberTemplate::plain(super::BASE),
+            template: MemberTemplate::plain(context.releases.base.0),
             failures: Vec::new(),
             fewer,
             scales: None,
@@ -368,14 +383,13 @@ impl<'a> Reconcile<'a> {
     }
 
     /// Asks the members, if there are any.
-    pub(super) async fn ask(&mut self) -> ReachableMembers {
+    pub(super) async fn ask(&mut self) {
         let pods = self.objects.pods.values();
         let namespace = &self.named.namespace;
         self.certificates = members::certificates(&self.context.apis, namespace, pods).await;
         let reached = self.members();
         let network = &self.context.network;
         self.survey = Some(self.objects.survey(network, &self.spec, &reached).await);
-        reached
     }
 
     pub(super) fn members(&mut self) -> ReachableMembers {

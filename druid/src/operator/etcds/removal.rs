@@ -1,7 +1,7 @@
 //! The end of an Etcd: what belongs to it goes, then it goes itself. Volumes stay: they are data.
 
 use druid_core::api::{Etcd, names};
-use druid_core::operator::render::owner_labels;
+use druid_core::operator::render::{Spec, owner_labels};
 use druid_core::operator::status::operation::{Operation, OperationKind, Outcome};
 use kube::ResourceExt as _;
 use kube::api::{Api, ApiResource, ListParams, ObjectMeta};
@@ -15,6 +15,26 @@ use crate::operator::store::ObjectKey;
 
 /// With this finalizer Kubernetes leaves alone what belongs to an object that is deleted.
 const ORPHAN: &str = "orphan";
+
+/// With this one it deletes all of that itself, at once.
+const FOREGROUND: &str = "foregroundDeletion";
+
+/// Whether its members have yet to leave a cluster that they have joined, which would lose its quorum with them.
+pub(super) async fn leaves_first(
+    apis: &Apis,
+    named: &ObjectKey,
+    etcd: &Etcd,
+) -> Result<bool, ApiError> {
+    let has = |finalizer| etcd.finalizers().iter().any(|it| it == finalizer);
+    let shares = Spec::parse(etcd).is_ok_and(|it| !it.source.kept.is_empty());
+    if !shares || !has(names::FINALIZER) || has(ORPHAN) || has(FOREGROUND) {
+        return Ok(false);
+    }
+    let set = apis.stateful_set(named).await?;
+    Ok(set
+        .and_then(|it| it.spec?.replicas)
+        .is_some_and(|it| it > 0))
+}
 
 /// Removes what belongs to it, unless that is to stay. `etcd`: nothing if it cannot be read. True once all is
 /// gone and our finalizer with it.

@@ -8,7 +8,7 @@ use druid_core::backup::snapshotter::Schedule;
 use druid_core::certificate;
 use druid_core::etcd::cluster::Answered;
 use druid_core::etcd::member::MemberName;
-use druid_core::operator::etcds::{Writing, note, ready};
+use druid_core::operator::etcds::{Process, Writing, note, process, ready};
 use druid_core::operator::render::{Problem, Problems};
 use druid_core::operator::status::metrics::OfEtcd;
 use druid_core::operator::status::operation::{
@@ -68,14 +68,20 @@ fn run_id(etcd: &api::Etcd) -> String {
 impl Reconcile<'_> {
     /// Writes what there is to write, if it is time to.
     pub(super) async fn report(&mut self) -> Result<(Writing, Option<Timestamp>), ReconcileError> {
-        let (status, until) = self.status().await?;
-        self.rest = self.without_leases().await?;
+        let facts = self.status_facts(&self.context.apis.leases(self.named).await?);
+        let (status, until) = self.status(&facts)?;
+        self.rest = self.without_leases(facts);
         let shown_until = self.shown.as_ref().and_then(|it| it.next_change);
         let at = now();
         let renewed = self.renewed(at);
         let until = until.into_iter().chain(shown_until).chain(renewed).min();
         self.rest = self.rest.into_iter().chain(renewed).min();
-        let told = OfEtcd::new(&status, self.spec.running());
+        let members = if self.spec.runtime_components {
+            self.spec.replicas
+        } else {
+            0
+        };
+        let told = OfEtcd::new(&status, members);
         self.context
             .metrics
             .tell(self.named, told, self.expiries.take());
@@ -98,7 +104,8 @@ impl Reconcile<'_> {
 
     /// Writes everything now: what follows must not be done before it is known.
     pub(super) async fn write(&mut self) -> Result<(), ReconcileError> {
-        let (status, _) = self.status().await?;
+        let facts = self.status_facts(&self.context.apis.leases(self.named).await?);
+        let (status, _) = self.status(&facts)?;
         if self.etcd.status.as_ref() != Some(&status) {
             Box::pin(self.put(&status)).await?;
         }
@@ -148,10 +155,9 @@ impl Reconcile<'_> {
     }
 
     /// The status of now, and until when it holds.
-    async fn status(&self) -> Result<(EtcdStatus, Option<Timestamp>), ReconcileError> {
-        let leases = self.context.apis.leases(self.named).await?;
+    fn status(&self, facts: &Facts) -> Result<(EtcdStatus, Option<Timestamp>), ReconcileError> {
         let at = now();
-        let told = status(&self.status_facts(&leases), at);
+        let told = status(facts, at);
         let mut after = told.status;
         if let Some(shown) = &self.shown {
             shown.apply(&mut after, at);
@@ -175,15 +181,13 @@ impl Reconcile<'_> {
     }
 
     /// When something is due, if members go on renewing their leases.
-    async fn without_leases(&self) -> Result<Option<Timestamp>, ReconcileError> {
-        let leases = self.context.apis.leases(self.named).await?;
-        let mut facts = self.status_facts(&leases);
+    fn without_leases(&self, mut facts: Facts) -> Option<Timestamp> {
         for lease in facts.leases.values_mut() {
             lease.renewed = Some(Timestamp::MAX);
         }
         let shown = self.shown.as_ref().and_then(|it| it.next_change);
         let next = druid_core::operator::status::next_change(&facts, now());
-        Ok(shown.into_iter().chain(next).min())
+        shown.into_iter().chain(next).min()
     }
 
     /// How it is going.
@@ -235,7 +239,7 @@ impl Reconcile<'_> {
             return Some(scales.to_string());
         }
         let wanted = usize::from(self.spec.replicas);
-        if !self.spec.runtime_components || wanted == 0 {
+        if !self.spec.has_pods() || wanted == 0 {
             return None;
         }
         let ready = self.objects.pods.values().filter(|it| ready(it)).count();
@@ -320,6 +324,9 @@ impl Reconcile<'_> {
             replicas,
             scale_in: self.scales.clone(),
             member_prefix: spec.member_prefix.clone(),
+            addresses: spec.addresses.clone(),
+            source: spec.source.kept.clone(),
+            held: self.held(),
             runtime_components: spec.runtime_components,
             backup,
             leases: members.collect(),
@@ -330,6 +337,18 @@ impl Reconcile<'_> {
             thresholds: self.context.config.thresholds,
             previous: self.etcd.status.clone().unwrap_or_default(),
         }
+    }
+
+    /// What keeps members from joining another cluster.
+    fn held(&self) -> Option<String> {
+        let ends = |(name, pod)| match process(Some(pod), self.template.clone(), 1) {
+            Process::Failing { last_words, .. } => Some(format!(
+                "{name} ends ({last_words}); see that the peers of both sides reach and trust each other"
+            )),
+            Process::Absent | Process::NotStarted { .. } | Process::Running { .. } => None,
+        };
+        let refused = self.failures.first().map(|it| it.cause.clone());
+        refused.or_else(|| self.objects.pods.iter().find_map(ends))
     }
 
     fn set_facts(&self) -> Lookup<StatefulSet> {

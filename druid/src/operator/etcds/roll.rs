@@ -7,12 +7,14 @@ use druid_core::etcd::member_template::MemberTemplate;
 use druid_core::etcd::version::Direction;
 use druid_core::operator::etcds::{Pace, UpgradeProgress, moves, stranded};
 use druid_core::operator::ops_task::{at_work, recovering};
-use druid_core::upgrade::{Phase, Policy, Record, Step, Want};
+use druid_core::upgrade::refusal::Refusal;
+use druid_core::upgrade::{Needs, Phase, Policy, Record, Step, Want, member_files};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
+use serde_json::json;
 
-use super::cluster_objects;
 use super::reconcile::{Reconcile, ReconcileError, Refused, WaitingFor};
+use super::{cluster_objects, warning};
 use crate::clock::now;
 use crate::upgrade::engine;
 
@@ -21,12 +23,16 @@ const ROUNDS: usize = 6;
 
 impl Reconcile<'_> {
     /// What is wanted of the engine.
-    fn want(&self) -> Want {
+    fn want(&self, record: &Record) -> Want {
+        let next = self
+            .context
+            .releases
+            .next_stop(self.release(), self.wanted(), record);
         let annotations = self.etcd.metadata.annotations.as_ref();
         let acknowledged = annotations.and_then(|it| it.get(names::ACKNOWLEDGE_HALT));
         Want {
             target: MemberTemplate {
-                version: self.version(self.wanted()),
+                version: self.version(next),
                 template: self.template.template.clone(),
             },
             snapshot: self.spec.takes_snapshot_first(),
@@ -44,6 +50,15 @@ impl Reconcile<'_> {
 
     /// Lets the engine go on, if there is anything to do.
     pub(super) async fn roll(&mut self) -> Result<(), ReconcileError> {
+        Box::pin(self.roll_to_next_stop()).await?;
+        // The next roll of a longer way begins at once, so that nobody is told that the cluster has arrived.
+        if self.step == Some(Step::Done) && self.release() != self.wanted() {
+            Box::pin(self.roll_to_next_stop()).await?;
+        }
+        Ok(())
+    }
+
+    async fn roll_to_next_stop(&mut self) -> Result<(), ReconcileError> {
         let newest = self.objects.newest().map(str::to_owned);
         let scales = self.objects.wanted() != self.spec.replicas;
         let held = self.spec.replicas == 0 || self.spec.suspended || !self.failures.is_empty();
@@ -51,14 +66,14 @@ impl Reconcile<'_> {
             self.context.leave(self.named);
             return Ok(());
         };
-        let want = self.want();
-        let record = match self.record() {
+        let record = match self.current_record() {
             Ok(record) => record,
             Err(cause) => {
                 self.refuse(std::iter::once(cause));
                 return Ok(());
             }
         };
+        let want = self.want(&record);
         let settled =
             record.phase == Phase::Done && record.current.is_none() && record.to == want.target;
         let there =
@@ -70,6 +85,11 @@ impl Reconcile<'_> {
             if there {
                 self.replace_stranded(&newest).await?;
             }
+            return Ok(());
+        }
+        if !self.spec.source.is_empty() && record.current.is_none() {
+            let why = "members are restarted once those of the cluster that was joined have left";
+            self.waiting_for = Some(WaitingFor::Others(why.to_owned()));
             return Ok(());
         }
         let crosses =
@@ -96,7 +116,8 @@ impl Reconcile<'_> {
 
     /// Lets it go on for a few rounds, unless what stood against it was found out a moment ago.
     async fn rounds(&mut self, want: &Want, mut record: Record) -> Result<(), ReconcileError> {
-        let refused = self.memo.refused.take();
+        let repairs = self.etcd.annotations().contains_key(names::REPAIR);
+        let refused = self.memo.refused.take().filter(|_| !repairs);
         if let Some(refused) = refused.filter(|it| it.want == *want && now() < it.until) {
             if record.current.is_none() {
                 self.context.leave(self.named);
@@ -120,6 +141,12 @@ impl Reconcile<'_> {
             if !self.failures.is_empty() {
                 break;
             }
+            if let Step::Refuse(refusals) = &step
+                && repairs
+            {
+                self.step = Some(Step::Look(Needs::Nothing));
+                return Box::pin(self.repair(refusals)).await;
+            }
             let seldom = Pace::of(&step) == Pace::Rarely;
             if let Some(wait) = Pace::Rarely.after().filter(|_| seldom) {
                 self.memo.refused = Some(Refused {
@@ -131,6 +158,38 @@ impl Reconcile<'_> {
             }
             self.step = Some(step);
             if !again {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Repairs what was found a moment ago, once: the annotation that asks for it goes first.
+    async fn repair(&mut self, refusals: &[Refusal]) -> Result<(), ReconcileError> {
+        let apis = &self.context.apis;
+        let done = json!({ "annotations": { names::REPAIR: null } });
+        let written = apis.write_metadata(&self.etcd, done).await?;
+        self.written(written);
+        let members = self.members().members;
+        let etcd = &self.etcd;
+        let all = member_files::repairs(refusals);
+        if all.is_empty() {
+            let why = "what refuses the upgrade is nothing that druid repairs";
+            apis.report(etcd, "Upgrade", warning(true), "RepairFailed", why)
+                .await;
+        }
+        for it in all {
+            apis.report(
+                etcd,
+                "Upgrade",
+                warning(false),
+                "Repairing",
+                &it.to_string(),
+            )
+            .await;
+            if let Err(why) = self.context.network.repair(&it, &members).await {
+                apis.report(etcd, "Upgrade", warning(true), "RepairFailed", &why)
+                    .await;
                 break;
             }
         }
@@ -191,13 +250,13 @@ impl Reconcile<'_> {
 
     /// Whether a roll has restarted members and is not done, or nobody can tell.
     pub(super) fn is_halfway(&self) -> bool {
-        self.record().map_or(true, |it| {
+        self.current_record().map_or(true, |it| {
             it.current.is_some() || it.touched && it.phase != Phase::Done
         })
     }
 
     /// How far the engine is.
-    fn record(&self) -> Result<Record, String> {
+    pub(super) fn current_record(&self) -> Result<Record, String> {
         let stored = self.stored();
         if let Some((base, record)) = &self.memo.record
             && *base == stored

@@ -13,14 +13,15 @@ use druid_core::operator::ops_task::at_work;
 use druid_core::operator::render::Spec;
 use druid_core::operator::status::ScaleIn;
 use druid_core::sidecar::lease::{self, LEAVES};
-use druid_core::upgrade::{Act, Needs};
+use druid_core::upgrade::Needs;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt as _;
-use kube::api::{ApiResource, DynamicObject};
+use kube::api::ApiResource;
 
 use super::reconcile::{Reconcile, ReconcileError};
 use crate::clock::now;
+use crate::etcd::Client;
+use crate::etcd::observe::Members;
 use crate::upgrade::engine::Platform as _;
 
 impl Reconcile<'_> {
@@ -32,15 +33,20 @@ impl Reconcile<'_> {
         let (members, applies) = newest.map_or((self.spec.replicas, self.applies), |it| {
             (it.spec.replicas, it.applies)
         });
+        let source = &newest.map_or(&self.spec, |it| &it.spec).source;
+        let sleeps = members == 0 && source.kept.is_empty();
+        let of_source = members > 0 && !source.dropped.is_empty();
+        let asked = (newest.is_some() || begun || of_source) && applies && self.spec.has_pods();
         // A StatefulSet that is not there is made first.
-        if newest.is_none() && !begun || !applies || members == 0 || self.objects.set.is_none() {
+        if !asked || sleeps || self.objects.set.is_none() {
             return Ok(None);
         }
-        let step = self.departure(members).await?;
-        let waits = |why| {
+        let (step, clients) = self.departure(members).await?;
+        let waits = |waits| {
             Some(ScaleIn {
                 members,
-                waits: why,
+                of_source,
+                waits,
             })
         };
         self.scales = waits(None);
@@ -55,17 +61,17 @@ impl Reconcile<'_> {
             }
             // From here on nobody may ask for more again; then it is looked at once more.
             Step::Compare | Step::MoveLeader { .. } | Step::Remove(_)
-                if scaling(&self.etcd) != Some("ScalingIn") =>
+                if scaling(&self.etcd) != self.scales.as_ref().map(ScaleIn::reason) =>
             {
                 self.write().await?;
                 return Ok(Some(Pace::Soon));
             }
             Step::Compare => return Ok(Some(Pace::Soon)),
             Step::MoveLeader { from, to } => {
-                self.act(&Act::MoveLeader { from, to }).await?;
+                self.move_leader(&clients, &from, &to).await;
                 return Ok(Some(Pace::Soon));
             }
-            Step::Remove(member) => return self.remove(&member).await,
+            Step::Remove(member) => return self.remove(&member, &clients).await,
         }
         Ok(None)
     }
@@ -77,20 +83,47 @@ impl Reconcile<'_> {
         )
     }
 
-    /// What comes next, by what is seen now.
-    async fn departure(&mut self, members: u16) -> Result<Step, ReconcileError> {
+    /// Who stays and who leaves. An Etcd that keeps no member leaves the cluster to those that it has joined.
+    fn sides(&self, members: u16) -> (BTreeSet<MemberName>, BTreeSet<MemberName>) {
+        let source = &self
+            .fewer
+            .as_deref()
+            .map_or(&self.spec, |it| &it.spec)
+            .source;
+        let own = |all: std::ops::Range<u16>| all.map(|it| MemberName(self.spec.member(it)));
+        let name = |it: &api::JoinedMember| MemberName(it.name.clone());
+        if members == 0 {
+            return (
+                source.kept.iter().map(name).collect(),
+                own(0..MOST_MEMBERS).collect(),
+            );
+        }
+        (
+            own(0..members).collect(),
+            own(members..MOST_MEMBERS)
+                .chain(source.dropped.iter().map(name))
+                .collect(),
+        )
+    }
+
+    /// What comes next, by what is seen now, and the members to do it with: those that stay first.
+    async fn departure(
+        &mut self,
+        members: u16,
+    ) -> Result<(Step, Vec<(MemberName, Client)>), ReconcileError> {
         let tasks = self.context.apis.tasks(&self.named.namespace).await?;
         let task = at_work(&self.named.name, &tasks).map(str::to_owned);
         let name = self.snapshot_name();
         let mut seen = self.observe(&name, &Needs::Nothing).await?;
+        let mut clients = Box::pin(self.with_source(&mut seen)).await;
         self.name_members(&mut seen);
-        let names = |all: std::ops::Range<u16>| -> BTreeSet<_> {
-            all.map(|it| MemberName(self.spec.member(it))).collect()
-        };
-        let (stay, leave) = (names(0..members), names(members..MOST_MEMBERS));
+        let (stay, leave) = self.sides(members);
+        clients.sort_by_key(|(name, _)| !stay.contains(name));
         let rolling = self.is_halfway();
         let newest = self.fewer.as_deref().map(|it| &it.spec);
-        let snapshot = newest.is_some_and(Spec::takes_snapshot_first);
+        // In a shared cluster the sidecar that could take it may be the source's.
+        let snapshot =
+            newest.is_some_and(Spec::takes_snapshot_first) && self.spec.source.is_empty();
         let suspended = newest.unwrap_or(&self.spec).suspended;
         let next = |seen: &Observation| {
             decide(&Facts {
@@ -104,21 +137,20 @@ impl Reconcile<'_> {
             })
         };
         if next(&seen) != Step::Compare {
-            return Ok(next(&seen));
+            return Ok((next(&seen), clients));
         }
         if let Some((until, why)) = &self.memo.incomparable
             && now() < *until
         {
-            return Ok(Step::Wait(why.clone()));
+            return Ok((Step::Wait(why.clone()), clients));
         }
         let listed = members_of(&seen);
         let votes = |name: &MemberName| {
             let status = seen.etcd.members.get(name).and_then(Answer::status);
             status.is_some_and(|it| listed.contains(&it.id))
         };
-        let mut members = self.members().members;
-        members.retain(|(name, _)| votes(name));
-        let hashes = self.context.network.hashes(&members, &seen.etcd).await;
+        clients.retain(|(name, _)| votes(name));
+        let hashes = self.context.network.hashes(&clients, &seen.etcd).await;
         seen.looked = DeepReads::Data(hashes);
         let step = next(&seen);
         self.memo.incomparable = if let Step::Wait(why) = &step {
@@ -126,7 +158,7 @@ impl Reconcile<'_> {
         } else {
             None
         };
-        Ok(step)
+        Ok((step, clients))
     }
 
     /// A member that has never started has no name, and the address of its pod.
@@ -139,7 +171,10 @@ impl Reconcile<'_> {
         for member in urls.filter(|it| it.name.0.is_empty()) {
             let is_at = |ordinal: &u16| {
                 let host = format!("://{}.{peers}.", self.spec.pod(*ordinal));
-                member.peer_urls.iter().any(|it| it.contains(&host))
+                let advertised = self.spec.config.peer_urls.get(&self.spec.member(*ordinal));
+                member.peer_urls.iter().any(|it| {
+                    it.contains(&host) || advertised.is_some_and(|more| more.urls.contains(it))
+                })
             };
             let ordinal = (0..MOST_MEMBERS).find(is_at);
             let line = listed.iter_mut().find(|it| it.id == member.id);
@@ -150,18 +185,22 @@ impl Reconcile<'_> {
     }
 
     /// Removes a member from its cluster, once it is told not to join again.
-    async fn remove(&mut self, member: &Listed) -> Result<Option<Pace>, ReconcileError> {
+    async fn remove(
+        &self,
+        member: &Listed,
+        clients: &Members,
+    ) -> Result<Option<Pace>, ReconcileError> {
         let leases = self.member_leases().await?;
         match leases.values().find(|it| it.name_any() == member.name.0) {
             Some(lease) if leaves(lease) => {}
             Some(lease) => self.tell(lease, true).await?,
             // Somebody has deleted it: it is made first.
-            None if self.fewer.is_some() => return Ok(None),
+            None if self.fewer.is_some() && self.spec.members().any(|it| it == member.name.0) => {
+                return Ok(None);
+            }
             None => {}
         }
-        let stays = |name: &MemberName| *name != member.name;
-        let members = self.members().members;
-        let Some((through, client)) = members.iter().find(|(name, _)| stays(name)) else {
+        let Some((through, client)) = clients.first() else {
             return Ok(Some(Pace::Often));
         };
         tracing::info!(
@@ -246,11 +285,6 @@ impl Reconcile<'_> {
             return Ok(());
         }
         let (apis, namespace) = (&self.context.apis, &self.named.namespace);
-        let delete = async |kind: ApiResource, name: &str, uid: Option<String>| {
-            let mut object = DynamicObject::new(name, &kind);
-            object.metadata.uid = uid;
-            apis.delete_child(namespace, &kind, &object).await
-        };
         if let Some(name) = self
             .objects
             .claim_of(pod)
@@ -262,11 +296,9 @@ impl Reconcile<'_> {
                 name,
                 "the volume of a member that has left is deleted"
             );
-            let kind = ApiResource::erase::<PersistentVolumeClaim>(&());
-            delete(kind, &name, claim.uid()).await?;
+            apis.delete(&claim).await?;
         }
-        let kind = ApiResource::erase::<Lease>(&());
-        Ok(delete(kind, &lease.name_any(), lease.uid()).await?)
+        Ok(apis.delete(lease).await?)
     }
 }
 

@@ -1,12 +1,14 @@
-//! The sidecar of the leader, as far as an upgrade needs it: it reads a snapshot again.
+//! The sidecars, as far as an upgrade needs them: they read a snapshot again, and their members' files.
 
 use std::fmt;
 use std::time::Duration;
 
 use druid_core::api::TaskSnapshot;
 use druid_core::etcd::cluster::{Answered, SnapshotWork, Verifier};
+use druid_core::etcd::member_files::MemberFiles;
 use druid_core::operator::ops_task::{Limits, Sidecar, Trouble, no_may_pass};
 use druid_core::upgrade::refusal::Refusal;
+use futures_util::future::join_all;
 use jiff::SignedDuration;
 use kube::Client;
 use serde::Deserialize;
@@ -21,6 +23,8 @@ const READ: Duration = Duration::from_mins(15);
 const BUSY: Duration = Duration::from_secs(10);
 /// For an answer that costs nothing.
 const ANSWER: Duration = Duration::from_secs(5);
+/// For a member's write-ahead log to be read.
+const LOG: Duration = Duration::from_mins(1);
 
 /// Whether the leading sidecar can read a snapshot again. Nothing is read.
 pub(super) async fn verifier(
@@ -36,6 +40,36 @@ pub(super) async fn verifier(
         Ok(answer) => Verifier::of(answer.status.as_u16()),
         Err(error) => Answered::Unknown(unanswered(&error).to_string()),
     }
+}
+
+/// What the sidecar in each of these pods finds in its member's data directory.
+pub(super) async fn member_files(
+    client: &Client,
+    sidecar: &Sidecar,
+    pods: &[String],
+) -> Vec<Answered<MemberFiles>> {
+    let all = &leading::all(client, &Sidecars::Pods, sidecar).await;
+    let asked = pods.iter().map(|pod| async move {
+        let (web, bases) = all.as_ref().map_err(ToString::to_string)?;
+        let base = bases
+            .get(pod)
+            .and_then(Option::as_ref)
+            .ok_or("its pod has no address")?;
+        let answer = web.get(&format!("{base}/member/files"), LOG).await;
+        let answer = answer.map_err(|it| it.to_string())?;
+        match answer.status.as_u16() {
+            200 => serde_json::from_slice(&answer.body).map_err(|it| it.to_string()),
+            404 => Err(
+                "its sidecar cannot read it: restart the members with this druid's sidecar"
+                    .to_owned(),
+            ),
+            status => Err(format!("{status}: {}", answer.text())),
+        }
+    });
+    let answers = join_all(asked).await.into_iter();
+    answers
+        .map(|it| it.map_or_else(Answered::Unknown, Answered::Known))
+        .collect()
 }
 
 #[derive(Debug, Deserialize)]

@@ -1,12 +1,14 @@
 //! What there is to be of an Etcd: its objects, on the release that it runs, and its volumes.
 
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+
 use druid_core::api;
 use druid_core::etcd::cluster::SnapshotWork;
 use druid_core::etcd::member_template::{MemberTemplate, TemplateHash};
 use druid_core::etcd::version::Version;
 use druid_core::operator::etcds::{
-    Growth, growth, ready, registered_members, release_of, snapshot_task, snapshot_work, task_name,
-    template_hash,
+    Growth, NoImage, growth, ready, registered_members, release_of, snapshot_task, snapshot_work,
+    task_name, template_hash,
 };
 use druid_core::operator::render::{self, Facts, Problem, Provider, Release};
 use druid_core::operator::status::metrics::Expiries;
@@ -15,38 +17,76 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 use kube::api::ApiResource;
 
+use super::Context;
 use super::children::{self, Child};
 use super::cluster_objects;
 use super::reconcile::{Reconcile, ReconcileError, Synced, WaitingFor};
+use crate::clock::now;
 use crate::operator::expiry::expiry;
 
 impl Reconcile<'_> {
     /// The release that somebody asks for.
-    fn asked(&self) -> Option<Release> {
-        self.context.gates.release(self.spec.upgrade.enabled)
+    fn asked(&self) -> Result<Option<Release>, Problem> {
+        let Context {
+            releases,
+            config,
+            gates,
+            ..
+        } = self.context;
+        releases.asked(
+            self.spec.upgrade,
+            config.etcd_version,
+            *gates,
+            self.made().unwrap_or_default(),
+        )
     }
 
-    /// The release that it is to run: if nobody asks for one, that which it has.
+    /// The release that it is to run in the end: if nobody asks for one, that which it has.
     pub(super) fn wanted(&self) -> Release {
-        self.asked()
-            .or_else(|| self.made())
-            .unwrap_or(Release::Base)
+        let asked = self.asked().unwrap_or_default();
+        asked.or_else(|| self.made().ok()?).unwrap_or(Release::Base)
     }
 
     /// The release that its template is of. Only the engine changes it: of members that sleep, or whose
     /// StatefulSet somebody has deleted, it is the one that they ran.
     pub(super) fn release(&self) -> Release {
-        self.made().unwrap_or_else(|| self.wanted())
+        // Whoever runs the members restarts them, too: for him the template follows the feature gate at once.
+        if let Ok(Some(asked @ (Release::Base | Release::Next))) = self.asked()
+            && !self.spec.addresses.is_empty()
+            && !matches!(self.made(), Ok(Some(Release::Later(_))))
+        {
+            return asked;
+        }
+        self.made()
+            .unwrap_or_default()
+            .unwrap_or_else(|| self.wanted())
     }
 
     /// The same, if that is known.
-    fn made(&self) -> Option<Release> {
-        let releases = &self.context.releases;
-        if let Some(set) = &self.objects.set {
-            release_of(set, releases, &self.revisions, self.runs())
-        } else {
-            releases.with(self.revisions.ran()?)
-        }
+    fn made(&self) -> Result<Option<Release>, NoImage> {
+        let (set, own) = (self.objects.set.as_ref(), self.own_image().is_some());
+        release_of(
+            set,
+            &self.context.releases,
+            &self.revisions,
+            self.runs(),
+            own,
+        )
+    }
+
+    /// No pod is made of a release that is a guess.
+    fn check_release(&mut self) {
+        let why = match (self.made(), self.asked(), &self.objects.set) {
+            _ if self.own_image().is_some() => return,
+            (Err(why), ..) => why.to_string(),
+            (Ok(Some(_)), Err(problem), _) => return self.impossible.push(problem),
+            (Ok(None), Err(problem), _) => format!("{problem}: {}", problem.remedy()),
+            (Ok(None), Ok(None | Some(Release::Later(_))), Some(set)) => {
+                self.context.releases.unknown(set).to_string()
+            }
+            (Ok(_), Ok(_), _) => return,
+        };
+        self.refuse(std::iter::once(why));
     }
 
     /// The latest release that a member runs.
@@ -149,14 +189,55 @@ impl Reconcile<'_> {
     pub(super) async fn sync(&mut self) -> Result<Synced, ReconcileError> {
         self.secrets().await?;
         self.wake().await?;
-        if let Some(set) = &self.objects.set
-            && self.asked().or_else(|| self.made()).is_none()
-            && self.own_image().is_none()
-        {
-            let why = self.context.releases.unknown(set).to_string();
-            self.refuse(std::iter::once(why));
-        }
+        Box::pin(self.check_source()).await?;
+        self.check_release();
         let release = self.release();
+        let in_sync = &self.context.in_sync;
+        if in_sync.is_due(self.named, self.inputs(release), now()) {
+            let synced = Box::pin(self.apply(release)).await;
+            if !matches!(synced, Ok(Synced::All)) || !self.failures.is_empty() {
+                in_sync.forget(self.named);
+                return synced;
+            }
+        }
+        if self.failures.is_empty() {
+            self.followed = self.newest;
+            let before = self.template.clone();
+            self.template = MemberTemplate {
+                version: self.version(release),
+                template: template_hash(&self.etcd.spec)?,
+            };
+            if self.template != before {
+                tracing::info!(name = self.named.name, version = %self.template.version,
+                    template = self.template.template.0, "another template");
+            }
+            self.note();
+            self.grow().await?;
+        }
+        Ok(Synced::All)
+    }
+
+    /// A fingerprint of all that its objects are rendered from, and of the StatefulSet as it is.
+    fn inputs(&self, release: Release) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        let set = self.objects.set.iter().map(|it| &it.metadata);
+        for it in set.chain([&self.etcd.metadata]) {
+            (&it.uid, it.generation, &it.labels, &it.annotations).hash(&mut hasher);
+            it.owner_references.as_ref().map(Vec::len).hash(&mut hasher);
+        }
+        // One generation stands for two specs, the newest and the one before, and for members that have yet to leave.
+        (
+            self.newest,
+            self.spec.replicas,
+            self.spec.source.dropped.len(),
+        )
+            .hash(&mut hasher);
+        (release, &self.hosts.said).hash(&mut hasher);
+        hasher.finish()
+    }
+
+    /// Compares each object with what is rendered, and writes those that differ.
+    async fn apply(&mut self, release: Release) -> Result<Synced, ReconcileError> {
         let objects = render::objects(&self.spec, &self.facts(release));
         if let Err(problems) = &objects.stateful_set {
             self.refuse(problems.0.iter().map(ToString::to_string));
@@ -179,23 +260,37 @@ impl Reconcile<'_> {
             self.failures.extend(failed);
         }
         if self.failures.is_empty() {
-            self.followed = self.newest;
-            let before = self.template.clone();
             self.objects =
                 cluster_objects::cluster_objects(&self.context.apis, self.named, &self.spec)
                     .await?;
-            self.template = MemberTemplate {
-                version: self.version(release),
-                template: template_hash(&self.etcd.spec)?,
-            };
-            if self.template != before {
-                tracing::info!(name = self.named.name, version = %self.template.version,
-                    template = self.template.template.0, "another template");
-            }
-            self.note();
-            self.grow().await?;
+            self.forget_addresses().await?;
+            self.fresh = false;
         }
         Ok(Synced::All)
+    }
+
+    /// Deletes the Leases of members that somebody else ran, and that the spec lists no more.
+    async fn forget_addresses(&self) -> Result<(), ReconcileError> {
+        if self.spec.addresses.is_empty() {
+            return Ok(());
+        }
+        let (apis, identity) = (&self.context.apis, &self.spec.identity);
+        let wanted: Vec<_> = self
+            .spec
+            .members()
+            .chain([
+                identity.full_snapshot_lease(),
+                identity.delta_snapshot_lease(),
+            ])
+            .collect();
+        for lease in apis.leases(self.named).await? {
+            if !wanted.contains(&lease.name_any())
+                && render::is_its_own(&lease.metadata, identity).is_ok()
+            {
+                apis.delete(&lease).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Notes what the newest revision makes.

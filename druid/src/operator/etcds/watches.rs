@@ -2,6 +2,7 @@
 //! be reconciled.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::Arc;
 
 use druid_core::api::{Etcd, EtcdOpsTask, names};
 use jiff::{SignedDuration, Timestamp};
@@ -27,13 +28,14 @@ const PAUSE: SignedDuration = SignedDuration::from_secs(55);
 
 /// Watches Etcds and everything that belongs to them. Returns the caches of Etcds and Leases.
 pub(super) fn start_watches(
-    context: &Context,
+    context: &Arc<Context>,
     tell: &mpsc::UnboundedSender<ObjectKey>,
 ) -> (Store<WatchedEtcd>, Store<WatchedLease>) {
     let (client, namespaces) = (&context.apis.client, &context.namespaces);
     let all = watcher::Config::default();
     let labelled =
         watcher::Config::default().labels(&format!("{}={}", names::MANAGED_BY, names::MANAGER));
+    let drifted = &drift(Arc::clone(context));
     let kinds = [
         ApiResource::erase::<StatefulSet>(&()),
         ApiResource::erase::<Pod>(&()),
@@ -53,7 +55,12 @@ pub(super) fn start_watches(
             None => Api::all_with(client.clone(), &kind),
         });
         let events = apis.map(|it| watcher(it, labelled.clone()).default_backoff());
-        drop(listen::<WatchedChild, _>(events, tell));
+        // Every reconcile reads these two itself.
+        let is_read = ["StatefulSet", "Pod"].contains(&kind.kind.as_str());
+        drop(listen::<WatchedChild, _>(
+            events,
+            if is_read { tell } else { drifted },
+        ));
     }
     drop(listen::<WatchedTask, _>(
         namespaces.watch(client, &all),
@@ -61,8 +68,22 @@ pub(super) fn start_watches(
     ));
     (
         listen(namespaces.watch(client, &all), tell),
-        listen(namespaces.watch(client, &labelled), tell),
+        listen(namespaces.watch(client, &labelled), drifted),
     )
+}
+
+/// Whom to tell of an Etcd whose objects may no longer be as they are rendered.
+fn drift(context: Arc<Context>) -> mpsc::UnboundedSender<ObjectKey> {
+    let (drifted, mut all) = mpsc::unbounded_channel();
+    tokio::spawn(async move {
+        while let Some(named) = all.recv().await {
+            context.in_sync.forget(&named);
+            if context.tell.send(named).is_err() {
+                return;
+            }
+        }
+    });
+    drifted
 }
 
 /// Of an Etcd: what a person writes, and how urgent its first reconcile is.

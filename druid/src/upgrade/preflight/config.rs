@@ -1,9 +1,10 @@
-//! Reads a member's configuration file.
+//! Reads a member's configuration file, or the manifest of its pod.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use druid_core::upgrade::config_keys::Config;
+use druid_core::upgrade::flags;
 use serde_json::Value;
 use thiserror::Error;
 
@@ -28,8 +29,17 @@ pub(super) enum ConfigError {
     },
 }
 
+/// How members are configured.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Settings {
+    /// By `--config-file`.
+    File(Config),
+    /// On their command line.
+    Flags(Config),
+}
+
 /// Reads a file and flattens it.
-pub(super) fn read(path: &Path) -> Result<Config, ConfigError> {
+pub(super) fn read(path: &Path) -> Result<Settings, ConfigError> {
     let text = crate::text::read(path).map_err(|source| ConfigError::Read {
         path: path.to_owned(),
         source,
@@ -40,20 +50,36 @@ pub(super) fn read(path: &Path) -> Result<Config, ConfigError> {
     })
 }
 
-fn parse(text: &str) -> Result<Config, String> {
+fn parse(text: &str) -> Result<Settings, String> {
     let value: Value = crate::text::yaml(text)?;
-    let Value::Object(top) = value else {
+    let Value::Object(top) = &value else {
         return Err("it is not a mapping".to_owned());
     };
-    // kubeadm's manifest of the pod is called etcd.yaml, too.
     if top.contains_key("apiVersion") && top.contains_key("kind") {
-        return Err("it is an object of Kubernetes, not etcd's own file".to_owned());
+        let why = "it is an object of Kubernetes without a container `etcd` that has etcd's flags";
+        return flags_in(&value)
+            .map(Settings::Flags)
+            .ok_or_else(|| why.to_owned());
     }
     let mut keys = BTreeMap::new();
-    for (key, value) in &top {
+    for (key, value) in top {
         flatten(key, value, &mut keys);
     }
-    Ok(Config(keys))
+    Ok(Settings::File(Config(keys)))
+}
+
+/// In a pod, or in what has a template of one.
+fn flags_in(object: &Value) -> Option<Config> {
+    let pod = object.pointer("/spec/template").unwrap_or(object);
+    let containers = pod.pointer("/spec/containers")?.as_array()?;
+    let etcd = containers.iter().find(|it| it["name"] == "etcd")?;
+    let words = ["command", "args"]
+        .into_iter()
+        .filter_map(|it| etcd[it].as_array());
+    let flags = flags::parse(words.flatten().filter_map(Value::as_str));
+    // Not those of a shell or a wrapper that starts it.
+    let has = |flag| flags.0.contains_key(flag);
+    (has("data-dir") && !has("config-file")).then_some(flags)
 }
 
 fn flatten(key: &str, value: &Value, into: &mut BTreeMap<String, String>) {
@@ -96,7 +122,7 @@ mod tests {
             ("quota-backend-bytes", "8589934592"),
         ];
         let expected = expected.map(|(key, value)| (key.to_owned(), value.to_owned()));
-        assert_eq!(config, Ok(Config(expected.into())));
+        assert_eq!(config, Ok(Settings::File(Config(expected.into()))));
     }
 
     #[test]

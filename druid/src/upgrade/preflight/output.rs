@@ -4,6 +4,7 @@ use comfy_table::{Table, presets};
 use druid_core::etcd::cluster::{Answer, ClusterState};
 use druid_core::etcd::version::Version;
 use druid_core::lines::{Line, Lines};
+use druid_core::upgrade::member_files::repairs;
 use druid_core::upgrade::preflight::{Preflight, PreflightVerdict};
 use druid_core::upgrade::refusal::{Refusal, RefusalReport};
 use serde::Serialize;
@@ -16,6 +17,8 @@ pub(super) struct Report {
     to: Version,
     members: Vec<MemberReport>,
     refusals: Vec<RefusalReport>,
+    /// What `--repair` would do.
+    repairs: Vec<String>,
     unknowns: Vec<String>,
     warnings: Vec<String>,
 }
@@ -59,6 +62,10 @@ impl Report {
             to,
             members: members.collect(),
             refusals: found.refusals.iter().map(Refusal::report).collect(),
+            repairs: repairs(&found.refusals)
+                .iter()
+                .map(ToString::to_string)
+                .collect(),
             unknowns: found.unknowns.clone(),
             warnings: found.warnings.clone(),
         }
@@ -75,6 +82,9 @@ impl Report {
             let about = about.map_or_else(String::new, |member| format!(" [{member}]"));
             text.add(format_args!("{}{about}: {}", refusal.code, refusal.message));
             text.add(format_args!("  remedy: {}", refusal.remedy));
+        }
+        for repair in &self.repairs {
+            text.add(format_args!("--repair would {repair}"));
         }
         for unknown in &self.unknowns {
             text.add(format_args!("could not find out: {unknown}"));

@@ -44,24 +44,31 @@ const NESTED: &[&str] = &[
     "trusted-ca-file",
 ];
 
-fn keys_by_help(binary: &Path) -> BTreeSet<String> {
+fn help(binary: &Path) -> String {
     let output = Command::new(binary).arg("--help").output().unwrap();
     let text = [output.stdout, output.stderr].concat();
-    let text = String::from_utf8(text).unwrap();
-    let flags = text.lines().filter_map(|line| {
+    String::from_utf8(text).unwrap()
+}
+
+fn flags_in(help: &str) -> impl Iterator<Item = &str> {
+    help.lines().filter_map(|line| {
         let flag = line.trim_start().strip_prefix("--")?;
         let end = flag.find(|c: char| !c.is_ascii_alphanumeric() && c != '-');
         Some(&flag[..end.unwrap_or(flag.len())])
-    });
-    let in_file = flags.filter(|flag| !FLAGS_ONLY.contains(flag)).map(|flag| {
-        match flag.strip_prefix("peer-") {
+    })
+}
+
+fn keys_by_help(binary: &Path) -> BTreeSet<String> {
+    let help = help(binary);
+    let in_file = flags_in(&help)
+        .filter(|flag| !FLAGS_ONLY.contains(flag))
+        .map(|flag| match flag.strip_prefix("peer-") {
             Some(peer) if NESTED.contains(&peer) => format!("peer-transport-security.{peer}"),
             Some(_) | None if NESTED.contains(&flag) => {
                 format!("client-transport-security.{flag}")
             }
             Some(_) | None => flag.to_owned(),
-        }
-    });
+        });
     in_file.collect()
 }
 
@@ -85,5 +92,30 @@ fn the_tables_of_keys_are_those_of_the_genuine_binaries() {
             .map(str::to_owned)
             .collect();
         assert_eq!(table, keys_by_help(&binary), "{series}");
+    }
+}
+
+#[test]
+fn the_flags_and_gates_that_a_later_release_refuses_are_those_that_its_binary_lacks() {
+    let all = ["3.4.34", "3.5.34", "3.6.15", "3.7.2"].map(|it| {
+        (
+            it.parse::<Version>().unwrap(),
+            help(&testbed::etcd::path(it).unwrap()),
+        )
+    });
+    for ((from, before), (to, after)) in all.iter().zip(&all[1..]) {
+        // 3.7 has dropped the discovery of v2, and its help has not.
+        for flag in flags_in(before).filter(|it| !it.starts_with("discovery")) {
+            let refused = flags::judge(&flags::parse([format!("--{flag}").as_str()]), *from, *to);
+            assert_eq!(
+                refused.is_empty(),
+                flags_in(after).any(|it| it == flag),
+                "{flag} in {to}"
+            );
+        }
+        let gates = after
+            .lines()
+            .filter_map(|it| Some(it.trim().split_once("=true|false")?.0));
+        assert_eq!(config_keys::gates(to.minor), gates.collect());
     }
 }

@@ -9,20 +9,26 @@ use crate::common_operator::{NEW, OLD, Operator, eventually};
 
 /// Gives a release an image of etcd that is nowhere.
 fn nowhere(objects: &mut [Value], name: &str) {
+    change_images(objects, |all| {
+        let next = all.iter_mut().find(|it| it["name"] == name).unwrap();
+        // Nothing listens there.
+        next["ref"] = json!("127.0.0.1:1/druid:etcd-3.5.27");
+    });
+}
+
+/// Changes the image vector among the operator's objects.
+pub(super) fn change_images(objects: &mut [Value], change: impl FnOnce(&mut Vec<Value>)) {
     let map = |it: &&mut Value| it["metadata"]["name"] == "druid-images";
     let map = objects.iter_mut().find(map).unwrap();
     let mut images: Value =
         serde_json::from_str(map["data"]["images.yaml"].as_str().unwrap()).unwrap();
-    let mut all = images["images"].as_array_mut().unwrap().iter_mut();
-    let next = all.find(|it| it["name"] == name).unwrap();
-    // Nothing listens there.
-    next["ref"] = json!("127.0.0.1:1/druid:etcd-3.5.27");
+    change(images["images"].as_array_mut().unwrap());
     map["data"]["images.yaml"] = json!(images.to_string());
     // The operator reads it at its start.
     let is = |it: &&mut Value| it["kind"] == "Deployment";
     let deployment = objects.iter_mut().find(is).unwrap();
     let annotations = &mut deployment["spec"]["template"]["metadata"]["annotations"];
-    annotations["checksum/images"] = json!("nowhere");
+    annotations["checksum/images"] = json!("changed");
 }
 
 #[test]
@@ -30,12 +36,9 @@ fn an_image_that_cannot_be_had_costs_one_member_a_restart_and_no_more() {
     let Some(operator) = Operator::shared() else {
         return;
     };
-    let space = Space::new(operator, "image");
-    {
-        let _works = Operator::works();
-        space.ready("main", &space.spec("main"));
-    }
     let _alone = Operator::alone();
+    let space = Space::new(operator, "image");
+    space.ready("main", &space.spec("main"));
     let (before, since) = (space.pods("main"), space.mark());
     let writer = Writer::start(Address::plain(space.client("main")));
     space

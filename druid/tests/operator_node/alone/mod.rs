@@ -5,5 +5,6 @@ mod dead_node;
 mod image;
 mod maintenance;
 mod recovery;
+mod series;
 mod takeover;
 mod webhook;

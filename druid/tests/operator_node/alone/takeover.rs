@@ -26,13 +26,17 @@ fn a_cluster_that_etcd_druid_made_is_taken_over_without_a_restart_and_given_back
     let mut guide = blocks("migration.md").into_iter().map(|it| it.about(NAME));
     // All the time: others name the gate, which would be a wish.
     let _alone = Operator::alone();
+    space.operator.install(None);
     space.operator.stop();
     make(&space);
     let set = format!("statefulset/{NAME}");
     space.operator.cluster.await_rollout(SPACE, &set);
     etcd_druid(&space);
-    shell.follow(guide.by_ref().take(4));
-    space.operator.install(None);
+    shell.follow(guide.by_ref().take(3));
+    shell.run(
+        "kubectl druid takeover --stop garden/etcd-druid --start druid-system/druid",
+        0,
+    );
     let before = space.pods(NAME);
     assert_eq!(before.len(), 3);
     space.until(NAME, "is taken over", |it| {

@@ -17,6 +17,8 @@ pub(in crate::etcd::data_dir) enum Record {
 pub(in crate::etcd::data_dir) struct Entry {
     pub(in crate::etcd::data_dir) at: Position,
     pub(in crate::etcd::data_dir) may_add: bool,
+    /// Whether a user has asked for it through the v2 API.
+    pub(in crate::etcd::data_dir) v2: bool,
     pub(in crate::etcd::data_dir) members: Members,
 }
 
@@ -99,6 +101,7 @@ fn entry_of(data: &[u8]) -> Result<Entry, WireError> {
     Ok(Entry {
         at,
         may_add,
+        v2: members == Members::Stay && is_of_v2_api(request),
         members,
     })
 }
@@ -106,6 +109,7 @@ fn entry_of(data: &[u8]) -> Result<Entry, WireError> {
 /// What is in a request of the v3 store, by the numbers of its fields.
 mod request {
     pub(super) const V2_METHOD: u64 = 2;
+    pub(super) const V2_PATH: u64 = 3;
     pub(super) const PUT: u64 = 4;
     pub(super) const DELETE_RANGE: u64 = 5;
     pub(super) const TXN: u64 = 6;
@@ -135,4 +139,27 @@ pub(super) fn may_add(request: &[u8]) -> bool {
             _ => {}
         }
     }
+}
+
+/// Whether it is a request to the v2 store other than the two that members make themselves. It stands alone, or
+/// in a request of the v3 store where the method would be.
+fn is_of_v2_api(request: &[u8]) -> bool {
+    let Some(second) = bytes_of(request, request::V2_METHOD) else {
+        return false;
+    };
+    let request = if V2_METHODS.contains(&second) {
+        request
+    } else {
+        second
+    };
+    let path = bytes_of(request, request::V2_PATH).unwrap_or_default();
+    let publishes = path.starts_with(b"/0/members/") && path.ends_with(b"/attributes");
+    let puts = bytes_of(request, request::V2_METHOD) == Some(b"PUT");
+    !(puts && (publishes || path == b"/0/version"))
+}
+
+fn bytes_of(message: &[u8], number: u64) -> Option<&[u8]> {
+    let mut fields = Fields::of(message);
+    let mut all = std::iter::from_fn(|| fields.next().ok()?);
+    all.find(|it| it.number == number)?.bytes().ok()
 }

@@ -2,6 +2,8 @@
 //! come back at any moment, a volume is lost, a sidecar does not reach the API server, and people change their
 //! minds. The operator decides by [`decide`], and each member before it starts by the rules of the sidecar.
 
+mod moving;
+
 use std::collections::HashSet;
 
 use super::*;
@@ -24,6 +26,10 @@ enum Without {
     Telling,
     /// A member whose Lease cannot be read passes for one that was told nothing.
     Lease,
+    /// Members that join are configured as those of a new cluster.
+    Origin,
+    /// Members join whoever else is in the cluster.
+    Strangers,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -273,11 +279,11 @@ impl World {
         }
     }
 
-    /// A member looks at what to start with. `api`: whether it can read its Lease.
-    fn starts(mut self, at: usize, api: bool, without: Without) -> Self {
+    /// What a member finds before it starts. `api`: whether it can read its Lease.
+    fn facts(&self, at: usize, api: bool, without: Without) -> start::Facts {
         let member = self.members[at];
         let unread = !api && without != Without::Lease;
-        let facts = start::Facts {
+        start::Facts {
             volume: start::Volume::Ours,
             data: match member.disk {
                 Disk::Empty => start::Data::Absent,
@@ -309,10 +315,19 @@ impl World {
             },
             others: Others::Ran(name(0)),
             several: self.followed > 1,
+            origin: start::Origin::New,
+            stranger: None,
             mode: start::Mode::Full,
             accept_empty_store: false,
-        };
-        match start::decide(&facts) {
+        }
+    }
+
+    fn starts(self, at: usize, api: bool, without: Without) -> Self {
+        self.starts_with(at, &self.facts(at, api, without))
+    }
+
+    fn starts_with(mut self, at: usize, facts: &start::Facts) -> Self {
+        match start::decide(facts) {
             Ok(Decision::Do(Action::Keep)) => self.members[at].runs = true,
             Ok(Decision::Do(Action::Join | Action::Rejoin)) => {
                 let member = &mut self.members[at];

@@ -221,6 +221,7 @@ impl Cluster {
                 terms: (1, 1),
                 write: None,
                 verifier: None,
+                files: BTreeMap::new(),
             }),
             Needs::Data => DeepReads::Data(self.hashes()),
             Needs::Member(member) => DeepReads::Member {

@@ -195,6 +195,17 @@ async fn a_store_of_3_6_starts_as_3_6_and_as_three_members() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_store_of_3_7_starts_as_every_series() {
+    let backup = back_up(Release::V3_7_2).await;
+    tokio::join!(
+        everything_is_there(&backup, Release::V3_7_2, 1),
+        everything_is_there(&backup, Release::V3_6_15, 1),
+        everything_is_there(&backup, Release::V3_5_27, 1),
+        everything_is_there(&backup, Release::V3_4_34, 1),
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn three_members_are_restored_apart_and_form_one_cluster() {
     let backup = back_up(Release::V3_4_34).await;
     everything_is_there(&backup, Release::V3_5_27, 3).await;

@@ -1,9 +1,9 @@
 //! What went wrong once, step by step. Each case fails if what mends it is taken out.
 
 use druid_core::etcd::version::Version;
+use druid_core::operator::etcds::{BASE, NEXT};
 use serde_json::{Value, json};
 
-use super::super::{BASE, NEXT};
 use super::{Simulation, What, rustls_provider, seconds};
 
 /// Plays a case with an operator that follows changes by itself, or with one that waits for approval.
@@ -260,7 +260,7 @@ fn what_etcd_druid_made_goes_on_as_it_is() {
 fn an_etcd_that_shares_its_cluster_keeps_its_members_as_they_are() {
     case(true, async |it| {
         it.left_by_etcd_druid("a");
-        let before = (it.members("a"), it.get("statefulsets", "a")["spec"].clone());
+        let before = it.members("a").1;
         it.edit(0, |it| {
             it["spec"]["etcd"]["quota"] = json!("7Gi");
             it["spec"]["upgrade"] = json!({ "enabled": true });
@@ -270,12 +270,12 @@ fn an_etcd_that_shares_its_cluster_keeps_its_members_as_they_are() {
             });
         });
         it.wait(60).await;
-        let after = it.get("statefulsets", "a")["spec"].clone();
-        assert_eq!((it.members("a"), after), before);
+        assert_eq!(it.members("a").1, before);
+        let said = it.operation("a");
         assert!(
-            it.errors("a").contains("let etcd-druid v0.39 finish it"),
-            "{}",
-            it.errors("a")
+            said.to_string()
+                .contains("cluster that was joined have left"),
+            "{said}"
         );
         // They are looked at all the same.
         for member in 0..2 {
@@ -517,5 +517,96 @@ fn one_that_waits_for_its_turn_costs_next_to_nothing() {
         assert!(looks <= 15, "{looks}");
         it.wait(120).await;
         assert_eq!(it.versions("b"), [NEXT]);
+    });
+}
+
+impl Simulation {
+    fn create(&self, name: &str, mut spec: Value) {
+        (spec["labels"], spec["backup"]) = (json!({}), json!({}));
+        let object = json!({ "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "Etcd", "metadata": {}, "spec": spec });
+        self.world()
+            .server
+            .put(("etcds".to_owned(), name.to_owned()), object, self.now);
+    }
+}
+
+#[test]
+fn no_pod_is_made_while_the_cluster_to_join_is_silent_nor_when_it_is_named_no_more() {
+    case(true, async |it| {
+        let source = json!({
+            "clientEndpoints": ["http://source:2379"],
+            "members": [{ "name": "source-0", "peerUrls": ["http://source:2380"] }],
+        });
+        it.create(
+            "c",
+            json!({ "replicas": 1, "etcd": { "bootstrapWithExistingCluster": source } }),
+        );
+        it.wait(3).await;
+        let condition = it.condition("c", "BootstrappedWithExistingCluster");
+        assert!(
+            condition.to_string().contains("SourceUnreachable"),
+            "{condition}"
+        );
+        it.world()
+            .server
+            .edit("etcds", "c", it.now, |it| it["spec"]["etcd"] = json!({}));
+        it.wait(3).await;
+        assert!(it.errors("c").contains("before all members had joined"));
+        assert_eq!(it.get("statefulsets", "c"), Value::Null);
+    });
+}
+
+#[test]
+fn members_that_somebody_else_runs_are_known_by_their_leases() {
+    case(true, async |it| {
+        it.world().older_pods_stay.insert("c".to_owned());
+        it.create(
+            "c",
+            json!({ "replicas": 2, "etcd": {}, "externallyManagedMemberAddresses": ["x", "y"] }),
+        );
+        it.wait(3).await;
+        assert_eq!(it.get("services", "c-client"), Value::Null);
+        assert_ne!(it.get("leases", "c-y"), Value::Null);
+        let held = json!({ "holderIdentity": "1:Leader", "renewTime": format!("{:.6}", it.now) });
+        it.world()
+            .server
+            .edit("leases", "c-x", it.now, |it| it["spec"] = held);
+        it.wait(3).await;
+        assert_eq!(it.get("etcds", "c")["status"]["ready"], false);
+        it.world().server.edit("etcds", "c", it.now, |it| {
+            it["spec"]["replicas"] = json!(1);
+            it["spec"]["externallyManagedMemberAddresses"] = json!(["x"]);
+        });
+        it.wait(3).await;
+        assert_eq!(it.get("leases", "c-y"), Value::Null);
+        assert_eq!(it.get("etcds", "c")["status"]["ready"], true);
+        assert_eq!(it.operation("c")["state"], "Succeeded");
+        assert!(it.members("c").1.is_empty());
+    });
+}
+
+#[test]
+fn the_way_to_3_7_stops_before_3_6_until_a_repair_is_asked_for_and_leads_back() {
+    case(true, async |it| {
+        it.world().v2_data = true;
+        it.happens(What::Series(1, 7));
+        it.wait(20).await;
+        assert_eq!(it.versions("b"), [Version::new(3, 5, 34)]);
+        assert_eq!(
+            it.get("etcds", "b")["status"]["upgrade"]["reason"],
+            "V2Data"
+        );
+        it.edit(1, |it| {
+            it["metadata"]["annotations"] = json!({ "druid.gardener.cloud/repair": "" });
+        });
+        it.wait(20).await;
+        assert_eq!(it.versions("b"), [Version::new(3, 7, 2)]);
+        assert_eq!(it.get("etcds", "b")["metadata"]["annotations"], json!({}));
+        it.happens(What::Series(1, 8));
+        it.wait(2).await;
+        assert!(it.errors("b").contains("etcd-wrapper-3.8.PATCH"));
+        it.happens(What::Series(1, 4));
+        it.wait(20).await;
+        assert_eq!(it.versions("b"), [BASE]);
     });
 }

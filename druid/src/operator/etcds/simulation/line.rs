@@ -99,7 +99,7 @@ impl Line {
         self.wakes.notify_one();
     }
 
-    async fn answer(&self, request: Request) -> Result<Value, No> {
+    async fn hang_or_end(&self) {
         let hangs = {
             let mut state = self.state();
             state.hangs = state.hangs.map(|it| it.saturating_sub(1));
@@ -117,6 +117,10 @@ impl Line {
             self.stops.notify_one();
             std::future::pending::<()>().await;
         }
+    }
+
+    async fn answer(&self, request: Request) -> Result<String, No> {
+        self.hang_or_end().await;
         let is_write = request.is_write();
         let answer = {
             let mut state = self.state();
@@ -143,17 +147,20 @@ impl Line {
                 }
             }
             if request.kind == "endpointslices" {
-                return Ok(world.behind(&request));
+                return Ok(world.behind(&request).to_string());
+            }
+            if request.method == Method::GET {
+                return world.server.read(&request);
             }
             let now = world.now;
             let told = request.status && request.kind == "etcds";
-            let answer = world.server.answer(request, now);
+            let answer = world.server.write(request, now);
             if let Ok(etcd) = &answer
                 && told
             {
                 world.check_status(etcd);
             }
-            answer
+            answer.map(|it| it.to_string())
         };
         if is_write && answer.is_ok() {
             let dies = {
@@ -201,10 +208,11 @@ impl tower::Service<http::Request<Body>> for Service {
                     json!({
                         "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
                         "message": reason, "reason": reason, "code": code,
-                    }),
+                    })
+                    .to_string(),
                 ),
             };
-            let body = Full::new(Bytes::from(body.to_string()));
+            let body = Full::new(Bytes::from(body));
             Ok(Response::builder().status(status).body(body).unwrap())
         })
     }

@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use druid_core::operator::config::EtcdController;
+use druid_core::operator::etcds::Releases;
 use druid_core::operator::gates::Gates;
 use druid_core::operator::images::ImageVector;
 use druid_core::operator::status::Thresholds;
@@ -29,7 +30,7 @@ pub(super) use self::line::secrets;
 pub(super) use self::world::Members;
 use self::world::World;
 use super::network::Network;
-use super::{Context, NEXT, Settings, reconcile, releases};
+use super::{Context, Settings, reconcile};
 use crate::clock::SIMULATED;
 use crate::operator::store::ObjectKey;
 use crate::operator::workqueue::Next;
@@ -46,6 +47,8 @@ const TOLD: SignedDuration = SignedDuration::from_secs(20);
 enum What {
     /// Asks for the next release, or the old one.
     Upgrade(usize, bool),
+    /// Asks for 3.4, 3.5 and so on.
+    Series(usize, u16),
     Pause(usize, bool),
     /// Another quota of the database.
     Edit(usize),
@@ -85,12 +88,22 @@ type Event = (u16, What);
 fn events(seed: u64) -> Vec<Event> {
     let mut chance = SmallRng::seed_from_u64(seed);
     let many = chance.random_range(2..7);
-    let mut all = vec![(1, What::Upgrade(0, true))];
+    // Every fourth seed goes beyond the feature gate.
+    let far = seed % 4 == 3;
+    let mut all = vec![(
+        1,
+        if far {
+            What::Series(0, 6)
+        } else {
+            What::Upgrade(0, true)
+        },
+    )];
     for _ in 0..many {
         let of = usize::from(chance.random_ratio(1, 4));
         let member = chance.random_range(0..ETCDS[of].1);
         let long = [5, 60, 400][chance.random_range(0..3)];
         let what = match chance.random_range(0..23) {
+            0 | 1 | 4 | 13 | 17 if far => What::Series(of, chance.random_range(4..8)),
             0 | 1 => What::Upgrade(of, chance.random()),
             2 | 3 => What::Pause(of, chance.random()),
             4 => What::Edit(of),
@@ -135,7 +148,10 @@ impl Operator {
     fn start(world: &Arc<Mutex<World>>, approved: bool) -> Self {
         let line = Arc::new(Line::new(Arc::clone(world)));
         let (tell, told) = mpsc::unbounded_channel();
-        let images = ImageVector::default();
+        let later = ["3.5.34", "3.6.15", "3.7.2"]
+            .map(|it| json!({ "name": format!("etcd-wrapper-{it}"), "ref": it }));
+        let images = ImageVector::default()
+            .overridden_by(ImageVector::parse(&json!({ "images": later })).unwrap());
         let settings = Settings {
             config: EtcdController {
                 workers: 1.try_into().unwrap(),
@@ -143,6 +159,7 @@ impl Operator {
                 without_token: false,
                 thresholds: Thresholds::default(),
                 max_upgrades: 1,
+                etcd_version: None,
                 snapshot_before_hibernation: approved,
             },
             gates: Gates::default(),
@@ -155,7 +172,7 @@ impl Operator {
         };
         let network = Network::Simulated(Members(Arc::clone(world)));
         let client = line::client(&line);
-        let releases = releases(&images).unwrap();
+        let releases = Releases::new(&images).unwrap();
         let now = world.lock().unwrap().now;
         let mut context = Context::new(client, settings, releases, network, tell);
         context.limits.snapshot = SignedDuration::from_mins(1);
@@ -259,6 +276,9 @@ impl Simulation {
             What::Upgrade(of, on) => {
                 self.edit(of, |it| it["spec"]["upgrade"]["enabled"] = json!(on));
             }
+            What::Series(of, minor) => self.edit(of, |it| {
+                it["spec"]["upgrade"]["version"] = json!(format!("3.{minor}"));
+            }),
             What::Pause(of, on) => self.edit(of, |it| it["spec"]["upgrade"]["paused"] = json!(on)),
             What::Edit(of) => self.edit(of, |it| {
                 let other = it["spec"]["etcd"]["quota"] == "8Gi";
@@ -370,6 +390,9 @@ impl Simulation {
     fn hear(&mut self) {
         if self.now < self.deaf {
             return;
+        }
+        for etcd in std::mem::take(&mut self.world().server.drifted) {
+            self.operator.context.in_sync.forget(&named(&etcd));
         }
         let mut heard = std::mem::take(&mut self.world().server.heard);
         while let Ok(named) = self.operator.told.try_recv() {
@@ -486,14 +509,21 @@ impl Simulation {
             {
                 return says("is not whole");
             }
-            let wanted = object["spec"]["upgrade"]["enabled"] == true;
+            let wish = &object["spec"]["upgrade"];
+            let wanted = wish["version"]
+                .as_str()
+                .unwrap_or(if wish["enabled"] == true {
+                    "3.5"
+                } else {
+                    "3.4"
+                });
             let pods: Vec<_> = (0..replicas).map(|it| format!("{etcd}-{it}")).collect();
             if pods.iter().any(|it| !world.up(it)) {
                 return says("has members that are away");
             }
             if pods
                 .iter()
-                .any(|it| (world.members[it].version == NEXT) != wanted)
+                .any(|it| world.members[it].version.minor.to_string() != wanted)
             {
                 return says("runs another release");
             }

@@ -13,9 +13,13 @@ pub(super) type Key = (String, String);
 #[derive(Default)]
 pub(super) struct Server {
     pub(super) objects: BTreeMap<Key, Value>,
-    version: u64,
+    /// The same as JSON, as far as they were asked for since they changed.
+    texts: BTreeMap<Key, String>,
+    pub(super) version: u64,
     /// The Etcds that a watch would tell of.
     pub(super) heard: BTreeSet<String>,
+    /// Those of them whose change is of an object that a reconcile does not always read.
+    pub(super) drifted: BTreeSet<String>,
 }
 
 /// What is asked for.
@@ -68,7 +72,10 @@ impl Server {
     }
 
     pub(super) fn all(&self, kind: &str) -> impl Iterator<Item = (&String, &Value)> {
-        let of_kind = self.objects.iter().filter(move |((of, _), _)| of == kind);
+        let of_kind = self
+            .objects
+            .range((kind.to_owned(), String::new())..)
+            .take_while(move |((of, _), _)| of == kind);
         of_kind.map(|((_, name), object)| (name, object))
     }
 
@@ -87,28 +94,54 @@ impl Server {
         }
     }
 
-    pub(super) fn answer(&mut self, request: Request, now: Timestamp) -> Result<Value, No> {
+    /// Answers a GET.
+    pub(super) fn read(&mut self, request: &Request) -> Result<String, No> {
+        if let Some(name) = &request.name {
+            return self.text((request.kind.clone(), name.clone()));
+        }
+        let chosen = self.all(&request.kind).filter(|(_, it)| {
+            let labels = &it["metadata"]["labels"];
+            request
+                .labels
+                .iter()
+                .rev()
+                .all(|(k, v)| labels[k] == v.as_str())
+        });
+        let keys: Vec<_> = chosen
+            .map(|(name, _)| (request.kind.clone(), name.clone()))
+            .collect();
+        let items = keys
+            .into_iter()
+            .map(|it| self.text(it))
+            .collect::<Result<Vec<_>, _>>()?;
+        Ok(format!(
+            r#"{{"kind":"List","apiVersion":"v1","metadata":{{}},"items":[{}]}}"#,
+            items.join(",")
+        ))
+    }
+
+    fn text(&mut self, key: Key) -> Result<String, No> {
+        let object = self.objects.get(&key).ok_or((404, "NotFound"))?;
+        Ok(self
+            .texts
+            .entry(key)
+            .or_insert_with(|| object.to_string())
+            .clone())
+    }
+
+    /// Answers any other request.
+    pub(super) fn write(&mut self, request: Request, now: Timestamp) -> Result<Value, No> {
         let Request { kind, body, .. } = request;
         if kind == "events" {
             return Ok(body);
         }
         let Some(name) = request.name else {
-            if request.method == http::Method::POST {
-                let name = body["metadata"]["name"].as_str().unwrap_or_default();
-                let key = (kind, name.to_owned());
-                if self.objects.contains_key(&key) {
-                    return Err((409, "AlreadyExists"));
-                }
-                return Ok(self.put(key, body, now));
+            let name = body["metadata"]["name"].as_str().unwrap_or_default();
+            let key = (kind, name.to_owned());
+            if self.objects.contains_key(&key) {
+                return Err((409, "AlreadyExists"));
             }
-            let chosen = |it: &&Value| {
-                let labels = &it["metadata"]["labels"];
-                request.labels.iter().all(|(k, v)| labels[k] == v.as_str())
-            };
-            let items: Vec<_> = self.all(&kind).map(|(_, it)| it).filter(chosen).collect();
-            return Ok(
-                json!({ "kind": "List", "apiVersion": "v1", "metadata": {}, "items": items }),
-            );
+            return Ok(self.put(key, body, now));
         };
         let key = (kind, name);
         let there = self.objects.get(&key).cloned();
@@ -127,9 +160,6 @@ impl Server {
             return Ok(self.put(key, object, now));
         }
         let mut object = there.ok_or((404, "NotFound"))?;
-        if request.method == http::Method::GET {
-            return Ok(object);
-        }
         let (version, uid) = match request.method {
             http::Method::DELETE => {
                 let only = &body["preconditions"];
@@ -175,6 +205,7 @@ impl Server {
         let Some(object) = self.objects.remove(key) else {
             return;
         };
+        self.version += 1;
         self.tell(key, &object);
         let uid = &object["metadata"]["uid"];
         let owned = |it: &Value| {
@@ -190,7 +221,6 @@ impl Server {
 
     pub(super) fn put(&mut self, key: Key, mut object: Value, now: Timestamp) -> Value {
         let before = self.objects.get(&key);
-        let spec = |it: &Value| it["spec"].clone();
         let metadata = object["metadata"].as_object_mut().expect("metadata");
         match before {
             None => {
@@ -207,7 +237,7 @@ impl Server {
                 if *before == object {
                     return object;
                 }
-                if spec(before) != spec(&object) {
+                if before["spec"] != object["spec"] {
                     let generation = before["metadata"]["generation"].as_i64().unwrap_or(1);
                     object["metadata"]["generation"] = json!(generation + 1);
                 }
@@ -216,7 +246,7 @@ impl Server {
         let silent = before.is_some_and(|before| match key.0.as_str() {
             "leases" => true,
             "etcds" => {
-                spec(before) == spec(&object)
+                before["spec"] == object["spec"]
                     && before["metadata"]["annotations"] == object["metadata"]["annotations"]
                     && before["metadata"]["deletionTimestamp"]
                         == object["metadata"]["deletionTimestamp"]
@@ -224,6 +254,7 @@ impl Server {
             _ => false,
         });
         self.version += 1;
+        self.texts.remove(&key);
         object["metadata"]["resourceVersion"] = json!(self.version.to_string());
         if !silent {
             self.tell(&key, &object);
@@ -249,6 +280,9 @@ impl Server {
             _ => part_of,
         };
         self.heard.extend(etcd.map(str::to_owned));
+        if !["etcds", "etcdopstasks", "statefulsets", "pods"].contains(&key.0.as_str()) {
+            self.drifted.extend(etcd.map(str::to_owned));
+        }
     }
 }
 

@@ -10,15 +10,17 @@ use druid_core::etcd::cluster::{
     Status, Switch,
 };
 use druid_core::etcd::member::{MemberId, MemberName};
-use druid_core::etcd::version::{Minor, Version};
+use druid_core::etcd::member_files::{ConfState, MemberFiles};
+use druid_core::etcd::version::{Minor, Version, takes_downgrade_job};
+use druid_core::operator::etcds::{BASE, NEXT};
 use druid_core::sidecar::lease::LEAVES;
+use druid_core::upgrade::member_files::Repair;
 use jiff::{SignedDuration, Timestamp};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use super::super::{BASE, NEXT};
 use super::server::{Key, Request, Server};
 use crate::etcd::Client;
 use crate::etcd::observe::Survey;
@@ -37,6 +39,32 @@ pub(super) struct Member {
     /// When it serves, unless it fails before.
     up: Timestamp,
     number: u64,
+    /// What its pod says: whether it has begun, and whether it is ready.
+    shown: Option<(bool, bool)>,
+}
+
+impl Member {
+    fn pod_status(&self, begun: bool, up: bool) -> Value {
+        let state = if begun {
+            json!({ "running": { "startedAt": self.mounted.to_string() } })
+        } else {
+            json!({ "waiting": { "reason": "ContainerCreating" } })
+        };
+        let ready = if up { "True" } else { "False" };
+        let container = |name| {
+            json!({
+                "name": name, "image": "i", "imageID": "", "ready": up, "restartCount": 0, "state": state,
+            })
+        };
+        let ip = begun.then(|| format!("10.0.{}.{}", self.number / 250 % 250, self.number % 250));
+        json!({
+            "podIP": ip,
+            "conditions": [
+                { "type": "Ready", "status": ready }, { "type": "ContainersReady", "status": ready },
+            ],
+            "containerStatuses": [container("etcd"), container("backup-restore")],
+        })
+    }
 }
 
 /// Everything but the operator.
@@ -50,8 +78,12 @@ pub(super) struct World {
     pub(super) data: BTreeMap<String, Version>,
     leaders: BTreeMap<String, String>,
     agreed: BTreeMap<String, Minor>,
-    /// Etcds with a verified snapshot, since all of their members ran the old release.
-    verified: BTreeSet<String>,
+    /// Where etcd's downgrade job leads, of Etcds that have one.
+    jobs: BTreeMap<String, Minor>,
+    /// Whether the members' logs have requests of the v2 API.
+    pub(super) v2_data: bool,
+    /// Etcds with a verified snapshot, since all of their members ran the old release, and which release it is of.
+    verified: BTreeMap<String, Version>,
     /// How often all data of an etcd were read.
     pub(super) dear: u32,
     /// How often each snapshot was read again.
@@ -92,7 +124,9 @@ impl World {
             data: BTreeMap::new(),
             leaders: BTreeMap::new(),
             agreed: BTreeMap::new(),
-            verified: BTreeSet::new(),
+            jobs: BTreeMap::new(),
+            v2_data: false,
+            verified: BTreeMap::new(),
             dear: 0,
             reads: BTreeMap::new(),
             reading: Vec::new(),
@@ -248,7 +282,8 @@ impl World {
         let done: Vec<_> = done;
         for (_, tell, work, etcd) in done {
             if tell.send(work).is_ok() {
-                self.verified.insert(etcd.clone());
+                let of = self.listed(&etcd).iter().map(|it| self.data[it]).min();
+                self.verified.insert(etcd.clone(), of.unwrap_or(BASE));
                 self.server.heard.insert(etcd);
             }
         }
@@ -267,22 +302,20 @@ impl World {
 
     fn stateful_set(&mut self, name: &str) {
         let now = self.now;
-        let Some(set) = self.server.get("statefulsets", name).cloned() else {
+        let set = self.server.get("statefulsets", name);
+        let Some(set) = set.filter(|it| it["metadata"]["deletionTimestamp"].is_null()) else {
             return;
         };
-        if !set["metadata"]["deletionTimestamp"].is_null() {
-            return;
-        }
-        let template = &set["spec"]["template"];
-        let revision = revision(name, template);
         let replicas = set["spec"]["replicas"].as_u64().unwrap_or(1);
-        let generation = &set["metadata"]["generation"];
-        self.server.edit("statefulsets", name, now, |it| {
-            it["status"] = json!({
-                "observedGeneration": generation, "updateRevision": revision,
-                "currentRevision": revision, "replicas": replicas, "readyReplicas": replicas,
+        if set["status"]["observedGeneration"] != set["metadata"]["generation"] {
+            self.server.edit("statefulsets", name, now, |it| {
+                let revision = revision(name, &it["spec"]["template"]);
+                it["status"] = json!({
+                    "observedGeneration": it["metadata"]["generation"], "updateRevision": revision,
+                    "currentRevision": revision, "replicas": replicas, "readyReplicas": replicas,
+                });
             });
-        });
+        }
         let have = self.listed(name).len() as u64;
         if replicas > 0 && replicas < have {
             self.breaks(format!("{replicas} of {have} members of {name} wake up"));
@@ -290,7 +323,7 @@ impl World {
         for at in 0..replicas {
             let pod = format!("{name}-{at}");
             if self.server.get("pods", &pod).is_none() {
-                self.create(&pod, name, &set, &revision);
+                self.create(&pod, name);
             }
         }
         let pods = self.server.all("pods").map(|(name, _)| name.clone());
@@ -305,10 +338,16 @@ impl World {
         }
     }
 
-    fn create(&mut self, pod: &str, etcd: &str, set: &Value, revision: &str) {
+    fn create(&mut self, pod: &str, etcd: &str) {
+        let set = self
+            .server
+            .get("statefulsets", etcd)
+            .cloned()
+            .unwrap_or_default();
         let now = self.now;
         let mut object = set["spec"]["template"].clone();
-        object["metadata"]["labels"]["controller-revision-hash"] = json!(revision);
+        object["metadata"]["labels"]["controller-revision-hash"] =
+            set["status"]["updateRevision"].clone();
         object["metadata"]["ownerReferences"] = json!([{
             "apiVersion": "apps/v1", "kind": "StatefulSet", "name": etcd, "controller": true,
             "uid": set["metadata"]["uid"],
@@ -336,6 +375,7 @@ impl World {
                 mounted,
                 up: mounted + millis(self.chance.random_range(100..700)),
                 number: index * 100 + u64::from(ordinal(pod)) + 1,
+                shown: None,
             },
         );
         if self.told_to_leave(pod) {
@@ -384,7 +424,17 @@ impl World {
         let Some((etcd, _)) = pod.rsplit_once('-') else {
             return;
         };
-        if before.is_some_and(|it| it < version) && !self.verified.contains(etcd) {
+        if let Some(agreed) = self.agreed.get(etcd).copied()
+            && (takes_downgrade_job(agreed, version.minor)
+                || agreed.minor.abs_diff(version.minor.minor) > 1)
+        {
+            self.breaks(format!(
+                "{pod} starts on {version} in a cluster of {agreed}"
+            ));
+        }
+        if before
+            .is_some_and(|it| it < version && self.verified.get(etcd).is_none_or(|of| *of < it))
+        {
             self.breaks(format!(
                 "{pod} starts on {version} without a verified snapshot"
             ));
@@ -410,28 +460,14 @@ impl World {
         let now = self.now;
         for (pod, member) in self.members.clone() {
             let (begun, up) = (member.mounted <= now, self.up(&pod));
-            let state = if begun {
-                json!({ "running": { "startedAt": member.mounted.to_string() } })
-            } else {
-                json!({ "waiting": { "reason": "ContainerCreating" } })
-            };
-            let ready = if up { "True" } else { "False" };
-            let container = |name| {
-                json!({
-                    "name": name, "image": "i", "imageID": "", "ready": up, "restartCount": 0, "state": state,
-                })
-            };
-            let ip = begun
-                .then(|| format!("10.0.{}.{}", member.number / 250 % 250, member.number % 250));
-            let status = json!({
-                "podIP": ip,
-                "conditions": [
-                    { "type": "Ready", "status": ready }, { "type": "ContainersReady", "status": ready },
-                ],
-                "containerStatuses": [container("etcd"), container("backup-restore")],
-            });
-            self.server
-                .edit("pods", &pod, now, |it| it["status"] = status);
+            if member.shown != Some((begun, up)) {
+                self.server.edit("pods", &pod, now, |it| {
+                    it["status"] = member.pod_status(begun, up);
+                });
+                self.members
+                    .entry(pod.clone())
+                    .and_modify(|it| it.shown = Some((begun, up)));
+            }
             if up {
                 let role = if self.leader(&member.etcd) == Some(&pod) {
                     "Leader"
@@ -440,10 +476,16 @@ impl World {
                 };
                 let holder = format!("{:x}:{role}", member.number);
                 let whole = Timestamp::from_second(now.as_second() / 10 * 10).expect("a time");
-                self.server.edit("leases", &pod, now, |it| {
-                    it["spec"]["holderIdentity"] = json!(holder);
-                    it["spec"]["renewTime"] = json!(format!("{whole:.6}"));
-                });
+                let renewed = format!("{whole:.6}");
+                let held = self.server.get("leases", &pod).map(|it| &it["spec"]);
+                if held
+                    .is_some_and(|it| it["renewTime"] != renewed || it["holderIdentity"] != holder)
+                {
+                    self.server.edit("leases", &pod, now, |it| {
+                        it["spec"]["holderIdentity"] = json!(holder);
+                        it["spec"]["renewTime"] = json!(renewed);
+                    });
+                }
             }
         }
     }
@@ -459,8 +501,14 @@ impl World {
             if ups.len() == listed.len() && !ups.is_empty() {
                 let versions = ups.iter().map(|it| self.members[*it].version);
                 let lowest = versions.clone().min().expect("a member");
-                self.agreed.insert(etcd.clone(), lowest.minor);
-                if versions.max() == Some(BASE) && !self.rolls(&etcd) {
+                let highest = versions.max().expect("a member");
+                self.jobs
+                    .retain(|of, to| *of != etcd || *to < highest.minor);
+                self.agreed.insert(
+                    etcd.clone(),
+                    self.jobs.get(&etcd).copied().unwrap_or(lowest.minor),
+                );
+                if highest == BASE && !self.rolls(&etcd) {
                     self.verified.remove(&etcd);
                 }
             }
@@ -475,9 +523,9 @@ impl World {
         let status = self
             .server
             .get("etcds", etcd)
-            .map(|it| it["status"]["upgrade"]["record"].clone());
-        let phase = status.unwrap_or_default()["phase"].clone();
-        image == Some(NEXT) || !(phase.is_null() || phase == "Succeeded")
+            .map(|it| it["status"]["upgrade"]["record"]["phase"].clone());
+        let phase = status.unwrap_or_default();
+        image > Some(BASE) || !(phase.is_null() || phase == "Succeeded")
     }
 
     fn task_due(&self, task: &Value) -> Option<Timestamp> {
@@ -499,6 +547,7 @@ impl World {
         let tasks: Vec<_> = self
             .server
             .all("etcdopstasks")
+            .filter(|(_, it)| it["status"]["state"] != "Succeeded")
             .map(|(name, it)| (name.clone(), it.clone()))
             .collect();
         for (name, task) in tasks {
@@ -506,9 +555,7 @@ impl World {
                 .as_str()
                 .and_then(|it| it.parse().ok());
             let begins = created.unwrap_or(now).max(self.snapshots_from);
-            let status = if task["status"]["state"] == "Succeeded" {
-                continue;
-            } else if now < begins {
+            let status = if now < begins {
                 json!({ "state": "Pending" })
             } else if now < begins + millis(400) {
                 json!({ "state": "InProgress" })
@@ -551,7 +598,9 @@ pub(super) fn version(image: &Value) -> Version {
         next.expect("images").etcd
     });
     let image = image.as_str().unwrap_or_default();
-    if image == next || image.contains("3.5") {
+    if let Ok(later) = image.parse() {
+        later
+    } else if image == next || image.contains("3.5") {
         NEXT
     } else {
         BASE
@@ -598,8 +647,8 @@ impl Members {
                 db_size: 1,
                 db_size_in_use: 1,
                 quota: Some(1000),
-                storage_version: None,
-                downgrade: None,
+                storage_version: world.agreed.get(&etcd).copied(),
+                downgrade: world.jobs.get(&etcd).copied(),
                 learner: false,
                 ready: Ok(()),
                 errors: Vec::new(),
@@ -651,6 +700,7 @@ impl Members {
             terms: (1, 1),
             write: None,
             verifier: None,
+            files: BTreeMap::new(),
         }
     }
 
@@ -667,6 +717,37 @@ impl Members {
             write: Answered::Known(()),
             hashes: Self::hashes(),
         }
+    }
+
+    pub(in super::super) fn set_downgrade_job(
+        &self,
+        members: &[(MemberName, Client)],
+        to: Option<Minor>,
+    ) {
+        let (mut world, etcd) = (self.world(), etcd_of(members));
+        world.jobs.remove(&etcd);
+        world.jobs.extend(to.map(|to| (etcd, to)));
+    }
+
+    pub(in super::super) fn member_files(&self, pods: &[String]) -> Vec<Answered<MemberFiles>> {
+        let world = self.world();
+        let ids = || {
+            pods.iter()
+                .filter_map(|it| world.members.get(it))
+                .map(|it| MemberId(it.number))
+        };
+        let files = ids().map(|member| MemberFiles {
+            member,
+            database: ConfState::of(ids().map(|id| (id, true))),
+            raft: None,
+            v2_in_snapshot: false,
+            v2_in_log: world.v2_data,
+        });
+        files.map(Answered::Known).collect()
+    }
+
+    pub(in super::super) fn repair(&self, what: &Repair) {
+        self.world().v2_data &= *what != Repair::RaftSnapshot;
     }
 
     pub(in super::super) fn move_leader(&self, to: MemberId) {

@@ -6,7 +6,9 @@
     reason = "this is how a test fails"
 )]
 
+#[path = "../common_preflight/mod.rs"]
 mod common_preflight;
+mod to_3_6;
 
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::net::TcpListener;

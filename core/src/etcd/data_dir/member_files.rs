@@ -1,0 +1,114 @@
+//! What etcd 3.6 would find in a data directory: the members in its database and in raft, and what is left of the
+//! v2 API.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+
+use serde::Deserialize;
+
+use super::members::Stored;
+use super::snap_file::Snap;
+use super::wal_read::{Members, Record, SegmentName, Segments, WalError, visit_after};
+use crate::etcd::member_files::{ConfState, MemberFiles};
+
+/// `snap`: the one that etcd would start from. `conf_state`: the row of that name in the database.
+pub fn member_files<R, F>(
+    segments: &Segments<F>,
+    snap: Snap<'_>,
+    stored: &[Stored],
+    conf_state: Option<&[u8]>,
+) -> Result<MemberFiles, WalError>
+where
+    R: Read,
+    F: Fn(SegmentName) -> io::Result<(R, u64)>,
+{
+    let (mut v2_in_log, mut changed) = (false, false);
+    let whole = visit_after(segments, snap.position, |record| {
+        if let Record::Entry(it) = record
+            && it.at.index > snap.position.index
+        {
+            v2_in_log |= it.v2;
+            changed |= it.members != Members::Stay;
+        }
+        Ok(())
+    })?;
+    // The log has changes that etcd refused, too. What came of them is in the database.
+    let raft = if changed {
+        conf_state.and_then(|it| serde_json::from_slice(it).ok())
+    } else {
+        Some(snap.raft)
+    };
+    Ok(MemberFiles {
+        member: whole.member,
+        database: ConfState::of(stored.iter().map(|it| (it.id, it.votes))),
+        raft,
+        v2_in_snapshot: !snap.v2_store.is_empty() && has_user_data(snap.v2_store),
+        v2_in_log,
+    })
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Tree {
+    root: Node,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Node {
+    children: Option<BTreeMap<String, Self>>,
+}
+
+impl Node {
+    /// Without those that the v2 store hides, from 3.6 as well.
+    fn children(&self) -> impl Iterator<Item = (&String, &Self)> {
+        self.children
+            .iter()
+            .flatten()
+            .filter(|(name, _)| !name.starts_with('_'))
+    }
+
+    fn has_children(&self) -> bool {
+        self.children().next().is_some()
+    }
+}
+
+/// A tree that is too deep to be read has more than members.
+fn has_user_data(v2_store: &[u8]) -> bool {
+    let Ok(Tree { root }) = serde_json::from_slice(v2_store) else {
+        return true;
+    };
+    root.children().any(|(name, node)| match name.as_str() {
+        // The members.
+        "0" => false,
+        // The directories of users and roles stay when all of these are deleted.
+        "2" => node.children().any(|(_, it)| it.has_children()),
+        _ => node.has_children(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn keys_and_users_count_and_what_etcd_keeps_for_itself_does_not() {
+        for (path, counts) in [
+            ("0/members/a", false),
+            ("1", false),
+            ("1/_hidden", false),
+            ("1/key", true),
+            ("2/users", false),
+            ("2/users/root", true),
+        ] {
+            let leaf = json!({ "Children": null });
+            let root = path
+                .rsplit('/')
+                .fold(leaf, |node, name| json!({ "Children": { name: node } }));
+            let tree = json!({ "Root": root }).to_string();
+            assert_eq!(has_user_data(tree.as_bytes()), counts, "{path}");
+        }
+    }
+}

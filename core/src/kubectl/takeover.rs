@@ -1,0 +1,116 @@
+//! `kubectl druid takeover`: what changes for an Etcd when druid takes the place of etcd-druid, and what stands
+//! against that.
+
+use k8s_openapi::api::apps::v1::StatefulSet;
+use serde::Serialize;
+
+use super::found::Found;
+use super::move_cluster::busy;
+use crate::lines::Lines;
+use crate::operator::render::{Spec, deviations};
+
+/// What is found of one Etcd.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Takeover {
+    namespace: String,
+    name: String,
+    changes: Vec<&'static str>,
+    warnings: Vec<String>,
+    /// What has to be put right first.
+    pub against: Vec<String>,
+}
+
+impl Takeover {
+    /// `sets`: the `StatefulSet`s of all Etcds.
+    pub fn of(found: &Found, sets: &[StatefulSet]) -> Self {
+        let (namespace, name) = found.key();
+        let is_its = |it: &&StatefulSet| {
+            (it.metadata.namespace.as_ref(), it.metadata.name.as_ref())
+                == (Some(&namespace), Some(&name))
+        };
+        let set = sets.iter().find(is_its);
+        let mut it = Self {
+            namespace,
+            name,
+            changes: Vec::new(),
+            warnings: Vec::new(),
+            against: Vec::new(),
+        };
+        match &found.etcd {
+            Err(why) => it.against.push(format!("it cannot be read: {why}")),
+            Ok(etcd) if etcd.metadata.deletion_timestamp.is_some() => return it,
+            Ok(etcd) => {
+                it.against.extend(
+                    Spec::problems(etcd)
+                        .iter()
+                        .map(|it| format!("{it}: {}", it.remedy())),
+                );
+                if etcd.status.as_ref().and_then(|it| it.observed_generation)
+                    == etcd.metadata.generation
+                {
+                    it.warnings.extend(busy(etcd));
+                } else {
+                    it.against.push("the last change of its spec is not reconciled, and would restart its members: let etcd-druid do that first".to_owned());
+                }
+            }
+        }
+        if let Some(set) = set.filter(|it| !is_taken_over(it)) {
+            it.changes = CHANGES.to_vec();
+            if set
+                .status
+                .as_ref()
+                .is_some_and(|it| it.replicas > it.updated_replicas.unwrap_or_default())
+            {
+                it.against
+                    .push("its members are being restarted: wait until all are".to_owned());
+            }
+        }
+        it
+    }
+}
+
+const CHANGES: [&str; 3] = [
+    "the StatefulSet is updated OnDelete: the operator chooses the member, and restarts none now",
+    "the PodDisruptionBudget counts members alone, and the Role lets them use their own Leases alone",
+    "pods get druid's template, and the images of its image vector, with their next restart",
+];
+
+fn is_taken_over(set: &StatefulSet) -> bool {
+    let strategy = set
+        .spec
+        .as_ref()
+        .and_then(|it| it.update_strategy.as_ref()?.type_.as_deref());
+    strategy == Some(deviations::UPDATE_STRATEGY)
+}
+
+/// For people.
+pub fn text(all: &[Takeover]) -> Lines {
+    let mut text = Lines::default();
+    let changing = all.iter().filter(|it| !it.changes.is_empty()).count();
+    text.add(format_args!(
+        "Etcds: {}. Yet to be taken over: {changing}.",
+        all.len()
+    ));
+    if changing > 0 {
+        text.add("Each keeps its pods, and its release of etcd unless druid's configuration names UpgradeEtcdVersion.");
+        for change in CHANGES {
+            text.add(format_args!("  changes: {change}"));
+        }
+    }
+    for Takeover {
+        namespace,
+        name,
+        warnings,
+        against,
+        ..
+    } in all
+    {
+        for why in against {
+            text.add(format_args!("{namespace}/{name}: against: {why}"));
+        }
+        for why in warnings {
+            text.add(format_args!("{namespace}/{name}: warning: {why}"));
+        }
+    }
+    text
+}

@@ -1,0 +1,135 @@
+//! Which release an Etcd is to run in the end, and which one next: a cluster goes one series at a time.
+
+use super::releases::Releases;
+use crate::etcd::version::{self, Minor};
+use crate::operator::gates::Gates;
+use crate::operator::render::{Problem, Release, UpgradeWish};
+use crate::upgrade::{Phase, Record};
+
+impl Releases {
+    /// The release that somebody asks for. `series`: what the operator's configuration says. `has`: the release of the
+    /// pods' template, if there is one.
+    pub fn asked(
+        &self,
+        wish: UpgradeWish,
+        series: Option<Minor>,
+        gates: Gates,
+        has: Option<Release>,
+    ) -> Result<Option<Release>, Problem> {
+        let next = self.next.0.minor;
+        let follows = |series: &Minor| wish.enabled.is_none_or(|on| on && *series >= next);
+        if let Some(series) = wish.version.or(series.filter(follows)) {
+            return self
+                .latest(series)
+                .map(Some)
+                .ok_or(Problem::NoImage { series });
+        }
+        // The gate is about the step between its two series, and takes nobody back who has gone further.
+        Ok(gates.release(wish.enabled).filter(|asked| match has {
+            Some(Release::Later(has)) => has.minor == next && *asked == Release::Base,
+            Some(Release::Base | Release::Next) | None => true,
+        }))
+    }
+
+    /// Where the next roll leads, on the way from the release of the pods' template to the one that is wanted.
+    pub fn next_stop(&self, has: Release, wanted: Release, record: &Record) -> Release {
+        let [from, to] = [&record.from, &record.to].map(|it| self.with(it.version));
+        let begun = record.touched || record.inherited() || to == Some(has);
+        // A roll that has begun is finished or turned round: no cluster runs three releases.
+        if let (Some(from), Some(to)) = (from, to)
+            && from != to
+            && begun
+            && record.phase != Phase::Done
+        {
+            let turns = wanted.clamp(from.min(to), from.max(to)) == from;
+            return if turns { from } else { to };
+        }
+        if has == wanted {
+            return wanted;
+        }
+        let offered: Vec<_> = self.all().map(|it| self.of(it).0).collect();
+        let way = version::way(self.of(has).0, self.of(wanted).0, &offered);
+        way.first().and_then(|it| self.with(*it)).unwrap_or(wanted)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::Timestamp;
+    use serde_json::json;
+
+    use super::Release::{Base, Later, Next};
+    use super::*;
+    use crate::etcd::member_template::MemberTemplate;
+    use crate::etcd::version::Version;
+    use crate::operator::images::ImageVector;
+
+    const FIVE: Release = Later(Version::new(3, 5, 34));
+    const SIX: Release = Later(Version::new(3, 6, 15));
+    const SEVEN: Release = Later(Version::new(3, 7, 2));
+
+    fn releases() -> Releases {
+        let images = ["3.5.34", "3.6.15", "3.7.2"]
+            .map(|it| json!({ "name": format!("etcd-wrapper-{it}"), "ref": it }));
+        let file = json!({ "images": images });
+        assert_eq!(ImageVector::warnings(&file), []);
+        Releases::new(&ImageVector::default().overridden_by(ImageVector::parse(&file).unwrap()))
+            .unwrap()
+    }
+
+    #[test]
+    fn the_etcd_goes_before_the_operator_and_a_series_before_the_gate() {
+        let asked = |version: Option<u16>, enabled, operator: Option<u16>, has| {
+            let [version, operator] = [version, operator].map(|it| it.map(|it| Minor::new(3, it)));
+            let wish = UpgradeWish {
+                enabled,
+                version,
+                ..UpgradeWish::default()
+            };
+            releases().asked(wish, operator, Gates::default(), Some(has))
+        };
+        for (version, enabled, operator, has, expected) in [
+            (Some(6), Some(false), Some(7), Base, Some(SIX)),
+            (Some(5), None, None, Next, Some(FIVE)),
+            (None, None, Some(7), Base, Some(SEVEN)),
+            (None, Some(true), Some(7), Base, Some(SEVEN)),
+            (None, Some(true), Some(4), Base, Some(Next)),
+            (None, Some(false), Some(7), Next, Some(Base)),
+            (None, Some(false), None, FIVE, Some(Base)),
+            (None, Some(true), None, FIVE, None),
+            (None, Some(true), None, SIX, None),
+            (None, Some(false), None, SIX, None),
+        ] {
+            assert_eq!(
+                asked(version, enabled, operator, has),
+                Ok(expected),
+                "{version:?} {enabled:?} {operator:?} {has:?}"
+            );
+        }
+        assert!(asked(Some(8), None, None, SIX).is_err());
+    }
+
+    #[test]
+    fn every_way_has_allowed_steps_and_no_roll_is_left_for_a_third_release() {
+        let releases = releases();
+        let template = |it| MemberTemplate::plain(releases.of(it).0);
+        for (mut has, wanted) in releases
+            .all()
+            .flat_map(|one| releases.all().map(move |other| (one, other)))
+        {
+            for _ in 0..3 {
+                let mut record = Record::new(template(has), Timestamp::UNIX_EPOCH);
+                let next = releases.next_stop(has, wanted, &record);
+                version::step(releases.of(has).0, releases.of(next).0).unwrap();
+                (record.to, record.phase) = (template(next), Phase::Rolling);
+                assert_eq!(releases.next_stop(next, wanted, &record), next);
+                for other in releases.all().filter(|_| has != next) {
+                    assert!([has, next].contains(&releases.next_stop(next, other, &record)));
+                }
+                assert_eq!(releases.next_stop(next, has, &record), has);
+                has = next;
+            }
+            assert_eq!(has, wanted);
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! Members that are not in the Etcd's pods: those of a cluster that it joins, and those that somebody else runs.
+
+use super::problem::Problem;
+use super::reader::Reader;
+use crate::api::conditions::{Kind, Truth, find};
+use crate::api::{Etcd, JoinedMember};
+
+/// The cluster that an Etcd joins (`bootstrapWithExistingCluster`). Empty if there is none, or nothing is left of it.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Source {
+    /// Where its clients reach it.
+    pub client_endpoints: Vec<String>,
+    /// Its members that the spec lists.
+    pub kept: Vec<JoinedMember>,
+    /// Those that the spec lists no more, and that are yet to be removed.
+    pub dropped: Vec<JoinedMember>,
+}
+
+impl Source {
+    /// By spec and status.
+    pub fn of(etcd: &Etcd) -> Self {
+        let asked = etcd
+            .spec
+            .etcd
+            .bootstrap_with_existing_cluster
+            .clone()
+            .unwrap_or_default();
+        let kept = asked.members.into_iter().map(|it| JoinedMember {
+            name: it.name,
+            peer_urls: it.peer_urls,
+        });
+        let kept: Vec<_> = kept.collect();
+        let joined = etcd
+            .status
+            .iter()
+            .flat_map(|it| &it.bootstrap_with_existing_cluster);
+        let dropped = joined
+            .flat_map(|it| &it.members)
+            .filter(|it| kept.iter().all(|kept| kept.name != it.name));
+        Self {
+            client_endpoints: asked.client_endpoints,
+            dropped: dropped.cloned().collect(),
+            kept,
+        }
+    }
+
+    /// All of its members.
+    pub fn members(&self) -> impl Iterator<Item = &JoinedMember> {
+        self.kept.iter().chain(&self.dropped)
+    }
+
+    /// Whether the Etcd has its cluster for itself.
+    pub fn is_empty(&self) -> bool {
+        self.members().next().is_none()
+    }
+}
+
+pub(super) fn source(etcd: &Etcd, reader: &mut Reader) -> Source {
+    let source = Source::of(etcd);
+    let joined = etcd
+        .status
+        .as_ref()
+        .and_then(|it| find(it, Kind::BootstrappedWithExistingCluster));
+    // Members without data would begin a cluster of their own, and nobody would know whom to remove.
+    if source.kept.is_empty() && joined.is_some_and(|it| it.status == Truth::False.word()) {
+        reader.add(Problem::JoinUnfinished);
+    }
+    source
+}
+
+/// `externallyManagedMemberAddresses`.
+pub(super) fn addresses(etcd: &Etcd, reader: &mut Reader) -> Vec<String> {
+    let Some(addresses) = &etcd.spec.externally_managed_member_addresses else {
+        return Vec::new();
+    };
+    // Each becomes part of the name of a Lease.
+    let fits = |it: &String| {
+        !it.is_empty()
+            && it
+                .bytes()
+                .all(|it| matches!(it, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'-'))
+    };
+    if addresses.is_empty() || !addresses.iter().all(fits) {
+        reader.add(Problem::Addresses);
+    }
+    if etcd.spec.etcd.bootstrap_with_existing_cluster.is_some() {
+        reader.add(Problem::ExternalMembers);
+    }
+    addresses.clone()
+}

@@ -1,0 +1,56 @@
+//! The condition `BootstrappedWithExistingCluster`, and which members of the cluster that was joined are left.
+
+use jiff::Timestamp;
+
+use super::{Facts, starts};
+use crate::api::conditions::{Finding, Kind, Truth, put};
+use crate::api::{EtcdStatus, JoinedCluster, Time};
+use crate::etcd::cluster::Answered;
+
+/// A member that the spec no longer lists is remembered until the cluster itself says that it is gone.
+pub(super) fn note(facts: &Facts, all_ready: bool, status: &mut EtcdStatus, now: Timestamp) {
+    let kind = Kind::BootstrappedWithExistingCluster;
+    let first = all_ready.then(|| JoinedCluster {
+        joined_at: Time::seconds(now),
+        members: Vec::new(),
+    });
+    let joined = status
+        .bootstrap_with_existing_cluster
+        .take()
+        .or(first)
+        .map(|mut joined| {
+            joined
+                .members
+                .retain(|it| facts.source.iter().all(|kept| kept.name != it.name));
+            if let Some(Answered::Known(listed)) = facts.live.as_ref().map(|it| &it.membership) {
+                joined
+                    .members
+                    .retain(|it| listed.iter().any(|listed| listed.name.0 == it.name));
+            }
+            joined.members.splice(..0, facts.source.clone());
+            joined
+        });
+    status.bootstrap_with_existing_cluster = joined.filter(|it| !it.members.is_empty());
+    let found = if status.bootstrap_with_existing_cluster.is_some() {
+        vec![Finding::new(
+            kind,
+            Truth::True,
+            "BootstrapSucceeded",
+            "All members have joined",
+        )]
+    } else if facts.source.is_empty() {
+        Vec::new()
+    } else {
+        let why = facts
+            .held
+            .as_ref()
+            .map_or_else(|| starts(facts), |it| format!(": {it}"));
+        vec![Finding::new(
+            kind,
+            Truth::False,
+            "BootstrapInProgress",
+            format!("Not all members have joined{why}"),
+        )]
+    };
+    put(status, &[kind], found, now);
+}

@@ -1,0 +1,80 @@
+//! Reads what etcd 3.6 would find in a data directory, while an etcd runs on it.
+
+use std::fs;
+use std::time::Duration;
+
+use druid_core::etcd::bolt::Reader;
+use druid_core::etcd::data_dir::member_files::member_files;
+use druid_core::etcd::data_dir::members::{Stored, stored};
+use druid_core::etcd::data_dir::snap_file;
+use druid_core::etcd::data_dir::wal_read::overview;
+use druid_core::etcd::member_files::MemberFiles;
+use druid_core::etcd::mvcc::{bucket, meta};
+
+use super::inspect::{Stop, names, open_database, read_members, unreadable};
+use super::{DataDir, DataDirError, snap_dir, wal_dir};
+
+/// etcd writes and removes files under the reader, so what looks broken is read again, so often.
+const AGAIN: usize = 3;
+/// etcd commits its database every 100 ms.
+const PAUSE: Duration = Duration::from_millis(130);
+
+impl DataDir {
+    /// Takes no lock, and changes nothing.
+    pub(crate) fn member_files(&self) -> Result<MemberFiles, String> {
+        for _ in 0..AGAIN {
+            if let Ok(files) = self.read_member_files() {
+                return Ok(files);
+            }
+            std::thread::sleep(PAUSE);
+        }
+        self.read_member_files().map_err(|stop| match stop {
+            Stop::Broken(why) => why,
+            Stop::Failed(error) => error.to_string(),
+        })
+    }
+
+    fn read_member_files(&self) -> Result<MemberFiles, Stop> {
+        let rows = self.membership_rows()?;
+        let segments = names(&wal_dir(&self.path))?.unwrap_or_default();
+        let segments = self.segments(&segments)?;
+        let overview = overview(&segments).map_err(|error| self.stop(error))?;
+        let snaps = snap_dir(&self.path);
+        let start = self.start(&names(&snaps)?.unwrap_or_default(), &overview)?;
+        let path = snaps.join(snap_file::name(start.term, start.index));
+        let file = (start.index > 0).then(|| fs::read(&path)).transpose();
+        let file = file.map_err(DataDirError::io(&path))?;
+        let snap = file.as_deref().map(snap_file::read).transpose();
+        let snap = snap.map_err(|why| Stop::Broken(format!("its raft snapshot: {why}")))?;
+        let files = member_files(
+            &segments,
+            snap.unwrap_or_default(),
+            &rows.0,
+            rows.1.as_deref(),
+        );
+        // Pages of the database have no checksums that would tell of one that was used again meanwhile.
+        if rows != self.membership_rows()? {
+            return Err(Stop::Broken("its members are changing".to_owned()));
+        }
+        files.map_err(|error| self.stop(error))
+    }
+
+    /// The bucket `members`, and the row `confState`.
+    fn membership_rows(&self) -> Result<(Vec<Stored>, Option<Vec<u8>>), Stop> {
+        let path = self.database();
+        let Some(file) = open_database(&path)? else {
+            return Err(Stop::Broken("it has no member/snap/db".to_owned()));
+        };
+        let mut conf_state = None;
+        let read = || {
+            Reader::open(file)?.rows(bucket::META, |row| {
+                if row.key == meta::CONF_STATE {
+                    conf_state = Some(row.value.to_vec());
+                }
+                Ok(())
+            })
+        };
+        read().map_err(|error| unreadable(&path, error))?;
+        Ok((read_members(&path, stored)?, conf_state))
+    }
+}

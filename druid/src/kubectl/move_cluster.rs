@@ -1,0 +1,231 @@
+//! `kubectl druid move`.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use druid_core::api::Etcd;
+use druid_core::kubectl::move_cluster::{self, Goal, Refusal, Step};
+use druid_core::lines::Line;
+use druid_core::operator::render::{TLS_CERTIFICATE, missing_secrets, secret_references};
+use druid_core::operator::status::Lookup;
+use k8s_openapi::api::core::v1::Secret;
+use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions};
+use serde_json::{Value, json};
+
+use super::args::{Format, MoveArgs};
+use super::connect::{Cluster, Connection};
+use super::error::KubectlError;
+use super::output::{show, tell};
+
+/// Between two looks at both Etcds.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// An Etcd, and where it is.
+struct Side {
+    cluster: Cluster,
+    name: String,
+}
+
+pub(super) async fn run(
+    connection: &Connection,
+    cluster: &Cluster,
+    args: &MoveArgs,
+) -> Result<(), KubectlError> {
+    let (cluster, name) = cluster.of_one(&args.source);
+    let from = Side { cluster, name };
+    let mut there = connection.clone();
+    there.context = args.to_context.clone().or(there.context);
+    let namespace = args
+        .target
+        .namespace
+        .as_ref()
+        .unwrap_or(&from.cluster.namespace);
+    let to = Side {
+        cluster: there.open().await?.at(namespace),
+        name: args.target.name.clone(),
+    };
+    drive(&from, &to, args).await
+}
+
+/// Does one step after the other, and tells of each.
+async fn drive(from: &Side, to: &Side, args: &MoveArgs) -> Result<(), KubectlError> {
+    let goal = match (args.finish, args.back) {
+        (true, _) => Goal::Finished,
+        (_, true) => Goal::Back,
+        (false, false) => Goal::Joined,
+    };
+    let (began, mut said) = (Instant::now(), String::new());
+    while began.elapsed() <= args.timeout.0 {
+        let source = from.cluster.readable(&from.name).await?;
+        let target = to
+            .cluster
+            .within("get the Etcd", to.api().get_opt(&to.name))
+            .await?;
+        let says = match move_cluster::next(goal, &source, target.as_ref())? {
+            Step::Create => {
+                let made = to
+                    .create(&source, from.cluster.server != to.cluster.server, args)
+                    .await?;
+                if args.dry_run {
+                    show(
+                        &made,
+                        if matches!(args.output, Format::Json) {
+                            Format::Json
+                        } else {
+                            Format::Yaml
+                        },
+                        <_>::default,
+                    );
+                    return Ok(());
+                }
+                "the target is made".to_owned()
+            }
+            Step::DropSource(patch) => {
+                to.patch(&patch).await?;
+                "the members of the source are to leave".to_owned()
+            }
+            Step::StopSource(patch) => {
+                from.patch(&patch).await?;
+                "the source is hibernated".to_owned()
+            }
+            Step::DeleteTarget => {
+                to.delete(target).await?;
+                "the members of the target are to leave".to_owned()
+            }
+            Step::Wait(why) => why,
+            Step::Done => {
+                show(&target, args.output, || {
+                    Line::new(done(goal, &from.name, &to.name)).into()
+                });
+                return Ok(());
+            }
+        };
+        if says != said {
+            tell(format_args!("{:4} s  {says}", began.elapsed().as_secs()));
+            said = says;
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    Err(KubectlError::Unfinished(said))
+}
+
+fn done(goal: Goal, source: &str, target: &str) -> String {
+    match goal {
+        Goal::Joined => format!(
+            "{target} has joined. Point clients at the Service {target}-client, then run this with --finish; or with --back. \
+             Until then the cluster needs both Etcds."
+        ),
+        Goal::Finished => format!(
+            "The cluster has moved to {target}. Delete the Etcd {source} and its volumes when you like, and never wake it."
+        ),
+        Goal::Back => {
+            format!("The cluster is that of {source} alone. The volumes of {target} are left.")
+        }
+    }
+}
+
+impl Side {
+    fn api(&self) -> Api<Etcd> {
+        Api::namespaced(self.cluster.client.clone(), &self.cluster.namespace)
+    }
+
+    /// Checks the target, and makes it unless it is a dry run.
+    async fn create(
+        &self,
+        source: &Etcd,
+        apart: bool,
+        args: &MoveArgs,
+    ) -> Result<Etcd, KubectlError> {
+        let mut target = move_cluster::target(source, &self.cluster.namespace, &self.name)?;
+        if let Some(path) = &args.patch {
+            let invalid =
+                |why: String| Refusal::InvalidSpec(format!("--patch {}: {why}", path.display()));
+            let text = crate::text::read(path).map_err(|it| invalid(it.to_string()))?;
+            target =
+                patched(&target, &crate::text::yaml(&text).map_err(invalid)?).map_err(invalid)?;
+        }
+        for (secret, host) in move_cluster::check(source, &target, apart)? {
+            if let Lookup::Found(found) = self.cluster.secret(&secret).await
+                && is_for(&found, &host) == Some(false)
+            {
+                return Err(Refusal::NameNotCertified { secret, host }.into());
+            }
+        }
+        let mut there = BTreeSet::new();
+        for secret in secret_references(&target) {
+            // Whoever may not read Secrets is told by the operator.
+            if self.cluster.secret(&secret.name).await != Lookup::Missing {
+                there.insert(secret.name);
+            }
+        }
+        if let Some(missing) = missing_secrets(&target, &there).first() {
+            return Err(Refusal::InvalidSpec(format!("{missing}: {}", missing.remedy())).into());
+        }
+        let params = PostParams {
+            dry_run: args.dry_run,
+            ..PostParams::default()
+        };
+        self.cluster
+            .within("create the Etcd", self.api().create(&params, &target))
+            .await?;
+        Ok(target)
+    }
+
+    async fn patch(&self, patch: &Value) -> Result<(), KubectlError> {
+        let (api, params, patch) = (self.api(), PatchParams::default(), Patch::Merge(patch));
+        self.cluster
+            .within(
+                "change the Etcd",
+                unless_changed(api.patch(&self.name, &params, &patch)),
+            )
+            .await
+    }
+
+    async fn delete(&self, seen: Option<Etcd>) -> Result<(), KubectlError> {
+        let resource_version = seen.and_then(|it| it.metadata.resource_version);
+        let params = DeleteParams::background().preconditions(Preconditions {
+            resource_version,
+            uid: None,
+        });
+        self.cluster
+            .within(
+                "delete the Etcd",
+                unless_changed(self.api().delete(&self.name, &params)),
+            )
+            .await
+    }
+}
+
+/// Whether the certificate in it names the host, if it can be read.
+fn is_for(secret: &Secret, host: &str) -> Option<bool> {
+    let chain =
+        crate::web::certificates::certificates(&secret.data.as_ref()?.get(TLS_CERTIFICATE)?.0)
+            .ok()?;
+    let own = webpki::EndEntityCert::try_from(chain.first()?).ok()?;
+    Some(
+        own.verify_is_valid_for_subject_name(&host.try_into().ok()?)
+            .is_ok(),
+    )
+}
+
+/// An Etcd that has changed since it was seen is looked at again.
+async fn unless_changed<T>(request: impl Future<Output = kube::Result<T>>) -> kube::Result<()> {
+    match request.await {
+        Err(kube::Error::Api(status)) if status.code == 409 => Ok(()),
+        done => done.map(drop),
+    }
+}
+
+/// What is misspelt is named, not dropped.
+fn patched(target: &Etcd, patch: &Value) -> Result<Etcd, String> {
+    let mut merged = json!(target);
+    json_patch::merge(&mut merged, patch);
+    let read: Etcd = serde_json::from_value(merged.clone()).map_err(|it| it.to_string())?;
+    let lost = json_patch::diff(&merged, &json!(read))
+        .0
+        .into_iter()
+        .find(|it| matches!(it, json_patch::PatchOperation::Remove(_)));
+    lost.map_or(Ok(read), |it| {
+        Err(format!("an Etcd has no field {}", it.path()))
+    })
+}

@@ -1,0 +1,107 @@
+//! `kubectl druid takeover`.
+
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use druid_core::kubectl::takeover::{Takeover, text};
+use druid_core::kubectl::{Name, Scope, Targets};
+use k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration;
+use k8s_openapi::api::apps::v1::Deployment;
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams};
+use serde_json::json;
+
+use super::args::TakeoverArgs;
+use super::connect::Cluster;
+use super::error::KubectlError;
+use super::output::{show, tell};
+
+/// For the pods of etcd-druid to end.
+const PATIENCE: Duration = Duration::from_mins(2);
+/// As the chart of etcd-druid calls it. With nobody to answer, it refuses every change of an Etcd's objects.
+const WEBHOOK: &str = "etcd-druid";
+
+pub(super) async fn run(cluster: &Cluster, args: &TakeoverArgs) -> Result<ExitCode, KubectlError> {
+    let everywhere = Targets::Found(Scope {
+        namespace: None,
+        selector: None,
+    });
+    let (etcds, sets) = tokio::try_join!(cluster.found(&everywhere), cluster.stateful_sets(None))?;
+    let all: Vec<_> = etcds
+        .found
+        .iter()
+        .map(|it| Takeover::of(it, &sets))
+        .collect();
+    show(&all, args.output, || text(&all));
+    if all.iter().any(|it| !it.against.is_empty()) {
+        return Ok(ExitCode::FAILURE);
+    }
+    if let Some(old) = &args.stop {
+        stop(cluster, old).await?;
+        tell(format_args!("{} has stopped", old.name));
+    }
+    if let Some(new) = &args.start {
+        scale(cluster, new, 1).await?;
+        tell(format_args!(
+            "{} starts; `kubectl druid takeover` says how many Etcds are left",
+            new.name
+        ));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Two operators would write against each other, so this waits until its last pod is gone.
+async fn stop(cluster: &Cluster, deployment: &Name) -> Result<(), KubectlError> {
+    let selector = scale(cluster, deployment, 0).await?;
+    let namespace = deployment.namespace.as_ref().unwrap_or(&cluster.namespace);
+    let pods = Api::<Pod>::namespaced(cluster.client.clone(), namespace);
+    let running = ListParams::default()
+        .labels(&selector)
+        .fields("status.phase!=Failed,status.phase!=Succeeded");
+    let began = Instant::now();
+    while !cluster
+        .within("list pods", pods.list(&running))
+        .await?
+        .items
+        .is_empty()
+    {
+        if began.elapsed() > PATIENCE {
+            return Err(KubectlError::Unfinished(format!(
+                "{} still has pods",
+                deployment.name
+            )));
+        }
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+    let webhooks = Api::<ValidatingWebhookConfiguration>::all(cluster.client.clone());
+    if cluster
+        .within("get the webhook", webhooks.get_opt(WEBHOOK))
+        .await?
+        .is_some()
+    {
+        cluster
+            .within(
+                "delete the webhook",
+                webhooks.delete(WEBHOOK, &DeleteParams::default()),
+            )
+            .await?;
+    }
+    Ok(())
+}
+
+/// Returns the selector of its pods.
+async fn scale(cluster: &Cluster, deployment: &Name, replicas: u8) -> Result<String, KubectlError> {
+    let namespace = deployment.namespace.as_ref().unwrap_or(&cluster.namespace);
+    let api = Api::<Deployment>::namespaced(cluster.client.clone(), namespace);
+    let (params, patch) = (
+        PatchParams::default(),
+        Patch::Merge(json!({ "spec": { "replicas": replicas } })),
+    );
+    let scaled = cluster
+        .within(
+            "scale the Deployment",
+            api.patch_scale(&deployment.name, &params, &patch),
+        )
+        .await?;
+    Ok(scaled.status.and_then(|it| it.selector).unwrap_or_default())
+}

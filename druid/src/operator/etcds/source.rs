@@ -1,0 +1,130 @@
+//! The cluster that an Etcd joins: it is asked before the Etcd gets pods, and whenever members of either side leave.
+
+use druid_core::api::JoinedMember;
+use druid_core::etcd::cluster::{Answer, Observation, Process};
+use druid_core::etcd::member::MemberName;
+use druid_core::etcd::member_template::MemberTemplate;
+use druid_core::etcd::version::Version;
+use druid_core::operator::etcds::join;
+
+use super::members::client_tls;
+use super::reconcile::{Reconcile, ReconcileError};
+use crate::etcd::observe::Survey;
+use crate::etcd::{Client, Endpoint};
+
+/// So many URLs are tried for one answer: as many as `clientEndpoints` may have.
+const MOST_URLS: usize = 10;
+
+impl Reconcile<'_> {
+    /// Holds the first pods back until the source is as the spec says. They get the series that it runs.
+    pub(super) async fn check_source(&mut self) -> Result<(), ReconcileError> {
+        let source = &self.spec.source;
+        let joined = self
+            .etcd
+            .status
+            .as_ref()
+            .is_some_and(|it| it.bootstrap_with_existing_cluster.is_some());
+        if source.kept.is_empty()
+            || joined
+            || self.objects.set.is_some()
+            || !self.revisions.is_empty()
+        {
+            return Ok(());
+        }
+        let (_, survey) = self.ask_at(&source.client_endpoints).await;
+        let listed = survey.listed.into_iter().map(|it| JoinedMember {
+            name: it.name.0,
+            peer_urls: it.peer_urls,
+        });
+        let releases = &self.context.releases;
+        let can_run = |version: Version| match self.own_image() {
+            Some(image) => releases
+                .version_in(image)
+                .is_none_or(|it| it.minor == version.minor),
+            None => releases.with(version).is_some(),
+        };
+        match join::check(
+            &source.kept,
+            &survey.etcd,
+            &listed.collect::<Vec<_>>(),
+            can_run,
+        ) {
+            Ok(version) => {
+                self.revisions
+                    .note("source", MemberTemplate::plain(version), std::iter::empty());
+                // The condition has to be there before a pod is: it keeps the source in the spec.
+                self.write().await?;
+            }
+            Err(why) => self.refuse(std::iter::once(why.to_string())),
+        }
+        Ok(())
+    }
+
+    /// Adds the members of the source to what was seen of the Etcd's own. Returns all that can be asked.
+    pub(super) async fn with_source(
+        &mut self,
+        seen: &mut Observation,
+    ) -> Vec<(MemberName, Client)> {
+        let mut members = self.members().members;
+        if self.spec.source.is_empty() {
+            return members;
+        }
+        let mut listed = self
+            .survey
+            .as_ref()
+            .map(|it| it.listed.clone())
+            .unwrap_or_default();
+        if listed.is_empty() {
+            listed = self
+                .ask_at(&self.spec.source.client_endpoints)
+                .await
+                .1
+                .listed;
+        }
+        for source in self.spec.source.members() {
+            let Some(member) = listed.iter().find(|it| it.name.0 == source.name) else {
+                continue;
+            };
+            let (clients, survey) = self.ask_at(&member.client_urls).await;
+            // The same name may lead to somebody else here.
+            let answers = survey.etcd.answers().find(|(_, it)| it.id == member.id);
+            let found = clients
+                .into_iter()
+                .find(|(url, _)| answers.is_some_and(|it| it.0 == url));
+            members.extend(found.map(|(_, client)| (member.name.clone(), client)));
+            let make = seen.template.clone();
+            seen.processes.insert(
+                member.name.clone(),
+                Process::Running {
+                    incarnation: 0,
+                    make,
+                },
+            );
+        }
+        let survey = self.context.network.survey(&members).await;
+        seen.etcd = survey.etcd;
+        if let Some(own) = &mut self.survey {
+            own.listed = survey.listed;
+        }
+        members
+    }
+
+    /// What answers at each of these URLs, by the URL.
+    async fn ask_at(&self, urls: &[String]) -> (Vec<(MemberName, Client)>, Survey) {
+        let tls = client_tls(&self.context.apis, &self.spec).await;
+        let client = |url: &str| {
+            let endpoint = url.parse::<Endpoint>().map_err(|it| it.to_string())?;
+            Client::new(endpoint, tls.as_ref()?.as_ref()).map_err(|it| it.to_string())
+        };
+        let (mut clients, mut unusable) = (Vec::new(), Vec::new());
+        for url in urls.iter().take(MOST_URLS) {
+            match client(url) {
+                Ok(client) => clients.push((MemberName(url.clone()), client)),
+                Err(why) => unusable.push((MemberName(url.clone()), Answer::Silent(why))),
+            }
+        }
+        let mut survey = self.context.network.survey(&clients).await;
+        survey.etcd.members.extend(unusable);
+        (clients, survey)
+    }
+}

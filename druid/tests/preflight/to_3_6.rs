@@ -1,0 +1,195 @@
+//! What has broken clusters on their way to 3.6: made by genuine binaries, found, mended, and then upgraded.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+
+use serde_json::{Value, json};
+
+use super::common_preflight::Release::{self, V3_4_34, V3_5_27, V3_5_34, V3_6_15};
+use super::common_preflight::{Cluster, until};
+use super::{Ran, ask, gateway};
+
+fn to_3_6(cluster: &Cluster, more: &[&str]) -> Ran {
+    let dirs = cluster
+        .nodes
+        .iter()
+        .flat_map(|it| ["--data-dir", it.data.to_str().unwrap()]);
+    let words: Vec<_> = dirs.chain(more.iter().copied()).collect();
+    ask(&cluster.endpoints(), "3.6.15", &words)
+}
+
+fn call(cluster: &Cluster, path: &str, body: &Value) -> Value {
+    gateway(&cluster.nodes[0].client_url, path, body)
+}
+
+fn roll(cluster: &mut Cluster, to: Release) {
+    for at in 0..cluster.nodes.len() {
+        cluster.nodes[at].stop();
+        cluster.restart(at, to);
+    }
+    cluster.await_health();
+}
+
+/// It is allowed, and 3.6 has the members and the data that there were.
+fn upgrades(mut cluster: Cluster) {
+    call(
+        &cluster,
+        "/v3/kv/put",
+        &json!({ "key": "YQ==", "value": "Yg==" }),
+    );
+    to_3_6(&cluster, &[]).allowed();
+    cluster.nodes.iter_mut().for_each(|it| it.extra.clear());
+    roll(&mut cluster, V3_6_15);
+    let listed = call(&cluster, "/v3/cluster/member/list", &json!({}));
+    assert_eq!(
+        listed["members"].as_array().unwrap().len(),
+        cluster.nodes.len(),
+        "{listed}"
+    );
+    assert_eq!(
+        call(&cluster, "/v3/kv/range", &json!({ "key": "YQ==" }))["kvs"][0]["value"],
+        "Yg=="
+    );
+}
+
+#[test]
+fn a_zombie_is_found_and_the_way_through_3_5_34_removes_it() {
+    // As `etcdctl snapshot restore` of 3.4 leaves it: a new member on a database that still has the old one.
+    let mut old = Cluster::start(&[V3_4_34]);
+    old.nodes[0].stop();
+    let mut cluster = Cluster::prepare(&[V3_4_34], "http", &[]);
+    let [from, to] = [&old, &cluster].map(|it| it.nodes[0].data.join("member/snap"));
+    std::fs::create_dir_all(&to).unwrap();
+    std::fs::copy(from.join("db"), to.join("db")).unwrap();
+    cluster.spawn_all();
+    cluster.await_health();
+    call(&cluster, "/v3/kv/put", &json!({ "key": "YQ==" }));
+    assert_eq!(
+        to_3_6(&cluster, &[]).refused("ZombieMember")["member"],
+        "m0"
+    );
+    roll(&mut cluster, V3_5_34);
+    cluster.await_cluster_version("3.5");
+    upgrades(cluster);
+}
+
+#[test]
+fn a_learner_that_lost_its_flag_is_found_and_removed_when_that_is_asked_for() {
+    let mut cluster = Cluster::start(&[V3_5_27]);
+    let spare = cluster.spare(V3_5_27);
+    let urls = json!([spare.peer_url]);
+    let mut id = Value::Null;
+    until("it is added", || {
+        let added = call(
+            &cluster,
+            "/v3/cluster/member/add",
+            &json!({ "peerURLs": urls, "isLearner": true }),
+        );
+        id = added["member"]["ID"].clone();
+        !id.is_null()
+    });
+    cluster.join(spare);
+    call(
+        &cluster,
+        "/v3/cluster/member/update",
+        &json!({ "ID": id, "peerURLs": urls }),
+    );
+    // 3.5.34 would replay that without the fault, but not from behind a raft snapshot.
+    cluster
+        .nodes
+        .iter_mut()
+        .for_each(|it| it.extra = vec!["--snapshot-count=1".to_owned()]);
+    roll(&mut cluster, V3_5_27);
+    roll(&mut cluster, V3_5_34);
+    let unseen = ask(&cluster.endpoints(), "3.6.15", &[]);
+    unseen.allowed();
+    assert!(
+        unseen.stdout.contains("not looked for in m0, m1"),
+        "{}",
+        unseen.stdout
+    );
+    let found = to_3_6(&cluster, &[]);
+    assert_eq!(found.refused_only("LearnerFlagLost")["member"], "m1");
+    let repaired = to_3_6(&cluster, &["--repair"]);
+    assert_eq!(
+        repaired.stderr,
+        format!("repair: {}\n", found.json["repairs"][0].as_str().unwrap())
+    );
+    cluster.nodes.pop().unwrap().await_end();
+    upgrades(cluster);
+}
+
+fn v2(cluster: &Cluster, method: &str) {
+    let address = cluster.nodes[0].client_url.split_once("://").unwrap().1;
+    let mut stream = TcpStream::connect(address).unwrap();
+    write!(
+        stream,
+        "{method} /v2/keys/old?value=1 HTTP/1.0\r\nHost: {address}\r\nContent-Length: 0\r\n\r\n"
+    )
+    .unwrap();
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).unwrap();
+    assert!(answer.contains("\"action\""), "{answer}");
+}
+
+#[test]
+fn v2_data_is_found_in_log_and_snapshot_and_only_what_was_deleted_is_cleared() {
+    let flags = ["--enable-v2", "--snapshot-count=500"].map(str::to_owned);
+    let cluster = Cluster::start_with(&[V3_5_34; 3], "http", &flags);
+    cluster.await_cluster_version("3.5");
+    let revision =
+        || call(&cluster, "/v3/maintenance/status", &json!({}))["header"]["revision"].clone();
+    let before = revision();
+    v2(&cluster, "PUT");
+    let found = to_3_6(&cluster, &[]);
+    assert_eq!(found.codes(), ["V2Data"; 3]);
+    assert!(
+        found.stdout.contains("the write-ahead log of m0"),
+        "{}",
+        found.stdout
+    );
+    let kept = to_3_6(&cluster, &["--repair"]);
+    assert!(
+        kept.stdout.contains("the raft snapshot of m0"),
+        "{}",
+        kept.stdout
+    );
+    assert_eq!((kept.exit, &kept.json["repairs"]), (3, &json!([])));
+    v2(&cluster, "DELETE");
+    to_3_6(&cluster, &["--repair"]).allowed();
+    assert_eq!(revision(), before);
+    upgrades(cluster);
+}
+
+#[test]
+fn the_manifest_of_kubeadm_is_judged_by_its_flags_and_a_wrong_directory_is_named() {
+    let cluster = Cluster::start(&[V3_6_15]);
+    cluster.await_cluster_version("3.6");
+    let dir = tempfile::tempdir().unwrap();
+    let manifest = dir.path().join("etcd.yaml");
+    let command = [
+        "etcd",
+        "--data-dir=/var/lib/etcd",
+        "--peer-cert-file=/a",
+        "--experimental-initial-corrupt-check=true",
+    ];
+    let pod = json!({ "apiVersion": "v1", "kind": "Pod", "spec": { "containers": [{ "name": "etcd", "command": command }] } });
+    std::fs::write(&manifest, pod.to_string()).unwrap();
+    let [manifest, empty] = [&manifest, dir.path()].map(|it| it.to_str().unwrap());
+    let ran = ask(
+        &cluster.endpoints(),
+        "3.7.2",
+        &["--config", manifest, "--data-dir", empty],
+    );
+    assert_eq!(
+        ran.refused_only("ConfigKeyUnsupported")["remedy"],
+        "set `InitialCorruptCheck` in `feature-gates` instead"
+    );
+    assert!(
+        ran.json["unknowns"]
+            .to_string()
+            .contains("it has no member/snap/db"),
+        "{}",
+        ran.stdout
+    );
+}
