@@ -131,6 +131,13 @@ pub enum LeaseInstruction {
     Order(Instruction),
     /// Not to join again: it has left, or is about to.
     Leave,
+    /// It was read, and has an order that makes no sense.
+    Malformed {
+        /// What is wrong with that.
+        why: String,
+        /// Whether it also says not to join again.
+        leaves: bool,
+    },
     /// It cannot be read.
     Unknown(String),
 }
@@ -142,7 +149,10 @@ impl LeaseInstruction {
             Ok(None) if lease::leaves(lease) => Self::Leave,
             Ok(None) => Self::Nothing,
             Ok(Some(told)) => Self::Order(told),
-            Err(error) => Self::Unknown(error.to_string()),
+            Err(error) => Self::Malformed {
+                why: error.to_string(),
+                leaves: lease::leaves(lease),
+            },
         }
     }
 }
@@ -460,7 +470,7 @@ fn ordered(facts: &Facts) -> Result<Option<Decision>, Probe> {
         // Until it has left, it is needed as every other.
         LeaseInstruction::Nothing | LeaseInstruction::Leave => return Ok(None),
         LeaseInstruction::Order(told) => told,
-        LeaseInstruction::Unknown(why) => {
+        LeaseInstruction::Unknown(why) | LeaseInstruction::Malformed { why, .. } => {
             let begun = facts.memory.as_ref().is_some_and(|it| it.begun);
             let why = why.clone();
             return Ok((facts.held || begun).then_some(Decision::Wait(Wait::HeldBefore { why })));
@@ -517,10 +527,12 @@ fn listed(facts: &Facts) -> Result<Option<Decision>, Probe> {
                 let why = why.clone();
                 Some(Decision::Wait(Wait::Unlisted { why }))
             }
-            LeaseInstruction::Leave => Some(Decision::Wait(Wait::Left)),
-            LeaseInstruction::Nothing | LeaseInstruction::Order(_) => {
-                Some(join(facts, Action::Join))
+            LeaseInstruction::Leave | LeaseInstruction::Malformed { leaves: true, .. } => {
+                Some(Decision::Wait(Wait::Left))
             }
+            LeaseInstruction::Nothing
+            | LeaseInstruction::Order(_)
+            | LeaseInstruction::Malformed { leaves: false, .. } => Some(join(facts, Action::Join)),
         },
         // The others may have to reach it before it can vote, and before etcd 3.5.31 and 3.6.12 a learner
         // whose addresses are changed never votes.

@@ -172,7 +172,9 @@ impl Parts {
             }
             let wait = match decision {
                 Decision::Do(action) => {
-                    if let LeaseInstruction::Unknown(why) = &facts.told {
+                    if let LeaseInstruction::Unknown(why)
+                    | LeaseInstruction::Malformed { why, .. } = &facts.told
+                    {
                         tracing::warn!(
                             why,
                             "it is not known whether the cluster is being recovered"
