@@ -10,6 +10,8 @@ use crate::etcd::observe::{self, Members};
 
 /// For one request.
 const DEADLINE: Duration = Duration::from_secs(10);
+/// etcd removes nobody until its members have been connected for so long, and they may just have been restarted.
+const CONNECTED: Duration = Duration::from_secs(5);
 /// etcd saves a raft snapshot after `--snapshot-count` entries: 100,000 unless somebody says otherwise.
 const MOST_ENTRIES: usize = 110_000;
 /// After so many entries the members are asked whether they have.
@@ -24,6 +26,10 @@ pub(crate) async fn repair(repair: &Repair, members: &Members) -> Result<(), Str
         Repair::RemoveLearner { member, id } => {
             let other = members.iter().find(|(name, _)| name != member);
             let (_, client) = other.ok_or("there is no other member")?;
+            if client.member_remove(*id, DEADLINE).await.is_ok() {
+                return Ok(());
+            }
+            tokio::time::sleep(CONNECTED).await;
             client
                 .member_remove(*id, DEADLINE)
                 .await
