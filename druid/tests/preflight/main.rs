@@ -500,7 +500,7 @@ fn a_command_line_that_is_wrong_says_what_to_write() {
         (&["--endpoints", url], "--to"),
         (&["--endpoints", url, "--to", "3.5"], "MAJOR.MINOR.PATCH"),
         (
-            &["--endpoints", "10.0.0.1:2379", "--to", UP],
+            &["--endpoints", "ftp://127.0.0.1:1", "--to", UP],
             "https://10.0.0.1:2379",
         ),
         (
