@@ -31,7 +31,7 @@ fn a_release_without_an_image_is_refused_with_those_that_have_one() {
     let error = druid(Path::new(PROGRAM), &["3.3.0"], &archive).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "there is no image of etcd 3.3.0; there are 3.4.34, 3.5.27"
+        "there is no image of etcd 3.3.0; there are 3.4.34, 3.5.27, 3.5.34, 3.6.15, 3.7.2"
     );
     assert!(!archive.exists());
 }
