@@ -407,7 +407,7 @@ fn a_command_line_that_makes_no_sense_is_refused_with_the_flag() {
             "--defragmentation-schedule=never",
             "--defragmentation-schedule",
         ),
-        ("--endpoints=127.0.0.1:2379", "--endpoints"),
+        ("--endpoints=ftp://127.0.0.1:1", "--endpoints"),
         ("--reelection-period=10ms", "--reelection-period"),
         ("--etcd-defrag-timeout=15", "15"),
         ("--server-cert=/x", "--server-key"),
