@@ -193,6 +193,7 @@ fn whys() -> Vec<WaitReason> {
         WaitReason::AlarmActive(AlarmKind::NoSpace),
         WaitReason::NoLeader,
         WaitReason::NoSuccessor,
+        WaitReason::Preparing("kubelet mounts the new configuration".to_owned()),
         WaitReason::DataNotReady {
             member: m1(),
             expected: OLD.minor,

@@ -63,7 +63,7 @@ fn get(cluster: &Cluster, kind: &str, path: &str) -> String {
     cluster.kubectl(&["--namespace", SPACE, "get", kind, "-o", &path])
 }
 
-/// How often the operator has deleted each pod, and how many tasks it has made, by the audit log.
+/// How often the operator has restarted each member, and how many tasks it has made.
 fn acts(cluster: &Cluster) -> (BTreeMap<String, u32>, u32) {
     let log = fs::read_to_string(cluster.audit_log()).unwrap();
     let (mut pods, mut tasks) = (BTreeMap::new(), 0);
@@ -87,6 +87,13 @@ fn acts(cluster: &Cluster) -> (BTreeMap<String, u32>, u32) {
             (Some("create"), Some("etcdopstasks")) => tasks += 1,
             _ => {}
         }
+    }
+    for pod in ["main-0", "main-1", "main-2"] {
+        let restarts = "{.status.containerStatuses[?(@.name==\"etcd\")].restartCount}";
+        let in_place: u32 = get(cluster, &format!("pod/{pod}"), restarts)
+            .parse()
+            .unwrap();
+        *pods.entry(pod.to_owned()).or_default() += in_place;
     }
     (pods, tasks)
 }

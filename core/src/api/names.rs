@@ -51,6 +51,12 @@ pub const WEBHOOK_CERTIFICATE: &str = "druid.gardener.cloud/webhook-certificate"
 
 /// Annotation of the pod template: the digest of the `ConfigMap`, so that pods follow it.
 pub const CONFIG_CHECKSUM: &str = "checksum/etcd-configmap";
+/// On a pod: the configuration that kubelet is to mount, and since when.
+pub const CONFIG_REFRESH: &str = "druid.gardener.cloud/config-refresh";
+/// On a pod: what it was like when its images were last patched.
+pub const PATCHED: &str = "druid.gardener.cloud/images-patched";
+/// The label of a pod that says of which revision of its StatefulSet it is.
+pub const REVISION: &str = "controller-revision-hash";
 /// Annotation of a member lease, by the sidecar: whether its peers speak TLS to it.
 pub const PEER_TLS_ENABLED: &str = "member.etcd.gardener.cloud/tls-enabled";
 /// Annotation that users put on pods; a compaction pod does not get it.

@@ -61,6 +61,7 @@ pub(crate) fn seen(version: Version) -> Observation {
         learner: false,
     };
     Observation {
+        preparing: None,
         template: MemberTemplate::plain(version),
         processes: members
             .clone()

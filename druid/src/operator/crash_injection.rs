@@ -67,10 +67,14 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
+        let is_dry = request
+            .uri()
+            .query()
+            .is_some_and(|it| it.contains("dryRun"));
         let left = self
             .left
             .clone()
-            .filter(|_| request.method() != Method::GET);
+            .filter(|_| request.method() != Method::GET && !is_dry);
         let answer = self.inner.call(request);
         Box::pin(async move {
             let answer = answer.await;

@@ -211,6 +211,7 @@ impl Platform for Processes {
         };
         let etcd = survey.etcd;
         Ok(Observation {
+            preparing: None,
             template,
             processes,
             etcd,

@@ -76,6 +76,10 @@ impl Service for Api {
                 serve::text(StatusCode::OK, self.initialization.status().to_string())
             }
             "/config" => self.config().await,
+            "/config/mounted" => match self.source.text() {
+                Ok(yaml) => serve::reply(StatusCode::OK, "application/yaml", yaml),
+                Err(error) => serve::text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
+            },
             "/metrics" => self.metrics(),
             "/member" => self.member().await,
             "/member/files" => self.member_files().await,

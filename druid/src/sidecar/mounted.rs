@@ -87,18 +87,24 @@ impl Source {
         })
     }
 
+    /// The file as it is.
+    pub(crate) fn text(&self) -> Result<String, MountedError> {
+        crate::text::read(&self.path).map_err(|source| MountedError::Read {
+            path: self.path.clone(),
+            source,
+        })
+    }
+
     /// Reads it.
     pub(crate) fn read(&self) -> Result<Mounted, MountedError> {
         if let Some(given) = &self.given {
             return Ok(given.clone());
         }
-        let path = || self.path.clone();
-        let text = crate::text::read(&self.path).map_err(|source| MountedError::Read {
-            path: path(),
-            source,
+        let yaml = crate::text::yaml(&self.text()?);
+        let value = yaml.map_err(|why| MountedError::Yaml {
+            path: self.path.clone(),
+            why,
         })?;
-        let yaml = crate::text::yaml(&text);
-        let value = yaml.map_err(|why| MountedError::Yaml { path: path(), why })?;
         Mounted::new(value).map_err(config(&self.path))
     }
 

@@ -42,6 +42,7 @@ impl Platform for Here {
             Needs::Data => DeepReads::Data(observe::hashes(clients, &survey.etcd, DEADLINE).await),
         };
         Ok(Observation {
+            preparing: None,
             template: self.lab.template(),
             processes: self.lab.processes(),
             etcd: survey.etcd,

@@ -1,5 +1,6 @@
 //! What was asked of the API server, and by whom.
 
+use std::collections::BTreeSet;
 use std::io::{Read as _, Seek as _, SeekFrom};
 
 use serde_json::Value;
@@ -23,6 +24,8 @@ pub(crate) struct Request {
     pub(crate) subresource: String,
     pub(crate) name: String,
     pub(crate) code: u64,
+    /// Whether it has patched the images of a pod. The log has no bodies, but only that patch follows a dry run.
+    pub(crate) patches_images: bool,
     /// When it came, as RFC 3339 has it.
     pub(crate) at: String,
 }
@@ -41,12 +44,22 @@ pub(crate) fn writes(cluster: &Cluster, since: Mark, namespace: &str) -> Vec<Req
     let lines = text.lines().filter(|it| it.contains(&of));
     // The last line may not be whole yet.
     let events = lines.filter_map(|it| serde_json::from_str::<Value>(it).ok());
+    let mut tried = BTreeSet::new();
     events
         .filter(|it| WRITES.iter().any(|verb| it["verb"] == *verb))
-        .map(|it| {
+        .filter_map(|it| {
             let object = |field: &str| it["objectRef"][field].as_str().unwrap_or("").to_owned();
-            Request {
-                by_operator: it["user"]["username"] == OPERATOR,
+            let by_operator = it["user"]["username"] == OPERATOR;
+            if it["requestURI"].as_str()?.contains("dryRun") {
+                tried.insert((object("resource"), object("name")));
+                return None;
+            }
+            let was_tried = by_operator && tried.remove(&(object("resource"), object("name")));
+            Some(Request {
+                by_operator,
+                patches_images: was_tried
+                    && it["verb"] == "patch"
+                    && it["responseStatus"]["code"] == 200,
                 verb: it["verb"].as_str().unwrap_or("").to_owned(),
                 resource: object("resource"),
                 subresource: object("subresource"),
@@ -56,7 +69,7 @@ pub(crate) fn writes(cluster: &Cluster, since: Mark, namespace: &str) -> Vec<Req
                     .as_str()
                     .unwrap_or("")
                     .to_owned(),
-            }
+            })
         })
         .collect()
 }

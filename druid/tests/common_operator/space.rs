@@ -211,6 +211,13 @@ impl Space {
         self.cluster().list(self.name, kind)
     }
 
+    /// The pods that are not those of Jobs.
+    pub(crate) fn member_pods(&self) -> Vec<Value> {
+        let mut pods = self.list("pods");
+        pods.retain(|it| it["metadata"]["labels"]["job-name"].is_null());
+        pods
+    }
+
     /// The tasks by name, and their states.
     pub(crate) fn tasks(&self) -> BTreeMap<String, String> {
         let tasks = self.list(TASKS).into_iter();
@@ -231,22 +238,25 @@ impl Space {
         audit::now(self.cluster())
     }
 
-    /// How often each pod was made since then.
+    /// How often each pod of a member was made since then, or got other images.
     pub(crate) fn made(&self, since: Mark) -> BTreeMap<String, usize> {
         let mut made = BTreeMap::new();
         for it in audit::writes(self.cluster(), since, self.name) {
             let pod = it.resource == "pods" && it.subresource.is_empty();
-            if pod && it.verb == "create" && it.code == 201 {
+            // Those of Jobs have no name yet when they are asked for.
+            let member = pod && !it.name.is_empty() && !it.name.contains("-images-");
+            if it.patches_images || member && it.verb == "create" && it.code == 201 {
                 *made.entry(it.name).or_default() += 1;
             }
         }
         made
     }
 
-    /// When the operator first deleted a pod.
-    pub(crate) fn first_deletion(&self, since: Mark) -> Option<String> {
+    /// When the operator first restarted a member.
+    pub(crate) fn first_restart(&self, since: Mark) -> Option<String> {
         let mut all = audit::of_operator(self.cluster(), since, self.name).into_iter();
-        let it = all.find(|it| it.resource == "pods" && it.verb == "delete")?;
+        let it =
+            all.find(|it| it.patches_images || it.resource == "pods" && it.verb == "delete")?;
         Some(it.at)
     }
 
@@ -260,14 +270,19 @@ impl Space {
         assert!(written.is_empty(), "{written:#?}");
     }
 
-    /// Sees that each member is another pod than before, that came once and was not restarted.
+    /// Sees that each member was restarted once: in another pod, or both containers in the same.
     pub(crate) fn restarted_once(&self, etcd: &str, before: &BTreeMap<String, Pod>, since: Mark) {
         let after = self.pods(etcd);
         assert!(after.keys().eq(before.keys()), "{after:?}");
         let made = self.made(since);
         for (name, pod) in &after {
-            assert_ne!(pod.uid, before[name].uid, "{name}");
-            assert_eq!(pod.restarts, 0, "{name}: {pod:?}");
+            let in_place = pod.uid == before[name].uid;
+            let restarts = if in_place {
+                before[name].restarts + 2
+            } else {
+                0
+            };
+            assert_eq!(pod.restarts, restarts, "{name}: {pod:?}");
             assert_eq!(made.get(name), Some(&1), "{name}: {made:?}");
         }
     }

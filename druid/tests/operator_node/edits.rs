@@ -23,9 +23,7 @@ pub(crate) fn held(space: &Space, before: &BTreeMap<String, Pod>, tls: Option<&T
         held.then(|| upgrade.clone())
     });
     let after = space.pods("main");
-    let same = after
-        .iter()
-        .filter(|(name, pod)| before[*name].uid == pod.uid);
+    let same = after.iter().filter(|(name, pod)| before[*name] == **pod);
     let same: Vec<_> = same.map(|(name, _)| name.clone()).collect();
     let [last] = same.as_slice() else {
         panic!("{same:?}");
@@ -56,7 +54,12 @@ fn the_way_back_from_the_middle_leaves_the_member_that_was_held_alone_also_under
     space.patch("main", &upgrade(&json!({ "enabled": false })));
     space.await_phase("main", 2, OLD, "Succeeded");
     assert_eq!(space.versions("main", None), [OLD.to_owned()].into());
-    assert_eq!(space.pods("main")[&last].uid, before[&last].uid);
+    assert_eq!(space.pods("main")[&last], before[&last]);
+    let after = space.pods("main");
+    assert!(
+        after.iter().all(|(name, it)| it.uid == before[name].uid),
+        "not in place: {after:?}"
+    );
     let made = space.made(since);
     assert_eq!(made.len(), 2, "{made:?}");
     assert!(made.values().all(|it| *it == 2), "{made:?}");
@@ -88,7 +91,7 @@ fn what_is_changed_in_the_middle_is_there_in_the_end() {
     let made = space.made(since);
     assert_eq!(made.len(), 3, "{made:?}");
     assert!(made.values().all(|it| *it <= 2), "{made:?}");
-    for pod in space.list("pods") {
+    for pod in space.member_pods() {
         let containers = pod["spec"]["containers"].as_array().unwrap();
         let etcd = containers.iter().find(|it| it["name"] == "etcd").unwrap();
         assert_eq!(etcd["resources"], memory, "{}", pod["metadata"]["name"]);
@@ -165,7 +168,7 @@ fn volumes_grow_where_their_class_lets_them_and_nothing_else_stops() {
     };
     for etcd in ["main", "fixed"] {
         eventually("the rest of the edit is there", || {
-            let pods = space.list("pods").into_iter();
+            let pods = space.member_pods().into_iter();
             let name = format!("{etcd}-0");
             let pod = pods
                 .into_iter()

@@ -75,7 +75,7 @@ fn three_failed_snapshots_halt_an_upgrade_until_somebody_says_that_he_has_seen_i
     assert_eq!(tasks.len(), 3, "{tasks:?}");
     assert!(tasks.values().all(|it| it == "Failed"), "{tasks:?}");
     assert_eq!(space.pods("main"), before);
-    assert_eq!(space.first_deletion(since), None);
+    assert_eq!(space.first_restart(since), None);
 
     // That it could go on now is not enough.
     drop(closed);
@@ -114,7 +114,7 @@ fn with_a_member_down_nobody_is_touched_until_it_is_back() {
     let why = space.await_refusal("main", "main-1");
     assert!(why["reason"].is_string(), "{why}");
     std::thread::sleep(Duration::from_secs(6));
-    assert_eq!(space.first_deletion(since), None);
+    assert_eq!(space.first_restart(since), None);
     assert_eq!(space.pods("main"), before);
     writer.await_more();
     // It would be the time of an election and more.
@@ -257,7 +257,7 @@ fn with_sidecars_that_answer_nobody_no_pod_is_touched_until_they_do() {
     assert!(why.contains("no answer within"), "{why}");
     assert!(space.tasks().is_empty(), "{:?}", space.tasks());
     assert_eq!(space.pods("main"), before);
-    assert_eq!(space.first_deletion(since), None);
+    assert_eq!(space.first_restart(since), None);
     for pod in before.keys() {
         space.signal_sidecar(pod, Signal::SIGCONT);
     }
@@ -320,7 +320,7 @@ fn a_volume_that_is_full_stops_its_member_and_no_other() {
     let why = space.await_refusal("main", "main-1");
     println!("{}", why["message"]);
     std::thread::sleep(Duration::from_secs(6));
-    assert_eq!(space.first_deletion(since), None);
+    assert_eq!(space.first_restart(since), None);
     let now = space.pods("main");
     for healthy in ["main-0", "main-2"] {
         assert_eq!(now[healthy], before[healthy]);

@@ -30,7 +30,7 @@ fn the_gate_takes_a_written_cluster_up_and_down_and_an_idle_one_costs_nothing() 
     let writer = Writer::start(Address::plain(space.client("main")));
     space.operator.install(true);
     eventually("all members run it and have agreed on it", || {
-        let pods = space.list("pods");
+        let pods = space.member_pods();
         let agreed = |pod: &Value| {
             let ip = pod["status"]["podIP"].as_str()?.parse().ok()?;
             let said = get(ip, 2379, "/version")?;
@@ -50,7 +50,7 @@ fn the_gate_takes_a_written_cluster_up_and_down_and_an_idle_one_costs_nothing() 
     assert_eq!(space.tasks(), BTreeMap::from(only));
     is_whole(&space, &upgrade["snapshot"]);
     let verified = upgrade["snapshot"]["verifiedAt"].as_str().unwrap();
-    let went = space.first_deletion(since).unwrap();
+    let went = space.first_restart(since).unwrap();
     let seconds = "2026-01-01T00:00:00".len();
     assert!(verified[..seconds] <= went[..seconds], "{verified} {went}");
     // An upgrade costs few writes.
@@ -68,7 +68,7 @@ fn the_gate_takes_a_written_cluster_up_and_down_and_an_idle_one_costs_nothing() 
     writer.finish();
 }
 
-/// It is 19 on a machine that does nothing else, and etcd-druid needs 42. On a busy one there is more
+/// It is 23 on a machine that does nothing else, and etcd-druid needs 42. On a busy one there is more
 /// to tell of on the way.
 const WRITES: usize = 30;
 

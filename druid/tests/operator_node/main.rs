@@ -20,6 +20,7 @@ mod docs;
 mod edits;
 mod faults;
 mod gate;
+mod in_place;
 mod life;
 mod maintenance;
 mod moving;

@@ -146,7 +146,7 @@ fn with_tls_on_all_paths_it_goes_up_and_back() {
     writer.await_more();
     std::thread::sleep(Duration::from_secs(3));
     writer.await_more();
-    assert_eq!(space.pods("main")[&last].uid, before[&last].uid);
+    assert_eq!(space.pods("main")[&last], before[&last]);
     // Whoever has the client's certificate of before is still let in.
     path(&space, "client", &clients);
     space.await_phase("main", 1, NEW, "Succeeded");

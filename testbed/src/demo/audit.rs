@@ -16,6 +16,8 @@ pub(super) type Counts = BTreeMap<String, u64>;
 #[serde(rename_all = "camelCase")]
 struct Request {
     stage: String,
+    #[serde(rename = "requestURI", default)]
+    uri: String,
     verb: String,
     user: User,
     object_ref: Option<Object>,
@@ -63,6 +65,7 @@ pub(super) fn count<'a>(
         if request.stage != "ResponseComplete"
             || request.user.username != user
             || !writes
+            || request.uri.contains("dryRun")
             || elects
             || object.namespace != namespace
         {

@@ -268,7 +268,10 @@ impl Witnesses {
                 }
                 let containers = object["status"]["containerStatuses"].as_array();
                 let restarts = containers.into_iter().flatten();
-                let restarts = restarts.filter_map(|it| it["restartCount"].as_u64()).sum();
+                let restarts = restarts
+                    .filter_map(|it| it["restartCount"].as_u64())
+                    .max()
+                    .unwrap_or(0);
                 let known = self.pods.entry(name).or_default().entry(uid).or_default();
                 *known = (*known).max(restarts);
             }

@@ -75,8 +75,9 @@ fn rights() -> Rights {
         (("policy", "poddisruptionbudgets"), &OWN),
         (("rbac.authorization.k8s.io", "rolebindings"), &OWN),
         (("rbac.authorization.k8s.io", "roles"), &OWN),
-        // A member is restarted by deleting its pod.
-        (("", "pods"), &["delete", "get", "list", "watch"]),
+        // A member is restarted by deleting its pod, or by patching its images if its revision differs in no more.
+        (("", "pods"), &["delete", "get", "list", "patch", "watch"]),
+        (("apps", "controllerrevisions"), &["get"]),
         // A member that joins again after quorum was lost may get a new volume: if a task asks for it. A
         // larger volume is asked for in its claim.
         (

@@ -26,6 +26,9 @@ pub struct Upgrade {
     /// itself holds nobody.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hold_last: Option<bool>,
+    /// Give each member a new pod for another release, even where its images could be changed in place.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replace_pods: Option<bool>,
 }
 
 /// The upgrade of etcd, or the way back, that is under way or was the last.

@@ -9,6 +9,7 @@ mod claims;
 mod connection;
 mod effective_spec;
 mod hibernation;
+pub mod in_place;
 pub mod join;
 mod pace;
 mod processes;

@@ -112,6 +112,7 @@ impl Pace {
                 | WaitReason::AlarmActive(_)
                 | WaitReason::NoLeader
                 | WaitReason::NoSuccessor
+                | WaitReason::Preparing(_)
                 | WaitReason::DataNotReady { .. }
                 | WaitReason::ClusterVersion { .. },
                 true,

@@ -4,6 +4,7 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ContainerState, ContainerStatus, Pod, PodSpec};
 use sha2::{Digest as _, Sha256};
 
+use super::in_place::Patched;
 pub use crate::etcd::cluster::Process;
 use crate::etcd::member_template::{MemberTemplate, TemplateHash};
 use crate::etcd::version::Version;
@@ -27,12 +28,12 @@ const NO_IMAGE: [&str; 3] = ["ErrImagePull", "ImagePullBackOff", "InvalidImageNa
 /// It was started again and again.
 const LOOPS: &str = "CrashLoopBackOff";
 
-/// What is known of a pod that was created anew has another number: it is made from the uid.
+/// A number that is another once a pod is created anew, or patched.
 pub fn incarnation(pod: &Pod) -> u64 {
     let uid = pod.metadata.uid.as_deref().unwrap_or_default();
     let digest = Sha256::digest(uid.as_bytes());
     let first = digest.iter().take(8);
-    first.fold(0, |number, byte| number << 8 | u64::from(*byte))
+    first.fold(0, |number, byte| number << 8 | u64::from(*byte)) ^ u64::from(Patched::of(pod).count)
 }
 
 /// Whether a pod takes traffic.
@@ -63,7 +64,10 @@ pub fn process(pod: Option<&Pod>, make: MemberTemplate, enough: u32) -> Process 
     // etcd first: what it says is what people look for.
     let mut containers: Vec<_> = all.into_iter().flatten().flatten().collect();
     containers.sort_by_key(|it| it.name != ETCD);
-    let failed = containers.into_iter().find_map(|it| failed(it, enough));
+    let patched = Patched::of(pod);
+    let failed = containers
+        .into_iter()
+        .find_map(|it| failed(it, &patched, enough));
     match failed {
         Some((exits, last_words)) if pod.metadata.deletion_timestamp.is_none() => {
             Process::Failing {
@@ -84,10 +88,13 @@ pub fn process(pod: Option<&Pod>, make: MemberTemplate, enough: u32) -> Process 
     }
 }
 
-/// For what a pod waits whose etcd has never been started; nothing if it was, or if the pod leaves.
+/// For what a pod waits whose etcd has not been started with its image; nothing if it was, or if the pod leaves.
 fn awaits(pod: &Pod) -> Option<String> {
     if pod.metadata.deletion_timestamp.is_some() {
         return None;
+    }
+    if Patched::of(pod).is_pending(pod) {
+        return Some("kubelet restarts its containers with their new images".to_owned());
     }
     let status = pod.status.as_ref();
     let containers = status.and_then(|it| it.container_statuses.as_ref());
@@ -139,6 +146,7 @@ pub fn changed_by_hand(
     made: Version,
     says: Option<Version>,
 ) -> Option<MemberTemplate> {
+    let says = says.filter(|_| !Patched::of(pod).is_pending(pod));
     let another = says.is_some_and(|it| it != made);
     let etcd = |spec: Option<&PodSpec>| {
         let container = spec?.containers.iter().find(|it| it.name == ETCD)?;
@@ -160,9 +168,11 @@ pub fn changed_by_hand(
     })
 }
 
-fn failed(container: &ContainerStatus, enough: u32) -> Option<(u32, String)> {
+fn failed(container: &ContainerStatus, patched: &Patched, enough: u32) -> Option<(u32, String)> {
     let state = container.state.as_ref()?;
-    let restarts = u32::try_from(container.restart_count).unwrap_or_default();
+    let restarts = patched.restarts(container);
+    // How the container of before a patch has ended says nothing of the new image.
+    let counts = !patched.is_old(container);
     let name = &container.name;
     if let Some(waiting) = &state.waiting {
         let reason = waiting.reason.as_deref().unwrap_or_default();
@@ -170,7 +180,7 @@ fn failed(container: &ContainerStatus, enough: u32) -> Option<(u32, String)> {
         if HOPELESS.contains(&reason) {
             return Some((enough, format!("{name}: {reason}: {message}")));
         }
-        if reason == LOOPS {
+        if reason == LOOPS && counts {
             let last = container.last_state.as_ref().and_then(ended);
             let last = last.map_or_else(|| message.to_owned(), |(_, words)| words);
             return Some((restarts.max(1), format!("{name}: {last}")));
@@ -179,7 +189,7 @@ fn failed(container: &ContainerStatus, enough: u32) -> Option<(u32, String)> {
     }
     let (failed, words) = ended(state)?;
     // An init container that is done has ended as it should.
-    failed.then(|| (restarts + 1, format!("{name}: {words}")))
+    (failed && counts).then(|| (restarts + 1, format!("{name}: {words}")))
 }
 
 /// Whether it failed, and its last words.

@@ -42,6 +42,14 @@ pub fn checksum(config_map: &ConfigMap) -> String {
     hex(&Sha256::digest(escaped.as_bytes()))
 }
 
+/// The same, of the ConfigMap that has this file.
+pub fn file_checksum(file: &str) -> String {
+    checksum(&ConfigMap {
+        data: Some([(FILE.to_owned(), file.to_owned())].into()),
+        ..ConfigMap::default()
+    })
+}
+
 /// The file.
 fn file(spec: &Spec, release: Release) -> String {
     let config = &spec.config;

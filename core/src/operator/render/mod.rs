@@ -20,6 +20,7 @@ mod etcd_container;
 mod facts;
 mod go_yaml;
 mod healing;
+mod image_check_job;
 mod lease;
 mod meta;
 mod objects;
@@ -45,7 +46,7 @@ pub mod stored;
 pub use access::{role, role_binding, role_rules, service_account};
 pub use additions::Additions;
 pub use compaction_job::compaction_job;
-pub use config_map::{checksum, client_urls, config_map, peer_urls};
+pub use config_map::{checksum, client_urls, config_map, file_checksum, peer_urls};
 pub use copy_job::{
     Bucket, COPY_JOB, CopySpec, Wait, accepts_loss, copy_accepts_loss, copy_job, copy_job_name,
 };
@@ -54,6 +55,7 @@ pub use disruption_budget::disruption_budget;
 pub use elsewhere::Source;
 pub use facts::{BUCKETS, Facts, HostPaths, Images, Release, Settings};
 pub use healing::{applicable, before_apply};
+pub use image_check_job::image_check_job;
 pub use lease::{member_leases, snapshot_leases};
 pub use meta::owner_labels;
 pub use objects::{Objects, Runtime, Services, objects};

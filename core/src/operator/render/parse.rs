@@ -212,6 +212,7 @@ fn upgrade(wanted: &api::Upgrade) -> UpgradeWish {
         version: wanted.version.as_ref().and_then(|it| it.parse().ok()),
         paused: wanted.paused.unwrap_or(false),
         hold_last: wanted.hold_last.unwrap_or(false),
+        replace_pods: wanted.replace_pods.unwrap_or(false),
     }
 }
 

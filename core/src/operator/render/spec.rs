@@ -150,6 +150,8 @@ pub struct UpgradeWish {
     pub paused: bool,
     /// Leave the last member on the old release.
     pub hold_last: bool,
+    /// Patch no pod.
+    pub replace_pods: bool,
 }
 
 /// The pods.

@@ -47,6 +47,7 @@ fn why(why: &WaitReason) -> String {
         | WaitReason::AlarmActive(_)
         | WaitReason::NoLeader
         | WaitReason::NoSuccessor
+        | WaitReason::Preparing(_)
         | WaitReason::DataNotReady { .. } => why.to_string(),
     }
 }

@@ -26,6 +26,9 @@ pub struct Observation {
     pub snapshot_name: String,
     /// How far it is.
     pub snapshot: SnapshotWork,
+    /// What the platform does before members are restarted, to keep them away for less long. It ends by itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preparing: Option<String>,
     /// What a [`crate::upgrade::Step::Look`] asked for.
     pub looked: DeepReads,
 }

@@ -72,7 +72,7 @@ struct Round<'a> {
 impl Round<'_> {
     /// Every rule, the most cautious first. Each says what to do, or nothing, which leaves it to
     /// the next one.
-    const RULES: [fn(&mut Self) -> Option<Step>; 16] = [
+    const RULES: [fn(&mut Self) -> Option<Step>; 17] = [
         Self::halted,
         Self::settled,
         Self::called_off,
@@ -87,6 +87,7 @@ impl Round<'_> {
         Self::held,
         Self::data_ready,
         Self::templated,
+        Self::prepared,
         Self::followers,
         Self::leader,
     ];

@@ -112,6 +112,12 @@ impl Round<'_> {
         (self.seen.template != *target).then_some(Step::Act(Act::SetTemplate(target.version)))
     }
 
+    /// The platform has done what can be done while all members still run.
+    pub(super) fn prepared(&mut self) -> Option<Step> {
+        let what = self.seen.preparing.clone()?;
+        Some(self.wait(WaitReason::Preparing(what)))
+    }
+
     /// Followers go first, the last one in name order before the others.
     pub(super) fn followers(&mut self) -> Option<Step> {
         let leader = self.seen.etcd.leader();

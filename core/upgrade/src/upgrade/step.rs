@@ -208,6 +208,9 @@ pub enum WaitReason {
     /// Nobody on the target can take the leadership.
     #[error("no member on the target is fit to lead")]
     NoSuccessor,
+    /// The platform is not ready for a quick restart.
+    #[error("the restart is being prepared: {0}")]
+    Preparing(String),
     /// etcd's own downgrade job is under way, and not all data is written so that the target can read it.
     #[error("{member} makes its data ready for {expected}")]
     DataNotReady {
@@ -252,6 +255,7 @@ impl WaitReason {
             Self::AlarmActive(_) => "AlarmActive",
             Self::NoLeader => "NoLeader",
             Self::NoSuccessor => "NoSuccessor",
+            Self::Preparing(_) => "Preparing",
             Self::DataNotReady { .. } => "DataNotReady",
             Self::ClusterVersion { .. } => "ClusterVersion",
         }
@@ -277,6 +281,7 @@ impl WaitReason {
             | Self::AlarmActive(_)
             | Self::NoLeader
             | Self::NoSuccessor
+            | Self::Preparing(_)
             | Self::DataNotReady { .. }
             | Self::ClusterVersion { .. } => false,
         }

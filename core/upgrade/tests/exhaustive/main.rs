@@ -145,6 +145,40 @@ fn volumes_are_slow_and_others_are_at_work() {
     }
 }
 
+/// Between the patch of a pod and its restart, the old etcd answers as if nothing had happened.
+#[test]
+fn members_are_restarted_in_place() {
+    let faults = [
+        (
+            Broken::Nothing,
+            budget(|b| (b.crash, b.stale, b.fail) = (1, 1, 1)),
+        ),
+        (Broken::Nothing, budget(|b| (b.expire, b.flip) = (1, 1))),
+        (
+            Broken::Release,
+            budget(|b| (b.crash, b.acknowledge) = (1, 1)),
+        ),
+    ];
+    for (broken, budget) in faults {
+        for (members, releases) in [
+            (1, Releases::SHIPPED),
+            (3, Releases::SHIPPED),
+            (1, Releases::WITH_JOB),
+            (3, Releases::WITH_JOB),
+        ] {
+            search(
+                "in place",
+                Setup {
+                    in_place: true,
+                    releases,
+                    broken,
+                    ..setup(members, budget.clone())
+                },
+            );
+        }
+    }
+}
+
 #[test]
 fn snapshots_fail() {
     for members in [1, 3] {

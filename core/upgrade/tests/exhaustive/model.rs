@@ -76,6 +76,8 @@ pub(crate) struct Setup {
     pub(crate) late: bool,
     /// Members that are created wait for their volumes, and snapshots for their turn.
     pub(crate) slow: bool,
+    /// Members that are up get another release by a patch of their pods.
+    pub(crate) in_place: bool,
     pub(crate) backup: bool,
     pub(crate) hold_last: bool,
     pub(crate) pause_after: Option<usize>,
@@ -91,6 +93,7 @@ impl Default for Setup {
             broken: Broken::Nothing,
             late: false,
             slow: false,
+            in_place: false,
             backup: true,
             hold_last: false,
             pause_after: None,
@@ -227,6 +230,7 @@ impl World {
             state: State::Up,
             incarnation: 1,
             format: from.version,
+            still_answers: None,
         };
         Self {
             cluster: Cluster {
@@ -432,6 +436,7 @@ impl World {
             Move::Evicted(m) => self.evict(m),
             Move::Mounted(m) | Move::Recovers(m) => {
                 self.cluster.members[m].state = State::Starting;
+                self.cluster.members[m].still_answers = None;
             }
             Move::Elected(m) => self.cluster.leader = Some(m),
             Move::LeaderMoves(m) => {
@@ -506,11 +511,25 @@ impl World {
         self.create(m);
     }
 
+    fn restart(&mut self, m: usize, in_place: bool) {
+        let ran = self.cluster.members[m].kind.version;
+        let patched = in_place && self.cluster.up(m) && ran != self.cluster.template.version;
+        self.cluster.members[m].state = State::Gone;
+        if patched || !self.late {
+            self.create(m);
+        }
+        self.cluster.members[m].still_answers = patched.then_some(ran);
+        if patched {
+            self.cluster.members[m].state = State::Waiting;
+        }
+    }
+
     /// What was stopped is there again, from what the platform has by now.
     fn create(&mut self, m: usize) {
         let kind = self.cluster.template;
         let member = &mut self.cluster.members[m];
         member.kind = kind;
+        member.still_answers = None;
         member.state = if self.slow {
             State::Waiting
         } else {
@@ -525,6 +544,7 @@ impl World {
             .cluster
             .can_read(m, self.cluster.members[m].kind.version);
         let member = &mut self.cluster.members[m];
+        member.still_answers = None;
         let broken = match self.broken {
             Broken::Nothing => false,
             Broken::Release => member.kind.version == self.cluster.releases.new,
@@ -615,7 +635,7 @@ impl World {
                 return Ok(again.step);
             }
         }
-        self.act(&act, &want, before.as_ref())?;
+        self.act(&act, setup, before.as_ref())?;
         Ok(step)
     }
 
@@ -631,7 +651,13 @@ impl World {
         }
     }
 
-    fn act(&mut self, act: &Act, want: &Want, before: Option<&Replacement>) -> Result<(), String> {
+    fn act(
+        &mut self,
+        act: &Act,
+        setup: &Setup,
+        before: Option<&Replacement>,
+    ) -> Result<(), String> {
+        let want = &self.want(setup);
         if self.record.halt.is_some() {
             return Err(format!("acts while halted: {act}"));
         }
@@ -695,10 +721,7 @@ impl World {
                 let idle =
                     [State::Failing, State::Waiting].contains(&self.cluster.members[m].state);
                 self.books.disrupted[m] |= !idle;
-                self.cluster.members[m].state = State::Gone;
-                if !self.late {
-                    self.create(m);
-                }
+                self.restart(m, setup.in_place && !again);
                 self.cluster.depose();
             }
         }

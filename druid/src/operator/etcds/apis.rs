@@ -4,7 +4,8 @@ use druid_core::api::{Etcd, EtcdOpsTask, EtcdStatus};
 use druid_core::operator::ops_task::Task;
 use druid_core::operator::render::owner_labels;
 use k8s_openapi::NamespaceResourceScope;
-use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet};
+use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Event as Reported, PersistentVolumeClaim, Pod, Secret};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -264,6 +265,65 @@ impl Apis {
             Err(error) if matches!(error.status(), Some(404 | 409)) => Ok(false),
             Err(error) => Err(error),
         }
+    }
+
+    /// Changes a pod by a strategic merge patch. Returns what admission has made of it.
+    pub(super) async fn patch_pod(
+        &self,
+        pod: &Pod,
+        patch: &Value,
+        params: PatchParams,
+    ) -> Result<Pod, ApiError> {
+        let params = PatchParams {
+            field_manager: Some(MANAGER.to_owned()),
+            ..params
+        };
+        let api = self.of::<Pod>(&pod.namespace().unwrap_or_default());
+        within(
+            "patch the pod",
+            api.patch(&pod.name_any(), &params, &Patch::Strategic(patch)),
+        )
+        .await
+    }
+
+    pub(super) async fn revision(
+        &self,
+        namespace: &str,
+        name: &str,
+    ) -> Result<ControllerRevision, ApiError> {
+        within(
+            "get the ControllerRevision",
+            self.of::<ControllerRevision>(namespace).get(name),
+        )
+        .await
+    }
+
+    /// Creates a Job unless it is there. Returns it as it is stored, and its pod.
+    pub(super) async fn run_job(&self, job: &Job) -> Result<(Job, Option<Pod>), ApiError> {
+        let namespace = job.namespace().unwrap_or_default();
+        let Some(job) = self
+            .get::<Job>("get the Job", &namespace, &job.name_any())
+            .await?
+        else {
+            let created = within(
+                "create the Job",
+                self.of::<Job>(&namespace)
+                    .create(&PostParams::default(), job),
+            )
+            .await?;
+            return Ok((created, None));
+        };
+        let its = format!(
+            "batch.kubernetes.io/controller-uid={}",
+            job.uid().unwrap_or_default()
+        );
+        let pods = within(
+            "list the pods",
+            self.of::<Pod>(&namespace)
+                .list(&ListParams::default().labels(&its)),
+        )
+        .await?;
+        Ok((job, pods.items.into_iter().next()))
     }
 
     /// Makes a task; one of that name may be there already.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use druid_core::api::names;
 use druid_core::etcd::cluster::{Answer, Answered, ClusterState, Process};
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_template::{MemberTemplate, TemplateHash};
@@ -20,9 +21,6 @@ use super::network::Network;
 use crate::etcd::observe::Survey;
 use crate::operator::request::ApiError;
 use crate::operator::store::ObjectKey;
-
-/// The label of a pod that says of which revision of the StatefulSet it is.
-const REVISION: &str = "controller-revision-hash";
 
 /// What the API server has.
 #[derive(Clone, Debug, Default)]
@@ -64,7 +62,7 @@ pub(super) async fn cluster_objects(
 
 /// Of which revision a pod is.
 pub(super) fn revision(pod: &Pod) -> Option<&str> {
-    pod.labels().get(REVISION).map(String::as_str)
+    pod.labels().get(names::REVISION).map(String::as_str)
 }
 
 impl ClusterObjects {

@@ -17,6 +17,7 @@ mod platform;
 mod reconcile;
 mod removal;
 mod report;
+mod restart;
 mod roll;
 mod scale_in;
 mod sidecar;

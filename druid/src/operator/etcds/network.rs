@@ -118,6 +118,20 @@ impl Network {
         }
     }
 
+    /// etcd's configuration as it is mounted in each of these pods.
+    pub(super) async fn mounted_configs(
+        &self,
+        client: &kube::Client,
+        asked: &Sidecar,
+        pods: &[String],
+    ) -> Vec<Answered<String>> {
+        match self {
+            Self::Real => sidecar::mounted_configs(client, asked, pods).await,
+            #[cfg(test)]
+            Self::Simulated(it) => it.mounted_configs(pods),
+        }
+    }
+
     pub(super) async fn repair(&self, what: &Repair, members: &Members) -> Result<(), String> {
         match self {
             Self::Real => repair(what, members).await,

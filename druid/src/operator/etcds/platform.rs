@@ -6,7 +6,7 @@ use druid_core::etcd::cluster::{Answered, DeepReads, Observation, SnapshotWork, 
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_files::MemberFiles;
 use druid_core::etcd::version::Version;
-use druid_core::operator::etcds::{incarnation, snapshot_task, snapshot_work, task_name};
+use druid_core::operator::etcds::{snapshot_task, snapshot_work, task_name};
 use druid_core::operator::ops_task::Cluster;
 use druid_core::operator::status::operation::Component;
 use druid_core::upgrade::{Act, Decision, Needs, Record, SnapshotTask, member_files, shown};
@@ -67,6 +67,7 @@ impl Platform for Reconcile<'_> {
             etcd: survey.etcd,
             snapshot_name: snapshot.to_owned(),
             snapshot: work,
+            preparing: self.preparing(),
             looked,
         })
     }
@@ -150,16 +151,8 @@ impl Platform for Reconcile<'_> {
             }
             Act::Restart {
                 member,
-                incarnation: seen,
-            } => {
-                let ordinals = 0..self.spec.replicas;
-                let mut named = ordinals.filter(|it| self.spec.member(*it) == member.0);
-                let pod = named.next().map(|it| self.spec.pod(it));
-                let pod = pod.and_then(|it| self.objects.pods.get(&it));
-                if let Some(pod) = pod.filter(|it| incarnation(it) == *seen) {
-                    self.context.apis.delete_pod(pod).await?;
-                }
-            }
+                incarnation,
+            } => Box::pin(self.restart(member, *incarnation)).await?,
         }
         Ok(())
     }

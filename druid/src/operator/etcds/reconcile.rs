@@ -24,6 +24,7 @@ use super::claims;
 use super::cluster_objects::{self, ClusterObjects};
 use super::members::{self, Certificates, Clients, ReachableMembers};
 use super::removal::{leaves_first, remove};
+use super::restart::Prepared;
 use super::watches::WatchedLease;
 use crate::clock::now;
 use crate::etcd::observe::Survey;
@@ -45,6 +46,7 @@ pub(super) struct Memo {
     pub(super) record: Option<(Option<api::UpgradeRecord>, Record)>,
     /// The last snapshot that was verified, by the name that the engine gave it.
     pub(super) verified: Option<(String, Verified)>,
+    pub(super) prepared: Prepared,
     /// What the next round needs to know.
     pub(super) needs: Needs,
     /// Set if all was well, and as people are told.

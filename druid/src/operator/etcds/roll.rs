@@ -8,12 +8,15 @@ use druid_core::etcd::version::Direction;
 use druid_core::operator::etcds::{Pace, UpgradeProgress, moves, stranded};
 use druid_core::operator::ops_task::{at_work, recovering};
 use druid_core::upgrade::refusal::Refusal;
-use druid_core::upgrade::{Needs, Phase, Policy, Record, Step, Want, member_files};
+use druid_core::upgrade::{
+    Needs, Phase, Policy, Record, Step, Wait, WaitReason, Want, member_files,
+};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use serde_json::json;
 
 use super::reconcile::{Reconcile, ReconcileError, Refused, WaitingFor};
+use super::restart::Prepared;
 use super::{cluster_objects, warning};
 use crate::clock::now;
 use crate::upgrade::engine;
@@ -129,8 +132,9 @@ impl Reconcile<'_> {
         }
         for _ in 0..ROUNDS {
             let needs = std::mem::take(&mut self.memo.needs);
+            let attempt = record.attempt;
             let step = engine::round(self, want, &mut record, &needs).await?;
-            let again = matches!(step, Step::Act(_) | Step::Look(_));
+            let again = Box::pin(self.follow_up(&step, &record, attempt)).await?;
             if let Step::Look(needs) = &step {
                 self.memo.needs.clone_from(needs);
             }
@@ -162,6 +166,42 @@ impl Reconcile<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Does for pods what a step waits for. Returns whether the next round can begin at once.
+    async fn follow_up(
+        &mut self,
+        step: &Step,
+        record: &Record,
+        attempt_before: u32,
+    ) -> Result<bool, ReconcileError> {
+        match step {
+            Step::Act(_) | Step::Look(_) => {
+                if record.attempt != attempt_before {
+                    self.pull_ahead(record).await;
+                }
+                Ok(true)
+            }
+            Step::Wait(Wait {
+                why: WaitReason::Preparing(_),
+                ..
+            }) => {
+                self.prepare(record.attempt).await?;
+                Ok(self.preparing().is_none())
+            }
+            Step::Wait(Wait {
+                why: WaitReason::NotStarted { member, .. },
+                ..
+            }) => {
+                self.replace_overdue(member).await?;
+                Ok(false)
+            }
+            Step::Done => {
+                self.memo.prepared = Prepared::default();
+                Ok(false)
+            }
+            Step::Wait(_) | Step::Refuse(_) | Step::Halt(_) => Ok(false),
+        }
     }
 
     /// Repairs what was found a moment ago, once: the annotation that asks for it goes first.

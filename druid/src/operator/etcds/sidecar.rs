@@ -48,6 +48,28 @@ pub(super) async fn member_files(
     sidecar: &Sidecar,
     pods: &[String],
 ) -> Vec<Answered<MemberFiles>> {
+    let read = |body: &[u8]| serde_json::from_slice(body).map_err(|it| it.to_string());
+    ask_each(client, sidecar, pods, "/member/files", LOG, read).await
+}
+
+/// etcd's configuration as it is mounted in each of these pods.
+pub(super) async fn mounted_configs(
+    client: &Client,
+    sidecar: &Sidecar,
+    pods: &[String],
+) -> Vec<Answered<String>> {
+    let read = |body: &[u8]| Ok(String::from_utf8_lossy(body).into_owned());
+    ask_each(client, sidecar, pods, "/config/mounted", ANSWER, read).await
+}
+
+async fn ask_each<T>(
+    client: &Client,
+    sidecar: &Sidecar,
+    pods: &[String],
+    path: &str,
+    deadline: Duration,
+    read: fn(&[u8]) -> Result<T, String>,
+) -> Vec<Answered<T>> {
     let all = &leading::all(client, &Sidecars::Pods, sidecar).await;
     let asked = pods.iter().map(|pod| async move {
         let (web, bases) = all.as_ref().map_err(ToString::to_string)?;
@@ -55,10 +77,10 @@ pub(super) async fn member_files(
             .get(pod)
             .and_then(Option::as_ref)
             .ok_or("its pod has no address")?;
-        let answer = web.get(&format!("{base}/member/files"), LOG).await;
+        let answer = web.get(&format!("{base}{path}"), deadline).await;
         let answer = answer.map_err(|it| it.to_string())?;
         match answer.status.as_u16() {
-            200 => serde_json::from_slice(&answer.body).map_err(|it| it.to_string()),
+            200 => read(&answer.body),
             404 => Err(
                 "its sidecar cannot read it: restart the members with this druid's sidecar"
                     .to_owned(),

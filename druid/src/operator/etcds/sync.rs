@@ -169,7 +169,7 @@ impl Reconcile<'_> {
         Ok(())
     }
 
-    fn facts(&self, release: Release) -> Facts<'_> {
+    pub(super) fn facts(&self, release: Release) -> Facts<'_> {
         let releases = &self.context.releases;
         Facts {
             release,

@@ -50,6 +50,9 @@ pub(crate) struct Args {
     /// The etcd binary, searched for in PATH if it has no slash
     #[arg(long, env = "ETCD_BINARY", default_value = "etcd", value_name = "FILE")]
     pub(super) etcd_binary: PathBuf,
+    /// Start nothing, and write what `etcd --version` says into this file
+    #[arg(long, value_name = "FILE")]
+    pub(super) write_version: Option<PathBuf>,
     /// The file that says how etcd was stopped
     #[arg(long, default_value = "/var/etcd/data/exit_code", value_name = "FILE")]
     pub(super) exit_code_file: PathBuf,

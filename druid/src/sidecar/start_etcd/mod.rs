@@ -10,6 +10,7 @@ mod settings;
 mod sidecar;
 
 use std::ffi::OsString;
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,6 +51,8 @@ enum StartError {
         binary: std::path::PathBuf,
         source: std::io::Error,
     },
+    #[error("--write-version: {0}")]
+    VersionFile(std::io::Error),
     #[error("this process cannot be set up: {0}")]
     Process(std::io::Error),
 }
@@ -80,7 +83,24 @@ pub(crate) async fn run(args: Args) -> ExitCode {
     }
 }
 
+/// In a pod's termination message, the operator reads it without a right to read logs.
+fn write_version(binary: &Path, file: &Path) -> Result<u8, StartError> {
+    let file = std::fs::File::create(file).map_err(StartError::VersionFile)?;
+    let ended = std::process::Command::new(binary)
+        .arg("--version")
+        .stdout(file)
+        .status();
+    let ended = ended.map_err(|source| StartError::Spawn {
+        binary: binary.to_owned(),
+        source,
+    })?;
+    Ok(u8::from(!ended.success()))
+}
+
 async fn start(args: &Args) -> Result<u8, StartError> {
+    if let Some(file) = &args.write_version {
+        return write_version(&args.etcd_binary, file);
+    }
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o077));
     // What etcd might leave behind is ours to bury, also when we are not process 1.
     nix::sys::prctl::set_child_subreaper(true)

@@ -52,7 +52,7 @@ impl<'a> Dead<'a> {
     fn takes(&self, pod: &str) {
         self.space.kubectl(&["delete", "pod", pod]);
         eventually("the pod is on the dead node", || {
-            let pods = self.space.list("pods");
+            let pods = self.space.member_pods();
             let pod = pods.iter().find(|it| it["metadata"]["name"] == pod)?;
             (pod["spec"]["nodeName"] == NAME).then_some(())
         });

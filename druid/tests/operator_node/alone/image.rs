@@ -8,7 +8,7 @@ use crate::common_operator::writer::Writer;
 use crate::common_operator::{NEW, OLD, Operator, eventually};
 
 /// Gives a release an image of etcd that is nowhere.
-fn nowhere(objects: &mut [Value], name: &str) {
+pub(super) fn nowhere(objects: &mut [Value], name: &str) {
     change_images(objects, |all| {
         let next = all.iter_mut().find(|it| it["name"] == name).unwrap();
         // Nothing listens there.
@@ -52,6 +52,11 @@ fn an_image_that_cannot_be_had_costs_one_member_a_restart_and_no_more() {
         "{upgrade}"
     );
     space.await_event("Warning", "UpgradeRolledBack");
+    let replaced = space.await_event("Normal", "PodReplaced");
+    assert!(
+        text(&replaced["note"]).contains("ImageCheckFailed"),
+        "{replaced}"
+    );
     let after = space.pods("main");
     let other: Vec<_> = after
         .iter()

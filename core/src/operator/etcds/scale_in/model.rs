@@ -184,6 +184,7 @@ impl World {
         };
         let asked = 0..self.followed;
         Observation {
+            preparing: None,
             template: make(),
             processes: asked.clone().map(|it| (name(it), process(it))).collect(),
             etcd: ClusterState {

@@ -36,7 +36,7 @@ pub(super) enum State {
     Up,
     /// It was stopped, and the platform has not created it again yet.
     Gone,
-    /// It waits for its volume.
+    /// It waits for its volume, or for kubelet to restart it in its pod.
     Waiting,
     Starting,
     Failing,
@@ -50,6 +50,8 @@ pub(super) struct Member {
     pub(super) incarnation: u64,
     /// What its data is written for.
     pub(super) format: Version,
+    /// Its pod is patched, and the etcd of this release has not been stopped yet.
+    pub(super) still_answers: Option<Version>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -150,11 +152,17 @@ impl Cluster {
     }
 
     fn status(&self, member: usize) -> Status {
-        let Member { kind, format, .. } = self.members[member];
-        let tells = self.releases.job && kind.version == self.releases.new;
+        let Member {
+            kind,
+            format,
+            still_answers,
+            ..
+        } = self.members[member];
+        let version = still_answers.unwrap_or(kind.version);
+        let tells = self.releases.job && version == self.releases.new;
         Status {
             id: MemberId(member as u64 + 1),
-            version: self.members[member].kind.version,
+            version,
             cluster_version: Some(self.agreed.minor),
             leader: self
                 .leader
@@ -246,7 +254,7 @@ impl Cluster {
 
     pub(super) fn observe(&self, snapshot_name: String, needs: &Needs) -> Observation {
         let answer = |member: usize| {
-            if self.up(member) {
+            if self.up(member) || self.members[member].still_answers.is_some() {
                 Answer::Status(self.status(member))
             } else {
                 Answer::Silent("no answer".to_owned())
@@ -273,6 +281,7 @@ impl Cluster {
             Snap::Rejected => SnapshotWork::Rejected("busy".to_owned()),
         };
         Observation {
+            preparing: None,
             template: self.template.make(),
             processes: all()
                 .map(|m| (name(m), Self::process(&self.members[m])))

@@ -4,7 +4,7 @@ use druid_core::etcd::version::Version;
 use druid_core::operator::etcds::{BASE, NEXT};
 use serde_json::{Value, json};
 
-use super::{Simulation, What, rustls_provider, seconds};
+use super::{Node, Simulation, What, rustls_provider, seconds};
 
 /// Plays a case with an operator that follows changes by itself, or with one that waits for approval.
 fn case(approved: bool, steps: impl AsyncFnOnce(&mut Simulation)) {
@@ -609,4 +609,42 @@ fn the_way_to_3_7_stops_before_3_6_until_a_repair_is_asked_for_and_leads_back() 
         it.wait(20).await;
         assert_eq!(it.versions("b"), [BASE]);
     });
+}
+
+#[test]
+fn members_keep_their_pods_on_the_way_up_and_back_unless_somebody_asks_for_new_ones() {
+    case(true, async |it| {
+        let (_, pods) = it.members("a");
+        for (up, release) in [(true, NEXT), (false, BASE)] {
+            it.happens(What::Upgrade(0, up));
+            it.wait(20).await;
+            assert_eq!(it.versions("a"), [release; 3]);
+            assert_eq!(it.members("a").1, pods);
+        }
+        it.edit(0, |it| {
+            it["spec"]["upgrade"] = json!({ "enabled": true, "replacePods": true })
+        });
+        it.wait(20).await;
+        assert_eq!(it.versions("a"), [NEXT; 3]);
+        assert!(it.members("a").1.iter().all(|it| !pods.contains(it)));
+    });
+}
+
+#[test]
+fn a_pod_that_cannot_be_patched_is_replaced_and_people_are_told_why() {
+    for (fault, code) in Node::FAULTS {
+        case(true, async |it| {
+            let (_, pods) = it.members("b");
+            it.happens(What::Node(fault));
+            it.happens(What::Upgrade(1, true));
+            it.wait(110).await;
+            assert_eq!(it.versions("b"), [NEXT], "{fault:?}");
+            assert_ne!(it.members("b").1, pods, "{fault:?}");
+            let told = it.world().server.events.concat();
+            assert!(
+                told.contains(&format!("b-0 is not upgraded in place ({code})")),
+                "{told}"
+            );
+        });
+    }
 }

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tokio::sync::Notify;
 
 use super::server::{No, Request};
-use super::world::World;
+use super::world::{Node, World};
 
 #[path = "../../../../tests/common_authority/mod.rs"]
 mod common_authority;
@@ -122,6 +122,8 @@ impl Line {
     async fn answer(&self, request: Request) -> Result<String, No> {
         self.hang_or_end().await;
         let is_write = request.is_write();
+        let patches_pod = request.kind == "pods" && request.method == Method::PATCH;
+        let patches_images = patches_pod && !request.body["spec"].is_null();
         let answer = {
             let mut state = self.state();
             state.ends = state.ends.map(|it| it - 1);
@@ -142,9 +144,12 @@ impl Line {
                 state
                     .writes
                     .push(format!("{method} {kind}/{name} {}", request.body));
-                if *method == Method::DELETE && kind == "pods" {
-                    world.check_deletion(name);
+                if kind == "pods" && (*method == Method::DELETE || patches_images) {
+                    world.check_restart(name);
                 }
+            }
+            if patches_images && world.node == Node::RefusesPatches {
+                return Err((403, "Forbidden"));
             }
             if request.kind == "endpointslices" {
                 return Ok(world.behind(&request).to_string());
@@ -154,7 +159,10 @@ impl Line {
             }
             let now = world.now;
             let told = request.status && request.kind == "etcds";
-            let answer = world.server.write(request, now);
+            let mut answer = world.server.write(request, now);
+            if let (Ok(pod), true) = (&mut answer, patches_pod) {
+                world.patched(pod, patches_images, is_write);
+            }
             if let Ok(etcd) = &answer
                 && told
             {

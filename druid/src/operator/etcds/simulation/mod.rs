@@ -28,7 +28,7 @@ use tokio::sync::mpsc;
 use self::line::Line;
 pub(super) use self::line::secrets;
 pub(super) use self::world::Members;
-use self::world::World;
+use self::world::{Node, World};
 use super::network::Network;
 use super::{Context, Settings, reconcile};
 use crate::clock::SIMULATED;
@@ -72,6 +72,8 @@ enum What {
     Busy(u16),
     /// Somebody switches authentication on: then nobody may go up.
     Auth,
+    /// Something stands against restarts in place.
+    Node(Node),
     /// No watch tells anything.
     Deaf(u16),
     /// So many requests are refused.
@@ -98,6 +100,9 @@ fn events(seed: u64) -> Vec<Event> {
             What::Upgrade(0, true)
         },
     )];
+    // Half of the seeds replace pods, for one reason or another.
+    let fault = Node::FAULTS.get(usize::try_from(seed % 10).unwrap());
+    all.extend(fault.map(|(it, _)| (0, What::Node(*it))));
     for _ in 0..many {
         let of = usize::from(chance.random_ratio(1, 4));
         let member = chance.random_range(0..ETCDS[of].1);
@@ -313,6 +318,7 @@ impl Simulation {
             }
             What::SlowVolumes(long) => self.world().volumes_from = now + seconds(long),
             What::Busy(long) => self.world().snapshots_from = now + seconds(long),
+            What::Node(fault) => self.world().node = fault,
             What::Auth => self.world().auth = Some(now),
             What::Deaf(long) => self.deaf = now + seconds(long),
             What::Trouble(many) => self.operator.line.refuse(many),
@@ -358,6 +364,7 @@ impl Simulation {
         }
         let mut world = self.world();
         world.auth = None;
+        world.node = Node::Well;
         (world.volumes_from, world.snapshots_from) = (self.now, self.now);
         drop(world);
         self.operator.line.calm();

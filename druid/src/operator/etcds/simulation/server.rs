@@ -16,6 +16,8 @@ pub(super) struct Server {
     /// The same as JSON, as far as they were asked for since they changed.
     texts: BTreeMap<Key, String>,
     pub(super) version: u64,
+    /// What people were told.
+    pub(super) events: Vec<String>,
     /// The Etcds that a watch would tell of.
     pub(super) heard: BTreeSet<String>,
     /// Those of them whose change is of an object that a reconcile does not always read.
@@ -30,6 +32,7 @@ pub(super) struct Request {
     pub(super) name: Option<String>,
     pub(super) status: bool,
     pub(super) apply: bool,
+    pub(super) dry_run: bool,
     pub(super) labels: Vec<(String, String)>,
     pub(super) body: Value,
 }
@@ -53,13 +56,14 @@ impl Request {
             name,
             status: sub.as_deref() == Some("status"),
             apply,
+            dry_run: query.contains("dryRun"),
             labels: pairs.map(|(k, v)| (k.to_owned(), v.to_owned())).collect(),
             body,
         }
     }
 
     pub(super) fn is_write(&self) -> bool {
-        self.method != http::Method::GET && self.kind != "events"
+        self.method != http::Method::GET && self.kind != "events" && !self.dry_run
     }
 }
 
@@ -133,6 +137,7 @@ impl Server {
     pub(super) fn write(&mut self, request: Request, now: Timestamp) -> Result<Value, No> {
         let Request { kind, body, .. } = request;
         if kind == "events" {
+            self.events.push(body["note"].to_string());
             return Ok(body);
         }
         let Some(name) = request.name else {
@@ -180,7 +185,13 @@ impl Server {
         if let Value::Object(fields) = &mut change {
             fields.retain(|it, _| it == "metadata" || (it == "status") == request.status);
         }
+        if key.0 == "pods" {
+            patch_images(&mut object, &mut change);
+        }
         merge(&mut object, &change, true);
+        if request.dry_run {
+            return Ok(object);
+        }
         Ok(self.put(key, object, now))
     }
 
@@ -296,6 +307,19 @@ fn is_for_another(applied: &Value, there: Option<&Value>) -> bool {
         let named = applied.get(field);
         named.is_some_and(|it| *it != there["metadata"][field])
     })
+}
+
+/// Takes the images out of a strategic merge patch, and puts them into the pod.
+fn patch_images(pod: &mut Value, patch: &mut Value) {
+    let spec = patch
+        .as_object_mut()
+        .and_then(|it| it.remove("spec"))
+        .unwrap_or_default();
+    for list in ["containers", "initContainers"] {
+        for (at, container) in spec[list].as_array().into_iter().flatten().enumerate() {
+            pod["spec"][list][at]["image"] = container["image"].clone();
+        }
+    }
 }
 
 /// Merges an object into another. `removes`: null removes.

@@ -1,6 +1,8 @@
 //! What Kubernetes and etcd do: pods are made and started, members come up, elect a leader and agree on a
 //! version, snapshots are taken.
 
+mod kubelet;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
@@ -21,6 +23,7 @@ use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
+pub(super) use self::kubelet::Node;
 use super::server::{Key, Request, Server};
 use crate::etcd::Client;
 use crate::etcd::observe::Survey;
@@ -41,6 +44,11 @@ pub(super) struct Member {
     number: u64,
     /// What its pod says: whether it has begun, and whether it is ready.
     shown: Option<(bool, bool)>,
+    /// When kubelet restarts it with the images that its pod was patched to.
+    restarts_at: Option<Timestamp>,
+    restarts: u32,
+    /// etcd's configuration as it is mounted.
+    config: String,
 }
 
 impl Member {
@@ -53,7 +61,8 @@ impl Member {
         let ready = if up { "True" } else { "False" };
         let container = |name| {
             json!({
-                "name": name, "image": "i", "imageID": "", "ready": up, "restartCount": 0, "state": state,
+                "name": name, "image": "i", "imageID": "", "ready": up, "state": state,
+                "restartCount": self.restarts, "containerID": self.restarts.to_string(),
             })
         };
         let ip = begun.then(|| format!("10.0.{}.{}", self.number / 250 % 250, self.number % 250));
@@ -72,6 +81,7 @@ pub(super) struct World {
     pub(super) server: Server,
     pub(super) now: Timestamp,
     chance: SmallRng,
+    pub(super) node: Node,
     /// By pod.
     pub(super) members: BTreeMap<String, Member>,
     /// What is on each volume: the release that wrote last.
@@ -120,6 +130,7 @@ impl World {
             server: Server::default(),
             now,
             chance: SmallRng::seed_from_u64(seed),
+            node: Node::Well,
             members: BTreeMap::new(),
             data: BTreeMap::new(),
             leaders: BTreeMap::new(),
@@ -165,15 +176,15 @@ impl World {
         }
     }
 
-    /// Sees that nobody is disturbed out of turn. Called before the operator deletes a pod.
-    pub(super) fn check_deletion(&mut self, pod: &str) {
+    /// Sees that nobody is disturbed out of turn. Called before the operator deletes a pod, or patches its images.
+    pub(super) fn check_restart(&mut self, pod: &str) {
         let stale = self.now.duration_since(self.asked) > millis(500);
         let Some((etcd, _)) = pod.rsplit_once('-') else {
             return;
         };
         let others = self.listed(etcd).into_iter().filter(|it| it != pod);
-        let away: Vec<_> = others.filter(|it| !self.up(it)).collect();
-        if self.up(pod) && !away.is_empty() && !stale {
+        let away: Vec<_> = others.filter(|it| !self.stays_up(it)).collect();
+        if self.stays_up(pod) && !away.is_empty() && !stale {
             self.breaks(format!(
                 "{pod} is restarted while {} are away",
                 away.join(", ")
@@ -215,7 +226,7 @@ impl World {
             return;
         };
         // Only up: an old release does not start with what a new one has agreed on.
-        if member.version == NEXT {
+        if member.version == NEXT || member.restarts_at.is_some() {
             return;
         }
         (member.version, member.up) = (NEXT, now + millis(300));
@@ -247,7 +258,10 @@ impl World {
 
     /// When something happens by itself.
     pub(super) fn next(&self) -> Option<Timestamp> {
-        let members = self.members.values().flat_map(|it| [it.mounted, it.up]);
+        let members = self
+            .members
+            .values()
+            .flat_map(|it| [it.mounted, it.up, it.restarts_at.unwrap_or(it.up)]);
         let pods = self.server.all("pods").filter_map(|(_, it)| leaves(it));
         let reading = self.reading.iter().map(|it| it.0);
         let tasks = self
@@ -271,6 +285,8 @@ impl World {
             self.stateful_set(&set);
         }
         self.join();
+        self.run_jobs();
+        self.restart_patched();
         self.show_pods();
         self.elect();
         self.tasks();
@@ -308,6 +324,12 @@ impl World {
         };
         let replicas = set["spec"]["replicas"].as_u64().unwrap_or(1);
         if set["status"]["observedGeneration"] != set["metadata"]["generation"] {
+            let key = (
+                "controllerrevisions".to_owned(),
+                revision(name, &set["spec"]["template"]),
+            );
+            let kept = json!({ "metadata": {}, "revision": 1, "data": { "spec": set["spec"] } });
+            self.server.put(key, kept, now);
             self.server.edit("statefulsets", name, now, |it| {
                 let revision = revision(name, &it["spec"]["template"]);
                 it["status"] = json!({
@@ -376,6 +398,9 @@ impl World {
                 up: mounted + millis(self.chance.random_range(100..700)),
                 number: index * 100 + u64::from(ordinal(pod)) + 1,
                 shown: None,
+                restarts_at: None,
+                restarts: 0,
+                config: self.config(etcd),
             },
         );
         if self.told_to_leave(pod) {
@@ -744,6 +769,18 @@ impl Members {
             v2_in_log: world.v2_data,
         });
         files.map(Answered::Known).collect()
+    }
+
+    pub(in super::super) fn mounted_configs(&self, pods: &[String]) -> Vec<Answered<String>> {
+        let world = self.world();
+        let file = |pod| {
+            world
+                .members
+                .get(pod)
+                .map(|it| it.config.clone())
+                .unwrap_or_default()
+        };
+        pods.iter().map(file).map(Answered::Known).collect()
     }
 
     pub(in super::super) fn repair(&self, what: &Repair) {

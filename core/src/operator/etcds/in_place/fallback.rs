@@ -1,0 +1,77 @@
+//! Why a pod is replaced instead of patched.
+
+use thiserror::Error;
+
+/// Whether a pod can be patched.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Readiness {
+    /// It can.
+    Ready,
+    /// Not yet, for this reason. A deadline ends it.
+    Pending(String),
+    /// It cannot.
+    Never(Fallback),
+}
+
+/// Why a pod is replaced instead of patched. The upgrade goes on all the same.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum Fallback {
+    /// The StatefulSet's controller would delete other pods meanwhile.
+    #[error("the update strategy of its StatefulSet is not OnDelete")]
+    UpdateStrategy,
+    /// Nothing else of a pod can be patched.
+    #[error("its template has changed in more than the images of the release")]
+    TemplateDiffers,
+    /// By a webhook, or by hand.
+    #[error("somebody changes the images of pods")]
+    ImagesRewritten,
+    /// The registry would be asked while etcd is stopped.
+    #[error("its images are pulled at every start")]
+    PullsAlways,
+    /// What the node has said.
+    #[error("the new images did not run on its node: {0}")]
+    ImageCheckFailed(String),
+    /// What the sidecar has said.
+    #[error("its sidecar does not show the new configuration: {0}")]
+    ConfigNotMounted(String),
+    /// It was patched, to no effect.
+    #[error("kubelet has not started its containers with their new images in time")]
+    NotRestarted,
+    /// What the API server has said.
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl Fallback {
+    /// As a word.
+    pub fn code(&self) -> &'static str {
+        match self {
+            Self::UpdateStrategy => "UpdateStrategy",
+            Self::TemplateDiffers => "TemplateDiffers",
+            Self::ImagesRewritten => "ImagesRewritten",
+            Self::PullsAlways => "PullsAlways",
+            Self::ImageCheckFailed(_) => "ImageCheckFailed",
+            Self::ConfigNotMounted(_) => "ConfigNotMounted",
+            Self::NotRestarted => "NotRestarted",
+            Self::Refused(_) => "Refused",
+        }
+    }
+
+    /// What lets the next upgrade go in place.
+    pub fn remedy(&self) -> &'static str {
+        match self {
+            Self::UpdateStrategy => "leave the strategy to the operator",
+            Self::TemplateDiffers => "change the spec and the release one after the other",
+            Self::ImagesRewritten => "name the mirror in the operator's image vector",
+            Self::PullsAlways => "exempt members from the admission that sets imagePullPolicy",
+            Self::ImageCheckFailed(_) => {
+                "see that the node has room, and can pull images of this druid"
+            }
+            Self::ConfigNotMounted(_) => "run the sidecar of this druid",
+            Self::NotRestarted => "see to the kubelet of its node",
+            Self::Refused(_) => {
+                "let the operator read ControllerRevisions, create Jobs and patch pods"
+            }
+        }
+    }
+}

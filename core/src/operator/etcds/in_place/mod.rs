@@ -1,0 +1,15 @@
+//! Restarting a member in its pod, with other images: node, address and volume stay.
+//!
+//! kubelet stops a container first and pulls its next image afterwards, and it does not wait for a ConfigMap that has
+//! changed. So a pod is patched only once its node has run the images (`image_check`) and its sidecar reads the new
+//! configuration (`config`). Whatever stands against it is a [`Fallback`]: the pod is replaced.
+
+pub mod config;
+mod fallback;
+pub mod image_check;
+mod patch;
+#[cfg(test)]
+mod tests;
+
+pub use fallback::{Fallback, Readiness};
+pub use patch::{Patched, check, has_images, patch, template_of};

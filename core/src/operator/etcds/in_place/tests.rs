@@ -1,0 +1,207 @@
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::Pod;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::*;
+use crate::api::names;
+use crate::etcd::cluster::Answered;
+use crate::operator::etcds::{MemberTemplate, NEXT, Process, incarnation, process};
+use crate::operator::render::file_checksum;
+
+fn at(seconds: i64) -> Timestamp {
+    Timestamp::UNIX_EPOCH + SignedDuration::from_secs(seconds)
+}
+
+fn read<T: DeserializeOwned>(value: Value) -> T {
+    serde_json::from_value(value).unwrap()
+}
+
+fn template(release: &str) -> Value {
+    json!({
+        "metadata": { "annotations": { names::CONFIG_CHECKSUM: file_checksum(release) } },
+        "spec": { "containers": [{ "name": "etcd", "image": release }] },
+    })
+}
+
+fn pod(release: &str, id: &str, restarts: i32, state: &Value) -> Pod {
+    let mut pod = template(release);
+    pod["status"] = json!({ "containerStatuses": [{ "name": "etcd", "containerID": id, "restartCount": restarts, "state": state }] });
+    read(pod)
+}
+
+fn code(readiness: &Readiness) -> &'static str {
+    match readiness {
+        Readiness::Ready => "Ready",
+        Readiness::Pending(_) => "Pending",
+        Readiness::Never(why) => why.code(),
+    }
+}
+
+#[test]
+fn only_a_pod_whose_images_alone_differ_is_patched() {
+    let checked = |edit: fn(&mut Value, &mut Value)| {
+        let mut pod = template("old");
+        let mut set =
+            json!({ "updateStrategy": { "type": "OnDelete" }, "template": template("new") });
+        edit(&mut pod["spec"]["containers"][0], &mut set);
+        let revision = read(json!({ "data": { "spec": { "template": template("old") } } }));
+        check(&read(pod), &revision, &read(json!({ "spec": set })))
+    };
+    assert_eq!(checked(|_, _| {}), Ok(()));
+    assert_eq!(
+        checked(|pod, _| pod["resources"] = json!({ "requests": { "cpu": "1" } })),
+        Ok(())
+    );
+    assert_eq!(
+        checked(|pod, _| pod["image"] = json!("mirror/old")),
+        Err(Fallback::ImagesRewritten)
+    );
+    assert_eq!(
+        checked(|pod, _| pod["imagePullPolicy"] = json!("Always")),
+        Err(Fallback::PullsAlways)
+    );
+    assert_eq!(
+        checked(|_, set| set["updateStrategy"]["type"] = json!("RollingUpdate")),
+        Err(Fallback::UpdateStrategy)
+    );
+    let differs = Err(Fallback::TemplateDiffers);
+    assert_eq!(
+        checked(|_, set| set["template"]["spec"]["containers"][0]["args"] = json!(["x"])),
+        differs
+    );
+    assert_eq!(
+        checked(|_, set| set["template"]["metadata"]["labels"] = json!({ "a": "b" })),
+        differs
+    );
+    assert_eq!(
+        checked(|_, set| set["template"]["spec"]["containers"][0]["image"] = json!("old")),
+        differs
+    );
+}
+
+#[test]
+fn a_patched_member_has_not_started_until_its_container_is_another_and_its_exits_count_from_there()
+{
+    let running = json!({ "running": {} });
+    let before = pod("old", "first", 4, &running);
+    let written = patch(&before, &read(template("new")), "revision", at(0));
+    let patched = |id, restarts, state: &Value| {
+        let mut pod = pod("new", id, restarts, state);
+        pod.metadata.annotations =
+            read(json!({ names::PATCHED: written["metadata"]["annotations"][names::PATCHED] }));
+        pod
+    };
+    let seen = |id, restarts, state: &Value| {
+        process(
+            Some(&patched(id, restarts, state)),
+            MemberTemplate::plain(NEXT),
+            2,
+        )
+    };
+    let killed = json!({ "terminated": { "exitCode": 137, "reason": "Error" } });
+    assert!(matches!(
+        seen("first", 4, &running),
+        Process::NotStarted { .. }
+    ));
+    assert!(matches!(
+        seen("first", 4, &killed),
+        Process::NotStarted { .. }
+    ));
+    assert!(matches!(
+        seen(
+            "first",
+            4,
+            &json!({ "waiting": { "reason": "ErrImagePull" } })
+        ),
+        Process::Failing { exits: 2, .. }
+    ));
+    assert!(matches!(
+        seen("second", 5, &running),
+        Process::Running { .. }
+    ));
+    assert!(matches!(
+        seen("second", 5, &killed),
+        Process::Failing { exits: 1, .. }
+    ));
+    assert!(matches!(
+        seen("third", 6, &killed),
+        Process::Failing { exits: 2, .. }
+    ));
+    let (stuck, restarted) = (
+        patched("first", 4, &running),
+        patched("second", 5, &running),
+    );
+    assert_ne!(incarnation(&stuck), incarnation(&before));
+    let overdue = |pod, after| Patched::of(pod).is_overdue(pod, at(after));
+    assert_eq!(
+        [
+            overdue(&stuck, 90),
+            overdue(&stuck, 91),
+            overdue(&restarted, 91)
+        ],
+        [false, true, false]
+    );
+}
+
+#[test]
+fn images_are_proven_by_the_words_of_etcd_alone_and_nothing_is_waited_for_without_end() {
+    let job = read(json!({
+        "metadata": { "creationTimestamp": at(0) },
+        "spec": { "activeDeadlineSeconds": 60, "template": template("new") },
+    }));
+    let ended =
+        |code: i32, says: &str| json!({ "terminated": { "exitCode": code, "message": says } });
+    let waits = |reason: &str| json!({ "waiting": { "reason": reason } });
+    for (image, state, age, expected) in [
+        (
+            "new",
+            ended(0, "etcd Version: 3.5.27\nGit SHA: 1"),
+            99,
+            "Ready",
+        ),
+        (
+            "mirror/new",
+            ended(0, "etcd Version: 3.5.27"),
+            1,
+            "ImagesRewritten",
+        ),
+        (
+            "new",
+            ended(0, "etcd Version: 3.5.2"),
+            1,
+            "ImageCheckFailed",
+        ),
+        (
+            "new",
+            ended(1, "etcd Version: 3.5.27"),
+            1,
+            "ImageCheckFailed",
+        ),
+        ("new", waits("ErrImagePull"), 1, "ImageCheckFailed"),
+        ("new", waits("ContainerCreating"), 59, "Pending"),
+        ("new", waits("ContainerCreating"), 60, "ImageCheckFailed"),
+    ] {
+        let judged = image_check::judge(&job, Some(&pod(image, "", 0, &state)), NEXT, at(age));
+        assert_eq!(code(&judged), expected, "{state}");
+    }
+    let without_pod = [15, 16].map(|age| code(&image_check::judge(&job, None, NEXT, at(age))));
+    assert_eq!(without_pod, ["Pending", "ImageCheckFailed"]);
+}
+
+#[test]
+fn kubelet_is_asked_once_for_the_new_configuration() {
+    let judged = |pod: &Pod, file: &str, after| {
+        let (readiness, patch) = config::judge(
+            pod,
+            &Answered::Known(file.to_owned()),
+            &read(template("new")),
+            at(after),
+        );
+        (code(&readiness), patch)
+    };
+    let asked = read(judged(&Pod::default(), "old", 0).1.unwrap());
+    assert_eq!(judged(&asked, "old", 15), ("Pending", None));
+    assert_eq!(judged(&asked, "old", 16), ("ConfigNotMounted", None));
+    assert_eq!(judged(&asked, "new", 16), ("Ready", None));
+}

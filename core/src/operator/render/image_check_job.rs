@@ -1,0 +1,104 @@
+//! The Job that pulls and runs the images of a release on a member's node, before the member is restarted with them.
+
+use k8s_openapi::api::batch::v1::{Job, JobSpec};
+use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, PodTemplateSpec, ResourceRequirements};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde_json::json;
+use sha2::{Digest as _, Sha256};
+
+use super::meta;
+use super::spec::Identity;
+use crate::api::names;
+use crate::etcd::snapshot_file::hex;
+
+const COMPONENT: &str = "etcd-image-check";
+/// For the pull and the run, seconds.
+const DEADLINE: i64 = 60;
+/// For so many seconds its pod stays, and keeps kubelet from collecting the images.
+const KEPT: i32 = 300;
+
+/// Renders it. Members of one node share it within an attempt.
+pub fn image_check_job(
+    identity: &Identity,
+    attempt: u32,
+    member: &Pod,
+    template: &PodTemplateSpec,
+) -> Job {
+    let member = member.spec.clone().unwrap_or_default();
+    let mut containers: Vec<_> = template
+        .spec
+        .iter()
+        .flat_map(|it| &it.containers)
+        .map(container)
+        .collect();
+    containers.dedup_by(|one, other| one.image == other.image);
+    let images: Vec<_> = containers.iter().map(|it| &it.image).collect();
+    let digest =
+        Sha256::digest(json!([identity.uid, attempt, member.node_name, images]).to_string());
+    // The name becomes a label, which has 63 characters at most.
+    let name = format!("{:.45}-images-{}", identity.name, hex(&digest[..5]));
+    // With the labels of the Etcd, its Services and its disruption budget would take the pod for a member.
+    let labels = Some([(names::COMPONENT.to_owned(), COMPONENT.to_owned())].into());
+    Job {
+        metadata: ObjectMeta {
+            labels: labels.clone(),
+            ..meta::of_etcd(identity, name, COMPONENT)
+        },
+        spec: Some(JobSpec {
+            active_deadline_seconds: Some(DEADLINE),
+            backoff_limit: Some(0),
+            ttl_seconds_after_finished: Some(KEPT),
+            template: PodTemplateSpec {
+                metadata: Some(ObjectMeta {
+                    labels,
+                    ..ObjectMeta::default()
+                }),
+                // Not the member's priority: kubelet would evict others for it.
+                spec: Some(PodSpec {
+                    automount_service_account_token: Some(false),
+                    containers,
+                    image_pull_secrets: member.image_pull_secrets,
+                    node_name: member.node_name,
+                    restart_policy: Some("Never".to_owned()),
+                    security_context: member.security_context,
+                    service_account_name: member.service_account_name,
+                    tolerations: member.tolerations,
+                    ..PodSpec::default()
+                }),
+            },
+            ..JobSpec::default()
+        }),
+        ..Job::default()
+    }
+}
+
+fn container(of: &Container) -> Container {
+    let args: &[&str] = if of.name == "etcd" {
+        &["start-etcd", "--write-version=/dev/termination-log"]
+    } else {
+        &["--version"]
+    };
+    // A quota admits no pod without them.
+    let resources = |cpu: &str, memory: &str| {
+        Some(
+            [("cpu", cpu), ("memory", memory)]
+                .map(|(name, it)| (name.to_owned(), Quantity(it.to_owned())))
+                .into(),
+        )
+    };
+    Container {
+        args: Some(args.iter().map(|&it| it.to_owned()).collect()),
+        image: of.image.clone(),
+        image_pull_policy: of.image_pull_policy.clone(),
+        name: of.name.clone(),
+        resources: Some(ResourceRequirements {
+            requests: resources("10m", "32Mi"),
+            limits: resources("1", "128Mi"),
+            ..ResourceRequirements::default()
+        }),
+        security_context: of.security_context.clone(),
+        termination_message_policy: Some("FallbackToLogsOnError".to_owned()),
+        ..Container::default()
+    }
+}

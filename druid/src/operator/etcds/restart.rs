@@ -1,0 +1,248 @@
+//! How a member is restarted: by a patch of its pod's images where that was prepared, else by deleting the pod.
+
+use std::collections::BTreeMap;
+
+use druid_core::etcd::cluster::Answered;
+use druid_core::etcd::member::MemberName;
+use druid_core::operator::etcds::in_place::{
+    self, Fallback, Patched, Readiness, config, image_check, template_of,
+};
+use druid_core::operator::etcds::{incarnation, ready};
+use druid_core::operator::ops_task::Cluster;
+use druid_core::operator::render::{self, image_check_job};
+use druid_core::upgrade::{Event, Record};
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
+use kube::ResourceExt as _;
+use kube::api::PatchParams;
+
+use super::cluster_objects::revision;
+use super::reconcile::Reconcile;
+use crate::clock::now;
+use crate::operator::request::ApiError;
+
+/// For so long an image that was seen on a node is taken to be there.
+const TRUSTED: SignedDuration = SignedDuration::from_mins(5);
+
+/// Which pods can be patched.
+#[derive(Debug, Default)]
+pub(super) struct Prepared {
+    /// The generation of the StatefulSet that it holds for.
+    generation: Option<i64>,
+    /// By incarnation.
+    pods: BTreeMap<u64, Readiness>,
+    since: Timestamp,
+}
+
+impl Reconcile<'_> {
+    /// The pods that serve, and are of another release than the template.
+    fn patchable(&self) -> impl Iterator<Item = &Pod> {
+        self.objects.pods.values().filter(|pod| {
+            let made = self
+                .objects
+                .made(pod, &self.revisions, &self.template, None);
+            !self.spec.upgrade.replace_pods && ready(pod) && made.version != self.template.version
+        })
+    }
+
+    fn readiness(&self, pod: &Pod) -> Option<&Readiness> {
+        let Prepared {
+            generation,
+            pods,
+            since,
+        } = &self.memo.prepared;
+        let holds = *generation == self.objects.set.as_ref()?.metadata.generation
+            && now().duration_since(*since) < TRUSTED;
+        pods.get(&incarnation(pod)).filter(|_| holds)
+    }
+
+    /// What is still to be found out before any member is restarted.
+    pub(super) fn preparing(&self) -> Option<String> {
+        self.patchable().find_map(|pod| match self.readiness(pod) {
+            None => Some("its pods are compared with their new template".to_owned()),
+            Some(Readiness::Pending(what)) => Some(what.clone()),
+            Some(Readiness::Ready | Readiness::Never(_)) => None,
+        })
+    }
+
+    /// Lets the nodes pull the images while the preflight and the snapshot run. What fails is met again by
+    /// [`Self::prepare`].
+    pub(super) async fn pull_ahead(&self, record: &Record) {
+        let wanted = record.from.version != record.to.version && !self.spec.upgrade.replace_pods;
+        let release = self
+            .context
+            .releases
+            .with(record.to.version)
+            .filter(|_| wanted);
+        let set = release.and_then(|it| render::stateful_set(&self.spec, &self.facts(it)).ok());
+        let Some(template) = set.as_ref().and_then(template_of) else {
+            return;
+        };
+        for pod in self.objects.pods.values() {
+            let job = image_check_job(&self.spec.identity, record.attempt, pod, template);
+            if ready(pod) && self.context.apis.run_job(&job).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Takes the preparation of each pod a step further.
+    pub(super) async fn prepare(&mut self, attempt: u32) -> Result<(), ApiError> {
+        let pods: Vec<_> = self.patchable().collect();
+        let names: Vec<_> = pods.iter().map(|it| it.name_any()).collect();
+        let sidecar = Cluster::of(&self.etcd).sidecar;
+        let files = self
+            .context
+            .network
+            .mounted_configs(&self.context.apis.client, &sidecar, &names)
+            .await;
+        let mut found = BTreeMap::new();
+        for (pod, file) in pods.into_iter().zip(files) {
+            let readiness = match self.readiness(pod) {
+                Some(never @ Readiness::Never(_)) => never.clone(),
+                Some(_) | None => self
+                    .prepare_pod(pod, &file, attempt)
+                    .await
+                    .or_else(|it| refusal(it).map(Readiness::Never))?,
+            };
+            found.insert(incarnation(pod), readiness);
+        }
+        self.memo.prepared = Prepared {
+            generation: self
+                .objects
+                .set
+                .as_ref()
+                .and_then(|it| it.metadata.generation),
+            pods: found,
+            since: now(),
+        };
+        Ok(())
+    }
+
+    async fn prepare_pod(
+        &self,
+        pod: &Pod,
+        mounted: &Answered<String>,
+        attempt: u32,
+    ) -> Result<Readiness, ApiError> {
+        let Some((set, template)) = self.objects.set.as_ref().zip(self.pod_template()) else {
+            return Ok(Readiness::Never(Fallback::TemplateDiffers));
+        };
+        let apis = &self.context.apis;
+        let old = apis
+            .revision(&self.named.namespace, revision(pod).unwrap_or_default())
+            .await?;
+        if let Err(why) = in_place::check(pod, &old, set) {
+            return Ok(Readiness::Never(why));
+        }
+        let (config, refresh) = config::judge(pod, mounted, template, now());
+        if let Some(patch) = refresh {
+            apis.patch_pod(pod, &patch, PatchParams::default()).await?;
+        }
+        if config != Readiness::Ready {
+            return Ok(config);
+        }
+        let (job, its) = apis
+            .run_job(&image_check_job(
+                &self.spec.identity,
+                attempt,
+                pod,
+                template,
+            ))
+            .await?;
+        Ok(image_check::judge(
+            &job,
+            its.as_ref(),
+            self.template.version,
+            now(),
+        ))
+    }
+
+    fn pod_template(&self) -> Option<&PodTemplateSpec> {
+        template_of(self.objects.set.as_ref()?)
+    }
+
+    fn pod_of(&self, member: &MemberName) -> Option<&Pod> {
+        let ordinal = (0..self.spec.replicas).find(|it| self.spec.member(*it) == member.0)?;
+        self.objects.pods.get(&self.spec.pod(ordinal))
+    }
+
+    /// Restarts a member, if its process is the one that was seen.
+    pub(super) async fn restart(&self, member: &MemberName, seen: u64) -> Result<(), ApiError> {
+        let Some(pod) = self.pod_of(member).filter(|it| incarnation(it) == seen) else {
+            return Ok(());
+        };
+        let fallback = match self
+            .readiness(pod)
+            .filter(|_| ready(pod) && !self.spec.upgrade.replace_pods)
+        {
+            Some(Readiness::Ready) => self.patch(pod).await.or_else(|it| refusal(it).map(Some))?,
+            Some(Readiness::Never(why)) => Some(why.clone()),
+            Some(Readiness::Pending(_)) | None => {
+                return self.context.apis.delete_pod(pod).await.map(drop);
+            }
+        };
+        match fallback {
+            Some(why) => self.replace(pod, &why).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Patches its images, or says why not.
+    async fn patch(&self, pod: &Pod) -> Result<Option<Fallback>, ApiError> {
+        let Some((template, newest)) = self.pod_template().zip(self.objects.newest()) else {
+            return Ok(Some(Fallback::TemplateDiffers));
+        };
+        let (apis, patch) = (
+            &self.context.apis,
+            in_place::patch(pod, template, newest, now()),
+        );
+        let admitted = apis
+            .patch_pod(pod, &patch, PatchParams::default().dry_run())
+            .await?;
+        if !in_place::has_images(&admitted, template) {
+            return Ok(Some(Fallback::ImagesRewritten));
+        }
+        apis.patch_pod(pod, &patch, PatchParams::default()).await?;
+        Ok(None)
+    }
+
+    /// Replaces the pod of the member in hand if kubelet does not get on with its patch.
+    pub(super) async fn replace_overdue(&self, member: &MemberName) -> Result<(), ApiError> {
+        match self
+            .pod_of(member)
+            .filter(|it| Patched::of(it).is_overdue(it, now()))
+        {
+            Some(pod) => self.replace(pod, &Fallback::NotRestarted).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn replace(&self, pod: &Pod, why: &Fallback) -> Result<(), ApiError> {
+        if self.context.apis.delete_pod(pod).await? {
+            let (name, code, remedy) = (pod.name_any(), why.code(), why.remedy());
+            let message =
+                format!("{name} is not upgraded in place ({code}): {why}; for that, {remedy}");
+            tracing::info!(
+                namespace = self.named.namespace,
+                name = self.named.name,
+                "{message}"
+            );
+            let event = Event {
+                warning: false,
+                reason: "PodReplaced".to_owned(),
+                message,
+            };
+            self.context.apis.tell(&self.etcd, &event).await;
+        }
+        Ok(())
+    }
+}
+
+/// A no of the API server that will stand. Any other error may pass, and stays one.
+fn refusal(error: ApiError) -> Result<Fallback, ApiError> {
+    match error.status() {
+        Some(400 | 403 | 404 | 422) => Ok(Fallback::Refused(error.to_string())),
+        Some(_) | None => Err(error),
+    }
+}

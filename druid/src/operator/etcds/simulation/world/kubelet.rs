@@ -1,0 +1,105 @@
+//! What a node does for a restart in place: it runs Jobs, mounts the configuration, and restarts containers.
+
+use jiff::Timestamp;
+use rand::Rng as _;
+use serde_json::{Value, json};
+
+use super::{World, millis, version};
+
+/// What is wrong with the node, or with admission on the way to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in super::super) enum Node {
+    Well,
+    RunsNoJob,
+    KeepsOldConfig,
+    RefusesPatches,
+    RewritesImages,
+    IgnoresPatches,
+}
+
+impl Node {
+    /// Each with the reason that people are given.
+    pub(in super::super) const FAULTS: [(Self, &str); 5] = [
+        (Self::RunsNoJob, "ImageCheckFailed"),
+        (Self::KeepsOldConfig, "ConfigNotMounted"),
+        (Self::RefusesPatches, "Refused"),
+        (Self::RewritesImages, "ImagesRewritten"),
+        (Self::IgnoresPatches, "NotRestarted"),
+    ];
+}
+
+impl World {
+    /// One that is patched may be stopped any moment.
+    pub(super) fn stays_up(&self, pod: &str) -> bool {
+        self.up(pod) && self.members[pod].restarts_at.is_none()
+    }
+
+    pub(super) fn config(&self, etcd: &str) -> String {
+        let map = self.server.get("configmaps", &format!("{etcd}-config"));
+        map.and_then(|it| it["data"]["etcd.conf.yaml"].as_str())
+            .unwrap_or_default()
+            .to_owned()
+    }
+
+    /// The operator has patched a pod, or tried to in a dry run.
+    pub(in super::super) fn patched(&mut self, pod: &mut Value, images: bool, stored: bool) {
+        if images && self.node == Node::RewritesImages {
+            pod["spec"]["containers"][0]["image"] = json!("mirror");
+        }
+        let name = pod["metadata"]["name"].as_str().unwrap();
+        let config = self.config(name.rsplit_once('-').unwrap().0);
+        let Some(member) = self.members.get_mut(name).filter(|_| stored) else {
+            return;
+        };
+        if images {
+            let soon = self.now + millis(self.chance.random_range(50..1500));
+            member.restarts_at = Some(if self.node == Node::IgnoresPatches {
+                Timestamp::MAX
+            } else {
+                soon
+            });
+        } else if self.node != Node::KeepsOldConfig {
+            member.config = config;
+        }
+    }
+
+    pub(super) fn restart_patched(&mut self) {
+        let mut started = Vec::new();
+        for (name, member) in &mut self.members {
+            let due = member.restarts_at.take_if(|it| *it <= self.now);
+            let pod = due.and_then(|_| self.server.get("pods", name));
+            if let Some(pod) = pod.filter(|it| it["metadata"]["deletionTimestamp"].is_null()) {
+                member.version = version(&pod["spec"]["containers"][0]["image"]);
+                member.up = member.up.max(self.now + millis(300));
+                member.restarts += 1;
+                member.shown = None;
+                started.push((name.clone(), member.version));
+            }
+        }
+        for (pod, version) in started {
+            self.starts(&pod, version);
+        }
+    }
+
+    pub(super) fn run_jobs(&mut self) {
+        let new = self.server.all("jobs").filter(|(name, _)| {
+            self.node != Node::RunsNoJob
+                && self.server.get("pods", &format!("job.{name}")).is_none()
+        });
+        let pods = new.map(|(name, job)| {
+            let spec = &job["spec"]["template"]["spec"];
+            let ended = spec["containers"].as_array().unwrap().iter().map(|it| {
+                let says = format!("etcd Version: {}", version(&it["image"]));
+                json!({ "name": it["name"], "state": { "terminated": { "exitCode": 0, "message": says } } })
+            });
+            let pod = json!({
+                "metadata": { "labels": { "batch.kubernetes.io/controller-uid": job["metadata"]["uid"] } },
+                "spec": spec, "status": { "containerStatuses": ended.collect::<Value>() },
+            });
+            (format!("job.{name}"), pod)
+        });
+        for (name, pod) in pods.collect::<Vec<_>>() {
+            self.server.put(("pods".to_owned(), name), pod, self.now);
+        }
+    }
+}
