@@ -6,6 +6,7 @@ use druid_core::etcd::cluster::Answered;
 use druid_core::upgrade::member_files::Repair;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
+use crate::etcd::Kind;
 use crate::etcd::observe::{self, Members};
 
 /// For one request.
@@ -26,14 +27,15 @@ pub(crate) async fn repair(repair: &Repair, members: &Members) -> Result<(), Str
         Repair::RemoveLearner { member, id } => {
             let other = members.iter().find(|(name, _)| name != member);
             let (_, client) = other.ok_or("there is no other member")?;
-            if client.member_remove(*id, DEADLINE).await.is_ok() {
-                return Ok(());
+            let mut removed = client.member_remove(*id, DEADLINE).await;
+            if removed
+                .as_ref()
+                .is_err_and(|it| it.kind == Kind::Refused("unhealthy cluster".to_owned()))
+            {
+                tokio::time::sleep(CONNECTED).await;
+                removed = client.member_remove(*id, DEADLINE).await;
             }
-            tokio::time::sleep(CONNECTED).await;
-            client
-                .member_remove(*id, DEADLINE)
-                .await
-                .map_err(|it| it.to_string())
+            removed.map_err(|it| it.to_string())
         }
     }
 }
