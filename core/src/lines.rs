@@ -163,6 +163,25 @@ fn login(address: &str) -> Option<usize> {
     login_and_host.rfind('@')
 }
 
+/// Text as HTML, also inside attributes. Control characters, which HTML cannot hold, become `\u{fffd}`.
+pub fn escape_html(text: &str) -> String {
+    let text = without_passwords(text.to_owned());
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character {
+            '&' => escaped.push_str("&amp;"),
+            '<' => escaped.push_str("&lt;"),
+            '>' => escaped.push_str("&gt;"),
+            '"' => escaped.push_str("&quot;"),
+            '\'' => escaped.push_str("&#39;"),
+            '\n' | '\t' => escaped.push(character),
+            _ if is_command(character) => escaped.push('\u{fffd}'),
+            _ => escaped.push(character),
+        }
+    }
+    escaped
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

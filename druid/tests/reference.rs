@@ -172,7 +172,7 @@ fn values(schema: &Value) -> String {
 fn every_field_of_the_configuration_is_described() {
     let introduction = "The file that `druid operator --config` reads, of `apiVersion: \
         config.druid.gardener.cloud/v1alpha1` and `kind: OperatorConfiguration`. It is that of etcd-druid \
-        v0.37, and `etcdVersion`, `localStores`, `maxConcurrentUpgrades`, `sidecars` and `snapshotBeforeHibernation` more. What is misspelt \
+        v0.37, and `etcdVersion`, `localStores`, `maxConcurrentUpgrades`, `rollout`, `sidecars` and `snapshotBeforeHibernation` more. What is misspelt \
         or cannot be is refused by name.";
     let mut text = page("Configuration of the operator", introduction);
     head(&mut text, &["field", "values", "default", "what for"]);

@@ -20,6 +20,7 @@ mod reconciliation;
 mod recovery;
 mod resources;
 pub mod restore_plan;
+pub mod rollout;
 mod snapshot;
 pub(crate) mod table;
 pub mod takeover;

@@ -111,6 +111,8 @@ impl Progress {
             last_transition_time,
             record,
             revisions: _,
+            pending_version: _,
+            longest_write_gap_milliseconds: _,
         } = upgrade.clone();
         let members = members.unwrap_or_default();
         let attempt = record.map(|it| it.attempt);
@@ -205,18 +207,11 @@ impl Progress {
 
     /// Members that are done, one that is in hand, and the others.
     pub fn bar(&self) -> String {
-        let all = self.members.len();
-        if all == 0 {
-            return String::new();
-        }
-        let done = self.members_done;
-        let to = done + count(&self.members, "Replacing");
-        let (full, half) = (BAR * done / all, BAR * to / all);
-        let mut bar = "\u{2588}".repeat(full);
-        bar.push_str(&"\u{2592}".repeat(half - full));
-        bar.push_str(&"\u{2591}".repeat(BAR - half));
-        let _ = write!(bar, " {done}/{all}");
-        bar
+        bar(
+            self.members_done,
+            count(&self.members, "Replacing"),
+            self.members.len(),
+        )
     }
 
     /// All in one line.
@@ -234,6 +229,19 @@ impl Progress {
         }
         Line::new(line)
     }
+}
+
+/// Those that are done, those that are under way, and the others.
+pub(super) fn bar(done: usize, under_way: usize, all: usize) -> String {
+    if all == 0 {
+        return String::new();
+    }
+    let (full, half) = (BAR * done / all, BAR * (done + under_way) / all);
+    let mut bar = "\u{2588}".repeat(full);
+    bar.push_str(&"\u{2592}".repeat(half - full));
+    bar.push_str(&"\u{2591}".repeat(BAR - half));
+    let _ = write!(bar, " {done}/{all}");
+    bar
 }
 
 fn count(members: &[UpgradeMember], phase: &str) -> usize {

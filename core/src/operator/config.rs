@@ -16,6 +16,7 @@ use super::gates::Gates;
 use super::reader::{ConfigProblem, ConfigWarning, Notes, Section};
 use crate::etcd::version::Minor;
 use crate::operator::election::Terms;
+use crate::operator::rollout::Policy;
 use crate::operator::status::Thresholds;
 
 pub use fields::{FIELDS, Field};
@@ -38,6 +39,8 @@ pub struct Config {
     pub metrics: Listen,
     /// The work on Etcds.
     pub etcd: EtcdController,
+    /// The order in which they are upgraded; `None`: as they come.
+    pub rollout: Option<Policy>,
     /// The making of one snapshot out of many; `None`: switched off.
     pub compaction: Option<Compaction>,
     /// How many `EtcdCopyBackupsTasks` are worked on at once; `None`: they are left alone.

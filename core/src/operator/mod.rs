@@ -20,6 +20,7 @@ pub mod metrics;
 pub mod ops_task;
 mod reader;
 pub mod render;
+pub mod rollout;
 pub mod secrets;
 pub mod status;
 pub mod webhook;

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::num::NonZeroU32;
 
 use jiff::SignedDuration;
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 use thiserror::Error;
 
@@ -89,6 +90,9 @@ pub enum Wrong {
         /// The fields.
         fields: [String; 2],
     },
+    /// What a parser says.
+    #[error("{0}: see docs/reference/configuration.md")]
+    Unreadable(String),
     /// A feature gate.
     #[error(transparent)]
     Gate(#[from] GateError),
@@ -273,6 +277,27 @@ impl Section {
         read.unwrap_or_default()
     }
 
+    /// A list of mappings that read themselves.
+    pub(super) fn list<T: DeserializeOwned>(&mut self, field: &str, notes: &mut Notes) -> Vec<T> {
+        self.ask(
+            field,
+            json!({ "type": "array", "items": { "type": "object" } }),
+            notes,
+        );
+        let items = self.read(field, "a list", notes, |it| it.as_array().cloned());
+        let mut read = Vec::new();
+        for (at, item) in items.into_iter().flatten().enumerate() {
+            match serde_json::from_value(item) {
+                Ok(it) => read.push(it),
+                Err(why) => notes.wrong(
+                    format!("{}[{at}]", self.path(field)),
+                    Wrong::Unreadable(why.to_string()),
+                ),
+            }
+        }
+        read
+    }
+
     pub(super) fn number(
         &mut self,
         field: &str,
@@ -398,6 +423,16 @@ impl Section {
             switches.extend(on.map(|on| (name, on)));
         }
         switches
+    }
+
+    /// The end of a section of guards: one that is misspelt must not pass for none.
+    pub(super) fn end_strictly(self, notes: &mut Notes) {
+        for field in self.fields.keys() {
+            notes.wrong(
+                self.path(field),
+                Wrong::Unreadable("there is no such field".to_owned()),
+            );
+        }
     }
 
     /// What was not taken is not known.

@@ -115,7 +115,7 @@ pub fn shown(
             .filter(|_| line.phase == ShownPhase::Succeeded),
         last_transition_time: since(|before| before.last_transition_time.as_ref()),
         record: Some(stored(record, step)),
-        revisions: None,
+        ..UpgradeStatus::default()
     };
     Some(Shown {
         phase: line.phase,
@@ -145,9 +145,10 @@ impl Shown {
     pub fn apply(&self, status: &mut EtcdStatus, now: Timestamp) {
         let finding = self.finding();
         put(status, &[finding.kind], vec![finding], now);
-        let revisions = status.upgrade.take().and_then(|it| it.revisions);
+        let before = status.upgrade.take().unwrap_or_default();
         status.upgrade = Some(UpgradeStatus {
-            revisions,
+            revisions: before.revisions,
+            longest_write_gap_milliseconds: before.longest_write_gap_milliseconds,
             ..self.status.clone()
         });
     }

@@ -119,6 +119,17 @@ impl Cluster {
         self.listed("list StatefulSets", &api, labelled).await
     }
 
+    /// The pods of all Etcds.
+    pub(super) async fn all_pods(&self) -> Result<Vec<Pod>, KubectlError> {
+        let labels = format!("{}={}", names::MANAGED_BY, names::MANAGER);
+        self.listed(
+            "list pods",
+            &self.of(None),
+            ListParams::default().labels(&labels),
+        )
+        .await
+    }
+
     /// The StatefulSet of an Etcd.
     pub(super) async fn stateful_set(&self, etcd: &str) -> Lookup<StatefulSet> {
         let api: Api<StatefulSet> = Api::namespaced(self.client.clone(), &self.namespace);

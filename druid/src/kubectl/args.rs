@@ -369,6 +369,7 @@ pub(super) struct ListArgs {
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum UpgradeCommand {
     Status(StatusArgs),
+    Plan(PlanArgs),
     /// Let no further member be touched. A member in hand is finished first.
     #[command(after_long_help = CHANGED)]
     Pause(ChangeArgs),
@@ -382,10 +383,47 @@ pub(super) enum UpgradeCommand {
     Acknowledge(ChangeArgs),
 }
 
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct Operator {
+    /// Where the operator is installed; its configuration is read there.
+    #[arg(long, default_value = "druid-system", value_name = "NAMESPACE")]
+    pub(super) operator_namespace: String,
+}
+
+/// Show which Etcd of all namespaces would be upgraded when, which is refused and why, and how long it
+/// will take. Nothing is changed.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_long_help = "\
+Exit codes: 0 no Etcd has failed, is refused or would be; 1 otherwise.
+
+Examples:
+  kubectl druid upgrade plan --config next.yaml
+  kubectl druid upgrade plan --html fleet.html")]
+pub(super) struct PlanArgs {
+    #[command(flatten)]
+    pub(super) operator: Operator,
+    /// A configuration of the operator to try out, in place of the one that is installed.
+    #[arg(long, value_name = "FILE")]
+    pub(super) config: Option<PathBuf>,
+    /// How long the upgrade of one Etcd is taken to last; your first ones tell.
+    #[arg(long, default_value = "30s", value_name = "DURATION")]
+    pub(super) each: GoDuration,
+    /// Also write it as one page of HTML.
+    #[arg(long, value_name = "FILE")]
+    pub(super) html: Option<PathBuf>,
+    /// How to say it.
+    #[arg(long, short, value_enum, default_value_t)]
+    pub(super) output: Format,
+}
+
 /// Show how far upgrades are: a bar for each Etcd, and below it what is done now, or why it waits,
 /// was refused or is halted. All Etcds of the namespace, unless something else is said.
+///
+/// With -A alone, the waves of the operator's rollout follow, and what holds them.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct StatusArgs {
+    #[command(flatten)]
+    pub(super) operator: Operator,
     #[command(flatten)]
     pub(super) etcds: Several,
     /// Go on until interrupted: redraw on a terminal, otherwise print a line for each change, or one

@@ -39,6 +39,20 @@ pub(super) enum KubectlError {
          wanted: kubectl druid recover {0} --confirm"
     )]
     Unconfirmed(String),
+    /// The operator is not where it was looked for.
+    #[error(
+        "there is no ConfigMap {0} with a config.yaml; name the operator's namespace with --operator-namespace, or its file with --config"
+    )]
+    NoOperatorConfig(String),
+    #[error("the operator's configuration is no YAML: {0}")]
+    OperatorConfigNoYaml(String),
+    #[error(transparent)]
+    OperatorConfig(#[from] druid_core::operator::ConfigErrors),
+    #[error("{}: {source}", path.display())]
+    File {
+        path: PathBuf,
+        source: std::io::Error,
+    },
     /// A cluster cannot be moved.
     #[error(transparent)]
     Move(#[from] druid_core::kubectl::move_cluster::Refusal),
@@ -214,6 +228,10 @@ impl KubectlError {
             Self::Answer { code, .. } => *code == 429 || *code >= 500,
             Self::NoKubeconfig { .. }
             | Self::Unconfirmed(_)
+            | Self::NoOperatorConfig(_)
+            | Self::OperatorConfigNoYaml(_)
+            | Self::OperatorConfig(_)
+            | Self::File { .. }
             | Self::Move(_)
             | Self::Unfinished(_)
             | Self::Kubeconfig(_)

@@ -17,6 +17,7 @@ mod reconciliation;
 mod recover;
 mod resources;
 mod restore_plan;
+mod rollout;
 mod several;
 mod sidecar;
 mod snapshot;
@@ -141,6 +142,7 @@ async fn done(args: Args) -> Result<ExitCode, KubectlError> {
         Command::Tasks(tasks) => return tasks::run(&cluster, tasks).await,
         Command::Upgrade { command } => match command {
             UpgradeCommand::Status(status) => return upgrade::status(&cluster, status).await,
+            UpgradeCommand::Plan(args) => return Box::pin(rollout::plan(&cluster, args)).await,
             UpgradeCommand::Pause(args) => return changed(args, ChangeRequest::Pause).await,
             UpgradeCommand::Resume(args) => return changed(args, ChangeRequest::Resume).await,
             UpgradeCommand::Acknowledge(args) => {

@@ -2,14 +2,14 @@
 
 use std::process::ExitCode;
 
-use druid_core::kubectl::{Progress, bars};
+use druid_core::kubectl::{Progress, Scope, Targets, bars};
 
-use super::args::StatusArgs;
+use super::args::{Format, StatusArgs};
 use super::connect::Cluster;
 use super::error::KubectlError;
-use super::output::{colours, show, tell};
+use super::output::{colours, say, show, tell};
 use super::several::told;
-use super::watch;
+use super::{rollout, watch};
 use crate::clock;
 
 pub(super) async fn status(cluster: &Cluster, args: &StatusArgs) -> Result<ExitCode, KubectlError> {
@@ -24,6 +24,17 @@ pub(super) async fn status(cluster: &Cluster, args: &StatusArgs) -> Result<ExitC
     }
     let all = Progress::all(&sighted.found);
     show(&all, args.output, || bars(&all, clock::now(), colours()));
+    if let (
+        Targets::Found(Scope {
+            namespace: None,
+            selector: None,
+        }),
+        Format::Text,
+    ) = (&targets, args.output)
+        && let Some(plan) = rollout::progress(cluster, &args.operator, &sighted.found).await
+    {
+        let _ = say(plan.waves(colours()));
+    }
     if failed {
         return Ok(ExitCode::FAILURE);
     }

@@ -250,6 +250,7 @@ fn etcds_of(
 ) -> etcds::Settings {
     etcds::Settings {
         config: config.etcd,
+        rollout: config.rollout.clone(),
         gates: config.gates,
         images,
         namespaces: bounds.namespaces.clone(),

@@ -1,8 +1,9 @@
 //! A cache of the objects of one kind, filled by a watch. Of each it keeps only what decisions
 //! need, so that thousands fit into little memory.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fmt::{self, Debug};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use druid_core::api::names;
@@ -116,11 +117,30 @@ pub(crate) trait CachedObject: Clone + Send + Sync + 'static {
 pub(crate) struct Store<F> {
     /// Of each watch.
     heard: Vec<Heard<F>>,
+    /// How many watches have listed their objects.
+    synced: Arc<AtomicUsize>,
 }
 
 type Heard<F> = Arc<RwLock<HashMap<ObjectKey, F>>>;
 
 impl<F: CachedObject> Store<F> {
+    /// Something of every object; nothing until all are listed.
+    pub(crate) fn all<T>(&self, of: impl Fn(&F) -> Option<T>) -> Option<BTreeMap<ObjectKey, T>> {
+        if self.synced.load(Ordering::Acquire) < self.heard.len() {
+            return None;
+        }
+        let mut all = BTreeMap::new();
+        for watch in &self.heard {
+            let objects = watch.read().unwrap_or_else(PoisonError::into_inner);
+            all.extend(
+                objects
+                    .iter()
+                    .filter_map(|(named, it)| Some((named.clone(), of(it)?))),
+            );
+        }
+        Some(all)
+    }
+
     /// What is known of one.
     pub(crate) fn get(&self, named: &ObjectKey) -> Option<F> {
         self.heard.iter().find_map(|it| {
@@ -139,18 +159,21 @@ pub(crate) fn listen<F: CachedObject, S>(
 where
     S: Stream<Item = watcher::Result<Event<F::Object>>> + Send + 'static,
 {
+    let synced = Arc::default();
     let listened = watches.into_iter().map(|events| {
         let objects = Heard::default();
         let listener = Listener {
             objects: Arc::clone(&objects),
             listed: HashMap::new(),
             changed: changed.clone(),
+            synced: Some(Arc::clone(&synced)),
         };
         tokio::spawn(listener.run(events));
         objects
     });
     Store {
         heard: listened.collect(),
+        synced,
     }
 }
 
@@ -158,6 +181,8 @@ struct Listener<F> {
     objects: Heard<F>,
     /// What a listing under way has brought so far.
     listed: HashMap<ObjectKey, F>,
+    /// Counted up at the end of the first listing.
+    synced: Option<Arc<AtomicUsize>>,
     changed: mpsc::UnboundedSender<ObjectKey>,
 }
 
@@ -188,6 +213,9 @@ impl<F: CachedObject> Listener<F> {
                 }
                 for named in gone {
                     self.set(&named, None);
+                }
+                if let Some(synced) = self.synced.take() {
+                    synced.fetch_add(1, Ordering::Release);
                 }
             }
             Event::Apply(object) => {

@@ -52,24 +52,26 @@ impl Next {
 }
 
 /// How urgent the first reconcile of an object is, after a start of the program.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Urgency {
-    /// It comes before all others.
-    First,
-    /// It comes after those.
-    Second,
-    /// It can wait.
-    None,
+    /// Something may be down until then: it comes before all others.
+    Disrupted,
+    /// Somebody waits for it: it comes after those.
+    Awaited,
+    /// Nothing is known to have changed. Thousands of these must not hold up an upgrade that is under way.
+    Routine,
 }
 
-/// When each object is due. Those that were never reconciled go first: they may lack what they need
-/// to run.
+/// When each object is due.
 struct Queue {
     began: Instant,
     /// Those that were reconciled before.
     known: HashSet<ObjectKey>,
     due: HashMap<ObjectKey, Instant>,
     order: BTreeSet<(Instant, ObjectKey)>,
+    /// Those whose first reconcile is routine. One of them at a time is among those that are due.
+    backlog: BTreeSet<ObjectKey>,
+    from_backlog: Option<ObjectKey>,
     running: HashSet<ObjectKey>,
     /// Those that have changed since their last reconcile began.
     heard: HashSet<ObjectKey>,
@@ -83,24 +85,30 @@ impl Queue {
             known: HashSet::new(),
             due: HashMap::new(),
             order: BTreeSet::new(),
+            backlog: BTreeSet::new(),
+            from_backlog: None,
             running: HashSet::new(),
             heard: HashSet::new(),
             failures: HashMap::new(),
         }
     }
 
-    /// Makes it due then, or earlier if it already is, or was never reconciled.
+    /// Makes it due then. One that was never reconciled goes by its urgency.
     fn put(&mut self, named: ObjectKey, at: Instant, urgency: Urgency) {
-        let at = if self.known.contains(&named) {
-            at
-        } else {
-            let before = Duration::from_micros(match urgency {
-                Urgency::First => 2,
-                Urgency::Second => 1,
-                Urgency::None => 0,
-            });
-            self.began.checked_sub(before).unwrap_or(self.began)
+        let at = match urgency {
+            _ if self.known.contains(&named) => at,
+            Urgency::Disrupted => self.began.checked_sub(TOGETHER).unwrap_or(self.began),
+            Urgency::Awaited => self.began,
+            Urgency::Routine => {
+                self.backlog.insert(named);
+                return;
+            }
         };
+        self.schedule(named, at);
+    }
+
+    /// Makes it due then, unless it is earlier already.
+    fn schedule(&mut self, named: ObjectKey, at: Instant) {
         if let Some(before) = self.due.get(&named).copied() {
             if before <= at {
                 return;
@@ -113,11 +121,19 @@ impl Queue {
 
     /// The next one that is due by now and is not being reconciled.
     fn take(&mut self, now: Instant) -> Option<ObjectKey> {
+        if self.from_backlog.is_none()
+            && let Some(named) = self.backlog.pop_first()
+        {
+            self.from_backlog = Some(named.clone());
+            self.schedule(named, now);
+        }
         let next = self.order.iter().take_while(|(at, _)| *at <= now);
         let mut free = next.filter(|(_, named)| !self.running.contains(named));
         let (at, named) = free.next()?.clone();
         self.order.remove(&(at, named.clone()));
         self.due.remove(&named);
+        self.backlog.remove(&named);
+        self.from_backlog.take_if(|it| *it == named);
         self.running.insert(named.clone());
         self.known.insert(named.clone());
         Some(named)
@@ -137,11 +153,11 @@ impl Queue {
                 let failures = self.failures.entry(named.clone()).or_default();
                 let wait = FIRST.saturating_mul(1 << (*failures).min(10)).min(LONGEST);
                 *failures += 1;
-                self.put(named, now + wait, Urgency::None);
+                self.put(named, now + wait, Urgency::Routine);
             }
             Next::RequeueAfter(wait) => {
                 self.failures.remove(&named);
-                self.put(named, now + wait, Urgency::None);
+                self.put(named, now + wait, Urgency::Routine);
             }
             Next::AwaitChange => {
                 self.failures.remove(&named);
@@ -228,13 +244,13 @@ mod tests {
         let now = Instant::now();
         let mut queue = Queue::new(now);
         queue.known.insert(named("a"));
-        queue.put(named("a"), now + LONGEST, Urgency::None);
-        queue.put(named("a"), now, Urgency::None);
-        queue.put(named("a"), now + FIRST, Urgency::None);
+        queue.put(named("a"), now + LONGEST, Urgency::Routine);
+        queue.put(named("a"), now, Urgency::Routine);
+        queue.put(named("a"), now + FIRST, Urgency::Routine);
         assert_eq!(queue.take(now), Some(named("a")));
         assert_eq!((queue.take(now), queue.next()), (None, None));
         // Heard of while it is looked at: once more after that.
-        queue.put(named("a"), now, Urgency::None);
+        queue.put(named("a"), now, Urgency::Routine);
         assert_eq!(queue.take(now), None);
         queue.done(named("a"), Next::RequeueAfter(LONGEST), now);
         assert_eq!(queue.take(now), Some(named("a")));
@@ -243,14 +259,14 @@ mod tests {
     }
 
     #[test]
-    fn those_that_were_never_looked_at_go_first_and_nobody_is_forgotten() {
+    fn new_ones_go_first_and_nobody_is_forgotten() {
         let now = Instant::now();
         let mut queue = Queue::new(now);
-        queue.put(named("old"), now, Urgency::None);
+        queue.put(named("old"), now, Urgency::Routine);
         assert_eq!(queue.take(now), Some(named("old")));
         queue.done(named("old"), Next::RequeueAfter(FIRST), now);
         let later = now + LONGEST;
-        queue.put(named("new"), later, Urgency::None);
+        queue.put(named("new"), later, Urgency::Awaited);
         assert_eq!(queue.take(later), Some(named("new")));
         queue.done(named("new"), Next::RequeueAfter(Duration::ZERO), later);
         assert_eq!(queue.take(later), Some(named("old")));
@@ -261,12 +277,34 @@ mod tests {
     fn a_member_in_hand_is_looked_at_before_all_others() {
         let now = Instant::now();
         let mut queue = Queue::new(now);
-        queue.put(named("a"), now, Urgency::None);
-        queue.put(named("b"), now, Urgency::Second);
-        queue.put(named("z"), now, Urgency::First);
+        queue.put(named("a"), now, Urgency::Routine);
+        queue.put(named("b"), now, Urgency::Awaited);
+        queue.put(named("z"), now, Urgency::Disrupted);
         let later = now + FIRST;
         let order = [(); 3].map(|()| queue.take(later).unwrap().name);
         assert_eq!(order, ["z", "b", "a"]);
+    }
+
+    #[test]
+    fn ten_thousand_routine_ones_and_one_that_is_busy_take_turns() {
+        let mut now = Instant::now();
+        let mut queue = Queue::new(now);
+        for number in 0..10_000 {
+            queue.put(named(&format!("{number:04}")), now, Urgency::Routine);
+        }
+        queue.put(named("busy"), now, Urgency::Awaited);
+        let order = [(); 5].map(|()| {
+            now += FIRST;
+            let next = queue.take(now).unwrap();
+            let again = if next.name == "busy" {
+                TOGETHER
+            } else {
+                LONGEST
+            };
+            queue.done(next.clone(), Next::RequeueAfter(again), now);
+            next.name
+        });
+        assert_eq!(order, ["busy", "0000", "busy", "0001", "busy"]);
     }
 
     #[tokio::test]
@@ -282,7 +320,7 @@ mod tests {
             }
         };
         tokio::select! {
-            () = run(told, 1, |_| Urgency::None, look) => panic!("nobody tells any more"),
+            () = run(told, 1, |_| Urgency::Routine, look) => panic!("nobody tells any more"),
             () = async {
                 for _ in 0..2 {
                     counted.recv().await.unwrap();

@@ -78,6 +78,12 @@ pub struct UpgradeStatus {
     /// When the phase last changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_transition_time: Option<Time>,
+    /// The release that it goes to when its turn in the operator's `rollout` comes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pending_version: Option<String>,
+    /// The longest time in which the cluster committed nothing, in the last upgrade under `rollout.stop.writeGap`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub longest_write_gap_milliseconds: Option<i64>,
     /// What the operator goes on from.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub record: Option<UpgradeRecord>,

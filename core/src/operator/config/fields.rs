@@ -28,7 +28,7 @@ const fn without(path: &'static str, what: &'static str) -> Field {
 }
 
 /// All of them, in the order of their paths. A test compares them with what is read.
-pub const FIELDS: [Field; 46] = [
+pub const FIELDS: [Field; 51] = [
     without(
         "clientConnection.acceptContentTypes",
         "Has no effect: the operator and the API server talk JSON.",
@@ -191,6 +191,28 @@ pub const FIELDS: [Field; 46] = [
     ),
     field("logging.logFormat", "json", "How is logged."),
     field("logging.logLevel", "info", "What is logged."),
+    field(
+        "rollout.pauseBetweenWaves",
+        "0s",
+        "From the last upgrade of a wave to the first of the next.",
+    ),
+    field(
+        "rollout.stop.failures",
+        "1",
+        "While so many Etcds have failed or are refused, no upgrade begins. Without a section `rollout`, nothing stops.",
+    ),
+    without(
+        "rollout.stop.writeGap",
+        "No upgrade begins once a cluster of several members took no write for longer than this during its own.",
+    ),
+    without(
+        "rollout.waves",
+        "In order, each with a `name`, a `selector` (`matchLabels`, `matchExpressions`) on the labels of Etcds, and `atATime`: a number, or a share such as `10%`. Etcds that none selects go last.",
+    ),
+    without(
+        "rollout.windows",
+        "When upgrades may begin, each with `from` and `to` (`\"22:00\"`), a `timeZone` (`Europe/Berlin`), and the `days` on which it opens (`Mon` to `Sun`; all without it).",
+    ),
     without(
         "server.metrics.bindAddress",
         "The address where metrics and health are served; all of them if it is not there.",
@@ -311,6 +333,7 @@ mod tests {
         json!({
             "apiVersion": API_VERSION, "kind": KIND,
             "leaderElection": { "enabled": true },
+            "rollout": {},
             "controllers": {
                 "compaction": { "enabled": true },
                 "etcdCopyBackupsTask": { "enabled": true },

@@ -10,6 +10,7 @@ use crate::duration::GoDuration;
 use crate::operator::election::Terms;
 use crate::operator::gates::Gates;
 use crate::operator::reader::{ConfigWarning, Notes, Section, Wrong};
+use crate::operator::rollout::Policy;
 use crate::operator::status::Thresholds;
 
 const fn seconds(seconds: i64) -> SignedDuration {
@@ -49,6 +50,7 @@ pub(super) fn config(root: &mut Section, notes: &mut Notes) -> Config {
         webhook_server,
         metrics,
         etcd,
+        rollout: rollout(root, notes),
         compaction,
         copy_task_workers: copies.then_some(copy_task_workers),
         secret_workers,
@@ -184,6 +186,24 @@ fn etcd(controllers: &mut Section, notes: &mut Notes) -> EtcdController {
     etcd.duration("etcdStatusSyncPeriod", seconds(15), notes);
     etcd.end(notes);
     read
+}
+
+fn rollout(root: &mut Section, notes: &mut Notes) -> Option<Policy> {
+    let is_there = root.has("rollout");
+    let mut section = root.section("rollout", notes);
+    let mut stop = section.section("stop", notes);
+    let failures = stop.number("failures", (1, 1_000_000), notes).unwrap_or(1);
+    let gap = stop.any_duration("writeGap", SignedDuration::ZERO, notes);
+    stop.end_strictly(notes);
+    let policy = Policy {
+        waves: section.list("waves", notes),
+        windows: section.list("windows", notes),
+        pause: section.any_duration("pauseBetweenWaves", SignedDuration::ZERO, notes),
+        max_failures: usize::try_from(failures).ok(),
+        max_write_gap: gap.is_positive().then_some(gap),
+    };
+    section.end_strictly(notes);
+    is_there.then_some(policy)
 }
 
 fn compaction(controllers: &mut Section, notes: &mut Notes) -> Option<Compaction> {

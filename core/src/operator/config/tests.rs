@@ -67,6 +67,7 @@ fn without_a_word_everything_is_as_etcd_druid_has_it() {
             snapshot_before_hibernation: false,
         },
         compaction: None,
+        rollout: None,
         copy_task_workers: None,
         secret_workers: workers(10),
         ops_task: OpsTaskController {

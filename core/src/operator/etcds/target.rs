@@ -32,7 +32,7 @@ impl Releases {
     }
 
     /// Where the next roll leads, on the way from the release of the pods' template to the one that is wanted.
-    pub fn next_stop(&self, has: Release, wanted: Release, record: &Record) -> Release {
+    pub fn next_release(&self, has: Release, wanted: Release, record: &Record) -> Release {
         let [from, to] = [&record.from, &record.to].map(|it| self.with(it.version));
         let begun = record.touched || record.inherited() || to == Some(has);
         // A roll that has begun is finished or turned round: no cluster runs three releases.
@@ -119,14 +119,14 @@ mod tests {
         {
             for _ in 0..3 {
                 let mut record = Record::new(template(has), Timestamp::UNIX_EPOCH);
-                let next = releases.next_stop(has, wanted, &record);
+                let next = releases.next_release(has, wanted, &record);
                 version::step(releases.of(has).0, releases.of(next).0).unwrap();
                 (record.to, record.phase) = (template(next), Phase::Rolling);
-                assert_eq!(releases.next_stop(next, wanted, &record), next);
+                assert_eq!(releases.next_release(next, wanted, &record), next);
                 for other in releases.all().filter(|_| has != next) {
-                    assert!([has, next].contains(&releases.next_stop(next, other, &record)));
+                    assert!([has, next].contains(&releases.next_release(next, other, &record)));
                 }
-                assert_eq!(releases.next_stop(next, has, &record), has);
+                assert_eq!(releases.next_release(next, has, &record), has);
                 has = next;
             }
             assert_eq!(has, wanted);

@@ -32,6 +32,9 @@ fn why(why: &WaitReason) -> String {
         WaitReason::HeldLast { .. } => {
             format!("{why}; set spec.upgrade.holdLast to false to go on")
         }
+        WaitReason::PausedAfter { replaced: 0, .. } => {
+            "all is ready, and it waits for its turn in the rollout".to_owned()
+        }
         WaitReason::PausedAfter { .. }
         | WaitReason::PreflightUnknown(_)
         | WaitReason::SnapshotQueued { .. }

@@ -92,7 +92,7 @@ pub(crate) async fn run(
         async move { Box::pin(reconcile::reconcile(&context, &named)).await }
     };
     tokio::select! {
-        () = workqueue::run(told, most, |_| workqueue::Urgency::None, look) => {}
+        () = workqueue::run(told, most, |_| workqueue::Urgency::Routine, look) => {}
         () = shutdown => {}
     }
 }

@@ -19,6 +19,7 @@ mod removal;
 mod report;
 mod restart;
 mod roll;
+mod rollout;
 mod scale_in;
 mod sidecar;
 #[cfg(test)]
@@ -26,16 +27,19 @@ mod simulation;
 mod source;
 mod sync;
 mod watches;
+mod write_gap;
 
 use std::collections::HashMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use druid_core::operator::config::EtcdController;
 use druid_core::operator::etcds::{Releases, UpgradeProgress, UpgradeSlots};
 use druid_core::operator::gates::Gates;
 use druid_core::operator::images::ImageVector;
-use druid_core::operator::render::{HostPaths, Settings as RenderSettings};
+use druid_core::operator::render::{HostPaths, Release, Settings as RenderSettings};
+use druid_core::operator::rollout::{Policy, Target, Turn};
 use druid_core::upgrade::Limits;
 use kube::Client;
 use tokio::sync::mpsc;
@@ -44,11 +48,13 @@ pub(super) use apis::{Apis, changes, warning};
 pub(super) use member_access::{Cluster, Survivors};
 pub(crate) use metrics::Counts;
 
-use crate::operator::store::{Namespaces, ObjectKey};
+use crate::operator::store::{Namespaces, ObjectKey, Store};
 use crate::operator::workqueue::{self, Urgency};
 use in_sync::InSync;
 use network::Network;
 use reconcile::Memo;
+use rollout::Rollout;
+use watches::WatchedEtcd;
 
 /// Who reports, as etcd-druid names itself.
 const CONTROLLER: &str = "etcd-controller";
@@ -61,6 +67,8 @@ const AT_ONCE: usize = 16;
 pub(crate) struct Settings {
     /// As the operator is configured.
     pub(crate) config: EtcdController,
+    /// The order of upgrades.
+    pub(crate) rollout: Option<Policy>,
     /// The feature gates.
     pub(crate) gates: Gates,
     /// Which images are run.
@@ -94,6 +102,7 @@ struct Context {
     limits: Limits,
     /// Whose release is being changed: as many at once as the configuration says.
     rolling: Mutex<UpgradeSlots<ObjectKey>>,
+    rollout: Option<Rollout>,
     /// Lets somebody look.
     tell: mpsc::UnboundedSender<ObjectKey>,
     /// Whether the definition in the API server is older than the field of the followed spec, and drops it.
@@ -109,7 +118,22 @@ impl Context {
         tell: mpsc::UnboundedSender<ObjectKey>,
     ) -> Self {
         let most = usize::try_from(settings.config.max_upgrades).unwrap_or(usize::MAX);
+        let version = |release| releases.of(release).0;
+        let target = Target {
+            series: settings
+                .config
+                .etcd_version
+                .and_then(|it| releases.latest(it))
+                .map(version),
+            gate: settings
+                .gates
+                .release(None)
+                .filter(|it| *it == Release::Next)
+                .map(version),
+            auto_reconcile: settings.config.auto_reconcile,
+        };
         Self {
+            rollout: settings.rollout.map(|it| Rollout::new(it, target)),
             apis: Apis::new(client, CONTROLLER, settings.instance.clone()),
             config: settings.config,
             gates: settings.gates,
@@ -208,7 +232,18 @@ async fn look_at_all(context: Arc<Context>, told: mpsc::UnboundedReceiver<Object
     let (etcds, leases) = watches::start_watches(&context, &context.tell);
     let leases = Arc::new(leases);
     let most = usize::try_from(context.config.workers.get()).unwrap_or(AT_ONCE);
-    let urgency = |named: &ObjectKey| etcds.get(named).map_or(Urgency::None, |it| it.urgency);
+    let urgency = |named: &ObjectKey| {
+        let is_due = context
+            .rollout
+            .as_ref()
+            .is_some_and(|it| it.turn(named) != Turn::Later);
+        let urgency = etcds.get(named).map_or(Urgency::Routine, |it| it.urgency);
+        if is_due {
+            urgency.min(Urgency::Awaited)
+        } else {
+            urgency
+        }
+    };
     let look = |named: ObjectKey, heard: bool| {
         let (context, leases) = (Arc::clone(&context), Arc::clone(&leases));
         async move {
@@ -218,5 +253,24 @@ async fn look_at_all(context: Arc<Context>, told: mpsc::UnboundedReceiver<Object
             }
         }
     };
-    workqueue::run(told, most.max(AT_ONCE), urgency, look).await;
+    tokio::select! {
+        () = workqueue::run(told, most.max(AT_ONCE), urgency, look) => {}
+        () = roll_out(&context, &etcds) => {}
+    }
+}
+
+/// Wakes the Etcds whose turn in the rollout has changed, for ever.
+async fn roll_out(context: &Context, etcds: &Store<WatchedEtcd>) {
+    let Some(rollout) = &context.rollout else {
+        return std::future::pending().await;
+    };
+    loop {
+        if let Some(fleet) = etcds.all(|it| it.entry.clone()) {
+            for named in rollout.advance(&fleet, context.config.max_upgrades) {
+                // Nobody listens any more at the end of the process.
+                let _ = context.tell.send(named);
+            }
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
 }

@@ -114,6 +114,9 @@ impl Platform for Reconcile<'_> {
             self.refuse(std::iter::once(self.unapproved()));
             return Ok(());
         }
+        if matches!(act, Act::Restart { .. } | Act::MoveLeader { .. }) {
+            self.measure_write_gap();
+        }
         self.write().await?;
         tracing::info!(
             namespace = self.named.namespace,

@@ -8,7 +8,7 @@ use druid_core::api::{self, names};
 use druid_core::etcd::member_template::MemberTemplate;
 use druid_core::operator::etcds::scale_in::Obstacle;
 use druid_core::operator::etcds::{
-    EffectiveSpec, Pace, RevisionHistory, Writing, effective_spec, is_reconcile_requested,
+    EffectiveSpec, Pace, RevisionHistory, Writing, effective_spec, is_reconcile_requested, moves,
 };
 use druid_core::operator::render::{HostPaths, Problem, Spec};
 use druid_core::operator::status::metrics::Expiries;
@@ -26,6 +26,7 @@ use super::members::{self, Certificates, Clients, ReachableMembers};
 use super::removal::{leaves_first, remove};
 use super::restart::Prepared;
 use super::watches::WatchedLease;
+use super::write_gap::WriteGap;
 use crate::clock::now;
 use crate::etcd::observe::Survey;
 use crate::operator::request::ApiError;
@@ -47,6 +48,7 @@ pub(super) struct Memo {
     /// The last snapshot that was verified, by the name that the engine gave it.
     pub(super) verified: Option<(String, Verified)>,
     pub(super) prepared: Prepared,
+    pub(super) write_gap: Option<WriteGap>,
     /// What the next round needs to know.
     pub(super) needs: Needs,
     /// Set if all was well, and as people are told.
@@ -390,6 +392,9 @@ impl<'a> Reconcile<'a> {
         let namespace = &self.named.namespace;
         self.certificates = members::certificates(&self.context.apis, namespace, pods).await;
         let reached = self.members();
+        if let Some(gap) = &self.memo.write_gap {
+            gap.follow(reached.members.clone());
+        }
         let network = &self.context.network;
         self.survey = Some(self.objects.survey(network, &self.spec, &reached).await);
     }
@@ -472,6 +477,14 @@ impl<'a> Reconcile<'a> {
             } else {
                 Pace::Seldom
             });
+        }
+        // Without a step, the StatefulSet's controller may just be behind.
+        if self
+            .step
+            .as_ref()
+            .map_or(pace != Pace::Often, |it| !moves(it, false))
+        {
+            self.memo.write_gap = None;
         }
         let idle = pace == Pace::Idle && !matches!(writing, Writing::At(_));
         self.memo.idle = idle.then(|| Idle {

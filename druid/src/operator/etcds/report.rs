@@ -177,6 +177,12 @@ impl Reconcile<'_> {
         if !revisions.is_empty() {
             after.upgrade.get_or_insert_default().revisions = Some(revisions);
         }
+        if let Some(upgrade) = &mut after.upgrade {
+            upgrade.pending_version = self.pending_version().map(|it| it.to_string());
+            if let Some(gap) = &self.memo.write_gap {
+                upgrade.longest_write_gap_milliseconds = Some(gap.milliseconds());
+            }
+        }
         Ok((after, told.next_change))
     }
 

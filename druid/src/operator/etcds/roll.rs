@@ -4,9 +4,10 @@ use druid_core::api::names;
 use druid_core::etcd::cluster::Answer;
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_template::MemberTemplate;
-use druid_core::etcd::version::Direction;
+use druid_core::etcd::version::{Direction, Version};
 use druid_core::operator::etcds::{Pace, UpgradeProgress, moves, stranded};
 use druid_core::operator::ops_task::{at_work, recovering};
+use druid_core::operator::rollout::Permit;
 use druid_core::upgrade::refusal::Refusal;
 use druid_core::upgrade::{
     Needs, Phase, Policy, Record, Step, Wait, WaitReason, Want, member_files,
@@ -17,6 +18,7 @@ use serde_json::json;
 
 use super::reconcile::{Reconcile, ReconcileError, Refused, WaitingFor};
 use super::restart::Prepared;
+use super::write_gap::WriteGap;
 use super::{cluster_objects, warning};
 use crate::clock::now;
 use crate::upgrade::engine;
@@ -25,23 +27,78 @@ use crate::upgrade::engine;
 const ROUNDS: usize = 6;
 
 impl Reconcile<'_> {
-    /// What is wanted of the engine.
-    fn want(&self, record: &Record) -> Want {
-        let next = self
+    /// The release that the next roll would lead to.
+    fn next_version(&self, record: &Record) -> Version {
+        self.version(
+            self.context
+                .releases
+                .next_release(self.release(), self.wanted(), record),
+        )
+    }
+
+    /// How far the rollout lets the engine go.
+    fn permit(&self, record: &Record) -> Permit {
+        let rollout = self
             .context
-            .releases
-            .next_stop(self.release(), self.wanted(), record);
+            .rollout
+            .as_ref()
+            .filter(|it| it.governs(&self.etcd));
+        rollout.map_or(Permit::Roll, |it| {
+            it.turn(self.named).permit(
+                record,
+                self.version(self.release()),
+                self.next_version(record),
+            )
+        })
+    }
+
+    /// The release that it waits for its turn to go to.
+    pub(super) fn pending_version(&self) -> Option<Version> {
+        let record = self.current_record().ok()?;
+        (self.permit(&record) != Permit::Roll).then(|| self.version(self.wanted()))
+    }
+
+    /// Begins to measure the longest write gap of an upgrade, if the rollout has a limit for it. A single member is
+    /// away whenever it is restarted.
+    pub(super) fn measure_write_gap(&mut self) {
+        let limited = self
+            .context
+            .rollout
+            .as_ref()
+            .is_some_and(|it| it.policy.max_write_gap.is_some());
+        let goes_up = || {
+            self.current_record()
+                .is_ok_and(|it| it.direction() == Direction::Upgrade)
+        };
+        if limited && self.spec.replicas > 1 && self.memo.write_gap.is_none() && goes_up() {
+            let upgrade = self.etcd.status.as_ref().and_then(|it| it.upgrade.as_ref());
+            let begun = upgrade.filter(|it| {
+                it.finished_at.is_none() && it.record.as_ref().is_some_and(|it| it.touched)
+            });
+            let so_far = begun
+                .and_then(|it| it.longest_write_gap_milliseconds)
+                .unwrap_or_default();
+            self.memo.write_gap = Some(WriteGap::start(self.members().members, so_far));
+        }
+    }
+
+    /// What is wanted of the engine.
+    fn want(&self, record: &Record, permit: Permit) -> Want {
+        let version = match permit {
+            Permit::KeepRelease => self.version(self.release()),
+            Permit::Roll | Permit::Snapshot | Permit::Nothing => self.next_version(record),
+        };
         let annotations = self.etcd.metadata.annotations.as_ref();
         let acknowledged = annotations.and_then(|it| it.get(names::ACKNOWLEDGE_HALT));
         Want {
             target: MemberTemplate {
-                version: self.version(next),
+                version,
                 template: self.template.template.clone(),
             },
             snapshot: self.spec.takes_snapshot_first(),
             policy: Policy {
                 paused: self.spec.upgrade.paused,
-                pause_after: None,
+                pause_after: (permit == Permit::Snapshot).then_some(0),
                 hold_last: self.spec.upgrade.hold_last,
             },
             acknowledged: acknowledged
@@ -53,15 +110,15 @@ impl Reconcile<'_> {
 
     /// Lets the engine go on, if there is anything to do.
     pub(super) async fn roll(&mut self) -> Result<(), ReconcileError> {
-        Box::pin(self.roll_to_next_stop()).await?;
+        Box::pin(self.roll_to_next_release()).await?;
         // The next roll of a longer way begins at once, so that nobody is told that the cluster has arrived.
         if self.step == Some(Step::Done) && self.release() != self.wanted() {
-            Box::pin(self.roll_to_next_stop()).await?;
+            Box::pin(self.roll_to_next_release()).await?;
         }
         Ok(())
     }
 
-    async fn roll_to_next_stop(&mut self) -> Result<(), ReconcileError> {
+    async fn roll_to_next_release(&mut self) -> Result<(), ReconcileError> {
         let newest = self.objects.newest().map(str::to_owned);
         let scales = self.objects.wanted() != self.spec.replicas;
         let held = self.spec.replicas == 0 || self.spec.suspended || !self.failures.is_empty();
@@ -76,7 +133,8 @@ impl Reconcile<'_> {
                 return Ok(());
             }
         };
-        let want = self.want(&record);
+        let permit = self.permit(&record);
+        let want = self.want(&record, permit);
         let settled =
             record.phase == Phase::Done && record.current.is_none() && record.to == want.target;
         let there =
@@ -95,14 +153,8 @@ impl Reconcile<'_> {
             self.waiting_for = Some(WaitingFor::Others(why.to_owned()));
             return Ok(());
         }
-        let crosses =
-            want.target.version != record.to.version || record.direction() != Direction::Same;
-        if crosses && !self.context.enter(self.named, begun(&record)) {
-            let most = self.context.config.max_upgrades;
-            self.waiting_for = Some(WaitingFor::Turn(format!(
-                "{most} upgrades are under way, and no more at once \
-                 (controllers.etcd.maxConcurrentUpgrades)"
-            )));
+        if let Err(why) = self.take_turn(&want, &record, permit) {
+            self.waiting_for = Some(WaitingFor::Turn(why));
             return Ok(());
         }
         // A member that is in hand comes first, unless all of them are held; the next one waits.
@@ -115,6 +167,25 @@ impl Reconcile<'_> {
         }
         tracing::debug!(name = self.named.name, newest, "a roll");
         Box::pin(self.rounds(&want, record)).await
+    }
+
+    /// Takes a slot for a change of the release, or says what is waited for. A snapshot ahead of its roll needs none.
+    fn take_turn(&self, want: &Want, record: &Record, permit: Permit) -> Result<(), String> {
+        if permit == Permit::Nothing {
+            self.context.leave(self.named);
+            return Err(
+                "it waits for its turn in the rollout (kubectl druid upgrade plan)".to_owned(),
+            );
+        }
+        let crosses =
+            want.target.version != record.to.version || record.direction() != Direction::Same;
+        if crosses && permit == Permit::Roll && !self.context.enter(self.named, begun(record)) {
+            let most = self.context.config.max_upgrades;
+            return Err(format!(
+                "{most} upgrades are under way, and no more at once (controllers.etcd.maxConcurrentUpgrades)"
+            ));
+        }
+        Ok(())
     }
 
     /// Lets it go on for a few rounds, unless what stood against it was found out a moment ago.

@@ -4,7 +4,11 @@
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
+use druid_core::api::conditions::{Kind, find};
 use druid_core::api::{Etcd, EtcdOpsTask, names};
+use druid_core::operator::etcds::is_reconcile_requested;
+use druid_core::operator::rollout::Entry;
+use futures_util::TryStreamExt as _;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -14,12 +18,13 @@ use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 use kube::api::{Api, ApiResource, DynamicObject};
 use kube::core::DeserializeGuard;
 use kube::runtime::WatchStreamExt as _;
-use kube::runtime::watcher::{self, watcher};
+use kube::runtime::watcher::{self, Event, watcher};
 use kube::{Resource as _, ResourceExt as _};
 use serde_json::Value;
 use tokio::sync::mpsc;
 
 use super::Context;
+use super::rollout::Rollout;
 use crate::operator::store::{CachedObject, ObjectKey, Store, listen, part_of};
 use crate::operator::workqueue::Urgency;
 
@@ -66,10 +71,34 @@ pub(super) fn start_watches(
         namespaces.watch(client, &all),
         tell,
     ));
+    let etcds = namespaces.watch(client, &all).into_iter().map(|events| {
+        let context = Arc::clone(context);
+        events.map_ok(move |it| with_entry(it, context.rollout.as_ref()))
+    });
     (
-        listen(namespaces.watch(client, &all), tell),
+        listen(etcds, tell),
         listen(namespaces.watch(client, &labelled), drifted),
     )
+}
+
+/// Adds to the Etcd of an event where it stands in the rollout.
+fn with_entry(
+    event: Event<DeserializeGuard<Etcd>>,
+    rollout: Option<&Rollout>,
+) -> Event<(Option<Entry>, DeserializeGuard<Etcd>)> {
+    let with = |etcd: DeserializeGuard<Etcd>| {
+        (
+            rollout.and_then(|it| Some(it.entry(etcd.0.as_ref().ok()?))),
+            etcd,
+        )
+    };
+    match event {
+        Event::Init => Event::Init,
+        Event::InitApply(etcd) => Event::InitApply(with(etcd)),
+        Event::InitDone => Event::InitDone,
+        Event::Apply(etcd) => Event::Apply(with(etcd)),
+        Event::Delete(etcd) => Event::Delete(with(etcd)),
+    }
 }
 
 /// Whom to tell of an Etcd whose objects may no longer be as they are rendered.
@@ -91,12 +120,13 @@ fn drift(context: Arc<Context>) -> mpsc::UnboundedSender<ObjectKey> {
 pub(super) struct WatchedEtcd {
     written: (Box<str>, i64, u64),
     pub(super) urgency: Urgency,
+    pub(super) entry: Option<Entry>,
 }
 
 impl CachedObject for WatchedEtcd {
-    type Object = DeserializeGuard<Etcd>;
+    type Object = (Option<Entry>, DeserializeGuard<Etcd>);
 
-    fn of(object: Self::Object) -> Option<(ObjectKey, Self)> {
+    fn of((entry, object): Self::Object) -> Option<(ObjectKey, Self)> {
         let metadata = object.meta();
         let mut hasher = DefaultHasher::new();
         metadata.annotations.hash(&mut hasher);
@@ -109,7 +139,8 @@ impl CachedObject for WatchedEtcd {
                 metadata.generation.unwrap_or_default(),
                 hasher.finish(),
             ),
-            urgency: object.0.as_ref().map_or(Urgency::None, urgency),
+            urgency: object.0.as_ref().map_or(Urgency::Routine, urgency),
+            entry,
         };
         Some((ObjectKey::of(object.meta()), heard))
     }
@@ -123,16 +154,23 @@ impl CachedObject for WatchedEtcd {
     }
 }
 
-/// A member that is in hand comes first: it is down, maybe. Then what does not run yet.
+/// A member that is in hand comes first: it is down, maybe. Then what somebody waits for.
 fn urgency(etcd: &Etcd) -> Urgency {
     let status = etcd.status.as_ref();
     let upgrade = status.and_then(|it| it.upgrade.as_ref());
+    let followed = status.is_some_and(|it| it.observed_generation == etcd.metadata.generation);
+    let asked = is_reconcile_requested(etcd) || etcd.metadata.deletion_timestamp.is_some();
+    let is_not = |kind| {
+        status
+            .and_then(|it| find(it, kind))
+            .is_some_and(|it| it.status == "False")
+    };
     if upgrade.is_some_and(|it| it.record.as_ref().is_some_and(|it| it.current.is_some())) {
-        Urgency::First
-    } else if status.is_none_or(|it| it.observed_generation.is_none()) {
-        Urgency::Second
+        Urgency::Disrupted
+    } else if !followed || asked || is_not(Kind::UpgradeComplete) {
+        Urgency::Awaited
     } else {
-        Urgency::None
+        Urgency::Routine
     }
 }
 

@@ -55,7 +55,7 @@ pub(crate) async fn run(
     };
     // Whoever tells may be gone only at the end.
     tokio::select! {
-        () = workqueue::run(told, most, |_| workqueue::Urgency::None, look) => {}
+        () = workqueue::run(told, most, |_| workqueue::Urgency::Routine, look) => {}
         () = shutdown => {}
     }
     drop(tell);

@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-use druid_core::lines::{is_command, without_passwords};
+use druid_core::lines::escape_html as escape;
 use druid_core::rehearse::report::{Outcome, Report, StepResult};
 
 use super::svg;
@@ -35,25 +35,6 @@ pub(crate) fn render(report: &Report) -> String {
     page += &footer(report);
     page += "</main>\n</body>\n</html>\n";
     page
-}
-
-/// Text as HTML, also inside attributes. Control characters, which HTML cannot hold, become `\u{fffd}`.
-pub(super) fn escape(text: &str) -> String {
-    let text = without_passwords(text.to_owned());
-    let mut escaped = String::with_capacity(text.len());
-    for character in text.chars() {
-        match character {
-            '&' => escaped.push_str("&amp;"),
-            '<' => escaped.push_str("&lt;"),
-            '>' => escaped.push_str("&gt;"),
-            '"' => escaped.push_str("&quot;"),
-            '\'' => escaped.push_str("&#39;"),
-            '\n' | '\t' => escaped.push(character),
-            _ if is_command(character) => escaped.push('\u{fffd}'),
-            _ => escaped.push(character),
-        }
-    }
-    escaped
 }
 
 fn verdict(report: &Report) -> String {

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use druid_core::etcd::version::Version;
+use druid_core::lines::escape_html as escape;
 use druid_core::rehearse::report::{Lane, Report, StepResult, UpDown, WriteBucket};
 
-use super::html::escape;
 use crate::units::grouped;
 
 const WIDTH: f64 = 1000.0;

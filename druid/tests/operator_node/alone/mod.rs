@@ -5,6 +5,7 @@ mod dead_node;
 mod image;
 mod maintenance;
 mod recovery;
+mod rollout;
 mod series;
 mod takeover;
 mod webhook;

@@ -648,3 +648,53 @@ fn a_pod_that_cannot_be_patched_is_replaced_and_people_are_told_why() {
         });
     }
 }
+
+#[test]
+fn a_wave_waits_for_the_one_before_and_its_spec_is_followed_meanwhile() {
+    case(true, async |it| {
+        let now = it.now;
+        it.world().fail("a-1", now + seconds(60));
+        it.happens(What::Rollout(0, 100));
+        it.happens(What::Edit(1));
+        let (_, pods) = it.members("b");
+        it.wait(50).await;
+        assert_eq!(
+            it.get("etcds", "a")["status"]["upgrade"]["phase"],
+            "Refused"
+        );
+        assert_ne!(it.members("b").1, pods);
+        let status = it.get("etcds", "b")["status"].take();
+        assert_eq!(status["lastOperation"]["state"], "Succeeded");
+        assert_eq!(status["upgrade"]["pendingVersion"], "3.5.27");
+        it.wait(50).await;
+        it.restart();
+        it.wait(50).await;
+        assert_eq!(
+            (it.versions("a"), it.versions("b")),
+            (vec![NEXT; 3], vec![BASE])
+        );
+        it.wait(120).await;
+        assert_eq!(it.versions("b"), [NEXT]);
+        assert_eq!(
+            it.get("etcds", "b")["status"]["upgrade"]["pendingVersion"],
+            Value::Null
+        );
+    });
+}
+
+#[test]
+fn the_next_of_a_wave_has_its_snapshot_before_its_turn() {
+    case(true, async |it| {
+        it.happens(What::Node(Node::IgnoresPatches));
+        // Neither is of the first wave.
+        it.happens(What::Rollout(2, 0));
+        it.wait(20).await;
+        let upgrade = it.get("etcds", "b")["status"]["upgrade"].take();
+        assert!(upgrade["snapshot"]["verifiedAt"].is_string(), "{upgrade}");
+        assert_ne!(upgrade["record"]["touched"], true);
+        it.happens(What::Node(Node::Well));
+        it.wait(110).await;
+        assert_eq!(it.versions("b"), [NEXT]);
+        assert_eq!(it.world().reads.len(), 2);
+    });
+}

@@ -18,6 +18,7 @@ use druid_core::operator::config::EtcdController;
 use druid_core::operator::etcds::Releases;
 use druid_core::operator::gates::Gates;
 use druid_core::operator::images::ImageVector;
+use druid_core::operator::rollout::Policy;
 use druid_core::operator::status::Thresholds;
 use jiff::{SignedDuration, Timestamp};
 use rand::rngs::SmallRng;
@@ -72,6 +73,8 @@ enum What {
     Busy(u16),
     /// Somebody switches authentication on: then nobody may go up.
     Auth,
+    /// The gate takes all up, in two waves: this one first. With a pause of so many seconds.
+    Rollout(usize, u16),
     /// Something stands against restarts in place.
     Node(Node),
     /// No watch tells anything.
@@ -96,6 +99,8 @@ fn events(seed: u64) -> Vec<Event> {
         1,
         if far {
             What::Series(0, 6)
+        } else if seed % 7 == 1 {
+            What::Rollout(0, 10)
         } else {
             What::Upgrade(0, true)
         },
@@ -157,6 +162,10 @@ impl Operator {
             .map(|it| json!({ "name": format!("etcd-wrapper-{it}"), "ref": it }));
         let images = ImageVector::default()
             .overridden_by(ImageVector::parse(&json!({ "images": later })).unwrap());
+        let rollout = world.lock().unwrap().rollout.clone();
+        let gates = rollout
+            .iter()
+            .map(|_| ("UpgradeEtcdVersion".to_owned(), true));
         let settings = Settings {
             config: EtcdController {
                 workers: 1.try_into().unwrap(),
@@ -167,7 +176,8 @@ impl Operator {
                 etcd_version: None,
                 snapshot_before_hibernation: approved,
             },
-            gates: Gates::default(),
+            gates: Gates::new(&gates.collect()).unwrap(),
+            rollout,
             images: images.clone(),
             namespaces: <_>::default(),
             host_paths: <_>::default(),
@@ -319,6 +329,7 @@ impl Simulation {
             What::SlowVolumes(long) => self.world().volumes_from = now + seconds(long),
             What::Busy(long) => self.world().snapshots_from = now + seconds(long),
             What::Node(fault) => self.world().node = fault,
+            What::Rollout(first, pause) => self.roll_out(first, pause),
             What::Auth => self.world().auth = Some(now),
             What::Deaf(long) => self.deaf = now + seconds(long),
             What::Trouble(many) => self.operator.line.refuse(many),
@@ -329,6 +340,24 @@ impl Simulation {
                 self.operator.line.goes_on_with(more);
             }
         }
+    }
+
+    fn roll_out(&mut self, first: usize, pause: u16) {
+        for of in 0..ETCDS.len() {
+            self.edit(of, |it| {
+                it["spec"]["upgrade"] = json!({});
+                it["metadata"]["labels"] = json!({ "first": (of == first).to_string() });
+            });
+        }
+        let waves =
+            json!([{ "name": "first", "selector": { "matchLabels": { "first": "true" } } }]);
+        self.world().rollout = Some(Policy {
+            waves: serde_json::from_value(waves).unwrap(),
+            pause: seconds(pause),
+            max_failures: Some(1),
+            ..Policy::default()
+        });
+        self.restart();
     }
 
     /// Asks for so many members, if the API server takes that: not for more while some are leaving. Pods that
@@ -402,6 +431,16 @@ impl Simulation {
             self.operator.context.in_sync.forget(&named(&etcd));
         }
         let mut heard = std::mem::take(&mut self.world().server.heard);
+        if let Some(rollout) = &self.operator.context.rollout {
+            let entry = |(name, etcd): (&String, &Value)| {
+                (
+                    named(name),
+                    rollout.entry(&serde_json::from_value(etcd.clone()).unwrap()),
+                )
+            };
+            let fleet = self.world().server.all("etcds").map(entry).collect();
+            heard.extend(rollout.advance(&fleet, 1).into_iter().map(|it| it.name));
+        }
         while let Ok(named) = self.operator.told.try_recv() {
             heard.insert(named.name);
         }
@@ -519,10 +558,10 @@ impl Simulation {
             let wish = &object["spec"]["upgrade"];
             let wanted = wish["version"]
                 .as_str()
-                .unwrap_or(if wish["enabled"] == true {
-                    "3.5"
-                } else {
+                .unwrap_or(if wish["enabled"] == false {
                     "3.4"
+                } else {
+                    "3.5"
                 });
             let pods: Vec<_> = (0..replicas).map(|it| format!("{etcd}-{it}")).collect();
             if pods.iter().any(|it| !world.up(it)) {

@@ -15,6 +15,7 @@ use druid_core::etcd::member::{MemberId, MemberName};
 use druid_core::etcd::member_files::{ConfState, MemberFiles};
 use druid_core::etcd::version::{Minor, Version, takes_downgrade_job};
 use druid_core::operator::etcds::{BASE, NEXT};
+use druid_core::operator::rollout::Policy;
 use druid_core::sidecar::lease::LEAVES;
 use druid_core::upgrade::member_files::Repair;
 use jiff::{SignedDuration, Timestamp};
@@ -82,6 +83,8 @@ pub(super) struct World {
     pub(super) now: Timestamp,
     chance: SmallRng,
     pub(super) node: Node,
+    /// With one, operators start with the feature gate on.
+    pub(super) rollout: Option<Policy>,
     /// By pod.
     pub(super) members: BTreeMap<String, Member>,
     /// What is on each volume: the release that wrote last.
@@ -131,6 +134,7 @@ impl World {
             now,
             chance: SmallRng::seed_from_u64(seed),
             node: Node::Well,
+            rollout: None,
             members: BTreeMap::new(),
             data: BTreeMap::new(),
             leaders: BTreeMap::new(),

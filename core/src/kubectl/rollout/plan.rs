@@ -1,0 +1,253 @@
+//! The operator's own schedule, carried on into the future.
+
+use std::collections::BTreeMap;
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde::Serialize;
+
+use crate::api::names;
+use crate::etcd::version::{Minor, Version};
+use crate::kubectl::found::Found;
+use crate::kubectl::preflight::{PreflightInputs, judge};
+use crate::kubectl::target::Key;
+use crate::operator::config::Config;
+use crate::operator::etcds::NEXT;
+use crate::operator::render::Release;
+use crate::operator::rollout::{Entry, Hold, Policy, Schedule, State, Target};
+use crate::operator::status::Lookup;
+
+/// What a plan is made from.
+#[derive(Clone, Copy, Debug)]
+pub struct PlanInputs<'a> {
+    /// The operator's configuration.
+    pub config: &'a Config,
+    /// All Etcds that it works on.
+    pub etcds: &'a [Found],
+    /// Their StatefulSets and pods, if refusals are to be foreseen.
+    pub workloads: Option<(&'a [StatefulSet], &'a [Pod])>,
+    /// What the upgrade of one Etcd is taken to last.
+    pub each: SignedDuration,
+}
+
+/// A rollout as it stands, and as it would go on if nothing stopped it.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Plan {
+    pub(super) at: Timestamp,
+    /// Why no upgrade begins now.
+    reason: Option<&'static str>,
+    pub(super) message: String,
+    pub(super) stopped: bool,
+    pub(super) waves: Vec<PlannedWave>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct PlannedWave {
+    pub(super) name: String,
+    pub(super) at_a_time: usize,
+    pub(super) ends: Option<Timestamp>,
+    pub(super) etcds: Vec<PlannedEtcd>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub(super) struct PlannedEtcd {
+    pub(super) namespace: String,
+    pub(super) name: String,
+    pub(super) version: Option<String>,
+    pub(super) state: Stage,
+    pub(super) begins: Option<Timestamp>,
+    pub(super) why: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub(super) enum Stage {
+    Failed,
+    Refused,
+    Done,
+    Rolling,
+    Pending,
+    Skipped,
+}
+
+impl Stage {
+    pub(super) const ALL: [Self; 6] = [
+        Self::Done,
+        Self::Rolling,
+        Self::Pending,
+        Self::Refused,
+        Self::Failed,
+        Self::Skipped,
+    ];
+
+    pub(super) fn needs_a_person(self) -> bool {
+        matches!(self, Self::Failed | Self::Refused)
+    }
+}
+
+impl Plan {
+    /// Makes it.
+    pub fn of(inputs: PlanInputs<'_>, now: Timestamp) -> Self {
+        let now = Timestamp::from_second(now.as_second()).unwrap_or(now);
+        let policy = inputs.config.rollout.clone().unwrap_or_default();
+        let most = usize::try_from(inputs.config.etcd.max_upgrades).unwrap_or(usize::MAX);
+        let fleet = fleet(inputs, &policy);
+        let Schedule { wave, hold, .. } = Schedule::of(&policy, &fleet, most, now);
+        let mut refusals = foreseen_refusals(inputs);
+        let mut from = hold.and_then(Hold::ends).unwrap_or(now);
+        let mut waves = Vec::new();
+        for number in 0..=policy.waves.len() {
+            let its = fleet.iter().filter(|(_, it)| it.wave == number);
+            let mut etcds: Vec<_> = its
+                .map(|(key, it)| PlannedEtcd::of(key, it, refusals.remove(key)))
+                .collect();
+            etcds.sort_by_key(|it| it.state);
+            let at_a_time = policy.at_a_time(number, etcds.len(), most);
+            let mut wave = PlannedWave {
+                name: policy.name(number).to_owned(),
+                at_a_time,
+                ends: None,
+                etcds,
+            };
+            wave.forecast(&policy, from, inputs.each);
+            from = wave.ends.map_or(from, |it| later(it, policy.pause));
+            waves.push(wave);
+        }
+        waves.pop_if(|rest| rest.etcds.is_empty());
+        let message = match (wave, hold) {
+            (None, _) => "no Etcd waits for its turn".to_owned(),
+            (Some(_), Some(hold)) => hold.to_string(),
+            (Some(_), None) if most == 0 => {
+                "none begins: controllers.etcd.maxConcurrentUpgrades is 0".to_owned()
+            }
+            (Some(wave), None) => format!("it is the turn of wave {}", policy.name(wave)),
+        };
+        Self {
+            at: now,
+            reason: hold.map(Hold::code),
+            message,
+            stopped: hold.is_some_and(|it| it.ends().is_none()),
+            waves,
+        }
+    }
+
+    /// Whether no Etcd has failed, is refused, or would be.
+    pub fn is_clear(&self) -> bool {
+        !self
+            .waves
+            .iter()
+            .flat_map(|it| &it.etcds)
+            .any(|it| it.state.needs_a_person())
+    }
+}
+
+impl PlannedWave {
+    fn forecast(&mut self, policy: &Policy, from: Timestamp, each: SignedDuration) {
+        let open = self
+            .etcds
+            .iter_mut()
+            .filter(|it| matches!(it.state, Stage::Rolling | Stage::Pending) && self.at_a_time > 0);
+        for batch in open.collect::<Vec<_>>().chunks_mut(self.at_a_time.max(1)) {
+            let begins = policy.opens(self.ends.unwrap_or(from));
+            for etcd in batch.iter_mut().filter(|it| it.state == Stage::Pending) {
+                etcd.begins = Some(begins);
+            }
+            self.ends = Some(later(begins, each));
+        }
+    }
+
+    pub(super) fn count(&self, stage: Stage) -> usize {
+        self.etcds.iter().filter(|it| it.state == stage).count()
+    }
+}
+
+impl PlannedEtcd {
+    fn of((namespace, name): &Key, entry: &Entry, foreseen: Option<String>) -> Self {
+        let (state, why) = match &entry.state {
+            State::Pending if foreseen.is_some() => (Stage::Refused, foreseen),
+            State::Pending => (Stage::Pending, None),
+            State::Rolling => (Stage::Rolling, None),
+            State::Done(_) => (Stage::Done, None),
+            State::Refused(why) => (Stage::Refused, Some(why.clone())),
+            State::Failed(why) => (Stage::Failed, Some(why.clone())),
+            State::WriteGap(gap) => (Stage::Failed, Some(format!("it took no write for {gap:#}"))),
+            State::Skipped(why) => (Stage::Skipped, Some((*why).to_owned())),
+        };
+        Self {
+            namespace: namespace.clone(),
+            name: name.clone(),
+            version: entry.runs.map(|it| it.to_string()),
+            state,
+            begins: None,
+            why,
+        }
+    }
+}
+
+fn later(at: Timestamp, by: SignedDuration) -> Timestamp {
+    at.checked_add(by).unwrap_or(Timestamp::MAX)
+}
+
+fn fleet(inputs: PlanInputs<'_>, policy: &Policy) -> BTreeMap<Key, Entry> {
+    // Only the operator knows the patch releases in its images, and it names them in `pendingVersion`.
+    let first_of = |series: Minor| Version::new(series.major, series.minor, 0);
+    let target = Target {
+        series: inputs.config.etcd.etcd_version.map(first_of),
+        gate: (inputs.config.gates.release(None) == Some(Release::Next))
+            .then(|| first_of(NEXT.minor)),
+        auto_reconcile: inputs.config.etcd.auto_reconcile,
+    };
+    let unreadable = || Entry {
+        wave: policy.waves.len(),
+        runs: None,
+        state: State::Skipped("it cannot be read: update kubectl-druid"),
+    };
+    let entry = |it: &Found| {
+        it.readable()
+            .map_or_else(unreadable, |it| Entry::of(it, policy, target))
+    };
+    inputs
+        .etcds
+        .iter()
+        .map(|it| (it.key(), entry(it)))
+        .collect()
+}
+
+/// The first thing that `kubectl druid preflight` has against each Etcd.
+fn foreseen_refusals(inputs: PlanInputs<'_>) -> BTreeMap<Key, String> {
+    let Some((sets, all_pods)) = inputs.workloads else {
+        return BTreeMap::new();
+    };
+    let owner = |it: &ObjectMeta| {
+        it.namespace.clone().zip(
+            it.labels
+                .as_ref()
+                .and_then(|it| it.get(names::PART_OF).cloned()),
+        )
+    };
+    let sets: BTreeMap<_, _> = sets.iter().map(|it| (owner(&it.metadata), it)).collect();
+    let mut pods = BTreeMap::<_, Vec<_>>::new();
+    for pod in all_pods {
+        pods.entry(owner(&pod.metadata)).or_default().push(pod);
+    }
+    let refused = inputs.etcds.iter().filter_map(|etcd| {
+        let key = Some(etcd.key());
+        let judged = judge(&PreflightInputs {
+            etcd: etcd.clone(),
+            stateful_set: sets
+                .get(&key)
+                .map_or(Lookup::Missing, |it| Lookup::Found((*it).clone())),
+            pods: Lookup::Found(pods.remove(&key).into_iter().flatten().cloned().collect()),
+        });
+        key.zip(
+            judged
+                .against()
+                .first()
+                .map(|it| format!("{it}: {}", it.remedy())),
+        )
+    });
+    refused.collect()
+}

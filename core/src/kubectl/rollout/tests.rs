@@ -1,0 +1,73 @@
+use jiff::SignedDuration;
+use serde_json::{Value, json};
+
+use super::*;
+use crate::kubectl::{Colours, Found};
+use crate::operator::config::{API_VERSION, Config, KIND};
+
+fn plan(upgrade_of_first: &Value) -> Plan {
+    let config = json!({
+        "apiVersion": API_VERSION, "kind": KIND, "featureGates": { "UpgradeEtcdVersion": true },
+        "rollout": {
+            "waves": [{ "name": "dev", "selector": { "matchLabels": { "tier": "dev" } }, "atATime": 1 }],
+            "windows": [{ "from": "22:00", "to": "23:00", "timeZone": "UTC" }],
+            "pauseBetweenWaves": "1h",
+        },
+    });
+    let etcds = [("a", "dev"), ("b", "dev"), ("c", "live")].map(|(name, tier)| {
+        Found::from(json!({
+            "metadata": { "name": name, "namespace": "n", "labels": { "tier": tier } },
+            "spec": { "replicas": 3, "labels": {}, "etcd": {}, "backup": {} },
+            "status": { "upgrade": (name == "a").then_some(upgrade_of_first) },
+        }))
+    });
+    let config = &Config::read(config).unwrap().config;
+    let inputs = PlanInputs {
+        config,
+        etcds: &etcds,
+        workloads: None,
+        each: SignedDuration::from_mins(10),
+    };
+    Plan::of(inputs, "2026-01-05T12:00Z".parse().unwrap())
+}
+
+#[test]
+fn a_wave_that_its_pause_puts_past_the_window_goes_the_next_day() {
+    let plan = plan(&Value::Null);
+    let begins: Vec<_> = plan
+        .waves
+        .iter()
+        .flat_map(|it| &it.etcds)
+        .map(|it| text::minute(it.begins))
+        .collect();
+    assert_eq!(
+        begins,
+        [
+            "Mon 2026-01-05 22:00",
+            "Mon 2026-01-05 22:10",
+            "Tue 2026-01-06 22:00"
+        ]
+    );
+    assert_eq!(
+        plan.message,
+        "the next window opens at 2026-01-05T22:00:00Z"
+    );
+    assert!(plan.is_clear());
+}
+
+#[test]
+fn what_has_stopped_it_is_shown_as_text() {
+    let plan = plan(
+        &json!({ "direction": "Upgrade", "phase": "RolledBack", "message": "<script>\u{1b}[2J" }),
+    );
+    assert!(plan.stopped && !plan.is_clear());
+    let (page, text) = (plan.html(), plan.text(Colours::Off).to_string());
+    assert!(
+        page.contains("&lt;script&gt;") && !page.contains("<script"),
+        "{page}"
+    );
+    assert!(
+        text.contains("stopped: 1 failed") && !text.contains('\u{1b}'),
+        "{text}"
+    );
+}

@@ -1,0 +1,162 @@
+use std::collections::BTreeMap;
+
+use jiff::{SignedDuration, Timestamp};
+use serde_json::{Value, json};
+
+use super::*;
+use crate::operator::config::{API_VERSION, Config, KIND};
+use crate::operator::etcds::NEXT;
+
+fn policy(rollout: &Value) -> Result<Policy, String> {
+    let read = Config::read(json!({ "apiVersion": API_VERSION, "kind": KIND, "rollout": rollout }));
+    read.map(|it| it.config.rollout.unwrap())
+        .map_err(|it| it.to_string())
+}
+
+fn at(text: &str) -> Timestamp {
+    text.parse().unwrap()
+}
+
+fn entry(wave: usize, state: State) -> Entry {
+    Entry {
+        wave,
+        runs: None,
+        state,
+    }
+}
+
+#[test]
+fn what_is_misspelt_is_refused_by_name_and_selects_nobody() {
+    let window = |zone: &str, day: &str| json!({ "windows": [{ "from": "22:00", "to": "04:00", "timeZone": zone, "days": [day] }] });
+    for (rollout, says) in [
+        (
+            json!({ "waves": [{ "name": "a", "selector": { "tier": "dev" } }] }),
+            "rollout.waves[0]: unknown field `tier`",
+        ),
+        (
+            json!({ "waves": [{ "name": "a" }, { "name": "b", "atATime": "0%" }] }),
+            "rollout.waves[1]: atATime",
+        ),
+        (json!({ "wave": [] }), "rollout.wave: "),
+        (json!({ "stop": { "gap": "1s" } }), "rollout.stop.gap: "),
+        (window("Berlin", "Mon"), "\"Berlin\" is no time zone"),
+        (window("UTC", "Monday"), "expected one of `Mon`"),
+    ] {
+        let why = policy(&rollout).unwrap_err();
+        assert!(why.contains(says), "{why}");
+    }
+}
+
+#[test]
+fn a_window_runs_past_midnight_by_the_clocks_of_its_zone() {
+    let window =
+        json!({ "days": ["Sat"], "from": "22:00", "to": "04:00", "timeZone": "Europe/Berlin" });
+    let policy = policy(&json!({ "windows": [window] })).unwrap();
+    // Summer time begins in the night to 29 March.
+    for (now, opens) in [
+        ("2026-03-25T12:00Z", "2026-03-28T21:00Z"),
+        ("2026-03-29T01:59Z", "2026-03-29T01:59Z"),
+        ("2026-03-29T02:00Z", "2026-04-04T20:00Z"),
+    ] {
+        assert_eq!(policy.opens(at(now)), at(opens));
+        let schedule = Schedule::of(&policy, &[(0, entry(0, State::Pending))].into(), 5, at(now));
+        assert_eq!(schedule.turns.is_empty(), now != opens);
+    }
+}
+
+#[test]
+fn a_write_gap_over_the_limit_counts_until_somebody_pauses_the_etcd() {
+    let policy = policy(&json!({ "stop": { "writeGap": "500ms" } })).unwrap();
+    let state = |gap: i64, paused: bool| {
+        let record = json!({
+            "attempt": 1, "from": "3.4.34", "to": "3.5.27", "phase": "Succeeded", "started": "2026-01-01T00:00:00Z",
+            "snapshot": { "tries": 0, "failures": 0, "state": "Missing" }, "touched": true,
+        });
+        let etcd = json!({
+            "metadata": {},
+            "spec": { "replicas": 3, "labels": {}, "etcd": {}, "backup": {}, "upgrade": { "paused": paused } },
+            "status": { "upgrade": {
+                "direction": "Upgrade", "phase": "Succeeded", "longestWriteGapMilliseconds": gap, "record": record,
+                "revisions": [{ "name": "r", "version": "3.5.27", "template": "" }],
+            } },
+        });
+        let target = Target {
+            gate: Some(NEXT),
+            ..Target::default()
+        };
+        Entry::of(&serde_json::from_value(etcd).unwrap(), &policy, target).state
+    };
+    assert_eq!(state(500, false), State::Done(None));
+    assert_eq!(
+        state(501, false),
+        State::WriteGap(SignedDuration::from_millis(501))
+    );
+    assert_eq!(state(501, true), State::Skipped("it is paused"));
+}
+
+/// Two waves of two, each Etcd in every state.
+#[test]
+fn in_no_state_does_anybody_begin_out_of_turn_or_wait_for_nothing() {
+    let waves = json!([{ "name": "a", "atATime": 1 }, { "name": "b", "atATime": "50%" }]);
+    let policy = policy(&json!({ "waves": waves, "pauseBetweenWaves": "1h" })).unwrap();
+    let now = at("2026-01-01T12:00Z");
+    let states = [
+        State::Done(Some(at("2026-01-01T11:00Z"))),
+        State::Skipped(""),
+        State::Done(Some(at("2026-01-01T11:01Z"))),
+        State::Pending,
+        State::Rolling,
+        State::Refused(String::new()),
+        State::Failed(String::new()),
+        State::WriteGap(SignedDuration::MAX),
+    ];
+    let (over, alarming) = (&states[..2], &states[6..]);
+    for number in 0..8_usize.pow(4) {
+        let state = |etcd: usize| &states[number >> (3 * etcd) & 7];
+        let fleet = (0..4)
+            .map(|it| (it, entry(it / 2, state(it).clone())))
+            .collect();
+        let turns = Schedule::of(&policy, &fleet, 5, now).turns;
+        for etcd in (0..4).filter(|it| *state(*it) == State::Pending) {
+            let other = state(etcd ^ 1);
+            let first = states[..3].contains(other) || *other == State::Pending && etcd % 2 == 0;
+            let open = etcd < 2 || (0..2).all(|it| over.contains(state(it)));
+            let calm = (0..4).all(|it| !alarming.contains(state(it)));
+            assert_eq!(
+                turns.get(&etcd) == Some(&Turn::Now),
+                first && open && calm,
+                "{etcd} of {fleet:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn of_ten_thousand_a_wave_that_fails_stops_the_rest() {
+    let waves = json!([{ "name": "a", "atATime": 5 }, { "name": "b", "atATime": "10%" }]);
+    let policy = policy(&json!({ "waves": waves, "stop": { "failures": 3 } })).unwrap();
+    for (bad, untouched) in [(None, 0), (Some(0), 9995), (Some(1), 9890)] {
+        let wave = |etcd: usize| [10, 1010].iter().filter(|it| etcd >= **it).count();
+        let mut fleet: BTreeMap<_, _> = (0..10_000)
+            .map(|it| (it, entry(wave(it), State::Pending)))
+            .collect();
+        for _ in 0..30 {
+            let turns = Schedule::of(&policy, &fleet, 500, Timestamp::UNIX_EPOCH).turns;
+            for (etcd, _) in turns.into_iter().filter(|(_, it)| *it == Turn::Now) {
+                let end = if bad == Some(wave(etcd)) {
+                    State::Failed(String::new())
+                } else {
+                    State::Done(None)
+                };
+                fleet.insert(etcd, entry(wave(etcd), end));
+            }
+        }
+        assert_eq!(
+            fleet
+                .values()
+                .filter(|it| it.state == State::Pending)
+                .count(),
+            untouched
+        );
+    }
+}

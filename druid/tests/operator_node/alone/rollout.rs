@@ -1,0 +1,74 @@
+//! Two waves by the guide to fleets: an image that is nowhere stops the second one, until it is there.
+
+use serde_json::{Value, json};
+
+use super::image::nowhere;
+use crate::common_manual::blocks;
+use crate::common_operator::space::Space;
+use crate::common_operator::{NEW, Operator};
+use crate::docs::Shell;
+
+fn in_waves(objects: &mut [Value]) {
+    let rollout = json!({
+        "waves": [{ "name": "canary", "selector": { "matchLabels": { "tier": "canary" } } }],
+        "stop": { "writeGap": "30s" },
+    });
+    let map = objects
+        .iter_mut()
+        .find(|it| it["metadata"]["name"] == "druid-config")
+        .unwrap();
+    let file = &mut map["data"]["config.yaml"];
+    *file = json!(format!("{}rollout: {rollout}\n", file.as_str().unwrap()));
+}
+
+#[test]
+fn a_wave_with_a_bad_image_stops_the_rest_until_it_is_acknowledged() {
+    let Some(operator) = Operator::shared() else {
+        return;
+    };
+    let _alone = Operator::alone();
+    let space = Space::new(operator, "fleet");
+    for (etcd, replicas) in [("main", 3), ("other", 1)] {
+        let mut spec = space.spec(etcd);
+        (spec["upgrade"], spec["replicas"]) = (json!({}), json!(replicas));
+        space.create(etcd, &spec);
+    }
+    space.await_ready("main");
+    space.await_ready("other");
+    let (shell, mut guide) = (Shell::new(&space), blocks("fleet.md").into_iter());
+    shell.follow(guide.next());
+    let untouched = space.pods("other");
+
+    space.operator.install_with(true, |all| {
+        in_waves(all);
+        nowhere(all, "etcd-wrapper-next");
+    });
+    space.await_phase("main", 1, NEW, "RolledBack");
+    shell.run(
+        "kubectl druid upgrade status -A | grep 'stopped: 1 failed'",
+        0,
+    );
+    shell.run("kubectl druid upgrade plan", 1);
+    space.operator.install_with(true, |all| in_waves(all));
+    assert_eq!(
+        space.etcd("other")["status"]["upgrade"]["pendingVersion"],
+        NEW
+    );
+    assert_eq!(space.pods("other"), untouched);
+
+    shell.run("kubectl druid upgrade acknowledge main", 0);
+    let first = space.await_phase("main", 2, NEW, "Succeeded");
+    let second = space.await_phase("other", 1, NEW, "Succeeded");
+    assert!(
+        first["finishedAt"].as_str() <= second["startedAt"].as_str(),
+        "{first} {second}"
+    );
+    assert!(
+        first["longestWriteGapMilliseconds"].as_i64() >= Some(50),
+        "{first}"
+    );
+    shell.follow(guide);
+    let operator = std::sync::Arc::clone(&space.operator);
+    drop(space);
+    operator.install(false);
+}
