@@ -1,6 +1,7 @@
 //! The order of the rooms, here and in `druid`: each uses those before it and none after it, so there is no
-//! circle between them. What is beside them uses none.
+//! circle between them. What is beside them uses none. Nor is there a circle among the files and folders of any folder.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 const ROOMS: [&str; 8] = [
@@ -83,4 +84,69 @@ fn what_a_file_uses_is_read_from_its_imports_and_its_code() {
     assert!(
         used("use crate::{\n    clock,\n    operator::jobs,\n};").contains(&"operator".to_owned())
     );
+}
+
+/// Each module of a file's own crate that it imports from by `crate` or `super`.
+fn imports<'a>(module: &[&'a str], text: &'a str) -> Vec<Vec<&'a str>> {
+    let statements = text
+        .split("\nuse ")
+        .skip(1)
+        .filter_map(|it| it.split(';').next());
+    let mut all = Vec::new();
+    for statement in statements.filter(|it| it.starts_with("crate") || it.starts_with("super")) {
+        let (prefix, list) = statement.split_once("::{").unwrap_or((statement, ""));
+        for item in list.split([',', '}']) {
+            let mut path = module.to_vec();
+            for name in prefix.split("::").chain(item.trim().split("::")) {
+                match name {
+                    "crate" => path.clear(),
+                    "super" => drop(path.pop()),
+                    name => path.push(name),
+                }
+            }
+            all.push(path);
+        }
+    }
+    all
+}
+
+#[test]
+fn no_folder_has_a_circle_of_imports() {
+    for sources_of in ["src", "upgrade/src", "../druid/src"] {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(sources_of);
+        let (mut files, mut uses) = (Vec::new(), BTreeMap::<_, BTreeSet<_>>::new());
+        sources(&root, &mut files);
+        for file in files
+            .iter()
+            .filter(|it| !it.ends_with("model.rs") && !it.ends_with("examples.rs"))
+        {
+            let name = file
+                .strip_prefix(&root)
+                .unwrap()
+                .to_str()
+                .unwrap()
+                .trim_end_matches(".rs");
+            let module: Vec<_> = name.split('/').filter(|it| *it != "mod").collect();
+            for import in imports(&module, &std::fs::read_to_string(file).unwrap()) {
+                if let Some(apart) = module
+                    .iter()
+                    .zip(&import)
+                    .position(|(one, other)| one != other)
+                {
+                    uses.entry(module[..=apart].join("/"))
+                        .or_default()
+                        .insert(import[..=apart].join("/"));
+                }
+            }
+        }
+        assert!(uses.len() > 10, "{uses:?}");
+        // What uses nothing that is left is in no circle.
+        while let Some((leaf, _)) = uses
+            .iter()
+            .find(|(_, used)| used.iter().all(|it| !uses.contains_key(it)))
+        {
+            uses.remove(&leaf.clone());
+        }
+        assert!(uses.is_empty(), "{sources_of}: {uses:#?}");
+    }
 }

@@ -11,8 +11,8 @@ use std::fmt::Write as _;
 use druid_core::api::{Etcd, EtcdOpsTask};
 use druid_core::duration::GoDuration;
 use druid_core::kubectl::{
-    Belongings, Build, ChangeRequest, Changes, Colours, CompactTo, Decided, Found, NoSense,
-    NotHalted, PreflightInputs, Progress, Reconciliation, ReconciliationState, Resource, Row,
+    Build, ChangeRequest, Changes, Colours, CompactTo, Decided, Found, InvalidChange, NotHalted,
+    OwnedObjects, PreflightInputs, Progress, Reconciliation, ReconciliationState, Resource, Row,
     SnapshotKind, TaskChanges, TaskRow, TaskShown, UpgradeBlocker, bars, belongings, judge, list,
     maintenance_task, reconciliations, snapshot_task, tasks,
 };
@@ -560,7 +560,7 @@ fn read(object: &Value) -> Box<Etcd> {
     Found::from(object.clone()).etcd.unwrap()
 }
 
-fn decided(wish: ChangeRequest, object: &Value) -> Result<Decided, NoSense> {
+fn decided(wish: ChangeRequest, object: &Value) -> Result<Decided, InvalidChange> {
     wish.decide(&read(object))
 }
 
@@ -589,7 +589,7 @@ fn only_the_halt_that_is_seen_is_acknowledged() {
         };
         assert_eq!(of(&phase(halted)), Ok(expected));
     }
-    let not = |why| Err(NoSense::NotHalted(why));
+    let not = |why| Err(InvalidChange::NotHalted(why));
     assert_eq!(
         of(&phase("Waiting")),
         not(NotHalted::Phase("Waiting".to_owned()))
@@ -646,12 +646,12 @@ fn annotations_are_put_on_and_taken_off_once() {
     asked["metadata"]["annotations"][suspend] = json!("");
     assert_eq!(
         decided(ChangeRequest::Trigger, &asked),
-        Err(NoSense::Suspended)
+        Err(InvalidChange::Suspended)
     );
     asked["metadata"]["deletionTimestamp"] = json!("2026-11-24T10:00:00Z");
     assert_eq!(
         decided(ChangeRequest::Trigger, &asked),
-        Err(NoSense::Deleting)
+        Err(InvalidChange::Deleting)
     );
 }
 
@@ -735,7 +735,7 @@ fn a_reconciliation_is_over_when_all_is_as_it_is_wanted_or_nothing_more_can_come
 
 #[test]
 fn what_belongs_to_an_etcd_is_a_table_and_what_could_not_be_listed_is_said() {
-    let mut main = Belongings::new(&("shoot".to_owned(), "main".to_owned()));
+    let mut main = OwnedObjects::new(&("shoot".to_owned(), "main".to_owned()));
     let at = |text: &str| Some(text.parse().unwrap());
     main.add(
         Resource::Pods,
@@ -749,7 +749,7 @@ fn what_belongs_to_an_etcd_is_a_table_and_what_could_not_be_listed_is_said() {
         vec![("main-0".to_owned(), at("2026-11-22T10:20:30Z"))],
     );
     main.lack(Resource::Secrets, "forbidden\u{1b}[2J".to_owned());
-    let bare = Belongings::new(&("shoot".to_owned(), "other".to_owned()));
+    let bare = OwnedObjects::new(&("shoot".to_owned(), "other".to_owned()));
     let all = [main, bare];
     let mut text = belongings(&all, now(), Colours::Off).to_string();
     assert!(!text.contains('\u{1b}'));

@@ -13,8 +13,8 @@ use druid_core::backup::snapshotter::Schedule;
 use druid_core::duration::GoDuration;
 use druid_core::etcd::member::MemberName;
 use druid_core::operator::status::{
-    Backup, BackupPlan, ClaimWarning, Facts, Lookup, MemberLease, Pod, SnapshotLease, StatefulSet,
-    Thresholds, status,
+    Backup, BackupPlan, ClaimWarning, Lookup, MemberLease, Pod, SnapshotLease, StatefulSet,
+    StatusInputs, Thresholds, status,
 };
 use jiff::{SignedDuration, Timestamp};
 use serde::de::DeserializeOwned;
@@ -183,7 +183,7 @@ fn pods(name: &str, count: u16) -> BTreeMap<String, Pod> {
 }
 
 /// What etcd-druid knew when it wrote the status.
-fn facts(case: &str, folder: &Path, etcd: &Etcd) -> Facts {
+fn facts(case: &str, folder: &Path, etcd: &Etcd) -> StatusInputs {
     let name = etcd.metadata.name.clone().unwrap();
     let leases = leases(case, folder, &name);
     let replicas = u16::try_from(etcd.spec.replicas.0).unwrap();
@@ -200,7 +200,7 @@ fn facts(case: &str, folder: &Path, etcd: &Etcd) -> Facts {
     };
     let foreign = golden.conditions.into_iter().flatten();
     let foreign = foreign.filter(|it| it.kind == "LastSnapshotCompactionSucceeded");
-    Facts {
+    StatusInputs {
         namespace: "golden".to_owned(),
         generation: 1,
         replicas,
@@ -337,14 +337,14 @@ fn every_status_that_etcd_druid_wrote_is_ours_for_the_same_facts() {
 }
 
 /// What was written before the cluster was hibernated.
-fn awake_before(facts: Facts) -> Facts {
-    let awake = Facts {
+fn awake_before(facts: StatusInputs) -> StatusInputs {
+    let awake = StatusInputs {
         replicas: 3,
         leases: BTreeMap::new(),
         pods: pods(&facts.name, 3),
         ..facts.clone()
     };
-    Facts {
+    StatusInputs {
         previous: status(&awake, now()).status,
         ..facts
     }

@@ -13,7 +13,7 @@ use common_kube::{client, goldens};
 use druid_core::api::Etcd;
 use druid_core::operator::images::ImageVector;
 use druid_core::operator::render::{
-    Facts, HostPaths, Release, Settings, Spec, compare, deviations, stored,
+    HostPaths, Release, RenderInputs, Settings, Spec, compare, deviations, stored,
 };
 use kube::api::{Api, ApiResource, DynamicObject, Patch, PatchParams, PostParams};
 use kube::{Client, ResourceExt as _};
@@ -96,7 +96,7 @@ fn odd_etcd() -> Value {
 fn of(etcd: &Value) -> Objects {
     let etcd: Etcd = serde_json::from_value(etcd.clone()).unwrap();
     let images = ImageVector::default().images(Release::Base).unwrap();
-    let facts = Facts {
+    let facts = RenderInputs {
         release: Release::Base,
         images: &images,
         live_images: &images,

@@ -31,6 +31,7 @@ mod backoff;
 mod health;
 mod machine;
 mod running;
+mod shared;
 mod view;
 
 #[cfg(test)]

@@ -51,7 +51,7 @@ pub enum NotHalted {
 
 /// Why a wish makes no sense.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum NoSense {
+pub enum InvalidChange {
     /// There is no halt to acknowledge.
     #[error(transparent)]
     NotHalted(#[from] NotHalted),
@@ -99,7 +99,7 @@ impl ChangeRequest {
     ///
     /// # Errors
     /// If it makes no sense for this Etcd.
-    pub fn decide(self, etcd: &Etcd) -> Result<Decided, NoSense> {
+    pub fn decide(self, etcd: &Etcd) -> Result<Decided, InvalidChange> {
         Ok(match self {
             Self::Pause => pause(etcd, true),
             Self::Resume => pause(etcd, false),
@@ -172,12 +172,12 @@ fn annotate(name: &str, value: &Value) -> Value {
 }
 
 /// Asks for one reconciliation.
-fn trigger(etcd: &Etcd) -> Result<Decided, NoSense> {
+fn trigger(etcd: &Etcd) -> Result<Decided, InvalidChange> {
     if etcd.metadata.deletion_timestamp.is_some() {
-        return Err(NoSense::Deleting);
+        return Err(InvalidChange::Deleting);
     }
     if annotation(etcd, names::SUSPEND_RECONCILE).is_some() {
-        return Err(NoSense::Suspended);
+        return Err(InvalidChange::Suspended);
     }
     if annotation(etcd, names::OPERATION) == Some(names::OPERATION_RECONCILE) {
         let already = "is to be reconciled already; the operator has yet to take it up";

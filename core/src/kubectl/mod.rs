@@ -29,18 +29,18 @@ mod task;
 mod tasks;
 mod version;
 
-pub use change::{ChangeRequest, ChangeResult, Decided, NoSense, NotHalted, Outcome};
+pub use change::{ChangeRequest, ChangeResult, Decided, InvalidChange, NotHalted, Outcome};
 pub use colour::Colours;
 pub use documents::{Document, Documents, Named};
 pub use found::Found;
 pub use list::{Row, list};
 pub use maintenance::{CompactTo, maintenance_task};
-pub use preflight::{Judged, PreflightInputs, UpgradeBlocker, judge};
+pub use preflight::{PreflightInputs, PreflightReport, UpgradeBlocker, judge};
 pub use progress::{Changes, Progress, bars};
 pub use reconciliation::{Reconciliation, ReconciliationState, reconciliations};
 pub use recovery::{Recover, recovery_task};
 pub use resources::{
-    Belonging, Belongings, Filter, NoFilter, Resource, Unlisted, belongings, part_of, raw,
+    Filter, NoFilter, OwnedObject, OwnedObjects, Resource, Unlisted, belongings, part_of, raw,
 };
 pub use snapshot::{SnapshotKind, snapshot_task};
 pub use target::{

@@ -33,7 +33,7 @@ pub struct PreflightInputs {
 /// What was found.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Judged {
+pub struct PreflightReport {
     namespace: String,
     name: String,
     hibernated: bool,
@@ -45,14 +45,14 @@ pub struct Judged {
 }
 
 /// Looks at everything that the API server has.
-pub fn judge(looked: &PreflightInputs) -> Judged {
+pub fn judge(looked: &PreflightInputs) -> PreflightReport {
     let Found {
         namespace,
         name,
         created: _,
         etcd,
     } = &looked.etcd;
-    let mut judged = Judged {
+    let mut judged = PreflightReport {
         namespace: namespace.clone(),
         name: name.clone(),
         hibernated: false,
@@ -68,7 +68,7 @@ pub fn judge(looked: &PreflightInputs) -> Judged {
     judged
 }
 
-impl Judged {
+impl PreflightReport {
     /// Whether nothing stands against it.
     pub fn is_clear(&self) -> bool {
         self.against.is_empty()

@@ -171,7 +171,7 @@ pub fn part_of(etcd: &str) -> String {
 /// An object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Belonging {
+pub struct OwnedObject {
     /// Its kind.
     pub kind: &'static str,
     /// Its namespace.
@@ -194,19 +194,19 @@ pub struct Unlisted {
 /// All that belongs to one Etcd.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Belongings {
+pub struct OwnedObjects {
     /// The namespace of the Etcd.
     pub namespace: String,
     /// Its name.
     pub name: String,
     /// What was found.
-    pub resources: Vec<Belonging>,
+    pub resources: Vec<OwnedObject>,
     /// What could not be listed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unknown: Vec<Unlisted>,
 }
 
-impl Belongings {
+impl OwnedObjects {
     /// None so far.
     pub fn new((namespace, name): &Key) -> Self {
         Self {
@@ -221,7 +221,7 @@ impl Belongings {
     pub fn add(&mut self, of: Resource, found: Vec<(String, Option<Timestamp>)>) {
         let start = self.resources.len();
         for (name, created) in found {
-            self.resources.push(Belonging {
+            self.resources.push(OwnedObject {
                 kind: of.kind(),
                 namespace: self.namespace.clone(),
                 name,
@@ -241,7 +241,7 @@ impl Belongings {
 }
 
 /// A table for each Etcd.
-pub fn belongings(all: &[Belongings], now: Timestamp, colours: Colours) -> Lines {
+pub fn belongings(all: &[OwnedObjects], now: Timestamp, colours: Colours) -> Lines {
     let mut text = Lines::default();
     for one in all {
         if !text.is_empty() {
@@ -249,7 +249,7 @@ pub fn belongings(all: &[Belongings], now: Timestamp, colours: Colours) -> Lines
         }
         let etcd = said(&(one.namespace.clone(), one.name.clone()));
         text.add(format_args!("Etcd {etcd}"));
-        let row = |it: &Belonging| {
+        let row = |it: &OwnedObject| {
             [
                 Cell::plain(it.kind),
                 Cell::plain(&format!("{}/{}", it.namespace, it.name)),

@@ -3,7 +3,6 @@
 //! adds up to ([`report`]).
 
 pub mod demo;
-pub mod linearizability;
 pub mod oracle;
 pub mod report;
 pub mod warnings;

@@ -8,9 +8,9 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::etcd::version::Version;
-use crate::rehearse::linearizability::Linearizability;
 use crate::rehearse::oracle::findings::Findings;
 use crate::rehearse::oracle::gaps::Bucket;
+use crate::rehearse::oracle::linearizability::Linearizability;
 use crate::upgrade::refusal::RefusalReport;
 
 /// `report.json`. Times called `..._ms` count from `started`.

@@ -17,7 +17,7 @@ use serde_json::{Map, Value};
 use thiserror::Error;
 
 use super::initialize::Origin;
-use super::membership::{Listed, Seen};
+use super::membership::{Listed, PeerState};
 use super::yaml;
 use crate::etcd::data_dir::{ClusterId, IdentityError, InitialCluster};
 use crate::etcd::member::MemberName;
@@ -122,8 +122,8 @@ impl Mounted {
     }
 
     /// A member that the cluster has and this file has not.
-    pub fn stranger(&self, seen: &Seen) -> Option<MemberName> {
-        let Seen::List(listed) = seen else {
+    pub fn stranger(&self, seen: &PeerState) -> Option<MemberName> {
+        let PeerState::List(listed) = seen else {
             return None;
         };
         let is_unknown = |name: &&MemberName| {
@@ -195,7 +195,7 @@ impl Mounted {
     }
 
     /// The configuration of one member, YAML.
-    pub fn render(&self, member: &MemberName, seen: &Seen) -> Result<String, ConfigError> {
+    pub fn render(&self, member: &MemberName, seen: &PeerState) -> Result<String, ConfigError> {
         let peer_urls = self.peer_urls(member)?;
         let client_urls = self.urls(CLIENT_URLS, member)?;
         let mut keys = self.keys.clone();
@@ -210,10 +210,10 @@ impl Mounted {
 
     /// Those of the founders that the cluster has by now: one that is yet to be added would make
     /// etcd refuse.
-    fn founders_in(&self, member: &MemberName, seen: &Seen) -> String {
+    fn founders_in(&self, member: &MemberName, seen: &PeerState) -> String {
         let listed = match seen {
-            Seen::List(listed) if listed.len() > 1 => listed.as_slice(),
-            Seen::List(_) | Seen::Silent => &[],
+            PeerState::List(listed) if listed.len() > 1 => listed.as_slice(),
+            PeerState::List(_) | PeerState::Silent => &[],
         };
         let is_in = |name: &MemberName, url: &String| {
             listed.is_empty()
@@ -231,11 +231,11 @@ impl Mounted {
         kept.join(",")
     }
 
-    fn state(&self, member: &MemberName, peer_urls: &[String], seen: &Seen) -> &'static str {
+    fn state(&self, member: &MemberName, peer_urls: &[String], seen: &PeerState) -> &'static str {
         let joins = |it: &Listed| it.learner || (it.name.0.is_empty() && it.is(member, peer_urls));
         match seen {
-            Seen::List(listed) if self.several() && listed.iter().any(joins) => "existing",
-            Seen::List(_) | Seen::Silent => "new",
+            PeerState::List(listed) if self.several() && listed.iter().any(joins) => "existing",
+            PeerState::List(_) | PeerState::Silent => "new",
         }
     }
 

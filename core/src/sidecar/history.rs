@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::initialize::Ran;
+use super::lease::Ran;
 use crate::etcd::data_dir::ClusterId;
 use crate::etcd::member::MemberName;
 

@@ -16,6 +16,7 @@ use thiserror::Error;
 
 use super::history::Others;
 use super::lease;
+use super::lease::Ran;
 use super::recovery::{Course, Follow, Instruction, Memory, Order};
 use crate::backup::history::History;
 use crate::etcd::Revision;
@@ -29,7 +30,7 @@ pub struct Facts {
     /// The data directory.
     pub data: Data,
     /// The newest revision of a member that is rebuilt from its database and what can be read of its log.
-    pub rebuilt: Looked<Revision>,
+    pub rebuilt: OnDemand<Revision>,
     /// What a recovery has begun or done to this volume.
     pub memory: Option<Memory>,
     /// Whether the volume remembers that its member was told to wait.
@@ -41,7 +42,7 @@ pub struct Facts {
     /// The store.
     pub store: Store,
     /// Whether the store, where it reaches further than the data, has the same history.
-    pub continued: Looked<History>,
+    pub continued: OnDemand<History>,
     /// What the cluster says of this member.
     pub cluster: Cluster,
     /// Whether the other members ever ran.
@@ -92,34 +93,21 @@ pub enum Data {
         /// The newest revision in the database.
         database: Revision,
         /// The newest one with the write-ahead log.
-        log: Looked<Revision>,
+        log: OnDemand<Revision>,
         /// The check of every page and the whole log.
-        deep: Looked<()>,
+        deep: OnDemand<()>,
     },
 }
 
 /// The answer to a question that costs something.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Looked<T> {
+pub enum OnDemand<T> {
     /// Not asked.
     NotYet,
     /// The answer.
     Found(T),
     /// The data is broken there.
     Broken(String),
-}
-
-/// Whether a member ever ran, by its Lease.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ran {
-    /// It did.
-    Before,
-    /// Its Lease was read, and nobody ever held it.
-    Never,
-    /// The Lease cannot be read.
-    Unknown(String),
-    /// There is no API server.
-    NotKept,
 }
 
 /// What a member's Lease tells it to do.
@@ -579,9 +567,9 @@ fn rebuilt(facts: &Facts) -> Result<Option<Decision>, Probe> {
         return Ok(None);
     };
     let reaches = match &facts.rebuilt {
-        Looked::NotYet => return Err(Probe::Rebuilt),
-        Looked::Broken(_) => return Ok(None),
-        Looked::Found(reaches) => reaches,
+        OnDemand::NotYet => return Err(Probe::Rebuilt),
+        OnDemand::Broken(_) => return Ok(None),
+        OnDemand::Found(reaches) => reaches,
     };
     Ok(match &facts.store {
         Store::Holds(newest) if newest > reaches => None,
@@ -693,32 +681,32 @@ fn worth(facts: &Facts) -> Result<Worth, Probe> {
             Store::Unknown(why) => return Ok(silent(why)),
             Store::Holds(newest) if database >= *newest => {}
             Store::Holds(newest) => match log {
-                Looked::NotYet => return Err(Probe::Log),
-                Looked::Broken(why) => return Ok(Worth::Broken(why.clone())),
-                Looked::Found(reached) if reached < newest => match &facts.continued {
-                    Looked::NotYet => return Err(Probe::History),
-                    Looked::Broken(why) => return Ok(silent(why)),
-                    Looked::Found(History::Same) => {
+                OnDemand::NotYet => return Err(Probe::Log),
+                OnDemand::Broken(why) => return Ok(Worth::Broken(why.clone())),
+                OnDemand::Found(reached) if reached < newest => match &facts.continued {
+                    OnDemand::NotYet => return Err(Probe::History),
+                    OnDemand::Broken(why) => return Ok(silent(why)),
+                    OnDemand::Found(History::Same) => {
                         let why = format!("it reaches revision {reached}, the store {newest}");
                         return Ok(Worth::Behind(why));
                     }
-                    Looked::Found(History::Unknown) => {
+                    OnDemand::Found(History::Unknown) => {
                         let (reached, newest) = (*reached, *newest);
                         return Ok(Worth::Unknown(Refusal::Unproven { reached, newest }));
                     }
                     // What the store has is somebody else's.
-                    Looked::Found(History::Other) => {}
+                    OnDemand::Found(History::Other) => {}
                 },
-                Looked::Found(_) => {}
+                OnDemand::Found(_) => {}
             },
         }
     }
     // etcd-backup-restore lets a member of several with a store pass without it.
     let wanted = facts.mode == Mode::Full && (!facts.several || facts.store == Store::None);
     match deep {
-        Looked::NotYet if wanted => Err(Probe::Deep),
-        Looked::NotYet | Looked::Found(()) => Ok(Worth::Good),
-        Looked::Broken(why) => Ok(Worth::Broken(why.clone())),
+        OnDemand::NotYet if wanted => Err(Probe::Deep),
+        OnDemand::NotYet | OnDemand::Found(()) => Ok(Worth::Good),
+        OnDemand::Broken(why) => Ok(Worth::Broken(why.clone())),
     }
 }
 

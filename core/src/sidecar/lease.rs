@@ -4,7 +4,6 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::initialize::Ran;
 use crate::etcd::Revision;
 use crate::etcd::member::MemberId;
 
@@ -128,6 +127,19 @@ pub fn delta(held: &Held, newest: Option<Revision>, now: Timestamp) -> Value {
 /// Kubernetes' `MicroTime`.
 fn micro_time(time: Timestamp) -> String {
     time.strftime("%Y-%m-%dT%H:%M:%S%.6fZ").to_string()
+}
+
+/// Whether a member ever ran, by its Lease.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Ran {
+    /// It did.
+    Before,
+    /// Its Lease was read, and nobody ever held it.
+    Never,
+    /// The Lease cannot be read.
+    Unknown(String),
+    /// There is no API server.
+    NotKept,
 }
 
 #[cfg(test)]

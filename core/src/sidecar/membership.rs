@@ -22,7 +22,7 @@ pub struct Listed {
 
 /// What is known of the other members.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Seen {
+pub enum PeerState {
     /// None of them answers.
     Silent,
     /// They agree on this list.
@@ -54,16 +54,16 @@ impl Listed {
 ///
 /// A founder that comes late is listed under its name before it ever ran.
 pub fn standing(
-    seen: &Seen,
+    seen: &PeerState,
     name: &MemberName,
     peer_urls: &[String],
     answers: bool,
     data: Option<MemberId>,
 ) -> Cluster {
     match seen {
-        Seen::List(_) if answers => Cluster::Taken,
-        Seen::Silent => Cluster::Silent,
-        Seen::List(members) => match members.iter().find(|it| it.is(name, peer_urls)) {
+        PeerState::List(_) if answers => Cluster::Taken,
+        PeerState::Silent => Cluster::Silent,
+        PeerState::List(members) => match members.iter().find(|it| it.is(name, peer_urls)) {
             None => Cluster::NotListed,
             Some(member) if data.is_some_and(|it| it != member.id) => Cluster::OtherData,
             Some(member) if member.learner && !member.is_at(peer_urls) => Cluster::Elsewhere,
@@ -95,7 +95,7 @@ mod tests {
         let own = ["http://c:2380".to_owned()];
         let of = |members: &[Listed]| {
             standing(
-                &Seen::List(members.to_vec()),
+                &PeerState::List(members.to_vec()),
                 &"c".into(),
                 &own,
                 false,
@@ -116,7 +116,7 @@ mod tests {
             of(&[a.clone(), listed("", "http://c:2380", false)]),
             Cluster::Added
         );
-        let all = Seen::List(vec![a.clone()]);
+        let all = PeerState::List(vec![a.clone()]);
         let as_a = |answers, data| standing(&all, &"a".into(), &own, answers, data);
         assert_eq!(as_a(true, None), Cluster::Taken);
         assert_eq!(as_a(false, Some(MemberId(1))), Cluster::Listed);

@@ -2,13 +2,15 @@
 //! events come, so that memory holds one message of the watch and no more; the files have no name
 //! and go with the process.
 
+pub(super) mod history;
 mod leases;
 mod spool;
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
-use druid_core::backup::history::{Fingerprint, History, LastRevision};
+use druid_core::backup::history::{Fingerprint, History};
 use druid_core::backup::snapshotter::{Spool as Spooled, WatchEnd};
 use druid_core::etcd::Revision;
 use jiff::Timestamp;
@@ -16,9 +18,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 use super::codec::Packing;
-use super::history::of_etcd;
-use super::snapshots::Etcd;
 use crate::etcd::{Client, Event as Change, Kind, Watch};
+use history::{fingerprint, of_etcd};
 use leases::Leases;
 pub(crate) use spool::SealedFile;
 use spool::{Spool, SpoolError};
@@ -366,15 +367,6 @@ impl Work {
     }
 }
 
-/// What happened at the last revision of these.
-pub(super) fn fingerprint(events: &[Change]) -> Option<Fingerprint> {
-    let (mut last, leases) = (LastRevision::default(), Leases::default());
-    for event in events {
-        last.push(&spool::event(event, Timestamp::UNIX_EPOCH, &leases).ok()?);
-    }
-    last.fingerprint()
-}
-
 /// Why events were not added.
 enum Broken {
     Gap { after: Revision, found: Revision },
@@ -417,3 +409,6 @@ impl Bench {
         Ok(next)
     }
 }
+
+/// Gives the client of the member beside us. Asked for each time, as certificates are renewed.
+pub(crate) type Etcd = Arc<dyn Fn() -> Client + Send + Sync>;

@@ -7,7 +7,6 @@ pub(crate) mod collect;
 #[cfg(feature = "full")]
 pub(crate) mod commands;
 pub(crate) mod full;
-mod history;
 pub(crate) mod restore;
 pub(crate) mod schedule;
 #[cfg(feature = "full")]

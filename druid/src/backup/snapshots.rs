@@ -19,15 +19,12 @@ use jiff::Timestamp;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
+use super::capture::Etcd;
 use super::codec::Packing;
 use super::collect::Round;
 use super::schedule::CronSchedule;
 use crate::backup::store::{Listed, Store, StoreError};
-use crate::etcd::Client;
 use driver::Driver;
-
-/// Gives the client of the member beside us. Asked for each time, as certificates are renewed.
-pub(crate) type Etcd = Arc<dyn Fn() -> Client + Send + Sync>;
 
 /// How to take snapshots, and of what.
 #[derive(Clone, Debug)]

@@ -23,9 +23,10 @@ use jiff::SignedDuration;
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 
+use super::capture::Etcd;
 use super::codec::{Limit, Packing, unpack};
 use super::schedule::CronSchedule;
-use super::snapshots::{Etcd, Handle, Leadership, Options, start};
+use super::snapshots::{Handle, Leadership, Options, start};
 use crate::backup::store::Store;
 use crate::backup::store::local::Local;
 use crate::etcd::tests::common::{Cluster, Release};

@@ -35,7 +35,7 @@ pub(super) type Object = DeserializeGuard<Etcd>;
 
 /// Etcds that were looked for.
 #[derive(Debug, Default)]
-pub(super) struct Sighted {
+pub(super) struct FoundEtcds {
     /// Those that are there.
     pub(super) found: Vec<Found>,
     /// Why some are not.
@@ -78,13 +78,13 @@ impl Cluster {
     }
 
     /// Those that are there, and why others are not.
-    pub(super) async fn found(&self, targets: &Targets) -> Result<Sighted, KubectlError> {
+    pub(super) async fn found(&self, targets: &Targets) -> Result<FoundEtcds, KubectlError> {
         let scope = match targets {
             Targets::Named(keys) => {
                 let each = keys
                     .iter()
                     .map(async |key| self.at(&key.0).etcd(&key.1).await);
-                let mut seen = Sighted::default();
+                let mut seen = FoundEtcds::default();
                 let all: Vec<_> = stream::iter(each).buffered(AT_ONCE).collect().await;
                 for one in all {
                     match one {
@@ -102,7 +102,7 @@ impl Cluster {
             ..ListParams::default()
         };
         let all = self.listed("list Etcds", &api, params).await?;
-        Ok(Sighted {
+        Ok(FoundEtcds {
             found: all.into_iter().map(Found::of).collect(),
             failed: Vec::new(),
         })

@@ -73,10 +73,12 @@ async fn one(
 ) -> Result<Decided, KubectlError> {
     let cluster = cluster.at(namespace);
     let etcd = cluster.readable(name).await?;
-    let decided = wish.decide(&etcd).map_err(|why| KubectlError::NoSense {
-        name: format!("{namespace}/{name}"),
-        why,
-    })?;
+    let decided = wish
+        .decide(&etcd)
+        .map_err(|why| KubectlError::InvalidChange {
+            name: format!("{namespace}/{name}"),
+            why,
+        })?;
     if let Decided::Write { patch, .. } = &decided {
         let answered = cluster.patch(name, patch).await?.etcd;
         if !answered.is_ok_and(|it| wish.is_kept(&it)) {

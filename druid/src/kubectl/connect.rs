@@ -8,7 +8,6 @@ use druid_core::kubectl::Name;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
 
-use super::args::One;
 use super::error::KubectlError;
 
 /// For one answer.
@@ -55,8 +54,8 @@ impl Cluster {
     }
 
     /// The same where an Etcd is, and the name of that.
-    pub(super) fn of_one(&self, etcd: &One) -> (Self, String) {
-        let Name { namespace, name } = &etcd.name;
+    pub(super) fn of_one(&self, etcd: &Name) -> (Self, String) {
+        let Name { namespace, name } = etcd;
         let namespace = namespace.as_ref().unwrap_or(&self.namespace);
         (self.at(namespace), name.clone())
     }

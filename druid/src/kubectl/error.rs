@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use druid_core::kubectl::{NoSense, NotChosen, Unanswered};
+use druid_core::kubectl::{InvalidChange, NotChosen, Unanswered};
 use kube::config::{InClusterError, KubeconfigError};
 use thiserror::Error;
 
@@ -175,11 +175,11 @@ pub(super) enum KubectlError {
     Members(#[from] MembersError),
     /// What is wanted makes no sense.
     #[error("Etcd {name}: {why}")]
-    NoSense {
+    InvalidChange {
         /// The Etcd.
         name: String,
         /// Why not.
-        why: NoSense,
+        why: InvalidChange,
     },
     /// It is not said which Etcds are meant.
     #[error(transparent)]
@@ -248,7 +248,7 @@ impl KubectlError {
             | Self::Unreadable { .. }
             | Self::Dropped(_)
             | Self::Members(_)
-            | Self::NoSense { .. }
+            | Self::InvalidChange { .. }
             | Self::NotChosen(_)
             | Self::Unanswered(_)
             | Self::Declined

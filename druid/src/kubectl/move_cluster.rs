@@ -31,7 +31,7 @@ pub(super) async fn run(
     cluster: &Cluster,
     args: &MoveArgs,
 ) -> Result<(), KubectlError> {
-    let (cluster, name) = cluster.of_one(&args.source);
+    let (cluster, name) = cluster.of_one(&args.source.name);
     let from = Side { cluster, name };
     let mut there = connection.clone();
     there.context = args.to_context.clone().or(there.context);

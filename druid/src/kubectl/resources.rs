@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use druid_core::kubectl::{Belongings, Key, Resource, belongings, raw};
+use druid_core::kubectl::{Key, OwnedObjects, Resource, belongings, raw};
 use druid_core::lines::Lines;
 use futures_util::{StreamExt as _, stream};
 
@@ -57,7 +57,7 @@ async fn listed(cluster: &Cluster, args: &ListResourcesArgs, keys: &[Key], forma
         (at, of, found)
     });
     let answers: Vec<_> = stream::iter(asked).buffered(AT_ONCE).collect().await;
-    let mut all: Vec<_> = keys.iter().map(Belongings::new).collect();
+    let mut all: Vec<_> = keys.iter().map(OwnedObjects::new).collect();
     for (at, of, found) in answers {
         let Some(one) = all.get_mut(at) else { continue };
         match found {

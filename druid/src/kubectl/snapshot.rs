@@ -8,7 +8,7 @@ use super::error::KubectlError;
 use super::task;
 
 pub(super) async fn run(cluster: &Cluster, args: &SnapshotArgs) -> Result<(), KubectlError> {
-    let (cluster, name) = cluster.of_one(&args.etcd);
+    let (cluster, name) = cluster.of_one(&args.etcd.name);
     // Without it, a task would be made that is rejected at once.
     let etcd = cluster.etcd(&name).await?;
     let kind = match (args.full, args.is_final, args.compacted) {

@@ -116,12 +116,12 @@ pub(crate) trait CachedObject: Clone + Send + Sync + 'static {
 #[derive(Clone, Debug)]
 pub(crate) struct Store<F> {
     /// Of each watch.
-    heard: Vec<Heard<F>>,
+    heard: Vec<Objects<F>>,
     /// How many watches have listed their objects.
     synced: Arc<AtomicUsize>,
 }
 
-type Heard<F> = Arc<RwLock<HashMap<ObjectKey, F>>>;
+type Objects<F> = Arc<RwLock<HashMap<ObjectKey, F>>>;
 
 impl<F: CachedObject> Store<F> {
     /// Something of every object; nothing until all are listed.
@@ -161,7 +161,7 @@ where
 {
     let synced = Arc::default();
     let listened = watches.into_iter().map(|events| {
-        let objects = Heard::default();
+        let objects = Objects::default();
         let listener = Listener {
             objects: Arc::clone(&objects),
             listed: HashMap::new(),
@@ -178,7 +178,7 @@ where
 }
 
 struct Listener<F> {
-    objects: Heard<F>,
+    objects: Objects<F>,
     /// What a listing under way has brought so far.
     listed: HashMap<ObjectKey, F>,
     /// Counted up at the end of the first listing.

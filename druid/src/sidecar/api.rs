@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use druid_core::sidecar::caller::{Caller, allowed};
 use druid_core::sidecar::initialize::Mode;
-use druid_core::sidecar::membership::Seen;
+use druid_core::sidecar::membership::PeerState;
 use druid_core::sidecar::metrics::Gauge;
 use http::header::RETRY_AFTER;
 use http::{HeaderValue, Request, StatusCode};
@@ -233,7 +233,7 @@ impl Api {
             let recent = self.members.recent(&self.clients.service()).await;
             recent.ok_or(RenderError::NoList)?
         } else {
-            Seen::Silent
+            PeerState::Silent
         };
         let rendered = ours.file.render(&ours.name, &seen);
         Ok(rendered.map_err(|error| self.source.error(error))?)

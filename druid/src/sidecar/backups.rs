@@ -17,8 +17,8 @@ use tokio::runtime::Handle;
 
 use super::parts::{self, Later, Target};
 use crate::backup::restore::data_dir::{self, Options, Restored};
-use crate::backup::restore::database::{Progress, Source};
 use crate::backup::restore::read::{self, ReadError};
+use crate::backup::restore::source::{Progress, Source};
 use crate::backup::store::StoreError;
 use crate::backup::store::location::Location;
 use crate::clock;

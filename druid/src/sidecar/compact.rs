@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::backup::commands::output::{self, Format, Shown};
 use crate::backup::restore::compact::{CompactError, Compacted, compact};
-use crate::backup::restore::database::{Progress, Source};
+use crate::backup::restore::source::{Progress, Source};
 use crate::backup::store::StoreError;
 use crate::backup::store::at::{StoreAt, StoreAtError};
 use crate::clock;

@@ -7,7 +7,7 @@ use druid_core::backup::history::Fingerprint;
 use druid_core::etcd::Revision;
 use druid_core::etcd::member::MemberId;
 use druid_core::etcd::member_files::MemberFiles;
-use druid_core::sidecar::initialize::{Data, Looked, Probe, Volume};
+use druid_core::sidecar::initialize::{Data, OnDemand, Probe, Volume};
 use druid_core::sidecar::recovery::{Holding, Memory};
 
 use super::parts::{self, Later};
@@ -58,7 +58,7 @@ impl parts::DataDir for OnDisk {
         Box::pin(blocking(move || dir.move_aside(now)))
     }
 
-    fn rebuilt(&self) -> Later<'_, Result<Looked<Revision>, String>> {
+    fn rebuilt(&self) -> Later<'_, Result<OnDemand<Revision>, String>> {
         let dir = self.dir.clone();
         Box::pin(blocking(move || dir.rebuilt()))
     }
@@ -142,14 +142,14 @@ fn holding(dir: &DataDir) -> Result<Holding, DataDirError> {
             deep,
             database,
         } => match deep {
-            Looked::Broken(why) => return Ok(Holding::Broken { why }),
-            Looked::Found(()) | Looked::NotYet => (database, log),
+            OnDemand::Broken(why) => return Ok(Holding::Broken { why }),
+            OnDemand::Found(()) | OnDemand::NotYet => (database, log),
         },
     };
     let newest = match log {
-        Looked::Found(newest) => newest,
-        Looked::NotYet => database,
-        Looked::Broken(why) => return Ok(Holding::Broken { why }),
+        OnDemand::Found(newest) => newest,
+        OnDemand::NotYet => database,
+        OnDemand::Broken(why) => return Ok(Holding::Broken { why }),
     };
     match dir.standing() {
         Ok(Some(standing)) => Ok(Holding::data(&standing, newest.get(), dir.recovered()?)),

@@ -14,10 +14,10 @@ use druid_core::etcd::member_files::MemberFiles;
 use druid_core::sidecar::handshake::Status;
 use druid_core::sidecar::history::{self, Others, others};
 use druid_core::sidecar::initialize::{
-    Action, Cluster, Data, Decision, Facts, LeaseInstruction, Looked, Mode, Probe, Refusal, Store,
-    Wait, decide,
+    Action, Cluster, Data, Decision, Facts, LeaseInstruction, Mode, OnDemand, Probe, Refusal,
+    Store, Wait, decide,
 };
-use druid_core::sidecar::membership::{Listed, Seen, standing};
+use druid_core::sidecar::membership::{Listed, PeerState, standing};
 use druid_core::sidecar::metrics::{Restore, Work};
 use thiserror::Error;
 use tokio::sync::watch;
@@ -254,13 +254,13 @@ impl Parts {
         Ok(Facts {
             volume,
             data: self.data.inspect(&[]).await.map_err(InitError::Data)?,
-            rebuilt: Looked::NotYet,
+            rebuilt: OnDemand::NotYet,
             memory: self.data.recovered().await.map_err(InitError::Data)?,
             held: self.data.held().await.map_err(InitError::Data)?,
             ran,
             told,
             store: self.backups.as_ref().map_or(Store::None, |_| Store::NotYet),
-            continued: Looked::NotYet,
+            continued: OnDemand::NotYet,
             cluster: Cluster::NotYet,
             others: Others::NotYet,
             several: ours.file.several(),
@@ -279,7 +279,7 @@ impl Parts {
     }
 
     /// Whether the store has the history of the data. Before the first write all have the same.
-    async fn continued(&self, data: &Data) -> Result<Looked<History>, InitError> {
+    async fn continued(&self, data: &Data) -> Result<OnDemand<History>, InitError> {
         let written = |it: &Data| {
             !matches!(
                 it,
@@ -300,7 +300,7 @@ impl Parts {
                 "the store has newer backups, which are of another history: they are not restored"
             );
         }
-        Ok(found.map_or_else(Looked::Broken, Looked::Found))
+        Ok(found.map_or_else(OnDemand::Broken, OnDemand::Found))
     }
 
     async fn cluster(
@@ -323,8 +323,8 @@ impl Parts {
     }
 
     /// Whether a member with the name of this one answers, which does not run.
-    async fn taken(&self, seen: &Seen, name: &MemberName) -> bool {
-        let Seen::List(members) = seen else {
+    async fn taken(&self, seen: &PeerState, name: &MemberName) -> bool {
+        let PeerState::List(members) = seen else {
             return false;
         };
         let own = members.iter().filter(|it| it.name == *name);

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use druid_core::etcd::Revision;
 use druid_core::etcd::member::{MemberId, MemberName};
-use druid_core::sidecar::initialize::{LeaseInstruction, Ran};
-use druid_core::sidecar::lease::{self, Heartbeat, Held};
+use druid_core::sidecar::initialize::LeaseInstruction;
+use druid_core::sidecar::lease::{self, Heartbeat, Held, Ran};
 use druid_core::sidecar::recovery::{Instruction, Report};
 use jiff::Timestamp;
 use tokio::sync::watch;

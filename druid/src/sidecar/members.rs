@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use druid_core::sidecar::membership::{Listed, Seen};
+use druid_core::sidecar::membership::{Listed, PeerState};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
@@ -55,14 +55,14 @@ pub(crate) enum Patience {
 /// Asks, and remembers for a moment.
 #[derive(Debug, Default)]
 pub(crate) struct Members {
-    last: Mutex<Option<(Instant, Seen)>>,
+    last: Mutex<Option<(Instant, PeerState)>>,
     /// Whether this member is to be part of a cluster that runs, so that there is a list.
     listed: AtomicBool,
 }
 
 impl Members {
     /// Asks now. With patience, several times over half a minute where it cannot be told.
-    pub(crate) async fn ask(&self, clients: &[Client], patience: Patience) -> Seen {
+    pub(crate) async fn ask(&self, clients: &[Client], patience: Patience) -> PeerState {
         let seen = ask(clients, patience).await;
         *self.last.lock().unwrap_or_else(PoisonError::into_inner) =
             Some((Instant::now(), seen.clone()));
@@ -70,7 +70,7 @@ impl Members {
     }
 
     /// What was seen a moment ago, or asks. `None`: there is a list, and nobody gives it.
-    pub(crate) async fn recent(&self, clients: &[Client]) -> Option<Seen> {
+    pub(crate) async fn recent(&self, clients: &[Client]) -> Option<PeerState> {
         let last = self
             .last
             .lock()
@@ -88,7 +88,7 @@ impl Members {
                 self.ask(clients, patience).await
             }
         };
-        (seen != Seen::Silent || !listed).then_some(seen)
+        (seen != PeerState::Silent || !listed).then_some(seen)
     }
 
     /// Says whether this member joins a cluster that runs. Without its list, its configuration would
@@ -103,7 +103,7 @@ impl Members {
     }
 }
 
-async fn ask(clients: &[Client], patience: Patience) -> Seen {
+async fn ask(clients: &[Client], patience: Patience) -> PeerState {
     let mut pauses = match patience {
         Patience::Much => PAUSES.iter(),
         Patience::Little => [].iter(),
@@ -116,7 +116,7 @@ async fn ask(clients: &[Client], patience: Patience) -> Seen {
         let mut mute = false;
         for voice in voices {
             match voice {
-                Voice::List(list) => return Seen::List(list),
+                Voice::List(list) => return PeerState::List(list),
                 Voice::Nobody => {}
                 Voice::Mute => mute = true,
                 Voice::Unclear(why) => unclear = Some(why),
@@ -129,13 +129,13 @@ async fn ask(clients: &[Client], patience: Patience) -> Seen {
                         why,
                         "the cluster's members cannot be listed: taken for absent"
                     );
-                    return Seen::Silent;
+                    return PeerState::Silent;
                 };
                 tracing::warn!(why, ?pause, "the cluster's members cannot be listed");
                 tokio::time::sleep(*pause).await;
             }
             None if mute && !mute_once => mute_once = true,
-            None => return Seen::Silent,
+            None => return PeerState::Silent,
         }
     }
 }

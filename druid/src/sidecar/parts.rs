@@ -10,7 +10,7 @@ use druid_core::backup::history::{Fingerprint, History};
 use druid_core::etcd::Revision;
 use druid_core::etcd::member::{MemberId, MemberName};
 use druid_core::etcd::member_files::MemberFiles;
-use druid_core::sidecar::initialize::{Data, Looked, Probe, Store, Volume};
+use druid_core::sidecar::initialize::{Data, OnDemand, Probe, Store, Volume};
 use druid_core::sidecar::recovery::{Holding, Memory};
 use serde_json::Value;
 use thiserror::Error;
@@ -31,7 +31,7 @@ pub(crate) trait DataDir: fmt::Debug + Send + Sync {
     /// Moves it aside, if there is one. Returns where it is then.
     fn move_aside(&self) -> Later<'_, Result<Option<PathBuf>, String>>;
     /// How far its member gets if it is rebuilt.
-    fn rebuilt(&self) -> Later<'_, Result<Looked<Revision>, String>>;
+    fn rebuilt(&self) -> Later<'_, Result<OnDemand<Revision>, String>>;
     /// Gives its database a new log. Returns where the old directory is then.
     fn rebuild(&self) -> Later<'_, Result<Option<PathBuf>, String>>;
     /// Whether it was ever part of a cluster. An etcd may run on it.

@@ -13,8 +13,9 @@ use tokio::sync::Semaphore;
 
 use super::backups::make;
 use super::parts::NoSnapshot;
-use crate::backup::restore::database::{self, RestoreError, Source};
+use crate::backup::restore::database::{self, RestoreError};
 use crate::backup::restore::read;
+use crate::backup::restore::source::Source;
 use crate::backup::store::location::Location;
 
 /// Of one store.

@@ -14,8 +14,8 @@ use testbed::relay::Mode;
 use super::RunLog;
 use super::may::may;
 use super::plan::{Fault, Plan, Turn};
-use super::seen::{Member, Seen};
-use super::stage::{ETCD, Stage, VOLUMES};
+use super::seen::{ETCD, Member, Seen};
+use super::stage::{Stage, VOLUMES};
 use super::verdict::FaultSeen;
 use xtask::command::output;
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use druid_core::rehearse::demo::{Account, Ask, Said};
 use jiff::Timestamp;
 
-use super::stage::{ETCD, NAMESPACE};
+use super::seen::{ETCD, NAMESPACE};
 
 /// How long it may take to begin.
 const BEGINS: Duration = Duration::from_mins(1);

@@ -9,8 +9,8 @@ use testbed::image::RELEASES;
 
 use super::RunLog;
 use super::plan::{Plan, Roll, Task, Turn};
-use super::seen::{Seen, is_over, text};
-use super::stage::{ETCD, NAMESPACE, Stage};
+use super::seen::{ETCD, NAMESPACE, Seen, is_over, text};
+use super::stage::Stage;
 
 /// A task is kept longer than anybody looks at it.
 const KEPT: u32 = 24 * 3600;

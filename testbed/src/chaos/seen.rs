@@ -7,7 +7,6 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::may::Health;
-use super::stage::{ETCD, NAMESPACE};
 use super::verdict::TaskSeen;
 
 /// How long a member may take to say how it is.
@@ -211,6 +210,12 @@ fn ask(ip: IpAddr) -> Option<Answer> {
         applied: *all.get("etcd_server_proposals_applied_total")?,
     })
 }
+
+/// The namespace of all of it.
+pub(super) const NAMESPACE: &str = "chaos";
+
+/// The Etcd.
+pub(super) const ETCD: &str = "main";
 
 #[cfg(test)]
 mod tests {

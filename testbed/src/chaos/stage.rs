@@ -13,15 +13,11 @@ use testbed::cluster::Node;
 use testbed::deploy::{self, Build};
 use testbed::{debian, image};
 
-use super::seen::Seen;
+use super::seen::{ETCD, NAMESPACE, Seen};
 use super::store::{BUCKET, Store};
 use crate::demo::now;
 use xtask::command::{Profile, build_druid, output};
 
-/// The namespace of all of it.
-pub(super) const NAMESPACE: &str = "chaos";
-/// The Etcd.
-pub(super) const ETCD: &str = "main";
 /// Its members in the beginning.
 pub(super) const MEMBERS: u32 = 3;
 /// Where volumes are, on the node.

@@ -6,8 +6,8 @@ use std::path::Path;
 use druid_core::api::{Etcd, EtcdCopyBackupsTask};
 use druid_core::operator::images::ImageVector;
 use druid_core::operator::render::{
-    self, CopySpec, Difference, Facts, HostPaths, Problems, Provider, Release, Settings, Spec,
-    deviations,
+    self, CopySpec, Difference, HostPaths, Problems, Provider, Release, RenderInputs, Settings,
+    Spec, deviations,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -187,7 +187,7 @@ fn of_etcd(case: &mut Case, etcd: Value, release: Release) -> Result<(), Goldens
     }
     let images = images(&case.name, release)?;
     let store = spec.pods.as_ref().ok().and_then(|it| it.store.as_ref());
-    let facts = Facts {
+    let facts = RenderInputs {
         release,
         images: &images,
         live_images: &images,
@@ -212,7 +212,7 @@ fn is_by_identity(store: &render::Store) -> bool {
 }
 
 /// Everything of an Etcd but its Jobs, by kind and name.
-pub fn rendered(spec: &Spec, facts: &Facts<'_>) -> Objects {
+pub fn rendered(spec: &Spec, facts: &RenderInputs<'_>) -> Objects {
     let mut objects = Objects::new();
     let rendered = render::objects(spec, facts);
     if let Some(runtime) = rendered.runtime {

@@ -12,7 +12,7 @@ pub struct Decoder {
     limit: usize,
     sequence: Sequence,
     digest: Sha256,
-    place: Place,
+    place: DecoderState,
     /// What came and is not read. The last [`DIGEST`] bytes may be the digest.
     pub(super) buffer: Vec<u8>,
     /// How much of the buffer is read.
@@ -26,7 +26,7 @@ pub struct Decoder {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum DecoderState {
     BeforeArray,
     FirstElement,
     Element,
@@ -51,7 +51,7 @@ impl Decoder {
             limit,
             sequence: Sequence::default(),
             digest: Sha256::new(),
-            place: Place::BeforeArray,
+            place: DecoderState::BeforeArray,
             buffer: Vec::new(),
             read: 0,
             dropped: 0,
@@ -84,7 +84,7 @@ impl Decoder {
             })),
             Ok(None) => Ok(None),
             Err(damage) => {
-                self.place = Place::GivenUp;
+                self.place = DecoderState::GivenUp;
                 Err(damage)
             }
         }
@@ -93,19 +93,19 @@ impl Decoder {
     /// Ends it. All events have to have been taken.
     pub fn finish(mut self) -> Result<Summary, DeltaDamage> {
         // What is left may be white space after the array, or the error that was not seen yet.
-        if self.next_event()?.is_some() || self.place == Place::GivenUp {
+        if self.next_event()?.is_some() || self.place == DecoderState::GivenUp {
             return Err(DeltaDamage::GivenUp);
         }
         let trailer = self.buffer.get(self.read..).unwrap_or_default();
         let bytes = self.dropped + self.buffer.len() as u64;
         match self.place {
-            Place::AfterArray if trailer.len() == DIGEST => {}
-            Place::AfterArray
-            | Place::BeforeArray
-            | Place::FirstElement
-            | Place::Element
-            | Place::AfterElement
-            | Place::GivenUp => return Err(DeltaDamage::Short { bytes }),
+            DecoderState::AfterArray if trailer.len() == DIGEST => {}
+            DecoderState::AfterArray
+            | DecoderState::BeforeArray
+            | DecoderState::FirstElement
+            | DecoderState::Element
+            | DecoderState::AfterElement
+            | DecoderState::GivenUp => return Err(DeltaDamage::Short { bytes }),
         }
         if self.digest.finalize().as_slice() != trailer {
             return Err(DeltaDamage::Digest);
@@ -121,7 +121,7 @@ impl Decoder {
         let meant = meant.map_err(|why| self.bad_event(why))?;
         self.sequence.admit(meant.revision)?;
         self.consume(end);
-        self.place = Place::AfterElement;
+        self.place = DecoderState::AfterElement;
         Ok(Some(meant))
     }
 
@@ -137,15 +137,21 @@ impl Decoder {
                 return Ok(Found::NotYet);
             };
             self.place = match (self.place, next) {
-                (Place::GivenUp, _) => return Err(DeltaDamage::GivenUp),
-                (Place::BeforeArray, b'[') => Place::FirstElement,
-                (Place::FirstElement | Place::AfterElement, b']') => Place::AfterArray,
-                (Place::AfterElement, b',') => Place::Element,
-                (Place::FirstElement | Place::Element, b'{') => return self.whole_element(),
-                (Place::BeforeArray, _) => return Err(self.syntax("`[`")),
-                (Place::FirstElement | Place::Element, _) => return Err(self.syntax("`{`")),
-                (Place::AfterElement, _) => return Err(self.syntax("`,` or `]`")),
-                (Place::AfterArray, _) => return Err(self.syntax("digest")),
+                (DecoderState::GivenUp, _) => return Err(DeltaDamage::GivenUp),
+                (DecoderState::BeforeArray, b'[') => DecoderState::FirstElement,
+                (DecoderState::FirstElement | DecoderState::AfterElement, b']') => {
+                    DecoderState::AfterArray
+                }
+                (DecoderState::AfterElement, b',') => DecoderState::Element,
+                (DecoderState::FirstElement | DecoderState::Element, b'{') => {
+                    return self.whole_element();
+                }
+                (DecoderState::BeforeArray, _) => return Err(self.syntax("`[`")),
+                (DecoderState::FirstElement | DecoderState::Element, _) => {
+                    return Err(self.syntax("`{`"));
+                }
+                (DecoderState::AfterElement, _) => return Err(self.syntax("`,` or `]`")),
+                (DecoderState::AfterArray, _) => return Err(self.syntax("digest")),
             };
             self.consume(self.read + 1);
         }

@@ -6,7 +6,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::super::listing::Object;
 use super::backoff::{Moment, Op, later};
-use super::machine::{Role, Shared, Waiting, created};
+use super::shared::{Role, Shared, Waiting, created};
 use super::view::StoreView;
 use super::{
     Action, Answer, Denial, Event, FullSnapshotReason, Lease, Schedule, Sealed, Spool, Wanted,

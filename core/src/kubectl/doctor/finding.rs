@@ -4,7 +4,6 @@ use jiff::{SignedDuration, Timestamp};
 use serde::Serialize;
 use thiserror::Error;
 
-use super::orders::{By, comes};
 use crate::api::conditions::Kind;
 use crate::api::{Condition, Time};
 use crate::etcd::member::MemberName;
@@ -497,6 +496,42 @@ impl Finding {
             | Self::NoStore
             | Self::StoreCredentialsWide
             | Self::NoTls { .. } => Severity::Note,
+        }
+    }
+}
+
+/// The task that a member was told by.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum By {
+    /// It is under way.
+    UnderWay(String),
+    /// It is over, and has left this.
+    Over(String),
+    /// It is gone.
+    Gone,
+}
+
+impl By {
+    /// In words.
+    pub(super) fn words(&self) -> String {
+        match self {
+            Self::UnderWay(task) => format!("by EtcdOpsTask {task}, which is under way"),
+            Self::Over(task) => format!("by EtcdOpsTask {task}, which is over"),
+            Self::Gone => "by an EtcdOpsTask that is gone".to_owned(),
+        }
+    }
+}
+
+/// What comes of it if nobody does anything.
+pub(super) fn comes(order: Order, by: &By) -> &'static str {
+    match (by, order) {
+        (By::UnderWay(_), _) => "the recovery goes on by itself",
+        (By::Over(_) | By::Gone, Order::Hold) => "its etcd does not start until that is taken away",
+        (By::Over(_) | By::Gone, Order::Join) => {
+            "it joins the cluster as a learner when its pod comes up with a volume that has not done so"
+        }
+        (By::Over(_) | By::Gone, Order::Alone | Order::Restore) => {
+            "on a new volume it would begin a cluster of its own"
         }
     }
 }

@@ -1,22 +1,11 @@
 //! What members are told by recoveries, and whether anybody will ever tell them otherwise.
 
-use super::finding::{Finding, How};
+use super::finding::{By, Finding, How};
 use super::{DoctorInputs, Gap};
 use crate::api::EtcdOpsTask;
 use crate::operator::ops_task::State;
 use crate::operator::status::Lookup;
-use crate::sidecar::recovery::{Instruction, Order};
-
-/// The task that a member was told by.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum By {
-    /// It is under way.
-    UnderWay(String),
-    /// It is over, and has left this.
-    Over(String),
-    /// It is gone.
-    Gone,
-}
+use crate::sidecar::recovery::Instruction;
 
 /// What the Leases of members say, in their order, and what could not be found out.
 pub(super) fn orders(observed: &DoctorInputs) -> (Vec<(Finding, How)>, Vec<Gap>) {
@@ -72,29 +61,4 @@ fn by(observed: &DoctorInputs, told: &Instruction) -> Result<By, String> {
         Some(State::Succeeded | State::Failed | State::Rejected) => By::Over(name),
         Some(State::Pending | State::InProgress) | None => By::UnderWay(name),
     })
-}
-
-impl By {
-    /// In words.
-    pub(super) fn words(&self) -> String {
-        match self {
-            Self::UnderWay(task) => format!("by EtcdOpsTask {task}, which is under way"),
-            Self::Over(task) => format!("by EtcdOpsTask {task}, which is over"),
-            Self::Gone => "by an EtcdOpsTask that is gone".to_owned(),
-        }
-    }
-}
-
-/// What comes of it if nobody does anything.
-pub(super) fn comes(order: Order, by: &By) -> &'static str {
-    match (by, order) {
-        (By::UnderWay(_), _) => "the recovery goes on by itself",
-        (By::Over(_) | By::Gone, Order::Hold) => "its etcd does not start until that is taken away",
-        (By::Over(_) | By::Gone, Order::Join) => {
-            "it joins the cluster as a learner when its pod comes up with a volume that has not done so"
-        }
-        (By::Over(_) | By::Gone, Order::Alone | Order::Restore) => {
-            "on a new volume it would begin a cluster of its own"
-        }
-    }
 }

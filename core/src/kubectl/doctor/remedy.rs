@@ -2,8 +2,7 @@
 
 use serde::Serialize;
 
-use super::finding::Finding;
-use super::orders::By;
+use super::finding::{By, Finding};
 use crate::api::names;
 use crate::etcd::cluster::AlarmKind;
 use crate::etcd::member::MemberId;

@@ -4,7 +4,9 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::batch::v1::Job;
 
 use crate::operator::ops_task::Trouble;
-use crate::operator::render::{Facts, HostPaths, Images, Release, Settings, Spec, compaction_job};
+use crate::operator::render::{
+    HostPaths, Images, Release, RenderInputs, Settings, Spec, compaction_job,
+};
 
 /// Renders it, with the sidecar's image that the cluster runs.
 ///
@@ -21,7 +23,7 @@ pub fn job(
         backup_restore: sidecar_image(set).unwrap_or_default(),
         init: String::new(),
     };
-    let facts = Facts {
+    let facts = RenderInputs {
         release: Release::Base,
         images: &images,
         live_images: &images,

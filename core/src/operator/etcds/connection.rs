@@ -95,7 +95,9 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::operator::render::{Facts, HostPaths, Images, Release, Settings, Spec, objects};
+    use crate::operator::render::{
+        HostPaths, Images, Release, RenderInputs, Settings, Spec, objects,
+    };
 
     /// A pod as it is made from an Etcd.
     fn pod(etcd: &serde_json::Value, backup: &serde_json::Value) -> Pod {
@@ -113,7 +115,7 @@ mod tests {
             backup_restore: "b".to_owned(),
             init: "i".to_owned(),
         };
-        let facts = Facts {
+        let facts = RenderInputs {
             release: Release::Base,
             images: &images,
             live_images: &images,

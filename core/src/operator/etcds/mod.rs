@@ -21,12 +21,13 @@ mod target;
 mod template_hash;
 mod upgrade_slots;
 
+pub use super::pods::ready;
 pub use claims::{Growth, awaited, claim_warning, growth, is_bound};
 pub use connection::{ClientTls, Connection, SidecarConnection, connection, sidecar_connection};
 pub use effective_spec::{EffectiveSpec, effective_spec, is_reconcile_requested, note};
 pub use hibernation::registered_members;
 pub use pace::{Pace, Writing};
-pub use processes::{Process, changed_by_hand, endpoint, incarnation, process, ready, stranded};
+pub use processes::{Process, changed_by_hand, endpoint, incarnation, process, stranded};
 pub use releases::{BASE, NEXT, NoImage, OwnImage, Releases, UnknownRelease, release_of};
 pub use revisions::{MemberTemplate, RevisionHistory};
 pub use snapshot::{SNAPSHOT_KEPT, snapshot_task, snapshot_work, task_name};

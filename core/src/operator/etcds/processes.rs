@@ -36,14 +36,6 @@ pub fn incarnation(pod: &Pod) -> u64 {
     first.fold(0, |number, byte| number << 8 | u64::from(*byte)) ^ u64::from(Patched::of(pod).count)
 }
 
-/// Whether a pod takes traffic.
-pub fn ready(pod: &Pod) -> bool {
-    let conditions = pod.status.as_ref().and_then(|it| it.conditions.as_ref());
-    let mut conditions = conditions.into_iter().flatten();
-    pod.metadata.deletion_timestamp.is_none()
-        && conditions.any(|it| it.type_ == "Ready" && it.status == "True")
-}
-
 /// The address of a pod, once it has one.
 pub fn endpoint(pod: &Pod) -> Option<&str> {
     pod.status.as_ref()?.pod_ip.as_deref()
@@ -208,6 +200,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::operator::pods::ready;
 
     fn pod(status: &Value) -> Pod {
         serde_json::from_value(json!({

@@ -2,14 +2,13 @@
 //! thing to do now. A member leaves etcd before its pod goes, so whoever is left always has a quorum. `model`
 //! searches everything that can happen meanwhile.
 
-mod obstacle;
-
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-pub use self::obstacle::Obstacle;
+use super::pace::Pace;
 use crate::etcd::cluster::{Answered, DeepReads, Hashes, Listed, Observation, SnapshotWork};
 use crate::etcd::member::{MemberId, MemberName};
+pub use crate::operator::status::scale_in_obstacle::Obstacle;
 
 /// A cluster that is to have fewer members.
 #[derive(Clone, Debug)]
@@ -186,6 +185,26 @@ fn next(facts: &Facts<'_>, listed: &[Listed]) -> Step {
 fn leads(facts: &Facts<'_>, member: MemberId) -> bool {
     let mut answers = facts.seen.etcd.answers();
     answers.any(|(_, status)| status.leader == member)
+}
+
+impl Obstacle {
+    /// When to look again: some take a read of all data.
+    pub fn pace(&self) -> Pace {
+        match self {
+            Self::DataDiffers(_) => Pace::Rarely,
+            Self::Suspended
+            | Self::Task(_)
+            | Self::Roll
+            | Self::MembersUnknown(_)
+            | Self::Nameless(_)
+            | Self::Alarm(_)
+            | Self::Unwell { .. }
+            | Self::SnapshotTaking(_)
+            | Self::SnapshotFailed { .. }
+            | Self::NotComparable(_)
+            | Self::Quorum { .. } => Pace::Seldom,
+        }
+    }
 }
 
 #[cfg(test)]

@@ -5,7 +5,6 @@ use jiff::Timestamp;
 use serde::Deserialize;
 use thiserror::Error;
 
-use super::task::Take;
 use super::trouble::Trouble;
 use crate::api::TaskResult;
 use crate::backup::Hole;
@@ -294,4 +293,27 @@ fn not_named(take: Take, body: &[u8]) -> Trouble {
 fn quoted(body: &[u8]) -> String {
     let text = String::from_utf8_lossy(body);
     text.trim().chars().take(QUOTED).collect()
+}
+
+/// Which snapshot is taken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Take {
+    /// A full one.
+    Full {
+        /// Whether it is marked as the last one of its cluster.
+        is_final: bool,
+    },
+    /// What is new since the last one.
+    Delta,
+}
+
+impl Take {
+    /// The path that the sidecar takes it under.
+    pub fn path(self) -> &'static str {
+        match self {
+            Self::Full { is_final: true } => "/snapshot/full?final=true",
+            Self::Full { is_final: false } => "/snapshot/full",
+            Self::Delta => "/snapshot/delta",
+        }
+    }
 }

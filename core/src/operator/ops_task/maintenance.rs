@@ -6,9 +6,8 @@ use std::fmt;
 use jiff::{SignedDuration, Timestamp};
 
 use super::answer::Covered;
-use super::status::capitalised;
-use super::task::Unsupported;
-use super::trouble::Trouble;
+use super::trouble::{Trouble, capitalised};
+use super::unsupported::Unsupported;
 use crate::api::{OnDemandMaintenance, TaskMember, TaskResult};
 use crate::duration::GoDuration;
 use crate::etcd::cluster::{AlarmKind, Answered, ClusterState};

@@ -21,11 +21,12 @@ mod task;
 #[cfg(test)]
 mod tests;
 mod trouble;
+mod unsupported;
 
 use jiff::{SignedDuration, Timestamp};
 
 pub use answer::{
-    Covered, Done, Latest, Link, NotRestorable, Snapshot, chain, covered, latest, newest,
+    Covered, Done, Latest, Link, NotRestorable, Snapshot, Take, chain, covered, latest, newest,
     restorable, taken,
 };
 pub use inputs::{
@@ -39,12 +40,13 @@ pub use metrics::{Labels, TaskMetrics};
 pub use obstacle::Obstacle;
 pub use progress::Progress;
 pub use recovery::{
-    Backup, Deletion, Held, MemberResources, Next as Recover, Phase, Recovery, Seen as Recovering,
-    TRIAL, There, WindUp, wind_up,
+    Backup, Deletion, Held, MemberResources, Next as Recover, Phase, Recovery,
+    RecoveryInputs as Recovering, TRIAL, There, WindUp, wind_up,
 };
 pub use status::TaskEvent;
-pub use task::{Kind, Operation, Owner, Stage, State, Take, Task, Unsupported};
+pub use task::{Kind, Operation, Owner, Stage, State, Task};
 pub use trouble::{Trouble, no_may_pass};
+pub use unsupported::Unsupported;
 
 use crate::api::{EtcdOpsTaskStatus, TaskResult};
 use crate::backup::snapshotter::Backoff;

@@ -30,7 +30,7 @@ pub use member_resources::{Held, MemberResources};
 pub use winding_up::{WindUp, wind_up};
 
 use super::obstacle::Obstacle;
-use super::task::Unsupported;
+use super::unsupported::Unsupported;
 use crate::api::{RecoverFromQuorumLoss, TaskResult};
 use crate::duration::GoDuration;
 use crate::etcd::cluster::{Answer, Answered, ClusterState, Hashes};
@@ -103,7 +103,7 @@ pub struct There<'a> {
 
 /// What is known at one moment.
 #[derive(Clone, Copy, Debug)]
-pub struct Seen<'a> {
+pub struct RecoveryInputs<'a> {
     /// What there is.
     pub there: There<'a>,
     /// Since when this process has found it in its phase.
@@ -185,7 +185,7 @@ impl Recovery {
     ///
     /// # Errors
     /// Why it cannot go on.
-    pub fn next(&self, seen: &Seen<'_>) -> Result<Next, Obstacle> {
+    pub fn next(&self, seen: &RecoveryInputs<'_>) -> Result<Next, Obstacle> {
         if let Some(deletion) = deletion(&seen.there, |_| true) {
             return Ok(Next::Delete(deletion));
         }
@@ -198,7 +198,7 @@ impl Recovery {
     }
 
     /// Nothing was changed, and nothing is before all is known.
-    fn admit(&self, seen: &Seen<'_>) -> Result<Next, Obstacle> {
+    fn admit(&self, seen: &RecoveryInputs<'_>) -> Result<Next, Obstacle> {
         if let Some((member, _)) = seen.there.serving.first_key_value() {
             return Err(Obstacle::QuorumThere(member.clone()));
         }
@@ -216,7 +216,7 @@ impl Recovery {
     }
 
     /// Whether the backup is good, as far as it has to be. Whoever takes over has what the status says of it.
-    fn verified(&self, seen: &Seen<'_>) -> Result<Option<Next>, Obstacle> {
+    fn verified(&self, seen: &RecoveryInputs<'_>) -> Result<Option<Next>, Obstacle> {
         let unverified = |why: &str| {
             if self.allow_data_loss {
                 Ok(None)
@@ -252,7 +252,7 @@ impl Recovery {
     }
 
     /// All members are to wait, and to say what they hold; then one is told what to begin with.
-    fn hold(&self, seen: &Seen<'_>) -> Result<Next, Obstacle> {
+    fn hold(&self, seen: &RecoveryInputs<'_>) -> Result<Next, Obstacle> {
         let there = &seen.there;
         if let Some((member, _)) = there.serving.first_key_value() {
             return Err(Obstacle::QuorumBack(member.clone()));
@@ -290,7 +290,7 @@ impl Recovery {
 
     /// Whom to tell to hold: everybody, and once more, with its pod, one that may have started before it
     /// was told.
-    fn holds(&self, seen: &Seen<'_>) -> BTreeMap<MemberName, Option<Instruction>> {
+    fn holds(&self, seen: &RecoveryInputs<'_>) -> BTreeMap<MemberName, Option<Instruction>> {
         let task = seen.there.task;
         let late = !seen.within(self.stop);
         let to_tell = |place: &MemberResources| match place.told_by(task) {
@@ -316,7 +316,7 @@ impl Recovery {
     /// One is told what to begin with.
     fn found(
         &self,
-        seen: &Seen<'_>,
+        seen: &RecoveryInputs<'_>,
         seed: &MemberName,
         place: &MemberResources,
     ) -> Result<Next, Obstacle> {
@@ -331,7 +331,7 @@ impl Recovery {
     }
 
     /// The seed serves, and the status says so.
-    fn join(&self, seen: &Seen<'_>) -> Result<Next, Obstacle> {
+    fn join(&self, seen: &RecoveryInputs<'_>) -> Result<Next, Obstacle> {
         let task = seen.there.task;
         // What it was told is done, and a volume that it gets later is not to do it again.
         if let Some((seed, _)) = seen.there.seed() {
@@ -360,7 +360,7 @@ impl Recovery {
 
     fn await_seed(
         &self,
-        seen: &Seen<'_>,
+        seen: &RecoveryInputs<'_>,
         seed: &MemberName,
         place: &MemberResources,
     ) -> Result<Next, Obstacle> {
@@ -384,7 +384,7 @@ impl Recovery {
 
     /// Whom to tell to join. One that gets a new volume has it before it is told: what has joined votes
     /// soon, and a vote that is lost with its volume would cost the quorum again.
-    fn joins(&self, seen: &Seen<'_>) -> BTreeMap<MemberName, Option<Instruction>> {
+    fn joins(&self, seen: &RecoveryInputs<'_>) -> BTreeMap<MemberName, Option<Instruction>> {
         let (task, seed) = (seen.there.task, &seen.there.result.recovered_from);
         let mut joins = BTreeMap::new();
         let others = seen.there.places.iter();
@@ -485,7 +485,7 @@ impl There<'_> {
     }
 }
 
-impl Seen<'_> {
+impl RecoveryInputs<'_> {
     fn within(&self, limit: SignedDuration) -> bool {
         self.now.duration_since(self.since) < limit
     }
@@ -583,7 +583,7 @@ fn result(
 }
 
 /// Whether all members vote and serve; if not, what is lacking.
-fn whole(seen: &Seen<'_>) -> Result<(), String> {
+fn whole(seen: &RecoveryInputs<'_>) -> Result<(), String> {
     let listed = match &seen.there.etcd.membership {
         Answered::Known(listed) => listed,
         Answered::Unknown(why) => return Err(format!("the member list ({why})")),

@@ -151,7 +151,7 @@ impl World {
             serving: &serving,
         };
         let at_first = Backup::at_first(self.backup != Backup::None, &there);
-        wanted.next(&Seen {
+        wanted.next(&RecoveryInputs {
             there,
             since: BEGAN,
             now: BEGAN + SignedDuration::from_secs(self.seconds),

@@ -6,7 +6,7 @@ use super::answer::{Done, Snapshot};
 use super::inputs::{Queue, Queued};
 use super::progress::Progress;
 use super::task::{State, Task};
-use super::trouble::Trouble;
+use super::trouble::{Trouble, capitalised};
 use crate::api::{EtcdOpsTaskStatus, LastError, TaskOperation, TaskResult, TaskSnapshot, Time};
 
 /// How many errors are kept.
@@ -316,12 +316,6 @@ fn result(snapshot: &Snapshot) -> TaskResult {
         }),
         ..TaskResult::default()
     }
-}
-
-pub(super) fn capitalised(text: &str) -> String {
-    let mut letters = text.chars();
-    let first = letters.next().map(|it| it.to_ascii_uppercase());
-    first.into_iter().chain(letters).collect()
 }
 
 impl Phase {

@@ -5,7 +5,7 @@ use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 
 use super::obstacle::Obstacle;
-use super::task::Unsupported;
+use super::unsupported::Unsupported;
 use crate::backup::Hole;
 use crate::operator::render::Problem;
 
@@ -429,4 +429,10 @@ fn said(text: &str) -> String {
     } else {
         format!(" ({text})")
     }
+}
+
+pub(super) fn capitalised(text: &str) -> String {
+    let mut letters = text.chars();
+    let first = letters.next().map(|it| it.to_ascii_uppercase());
+    first.into_iter().chain(letters).collect()
 }

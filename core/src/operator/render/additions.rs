@@ -1,41 +1,13 @@
 //! What an Etcd gives its pods beside what they need: volumes, where containers see them, and
 //! environment variables. It comes after what is rendered anyway, and takes the place of none of it.
 
-use k8s_openapi::api::core::v1::{Container, EnvVar, Volume, VolumeMount};
+use k8s_openapi::api::core::v1::Volume;
 
 use super::problem::Problem;
 use super::reader::Reader;
+use super::security::HOMES;
 use super::spec::Pods;
-use super::stateful_set::HOMES;
 use super::{etcd_container, sidecar};
-
-/// What a container is given besides.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Additions {
-    /// Environment variables.
-    pub env: Vec<EnvVar>,
-    /// Where it sees volumes.
-    pub mounts: Vec<VolumeMount>,
-}
-
-impl Additions {
-    pub(super) fn new(env: Option<&Vec<EnvVar>>, mounts: Option<&Vec<VolumeMount>>) -> Self {
-        Self {
-            env: env.cloned().unwrap_or_default(),
-            mounts: mounts.cloned().unwrap_or_default(),
-        }
-    }
-
-    /// Gives them to a container.
-    pub(super) fn add_to(&self, container: &mut Container) {
-        if !self.env.is_empty() {
-            let env = container.env.get_or_insert_default();
-            env.extend(self.env.iter().cloned());
-        }
-        let mounts = container.volume_mounts.get_or_insert_default();
-        mounts.extend(self.mounts.iter().cloned());
-    }
-}
 
 /// The names of all volumes that pods may have anyway, beside that of the data. Whoever looks at a pod
 /// knows by them which certificates it has.

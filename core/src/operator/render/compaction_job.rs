@@ -8,13 +8,12 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Written;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::facts::Facts;
+use super::facts::RenderInputs;
 use super::meta;
 use super::problem::Problems;
 use super::security;
-use super::sidecar::{self, Arguments};
+use super::sidecar::{self, Arguments, CREDENTIALS};
 use super::spec::{Pods, Spec};
-use super::stateful_set::CREDENTIALS;
 use super::store::{self, Provider, Role, Store, host_volume, mount, secret_volume};
 use crate::api::names;
 
@@ -25,7 +24,7 @@ const BUCKETS: &str = "host-storage";
 ///
 /// # Errors
 /// If the store cannot be reached as it is configured.
-pub fn compaction_job(spec: &Spec, facts: &Facts<'_>) -> Result<Option<Job>, Problems> {
+pub fn compaction_job(spec: &Spec, facts: &RenderInputs<'_>) -> Result<Option<Job>, Problems> {
     let pods = spec.pods.as_ref().map_err(Clone::clone)?;
     let Some(store) = &pods.store else {
         return Ok(None);
@@ -77,7 +76,7 @@ pub fn compaction_job(spec: &Spec, facts: &Facts<'_>) -> Result<Option<Job>, Pro
     }))
 }
 
-fn container(spec: &Spec, pods: &Pods, store: &Store, facts: &Facts<'_>) -> Container {
+fn container(spec: &Spec, pods: &Pods, store: &Store, facts: &RenderInputs<'_>) -> Container {
     let compaction = &pods.compaction;
     let requests = [("cpu", compaction.cpu), ("memory", compaction.memory)];
     let requests = requests.map(|(name, it)| (name.to_owned(), Written(it.to_string())));
@@ -99,7 +98,7 @@ fn container(spec: &Spec, pods: &Pods, store: &Store, facts: &Facts<'_>) -> Cont
     }
 }
 
-fn arguments(spec: &Spec, pods: &Pods, store: &Store, facts: &Facts<'_>) -> Vec<String> {
+fn arguments(spec: &Spec, pods: &Pods, store: &Store, facts: &RenderInputs<'_>) -> Vec<String> {
     let identity = &spec.identity;
     let mut all = Arguments::new("compact");
     all.flag("data-dir", "/var/etcd/data/compaction.etcd");
@@ -142,7 +141,7 @@ fn store_mount(store: &Store, pods: &Pods) -> Option<VolumeMount> {
     }
 }
 
-fn volumes(store: &Store, facts: &Facts<'_>) -> Result<Vec<Volume>, Problems> {
+fn volumes(store: &Store, facts: &RenderInputs<'_>) -> Result<Vec<Volume>, Problems> {
     let mut volumes = vec![Volume {
         name: WORKSPACE.to_owned(),
         empty_dir: Some(EmptyDirVolumeSource::default()),

@@ -14,9 +14,9 @@ use super::problem::{Problem, Problems};
 use super::reader::Reader;
 use super::secrets::SecretReference;
 use super::security;
-use super::sidecar::Arguments;
+use super::sidecar::{Arguments, CREDENTIALS};
 use super::spec::{Identity, User};
-use super::stateful_set::{CREDENTIALS, PRIVATE, give_away};
+use super::stateful_set::{PRIVATE, give_away};
 use super::store::{
     self, Fields, Provider, Role, Store, host_volume, mount, secret_volume, variables,
 };

@@ -6,8 +6,8 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use super::deviations;
 use super::facts::Images;
 use super::security;
+use super::security::{HOMES, home_mount};
 use super::spec::{Pods, Spec};
-use super::stateful_set::{HOMES, home_mount};
 use super::store::mount;
 
 /// Renders it.

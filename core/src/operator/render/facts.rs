@@ -119,7 +119,7 @@ fn is_within(allowed: &[String], buckets: &str, container: &str) -> bool {
 
 /// What the pods of an Etcd, and its Jobs, depend on.
 #[derive(Clone, Copy, Debug)]
-pub struct Facts<'a> {
+pub struct RenderInputs<'a> {
     /// The release that pods are to run.
     pub release: Release,
     /// Its images.

@@ -1,7 +1,7 @@
 //! From an Etcd to the objects that make it.
 //!
 //! [`Spec::parse`] reads an Etcd into types that cannot be wrong, or says every reason why that
-//! cannot be. All objects are pure functions of a [`Spec`] and the [`Facts`] about the world.
+//! cannot be. All objects are pure functions of a [`Spec`] and the [`RenderInputs`] about the world.
 //!
 //! They equal, byte for byte where bytes matter, those of etcd-druid v0.37.1, so that taking over
 //! a running cluster restarts no pod; what is meant to differ is in [`deviations`]. What the API
@@ -15,8 +15,8 @@ mod config_map;
 mod copy_job;
 mod difference;
 mod disruption_budget;
-mod elsewhere;
 mod etcd_container;
+mod external_members;
 mod facts;
 mod go_yaml;
 mod healing;
@@ -44,7 +44,6 @@ pub mod deviations;
 pub mod stored;
 
 pub use access::{role, role_binding, role_rules, service_account};
-pub use additions::Additions;
 pub use compaction_job::compaction_job;
 pub use config_map::{checksum, client_urls, config_map, file_checksum, peer_urls};
 pub use copy_job::{
@@ -52,8 +51,8 @@ pub use copy_job::{
 };
 pub use difference::{Difference, compare};
 pub use disruption_budget::disruption_budget;
-pub use elsewhere::Source;
-pub use facts::{BUCKETS, Facts, HostPaths, Images, Release, Settings};
+pub use external_members::Source;
+pub use facts::{BUCKETS, HostPaths, Images, Release, RenderInputs, Settings};
 pub use healing::{applicable, before_apply};
 pub use image_check_job::image_check_job;
 pub use lease::{member_leases, snapshot_leases};
@@ -68,8 +67,8 @@ pub use secrets::{
 pub use service::{client_service, peer_service};
 pub use sidecar::CLIENT_CA;
 pub use spec::{
-    AdvertisedUrls, Ca, ClientService, Compaction, Config, GarbageCollection, Identity, PeerCa,
-    PeerTls, Pods, Ports, Sidecar, Spec, Tls, UpgradeWish, User, Volume,
+    Additions, AdvertisedUrls, Ca, ClientService, Compaction, Config, GarbageCollection, Identity,
+    PeerCa, PeerTls, Pods, Ports, Sidecar, Spec, Tls, UpgradeWish, User, Volume,
 };
 pub use stateful_set::stateful_set;
 pub use store::{Cloud, Provider, Store};

@@ -9,7 +9,7 @@ use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 use super::access::{role, role_binding, service_account};
 use super::config_map::config_map;
 use super::disruption_budget::disruption_budget;
-use super::facts::Facts;
+use super::facts::RenderInputs;
 use super::lease::{member_leases, snapshot_leases};
 use super::problem::Problems;
 use super::service::{client_service, peer_service};
@@ -56,7 +56,7 @@ pub struct Services {
 }
 
 /// Renders all of them.
-pub fn objects(spec: &Spec, facts: &Facts<'_>) -> Objects {
+pub fn objects(spec: &Spec, facts: &RenderInputs<'_>) -> Objects {
     let runtime = || Runtime {
         service_account: service_account(spec, facts.settings),
         role: role(spec),

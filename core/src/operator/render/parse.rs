@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Written;
 
-use super::additions::{self, Additions};
+use super::additions;
 use super::problem::{Notice, Problem, Problems};
 use super::reader::Reader;
 use super::spec::{
-    Ca, ClientService, Compaction, Config, GarbageCollection, Identity, PeerCa, PeerTls, Pods,
-    Ports, Sidecar, Spec, Tls, UpgradeWish, User, Volume,
+    Additions, Ca, ClientService, Compaction, Config, GarbageCollection, Identity, PeerCa, PeerTls,
+    Pods, Ports, Sidecar, Spec, Tls, UpgradeWish, User, Volume,
 };
 use super::store::{self, Store};
-use super::{advertised, elsewhere};
+use super::{advertised, external_members};
 use crate::api::{self, names};
 use crate::quantity::Quantity;
 
@@ -44,8 +44,8 @@ impl Spec {
             replicas: reader.number("spec.replicas", Some(wanted.replicas), 0, most, 0),
             runtime_components: !annotated(etcd, names::DISABLE_RUNTIME_COMPONENTS),
             suspended: annotated(etcd, names::SUSPEND_RECONCILE),
-            source: elsewhere::source(etcd, &mut reader),
-            addresses: elsewhere::addresses(etcd, &mut reader),
+            source: external_members::source(etcd, &mut reader),
+            addresses: external_members::addresses(etcd, &mut reader),
             unhealthy_eviction: annotated(etcd, names::ALLOW_UNHEALTHY_EVICTION),
             deletes_volumes: deletes_volumes(wanted),
             member_prefix: filled(wanted.member_name_prefix.as_ref()),

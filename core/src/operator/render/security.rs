@@ -1,11 +1,13 @@
 //! As whom containers run, and what they may do: what Pod Security `restricted` lets run, on a file system that
 //! nobody writes to. Only who asked for root, or gives directories of a node away, may more.
 
+use k8s_openapi::api::core::v1::VolumeMount;
 use k8s_openapi::api::core::v1::{
     Capabilities, EmptyDirVolumeSource, PodSecurityContext, SeccompProfile, SecurityContext, Volume,
 };
 
 use super::spec::User;
+use super::store::mount;
 
 /// The user and the group of containers that do not run as root.
 pub(super) const NONROOT: i64 = 65532;
@@ -76,4 +78,12 @@ pub(super) fn home_volume(name: &str) -> Volume {
         empty_dir: Some(EmptyDirVolumeSource::default()),
         ..Volume::default()
     }
+}
+
+/// The home directories of etcd's container and of the sidecar: both write a file of the same name.
+pub(super) const HOMES: [&str; 2] = ["etcd-home", "backup-restore-home"];
+
+/// The home directory of a container that cannot write anywhere else.
+pub(super) fn home_mount(name: &str, user: User) -> Option<VolumeMount> {
+    (user == User::Nonroot).then(|| mount(name, home(user)))
 }

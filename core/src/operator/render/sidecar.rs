@@ -8,10 +8,11 @@ use k8s_openapi::api::core::v1::{
 
 use super::config_map::DATA_DIR;
 use super::etcd_container::port;
-use super::facts::{Facts, Images};
+use super::facts::{Images, RenderInputs};
 use super::security;
-use super::spec::{GarbageCollection, Pods, Spec, Tls};
-use super::stateful_set::{HOMES, home_mount, store_mount};
+use super::security::{HOMES, home_mount};
+use super::spec::{GarbageCollection, Pods, Spec, Tls, User};
+use super::store::Provider;
 use super::store::{Role, Store, mount, variables};
 use crate::duration::GoDuration;
 
@@ -22,7 +23,7 @@ pub(super) const PEER_SERVICE: &str = "PEER_SERVICE";
 pub const CLIENT_CA: &str = "SERVER_CLIENT_CA";
 
 /// Renders it.
-pub(super) fn container(spec: &Spec, pods: &Pods, facts: &Facts<'_>) -> Container {
+pub(super) fn container(spec: &Spec, pods: &Pods, facts: &RenderInputs<'_>) -> Container {
     let mut container = Container {
         args: Some(arguments(spec, pods)),
         env: Some(own_environment(spec, pods)),
@@ -289,4 +290,25 @@ pub(super) fn mounts(pods: &Pods) -> Vec<VolumeMount> {
     );
     mounts.extend(home_mount(HOMES[1], pods.user));
     mounts
+}
+
+/// The volume of a Local store.
+pub(super) const LOCAL: &str = "local-backup";
+
+/// The volume of a store's credentials.
+pub(super) const CREDENTIALS: &str = "etcd-backup-secret";
+
+/// How a container that goes to the store sees it.
+pub(super) fn store_mount(store: &Store, user: User) -> Option<VolumeMount> {
+    match &store.provider {
+        Provider::Unset | Provider::Ecs { .. } => None,
+        Provider::Local { .. } => {
+            let bucket = store.container.as_ref()?;
+            Some(mount(LOCAL, format!("{}/{bucket}", security::home(user))))
+        }
+        Provider::Cloud { cloud, secret } => {
+            let path = cloud.mounted_at(Role::Target);
+            secret.as_ref().map(|_| mount(CREDENTIALS, path))
+        }
+    }
 }

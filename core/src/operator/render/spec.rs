@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{
     Affinity, ResourceRequirements, Toleration, TopologySpreadConstraint, Volume as PodVolume,
 };
+use k8s_openapi::api::core::v1::{Container, EnvVar, VolumeMount};
 
-use super::additions::Additions;
-use super::elsewhere::Source;
+use super::external_members::Source;
 use super::problem::{Notice, Problems};
 use super::store::Store;
 use crate::duration::GoDuration;
@@ -395,5 +395,33 @@ impl Identity {
     /// By what name the containers of a pod call each other.
     pub fn local_host(&self) -> String {
         format!("{}-local", self.name)
+    }
+}
+
+/// What a container is given besides.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Additions {
+    /// Environment variables.
+    pub env: Vec<EnvVar>,
+    /// Where it sees volumes.
+    pub mounts: Vec<VolumeMount>,
+}
+
+impl Additions {
+    pub(super) fn new(env: Option<&Vec<EnvVar>>, mounts: Option<&Vec<VolumeMount>>) -> Self {
+        Self {
+            env: env.cloned().unwrap_or_default(),
+            mounts: mounts.cloned().unwrap_or_default(),
+        }
+    }
+
+    /// Gives them to a container.
+    pub(super) fn add_to(&self, container: &mut Container) {
+        if !self.env.is_empty() {
+            let env = container.env.get_or_insert_default();
+            env.extend(self.env.iter().cloned());
+        }
+        let mounts = container.volume_mounts.get_or_insert_default();
+        mounts.extend(self.mounts.iter().cloned());
     }
 }

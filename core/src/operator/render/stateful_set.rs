@@ -11,30 +11,26 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 
 use super::config_map::{self, FILE};
 use super::deviations;
-use super::facts::{Facts, Images};
+use super::facts::{Images, RenderInputs};
 use super::meta;
 use super::problem::Problems;
+use super::security::HOMES;
+use super::sidecar::{CREDENTIALS, LOCAL, store_mount};
 use super::spec::{Pods, Spec, User};
-use super::store::{self, Provider, Role, Store, host_volume, mount, secret_volume};
+use super::store::{self, Provider, host_volume, secret_volume};
 use super::{etcd_container, security, sidecar};
 use crate::api::names;
 
 /// The value of the component label of pods.
 pub(super) const COMPONENT: &str = "etcd-statefulset";
-/// The volume of a Local store.
-const LOCAL: &str = "local-backup";
-/// The volume of a store's credentials.
-pub(super) const CREDENTIALS: &str = "etcd-backup-secret";
 /// Who may read what is mounted: the user and the group.
 pub(super) const PRIVATE: i32 = 0o640;
-/// The home directories of etcd's container and of the sidecar: both write a file of the same name.
-pub(super) const HOMES: [&str; 2] = ["etcd-home", "backup-restore-home"];
 
 /// Renders it.
 ///
 /// # Errors
 /// If the pods cannot be, or the Secret of a Local store is missing.
-pub fn stateful_set(spec: &Spec, facts: &Facts<'_>) -> Result<StatefulSet, Problems> {
+pub fn stateful_set(spec: &Spec, facts: &RenderInputs<'_>) -> Result<StatefulSet, Problems> {
     let pods = spec.pods.as_ref().map_err(Clone::clone)?;
     let identity = &spec.identity;
     let service = spec.has_pods().then(|| identity.peer_service());
@@ -60,7 +56,11 @@ pub fn stateful_set(spec: &Spec, facts: &Facts<'_>) -> Result<StatefulSet, Probl
     })
 }
 
-fn template(spec: &Spec, pods: &Pods, facts: &Facts<'_>) -> Result<PodTemplateSpec, Problems> {
+fn template(
+    spec: &Spec,
+    pods: &Pods,
+    facts: &RenderInputs<'_>,
+) -> Result<PodTemplateSpec, Problems> {
     let identity = &spec.identity;
     let mut labels = pods.labels.clone();
     labels.extend(meta::labels(&identity.name, &identity.name, COMPONENT));
@@ -96,21 +96,6 @@ fn template(spec: &Spec, pods: &Pods, facts: &Facts<'_>) -> Result<PodTemplateSp
     })
 }
 
-/// How a container that goes to the store sees it.
-pub(super) fn store_mount(store: &Store, user: User) -> Option<VolumeMount> {
-    match &store.provider {
-        Provider::Unset | Provider::Ecs { .. } => None,
-        Provider::Local { .. } => {
-            let bucket = store.container.as_ref()?;
-            Some(mount(LOCAL, format!("{}/{bucket}", security::home(user))))
-        }
-        Provider::Cloud { cloud, secret } => {
-            let path = cloud.mounted_at(Role::Target);
-            secret.as_ref().map(|_| mount(CREDENTIALS, path))
-        }
-    }
-}
-
 /// Gives the bucket of a Local store to the user that the sidecar runs as.
 fn init_container(pods: &Pods, images: &Images) -> Option<Container> {
     let store = pods.store.as_ref()?;
@@ -141,12 +126,7 @@ pub(super) fn give_away(paths: &[String], mounts: Vec<VolumeMount>, images: &Ima
     }
 }
 
-/// The home directory of a container that cannot write anywhere else.
-pub(super) fn home_mount(name: &str, user: User) -> Option<VolumeMount> {
-    (user == User::Nonroot).then(|| mount(name, security::home(user)))
-}
-
-fn volumes(spec: &Spec, pods: &Pods, facts: &Facts<'_>) -> Result<Vec<Volume>, Problems> {
+fn volumes(spec: &Spec, pods: &Pods, facts: &RenderInputs<'_>) -> Result<Vec<Volume>, Problems> {
     let mut volumes = vec![Volume {
         name: "etcd-config-file".to_owned(),
         config_map: Some(ConfigMapVolumeSource {

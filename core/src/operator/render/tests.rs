@@ -37,9 +37,13 @@ fn spec(changes: &[(&str, Value)]) -> Spec {
     Spec::parse(&with(changes)).unwrap()
 }
 
-fn render<T>(spec: &Spec, host_paths: &HostPaths, render: impl Fn(&Spec, &Facts<'_>) -> T) -> T {
+fn render<T>(
+    spec: &Spec,
+    host_paths: &HostPaths,
+    render: impl Fn(&Spec, &RenderInputs<'_>) -> T,
+) -> T {
     let images = ImageVector::default().images(Release::Base).unwrap();
-    let facts = Facts {
+    let facts = RenderInputs {
         release: Release::Base,
         images: &images,
         live_images: &images,
@@ -697,7 +701,7 @@ fn pods_are_of_the_release_that_is_wanted_and_jobs_of_the_one_that_runs() {
         compaction_deadline: "90s".parse().unwrap(),
         metrics_scrape_wait: "1m".parse().unwrap(),
     };
-    let facts = Facts {
+    let facts = RenderInputs {
         release: Release::Next,
         images: &next,
         live_images: &base,

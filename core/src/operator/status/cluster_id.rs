@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use super::facts::Facts;
+use super::facts::StatusInputs;
 use super::identity::Identity;
 use super::members::{Member, State};
 use crate::api::conditions::{Finding, Kind, Truth};
 
 /// The condition `ClusterIDMismatch`. Members of whom nobody can tell how they are do not count.
-pub(super) fn mismatch(facts: &Facts, members: &[Member]) -> Finding {
+pub(super) fn mismatch(facts: &StatusInputs, members: &[Member]) -> Finding {
     let found = |truth, reason, message: &str| {
         Finding::new(Kind::ClusterIdMismatch, truth, reason, message)
     };

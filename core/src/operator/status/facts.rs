@@ -5,11 +5,11 @@ use std::fmt;
 
 use jiff::{SignedDuration, Timestamp};
 
+use super::scale_in_obstacle::Obstacle;
 use crate::api::{EtcdStatus, JoinedMember};
 use crate::backup::snapshotter::Schedule;
 use crate::etcd::cluster::ClusterState;
 use crate::etcd::member::MemberName;
-use crate::operator::etcds::scale_in::Obstacle;
 
 /// Members that are leaving for good, or have to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,7 +51,7 @@ impl fmt::Display for ScaleIn {
 
 /// Everything that is known of an Etcd when its status is made.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Facts {
+pub struct StatusInputs {
     /// The namespace.
     pub namespace: String,
     /// The name of the Etcd.
@@ -241,7 +241,7 @@ impl Default for Thresholds {
     }
 }
 
-impl Facts {
+impl StatusInputs {
     /// The members that there are to be, with the names of their pods.
     pub(super) fn expected(&self) -> impl Iterator<Item = (MemberName, String)> {
         (0..self.replicas).map(|ordinal| {

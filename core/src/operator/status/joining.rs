@@ -2,13 +2,13 @@
 
 use jiff::Timestamp;
 
-use super::{Facts, starts};
+use super::{StatusInputs, starts};
 use crate::api::conditions::{Finding, Kind, Truth, put};
 use crate::api::{EtcdStatus, JoinedCluster, Time};
 use crate::etcd::cluster::Answered;
 
 /// A member that the spec no longer lists is remembered until the cluster itself says that it is gone.
-pub(super) fn note(facts: &Facts, all_ready: bool, status: &mut EtcdStatus, now: Timestamp) {
+pub(super) fn note(facts: &StatusInputs, all_ready: bool, status: &mut EtcdStatus, now: Timestamp) {
     let kind = Kind::BootstrappedWithExistingCluster;
     let first = all_ready.then(|| JoinedCluster {
         joined_at: Time::seconds(now),

@@ -1,6 +1,6 @@
 //! The members: what each one's lease says of it, and what it answers.
 
-use super::facts::{Facts, MemberLease, later};
+use super::facts::{MemberLease, StatusInputs, later};
 use super::identity::{Identity, Role};
 use super::timing::Timing;
 use crate::api::{EtcdMember, Time};
@@ -84,7 +84,7 @@ impl MemberReason {
 
 /// What the members answered, if one of them did. If none did, that says nothing of them: it may
 /// be the network between them and the operator.
-pub(super) fn heard(facts: &Facts) -> Option<&ClusterState> {
+pub(super) fn heard(facts: &StatusInputs) -> Option<&ClusterState> {
     facts.live.as_ref().filter(|live| {
         let mut expected = facts.expected();
         expected.any(|(name, _)| live.members.get(&name).and_then(Answer::status).is_some())
@@ -92,7 +92,7 @@ pub(super) fn heard(facts: &Facts) -> Option<&ClusterState> {
 }
 
 /// The members that are known of, by name.
-pub(super) fn members(facts: &Facts, timing: &mut Timing) -> Vec<Member> {
+pub(super) fn members(facts: &StatusInputs, timing: &mut Timing) -> Vec<Member> {
     let live = heard(facts);
     let mut members: Vec<_> = facts
         .expected()
@@ -116,7 +116,7 @@ pub(super) fn members(facts: &Facts, timing: &mut Timing) -> Vec<Member> {
 fn registered<'a>(
     lease: &'a MemberLease,
     pod: &str,
-    facts: &Facts,
+    facts: &StatusInputs,
     timing: &mut Timing,
 ) -> Option<(Identity<'a>, MemberReason)> {
     let identity = Identity::of(lease).ok()?;
@@ -135,7 +135,7 @@ fn registered<'a>(
 }
 
 /// The role that was told last.
-fn role_before(facts: &Facts, name: &MemberName) -> Option<Role> {
+fn role_before(facts: &StatusInputs, name: &MemberName) -> Option<Role> {
     let mut before = facts.previous.members.iter().flatten();
     let before = before.find(|it| it.name == name.0)?;
     Role::read(before.role.as_deref()?)
@@ -182,7 +182,7 @@ pub(crate) fn serves(status: &Status) -> bool {
 fn silent(
     name: MemberName,
     pod: &str,
-    facts: &Facts,
+    facts: &StatusInputs,
     (identity, lease): (Identity<'_>, MemberReason),
 ) -> Member {
     let live = facts.live.as_ref();

@@ -37,6 +37,7 @@ pub mod metrics;
 pub mod operation;
 mod pods;
 mod quorum;
+pub(super) mod scale_in_obstacle;
 mod scaling;
 #[cfg(test)]
 mod tests;
@@ -45,8 +46,8 @@ mod timing;
 use jiff::Timestamp;
 
 pub use facts::{
-    Backup, BackupPlan, ClaimWarning, Facts, Lookup, MemberLease, Pod, ScaleIn, SnapshotLease,
-    StatefulSet, Thresholds,
+    Backup, BackupPlan, ClaimWarning, Lookup, MemberLease, Pod, ScaleIn, SnapshotLease,
+    StatefulSet, StatusInputs, Thresholds,
 };
 
 pub(crate) use self::members::serves;
@@ -67,7 +68,7 @@ pub struct StatusUpdate {
 }
 
 /// The status of an Etcd.
-pub fn status(facts: &Facts, now: Timestamp) -> StatusUpdate {
+pub fn status(facts: &StatusInputs, now: Timestamp) -> StatusUpdate {
     let mut status = facts.previous.clone();
     if !facts.runtime_components {
         return StatusUpdate {
@@ -107,11 +108,11 @@ pub fn status(facts: &Facts, now: Timestamp) -> StatusUpdate {
 }
 
 /// The first moment at which time alone may change the status: a lease runs out, a snapshot is due.
-pub fn next_change(facts: &Facts, now: Timestamp) -> Option<Timestamp> {
+pub fn next_change(facts: &StatusInputs, now: Timestamp) -> Option<Timestamp> {
     status(facts, now).next_change
 }
 
-fn found(facts: &Facts, members: &[Member], timing: &mut Timing) -> Vec<Finding> {
+fn found(facts: &StatusInputs, members: &[Member], timing: &mut Timing) -> Vec<Finding> {
     let mut found = vec![
         quorum::ready(facts, members, timing),
         all_ready(facts, members),
@@ -125,7 +126,7 @@ fn found(facts: &Facts, members: &[Member], timing: &mut Timing) -> Vec<Finding>
 }
 
 /// The condition `AllMembersReady`.
-fn all_ready(facts: &Facts, members: &[Member]) -> Finding {
+fn all_ready(facts: &StatusInputs, members: &[Member]) -> Finding {
     let kind = Kind::AllMembersReady;
     if members.is_empty() {
         return quorum::no_members(kind);
@@ -143,7 +144,7 @@ fn all_ready(facts: &Facts, members: &[Member]) -> Finding {
 const NOT_ALL: &str = "At least one member is not ready";
 
 /// What sidecars say of members that have not started, each after a separator.
-fn starts(facts: &Facts) -> String {
+fn starts(facts: &StatusInputs) -> String {
     let all = facts.leases.iter();
     let all = all.filter_map(|(member, it)| Some(format!("{member}: {}", it.start.as_ref()?)));
     let all: Vec<_> = all.collect();
@@ -161,7 +162,7 @@ pub fn not_started(status: &EtcdStatus) -> Option<&str> {
 }
 
 /// What was said last, as far as it was said.
-fn hibernated(facts: &Facts) -> Vec<Finding> {
+fn hibernated(facts: &StatusInputs) -> Vec<Finding> {
     let looked_at = |kind: &Kind| *kind != Kind::BackupReady || facts.backup.is_some();
     let kinds = BY_STATUS.into_iter().filter(looked_at);
     kinds

@@ -1,6 +1,6 @@
 //! What the StatefulSet, its pods and their volumes say.
 
-use super::facts::{ClaimWarning, Facts, Lookup, StatefulSet};
+use super::facts::{ClaimWarning, Lookup, StatefulSet, StatusInputs};
 use crate::api::conditions::{Finding, Kind, Truth};
 use crate::api::{CrossVersionObjectReference, EtcdStatus, Int32};
 use crate::lines::Line;
@@ -9,7 +9,7 @@ use crate::lines::Line;
 const WARNINGS: usize = 2;
 
 /// The condition `AllMembersUpdated`.
-pub(super) fn all_updated(facts: &Facts) -> Finding {
+pub(super) fn all_updated(facts: &StatusInputs) -> Finding {
     let found = |truth, reason, message: &str| {
         Finding::new(Kind::AllMembersUpdated, truth, reason, message)
     };
@@ -34,7 +34,7 @@ pub(super) fn all_updated(facts: &Facts) -> Finding {
 }
 
 /// The condition `DataVolumesReady`.
-pub(super) fn volumes_ready(facts: &Facts) -> Finding {
+pub(super) fn volumes_ready(facts: &StatusInputs) -> Finding {
     let kind = Kind::DataVolumesReady;
     let unknown = |reason: &str, message: &str| Finding::new(kind, Truth::Unknown, reason, message);
     match &facts.stateful_set {
@@ -86,7 +86,7 @@ fn warning(namespace: &str, claim: &str, warnings: &[ClaimWarning]) -> String {
     lines.join("\n")
 }
 
-fn not_found(facts: &Facts) -> String {
+fn not_found(facts: &StatusInputs) -> String {
     format!("StatefulSet {} not found for etcd", facts.name)
 }
 
@@ -96,7 +96,7 @@ fn observed(set: &StatefulSet) -> bool {
 }
 
 /// How many of the pods that there are to be need no update.
-fn updated(facts: &Facts, set: &StatefulSet) -> u16 {
+fn updated(facts: &StatusInputs, set: &StatefulSet) -> u16 {
     facts
         .expected()
         .map(|(_, pod)| current(facts, set, &pod))
@@ -104,7 +104,7 @@ fn updated(facts: &Facts, set: &StatefulSet) -> u16 {
 }
 
 /// 1 if the pod needs no update.
-fn current(facts: &Facts, set: &StatefulSet, pod: &str) -> u16 {
+fn current(facts: &StatusInputs, set: &StatefulSet, pod: &str) -> u16 {
     let revision = facts.pods.get(pod).and_then(|pod| pod.revision.as_deref());
     revision
         .is_some_and(|revision| set.is_current(revision))
@@ -112,7 +112,7 @@ fn current(facts: &Facts, set: &StatefulSet, pod: &str) -> u16 {
 }
 
 /// Puts the reference and the counters into the status.
-pub(super) fn count(facts: &Facts, status: &mut EtcdStatus) {
+pub(super) fn count(facts: &StatusInputs, status: &mut EtcdStatus) {
     let counted = |count: u16| (count > 0).then_some(Int32(count.into()));
     let set = match &facts.stateful_set {
         Lookup::Found(set) => set,

@@ -2,7 +2,7 @@
 
 use jiff::SignedDuration;
 
-use super::facts::{Facts, later};
+use super::facts::{StatusInputs, later};
 use super::members::{Member, State, heard, serves};
 use super::timing::Timing;
 use crate::api::conditions::{Finding, Kind, Truth, find};
@@ -24,7 +24,7 @@ pub(super) fn no_members(kind: Kind) -> Finding {
 }
 
 /// The condition `Ready`.
-pub(super) fn ready(facts: &Facts, members: &[Member], timing: &mut Timing) -> Finding {
+pub(super) fn ready(facts: &StatusInputs, members: &[Member], timing: &mut Timing) -> Finding {
     if members.is_empty() {
         return no_members(Kind::Ready);
     }
@@ -53,11 +53,11 @@ fn not_formed() -> Finding {
 }
 
 /// Whether this was the reason before.
-fn said(facts: &Facts, reason: &str) -> bool {
+fn said(facts: &StatusInputs, reason: &str) -> bool {
     find(&facts.previous, Kind::Ready).is_some_and(|it| it.reason == reason)
 }
 
-fn by_leases(facts: &Facts, members: &[Member]) -> Finding {
+fn by_leases(facts: &StatusInputs, members: &[Member]) -> Finding {
     let all = usize::from(facts.replicas);
     let quorum = all / 2 + 1;
     let down = members
@@ -78,7 +78,7 @@ fn by_leases(facts: &Facts, members: &[Member]) -> Finding {
 }
 
 /// A member that serves has read from a quorum. If none does, it may be an election.
-fn by_answers(facts: &Facts, live: &ClusterState, timing: &mut Timing) -> Finding {
+fn by_answers(facts: &StatusInputs, live: &ClusterState, timing: &mut Timing) -> Finding {
     let read = matches!(live.membership, Answered::Known(_));
     if read || live.answers().any(|(_, status)| serves(status)) {
         return quorate();

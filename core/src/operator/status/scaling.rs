@@ -1,13 +1,13 @@
 //! The condition `ScaleOperationComplete`: whether there are as many members as are asked for. There is none
 //! as long as nobody has changed their number. Members that sleep, or wake up, are no change of it.
 
-use super::{Facts, Lookup};
+use super::{Lookup, StatusInputs};
 use crate::api::conditions::{Finding, Kind, Truth, find};
 
 /// What is found, if there is anything to say. The API server holds up other changes of the number for the
 /// reasons `ScalingOut` and `ScalingIn`, and not while members have to leave and cannot: that is taken back by
 /// such a change.
-pub(super) fn complete(facts: &Facts, all_ready: bool) -> Option<Finding> {
+pub(super) fn complete(facts: &StatusInputs, all_ready: bool) -> Option<Finding> {
     let kind = Kind::ScaleOperationComplete;
     if let Some(leave) = &facts.scale_in {
         return Some(Finding::new(

@@ -22,7 +22,7 @@ fn secs(seconds: i64) -> SignedDuration {
 }
 
 /// Three members, registered at second 0, all well.
-fn facts() -> Facts {
+fn facts() -> StatusInputs {
     let pod = || Pod {
         revision: Some("r1".to_owned()),
         containers_ready: true,
@@ -35,7 +35,7 @@ fn facts() -> Facts {
         )),
         renewed: Some(at(0)),
     };
-    Facts {
+    StatusInputs {
         namespace: "n".to_owned(),
         name: "e".to_owned(),
         generation: 1,
@@ -70,7 +70,7 @@ fn facts() -> Facts {
     }
 }
 
-fn set(facts: &mut Facts) -> &mut StatefulSet {
+fn set(facts: &mut StatusInputs) -> &mut StatefulSet {
     match &mut facts.stateful_set {
         Lookup::Found(set) => set,
         Lookup::Missing | Lookup::Unknown(_) => panic!("there is one"),
@@ -214,7 +214,7 @@ fn a_quorum_is_one_of_all_members_that_there_are_to_be() {
     }
 }
 
-type Change<'a> = &'a dyn Fn(&mut Facts);
+type Change<'a> = &'a dyn Fn(&mut StatusInputs);
 
 #[test]
 fn pods_are_updated_if_their_own_revision_says_so() {
@@ -315,7 +315,7 @@ fn members_of_which_nobody_can_tell_do_not_count_for_the_cluster() {
     let mut facts = facts();
     let other = facts.leases.get_mut(&MemberName::from("e-2")).unwrap();
     other.holder = Some("a2:c2:Member".to_owned());
-    let mismatch = |facts: &Facts| {
+    let mismatch = |facts: &StatusInputs| {
         let status = status(facts, at(60)).status;
         condition(&status, Kind::ClusterIdMismatch).1.to_owned()
     };
@@ -399,7 +399,7 @@ fn a_woken_cluster_has_not_lost_its_quorum() {
 
 #[test]
 fn scaling_is_over_when_the_new_members_are_ready() {
-    let told = |facts: &Facts| {
+    let told = |facts: &StatusInputs| {
         let status = status(facts, at(1)).status;
         let condition = find(&status, Kind::ScaleOperationComplete);
         let said = condition.map(|it| (it.status.clone(), it.reason.clone()));

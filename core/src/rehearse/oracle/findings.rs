@@ -10,7 +10,7 @@ use super::gaps::{self, Bucket, Gaps, Window};
 use super::ledger::{Contents, Held, Ledger, Loss};
 use super::watch::{self, Watched, Watcher};
 use crate::etcd::member::MemberName;
-use crate::rehearse::linearizability::{self, Linearizability, Operation};
+use crate::rehearse::oracle::linearizability::{self, Linearizability, Operation};
 
 /// A linearizable read of a key that had been acknowledged before the read was sent, and did not
 /// find it.
@@ -247,7 +247,7 @@ mod tests {
     use super::super::watch::Event;
     use super::super::{Change, Tag};
     use super::*;
-    use crate::rehearse::linearizability::{Action, BOUND, End};
+    use crate::rehearse::oracle::linearizability::{Action, BOUND, End};
 
     const TAG: Tag = Tag { writer: 0, seq: 1 };
     const KEY: Key = Key::Unique(TAG);

@@ -14,6 +14,7 @@ pub mod findings;
 pub mod foreign;
 pub mod gaps;
 pub mod ledger;
+pub mod linearizability;
 pub mod watch;
 
 /// Everything that a rehearsal writes begins with this, be it load or filling.

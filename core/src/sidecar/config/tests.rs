@@ -40,7 +40,7 @@ fn listed(i: usize, learner: bool) -> Listed {
     }
 }
 
-fn line(members: usize, me: &str, seen: &Seen, key: &str) -> String {
+fn line(members: usize, me: &str, seen: &PeerState, key: &str) -> String {
     let text = Mounted::new(file(members))
         .unwrap()
         .render(&me.into(), seen)
@@ -54,7 +54,7 @@ fn line(members: usize, me: &str, seen: &Seen, key: &str) -> String {
 fn the_configuration_of_one_member_is_made_of_the_file_of_all() {
     let text = Mounted::new(file(2))
         .unwrap()
-        .render(&"a-1".into(), &Seen::Silent)
+        .render(&"a-1".into(), &PeerState::Silent)
         .unwrap();
     let expected = "\
 advertise-client-urls: \"http://a-1.a-peer.ns.svc:2379\"
@@ -81,14 +81,14 @@ fn several_addresses_of_a_member_are_joined() {
     file["initial-advertise-peer-urls"]["a-1"] = json!(["http://x:1", "http://y:2"]);
     let text = Mounted::new(file)
         .unwrap()
-        .render(&"a-1".into(), &Seen::Silent)
+        .render(&"a-1".into(), &PeerState::Silent)
         .unwrap();
     assert!(text.contains("initial-advertise-peer-urls: \"http://x:1,http://y:2\"\n"));
 }
 
 #[test]
 fn the_founders_are_those_that_the_cluster_has_and_this_one() {
-    let two = Seen::List(vec![listed(0, false), listed(1, false)]);
+    let two = PeerState::List(vec![listed(0, false), listed(1, false)]);
     let names = |text: String| -> Vec<String> {
         text.split(',')
             .map(|entry| entry.split_once('=').unwrap().0.to_owned())
@@ -99,7 +99,7 @@ fn the_founders_are_those_that_the_cluster_has_and_this_one() {
         ["a-0", "a-1", "a-3"]
     );
     // One member tells nothing: it may be the first of a cluster that is being made.
-    let one = Seen::List(vec![listed(0, false)]);
+    let one = PeerState::List(vec![listed(0, false)]);
     assert_eq!(
         names(line(3, "a-0", &one, "initial-cluster")),
         ["a-0", "a-1", "a-2"]
@@ -107,7 +107,7 @@ fn the_founders_are_those_that_the_cluster_has_and_this_one() {
     // One that was added and has no name yet counts by its address.
     let mut nameless = listed(2, true);
     nameless.name = MemberName(String::new());
-    let three = Seen::List(vec![listed(0, false), listed(1, false), nameless]);
+    let three = PeerState::List(vec![listed(0, false), listed(1, false), nameless]);
     assert_eq!(
         names(line(5, "a-1", &three, "initial-cluster")),
         ["a-0", "a-1", "a-2"]
@@ -132,30 +132,36 @@ fn other_members_are_asked_at_their_pods_where_no_url_has_to_lead_there() {
 
 #[test]
 fn a_member_joins_what_exists_only_when_it_was_added() {
-    let state = |members, seen: &Seen| line(members, "a-1", seen, "initial-cluster-state");
-    assert_eq!(state(3, &Seen::Silent), "new");
+    let state = |members, seen: &PeerState| line(members, "a-1", seen, "initial-cluster-state");
+    assert_eq!(state(3, &PeerState::Silent), "new");
     assert_eq!(
-        state(3, &Seen::List(vec![listed(0, false), listed(1, false)])),
+        state(
+            3,
+            &PeerState::List(vec![listed(0, false), listed(1, false)])
+        ),
         "new"
     );
     assert_eq!(
-        state(3, &Seen::List(vec![listed(0, false), listed(1, true)])),
+        state(3, &PeerState::List(vec![listed(0, false), listed(1, true)])),
         "existing"
     );
     let mut added = listed(1, false);
     added.name = MemberName(String::new());
     added.client_urls.clear();
     assert_eq!(
-        state(3, &Seen::List(vec![listed(0, false), added])),
+        state(3, &PeerState::List(vec![listed(0, false), added])),
         "existing"
     );
     // The late founder is named in the list.
     let mut late = listed(1, false);
     late.client_urls.clear();
-    assert_eq!(state(3, &Seen::List(vec![listed(0, false), late])), "new");
+    assert_eq!(
+        state(3, &PeerState::List(vec![listed(0, false), late])),
+        "new"
+    );
     let alone = Mounted::new(file(1)).unwrap();
     let text = alone
-        .render(&"a-0".into(), &Seen::List(vec![listed(0, true)]))
+        .render(&"a-0".into(), &PeerState::List(vec![listed(0, true)]))
         .unwrap();
     assert!(text.contains("initial-cluster-state: \"new\""));
 }
@@ -179,7 +185,7 @@ fn what_cannot_be_used_is_refused_by_its_key() {
         let mut file = file(1);
         file[key] = value;
         Mounted::new(file)
-            .and_then(|mounted| mounted.render(&"a-0".into(), &Seen::Silent))
+            .and_then(|mounted| mounted.render(&"a-0".into(), &PeerState::Silent))
             .unwrap_err()
             .to_string()
     };

@@ -225,14 +225,14 @@ impl World {
             volume: Volume::Ours,
             data: member.disk.map_or(Data::Absent, |disk| Data::Readable {
                 database: revision(disk.written),
-                log: Looked::Found(revision(disk.written)),
+                log: OnDemand::Found(revision(disk.written)),
                 deep: if disk.damaged {
-                    Looked::Broken(broken())
+                    OnDemand::Broken(broken())
                 } else {
-                    Looked::Found(())
+                    OnDemand::Found(())
                 },
             }),
-            rebuilt: Looked::NotYet,
+            rebuilt: OnDemand::NotYet,
             memory: None,
             held: member.held && without != Without::Held,
             ran: self.lease(at, without),
@@ -243,7 +243,7 @@ impl World {
                 Backup::Old => Store::Holds(revision(false)),
                 Backup::All => Store::Holds(revision(true)),
             },
-            continued: Looked::Found(crate::backup::history::History::Same),
+            continued: OnDemand::Found(crate::backup::history::History::Same),
             cluster: Cluster::NotYet,
             others: Others::NotYet,
             several: self.size > 1,
@@ -262,9 +262,9 @@ impl World {
                         seats.iter().filter(|it| **it != Seat::None).count() == 1
                     });
                     facts.rebuilt = if alone && without != Without::Rebuilt {
-                        Looked::Found(revision(member.disk.is_some_and(|disk| disk.written)))
+                        OnDemand::Found(revision(member.disk.is_some_and(|disk| disk.written)))
                     } else {
-                        Looked::Broken(broken())
+                        OnDemand::Broken(broken())
                     };
                 }
                 Err(Probe::Cluster) => {

@@ -4,7 +4,7 @@ fn revision(number: i64) -> Revision {
     Revision::new(number).unwrap()
 }
 
-fn readable(log: Looked<Revision>, deep: Looked<()>) -> Data {
+fn readable(log: OnDemand<Revision>, deep: OnDemand<()>) -> Data {
     Data::Readable {
         database: revision(50),
         log,
@@ -21,13 +21,13 @@ fn facts() -> Facts {
     Facts {
         volume: Volume::Ours,
         data: Data::Absent,
-        rebuilt: Looked::Broken(broken()),
+        rebuilt: OnDemand::Broken(broken()),
         memory: None,
         held: false,
         ran: Ran::Never,
         told: LeaseInstruction::Nothing,
         store: Store::None,
-        continued: Looked::Found(History::Same),
+        continued: OnDemand::Found(History::Same),
         cluster: Cluster::Silent,
         others: Others::NeverRan,
         several: false,
@@ -46,13 +46,17 @@ fn all_data() -> Vec<Data> {
         Data::Broken(broken()),
     ];
     let logs = [
-        Looked::NotYet,
-        Looked::Found(revision(50)),
-        Looked::Found(revision(60)),
-        Looked::Broken(broken()),
+        OnDemand::NotYet,
+        OnDemand::Found(revision(50)),
+        OnDemand::Found(revision(60)),
+        OnDemand::Broken(broken()),
     ];
     for log in logs {
-        for deep in [Looked::NotYet, Looked::Found(()), Looked::Broken(broken())] {
+        for deep in [
+            OnDemand::NotYet,
+            OnDemand::Found(()),
+            OnDemand::Broken(broken()),
+        ] {
             all.push(readable(log.clone(), deep));
         }
     }
@@ -113,9 +117,9 @@ fn everything() -> Vec<Facts> {
     vary(&|it| each(it, rans.len(), &|it, n| it.ran = rans[n].clone()));
     vary(&|it| each(it, 4, &|it, n| it.others = all_others[n].clone()));
     let rebuilt = [
-        Looked::NotYet,
-        Looked::Broken(broken()),
-        Looked::Found(revision(55)),
+        OnDemand::NotYet,
+        OnDemand::Broken(broken()),
+        OnDemand::Found(revision(55)),
     ];
     vary(&|it| each(it, 3, &|it, n| it.rebuilt = rebuilt[n].clone()));
     vary(&|it| {
@@ -139,7 +143,9 @@ fn what_holds_for_every_combination() {
         let new = match decide(&facts) {
             Ok(Decision::Do(action)) => match action {
                 Action::Keep => matches!(facts.data, Data::Readable { .. }),
-                Action::Rebuild => had_data(&facts) && facts.rebuilt == Looked::Found(revision(55)),
+                Action::Rebuild => {
+                    had_data(&facts) && facts.rebuilt == OnDemand::Found(revision(55))
+                }
                 Action::Restore => !facts.several && matches!(facts.store, Store::Holds(_)),
                 Action::Begin => {
                     let nothing = !had_data(&facts) && facts.ran != Ran::Before;
@@ -158,12 +164,12 @@ fn what_holds_for_every_combination() {
             Ok(Decision::Wait(_)) => !had_data(&facts),
             Ok(Decision::Ask(_)) => true,
             Err(probe) => match (probe, &facts.data) {
-                (Probe::Log, Data::Readable { log, .. }) => *log == Looked::NotYet,
-                (Probe::Deep, Data::Readable { deep, .. }) => *deep == Looked::NotYet,
+                (Probe::Log, Data::Readable { log, .. }) => *log == OnDemand::NotYet,
+                (Probe::Deep, Data::Readable { deep, .. }) => *deep == OnDemand::NotYet,
                 (Probe::Log | Probe::Deep, _) => false,
-                (Probe::Rebuilt, _) => facts.rebuilt == Looked::NotYet,
+                (Probe::Rebuilt, _) => facts.rebuilt == OnDemand::NotYet,
                 (Probe::Store, _) => facts.store == Store::NotYet,
-                (Probe::History, _) => facts.continued == Looked::NotYet,
+                (Probe::History, _) => facts.continued == OnDemand::NotYet,
                 (Probe::Cluster, _) => facts.cluster == Cluster::NotYet,
                 (Probe::Others, _) => facts.others == Others::NotYet,
             },
@@ -175,9 +181,9 @@ fn what_holds_for_every_combination() {
 #[test]
 fn the_only_member() {
     let holds = |it| Store::Holds(revision(it));
-    let fresh = || readable(Looked::NotYet, Looked::NotYet);
-    let log = |it| readable(Looked::Found(revision(it)), Looked::NotYet);
-    let deep = |it| readable(Looked::NotYet, it);
+    let fresh = || readable(OnDemand::NotYet, OnDemand::NotYet);
+    let log = |it| readable(OnDemand::Found(revision(it)), OnDemand::NotYet);
+    let deep = |it| readable(OnDemand::NotYet, it);
     let act = |it| Ok(Decision::Do(it));
     let ask = |it| Ok(Decision::Ask(it));
     for (data, store, mode, expected) in [
@@ -189,13 +195,13 @@ fn the_only_member() {
         (fresh(), Store::None, Mode::Sanity, act(Action::Keep)),
         (fresh(), Store::Empty, Mode::Full, Err(Probe::Deep)),
         (
-            deep(Looked::Found(())),
+            deep(OnDemand::Found(())),
             Store::Empty,
             Mode::Full,
             act(Action::Keep),
         ),
         (
-            deep(Looked::Broken(broken())),
+            deep(OnDemand::Broken(broken())),
             holds(50),
             Mode::Full,
             act(Action::Restore),
@@ -234,7 +240,7 @@ fn the_only_member() {
 
 #[test]
 fn a_store_that_does_not_answer_is_not_an_empty_one() {
-    let fresh = readable(Looked::NotYet, Looked::NotYet);
+    let fresh = readable(OnDemand::NotYet, OnDemand::NotYet);
     for data in [Data::Absent, Data::Broken(broken()), fresh] {
         let store = Store::Unknown("503".to_owned());
         let next = decide(&Facts {
@@ -253,42 +259,42 @@ fn a_store_that_does_not_answer_is_not_an_empty_one() {
 fn backups_that_do_not_go_on_from_the_data_do_not_take_its_place() {
     let of = |continued, deep| {
         decide(&Facts {
-            data: readable(Looked::Found(revision(50)), deep),
+            data: readable(OnDemand::Found(revision(50)), deep),
             store: Store::Holds(revision(60)),
             continued,
             ..facts()
         })
     };
-    let whole = || Looked::Found(());
+    let whole = || OnDemand::Found(());
     let act = |it| Ok(Decision::Do(it));
-    assert_eq!(of(Looked::NotYet, whole()), Err(Probe::History));
+    assert_eq!(of(OnDemand::NotYet, whole()), Err(Probe::History));
     assert_eq!(
-        of(Looked::Found(History::Same), whole()),
+        of(OnDemand::Found(History::Same), whole()),
         act(Action::Restore)
     );
     assert_eq!(
-        of(Looked::Found(History::Other), whole()),
+        of(OnDemand::Found(History::Other), whole()),
         act(Action::Keep)
     );
-    let unproven = of(Looked::Found(History::Unknown), whole());
+    let unproven = of(OnDemand::Found(History::Unknown), whole());
     assert!(matches!(
         unproven,
         Ok(Decision::Ask(Refusal::Unproven { .. }))
     ));
-    let silent = of(Looked::Broken("503".to_owned()), whole());
+    let silent = of(OnDemand::Broken("503".to_owned()), whole());
     assert!(matches!(
         silent,
         Ok(Decision::Ask(Refusal::StoreUnknown { .. }))
     ));
     // Of data that is broken besides, a newer backup is what there is.
-    let broken = of(Looked::Found(History::Other), Looked::Broken(broken()));
+    let broken = of(OnDemand::Found(History::Other), OnDemand::Broken(broken()));
     assert_eq!(broken, act(Action::Restore));
 }
 
 #[test]
 fn a_damaged_log_costs_no_database_unless_the_backup_is_newer() {
     for data in [
-        readable(Looked::Broken(broken()), Looked::Broken(broken())),
+        readable(OnDemand::Broken(broken()), OnDemand::Broken(broken())),
         Data::Broken(broken()),
     ] {
         for (store, expected) in [
@@ -300,7 +306,7 @@ fn a_damaged_log_costs_no_database_unless_the_backup_is_newer() {
         ] {
             let it = Facts {
                 data: data.clone(),
-                rebuilt: Looked::Found(revision(55)),
+                rebuilt: OnDemand::Found(revision(55)),
                 store,
                 ..facts()
             };
@@ -311,7 +317,7 @@ fn a_damaged_log_costs_no_database_unless_the_backup_is_newer() {
 
 #[test]
 fn one_of_three_members() {
-    let old = || readable(Looked::NotYet, Looked::NotYet);
+    let old = || readable(OnDemand::NotYet, OnDemand::NotYet);
     let holds = || Store::Holds(revision(60));
     let of = |data, store, cluster, ran| {
         decide(&Facts {
@@ -388,7 +394,7 @@ fn told(order: Order) -> LeaseInstruction {
 
 #[test]
 fn a_recovery_is_followed_before_everything_else() {
-    let data = || readable(Looked::NotYet, Looked::Found(()));
+    let data = || readable(OnDemand::NotYet, OnDemand::Found(()));
     let begun = |order| Some(Instruction::new("t", order).begin(order));
     let of = |order, cluster, memory| {
         let it = Facts {
@@ -440,7 +446,7 @@ fn a_recovery_is_followed_before_everything_else() {
 fn a_member_that_was_told_to_wait_waits_for_the_next_word() {
     let of = |held, memory| {
         decide(&Facts {
-            data: readable(Looked::NotYet, Looked::Found(())),
+            data: readable(OnDemand::NotYet, OnDemand::Found(())),
             told: LeaseInstruction::Unknown("503".to_owned()),
             held,
             memory,
@@ -478,7 +484,7 @@ fn who_leaves_is_a_member_until_it_has_left_and_does_not_join_again() {
         ),
     ] {
         let decided = decide(&Facts {
-            data: readable(Looked::NotYet, Looked::Found(())),
+            data: readable(OnDemand::NotYet, OnDemand::Found(())),
             told: told.clone(),
             cluster,
             several: true,

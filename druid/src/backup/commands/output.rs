@@ -8,7 +8,7 @@ use druid_core::lines::Lines;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 
-use crate::backup::restore::database::Progress;
+use crate::backup::restore::source::Progress;
 use crate::output;
 use crate::terminal::Mode;
 

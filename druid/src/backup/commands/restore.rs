@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::output::{self, Format, Shown};
 use crate::backup::restore::data_dir::{Options, RestoreDirError, Restored, restore};
-use crate::backup::restore::database::Source;
+use crate::backup::restore::source::Source;
 use crate::backup::store::StoreError;
 use crate::backup::store::at::{StoreAt, StoreAtError};
 use crate::clock;
@@ -202,8 +202,7 @@ async fn restored(args: Args) -> Result<Restored, Error> {
         };
         let mut shown = Shown::start();
         let now = clock::now();
-        let progress =
-            &mut |what: crate::backup::restore::database::Progress<'_>| shown.show(&what);
+        let progress = &mut |what: crate::backup::restore::source::Progress<'_>| shown.show(&what);
         let restored = restore(&source, &identity, options, &dir, now, progress)?;
         shown.end();
         Ok(restored)

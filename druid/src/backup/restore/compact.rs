@@ -14,9 +14,10 @@ use jiff::Timestamp;
 use sha2::{Digest as _, Sha256};
 use thiserror::Error;
 
-use super::database::{self, Progress, Replayed, RestoreError, Source};
+use super::database::{self, Replayed, RestoreError};
 use super::output::{close, into_file};
 use super::read::{self, PIECE, ReadError};
+use super::source::{Progress, Source};
 use crate::backup::codec::{Packer, Packing};
 use crate::backup::store::StoreError;
 use crate::backup::store::read::store_error;

@@ -13,7 +13,8 @@ use druid_core::etcd::data_dir::members;
 use jiff::Timestamp;
 use thiserror::Error;
 
-use super::database::{self, Progress, Replayed, RestoreError, Source};
+use super::database::{self, Replayed, RestoreError};
+use super::source::{Progress, Source};
 use crate::etcd::data_dir::{DataDir, DataDirError};
 use crate::files::read_at::FileAt;
 

@@ -12,6 +12,7 @@ pub(crate) mod database;
 mod output;
 pub(crate) mod read;
 mod replay;
+pub(crate) mod source;
 pub(crate) mod survey;
 
 #[cfg(test)]

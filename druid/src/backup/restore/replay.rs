@@ -11,9 +11,9 @@ use druid_core::backup::replay::{Plan, Replay, ReplayError, Report};
 use druid_core::etcd::bolt::{DrainError, Sink};
 use druid_core::etcd::snapshot_file::Database;
 
-use super::database::{Progress, Source};
 use super::output::{close, into_file};
 use super::read::{self, Base, Events, PIECE, ReadError};
+use super::source::{Progress, Source};
 use crate::backup::codec::unpack;
 use crate::files::read_at::FileAt;
 

@@ -25,7 +25,9 @@ use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
-use super::database::{self, Replayed, RestoreError, Source};
+use super::database::{self, Replayed, RestoreError};
+use super::source::Progress;
+use super::source::Source;
 use super::survey;
 use crate::backup::codec::{Packer, Packing};
 use crate::backup::store::local::Local;
@@ -112,8 +114,8 @@ impl Bed {
             bump: None,
         };
         let file = tempfile::tempfile_in(self.root.path()).unwrap();
-        let mut said = |what: database::Progress<'_>| {
-            if let database::Progress::Damaged(key, _) = what {
+        let mut said = |what: Progress<'_>| {
+            if let Progress::Damaged(key, _) = what {
                 passed_over.push(key.name.to_string());
             }
         };

@@ -23,10 +23,10 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::Instant;
 
 use super::{Etcd, Leadership, Leases, Notice, Options, Order};
+use crate::backup::capture::history::of_etcd;
 use crate::backup::capture::{self, Capture, CaptureEvent, Command, SealedFile};
 use crate::backup::collect::{self, Round};
 use crate::backup::full::{self, FullError};
-use crate::backup::history::of_etcd;
 use crate::backup::restore::read::{ReadError, happened};
 use crate::backup::schedule::CronSchedule;
 use crate::backup::store::{ErrorKind, Store, StoreError};

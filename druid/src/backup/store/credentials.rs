@@ -394,12 +394,15 @@ fn slurp(variable: &str, path: &Path) -> Result<String, CredentialError> {
 }
 
 mod accounts;
+mod endpoint;
+mod oss_account;
 mod usual;
 
 pub(crate) use accounts::{
-    AbsAccount, AbsLogin, GcsAccount, GcsLogin, Known, OssAccount, S3Account, S3Login, SseKey,
-    SwiftAccount, SwiftLogin, is_ip,
+    AbsAccount, AbsLogin, GcsAccount, GcsLogin, IdOrName, S3Account, S3Login, SseKey, SwiftAccount,
+    SwiftLogin, is_ip,
 };
+pub(crate) use oss_account::OssAccount;
 
 #[cfg(test)]
 mod tests;

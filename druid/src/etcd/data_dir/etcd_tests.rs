@@ -9,7 +9,7 @@ use druid_core::etcd::bolt::{PageSize, Sink as _, Writer, walk};
 use druid_core::etcd::data_dir::wal_read::End;
 use druid_core::etcd::data_dir::{Identity, InitialCluster, members};
 use druid_core::etcd::mvcc::{bucket, meta};
-use druid_core::sidecar::initialize::{Data, Looked, Probe};
+use druid_core::sidecar::initialize::{Data, OnDemand, Probe};
 use nix::sys::signal::Signal;
 
 use super::tests::now;
@@ -128,7 +128,10 @@ fn restore(cluster: &Cluster, node: &Node, source: &Source) -> DataDir {
         panic!("{inspection:?}");
     };
     assert_eq!(database.get(), source.hash.revision);
-    assert_eq!((log, deep), (Looked::Found(database), Looked::Found(())));
+    assert_eq!(
+        (log, deep),
+        (OnDemand::Found(database), OnDemand::Found(()))
+    );
     let log = inspection.log.unwrap();
     assert_eq!(log.member, identity.own().id);
     assert_eq!((log.end, log.pending.entries), (End::Clean, 0));
@@ -182,7 +185,7 @@ async fn they_start(release: Release, count: usize, source: &Source) {
     for dir in &dirs {
         let inspection = dir.inspect(&[Probe::Log, Probe::Deep]).unwrap();
         let Data::Readable {
-            log: Looked::Found(newest),
+            log: OnDemand::Found(newest),
             deep,
             ..
         } = inspection.data
@@ -192,7 +195,7 @@ async fn they_start(release: Release, count: usize, source: &Source) {
         // A follower that was behind may lack the last ones.
         assert!(newest.get() <= last && newest.get() > source.hash.revision);
         assert!(count > 1 || newest.get() == last, "{release:?}: {newest}");
-        assert_eq!(deep, Looked::Found(()));
+        assert_eq!(deep, OnDemand::Found(()));
     }
     cluster.spawn_all();
     cluster.await_health();
@@ -234,15 +237,15 @@ fn used(path: &Path) -> usize {
     bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1
 }
 
-fn newest(dir: &DataDir) -> Looked<i64> {
+fn newest(dir: &DataDir) -> OnDemand<i64> {
     let data = dir.inspect(&[Probe::Log]).unwrap().data;
     let Data::Readable { log, .. } = data else {
         panic!("{data:?}");
     };
     match log {
-        Looked::Found(newest) => Looked::Found(newest.get()),
-        Looked::Broken(why) => Looked::Broken(why),
-        Looked::NotYet => Looked::NotYet,
+        OnDemand::Found(newest) => OnDemand::Found(newest.get()),
+        OnDemand::Broken(why) => OnDemand::Broken(why),
+        OnDemand::NotYet => OnDemand::NotYet,
     }
 }
 
@@ -256,7 +259,7 @@ async fn a_log_is_torn_or_broken_where_etcd_says_so() {
     }
     cluster.nodes[0].kill();
     let dir = DataDir::new(&cluster.nodes[0].data).unwrap();
-    assert_eq!(newest(&dir), Looked::Found(last));
+    assert_eq!(newest(&dir), OnDemand::Found(last));
 
     // The record of the last put.
     let segment = last_segment(&dir);
@@ -278,28 +281,28 @@ async fn a_log_is_torn_or_broken_where_etcd_says_so() {
 
     // One byte of the value: damage.
     file.write_all_at(b"w", value as u64 + 7).unwrap();
-    let Looked::Broken(why) = newest(&dir) else {
+    let OnDemand::Broken(why) = newest(&dir) else {
         panic!();
     };
     assert!(why.contains("does not match its checksum"), "{why}");
     cluster.spawn_all();
     cluster.nodes[0].await_end();
     cluster.nodes[0].kill();
-    let Looked::Broken(_) = newest(&dir) else {
+    let OnDemand::Broken(_) = newest(&dir) else {
         panic!();
     };
 
     // A sector that never reached the disk: torn.
     file.write_all_at(&whole[value..value + 2_000], value as u64)
         .unwrap();
-    assert_eq!(newest(&dir), Looked::Found(last));
+    assert_eq!(newest(&dir), OnDemand::Found(last));
     file.write_all_at(&vec![0; to - from], from as u64).unwrap();
     let inspection = dir.inspect(&[Probe::Log]).unwrap();
     let Data::Readable { database, log, .. } = inspection.data else {
         panic!("{inspection:?}");
     };
     match log {
-        Looked::Found(newest) => {
+        OnDemand::Found(newest) => {
             assert!(matches!(inspection.log.unwrap().end, End::Torn { .. }));
             assert!(database <= newest && newest.get() == last - 1);
             cluster.spawn_all();
@@ -310,11 +313,11 @@ async fn a_log_is_torn_or_broken_where_etcd_says_so() {
             assert!(segment.with_extension("wal.broken").exists());
         }
         // The database had been committed in the moment before the kill.
-        Looked::Broken(why) => {
+        OnDemand::Broken(why) => {
             assert_eq!(database.get(), last);
             assert!(why.contains("it is cut"), "{why}");
         }
-        Looked::NotYet => panic!("the log was asked for"),
+        OnDemand::NotYet => panic!("the log was asked for"),
     }
 }
 
@@ -486,11 +489,11 @@ async fn a_database_with_a_damaged_log_gets_a_new_one_and_has_every_write() {
         let reaches = dir.rebuilt().unwrap();
         let aside = dir.rebuild(now()).unwrap().unwrap();
         assert!(database_of(&aside).exists());
-        let Looked::Found(reaches) = reaches else {
+        let OnDemand::Found(reaches) = reaches else {
             panic!("{release:?} {damage:?}: {reaches:?}");
         };
         assert_eq!(reaches.get(), last, "{release:?} {damage:?}");
-        assert_eq!(newest(&dir), Looked::Found(last));
+        assert_eq!(newest(&dir), OnDemand::Found(last));
         cluster.restart(0, release);
         let etcd = client(&cluster.nodes[0]);
         let after = etcd.status(D).await.unwrap();

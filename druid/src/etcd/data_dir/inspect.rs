@@ -18,7 +18,7 @@ use druid_core::etcd::data_dir::wal_read::{
 };
 use druid_core::etcd::member::MemberId;
 use druid_core::etcd::mvcc::bucket;
-use druid_core::sidecar::initialize::{Data, Looked, Probe};
+use druid_core::sidecar::initialize::{Data, OnDemand, Probe};
 use nix::fcntl::FlockArg;
 use thiserror::Error;
 
@@ -125,22 +125,22 @@ impl DataDir {
         // Without a database etcd makes one from the log.
         let database = database.unwrap_or_else(Database::none);
         let found = if probes.is_empty() {
-            Looked::NotYet
+            OnDemand::NotYet
         } else {
             looked(self.log(&segments, &snaps, &database))?
         };
         let deep = match (probes.contains(&Probe::Deep), &found) {
-            (true, Looked::Found(_)) => {
+            (true, OnDemand::Found(_)) => {
                 let whole = read_database(&database_of(&self.path), Depth::Whole);
                 looked(whole.map(drop))?
             }
-            (true, Looked::Broken(why)) => Looked::Broken(why.clone()),
-            (true, Looked::NotYet) | (false, _) => Looked::NotYet,
+            (true, OnDemand::Broken(why)) => OnDemand::Broken(why.clone()),
+            (true, OnDemand::NotYet) | (false, _) => OnDemand::NotYet,
         };
         let (newest, log) = match found {
-            Looked::Found((newest, facts)) => (Looked::Found(newest), Some(facts)),
-            Looked::Broken(why) => (Looked::Broken(why), None),
-            Looked::NotYet => (Looked::NotYet, None),
+            OnDemand::Found((newest, facts)) => (OnDemand::Found(newest), Some(facts)),
+            OnDemand::Broken(why) => (OnDemand::Broken(why), None),
+            OnDemand::NotYet => (OnDemand::NotYet, None),
         };
         let data = Data::Readable {
             database: database.revision,
@@ -310,10 +310,10 @@ pub(crate) enum StandingError {
 pub(super) type Opened = io::Result<(File, u64)>;
 
 /// What is broken is an answer too.
-fn looked<T>(answer: Result<T, Stop>) -> Result<Looked<T>, DataDirError> {
+fn looked<T>(answer: Result<T, Stop>) -> Result<OnDemand<T>, DataDirError> {
     match answer {
-        Ok(found) => Ok(Looked::Found(found)),
-        Err(Stop::Broken(why)) => Ok(Looked::Broken(why)),
+        Ok(found) => Ok(OnDemand::Found(found)),
+        Err(Stop::Broken(why)) => Ok(OnDemand::Broken(why)),
         Err(Stop::Failed(error)) => Err(error),
     }
 }

@@ -8,7 +8,7 @@ use druid_core::etcd::Revision;
 use druid_core::etcd::data_dir::members::member;
 use druid_core::etcd::data_dir::rebuild::{NotRebuilt, Rebuilt, Salvage};
 use druid_core::etcd::data_dir::wal_read::SegmentName;
-use druid_core::sidecar::initialize::Looked;
+use druid_core::sidecar::initialize::OnDemand;
 use jiff::Timestamp;
 use nix::fcntl::FlockArg;
 use thiserror::Error;
@@ -41,11 +41,11 @@ impl From<Stop> for RebuildError {
 
 impl DataDir {
     /// How far its member would get.
-    pub(crate) fn rebuilt(&self) -> Result<Looked<Revision>, DataDirError> {
+    pub(crate) fn rebuilt(&self) -> Result<OnDemand<Revision>, DataDirError> {
         match self.salvage() {
-            Ok(rebuilt) => Ok(Looked::Found(rebuilt.revision)),
+            Ok(rebuilt) => Ok(OnDemand::Found(rebuilt.revision)),
             Err(RebuildError::DataDir(error)) => Err(error),
-            Err(why) => Ok(Looked::Broken(why.to_string())),
+            Err(why) => Ok(OnDemand::Broken(why.to_string())),
         }
     }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use druid_core::etcd::data_dir::wal::restore_wal;
 use druid_core::etcd::data_dir::{Identity, InitialCluster};
-use druid_core::sidecar::initialize::{Data, Looked, Probe, Volume};
+use druid_core::sidecar::initialize::{Data, OnDemand, Probe, Volume};
 use jiff::Timestamp;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -474,19 +474,19 @@ fn what_is_there_is_told_apart() {
         panic!();
     };
     assert!(database.get() > 1);
-    let Looked::Broken(why) = log else {
+    let OnDemand::Broken(why) = log else {
         panic!();
     };
     assert!(
         why.ends_with("the log ends at 1: it is cut, or another one's"),
         "{why}"
     );
-    assert_eq!(deep, Looked::Broken(why));
+    assert_eq!(deep, OnDemand::Broken(why));
     assert!(matches!(
         dir.inspect(&[]).unwrap().data,
         Data::Readable {
-            log: Looked::NotYet,
-            deep: Looked::NotYet,
+            log: OnDemand::NotYet,
+            deep: OnDemand::NotYet,
             ..
         }
     ));
@@ -512,8 +512,8 @@ fn what_is_there_is_told_apart() {
         else {
             panic!();
         };
-        assert_eq!((database.get(), deep), (1, Looked::Found(())));
-        assert_eq!(log, Looked::Found(database));
+        assert_eq!((database.get(), deep), (1, OnDemand::Found(())));
+        assert_eq!(log, OnDemand::Found(database));
     }
 
     fs::write(&wal, "").unwrap();
@@ -521,7 +521,7 @@ fn what_is_there_is_told_apart() {
         panic!();
     };
     let why = "its log: the write-ahead log does not say whose it is";
-    assert_eq!(log, Looked::Broken(why.to_owned()));
+    assert_eq!(log, OnDemand::Broken(why.to_owned()));
 }
 
 #[test]

@@ -241,7 +241,7 @@ fn drift(rendered: Value, there: &DynamicObject) -> Result<Drift, serde_json::Er
 mod tests {
     use druid_core::operator::images::ImageVector;
     use druid_core::operator::render::{
-        Facts, HostPaths, Release, Settings, Spec, objects, owner_labels,
+        HostPaths, Release, RenderInputs, Settings, Spec, objects, owner_labels,
     };
     use kube::Client;
     use kube::api::{Api, Patch, PatchParams};
@@ -304,7 +304,7 @@ mod tests {
         }));
         let spec = Spec::parse(&etcd.unwrap()).unwrap();
         let images = ImageVector::default().images(Release::Base).unwrap();
-        let facts = Facts {
+        let facts = RenderInputs {
             release: Release::Base,
             images: &images,
             live_images: &images,

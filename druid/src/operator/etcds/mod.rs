@@ -9,8 +9,10 @@ mod children;
 mod claims;
 mod cluster_objects;
 mod in_sync;
+mod invalid_spec;
 mod member_access;
 mod members;
+mod memo;
 mod metrics;
 mod network;
 mod platform;
@@ -51,8 +53,8 @@ pub(crate) use metrics::Counts;
 use crate::operator::store::{Namespaces, ObjectKey, Store};
 use crate::operator::workqueue::{self, Urgency};
 use in_sync::InSync;
+use memo::Memo;
 use network::Network;
-use reconcile::Memo;
 use rollout::Rollout;
 use watches::WatchedEtcd;
 
@@ -173,7 +175,7 @@ impl Context {
     }
 
     /// Set if all was well with an Etcd that nobody is looking at.
-    fn idle(&self, named: &ObjectKey) -> Option<reconcile::Idle> {
+    fn idle(&self, named: &ObjectKey) -> Option<memo::Idle> {
         let memos = self.memos.lock().unwrap_or_else(PoisonError::into_inner);
         memos.get(named).and_then(|it| it.idle.clone())
     }
@@ -222,13 +224,13 @@ pub(crate) async fn run(
     let (tell, told) = mpsc::unbounded_channel();
     let context = Context::new(client, settings, releases, Network::Real, tell);
     tokio::select! {
-        () = look_at_all(Arc::new(context), told) => {}
+        () = reconcile_all(Arc::new(context), told) => {}
         () = shutdown => {}
     }
 }
 
 /// Looks at whatever has changed, for ever.
-async fn look_at_all(context: Arc<Context>, told: mpsc::UnboundedReceiver<ObjectKey>) {
+async fn reconcile_all(context: Arc<Context>, told: mpsc::UnboundedReceiver<ObjectKey>) {
     let (etcds, leases) = watches::start_watches(&context, &context.tell);
     let leases = Arc::new(leases);
     let most = usize::try_from(context.config.workers.get()).unwrap_or(AT_ONCE);

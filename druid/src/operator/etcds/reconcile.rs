@@ -14,7 +14,7 @@ use druid_core::operator::render::{HostPaths, Problem, Spec};
 use druid_core::operator::status::metrics::Expiries;
 use druid_core::operator::status::operation::{Failure, Outcome};
 use druid_core::operator::status::{ClaimWarning, Lookup, ScaleIn};
-use druid_core::upgrade::{Needs, Record, Shown, Step, Want};
+use druid_core::upgrade::{Shown, Step};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
 use thiserror::Error;
@@ -22,11 +22,10 @@ use thiserror::Error;
 use super::Context;
 use super::claims;
 use super::cluster_objects::{self, ClusterObjects};
-use super::members::{self, Certificates, Clients, ReachableMembers};
+use super::members::{self, Certificates, ReachableMembers};
+use super::memo::{Idle, Memo};
 use super::removal::{leaves_first, remove};
-use super::restart::Prepared;
 use super::watches::WatchedLease;
-use super::write_gap::WriteGap;
 use crate::clock::now;
 use crate::etcd::observe::Survey;
 use crate::operator::request::ApiError;
@@ -35,58 +34,6 @@ use crate::operator::workqueue::Next;
 
 /// For so long something that has changed is looked at often.
 const NEWS: SignedDuration = SignedDuration::from_mins(1);
-
-/// What is remembered of an Etcd between two reconciles. All of it can be lost.
-#[derive(Debug, Default)]
-pub(super) struct Memo {
-    /// Set during a reconcile. If it is set at the beginning of one, the last one ended in the
-    /// middle.
-    pub(super) unfinished: bool,
-    pub(super) clients: Clients,
-    /// The record, where it is further than the stored one, and the stored one that it goes on from.
-    pub(super) record: Option<(Option<api::UpgradeRecord>, Record)>,
-    /// The last snapshot that was verified, by the name that the engine gave it.
-    pub(super) verified: Option<(String, Verified)>,
-    pub(super) prepared: Prepared,
-    pub(super) write_gap: Option<WriteGap>,
-    /// What the next round needs to know.
-    pub(super) needs: Needs,
-    /// Set if all was well, and as people are told.
-    pub(super) idle: Option<Idle>,
-    /// What was last logged of an upgrade.
-    pub(super) logged: String,
-    /// Since when the status says something else than what is so.
-    pub(super) unwritten: Option<Timestamp>,
-    /// The volumes that have the size which is asked for: which size, and whose.
-    pub(super) volumes: Option<String>,
-    /// Why no member could leave when all data were compared last, and until when they are not compared again.
-    pub(super) incomparable: Option<(Timestamp, Obstacle)>,
-    /// Why members could not be restarted when all data were read last.
-    pub(super) refused: Option<Refused>,
-}
-
-/// Why no member may be restarted. To find out takes a read of all data.
-#[derive(Debug)]
-pub(super) struct Refused {
-    /// Until when it is not asked again.
-    pub(super) until: Timestamp,
-    /// What was wanted.
-    pub(super) want: Want,
-    pub(super) step: Step,
-    pub(super) shown: Option<Shown>,
-}
-
-/// How far the verification of a snapshot is, which runs in the background.
-pub(super) type Verified = tokio::sync::watch::Receiver<druid_core::etcd::cluster::SnapshotWork>;
-
-/// An idle Etcd: only its Leases change.
-#[derive(Clone, Debug)]
-pub(super) struct Idle {
-    /// The leases.
-    pub(super) leases: Vec<String>,
-    /// When something else is due.
-    pub(super) until: Option<Timestamp>,
-}
 
 /// When to reconcile again, if the members of an idle Etcd have renewed their Leases and nothing
 /// else is due. This is all that an idle Etcd costs.
@@ -211,8 +158,8 @@ async fn try_reconcile(
     let etcd = with_finalizer(context, etcd).await?;
     match effective_spec(&etcd, context.config.auto_reconcile || deleted) {
         Err(problems) => {
-            let next = super::report::unusable(context, &etcd, &problems).await;
-            next.map(Some)
+            let next = super::invalid_spec::unusable(context, &etcd, &problems).await;
+            Ok(Some(next?))
         }
         Ok(found) => {
             let mut look = Box::pin(Reconcile::begin(context, named, found, memo)).await?;

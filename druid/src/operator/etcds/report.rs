@@ -3,67 +3,31 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use druid_core::api::{self, EtcdStatus, names};
+use druid_core::api::{EtcdStatus, names};
 use druid_core::backup::snapshotter::Schedule;
 use druid_core::certificate;
 use druid_core::etcd::cluster::Answered;
 use druid_core::etcd::member::MemberName;
 use druid_core::operator::etcds::{Process, Writing, note, process, ready};
-use druid_core::operator::render::{Problem, Problems};
 use druid_core::operator::status::metrics::OfEtcd;
-use druid_core::operator::status::operation::{
-    Code, Component, Failure, Operation, OperationKind, Outcome,
-};
+use druid_core::operator::status::operation::{Operation, OperationKind, Outcome};
 use druid_core::operator::status::{
-    Backup, BackupPlan, Facts, Lookup, MemberLease, Pod, SnapshotLease, StatefulSet, not_started,
-    status,
+    Backup, BackupPlan, Lookup, MemberLease, Pod, SnapshotLease, StatefulSet, StatusInputs,
+    not_started, status,
 };
 use druid_core::sidecar::lease::START;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
 
-use super::Context;
 use super::cluster_objects;
+use super::invalid_spec::{failures, run_id};
 use super::reconcile::{Reconcile, ReconcileError, WaitingFor};
 use crate::backup::schedule::CronSchedule;
 use crate::clock::now;
-use crate::operator::workqueue::Next;
 
 /// The sidecar's own `--etcd-snapshot-timeout`.
 const SNAPSHOT: SignedDuration = SignedDuration::from_mins(15);
-
-/// Says of an Etcd that nothing can be made from it why that is so. What runs goes on.
-pub(super) async fn unusable(
-    context: &Context,
-    etcd: &api::Etcd,
-    problems: &Problems,
-) -> Result<Next, ReconcileError> {
-    let operation = Operation {
-        kind: OperationKind::Reconcile,
-        outcome: Outcome::Failed(failures(&problems.0).collect()),
-    };
-    let mut status = etcd.status.clone().unwrap_or_default();
-    operation.apply(&mut status, run_id(etcd).as_str(), now());
-    if etcd.status.as_ref() != Some(&status) {
-        context.apis.write_status(etcd, &status).await?;
-    }
-    Ok(Next::AwaitChange)
-}
-
-fn failures(problems: &[Problem]) -> impl Iterator<Item = Failure> {
-    problems.iter().map(|problem| Failure {
-        code: Code::Sync(Component::StatefulSet),
-        message: problem.field().to_owned(),
-        cause: format!("{problem}: {}", problem.remedy()),
-    })
-}
-
-fn run_id(etcd: &api::Etcd) -> String {
-    let metadata = &etcd.metadata;
-    let uid = metadata.uid.as_deref().unwrap_or_default();
-    format!("{uid}-{}", metadata.generation.unwrap_or_default())
-}
 
 impl Reconcile<'_> {
     /// Writes what there is to write, if it is time to.
@@ -155,7 +119,10 @@ impl Reconcile<'_> {
     }
 
     /// The status of now, and until when it holds.
-    fn status(&self, facts: &Facts) -> Result<(EtcdStatus, Option<Timestamp>), ReconcileError> {
+    fn status(
+        &self,
+        facts: &StatusInputs,
+    ) -> Result<(EtcdStatus, Option<Timestamp>), ReconcileError> {
         let at = now();
         let told = status(facts, at);
         let mut after = told.status;
@@ -187,7 +154,7 @@ impl Reconcile<'_> {
     }
 
     /// When something is due, if members go on renewing their leases.
-    fn without_leases(&self, mut facts: Facts) -> Option<Timestamp> {
+    fn without_leases(&self, mut facts: StatusInputs) -> Option<Timestamp> {
         for lease in facts.leases.values_mut() {
             lease.renewed = Some(Timestamp::MAX);
         }
@@ -256,7 +223,7 @@ impl Reconcile<'_> {
         if self.objects.newest().is_none() {
             return Some("the template of its pods has just changed".to_owned());
         }
-        let old = self.makes_of_pods().filter(|it| *it != self.template);
+        let old = self.templates_of_pods().filter(|it| *it != self.template);
         let old = if self.spec.suspended { 0 } else { old.count() };
         (old > 0).then(|| format!("{old} of {wanted} members are not yet as the spec asks for"))
     }
@@ -276,7 +243,7 @@ impl Reconcile<'_> {
             .map_or(stays, |it| it + 1)
     }
 
-    fn status_facts(&self, leases: &[Lease]) -> Facts {
+    fn status_facts(&self, leases: &[Lease]) -> StatusInputs {
         let (spec, replicas) = (&self.spec, self.present());
         let find = |name: &str| leases.iter().find(|it| it.name_any() == name);
         let members = (0..replicas).filter_map(|ordinal| {
@@ -323,7 +290,7 @@ impl Reconcile<'_> {
             .survey
             .as_ref()
             .filter(|_| !self.objects.pods.is_empty());
-        Facts {
+        StatusInputs {
             namespace: self.named.namespace.clone(),
             name: self.named.name.clone(),
             generation: self.etcd.metadata.generation.unwrap_or_default(),

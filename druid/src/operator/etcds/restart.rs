@@ -11,28 +11,19 @@ use druid_core::operator::etcds::{incarnation, ready};
 use druid_core::operator::ops_task::Cluster;
 use druid_core::operator::render::{self, image_check_job};
 use druid_core::upgrade::{Event, Record};
-use jiff::{SignedDuration, Timestamp};
+use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 use kube::ResourceExt as _;
 use kube::api::PatchParams;
 
 use super::cluster_objects::revision;
+use super::memo::Prepared;
 use super::reconcile::Reconcile;
 use crate::clock::now;
 use crate::operator::request::ApiError;
 
 /// For so long an image that was seen on a node is taken to be there.
 const TRUSTED: SignedDuration = SignedDuration::from_mins(5);
-
-/// Which pods can be patched.
-#[derive(Debug, Default)]
-pub(super) struct Prepared {
-    /// The generation of the StatefulSet that it holds for.
-    generation: Option<i64>,
-    /// By incarnation.
-    pods: BTreeMap<u64, Readiness>,
-    since: Timestamp,
-}
 
 impl Reconcile<'_> {
     /// The pods that serve, and are of another release than the template.

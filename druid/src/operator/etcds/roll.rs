@@ -16,8 +16,8 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use serde_json::json;
 
-use super::reconcile::{Reconcile, ReconcileError, Refused, WaitingFor};
-use super::restart::Prepared;
+use super::memo::{Prepared, Refused};
+use super::reconcile::{Reconcile, ReconcileError, WaitingFor};
 use super::write_gap::WriteGap;
 use super::{cluster_objects, warning};
 use crate::clock::now;
@@ -138,7 +138,7 @@ impl Reconcile<'_> {
         let settled =
             record.phase == Phase::Done && record.current.is_none() && record.to == want.target;
         let there =
-            self.template == want.target && self.makes_of_pods().all(|it| it == want.target);
+            self.template == want.target && self.templates_of_pods().all(|it| it == want.target);
         let complete = self.objects.pods.len() == usize::from(self.spec.replicas);
         // A cluster that is yet to come up is no roll.
         if there && (settled || record.attempt == 0) || !complete && record.attempt == 0 {
@@ -308,7 +308,7 @@ impl Reconcile<'_> {
     }
 
     /// What each pod is made from.
-    pub(super) fn makes_of_pods(&self) -> impl Iterator<Item = MemberTemplate> {
+    pub(super) fn templates_of_pods(&self) -> impl Iterator<Item = MemberTemplate> {
         (0..self.spec.replicas).filter_map(|ordinal| {
             let pod = self.objects.pods.get(&self.spec.pod(ordinal))?;
             let name = MemberName(self.spec.member(ordinal));

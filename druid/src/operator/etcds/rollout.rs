@@ -59,7 +59,7 @@ impl Rollout {
                 (None, _) => tracing::info!("rollout: no Etcd is left to upgrade"),
                 (Some(wave), None) => tracing::info!(wave, "rollout: under way"),
                 (Some(wave), Some(hold)) => {
-                    tracing::info!(wave, reason = hold.code(), "rollout: {hold}")
+                    tracing::info!(wave, reason = hold.code(), "rollout: {hold}");
                 }
             }
         }

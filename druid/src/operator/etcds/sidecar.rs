@@ -128,7 +128,7 @@ pub(super) async fn verify(
 }
 
 /// Why it was not read.
-enum Unread {
+enum VerifyError {
     /// The sidecar was not reached, or does not know where it is wanted.
     Trouble(Trouble),
     /// It says no.
@@ -137,7 +137,7 @@ enum Unread {
     Odd(String),
 }
 
-impl fmt::Display for Unread {
+impl fmt::Display for VerifyError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Trouble(trouble) => write!(f, "{trouble}"),
@@ -148,7 +148,7 @@ impl fmt::Display for Unread {
     }
 }
 
-impl Unread {
+impl VerifyError {
     /// It reads something else.
     fn is_busy(&self) -> bool {
         matches!(self, Self::Says(503, _))
@@ -171,7 +171,7 @@ async fn read(
     sidecar: &Sidecar,
     name: &str,
     busy: Duration,
-) -> Result<Read, Unread> {
+) -> Result<Read, VerifyError> {
     let limits = Limits::default();
     let (began, mut failed) = (Instant::now(), 0);
     loop {
@@ -200,16 +200,16 @@ async fn read_once(
     sidecar: &Sidecar,
     name: &str,
     left: Duration,
-) -> Result<Read, Unread> {
+) -> Result<Read, VerifyError> {
     let leading = leading::find(client, sidecars, sidecar).await;
-    let Leading { web, base } = leading.map_err(Unread::Trouble)?;
+    let Leading { web, base } = leading.map_err(VerifyError::Trouble)?;
     let url = format!("{base}/snapshot/verify?name={name}");
     let answer = web.get(&url, left).await;
-    let answer = answer.map_err(|error| Unread::Trouble(unanswered(&error)))?;
+    let answer = answer.map_err(|error| VerifyError::Trouble(unanswered(&error)))?;
     match answer.status.as_u16() {
         200 => serde_json::from_slice(&answer.body)
-            .map_err(|error| Unread::Odd(format!("{error}: {}", answer.text()))),
-        status => Err(Unread::Says(status, answer.text())),
+            .map_err(|error| VerifyError::Odd(format!("{error}: {}", answer.text()))),
+        status => Err(VerifyError::Says(status, answer.text())),
     }
 }
 

@@ -10,7 +10,7 @@ use druid_core::operator::etcds::{
     Growth, NoImage, growth, ready, registered_members, release_of, snapshot_task, snapshot_work,
     task_name, template_hash,
 };
-use druid_core::operator::render::{self, Facts, Problem, Provider, Release};
+use druid_core::operator::render::{self, Problem, Provider, Release, RenderInputs};
 use druid_core::operator::status::metrics::Expiries;
 use druid_core::operator::status::operation::{Code, Component, Failure};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -169,9 +169,9 @@ impl Reconcile<'_> {
         Ok(())
     }
 
-    pub(super) fn facts(&self, release: Release) -> Facts<'_> {
+    pub(super) fn facts(&self, release: Release) -> RenderInputs<'_> {
         let releases = &self.context.releases;
-        Facts {
+        RenderInputs {
             release,
             images: &releases.of(release).1,
             live_images: &releases.of(release).1,

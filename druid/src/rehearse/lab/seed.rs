@@ -16,7 +16,8 @@ use tokio::runtime::Handle;
 
 use super::workdir::WorkDir;
 use crate::backup::restore::data_dir::{Options, RestoreDirError, restore};
-use crate::backup::restore::database::{Progress, Replayed, RestoreError, Source};
+use crate::backup::restore::database::{Replayed, RestoreError};
+use crate::backup::restore::source::{Progress, Source};
 use crate::backup::store::location::Location;
 use crate::clock;
 use crate::etcd::data_dir::{DataDir, DataDirError};

@@ -11,7 +11,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::Instant;
 
-use super::log::{Answer, Effect, Running};
+use super::log::{Answer, DELETE_EVERY, Effect, Running, is_deleted_later};
 use super::roster::Seat;
 use super::{PATIENCE, Shared};
 use crate::etcd::{Error, Keys, Kv};
@@ -19,19 +19,8 @@ use crate::etcd::{Error, Keys, Kv};
 /// How long a client waits before it tries something else after a failure.
 const BREATH: Duration = Duration::from_millis(10);
 
-/// Of this many writes of a writer, one deletes what an earlier one of them wrote.
-const DELETE_EVERY: u32 = 16;
-
-/// Which of them is deleted.
-const DELETED: u32 = 7;
-
 /// How long half of all operations on registers go to the same one.
 const HOT_NS: u64 = 250_000_000;
-
-/// Whether its writer will delete a key.
-pub(super) fn is_deleted_later(tag: Tag) -> bool {
-    tag.seq % DELETE_EVERY == DELETED
-}
 
 /// A client: its number, its luck and its pace.
 struct Session {

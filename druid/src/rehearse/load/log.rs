@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use druid_core::rehearse::linearizability::{Action, End, Intent, Operation};
 use druid_core::rehearse::oracle::findings::{Record, StaleRead};
 use druid_core::rehearse::oracle::ledger::{Acknowledged, Doubtful};
+use druid_core::rehearse::oracle::linearizability::{Action, End, Intent, Operation};
 use druid_core::rehearse::oracle::watch::{Event, Watcher};
 use druid_core::rehearse::oracle::{Change, Key, Tag};
 
@@ -292,7 +292,7 @@ impl Inner {
         now: u64,
     ) {
         if let (Key::Unique(tag), Effect::Put(_)) = (&running.key, effect)
-            && !super::clients::is_deleted_later(*tag)
+            && !is_deleted_later(*tag)
             && let Some(recent) = self.recent.get_mut(usize::from(client))
         {
             *recent = Some((*tag, revision));
@@ -306,4 +306,15 @@ impl Inner {
             ack: now,
         });
     }
+}
+
+/// Of this many writes of a writer, one deletes what an earlier one of them wrote.
+pub(super) const DELETE_EVERY: u32 = 16;
+
+/// Which of them is deleted.
+const DELETED: u32 = 7;
+
+/// Whether its writer will delete a key.
+pub(super) fn is_deleted_later(tag: Tag) -> bool {
+    tag.seq % DELETE_EVERY == DELETED
 }

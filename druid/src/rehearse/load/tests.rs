@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use druid_core::rehearse::linearizability::{Action, BOUND, End, Linearizability};
 use druid_core::rehearse::oracle::fill::{FillSpec, Wrong};
 use druid_core::rehearse::oracle::findings::Findings;
 use druid_core::rehearse::oracle::gaps::Window;
+use druid_core::rehearse::oracle::linearizability::{Action, BOUND, End, Linearizability};
 use druid_core::rehearse::oracle::{Change, Key, Tag};
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;

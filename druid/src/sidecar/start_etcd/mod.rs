@@ -26,7 +26,8 @@ pub(crate) use args::Args;
 
 use crate::web::WebError;
 use crate::web::serve;
-use crate::web::serve::tls::{CertificateError, Certificates};
+use crate::web::serve::certificate_error::CertificateError;
+use crate::web::serve::tls::Certificates;
 use child::Child;
 use files::{FileError, Files};
 use ready::Probe;
@@ -59,7 +60,7 @@ enum StartError {
 
 /// What came from outside.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ask {
+pub(crate) enum StopRequest {
     /// A signal.
     Signal(Signal),
     /// `POST /stop`.
@@ -148,7 +149,7 @@ async fn start(args: &Args) -> Result<u8, StartError> {
 struct Serving {
     listener: TcpListener,
     certificates: Option<Certificates>,
-    asks: mpsc::Sender<Ask>,
+    asks: mpsc::Sender<StopRequest>,
 }
 
 /// Until etcd has ended.
@@ -158,7 +159,7 @@ async fn attend(
     child: &Child,
     probe: Arc<Probe>,
     serving: Serving,
-    mut asked: mpsc::Receiver<Ask>,
+    mut asked: mpsc::Receiver<StopRequest>,
 ) -> Result<u8, StartError> {
     let (stop, stopped) = watch::channel(false);
     let service = ready::Answers::new(Arc::clone(&probe), serving.asks);
@@ -187,8 +188,8 @@ async fn attend(
                     how = Some(ask);
                     child.signal(Kill::SIGTERM);
                 }
-                (Some(_), Ask::Stop) => {}
-                (Some(_), Ask::Signal(_)) => {
+                (Some(_), StopRequest::Stop) => {}
+                (Some(_), StopRequest::Signal(_)) => {
                     tracing::warn!("asked a second time: etcd is killed");
                     child.signal(Kill::SIGKILL);
                     child.ended().await;
@@ -202,10 +203,10 @@ async fn attend(
     Ok(finish(files, end, how, probe.was_ready())?)
 }
 
-fn finish(files: &Files, end: End, how: Option<Ask>, ready: bool) -> Result<u8, FileError> {
+fn finish(files: &Files, end: End, how: Option<StopRequest>, ready: bool) -> Result<u8, FileError> {
     let asked = how.map(|ask| match ask {
-        Ask::Signal(signal) => signal,
-        Ask::Stop => Signal::Terminate,
+        StopRequest::Signal(signal) => signal,
+        StopRequest::Stop => Signal::Terminate,
     });
     let farewell = marker::farewell(end, asked, ready);
     if let Some(signal) = farewell.marker {
@@ -215,7 +216,7 @@ fn finish(files: &Files, end: End, how: Option<Ask>, ready: bool) -> Result<u8, 
     Ok(farewell.code)
 }
 
-fn listen_to_signals(asks: mpsc::Sender<Ask>) -> std::io::Result<()> {
+fn listen_to_signals(asks: mpsc::Sender<StopRequest>) -> std::io::Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     tokio::spawn(async move {
@@ -224,7 +225,7 @@ fn listen_to_signals(asks: mpsc::Sender<Ask>) -> std::io::Result<()> {
                 _ = terminate.recv() => Signal::Terminate,
                 _ = interrupt.recv() => Signal::Interrupt,
             };
-            if asks.send(Ask::Signal(signal)).await.is_err() {
+            if asks.send(StopRequest::Signal(signal)).await.is_err() {
                 return;
             }
         }

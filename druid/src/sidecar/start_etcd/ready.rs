@@ -10,7 +10,7 @@ use hyper::body::Incoming;
 use tokio::sync::mpsc;
 
 use super::settings::Settings;
-use super::{Args, Ask};
+use super::{Args, StopRequest};
 use crate::etcd::{Client, Endpoint, Error, Kind, Tls};
 use crate::web::serve::{self, Answer, Service};
 
@@ -128,11 +128,11 @@ fn serves_nevertheless(error: &Error) -> bool {
 #[derive(Debug)]
 pub(crate) struct Answers {
     probe: Arc<Probe>,
-    asks: mpsc::Sender<Ask>,
+    asks: mpsc::Sender<StopRequest>,
 }
 
 impl Answers {
-    pub(crate) fn new(probe: Arc<Probe>, asks: mpsc::Sender<Ask>) -> Self {
+    pub(crate) fn new(probe: Arc<Probe>, asks: mpsc::Sender<StopRequest>) -> Self {
         Self { probe, asks }
     }
 }
@@ -145,7 +145,7 @@ impl Service for Answers {
             "/stop" => {
                 if request.method() == Method::POST {
                     // A full queue has such a request in it already.
-                    let _ = self.asks.try_send(Ask::Stop);
+                    let _ = self.asks.try_send(StopRequest::Stop);
                 }
                 serve::empty(StatusCode::OK)
             }

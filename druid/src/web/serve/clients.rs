@@ -10,7 +10,7 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme};
 
-use super::tls::CertificateError;
+use super::certificate_error::CertificateError;
 use crate::web::certificates::{self, Unreadable, certificates};
 
 /// Knows clients by who has signed their certificate.

@@ -1,6 +1,7 @@
 //! Serves HTTP/1.1, plain or with TLS: so many connections at once, a time limit on the head of a
 //! request, and an end in which requests under way are answered.
 
+pub(crate) mod certificate_error;
 mod clients;
 mod connections;
 mod response_budget;

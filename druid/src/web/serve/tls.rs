@@ -9,47 +9,16 @@ use std::time::{Duration, Instant};
 
 use rustls::ServerConfig;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use thiserror::Error;
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 
+use super::certificate_error::CertificateError;
 use super::clients::Clients;
 use crate::files::stamp::Stamp;
-use crate::web::certificates::{self, Unreadable, certificates};
+use crate::web::certificates::{self, certificates};
 
 /// How often the files are looked at, at most.
 const EVERY: Duration = Duration::from_secs(2);
-
-/// Why the files cannot be used.
-#[derive(Debug, Error)]
-pub(crate) enum CertificateError {
-    /// One of them cannot be read.
-    #[error("{}: cannot be read: {source}", path.display())]
-    Read {
-        /// Which.
-        path: PathBuf,
-        /// Why.
-        source: std::io::Error,
-    },
-    /// One of them is not what it should be.
-    #[error("{}: {why}", path.display())]
-    Parse {
-        /// Which.
-        path: PathBuf,
-        /// Why.
-        why: Unreadable,
-    },
-    /// They are no pair.
-    #[error("{} and {} cannot be used: {source}", cert.display(), key.display())]
-    NoPair {
-        /// The certificate.
-        cert: PathBuf,
-        /// The key.
-        key: PathBuf,
-        /// Why.
-        source: rustls::Error,
-    },
-}
 
 /// A certificate and its key, in use.
 pub(crate) enum Certificates {

@@ -67,7 +67,9 @@ fn label(name: &str) -> String {
 mod tests {
     use druid_core::api::Etcd;
     use druid_core::operator::images::ImageVector;
-    use druid_core::operator::render::{Facts, HostPaths, Release, Settings, Spec, stateful_set};
+    use druid_core::operator::render::{
+        HostPaths, Release, RenderInputs, Settings, Spec, stateful_set,
+    };
 
     use super::*;
 
@@ -78,7 +80,7 @@ mod tests {
         etcd.metadata.uid = Some("u".to_owned());
         let spec = Spec::parse(&etcd).unwrap();
         let images = ImageVector::default().images(Release::Base).unwrap();
-        let facts = Facts {
+        let facts = RenderInputs {
             release: Release::Base,
             images: &images,
             live_images: &images,

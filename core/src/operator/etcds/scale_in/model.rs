@@ -12,7 +12,8 @@ use crate::etcd::member_template::MemberTemplate;
 use crate::etcd::version::Version;
 use crate::operator::etcds::scale_in::tests::hashes;
 use crate::sidecar::history::Others;
-use crate::sidecar::initialize::{self as start, Action, Cluster, Decision, Looked};
+use crate::sidecar::initialize::{self as start, Action, Cluster, Decision, OnDemand};
+use crate::sidecar::lease::Ran;
 
 /// What is relied on. Without any of them the search has to find a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -290,17 +291,17 @@ impl World {
                 Disk::Empty => start::Data::Absent,
                 Disk::Behind | Disk::Whole => start::Data::Readable {
                     database: crate::etcd::Revision::FIRST,
-                    log: Looked::Found(crate::etcd::Revision::FIRST),
-                    deep: Looked::Found(()),
+                    log: OnDemand::Found(crate::etcd::Revision::FIRST),
+                    deep: OnDemand::Found(()),
                 },
             },
-            rebuilt: Looked::Broken(String::new()),
+            rebuilt: OnDemand::Broken(String::new()),
             memory: None,
             held: false,
             ran: if unread {
-                start::Ran::Unknown(String::new())
+                Ran::Unknown(String::new())
             } else {
-                start::Ran::Before
+                Ran::Before
             },
             told: match (unread, api && member.told) {
                 (true, _) => start::LeaseInstruction::Unknown(String::new()),
@@ -308,7 +309,7 @@ impl World {
                 (false, false) => start::LeaseInstruction::Nothing,
             },
             store: start::Store::None,
-            continued: Looked::NotYet,
+            continued: OnDemand::NotYet,
             cluster: match (self.serves(), member.seat) {
                 (false, _) => Cluster::Silent,
                 (true, Seat::None) => Cluster::NotListed,

@@ -5,7 +5,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use crate::operator::etcds;
+use crate::operator::pods::ready;
 use crate::sidecar::recovery::{Course, Holding, Instruction, Order, Report};
 
 /// The pod, the volume and the Lease of a member.
@@ -52,7 +52,7 @@ impl MemberResources {
         Self {
             pod: pod.map(|it| Held {
                 ran: has_run(it),
-                ready: etcds::ready(it),
+                ready: ready(it),
                 ..Held::of(&it.metadata)
             }),
             claim: claim.map(|it| Held::of(&it.metadata)),

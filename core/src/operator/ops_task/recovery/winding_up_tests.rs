@@ -6,7 +6,7 @@ use std::collections::HashSet;
 
 use jiff::{SignedDuration, Timestamp};
 
-use super::super::{Backup, Held, Next, Recovery, Seen};
+use super::super::{Backup, Held, Next, Recovery, RecoveryInputs};
 use super::*;
 use crate::etcd::cluster::{Answered, ClusterState, Listed};
 use crate::etcd::member::MemberId;
@@ -160,7 +160,7 @@ impl World {
             pod: patience,
             whole: patience,
         };
-        let next = wanted.next(&Seen {
+        let next = wanted.next(&RecoveryInputs {
             there,
             since: Timestamp::UNIX_EPOCH,
             now: Timestamp::UNIX_EPOCH,

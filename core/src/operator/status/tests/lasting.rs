@@ -117,11 +117,11 @@ prop_compose! {
         answers in option::of((an_answer(0), an_answer(1), an_answer(2))),
         conditions in some_conditions(),
         told in option::of(1..3_i64),
-    ) -> Facts {
+    ) -> StatusInputs {
         let named = |ordinal: usize| format!("e-{ordinal}");
         let leases = leases.into_iter().enumerate();
         let pods = pods.into_iter().enumerate();
-        Facts {
+        StatusInputs {
             replicas,
             backup,
             leases: leases.filter_map(|(it, lease)| Some((MemberName(named(it)), lease?))).collect(),
@@ -169,7 +169,7 @@ proptest! {
     #[test]
     fn a_status_holds_until_the_moment_that_it_names(facts in any_facts(), wait in 0..1000_i64) {
         let told = status(&facts, at(0));
-        let facts = Facts { previous: told.status.clone(), ..facts };
+        let facts = StatusInputs { previous: told.status.clone(), ..facts };
         let again = status(&facts, at(0));
         prop_assert_eq!(&again.status, &told.status);
         let later = at(wait);
@@ -184,7 +184,7 @@ proptest! {
     #[test]
     fn a_time_of_transition_is_that_of_another_status(facts in any_facts(), wait in 0..1000_i64) {
         let before = status(&facts, at(0)).status;
-        let facts = Facts { previous: before.clone(), ..facts };
+        let facts = StatusInputs { previous: before.clone(), ..facts };
         let after = status(&facts, at(wait)).status;
         let before = statuses(&before);
         for (what, (status, time)) in statuses(&after) {
@@ -221,10 +221,10 @@ proptest! {
         facts in any_facts(),
         conditions in some_conditions(),
     ) {
-        let facts = Facts { live: None, ..facts };
+        let facts = StatusInputs { live: None, ..facts };
         prop_assume!(facts.replicas > 0);
         let other = EtcdStatus { conditions: Some(conditions), ..facts.previous.clone() };
-        let other = Facts { previous: other, ..facts.clone() };
+        let other = StatusInputs { previous: other, ..facts.clone() };
         let [mut one, mut two] = [&facts, &other].map(|facts| said(&status(facts, at(0)).status));
         for it in [&mut one, &mut two] {
             let all = it.conditions.iter_mut().flatten();

@@ -26,7 +26,7 @@ fn silent() -> Answer {
     Answer::Silent("connection refused".to_owned())
 }
 
-fn was_ready() -> Facts {
+fn was_ready() -> StatusInputs {
     let mut facts = facts();
     facts.previous = status(&facts, at(0)).status;
     assert_eq!(condition(&facts.previous, Kind::Ready).0, "True");

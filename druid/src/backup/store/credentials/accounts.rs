@@ -7,6 +7,8 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use druid_core::text::boolean;
 
+use super::endpoint::{alibaba_region, with_scheme};
+use super::oss_account::OssAccount;
 use super::{CredentialError, Env, Fields, Secret, Whose, slurp, usual};
 use crate::text;
 
@@ -213,15 +215,6 @@ fn scheme(plain: bool) -> &'static str {
     if plain { "http" } else { "https" }
 }
 
-/// An address may come without one.
-pub(super) fn with_scheme(address: &str, scheme: &str) -> String {
-    if address.contains("://") {
-        address.to_owned()
-    } else {
-        format!("{scheme}://{address}")
-    }
-}
-
 /// Whether an address has no name that another could be put before.
 pub(crate) fn is_ip(address: &str) -> bool {
     let address = address.parse::<http::Uri>().ok();
@@ -402,13 +395,13 @@ pub(crate) enum SwiftLogin {
         /// The name.
         user: String,
         /// Where it is known.
-        domain: Known,
+        domain: IdOrName,
         /// The password.
         password: Secret,
         /// The project that has the store.
-        project: Known,
+        project: IdOrName,
         /// Where that is known.
-        project_domain: Known,
+        project_domain: IdOrName,
     },
     /// As an application, which belongs to one project. Its name alone would need the user too; its id does
     /// not.
@@ -422,7 +415,7 @@ pub(crate) enum SwiftLogin {
 
 /// Something of OpenStack's, by one of its two names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Known {
+pub(crate) enum IdOrName {
     /// By the one that is its own.
     Id(String),
     /// By the one that people gave it.
@@ -442,10 +435,10 @@ impl SwiftAccount {
             },
             None => SwiftLogin::Password {
                 user: fields.need("username")?,
-                domain: fields.need("domainName").map(Known::Name)?,
+                domain: fields.need("domainName").map(IdOrName::Name)?,
                 password: fields.password("password")?,
-                project: fields.need("tenantName").map(Known::Name)?,
-                project_domain: fields.need("domainName").map(Known::Name)?,
+                project: fields.need("tenantName").map(IdOrName::Name)?,
+                project_domain: fields.need("domainName").map(IdOrName::Name)?,
             },
         };
         let region = env.get("OS_REGION_NAME").map(str::to_owned);
@@ -466,8 +459,8 @@ impl SwiftAccount {
             get(it).map(str::to_owned).ok_or_else(missing)
         };
         let known = |it: &str| {
-            let id = get(&format!("{it}_ID")).map(|it| Known::Id(it.to_owned()));
-            let name = || get(&format!("{it}_NAME")).map(|it| Known::Name(it.to_owned()));
+            let id = get(&format!("{it}_ID")).map(|it| IdOrName::Id(it.to_owned()));
+            let name = || get(&format!("{it}_NAME")).map(|it| IdOrName::Name(it.to_owned()));
             id.or_else(name)
         };
         let login = if let Some(id) = get("OS_APPLICATION_CREDENTIAL_ID") {
@@ -510,20 +503,6 @@ fn keystone_address(address: &str) -> String {
     format!("{}/v3", bare.unwrap_or(address))
 }
 
-/// An account of Alibaba Cloud's object store.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct OssAccount {
-    /// Where the service is.
-    pub(crate) endpoint: String,
-    /// The name of the key.
-    pub(crate) id: String,
-    /// The key.
-    pub(crate) secret: Secret,
-    /// What the fourth version of signatures wants to know, which Alibaba asks new accounts for. Without
-    /// one, the first version is used.
-    pub(crate) region: Option<String>,
-}
-
 impl OssAccount {
     /// `ALICLOUD_APPLICATION_CREDENTIALS`, or else the usual variables.
     pub(crate) fn read(env: &Env, whose: Whose) -> Result<Self, CredentialError> {
@@ -547,17 +526,4 @@ impl OssAccount {
             region,
         })
     }
-}
-
-/// `oss-cn-hangzhou-internal.aliyuncs.com` is in `cn-hangzhou`.
-pub(super) fn alibaba_region(endpoint: &str) -> Option<String> {
-    let (_, host) = endpoint.split_once("://")?;
-    let name = host
-        .split(['/', ':'])
-        .next()?
-        .strip_suffix(".aliyuncs.com")?;
-    let region = name.strip_prefix("oss-")?;
-    let region = region.strip_suffix("-internal").unwrap_or(region);
-    let global = region.is_empty() || region.starts_with("accelerate") || region.contains('.');
-    (!global).then(|| region.to_owned())
 }

@@ -364,8 +364,8 @@ fn swift_takes_what_the_dashboard_gives() {
         let env: Env = all.iter().copied().collect();
         SwiftAccount::read(&env, Whose::Main)
     };
-    let name = |text: &str| Known::Name(text.to_owned());
-    let id = |text: &str| Known::Id(text.to_owned());
+    let name = |text: &str| IdOrName::Name(text.to_owned());
+    let id = |text: &str| IdOrName::Id(text.to_owned());
     let url = ("OS_AUTH_URL", "https://k:5000/v3");
     let region = ("OS_REGION_NAME", "r");
     let user = read(&[

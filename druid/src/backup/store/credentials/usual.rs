@@ -8,7 +8,8 @@ use std::path::PathBuf;
 use druid_core::text::boolean;
 use ini::Ini;
 
-use super::accounts::{OssAccount, alibaba_region, with_scheme};
+use super::endpoint::{alibaba_region, with_scheme};
+use super::oss_account::OssAccount;
 use super::{CredentialError, Env, Secret};
 use crate::text;
 

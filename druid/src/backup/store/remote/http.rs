@@ -5,7 +5,6 @@
 //! was asked for. So a connection that is cut, in the middle of a body too, costs one part, not the
 //! object.
 
-use std::error::Error as _;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -19,6 +18,7 @@ use hyper::body::{Body, Frame, SizeHint};
 use opendal::{Buffer, HttpBody, HttpTransport};
 
 use super::alibaba::Signer;
+use super::causes::causes;
 use super::keystone::Keystone;
 use super::{pages, refused, response_metadata};
 use crate::backup::store::ErrorKind;
@@ -240,23 +240,6 @@ fn allowance(request: &Request<Buffer>) -> Duration {
     let sent = request.body().len() as u64;
     let bytes = sent.saturating_add(asked_for(request).unwrap_or(0));
     Duration::from_millis(bytes.saturating_mul(1000) / SLOWEST)
-}
-
-/// An error with everything that led to it. Of the address it has no more than the host: a token may be in it.
-pub(super) fn causes(error: reqwest::Error) -> String {
-    let host = error.url().and_then(reqwest::Url::host_str);
-    let host = host.map_or_else(String::new, |it| format!("{it}: "));
-    let error = error.without_url();
-    let mut text = format!("{host}{error}");
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        let more = error.to_string();
-        if !text.contains(&more) {
-            text = format!("{text}: {more}");
-        }
-        cause = error.source();
-    }
-    text
 }
 
 /// The body of a request, its pieces sent as they are.

@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 use thiserror::Error;
 use tokio::sync::Mutex;
 
-use super::http::causes;
+use super::causes::causes;
 use super::refused;
 use crate::backup::store::ErrorKind;
-use crate::backup::store::credentials::{Known, Secret, SwiftAccount, SwiftLogin};
+use crate::backup::store::credentials::{IdOrName, Secret, SwiftAccount, SwiftLogin};
 use crate::clock;
 
 /// Stands in requests for the address that only the catalogue knows.
@@ -184,9 +184,9 @@ fn endpoint<'a>(answer: &'a Answer, region: Option<&str>) -> Result<&'a str, Reg
 }
 
 fn login(account: &SwiftAccount) -> Value {
-    let known = |it: &Known| match it {
-        Known::Id(id) => json!({ "id": id }),
-        Known::Name(name) => json!({ "name": name }),
+    let known = |it: &IdOrName| match it {
+        IdOrName::Id(id) => json!({ "id": id }),
+        IdOrName::Name(name) => json!({ "name": name }),
     };
     match &account.login {
         SwiftLogin::Password {
@@ -197,7 +197,7 @@ fn login(account: &SwiftAccount) -> Value {
             project_domain,
         } => {
             let mut scope = known(project);
-            if let Known::Name(_) = project {
+            if let IdOrName::Name(_) = project {
                 scope["domain"] = known(project_domain);
             }
             json!({ "auth": {

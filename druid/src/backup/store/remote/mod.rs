@@ -19,6 +19,7 @@
 
 mod access;
 mod alibaba;
+mod causes;
 mod http;
 mod keystone;
 mod pages;

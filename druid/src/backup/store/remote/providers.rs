@@ -186,7 +186,7 @@ impl Site {
                 client = client.tls_backend_preconfigured(trusting(pem)?);
             }
         }
-        let failed = |error| SiteError::Refused(super::http::causes(error));
+        let failed = |error| SiteError::Refused(super::causes::causes(error));
         client.build().map_err(failed)
     }
 

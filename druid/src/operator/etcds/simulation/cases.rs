@@ -622,7 +622,7 @@ fn members_keep_their_pods_on_the_way_up_and_back_unless_somebody_asks_for_new_o
             assert_eq!(it.members("a").1, pods);
         }
         it.edit(0, |it| {
-            it["spec"]["upgrade"] = json!({ "enabled": true, "replacePods": true })
+            it["spec"]["upgrade"] = json!({ "enabled": true, "replacePods": true });
         });
         it.wait(20).await;
         assert_eq!(it.versions("a"), [NEXT; 3]);

@@ -48,7 +48,7 @@ impl Move {
         let mut facts = self.world.facts(at, true, without);
         if at < self.own {
             // The worst that it can find: nothing says that anybody ever ran.
-            (facts.ran, facts.others) = (start::Ran::Never, Others::NeverRan);
+            (facts.ran, facts.others) = (Ran::Never, Others::NeverRan);
             if without != Without::Origin {
                 facts.origin = start::Origin::Existing;
             }

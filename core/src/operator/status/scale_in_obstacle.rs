@@ -5,7 +5,6 @@ use thiserror::Error;
 use crate::api::names;
 use crate::etcd::cluster::AlarmKind;
 use crate::etcd::member::{MemberId, MemberName};
-use crate::operator::etcds::Pace;
 use crate::upgrade::MemberProblem;
 
 /// Why no member leaves now. It is looked at again by itself.
@@ -82,24 +81,6 @@ impl Obstacle {
             Self::DataDiffers(_) => "DataDiffers",
             Self::NotComparable(_) => "DataNotComparable",
             Self::Quorum { .. } => "NoMajorityLeft",
-        }
-    }
-
-    /// When to look again: some take a read of all data.
-    pub fn pace(&self) -> Pace {
-        match self {
-            Self::DataDiffers(_) => Pace::Rarely,
-            Self::Suspended
-            | Self::Task(_)
-            | Self::Roll
-            | Self::MembersUnknown(_)
-            | Self::Nameless(_)
-            | Self::Alarm(_)
-            | Self::Unwell { .. }
-            | Self::SnapshotTaking(_)
-            | Self::SnapshotFailed { .. }
-            | Self::NotComparable(_)
-            | Self::Quorum { .. } => Pace::Seldom,
         }
     }
 

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use druid_core::backup::history::Fingerprint;
+use druid_core::backup::history::{Fingerprint, LastRevision};
 use druid_core::etcd::Revision;
+use jiff::Timestamp;
 
-use super::capture::fingerprint;
-use crate::etcd::{Client, Error, Kind};
+use super::leases::Leases;
+use super::spool;
+use crate::etcd::{Client, Error, Event, Kind};
 
 /// How long etcd may take for each step. It sends what it has at once.
 const CALL: Duration = Duration::from_secs(5);
@@ -35,4 +37,13 @@ pub(crate) async fn of_etcd(
         events.retain(|it| it.mod_revision() == revision.get());
         return Ok(fingerprint(&events));
     }
+}
+
+/// What happened at the last revision of these.
+pub(super) fn fingerprint(events: &[Event]) -> Option<Fingerprint> {
+    let (mut last, leases) = (LastRevision::default(), Leases::default());
+    for event in events {
+        last.push(&spool::event(event, Timestamp::UNIX_EPOCH, &leases).ok()?);
+    }
+    last.fingerprint()
 }

@@ -1,0 +1,11 @@
+//! What several controllers ask of a pod.
+
+use k8s_openapi::api::core::v1::Pod;
+
+/// Whether a pod takes traffic.
+pub fn ready(pod: &Pod) -> bool {
+    let conditions = pod.status.as_ref().and_then(|it| it.conditions.as_ref());
+    let mut conditions = conditions.into_iter().flatten();
+    pod.metadata.deletion_timestamp.is_none()
+        && conditions.any(|it| it.type_ == "Ready" && it.status == "True")
+}

@@ -1,0 +1,73 @@
+//! What is remembered of an Etcd between two reconciles.
+
+use druid_core::api;
+use druid_core::operator::etcds::in_place::Readiness;
+use druid_core::operator::etcds::scale_in::Obstacle;
+use druid_core::upgrade::{Needs, Record, Shown, Step, Want};
+use jiff::Timestamp;
+use std::collections::BTreeMap;
+
+use super::members::Clients;
+use super::write_gap::WriteGap;
+
+/// What is remembered of an Etcd between two reconciles. All of it can be lost.
+#[derive(Debug, Default)]
+pub(super) struct Memo {
+    /// Set during a reconcile. If it is set at the beginning of one, the last one ended in the
+    /// middle.
+    pub(super) unfinished: bool,
+    pub(super) clients: Clients,
+    /// The record, where it is further than the stored one, and the stored one that it goes on from.
+    pub(super) record: Option<(Option<api::UpgradeRecord>, Record)>,
+    /// The last snapshot that was verified, by the name that the engine gave it.
+    pub(super) verified: Option<(String, Verified)>,
+    pub(super) prepared: Prepared,
+    pub(super) write_gap: Option<WriteGap>,
+    /// What the next round needs to know.
+    pub(super) needs: Needs,
+    /// Set if all was well, and as people are told.
+    pub(super) idle: Option<Idle>,
+    /// What was last logged of an upgrade.
+    pub(super) logged: String,
+    /// Since when the status says something else than what is so.
+    pub(super) unwritten: Option<Timestamp>,
+    /// The volumes that have the size which is asked for: which size, and whose.
+    pub(super) volumes: Option<String>,
+    /// Why no member could leave when all data were compared last, and until when they are not compared again.
+    pub(super) incomparable: Option<(Timestamp, Obstacle)>,
+    /// Why members could not be restarted when all data were read last.
+    pub(super) refused: Option<Refused>,
+}
+
+/// Why no member may be restarted. To find out takes a read of all data.
+#[derive(Debug)]
+pub(super) struct Refused {
+    /// Until when it is not asked again.
+    pub(super) until: Timestamp,
+    /// What was wanted.
+    pub(super) want: Want,
+    pub(super) step: Step,
+    pub(super) shown: Option<Shown>,
+}
+
+/// How far the verification of a snapshot is, which runs in the background.
+pub(super) type Verified = tokio::sync::watch::Receiver<druid_core::etcd::cluster::SnapshotWork>;
+
+/// An idle Etcd: only its Leases change.
+#[derive(Clone, Debug)]
+pub(super) struct Idle {
+    /// The leases.
+    pub(super) leases: Vec<String>,
+    /// When something else is due.
+    pub(super) until: Option<Timestamp>,
+}
+
+/// Which pods can be patched.
+#[derive(Debug, Default)]
+pub(super) struct Prepared {
+    /// The generation of the StatefulSet that it holds for.
+    pub(super) generation: Option<i64>,
+    /// By incarnation.
+    pub(super) pods: BTreeMap<u64, Readiness>,
+    pub(super) since: Timestamp,
+}
