@@ -335,7 +335,7 @@ fn people(text: &mut String) {
         ),
         (
             "Why no member leaves, as the reason of `ScaleOperationComplete`",
-            "operator/etcds/scale_in/obstacle.rs",
+            "operator/status/scale_in_obstacle.rs",
             "Obstacle",
         ),
         (

@@ -1543,6 +1543,11 @@ spec:
                   paused:
                     description: Touch no further member.
                     type: boolean
+                  replacePods:
+                    description: >-
+                      Give each member a new pod for another release, even where its images could be
+                      changed in place.
+                    type: boolean
                   version:
                     description: |-
                       The series of etcd to run, such as `"3.6"`: the latest release of it in the operator's image vector, reached
@@ -2668,6 +2673,12 @@ spec:
                     description: When the phase last changed.
                     format: date-time
                     type: string
+                  longestWriteGapMilliseconds:
+                    description: >-
+                      The longest time in which the cluster committed nothing, in the last upgrade
+                      under `rollout.stop.writeGap`.
+                    format: int64
+                    type: integer
                   members:
                     description: All members.
                     items:
@@ -2688,6 +2699,9 @@ spec:
                     type: array
                   message:
                     description: Why it is not further, and what can be done about it.
+                    type: string
+                  pendingVersion:
+                    description: The release that it goes to when its turn in the operator's `rollout` comes.
                     type: string
                   phase:
                     description: |-

@@ -37,6 +37,7 @@
   - delete
   - get
   - list
+  - patch
   - watch
 - apiGroups:
   - ""
@@ -71,6 +72,12 @@
   - patch
   - update
   - watch
+- apiGroups:
+  - apps
+  resources:
+  - controllerrevisions
+  verbs:
+  - get
 - apiGroups:
   - apps
   resources:

@@ -12,7 +12,7 @@ use http::{HeaderValue, Request, StatusCode};
 use hyper::body::Incoming;
 use serde_json::{Value, json};
 use thiserror::Error;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use super::clients::Clients;
 use super::delegate::{self, Delegate};
@@ -48,6 +48,7 @@ pub(crate) struct Api {
     pub(crate) members: Arc<Members>,
     pub(crate) initialization: Arc<Initialization>,
     pub(crate) leadership: watch::Receiver<Leadership>,
+    pub(crate) leader_changed: Arc<Notify>,
     pub(crate) snapshots: Option<Arc<dyn Snapshots>>,
     pub(crate) delegate: Arc<Delegate>,
     pub(crate) metrics: SharedMetrics,
@@ -80,6 +81,10 @@ impl Service for Api {
                 Ok(yaml) => serve::reply(StatusCode::OK, "application/yaml", yaml),
                 Err(error) => serve::text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
             },
+            "/leadership/refresh" => {
+                self.leader_changed.notify_one();
+                serve::empty(StatusCode::OK)
+            }
             "/metrics" => self.metrics(),
             "/member" => self.member().await,
             "/member/files" => self.member_files().await,

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use druid_core::etcd::member::MemberId;
 use druid_core::sidecar::metrics::{Counter, Gauge, Work};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use super::clients::Clients;
 use super::initialization::Initialization;
@@ -19,6 +19,8 @@ pub(crate) struct Follow {
     pub(crate) clients: Arc<Clients>,
     pub(crate) metrics: SharedMetrics,
     pub(crate) initialization: Arc<Initialization>,
+    /// Somebody knows that the leader has changed.
+    pub(crate) leader_changed: Arc<Notify>,
     /// Between two looks.
     pub(crate) period: Duration,
     /// For one.
@@ -59,6 +61,7 @@ impl Follow {
             };
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
+                () = self.leader_changed.notified() => {}
                 _ = stop.wait_for(|stop| *stop) => return,
             }
         }

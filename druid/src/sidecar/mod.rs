@@ -40,7 +40,7 @@ use druid_core::sidecar::initialize::Mode;
 use serde_json::json;
 use thiserror::Error;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::{JoinHandle, JoinSet};
 
 pub(crate) use api_server::ApiError;
@@ -212,6 +212,7 @@ pub(crate) async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
         })?;
     let (stop, stopped) = watch::channel(false);
     let follow = Follow {
+        leader_changed: Arc::clone(&shared.leader_changed),
         clients: Arc::clone(&shared.clients),
         metrics: shared.metrics.clone(),
         initialization: Arc::clone(&initialization),
@@ -258,6 +259,7 @@ impl Prepared {
         let clients = Arc::new(clients(args, &source)?);
         let (tell, leadership) = watch::channel(Leadership::default());
         let shared = Shared {
+            leader_changed: Arc::default(),
             source,
             leases: Arc::new(Leases::new(environment.api_server()?)),
             metrics: SharedMetrics::new([clients.local_endpoint().as_str()]),
@@ -298,6 +300,7 @@ impl Prepared {
 /// What the parts have in common.
 #[derive(Clone, Debug)]
 struct Shared {
+    leader_changed: Arc<Notify>,
     source: Source,
     clients: Arc<Clients>,
     leases: Arc<Leases>,
@@ -314,6 +317,7 @@ impl Shared {
         snapshots: Option<Arc<dyn Snapshots>>,
     ) -> Api {
         Api {
+            leader_changed: Arc::clone(&self.leader_changed),
             source: self.source.clone(),
             clients: Arc::clone(&self.clients),
             members: Arc::clone(&self.members),

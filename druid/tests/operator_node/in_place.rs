@@ -90,6 +90,5 @@ fn in_place_beside_replacement() {
             "replace {replace}, to {to}: members {members:.1} s, cluster version {cluster:.1} s, gap {gap} ms, elections {elections}"
         );
     }
-    println!("{}", space.operator.says());
     writer.finish();
 }

@@ -214,6 +214,15 @@ fn the_schema_has_each_field_and_no_other() {
     let protection = ".webhooks.etcdComponentProtection";
     said.insert(format!("{protection}.reconcilerServiceAccountFQDN"));
     said.insert(".clientConnection.acceptContentTypes".to_owned());
+    // The tests of `rollout` read these.
+    let rollout = [
+        "waves",
+        "windows",
+        "pauseBetweenWaves",
+        "stop.failures",
+        "stop.writeGap",
+    ];
+    said.extend(rollout.map(|it| format!(".rollout.{it}")));
     let schema = Config::schema();
     paths(&schema, true, "", &mut known);
     assert_eq!(known, said);

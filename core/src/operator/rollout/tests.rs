@@ -70,7 +70,7 @@ fn a_write_gap_over_the_limit_counts_until_somebody_pauses_the_etcd() {
     let state = |gap: i64, paused: bool| {
         let record = json!({
             "attempt": 1, "from": "3.4.34", "to": "3.5.27", "phase": "Succeeded", "started": "2026-01-01T00:00:00Z",
-            "snapshot": { "tries": 0, "failures": 0, "state": "Missing" }, "touched": true,
+            "snapshot": { "tries": 0, "failures": 0, "state": "Missing" }, "touched": true, "members": [],
         });
         let etcd = json!({
             "metadata": {},

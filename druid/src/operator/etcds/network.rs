@@ -83,6 +83,20 @@ impl Network {
         }
     }
 
+    /// Tells the sidecars that the leader has changed.
+    pub(super) async fn refresh_leadership(
+        &self,
+        client: &kube::Client,
+        asked: &Sidecar,
+        pods: &[String],
+    ) {
+        match self {
+            Self::Real => sidecar::refresh_leadership(client, asked, pods).await,
+            #[cfg(test)]
+            Self::Simulated(_) => {}
+        }
+    }
+
     /// Removes a member, through another one.
     pub(super) async fn remove(&self, through: &Client, member: MemberId) -> Result<(), Error> {
         match self {

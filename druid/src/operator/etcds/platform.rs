@@ -151,6 +151,10 @@ impl Platform for Reconcile<'_> {
             Act::MoveLeader { from, to } => {
                 let members = self.members().members;
                 self.move_leader(&members, from, to).await;
+                let pods: Vec<_> = self.objects.pods.keys().cloned().collect();
+                let sidecar = Cluster::of(&self.etcd).sidecar;
+                Box::pin(network.refresh_leadership(&self.context.apis.client, &sidecar, &pods))
+                    .await;
             }
             Act::Restart {
                 member,

@@ -62,6 +62,20 @@ pub(super) async fn mounted_configs(
     ask_each(client, sidecar, pods, "/config/mounted", ANSWER, read).await
 }
 
+/// Lets the sidecars ask their members now who leads, and not within 5 s. Until then that of the former leader keeps
+/// a watch open, for which an etcd that is asked to stop waits 7 s.
+pub(super) async fn refresh_leadership(client: &Client, sidecar: &Sidecar, pods: &[String]) {
+    ask_each(
+        client,
+        sidecar,
+        pods,
+        "/leadership/refresh",
+        Duration::from_secs(1),
+        |_| Ok(()),
+    )
+    .await;
+}
+
 async fn ask_each<T>(
     client: &Client,
     sidecar: &Sidecar,

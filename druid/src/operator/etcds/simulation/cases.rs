@@ -207,6 +207,7 @@ fn members_leave_when_nothing_else_is_under_way_and_may_be_wanted_back() {
         it.wait(60).await;
         let long = it.now + seconds(60);
         it.world().volumes_from = long;
+        it.edit(1, |it| it["spec"]["upgrade"]["replacePods"] = json!(true));
         it.happens(What::Upgrade(1, true));
         it.wait(20).await;
         it.scale(1, 1);
@@ -291,6 +292,7 @@ fn a_volume_that_takes_minutes_is_no_failed_release() {
     case(true, async |it| {
         let until = it.now + seconds(400);
         it.world().volumes_from = until;
+        it.edit(0, |it| it["spec"]["upgrade"]["replacePods"] = json!(true));
         it.happens(What::Upgrade(0, true));
         it.wait(300).await;
         let upgrade = it.get("etcds", "a")["status"]["upgrade"].clone();
