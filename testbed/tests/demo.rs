@@ -124,7 +124,7 @@ fn the_demo_loses_nothing_restarts_each_member_once_and_leaves_nothing_behind() 
     let durations = report.durations.unwrap();
     assert!(durations.create.ms > 0 && durations.upgrade.ms > 0 && durations.rollback.ms > 0);
     let writes = report.operator_writes.unwrap();
-    assert!(writes.upgrade["delete pods"] >= 3, "{writes:?}");
+    assert!(writes.upgrade["patch pods"] >= 3, "{writes:?}");
     assert!(
         said.contains("Passed: a cluster of 3 members went 3.4.34"),
         "{said}"
