@@ -362,6 +362,8 @@ impl<'a> Reconcile<'a> {
         if !self.followed || !is_reconcile_requested(&self.etcd) {
             return Ok(());
         }
+        // During a roll the status is written late, and without the annotation only the status knows of the approval.
+        self.write().await?;
         let annotations = self.etcd.metadata.annotations.clone().unwrap_or_default();
         let asked = [names::OPERATION, names::LEGACY_OPERATION]
             .into_iter()

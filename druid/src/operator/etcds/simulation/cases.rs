@@ -700,3 +700,14 @@ fn the_next_of_a_wave_has_its_snapshot_before_its_turn() {
         assert_eq!(it.world().reads.len(), 2);
     });
 }
+
+#[test]
+fn an_approval_in_the_middle_of_a_roll_is_not_lost() {
+    rustls_provider();
+    let events = [
+        (1, What::Upgrade(0, true)),
+        (0, What::Node(Node::IgnoresPatches)),
+        (3, What::Grow(0)),
+    ];
+    super::run(114, &events).unwrap();
+}
