@@ -544,6 +544,7 @@ fn nothing_that_is_read_does_anything_to_a_terminal_or_is_a_secret_told() {
         druid(&[&preflight[..], &[member, "--config", &yaml]].concat()),
         druid(&["kubectl", "list", "--kubeconfig", &yaml]),
         druid(&["operator", "--config", &yaml]),
+        druid(&["operator", "--config", &pem]),
         druid(&["server", "--config-file", &yaml]),
     ];
     for file in [json, word, yaml] {
@@ -635,6 +636,7 @@ proptest! {
         for command in [
             druid(&[&member[..], &["--cacert", &pem, "--cert", &pem, "--key", &pem]].concat()),
             druid(&["kubectl", "list", "--kubeconfig", &kubeconfig]),
+            druid(&["operator", "--config", &pem]),
             s3,
         ] {
             says_nothing_foreign(command, SECRET);

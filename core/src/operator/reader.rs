@@ -177,7 +177,13 @@ impl Section {
             None => Map::new(),
             Some(other) => {
                 let at = if path.is_empty() { "the file" } else { &path };
-                let (found, wanted) = (shown(&other), "a mapping");
+                // To YAML a key or a token is one text, and somebody may have named the wrong file.
+                let found = if path.is_empty() && !other.is_array() && !other.is_null() {
+                    "a single value".to_owned()
+                } else {
+                    shown(&other)
+                };
+                let wanted = "a mapping";
                 notes.wrong(at, Wrong::Kind { found, wanted });
                 Map::new()
             }

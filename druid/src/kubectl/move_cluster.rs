@@ -218,6 +218,10 @@ async fn unless_changed<T>(request: impl Future<Output = kube::Result<T>>) -> ku
 
 /// What is misspelt is named, not dropped.
 fn patched(target: &Etcd, patch: &Value) -> Result<Etcd, String> {
+    // serde would repeat it, and the wrong file may be a key.
+    if !patch.is_object() {
+        return Err("it is not a mapping: write one such as `spec: { ... }`".to_owned());
+    }
     let mut merged = json!(target);
     json_patch::merge(&mut merged, patch);
     let read: Etcd = serde_json::from_value(merged.clone()).map_err(|it| it.to_string())?;
@@ -228,4 +232,16 @@ fn patched(target: &Etcd, patch: &Value) -> Result<Etcd, String> {
     lost.map_or(Ok(read), |it| {
         Err(format!("an Etcd has no field {}", it.path()))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_in_place_of_a_patch_is_not_repeated() {
+        let etcd = json!({ "metadata": {}, "spec": { "replicas": 1, "labels": {}, "etcd": {}, "backup": {} } });
+        let why = patched(&serde_json::from_value(etcd).unwrap(), &json!("SECRET")).unwrap_err();
+        assert!(!why.contains("SECRET"), "{why}");
+    }
 }
