@@ -23,8 +23,13 @@ pub(crate) fn yaml<T: DeserializeOwned>(text: &str) -> Result<T, String> {
     yaml_as(text, Options::default())
 }
 
-/// Reads YAML as somebody else does.
-pub(crate) fn yaml_as<T: DeserializeOwned>(text: &str, options: Options) -> Result<T, String> {
+/// Reads YAML as Kubernetes does: `y` is a text.
+#[cfg(feature = "full")]
+pub(crate) fn kubernetes_yaml<T: DeserializeOwned>(text: &str) -> Result<T, String> {
+    yaml_as(text, serde_saphyr::options! { strict_booleans: true })
+}
+
+fn yaml_as<T: DeserializeOwned>(text: &str, options: Options) -> Result<T, String> {
     serde_saphyr::from_str_with_options(text, options).map_err(|error| place_in_yaml(&error))
 }
 

@@ -83,7 +83,7 @@ async fn installed(cluster: &Cluster, operator: &Operator) -> Result<Config, Kub
 }
 
 fn parse(file: &str) -> Result<Config, KubectlError> {
-    let value = text::yaml_as(file, serde_saphyr::options! { strict_booleans: true });
+    let value = text::kubernetes_yaml(file);
     let loaded = Config::read(value.map_err(KubectlError::OperatorConfigNoYaml)?)?;
     for warning in loaded.warnings {
         tell(format_args!("warning: {warning}"));

@@ -98,15 +98,13 @@ fn images(overridden: Option<PathBuf>) -> Result<(ImageVector, Vec<String>), Set
     Ok((images, warnings.iter().map(ToString::to_string).collect()))
 }
 
-/// Read as Kubernetes reads it: `y` is a text.
 fn yaml(what: &'static str, path: &Path) -> Result<Value, SettingsError> {
     let text = crate::text::read(path).map_err(|source| SettingsError::Read {
         what,
         path: path.to_owned(),
         source,
     })?;
-    let options = serde_saphyr::options! { strict_booleans: true };
-    crate::text::yaml_as(&text, options).map_err(|why| SettingsError::Yaml {
+    crate::text::kubernetes_yaml(&text).map_err(|why| SettingsError::Yaml {
         what,
         path: path.to_owned(),
         why,

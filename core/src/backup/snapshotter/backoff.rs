@@ -88,8 +88,3 @@ pub(super) struct Moment {
     pub(super) now: Timestamp,
     pub(super) chance: u16,
 }
-
-/// `time` and some more, without an overflow.
-pub(super) fn later(time: Timestamp, by: SignedDuration) -> Timestamp {
-    time.saturating_add(by).unwrap_or(Timestamp::MAX)
-}

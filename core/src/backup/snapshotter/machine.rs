@@ -3,7 +3,7 @@
 use jiff::{SignedDuration, Timestamp};
 
 use super::super::history::History;
-use super::backoff::{Moment, Op, Troubles, later};
+use super::backoff::{Moment, Op, Troubles};
 use super::health::{Health, State};
 use super::running::{Running, WentBack};
 use super::shared::{Role, Shared, Waiting};
@@ -11,6 +11,7 @@ use super::view::StoreView;
 use super::{
     Action, Answer, Config, Denial, Diverged, Event, FullSnapshotReason, Schedule, Wanted,
 };
+use crate::duration::later;
 use crate::etcd::Revision;
 
 /// While etcd is behind the store, this often it is looked whether it still is, and when somebody asks.

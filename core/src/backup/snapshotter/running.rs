@@ -5,13 +5,14 @@ use std::collections::VecDeque;
 use jiff::{SignedDuration, Timestamp};
 
 use super::super::listing::Object;
-use super::backoff::{Moment, Op, later};
+use super::backoff::{Moment, Op};
 use super::shared::{Role, Shared, Waiting, created};
 use super::view::StoreView;
 use super::{
     Action, Answer, Denial, Event, FullSnapshotReason, Lease, Schedule, Sealed, Spool, Wanted,
     WatchEnd,
 };
+use crate::duration::later;
 use crate::etcd::Revision;
 
 /// Deltas that may wait for their upload while a further one is filled. Beyond, the watch is left

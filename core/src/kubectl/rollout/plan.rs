@@ -9,6 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::Serialize;
 
 use crate::api::names;
+use crate::duration::later;
 use crate::etcd::version::{Minor, Version};
 use crate::kubectl::found::Found;
 use crate::kubectl::preflight::{PreflightInputs, judge};
@@ -185,10 +186,6 @@ impl PlannedEtcd {
             why,
         }
     }
-}
-
-fn later(at: Timestamp, by: SignedDuration) -> Timestamp {
-    at.checked_add(by).unwrap_or(Timestamp::MAX)
 }
 
 fn fleet(inputs: PlanInputs<'_>, policy: &Policy) -> BTreeMap<Key, Entry> {

@@ -50,6 +50,7 @@ pub use unsupported::Unsupported;
 
 use crate::api::{EtcdOpsTaskStatus, TaskResult};
 use crate::backup::snapshotter::Backoff;
+use crate::duration::later;
 use status::Change;
 
 /// When a queued task is looked at again although nothing was heard of the one before it.
@@ -462,11 +463,6 @@ fn again(at: Timestamp) -> Decision {
         again: Some(at),
         ..Decision::default()
     }
-}
-
-/// `time` and some more, without an overflow.
-fn later(time: Timestamp, by: SignedDuration) -> Timestamp {
-    time.saturating_add(by).unwrap_or(Timestamp::MAX)
 }
 
 /// As an object has it.

@@ -1,6 +1,7 @@
 //! What a rollout knows of one Etcd.
 
 use jiff::{SignedDuration, Timestamp};
+use kube_core::ResourceExt as _;
 
 use super::policy::Policy;
 use crate::api::{Etcd, Time, UpgradeStatus, names};
@@ -94,7 +95,7 @@ impl Entry {
             }),
         };
         Self {
-            wave: policy.wave_of(&etcd.metadata.labels.clone().unwrap_or_default()),
+            wave: policy.wave_of(etcd.labels()),
             runs,
             state,
         }
@@ -106,12 +107,7 @@ fn goes_up(upgrade: &UpgradeStatus) -> bool {
 }
 
 fn skipped(etcd: &Etcd, upgrade: &UpgradeStatus) -> Option<&'static str> {
-    let annotated = |name| {
-        etcd.metadata
-            .annotations
-            .as_ref()
-            .is_some_and(|it| it.contains_key(name))
-    };
+    let annotated = |name| etcd.annotations().contains_key(name);
     let external = etcd
         .spec
         .externally_managed_member_addresses

@@ -8,6 +8,7 @@ use thiserror::Error;
 use super::entry::{Entry, State};
 use super::policy::Policy;
 use super::turn::Turn;
+use crate::duration::later;
 
 /// Why no further upgrade begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -117,7 +118,7 @@ fn hold<K>(
             }
         })
         .max();
-    let rested = ended.map(|it| it.checked_add(policy.pause).unwrap_or(Timestamp::MAX));
+    let rested = ended.map(|it| later(it, policy.pause));
     let window = || {
         Some(policy.opens(now))
             .filter(|it| *it > now)

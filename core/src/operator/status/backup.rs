@@ -1,8 +1,9 @@
 //! Are snapshots taken as planned? Their leases say when the newest ones were.
 
-use super::facts::{Backup, later};
+use super::facts::Backup;
 use super::timing::Timing;
 use crate::api::conditions::{Finding, Kind, Truth};
+use crate::duration::later;
 
 /// The condition `BackupReady`.
 pub(super) fn backup_ready(backup: &Backup, timing: &mut Timing) -> Finding {

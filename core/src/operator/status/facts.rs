@@ -8,6 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use super::scale_in_obstacle::Obstacle;
 use crate::api::{EtcdStatus, JoinedMember};
 use crate::backup::snapshotter::Schedule;
+use crate::duration::later;
 use crate::etcd::cluster::ClusterState;
 use crate::etcd::member::MemberName;
 
@@ -169,11 +170,6 @@ impl Backup {
             due: later(slot.unwrap_or(Timestamp::MAX), plan.timeout),
         }
     }
-}
-
-/// The later moment; the last one that there is, if it would be beyond.
-pub(super) fn later(at: Timestamp, by: SignedDuration) -> Timestamp {
-    at.checked_add(by).unwrap_or(Timestamp::MAX)
 }
 
 /// A StatefulSet.

@@ -1,9 +1,10 @@
 //! The members: what each one's lease says of it, and what it answers.
 
-use super::facts::{MemberLease, StatusInputs, later};
+use super::facts::{MemberLease, StatusInputs};
 use super::identity::{Identity, Role};
 use super::timing::Timing;
 use crate::api::{EtcdMember, Time};
+use crate::duration::later;
 use crate::etcd::cluster::{Answer, Answered, ClusterState, Status};
 use crate::etcd::member::{MemberId, MemberName};
 

@@ -2,10 +2,11 @@
 
 use jiff::SignedDuration;
 
-use super::facts::{StatusInputs, later};
+use super::facts::StatusInputs;
 use super::members::{Member, State, heard, serves};
 use super::timing::Timing;
 use crate::api::conditions::{Finding, Kind, Truth, find};
+use crate::duration::later;
 use crate::etcd::cluster::{Answered, ClusterState};
 use crate::etcd::member::MemberId;
 

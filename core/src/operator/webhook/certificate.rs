@@ -20,6 +20,8 @@ use std::fmt;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
+use crate::duration::later;
+
 /// The `ValidatingWebhookConfiguration` by which API servers call the operator.
 pub const CONFIGURATION: &str = "druid-webhook";
 /// The Secret with the certificate, in the namespace of the operator.
@@ -66,10 +68,6 @@ impl Terms {
             later(now, self.lifetime),
         )
     }
-}
-
-fn later(time: Timestamp, by: SignedDuration) -> Timestamp {
-    time.saturating_add(by).unwrap_or(Timestamp::MAX)
 }
 
 /// A certificate that others are trusted by.

@@ -1,7 +1,7 @@
 //! What is remembered of an Etcd between two reconciles.
 
 use druid_core::api;
-use druid_core::operator::etcds::in_place::Readiness;
+use druid_core::operator::etcds::in_place::Patchability;
 use druid_core::operator::etcds::scale_in::Obstacle;
 use druid_core::upgrade::{Needs, Record, Shown, Step, Want};
 use jiff::Timestamp;
@@ -68,6 +68,6 @@ pub(super) struct Prepared {
     /// The generation of the StatefulSet that it holds for.
     pub(super) generation: Option<i64>,
     /// By incarnation.
-    pub(super) pods: BTreeMap<u64, Readiness>,
+    pub(super) pods: BTreeMap<u64, Patchability>,
     pub(super) since: Timestamp,
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use druid_core::etcd::cluster::Answered;
 use druid_core::etcd::member::MemberName;
 use druid_core::operator::etcds::in_place::{
-    self, Fallback, Patched, Readiness, config, image_check, template_of,
+    self, Fallback, Patchability, Patched, config, image_check, template_of,
 };
 use druid_core::operator::etcds::{incarnation, ready};
 use druid_core::operator::ops_task::Cluster;
@@ -36,7 +36,7 @@ impl Reconcile<'_> {
         })
     }
 
-    fn readiness(&self, pod: &Pod) -> Option<&Readiness> {
+    fn patchability(&self, pod: &Pod) -> Option<&Patchability> {
         let Prepared {
             generation,
             pods,
@@ -49,11 +49,12 @@ impl Reconcile<'_> {
 
     /// What is still to be found out before any member is restarted.
     pub(super) fn preparing(&self) -> Option<String> {
-        self.patchable().find_map(|pod| match self.readiness(pod) {
-            None => Some("its pods are compared with their new template".to_owned()),
-            Some(Readiness::Pending(what)) => Some(what.clone()),
-            Some(Readiness::Ready | Readiness::Never(_)) => None,
-        })
+        self.patchable()
+            .find_map(|pod| match self.patchability(pod) {
+                None => Some("its pods are compared with their new template".to_owned()),
+                Some(Patchability::Pending(what)) => Some(what.clone()),
+                Some(Patchability::Ready | Patchability::Never(_)) => None,
+            })
     }
 
     /// Lets the nodes pull the images while the preflight and the snapshot run. What fails is met again by
@@ -89,14 +90,14 @@ impl Reconcile<'_> {
             .await;
         let mut found = BTreeMap::new();
         for (pod, file) in pods.into_iter().zip(files) {
-            let readiness = match self.readiness(pod) {
-                Some(never @ Readiness::Never(_)) => never.clone(),
+            let patchability = match self.patchability(pod) {
+                Some(never @ Patchability::Never(_)) => never.clone(),
                 Some(_) | None => self
                     .prepare_pod(pod, &file, attempt)
                     .await
-                    .or_else(|it| refusal(it).map(Readiness::Never))?,
+                    .or_else(|it| refusal(it).map(Patchability::Never))?,
             };
-            found.insert(incarnation(pod), readiness);
+            found.insert(incarnation(pod), patchability);
         }
         self.memo.prepared = Prepared {
             generation: self
@@ -115,22 +116,22 @@ impl Reconcile<'_> {
         pod: &Pod,
         mounted: &Answered<String>,
         attempt: u32,
-    ) -> Result<Readiness, ApiError> {
+    ) -> Result<Patchability, ApiError> {
         let Some((set, template)) = self.objects.set.as_ref().zip(self.pod_template()) else {
-            return Ok(Readiness::Never(Fallback::TemplateDiffers));
+            return Ok(Patchability::Never(Fallback::TemplateDiffers));
         };
         let apis = &self.context.apis;
         let old = apis
             .revision(&self.named.namespace, revision(pod).unwrap_or_default())
             .await?;
         if let Err(why) = in_place::check(pod, &old, set) {
-            return Ok(Readiness::Never(why));
+            return Ok(Patchability::Never(why));
         }
         let (config, refresh) = config::judge(pod, mounted, template, now());
         if let Some(patch) = refresh {
             apis.patch_pod(pod, &patch, PatchParams::default()).await?;
         }
-        if config != Readiness::Ready {
+        if config != Patchability::Ready {
             return Ok(config);
         }
         let (job, its) = apis
@@ -164,12 +165,14 @@ impl Reconcile<'_> {
             return Ok(());
         };
         let fallback = match self
-            .readiness(pod)
+            .patchability(pod)
             .filter(|_| ready(pod) && !self.spec.upgrade.replace_pods)
         {
-            Some(Readiness::Ready) => self.patch(pod).await.or_else(|it| refusal(it).map(Some))?,
-            Some(Readiness::Never(why)) => Some(why.clone()),
-            Some(Readiness::Pending(_)) | None => {
+            Some(Patchability::Ready) => {
+                self.patch(pod).await.or_else(|it| refusal(it).map(Some))?
+            }
+            Some(Patchability::Never(why)) => Some(why.clone()),
+            Some(Patchability::Pending(_)) | None => {
                 return self.context.apis.delete_pod(pod).await.map(drop);
             }
         };

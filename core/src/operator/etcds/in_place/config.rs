@@ -5,7 +5,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 use serde_json::{Value, json};
 
-use super::fallback::{Fallback, Readiness};
+use super::fallback::{Fallback, Patchability};
 use super::patch::config_checksum;
 use crate::api::names;
 use crate::etcd::cluster::Answered;
@@ -20,20 +20,22 @@ pub fn judge(
     mounted: &Answered<String>,
     template: &PodTemplateSpec,
     now: Timestamp,
-) -> (Readiness, Option<Value>) {
+) -> (Patchability, Option<Value>) {
     let never = |why: &str| {
         (
-            Readiness::Never(Fallback::ConfigNotMounted(why.to_owned())),
+            Patchability::Never(Fallback::ConfigNotMounted(why.to_owned())),
             None,
         )
     };
     let wanted = config_checksum(template).map_or("", String::as_str);
     match mounted {
         Answered::Unknown(why) => return never(why),
-        Answered::Known(file) if file_checksum(file) == wanted => return (Readiness::Ready, None),
+        Answered::Known(file) if file_checksum(file) == wanted => {
+            return (Patchability::Ready, None);
+        }
         Answered::Known(_) => {}
     }
-    let pending = Readiness::Pending("kubelet mounts the new configuration".to_owned());
+    let pending = Patchability::Pending("kubelet mounts the new configuration".to_owned());
     let asked = pod
         .metadata
         .annotations

@@ -4,7 +4,7 @@ use thiserror::Error;
 
 /// Whether a pod can be patched.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Readiness {
+pub enum Patchability {
     /// It can.
     Ready,
     /// Not yet, for this reason. A deadline ends it.

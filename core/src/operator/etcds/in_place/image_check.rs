@@ -5,7 +5,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 
-use super::fallback::{Fallback, Readiness};
+use super::fallback::{Fallback, Patchability};
 use super::patch::{has_images, statuses};
 use crate::etcd::version::Version;
 
@@ -13,13 +13,13 @@ use crate::etcd::version::Version;
 const ADMITTED: SignedDuration = SignedDuration::from_secs(15);
 
 /// Judges the Job and its pod. `version`: what etcd has to say of itself.
-pub fn judge(job: &Job, pod: Option<&Pod>, version: Version, now: Timestamp) -> Readiness {
-    let failed = |why| Readiness::Never(Fallback::ImageCheckFailed(why));
+pub fn judge(job: &Job, pod: Option<&Pod>, version: Version, now: Timestamp) -> Patchability {
+    let failed = |why| Patchability::Never(Fallback::ImageCheckFailed(why));
     let name = job.metadata.name.as_deref().unwrap_or_default();
     let spec = job.spec.clone().unwrap_or_default();
     if let Some(pod) = pod {
         if !has_images(pod, &spec.template) {
-            return Readiness::Never(Fallback::ImagesRewritten);
+            return Patchability::Never(Fallback::ImagesRewritten);
         }
         let containers = spec.template.spec.iter().flat_map(|it| &it.containers);
         let ran = containers.map(|it| {
@@ -29,7 +29,7 @@ pub fn judge(job: &Job, pod: Option<&Pod>, version: Version, now: Timestamp) -> 
         });
         match ran.collect::<Result<Vec<_>, _>>() {
             Err(why) => return failed(why),
-            Ok(ran) if !ran.contains(&false) => return Readiness::Ready,
+            Ok(ran) if !ran.contains(&false) => return Patchability::Ready,
             Ok(_) => {}
         }
         if let Some(status) = pod
@@ -61,7 +61,7 @@ pub fn judge(job: &Job, pod: Option<&Pod>, version: Version, now: Timestamp) -> 
     } else if pod.is_none() && age > ADMITTED {
         failed(format!("Job {name} gets no pod; its Events say why"))
     } else {
-        Readiness::Pending(format!("Job {name} pulls and runs the new images"))
+        Patchability::Pending(format!("Job {name} pulls and runs the new images"))
     }
 }
 

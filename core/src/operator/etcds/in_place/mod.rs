@@ -11,5 +11,5 @@ mod patch;
 #[cfg(test)]
 mod tests;
 
-pub use fallback::{Fallback, Readiness};
+pub use fallback::{Fallback, Patchability};
 pub use patch::{Patched, check, has_images, patch, template_of};

@@ -30,11 +30,11 @@ fn pod(release: &str, id: &str, restarts: i32, state: &Value) -> Pod {
     read(pod)
 }
 
-fn code(readiness: &Readiness) -> &'static str {
-    match readiness {
-        Readiness::Ready => "Ready",
-        Readiness::Pending(_) => "Pending",
-        Readiness::Never(why) => why.code(),
+fn code(patchability: &Patchability) -> &'static str {
+    match patchability {
+        Patchability::Ready => "Ready",
+        Patchability::Pending(_) => "Pending",
+        Patchability::Never(why) => why.code(),
     }
 }
 
@@ -192,13 +192,13 @@ fn images_are_proven_by_the_words_of_etcd_alone_and_nothing_is_waited_for_withou
 #[test]
 fn kubelet_is_asked_once_for_the_new_configuration() {
     let judged = |pod: &Pod, file: &str, after| {
-        let (readiness, patch) = config::judge(
+        let (patchability, patch) = config::judge(
             pod,
             &Answered::Known(file.to_owned()),
             &read(template("new")),
             at(after),
         );
-        (code(&readiness), patch)
+        (code(&patchability), patch)
     };
     let asked = read(judged(&Pod::default(), "old", 0).1.unwrap());
     assert_eq!(judged(&asked, "old", 15), ("Pending", None));
