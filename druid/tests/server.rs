@@ -20,7 +20,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use assert_cmd::cargo::cargo_bin;
-use common_agent::backed::enable_auth;
+use common_agent::backed::{call, enable_auth};
 use common_agent::{Pod, Pods, get, time};
 use common_preflight::Release::{V3_4_34, V3_5_27};
 use common_preflight::{Release, until};
@@ -158,6 +158,29 @@ fn is_silent(member: &Pod) {
     let answer = &said.members[&"main-0".into()];
     assert!(matches!(answer, Answer::Silent(_)), "{said:?}");
     assert!(matches!(said.membership, Answered::Unknown(_)), "{said:?}");
+}
+
+#[test]
+fn who_leads_is_answered_at_once_after_a_hand_over() {
+    let mut pods = Pods::new(V3_5_27, 2);
+    pods.mounted["enable-grpc-gateway"] = json!(true);
+    pods.write_mounted();
+    for member in &mut pods.members {
+        member.server_args = vec!["--reelection-period=1h".to_owned()];
+        member.start();
+    }
+    pods.members.iter().for_each(Pod::await_ready);
+    let status = |member| call(member, "/v3/maintenance/status", &json!({}));
+    let id = |member| status(member)["header"]["member_id"].clone();
+    let [mut from, mut to] = [&pods.members[0], &pods.members[1]];
+    for _ in 0..2 {
+        if status(to)["leader"] == id(to) {
+            (from, to) = (to, from);
+        }
+        let target = json!({ "targetID": id(to) });
+        call(from, "/v3/maintenance/transfer-leadership", &target);
+        assert_eq!((from.leads(), to.leads()), (false, true));
+    }
 }
 
 #[test]

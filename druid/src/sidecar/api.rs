@@ -12,12 +12,12 @@ use http::{HeaderValue, Request, StatusCode};
 use hyper::body::Incoming;
 use serde_json::{Value, json};
 use thiserror::Error;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 
 use super::clients::Clients;
 use super::delegate::{self, Delegate};
 use super::initialization::Initialization;
-use super::leadership::Leadership;
+use super::leadership::{Leadership, Refresh};
 use super::members::Members;
 use super::metrics::SharedMetrics;
 use super::mounted::{MountedError, Source};
@@ -48,7 +48,7 @@ pub(crate) struct Api {
     pub(crate) members: Arc<Members>,
     pub(crate) initialization: Arc<Initialization>,
     pub(crate) leadership: watch::Receiver<Leadership>,
-    pub(crate) leader_changed: Arc<Notify>,
+    pub(crate) refresh: Refresh,
     pub(crate) snapshots: Option<Arc<dyn Snapshots>>,
     pub(crate) delegate: Arc<Delegate>,
     pub(crate) metrics: SharedMetrics,
@@ -67,7 +67,7 @@ impl Service for Api {
         }
         let query = uri.query().unwrap_or_default();
         match uri.path() {
-            "/healthz" => self.healthz(),
+            "/healthz" => self.healthz().await,
             "/backup/healthz" => self.backup_healthz(),
             "/initialization/start" => {
                 self.initialization.start(mode(query));
@@ -81,10 +81,6 @@ impl Service for Api {
                 Ok(yaml) => serve::reply(StatusCode::OK, "application/yaml", yaml),
                 Err(error) => serve::text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
             },
-            "/leadership/refresh" => {
-                self.leader_changed.notify_one();
-                serve::empty(StatusCode::OK)
-            }
             "/metrics" => self.metrics(),
             "/member" => self.member().await,
             "/member/files" => self.member_files().await,
@@ -113,13 +109,16 @@ impl Service for Api {
 }
 
 impl Api {
-    fn leads(&self) -> bool {
+    /// By what the member says now. By the last look alone, no sidecar would lead for seconds after an election,
+    /// or two would.
+    async fn leads(&self) -> bool {
+        self.refresh.now().await;
         *self.leadership.borrow() == Leadership::Leads
     }
 
     /// Whether this is the leader's, which is how it is found.
-    fn healthz(&self) -> Answer {
-        let health = self.leads();
+    async fn healthz(&self) -> Answer {
+        let health = self.leads().await;
         json(
             if health {
                 StatusCode::OK
@@ -172,7 +171,7 @@ impl Api {
         let Some(snapshots) = &self.snapshots else {
             return serve::text(StatusCode::METHOD_NOT_ALLOWED, NO_STORE);
         };
-        if !self.leads() && !request.headers().contains_key(delegate::HEADER) {
+        if !self.leads().await && !request.headers().contains_key(delegate::HEADER) {
             match self.delegate.try_hand_on("/snapshot/latest").await {
                 Ok(answer) => return answer,
                 Err(why) => tracing::info!(why, "the store is listed here, without the leader"),
@@ -253,7 +252,7 @@ impl Api {
         let Some(snapshots) = &self.snapshots else {
             return serve::text(StatusCode::METHOD_NOT_ALLOWED, NO_STORE);
         };
-        if !self.leads() {
+        if !self.leads().await {
             if request.headers().contains_key(delegate::HEADER) {
                 let why = "this member does not lead any more: ask again\n";
                 return serve::text(StatusCode::METHOD_NOT_ALLOWED, why);

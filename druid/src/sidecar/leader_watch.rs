@@ -5,22 +5,21 @@ use std::time::{Duration, Instant};
 
 use druid_core::etcd::member::MemberId;
 use druid_core::sidecar::metrics::{Counter, Gauge, Work};
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 
 use super::clients::Clients;
 use super::initialization::Initialization;
-use super::leadership::Leadership;
+use super::leadership::{Leadership, Refresh, RefreshRequests};
 use super::metrics::SharedMetrics;
 use crate::etcd::{Client, Error, MemberStatus};
 
 /// What the others need.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct Follow {
     pub(crate) clients: Arc<Clients>,
     pub(crate) metrics: SharedMetrics,
     pub(crate) initialization: Arc<Initialization>,
-    /// Somebody knows that the leader has changed.
-    pub(crate) leader_changed: Arc<Notify>,
+    pub(crate) refresh_requests: RefreshRequests,
     /// Between two looks.
     pub(crate) period: Duration,
     /// For one.
@@ -35,11 +34,12 @@ const SOON_TIMES: u32 = 8;
 impl Follow {
     /// Until `stop`.
     pub(crate) async fn run(
-        self,
+        mut self,
         tell: watch::Sender<Leadership>,
         mut stop: watch::Receiver<bool>,
     ) {
         let mut unknown: u32 = 0;
+        let mut waiters = Vec::new();
         loop {
             let found = self.look().await;
             unknown = match found {
@@ -54,6 +54,7 @@ impl Follow {
                 }
                 changed
             });
+            waiters.clear();
             let pause = if (1..=SOON_TIMES).contains(&unknown) {
                 SOON.min(self.period)
             } else {
@@ -61,7 +62,7 @@ impl Follow {
             };
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
-                () = self.leader_changed.notified() => {}
+                1.. = self.refresh_requests.recv_many(&mut waiters, Refresh::WAITERS) => {}
                 _ = stop.wait_for(|stop| *stop) => return,
             }
         }

@@ -40,7 +40,7 @@ use druid_core::sidecar::initialize::Mode;
 use serde_json::json;
 use thiserror::Error;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
 pub(crate) use api_server::ApiError;
@@ -58,7 +58,7 @@ use defragment::{Defragmenter, Schedule, ScheduleError};
 use delegate::Delegate;
 use initialization::{Initialization, Parts};
 use leader_watch::Follow;
-use leadership::Leadership;
+use leadership::{Leadership, Refresh};
 use leases::Leases;
 use members::Members;
 use metrics::SharedMetrics;
@@ -211,8 +211,9 @@ pub(crate) async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
             source,
         })?;
     let (stop, stopped) = watch::channel(false);
+    let (refresh, refresh_requests) = Refresh::channel();
     let follow = Follow {
-        leader_changed: Arc::clone(&shared.leader_changed),
+        refresh_requests,
         clients: Arc::clone(&shared.clients),
         metrics: shared.metrics.clone(),
         initialization: Arc::clone(&initialization),
@@ -222,7 +223,7 @@ pub(crate) async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
     tasks.spawn(follow.run(tell, stopped.clone()));
     shared.start(args, schedule, &mut tasks);
     let telling = shared.tell_snapshots(args, snapshots.as_ref());
-    let api = shared.api(delegate, initialization, snapshots.clone());
+    let api = shared.api(delegate, initialization, snapshots.clone(), refresh);
     tracing::info!(port = args.server_port, "serving");
     let server = tokio::spawn(serve::serve(listener, certificates, Arc::new(api), stopped));
     until_stopped(&stop).await?;
@@ -259,7 +260,6 @@ impl Prepared {
         let clients = Arc::new(clients(args, &source)?);
         let (tell, leadership) = watch::channel(Leadership::default());
         let shared = Shared {
-            leader_changed: Arc::default(),
             source,
             leases: Arc::new(Leases::new(environment.api_server()?)),
             metrics: SharedMetrics::new([clients.local_endpoint().as_str()]),
@@ -300,7 +300,6 @@ impl Prepared {
 /// What the parts have in common.
 #[derive(Clone, Debug)]
 struct Shared {
-    leader_changed: Arc<Notify>,
     source: Source,
     clients: Arc<Clients>,
     leases: Arc<Leases>,
@@ -315,9 +314,10 @@ impl Shared {
         delegate: Arc<Delegate>,
         initialization: Arc<Initialization>,
         snapshots: Option<Arc<dyn Snapshots>>,
+        refresh: Refresh,
     ) -> Api {
         Api {
-            leader_changed: Arc::clone(&self.leader_changed),
+            refresh,
             source: self.source.clone(),
             clients: Arc::clone(&self.clients),
             members: Arc::clone(&self.members),

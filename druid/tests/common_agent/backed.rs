@@ -70,7 +70,11 @@ pub(crate) fn call(member: &Pod, path: &str, body: &Value) -> Value {
     stream.read_to_string(&mut text).unwrap();
     let (_, json) = text.split_once("\r\n\r\n").unwrap();
     let answer: Value = serde_json::from_str(json).unwrap();
-    assert!(answer.get("header").is_some(), "{answer}");
+    // A hand-over of the leadership is answered with nothing.
+    assert!(
+        answer.get("header").is_some() || answer == json!({}),
+        "{answer}"
+    );
     answer
 }
 

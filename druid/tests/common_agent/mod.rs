@@ -315,7 +315,8 @@ impl Pod {
     }
 
     pub(crate) fn kill(&mut self) {
-        for child in [&mut self.etcd, &mut self.server] {
+        // The sidecar first: it would store a last delta when its member is gone.
+        for child in [&mut self.server, &mut self.etcd] {
             if let Some(mut child) = child.take() {
                 let _ = child.kill();
                 let _ = child.wait();

@@ -69,7 +69,7 @@ pub(super) async fn refresh_leadership(client: &Client, sidecar: &Sidecar, pods:
         client,
         sidecar,
         pods,
-        "/leadership/refresh",
+        "/healthz",
         Duration::from_secs(1),
         |_| Ok(()),
     )
