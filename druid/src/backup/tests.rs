@@ -267,6 +267,7 @@ async fn a_store_that_fails_loses_nothing_and_is_not_hammered() {
     bed.based().await;
     bed.failing.writes.store(-1, Ordering::SeqCst);
     let before = bed.failing.attempts.load(Ordering::SeqCst);
+    let began = std::time::Instant::now();
     let mut last = 0;
     for i in 0..300 {
         last = put(&bed.etcd, &format!("k{i}"), &"x".repeat(100)).await;
@@ -277,7 +278,9 @@ async fn a_store_that_fails_loses_nothing_and_is_not_hammered() {
     }
     tokio::time::sleep(Duration::from_secs(2)).await;
     let tries = bed.failing.attempts.load(Ordering::SeqCst) - before;
-    assert!((2..12).contains(&tries), "{tries}");
+    // The first pauses are shorter than the half second that they grow to at least.
+    let most = 6 + 2 * began.elapsed().as_secs();
+    assert!((2..=most.try_into().unwrap()).contains(&tries), "{tries}");
     let state = bed.handle.state().borrow().clone();
     assert!(
         matches!(&state.health, Health::Failing { why } if why.contains("503")),

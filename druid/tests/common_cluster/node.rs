@@ -38,15 +38,6 @@ impl Cluster {
         image::druid(&assert_cmd::cargo::cargo_bin("druid"), releases, &archive).unwrap();
         self.the_node().load(&archive).unwrap();
         std::fs::remove_file(archive).unwrap();
-        // The kernel would write them out half a minute later, and the members' fsync would wait for that.
-        let mut sync = std::process::Command::new("sync");
-        assert!(
-            sync.arg("--file-system")
-                .arg(self.layout().directory())
-                .status()
-                .unwrap()
-                .success()
-        );
     }
 
     /// One of its own, without our images.

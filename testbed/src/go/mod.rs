@@ -79,3 +79,6 @@ mod tests {
         assert!(programs.are_in(directory.path()));
     }
 }
+
+/// For the programs of a cluster: they take more memory, and less of the processors for collecting garbage.
+pub(crate) const LESS_COLLECTION: [(&str, &str); 2] = [("GOGC", "400"), ("GOMEMLIMIT", "8GiB")];

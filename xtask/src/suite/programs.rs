@@ -95,7 +95,7 @@ impl TestProgram {
             None => &["--test-threads=2"],
             // The second one waits for the operator, and keeps the node from being made anew for each.
             Some(Part::Alone) => &["--test-threads=2", ALONE],
-            Some(Part::Shared) => &["--test-threads=2", "--skip", ALONE],
+            Some(Part::Shared) => &["--test-threads=3", "--skip", ALONE],
         };
         words.iter().map(|it| (*it).to_owned()).collect()
     }

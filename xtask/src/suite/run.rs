@@ -26,7 +26,7 @@ const LONGEST: [&str; 7] = [
 ];
 
 /// More tests with deadlines at once have no room: each may have a Kubernetes of its own.
-const MOST_AT_ONCE: usize = 3;
+const MOST_AT_ONCE: usize = 4;
 
 /// One more is started when at least this part of the processors' time was not needed.
 const IDLE: f64 = 0.3;

@@ -11,7 +11,7 @@ use crate::etcd::member_template::MemberTemplate;
 use crate::etcd::version::{Direction, Version};
 
 /// What the user asks for.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Want {
     /// What all members are to be made from.
     pub target: MemberTemplate,
@@ -27,7 +27,7 @@ pub struct Want {
 }
 
 /// Where a person wants to look before it goes on.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Policy {
     /// Touch no further member.
     pub paused: bool,
@@ -40,7 +40,7 @@ pub struct Policy {
 }
 
 /// How long things may take, and how often they may fail.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Limits {
     /// From the restart of a member until it is well; then it is put back, or the roll ends there.
     pub member: SignedDuration,

@@ -30,7 +30,7 @@ pub enum Step {
 }
 
 /// Which of [`crate::etcd::cluster::DeepReads`] the next decision needs.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Needs {
     /// None.

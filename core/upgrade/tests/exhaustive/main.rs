@@ -11,6 +11,7 @@
     reason = "all of it is a test"
 )]
 
+mod key;
 mod model;
 mod search;
 

@@ -4,14 +4,16 @@
 
 mod checks;
 mod cluster;
+mod decisions;
 
 use std::fmt;
 
 use cluster::{Cluster, Kind, Member, Snap, State, number};
+use decisions::decide;
 use druid_upgrade::etcd::member::MemberName;
 use druid_upgrade::etcd::version::{Direction, Version};
 use druid_upgrade::upgrade::{
-    Act, Limits, Needs, Policy, Record, Replacement, SnapshotState, Step, Want, decide,
+    Act, Limits, Needs, Policy, Record, Replacement, SnapshotState, Step, Want,
 };
 use jiff::{SignedDuration, Timestamp};
 
@@ -141,15 +143,18 @@ pub(crate) enum Broken {
 /// How many templates there are to choose from.
 const TEMPLATES: u8 = 3;
 
+/// The most that a search has.
+const MEMBERS: usize = 5;
+
 /// What is kept only to judge by.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Books {
     attempt: u32,
-    restarts: Vec<u8>,
+    restarts: [u8; MEMBERS],
     snapshots: u8,
     moves: u8,
     /// Members that we have restarted and that were not up since.
-    disrupted: Vec<bool>,
+    disrupted: [bool; MEMBERS],
     /// Something has happened that may make a second restart right.
     faults: bool,
     /// Something has happened that may make another snapshot right.
@@ -158,7 +163,7 @@ struct Books {
     /// The members differed when the attempt began, and still do.
     began_diverged: bool,
     /// Members that had all the time that they may take since they were started.
-    had_time: Vec<bool>,
+    had_time: [bool; MEMBERS],
     /// Whether the snapshot had, since it was begun.
     snapshot_had_time: bool,
 }
@@ -254,7 +259,7 @@ impl World {
             late: setup.late,
             slow: setup.slow,
             left: setup.budget.clone(),
-            books: Books::new(setup.members, 0, setup.broken != Broken::Nothing),
+            books: Books::new(0, setup.broken != Broken::Nothing),
         }
     }
 
@@ -373,7 +378,7 @@ impl World {
             }
             Move::EngineActsOnCaptured => {
                 let captured = next.captured.take();
-                said = Some(next.engine(setup, captured, false)?);
+                said = Some(next.engine(setup, captured.as_ref(), false)?);
             }
             Move::Flip => {
                 next.left.flip -= 1;
@@ -588,7 +593,7 @@ impl World {
     fn engine(
         &mut self,
         setup: &Setup,
-        captured: Option<(Cluster, String)>,
+        captured: Option<&(Cluster, String)>,
         dies: bool,
     ) -> Result<Step, String> {
         let want = self.want(setup);
@@ -596,11 +601,12 @@ impl World {
         let mut needs = Needs::Nothing;
         let mut step = Step::Look(Needs::Nothing);
         for _ in 0..4 {
-            let live = || (self.cluster.clone(), self.record.snapshot_name());
             // Only the first look can be stale: one that was asked for is always live.
-            let stale = captured.clone().filter(|_| needs == Needs::Nothing);
-            let (cluster, snapshot) = stale.unwrap_or_else(live);
-            let decision = decide(&want, &self.record, &cluster.observe(snapshot, &needs), NOW);
+            let (cluster, snapshot) = match captured.filter(|_| needs == Needs::Nothing) {
+                Some((cluster, snapshot)) => (cluster, Some(snapshot)),
+                None => (&self.cluster, None),
+            };
+            let decision = decide(&want, &self.record, cluster, snapshot, &needs);
             self.check_blame(&decision.record)?;
             self.turn_page(&decision.record);
             self.record = decision.record;
@@ -625,10 +631,7 @@ impl World {
             return Ok(step);
         }
         if act.needs_live_look() {
-            let seen = self
-                .cluster
-                .observe(self.record.snapshot_name(), &Needs::Nothing);
-            let again = decide(&want, &self.record, &seen, NOW);
+            let again = decide(&want, &self.record, &self.cluster, None, &Needs::Nothing);
             self.turn_page(&again.record);
             self.record = again.record;
             if again.step != step {
@@ -644,7 +647,7 @@ impl World {
             let faults =
                 self.broken != Broken::Nothing || record.inherited() || record.current.is_some();
             let before = self.books.clone();
-            self.books = Books::new(self.cluster.members.len(), record.attempt, faults);
+            self.books = Books::new(record.attempt, faults);
             self.books.disrupted = before.disrupted;
             self.books.had_time = before.had_time;
             self.books.began_diverged = self.cluster.diverged;
@@ -794,28 +797,27 @@ impl World {
 
     /// The same world for the question whether it ends: what has been spent plays no part.
     pub(crate) fn unburdened(&self) -> Self {
-        let members = self.cluster.members.len();
         let mut same = self.clone();
         same.left = Budget::default();
-        same.books = Books::new(members, self.books.attempt, true);
+        same.books = Books::new(self.books.attempt, true);
         same.captured = None;
         same
     }
 }
 
 impl Books {
-    fn new(members: usize, attempt: u32, faults: bool) -> Self {
+    fn new(attempt: u32, faults: bool) -> Self {
         Self {
             attempt,
-            restarts: vec![0; members],
+            restarts: [0; MEMBERS],
             snapshots: 0,
             moves: 0,
-            disrupted: vec![false; members],
+            disrupted: [false; MEMBERS],
             faults,
             snapshot_faults: 0,
             leader_faults: 0,
             began_diverged: false,
-            had_time: vec![false; members],
+            had_time: [false; MEMBERS],
             snapshot_had_time: false,
         }
     }

@@ -14,12 +14,9 @@ const MOUNTED: &str = "/sys/fs/cgroup";
 const PREFIX: &str = "druid-";
 /// A group counts its processes for a moment longer than they run.
 const EMPTY_WITHIN: Duration = Duration::from_secs(10);
-/// Processor time for a node beside whatever else the machine does, ten times what a group gets by default: its
-/// members have deadlines. The files of the older and the newer kind of hierarchy.
-const PROCESSORS: [(&str, &str); 2] = [("cpu.shares", "10240"), ("cpu.weight", "1000")];
-/// The group of the node's own processes. On a crowded machine they come before its pods in the same way: when many
-/// of these start at once, the API server would not answer for seconds. Elsewhere they do not, as on any node: each
-/// start of a pod would keep all members from the processors, and show as a gap in their writes.
+/// The files with a group's share of the processors in the older and the newer kind of hierarchy, and their defaults.
+const SHARES: [(&str, u32); 2] = [("cpu.shares", 1024), ("cpu.weight", 100)];
+/// The group of the node's own processes: the control plane, kubelet and containerd.
 const SYSTEM: &str = "system";
 /// What the kubelet wants to limit in the newer kind of hierarchy, where the root has to allow it.
 const CONTROLLERS: [&str; 6] = ["cpu", "cpuset", "hugetlb", "io", "memory", "pids"];
@@ -75,22 +72,33 @@ pub(crate) fn make(init: &Identity) -> Result<(), CgroupError> {
     for hierarchy in hierarchies()? {
         let path = hierarchy.join(name(init));
         std::fs::create_dir(&path).map_err(failed(&path))?;
-        for (file, value) in PROCESSORS {
+        for (file, default) in SHARES {
             if path.join(file).exists() {
                 let system = path.join(SYSTEM);
                 std::fs::create_dir(&system).map_err(failed(&system))?;
-                let crowded = std::env::var_os(xtask::CROWDED).is_some();
-                for group in [&path].into_iter().chain(crowded.then_some(&system)) {
+                for (group, share) in [&path, &system].into_iter().zip(shares(default)) {
                     let file = group.join(file);
                     // The newer kind has no such file where the controller is not handed down.
                     if file.exists() {
-                        std::fs::write(&file, value).map_err(failed(&file))?;
+                        std::fs::write(&file, share.to_string()).map_err(failed(&file))?;
                     }
                 }
             }
         }
     }
     Ok(())
+}
+
+/// That of the node, and that of its own processes beside its pods.
+fn shares(default: u32) -> [u32; 2] {
+    if std::env::var_os(xtask::CROWDED).is_some() {
+        // Members have deadlines, and when many pods start at once the API server would not answer for seconds.
+        [10 * default, 10 * default]
+    } else {
+        // Gaps in writes are measured. Clients and the control plane would have machines of their own, so the node
+        // does not keep its clients waiting, nor the control plane the members.
+        [default, default / 4]
+    }
 }
 
 /// Where a process of the node writes its number to get processor time as one.

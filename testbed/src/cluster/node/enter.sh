@@ -43,6 +43,9 @@ mount -t proc proc "$root/proc"
 mount -t sysfs sysfs "$root/sys"
 mount --rbind /sys/fs/cgroup "$root/sys/fs/cgroup"
 mount --bind "$cluster/var" "$root/var"
+# Volumes are in /tmp, and have the disk to themselves, as etcd asks: containerd syncs the whole file system of a
+# container that ends, and every member's fsync would wait for that.
+mount -t tmpfs -o mode=755 druid-images "$root/var/lib"
 mount --bind "$cluster/tmp" "$root/tmp"
 mount --bind "$cluster" "$root/node"
 mount --bind "$components" "$root/components"
