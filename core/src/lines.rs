@@ -155,6 +155,12 @@ pub fn without_passwords(text: String) -> String {
     clean
 }
 
+/// The first characters of a text. Passwords go before the cut: without the rest of its address, none is recognised.
+pub fn excerpt(text: &str, characters: usize) -> String {
+    let clean = without_passwords(text.to_owned());
+    clean.chars().take(characters).collect()
+}
+
 /// How long the part of an address is that says who asks. People forget to escape a slash in a password.
 fn login(address: &str) -> Option<usize> {
     let host = address.split(['/', '?', '#']).next().unwrap_or_default();
@@ -231,5 +237,12 @@ mod tests {
             &*Line::new("cannot ask http://u:p@a:1,https://v@b/x: no"),
             "cannot ask http://\u{2026}@a:1,https://\u{2026}@b/x: no"
         );
+    }
+
+    #[test]
+    fn no_cut_leaves_a_part_of_a_password() {
+        let text = "at https://user:XXXX@host";
+        assert_eq!(excerpt(text, 2), "at");
+        assert!((0..text.len()).all(|it| !excerpt(text, it).contains('X')));
     }
 }

@@ -4,10 +4,24 @@
 use std::error::Error;
 use std::iter::successors;
 
+use http::HeaderValue;
+use kube::Config;
 use kube::client::AuthError;
 use kube::config::{KubeconfigError, LoadDataError};
 
 use crate::text;
+
+/// The same without the line end that a token gets from a file, or an error: the library panics at a token that is no
+/// value of a header.
+pub(crate) fn with_valid_token(mut config: Config) -> Result<Config, kube::Error> {
+    let user = serde_json::to_value(&config.auth_info).map_err(kube::Error::SerdeError)?;
+    if let Some(token) = user["token"].as_str().map(str::trim) {
+        HeaderValue::from_str(token)
+            .map_err(|it| kube::Error::Auth(AuthError::InvalidBearerToken(it)))?;
+        config.auth_info.token = Some(token.into());
+    }
+    Ok(config)
+}
 
 /// An error and its causes, each said once.
 pub(crate) fn why(error: &(dyn Error + 'static)) -> String {
@@ -78,7 +92,6 @@ fn of_login(error: &AuthError) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use kube::Config;
     use kube::config::{KubeConfigOptions, Kubeconfig};
 
     use super::*;
@@ -101,13 +114,15 @@ mod tests {
         };
         for (user, said) in [
             ("token: SECRET: SECRET".to_owned(), "line 9"),
+            (r#"token: "SEC\nSECRET""#.to_owned(), "invalid bearer token"),
             (exec("echo SECRET; exit 3"), "sh failed with exit status: 3"),
             (exec("echo SECRET"), "no ExecCredential"),
         ] {
             let made = async {
                 let file = Kubeconfig::from_yaml(&file(&user))?;
                 let options = KubeConfigOptions::default();
-                kube::Client::try_from(Config::from_custom_kubeconfig(file, &options).await?)?;
+                let config = Config::from_custom_kubeconfig(file, &options).await?;
+                kube::Client::try_from(with_valid_token(config)?)?;
                 Ok::<_, Box<dyn Error>>(())
             };
             let why = why(&*made.await.unwrap_err());

@@ -22,20 +22,22 @@ pub(crate) fn start() {
 pub(crate) fn start_as(logging: Logging) {
     let wanted = std::env::var("RUST_LOG").ok();
     let filter: Option<Targets> = wanted.and_then(|text| text.parse().ok());
+    // It logs the whole of an answer that it cannot read, which may be a Secret. The error is ours to log.
+    let filter = filter
+        .unwrap_or_else(|| targets(logging.level))
+        .with_target("kube_client::client", LevelFilter::ERROR);
     let lines = tracing_subscriber::fmt::layer()
         .with_writer(move || Event(logging.format))
         .with_ansi(false)
         .with_target(false);
     let lines: Box<dyn Layer<Registry> + Send + Sync> = match logging.format {
-        LogFormat::Text => lines
-            .with_filter(filter.unwrap_or_else(|| targets(logging.level)))
-            .boxed(),
+        LogFormat::Text => lines.with_filter(filter).boxed(),
         LogFormat::Json => lines
             .json()
             .flatten_event(true)
             .with_current_span(false)
             .with_span_list(false)
-            .with_filter(filter.unwrap_or_else(|| targets(logging.level)))
+            .with_filter(filter)
             .boxed(),
     };
     // Only a test can have started it before.

@@ -49,7 +49,17 @@ fn broken(error: &serde_json::Error) -> String {
 #[cfg(feature = "full")]
 pub(crate) fn yaml(value: &impl Serialize) -> String {
     match serde_saphyr::to_string(value) {
-        Ok(text) if !text.contains(|it: char| is_command(it) && it != '\n') => text,
+        Ok(text) if !text.contains(|it: char| is_command(it) && it != '\n') => {
+            druid_core::lines::without_passwords(text)
+        }
         Ok(_) | Err(_) => json(value),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn yaml_has_no_password_of_an_address() {
+        assert!(!super::yaml(&["https://user:SECRET@host"]).contains("SECRET"));
     }
 }

@@ -2,6 +2,7 @@
 
 use k8s_openapi::api::core::v1::PodSpec;
 
+use crate::lines::without_passwords;
 use crate::operator::images::ImageVector;
 use crate::operator::render::Release;
 
@@ -12,7 +13,9 @@ const CONTAINER: &str = "etcd";
 /// whatever registry it comes from; otherwise the tag of the image, which may be a release or not.
 pub(crate) fn version(pod: &PodSpec) -> Option<String> {
     let etcd = pod.containers.iter().find(|it| it.name == CONTAINER)?;
-    let image = last(etcd.image.as_deref()?);
+    // A password would be taken for the tag.
+    let image = without_passwords(etcd.image.clone()?);
+    let image = last(&image);
     let vector = ImageVector::default();
     let known = [Release::Base, Release::Next].into_iter().find_map(|it| {
         let images = vector.images(it).ok()?;

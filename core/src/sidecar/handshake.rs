@@ -12,6 +12,8 @@ use std::time::Duration;
 
 use thiserror::Error;
 
+use crate::lines::excerpt;
+
 /// What `/initialization/status` says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
@@ -52,7 +54,7 @@ impl FromStr for Status {
             "Progress" => Ok(Self::Progress),
             "Successful" => Ok(Self::Successful),
             "Failed" => Ok(Self::Failed),
-            other => Err(UnknownStatus(other.chars().take(40).collect())),
+            other => Err(UnknownStatus(excerpt(other, 40))),
         }
     }
 }

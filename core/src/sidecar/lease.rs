@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use crate::etcd::Revision;
 use crate::etcd::member::MemberId;
+use crate::lines::excerpt;
 
 /// The annotation that says whether every peer address of a member is `https`.
 pub const TLS_ENABLED: &str = "member.etcd.gardener.cloud/tls-enabled";
@@ -76,7 +77,7 @@ pub fn leave(so: bool, version: Option<&str>) -> Value {
 
 /// The patch of the lease of a member that does not run.
 pub fn start(says: &str) -> Value {
-    let says: String = says.chars().take(LONGEST).collect();
+    let says = excerpt(says, LONGEST);
     json!({"metadata": {"annotations": {START: says}}})
 }
 

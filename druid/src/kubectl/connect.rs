@@ -9,6 +9,7 @@ use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
 
 use super::error::KubectlError;
+use crate::kubeconfig::with_valid_token;
 
 /// For one answer.
 pub(super) const DEADLINE: Duration = Duration::from_secs(15);
@@ -72,7 +73,7 @@ impl Cluster {
 
 /// It may run a program, and blocks until that is done.
 async fn login(config: Config, server: &str) -> Result<Client, KubectlError> {
-    let login = tokio::task::spawn_blocking(|| Client::try_from(config));
+    let login = tokio::task::spawn_blocking(|| Client::try_from(with_valid_token(config)?));
     match tokio::time::timeout(LOGIN, login).await {
         Ok(Ok(Ok(client))) => Ok(client),
         Ok(Ok(Err(source))) => Err(KubectlError::Login {

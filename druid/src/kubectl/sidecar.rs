@@ -17,12 +17,12 @@ use druid_core::operator::render::Spec;
 use druid_core::sidecar::member::{joined, parse_answer};
 use futures_util::future::join_all;
 use http::Request;
-use http_body_util::BodyExt as _;
 use kube::Client;
 use kube::client::Body;
 
 use super::connect::Cluster;
 use super::output::tell;
+use crate::body_budget;
 use crate::etcd::members::Members;
 
 /// For a sidecar to say whether it leads.
@@ -33,6 +33,8 @@ const MEMBER: Duration = Duration::from_secs(8);
 const LISTING: Duration = Duration::from_secs(15);
 /// For the largest backup to be restored on trial.
 const TRIAL: Duration = Duration::from_mins(30);
+/// The longest answer that is read: a sidecar's image is the tenant's choice.
+const LONGEST: usize = 16 << 20;
 
 /// What members answered, asked in one way or another.
 #[derive(Debug, Default)]
@@ -182,11 +184,8 @@ impl Cluster {
             let response = client.send(request).await;
             let response = response.map_err(|it| it.to_string())?;
             let status = response.status().as_u16();
-            let body = response.into_body().collect().await;
-            Ok((
-                status,
-                body.map_err(|it| it.to_string())?.to_bytes().to_vec(),
-            ))
+            let body = body_budget::collect(response.into_body(), LONGEST).await;
+            Ok((status, body.map_err(|it| it.to_string())?.to_vec()))
         });
         answered
             .await

@@ -10,7 +10,7 @@ use kube::{Client, Config};
 use thiserror::Error;
 use tower::limit::RateLimitLayer;
 
-use crate::kubeconfig::why;
+use crate::kubeconfig::{why, with_valid_token};
 
 /// For a connection to come about.
 const CONNECT: Duration = Duration::from_secs(5);
@@ -29,7 +29,7 @@ pub(super) enum ClientError {
         "no API server is known ({0}): outside of a pod, name a kubeconfig with --kubeconfig or KUBECONFIG"
     )]
     NotInAPod(#[from] InClusterError),
-    #[error("the API server's address or certificates cannot be used: {}", why(.0))]
+    #[error("the API server's address, certificates or token cannot be used: {}", why(.0))]
     Unusable(#[from] kube::Error),
 }
 
@@ -46,7 +46,7 @@ pub(super) async fn clients(
     kubeconfig: Option<&Path>,
     limits: Limits,
 ) -> Result<Clients, ClientError> {
-    let mut config = config(kubeconfig).await?;
+    let mut config = with_valid_token(config(kubeconfig).await?)?;
     config.connect_timeout = Some(CONNECT);
     Ok(Clients {
         lease: Client::try_from(config.clone())?,

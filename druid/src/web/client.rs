@@ -4,6 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use druid_core::lines::excerpt;
 use http::{Request, StatusCode};
 use http_body_util::Full;
 use hyper::body::Bytes;
@@ -242,7 +243,7 @@ impl Answer {
     /// Its text, cut, for a message.
     pub(crate) fn text(&self) -> String {
         let text = String::from_utf8_lossy(&self.body);
-        text.trim().chars().take(300).collect()
+        excerpt(text.trim(), 300)
     }
 }
 

@@ -8,6 +8,7 @@ use thiserror::Error;
 use super::trouble::Trouble;
 use crate::api::TaskResult;
 use crate::backup::Hole;
+use crate::lines::excerpt;
 
 /// How much of an answer is quoted, characters.
 const QUOTED: usize = 200;
@@ -292,7 +293,7 @@ fn not_named(take: Take, body: &[u8]) -> Trouble {
 
 fn quoted(body: &[u8]) -> String {
     let text = String::from_utf8_lossy(body);
-    text.trim().chars().take(QUOTED).collect()
+    excerpt(text.trim(), QUOTED)
 }
 
 /// Which snapshot is taken.

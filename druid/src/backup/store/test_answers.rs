@@ -342,3 +342,16 @@ async fn who_else_may_read_a_bucket_is_found_out_and_nothing_is_changed() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_huge_answer_to_a_login_is_not_read() {
+    let server = Scripted::start(|_, _| ok(&" ".repeat(5 << 20))).await;
+    let files = [
+        ("authURL", server.url.as_str()),
+        ("applicationCredentialID", "id"),
+        ("applicationCredentialSecret", "SECRET"),
+    ];
+    let swift = server.location(Provider::Swift, "OPENSTACK_APPLICATION_CREDENTIALS", &files);
+    let error = swift.store.list("p/").await.unwrap_err().to_string();
+    assert!(error.contains("length limit exceeded"), "{error}");
+}

@@ -20,7 +20,7 @@ use opendal::{Buffer, HttpBody, HttpTransport};
 use super::alibaba::Signer;
 use super::causes::causes;
 use super::keystone::Keystone;
-use super::{pages, refused, response_metadata};
+use super::{pages, redact, refused, response_metadata};
 use crate::backup::store::ErrorKind;
 use crate::backup::store::backoff::{Patience, chances};
 use crate::clock;
@@ -136,7 +136,8 @@ impl Transport {
         let mut sent = self
             .client
             .request(request.method().clone(), url)
-            .headers(headers);
+            .headers(headers.clone());
+        let credentials = redact::credentials(request.uri(), &headers);
         let body = request.body();
         if !body.is_empty() {
             sent = sent.body(reqwest::Body::wrap(Whole(body.clone())));
@@ -173,7 +174,11 @@ impl Transport {
         {
             return Ok(Tried::Again("the token has expired".to_owned()));
         }
-        let body = body.freeze();
+        let body = if status.is_success() {
+            body.freeze()
+        } else {
+            redact::without(&credentials, &body)
+        };
         let (method, uri) = (request.method(), request.uri());
         let late = || refused::late(method, uri, status, &headers, &body);
         match refused::temporary(status, &headers, &body).or_else(late) {

@@ -9,16 +9,19 @@ use thiserror::Error;
 use tokio::sync::Mutex;
 
 use super::causes::causes;
-use super::refused;
+use super::{redact, refused};
 use crate::backup::store::ErrorKind;
 use crate::backup::store::credentials::{IdOrName, Secret, SwiftAccount, SwiftLogin};
-use crate::clock;
+use crate::{body_budget, clock};
 
 /// Stands in requests for the address that only the catalogue knows.
 pub(super) const PLACEHOLDER: &str = "http://object-store.invalid";
 
 const AUTH_TOKEN: &str = "x-auth-token";
 const SUBJECT_TOKEN: &str = "x-subject-token";
+
+/// The longest catalogue that is read.
+const LONGEST: usize = 4 << 20;
 
 /// Logs in when a token is needed, and again when it has expired.
 #[derive(Debug)]
@@ -128,10 +131,15 @@ impl Keystone {
             .await
             .map_err(|error| unavailable(causes(error)))?;
         let (status, headers) = (got.status(), got.headers().clone());
-        let body = got
-            .bytes()
-            .await
-            .map_err(|error| unavailable(causes(error)))?;
+        let body = body_budget::collect(reqwest::Body::from(got), LONGEST).await;
+        let mut body = body.map_err(|error| unavailable(error.to_string()))?;
+        if !status.is_success() {
+            let (SwiftLogin::Password {
+                password: secret, ..
+            }
+            | SwiftLogin::Application { secret, .. }) = &self.account.login;
+            body = redact::without(&[secret.reveal()], &body);
+        }
         if let Some(why) = refused::temporary(status, &headers, &body) {
             return Err(unavailable(why));
         }

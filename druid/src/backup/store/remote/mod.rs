@@ -24,6 +24,7 @@ mod http;
 mod keystone;
 mod pages;
 mod providers;
+mod redact;
 mod refused;
 mod response_metadata;
 mod swift;

@@ -1,6 +1,7 @@
 //! What the refusals of the providers mean. S3, OSS and ABS say it in XML, GCS in JSON, Swift in
 //! plain words; the code is enough.
 
+use druid_core::lines::excerpt;
 use http::header::{DATE, LOCATION};
 use http::{HeaderMap, Method, StatusCode, Uri};
 use jiff::fmt::rfc2822;
@@ -157,12 +158,7 @@ fn said(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> String {
             said = format!("{said}, {more}");
         }
     }
-    said.split_whitespace()
-        .collect::<Vec<_>>()
-        .join(" ")
-        .chars()
-        .take(MOST)
-        .collect()
+    excerpt(&said.split_whitespace().collect::<Vec<_>>().join(" "), MOST)
 }
 
 #[derive(Deserialize)]
@@ -202,9 +198,7 @@ fn message(body: &[u8]) -> String {
     }
     let message = element(body, "Message");
     match std::str::from_utf8(body) {
-        Ok(plain) if message.is_empty() && !plain.contains('<') => {
-            plain.chars().take(MOST).collect()
-        }
+        Ok(plain) if message.is_empty() && !plain.contains('<') => excerpt(plain, MOST),
         _ => message,
     }
 }

@@ -1,0 +1,67 @@
+//! Takes credentials out of a refusal. Stores and proxies repeat the request that they refuse, and what they say goes
+//! to logs, Leases and conditions.
+
+use std::collections::HashSet;
+
+use bytes::Bytes;
+use http::{HeaderMap, Uri};
+
+const HEADERS: [&str; 4] = [
+    "authorization",
+    "x-amz-security-token",
+    "x-amz-server-side-encryption-customer-key",
+    "x-auth-token",
+];
+
+/// So many bytes in a row are taken for a part of a secret: it may come back cut short, or with characters escaped.
+const PART: usize = 8;
+
+/// No refusal has more to say.
+const LONGEST: usize = 64 << 10;
+
+/// Those of a request.
+pub(super) fn credentials<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> Vec<&'a str> {
+    let values = HEADERS
+        .iter()
+        .filter_map(|it| headers.get(*it)?.to_str().ok());
+    // Before a token or a signature stand words that explain a refusal: the scheme, the account, the region.
+    let values = values.filter_map(|it| it.rsplit("Signature=").next()?.rsplit([' ', ':']).next());
+    let query = uri.query().unwrap_or_default().split('&');
+    values
+        .chain(query.filter_map(|it| it.strip_prefix("sig=")))
+        .collect()
+}
+
+/// The same with asterisks.
+pub(super) fn without(secrets: &[&str], refusal: &[u8]) -> Bytes {
+    let refusal = &refusal[..refusal.len().min(LONGEST)];
+    let mut redacted = refusal.to_vec();
+    for secret in secrets.iter().filter(|it| !it.is_empty()) {
+        let length = secret.len().min(PART);
+        let parts: HashSet<_> = secret.as_bytes().windows(length).collect();
+        for (at, window) in refusal.windows(length).enumerate() {
+            if parts.contains(window) {
+                redacted[at..at + length].fill(b'*');
+            }
+        }
+    }
+    redacted.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_signature_goes_in_any_spelling_and_the_reason_stays() {
+        let uri = Uri::from_static("/b?sv=1&sig=abcdefgh%2Bijklmnop");
+        let signed = "AWS4-HMAC-SHA256 Credential=id/eu-west-1/s3, Signature=0123456789";
+        let headers =
+            HeaderMap::from_iter([(http::header::AUTHORIZATION, signed.parse().unwrap())]);
+        let refusal = b"SignatureDoesNotMatch in eu-west-1: 012345678, abcdefgh+ijklmnop";
+        assert_eq!(
+            without(&credentials(&uri, &headers), refusal),
+            "SignatureDoesNotMatch in eu-west-1: *********, ********+********"
+        );
+    }
+}
