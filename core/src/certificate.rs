@@ -13,7 +13,7 @@ pub struct NoCertificate(der::Error);
 
 /// What certificates in one place are for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Use {
+pub enum CertificateUsage {
     /// To show who one is: one's own, and those that lead from it to an authority. All are needed.
     Own,
     /// To trust: authorities. One that was replaced stays among them until nobody needs it.
@@ -27,15 +27,15 @@ const AGAIN: SignedDuration = SignedDuration::from_hours(1);
 
 /// When certificates in one place expire: the first one of one's own, the last authority. `None` without
 /// any.
-pub fn expiry(of: Use, each: impl Iterator<Item = Timestamp>) -> Option<Timestamp> {
+pub fn expiry(of: CertificateUsage, each: impl Iterator<Item = Timestamp>) -> Option<Timestamp> {
     match of {
-        Use::Own => each.min(),
-        Use::Trust => each.max(),
+        CertificateUsage::Own => each.min(),
+        CertificateUsage::Trust => each.max(),
     }
 }
 
 /// When to look at certificates again of which nothing is heard. `first`: when the first of them expires.
-pub fn look_again(first: Timestamp, now: Timestamp) -> Timestamp {
+pub fn recheck_at(first: Timestamp, now: Timestamp) -> Timestamp {
     let renewed = first.saturating_sub(RENEWED).unwrap_or(Timestamp::MIN);
     let after = |time| now.saturating_add(time).unwrap_or(Timestamp::MAX);
     renewed.clamp(after(AGAIN), after(RENEWED))
@@ -136,9 +136,15 @@ mod tests {
     #[test]
     fn all_of_ones_own_are_needed_and_one_authority() {
         let both = [at("2027-01-01T00:00:00Z"), at("2026-01-01T00:00:00Z")];
-        assert_eq!(expiry(Use::Own, both.into_iter()), Some(both[1]));
-        assert_eq!(expiry(Use::Trust, both.into_iter()), Some(both[0]));
-        assert_eq!(expiry(Use::Own, std::iter::empty()), None);
+        assert_eq!(
+            expiry(CertificateUsage::Own, both.into_iter()),
+            Some(both[1])
+        );
+        assert_eq!(
+            expiry(CertificateUsage::Trust, both.into_iter()),
+            Some(both[0])
+        );
+        assert_eq!(expiry(CertificateUsage::Own, std::iter::empty()), None);
     }
 
     #[test]
@@ -150,9 +156,9 @@ mod tests {
             ("1970-01-01T00:00:00Z", "2026-11-24T11:00:00Z"),
             ("4096-01-01T00:00:00Z", "2026-12-24T10:00:00Z"),
         ] {
-            assert_eq!(look_again(at(first), now), at(again), "{first}");
+            assert_eq!(recheck_at(at(first), now), at(again), "{first}");
         }
-        assert_eq!(look_again(Timestamp::MIN, Timestamp::MAX), Timestamp::MAX);
+        assert_eq!(recheck_at(Timestamp::MIN, Timestamp::MAX), Timestamp::MAX);
     }
 
     proptest! {

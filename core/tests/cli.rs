@@ -11,10 +11,10 @@ use std::fmt::Write as _;
 use druid_core::api::{Etcd, EtcdOpsTask};
 use druid_core::duration::GoDuration;
 use druid_core::kubectl::{
-    Build, ChangeRequest, Changes, Colours, CompactTo, Decided, Found, InvalidChange, NotHalted,
-    OwnedObjects, PreflightInputs, Progress, Reconciliation, ReconciliationState, Resource, Row,
-    SnapshotKind, TaskChanges, TaskRow, TaskShown, UpgradeBlocker, bars, belongings, judge, list,
-    maintenance_task, reconciliations, snapshot_task, tasks,
+    Build, ChangeRequest, Changes, Colours, CompactTo, EtcdObject, InvalidChange, NotHalted,
+    OwnedObjects, PlannedChange, PreflightInputs, Progress, Reconciliation, ReconciliationState,
+    Resource, Row, SnapshotKind, TaskChanges, TaskRow, TaskSummary, UpgradeBlocker, bars,
+    belongings, judge, list, maintenance_task, reconciliations, snapshot_task, tasks,
 };
 use druid_core::lines::{Line, Lines};
 use druid_core::operator::status::Lookup;
@@ -117,7 +117,7 @@ const ROLLING: &str = "main-1 is being replaced, 3.4.34 by 3.5.27";
 const REFUSED: &str = "main-2 does not answer: connection refused: start it";
 const HALTED: &str = "three snapshots failed: see to the store";
 
-fn fleet() -> Vec<Found> {
+fn fleet() -> Vec<EtcdObject> {
     let mut paused = with(
         "paused",
         upgrade("Paused", Some("Paused"), "paused", ["done", "old", "old"]),
@@ -221,7 +221,7 @@ fn fleet() -> Vec<Found> {
             ),
         ),
     ]
-    .map(Found::from)
+    .map(EtcdObject::from)
     .into()
 }
 
@@ -253,7 +253,7 @@ fn pods() -> Vec<Pod> {
 
 fn looked(etcd: Value) -> PreflightInputs {
     PreflightInputs {
-        etcd: Found::from(etcd),
+        etcd: EtcdObject::from(etcd),
         stateful_set: Lookup::Found(stateful_set("main", "x/etcd-wrapper:v0.6.2")),
         pods: Lookup::Found(pods()),
     }
@@ -292,7 +292,7 @@ fn an_upgrade_is_a_bar_and_what_it_waits_for() {
 
 #[test]
 fn lines_say_what_is_new_and_nothing_twice() {
-    let found = |upgrade: Value| [Found::from(with("main", upgrade))];
+    let found = |upgrade: Value| [EtcdObject::from(with("main", upgrade))];
     let mut changes = Changes::default();
     let mut said = Vec::new();
     for seen in [
@@ -408,11 +408,11 @@ fn a_task_is_told_from_its_status() {
             "lastUpdateTime": "2026-11-24T10:00:00Z",
         })
     };
-    let of = |status: Value| TaskShown::of(&task(&status));
-    assert_eq!(of(Value::Null), TaskShown::Unseen);
+    let of = |status: Value| TaskSummary::of(&task(&status));
+    assert_eq!(of(Value::Null), TaskSummary::Unseen);
     assert_eq!(
         of(json!({ "state": "Pending", "lastOperation": operation("Waits behind x") })),
-        TaskShown::Going(Line::new("Pending: Waits behind x"))
+        TaskSummary::Going(Line::new("Pending: Waits behind x"))
     );
     let whole = json!({ "state": "Succeeded", "result": { "snapshot": {
         "name": "Full-00000000-00000101-1000.gz", "revision": 101, "size": 14, "sha256": "ab",
@@ -424,10 +424,10 @@ fn a_task_is_told_from_its_status() {
         "sha256     ab",
     ];
     let lines = lines.into_iter().map(Line::new).collect();
-    assert_eq!(of(whole), TaskShown::Succeeded(lines));
+    assert_eq!(of(whole), TaskSummary::Succeeded(lines));
     assert_eq!(
         of(json!({ "state": "Succeeded", "lastOperation": operation("Skipped") })),
-        TaskShown::Succeeded(Line::new("Skipped").into())
+        TaskSummary::Succeeded(Line::new("Skipped").into())
     );
     let error =
         json!({ "code": "C", "description": "no\nstore", "observedAt": "2026-11-24T10:00:00Z" });
@@ -435,7 +435,7 @@ fn a_task_is_told_from_its_status() {
         of(json!({
             "state": "Rejected", "lastOperation": operation("Not admitted"), "lastErrors": [error],
         })),
-        TaskShown::Ended(Line::new("Rejected: Not admitted: no store"))
+        TaskSummary::Ended(Line::new("Rejected: Not admitted: no store"))
     );
 }
 
@@ -550,29 +550,29 @@ fn tasks_are_listed_in_the_order_in_which_they_were_made() {
         3,
         "two are new, one says something else"
     );
-    writeln!(text, "{:?}", TaskShown::of(&all[1])).unwrap();
+    writeln!(text, "{:?}", TaskSummary::of(&all[1])).unwrap();
     assert!(!text.contains('\u{1b}'));
     assert!(tasks(&[], now(), Colours::Off).is_empty());
     golden("kubectl-tasks.txt", &text);
 }
 
 fn read(object: &Value) -> Box<Etcd> {
-    Found::from(object.clone()).etcd.unwrap()
+    EtcdObject::from(object.clone()).etcd.unwrap()
 }
 
-fn decided(wish: ChangeRequest, object: &Value) -> Result<Decided, InvalidChange> {
+fn decided(wish: ChangeRequest, object: &Value) -> Result<PlannedChange, InvalidChange> {
     wish.decide(&read(object))
 }
 
 fn patch(wish: ChangeRequest, object: &Value) -> Value {
     match decided(wish, object) {
-        Ok(Decided::Write { patch, .. }) => patch,
+        Ok(PlannedChange::Write { patch, .. }) => patch,
         other => panic!("{wish:?}: {other:?}"),
     }
 }
 
 fn is_already(wish: ChangeRequest, object: &Value) -> bool {
-    matches!(decided(wish, object), Ok(Decided::Already(_)))
+    matches!(decided(wish, object), Ok(PlannedChange::Already(_)))
 }
 
 #[test]
@@ -583,7 +583,7 @@ fn only_the_halt_that_is_seen_is_acknowledged() {
         "druid.gardener.cloud/acknowledge-upgrade-halt": "3",
     } } });
     for halted in ["Blocked", "RolledBack"] {
-        let expected = Decided::Write {
+        let expected = PlannedChange::Write {
             patch: patch.clone(),
             says: format!("has its halt acknowledged: {HALTED}"),
         };

@@ -10,7 +10,7 @@ use druid_core::etcd::member::{MemberId, MemberName};
 use druid_core::kubectl::doctor::{
     Certificate, DoctorInputs, Finding, OverallHealth, Report, Severity, diagnose,
 };
-use druid_core::kubectl::{Colours, Found};
+use druid_core::kubectl::{Colours, EtcdObject};
 use druid_core::operator::status::Lookup;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
@@ -175,7 +175,7 @@ fn certificate(secret: &str, key: &str, expires: Timestamp) -> Certificate {
 
 fn well() -> DoctorInputs {
     DoctorInputs {
-        etcd: Found::from(etcd()),
+        etcd: EtcdObject::from(etcd()),
         pods: found(json!([pod(0), pod(1), pod(2)])),
         leases: found(leases([3, 5, 8], 41)),
         certificates: vec![
@@ -268,7 +268,7 @@ fn halted() -> DoctorInputs {
             "snapshot": { "tries": 1, "failures": 0, "state": "Verified" },
         },
     });
-    seen.etcd = Found::from(object);
+    seen.etcd = EtcdObject::from(object);
     seen.certificates[1] = certificate("main-server", "tls.crt", ago(-950_400));
     seen.tasks = found(json!([
         task(
@@ -314,7 +314,7 @@ fn quorumless() -> DoctorInputs {
         member["status"] = json!("NotReady");
         member["reason"] = json!(reason);
     }
-    seen.etcd = Found::from(object);
+    seen.etcd = EtcdObject::from(object);
     seen.pods = found(json!([pod(0), crashing(1), unscheduled(2)]));
     seen.leases = found(leases([4, 780, 5400], 1500));
     seen.certificates[0].expires = Lookup::Unknown("forbidden".to_owned());
@@ -513,7 +513,7 @@ fn what_is_forbidden_is_unknown_and_never_healthy() {
         assert!(report.text(now(), Colours::Off).contains("forbidden"));
     }
     let mut seen = well();
-    seen.etcd = Found::from(json!({
+    seen.etcd = EtcdObject::from(json!({
         "metadata": { "name": "main", "namespace": "shoot" }, "spec": 1,
     }));
     assert_eq!(diagnose(&seen, now()).verdict, OverallHealth::Unknown);
@@ -822,7 +822,7 @@ fn but(path: &str, value: Value) -> Report {
     }
     *at = value;
     let mut seen = well();
-    seen.etcd = Found::from(object);
+    seen.etcd = EtcdObject::from(object);
     diagnose(&seen, now())
 }
 
@@ -956,10 +956,10 @@ fn a_member_that_an_upgrade_has_in_hand_is_no_finding() {
     let replacing = json!({ "name": "main-1", "version": "3.5.27", "phase": "Replacing" });
     object["status"]["upgrade"] = json!({ "phase": "Rolling", "members": [replacing] });
     let mut seen = well();
-    seen.etcd = Found::from(object.clone());
+    seen.etcd = EtcdObject::from(object.clone());
     assert_eq!(codes(&diagnose(&seen, now())), [""; 0]);
     object["status"]["upgrade"]["members"][0]["phase"] = json!("Replaced");
-    seen.etcd = Found::from(object);
+    seen.etcd = EtcdObject::from(object);
     assert_eq!(codes(&diagnose(&seen, now())), ["MemberDown"]);
 }
 

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use druid_core::etcd::cluster::{Answer, Answered, ClusterState, Status};
 use druid_core::etcd::member::MemberId;
-use druid_core::kubectl::Found;
+use druid_core::kubectl::EtcdObject;
 use druid_core::kubectl::restore_plan::{
     Plan, Restorability, RestorePlanInputs, Source, StoreReport, plan,
 };
@@ -27,8 +27,8 @@ fn golden(name: &str, text: &str) {
     assert_eq!(text, golden, "UPDATE_GOLDEN=1 rewrites {path}");
 }
 
-fn etcd(replicas: usize) -> Found {
-    Found::from(json!({
+fn etcd(replicas: usize) -> EtcdObject {
+    EtcdObject::from(json!({
         "metadata": { "name": "main", "namespace": "shoot", "uid": "u" },
         "spec": {
             "labels": { "a": "b" }, "replicas": replicas, "etcd": {},

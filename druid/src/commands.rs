@@ -132,7 +132,7 @@ fn done(command: Command, ignored: Vec<String>) -> ExitCode {
     max_term_width = 100,
     args_override_self = true
 )]
-struct Long {
+struct LongCli {
     #[command(subcommand)]
     command: LongCommand,
 }
@@ -147,7 +147,7 @@ enum LongCommand {
 fn parse(line: Vec<OsString>) -> Result<Command, clap::Error> {
     match line.get(1).and_then(|name| name.to_str()) {
         Some("operator" | "server" | "start-etcd") => {
-            Ok(match Long::try_parse_from(line)?.command {
+            Ok(match LongCli::try_parse_from(line)?.command {
                 LongCommand::Operator(args) => Command::Operator(args),
                 LongCommand::Server(args) => Command::Server(args),
                 LongCommand::StartEtcd(args) => Command::StartEtcd(args),

@@ -335,8 +335,8 @@ fn people(text: &mut String) {
         ),
         (
             "Why no member leaves, as the reason of `ScaleOperationComplete`",
-            "operator/status/scale_in_obstacle.rs",
-            "Obstacle",
+            "operator/status/scale_in_blocker.rs",
+            "ScaleInBlocker",
         ),
         (
             "What `kubectl druid preflight` finds against an upgrade, besides",

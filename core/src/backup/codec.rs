@@ -56,7 +56,7 @@ impl fmt::Display for Codec {
 
 /// What the first bytes of an object look like.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Looks {
+pub enum Magic {
     /// Compressed so.
     Packed(Codec),
     /// The database of a full snapshot.
@@ -69,7 +69,7 @@ pub enum Looks {
     Foreign,
 }
 
-impl fmt::Display for Looks {
+impl fmt::Display for Magic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Packed(codec) => fmt::Display::fmt(codec, f),
@@ -102,7 +102,7 @@ pub enum CodecMismatch {
         /// What the name says.
         named: Codec,
         /// What it begins like.
-        found: Looks,
+        found: Magic,
     },
 }
 
@@ -116,15 +116,15 @@ const GZIP_MAGIC: [u8; 3] = [0x1F, 0x8B, 0x08];
 
 /// What the first bytes look like. [`HEAD`] of them are enough. LZW has no magic number: Go's
 /// writer begins with a clear code, nine bits of value 256, and that is what is looked for.
-pub fn sniff(head: &[u8]) -> Looks {
+pub fn sniff(head: &[u8]) -> Magic {
     match head {
-        [b'[', ..] => Looks::Events,
-        _ if head.starts_with(&GZIP_MAGIC) => Looks::Packed(Codec::Gzip),
-        _ if head.get(16..20) == Some(&BOLT_MAGIC) => Looks::Database,
-        [method, flags, ..] if is_zlib(*method, *flags) => Looks::Packed(Codec::Zlib),
-        [0, second, ..] if second & 1 == 1 => Looks::Packed(Codec::Lzw),
-        _ if head.len() < HEAD => Looks::TooShort,
-        _ => Looks::Foreign,
+        [b'[', ..] => Magic::Events,
+        _ if head.starts_with(&GZIP_MAGIC) => Magic::Packed(Codec::Gzip),
+        _ if head.get(16..20) == Some(&BOLT_MAGIC) => Magic::Database,
+        [method, flags, ..] if is_zlib(*method, *flags) => Magic::Packed(Codec::Zlib),
+        [0, second, ..] if second & 1 == 1 => Magic::Packed(Codec::Lzw),
+        _ if head.len() < HEAD => Magic::TooShort,
+        _ => Magic::Foreign,
     }
 }
 
@@ -148,15 +148,15 @@ pub fn unpacked_with(head: &[u8]) -> Option<&'static str> {
 pub fn check(object: &str, named: Codec, head: &[u8]) -> Result<(), CodecMismatch> {
     let found = sniff(head);
     let agrees = match found {
-        Looks::TooShort => {
+        Magic::TooShort => {
             return Err(CodecMismatch::TooShort {
                 object: object.to_owned(),
                 bytes: head.len(),
             });
         }
-        Looks::Packed(codec) => codec == named,
-        Looks::Database | Looks::Events => named == Codec::Plain,
-        Looks::Foreign => false,
+        Magic::Packed(codec) => codec == named,
+        Magic::Database | Magic::Events => named == Codec::Plain,
+        Magic::Foreign => false,
     };
     if agrees {
         return Ok(());
@@ -199,12 +199,12 @@ mod tests {
 
     #[test]
     fn the_bytes_of_every_codec_are_recognised() {
-        assert_eq!(sniff(FULL), Looks::Packed(Codec::Gzip));
-        assert_eq!(sniff(DELTA_LZW), Looks::Packed(Codec::Lzw));
-        assert_eq!(sniff(DELTA_ZLIB), Looks::Packed(Codec::Zlib));
-        assert_eq!(sniff(DELTA_PLAIN), Looks::Events);
-        assert_eq!(sniff(DATABASE), Looks::Database);
-        assert_eq!(sniff(&DATABASE[..HEAD]), Looks::Database);
+        assert_eq!(sniff(FULL), Magic::Packed(Codec::Gzip));
+        assert_eq!(sniff(DELTA_LZW), Magic::Packed(Codec::Lzw));
+        assert_eq!(sniff(DELTA_ZLIB), Magic::Packed(Codec::Zlib));
+        assert_eq!(sniff(DELTA_PLAIN), Magic::Events);
+        assert_eq!(sniff(DATABASE), Magic::Database);
+        assert_eq!(sniff(&DATABASE[..HEAD]), Magic::Database);
         for bytes in [FULL, DELTA_LZW, DELTA_ZLIB, DELTA_PLAIN, DATABASE] {
             assert_eq!(sniff(bytes), sniff(&bytes[..HEAD]));
         }
@@ -233,10 +233,10 @@ mod tests {
     #[test]
     fn every_level_of_zlib_is_recognised_and_a_broken_check_is_not() {
         for flags in [0x01, 0x5E, 0x9C, 0xDA] {
-            assert_eq!(sniff(&[0x78, flags]), Looks::Packed(Codec::Zlib));
+            assert_eq!(sniff(&[0x78, flags]), Magic::Packed(Codec::Zlib));
         }
-        assert_eq!(sniff(&[0x78, 0x9D]), Looks::TooShort);
-        assert_eq!(sniff(&[0x78; HEAD]), Looks::Foreign);
+        assert_eq!(sniff(&[0x78, 0x9D]), Magic::TooShort);
+        assert_eq!(sniff(&[0x78; HEAD]), Magic::Foreign);
     }
 
     #[test]
@@ -263,7 +263,7 @@ mod tests {
         assert!(matches!(
             zeros,
             Err(CodecMismatch::Differs {
-                found: Looks::Foreign,
+                found: Magic::Foreign,
                 ..
             })
         ));

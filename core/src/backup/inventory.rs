@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::listing::{Listing, Object};
 use super::names::{Key, Kind, Suffix};
-use super::restorable::{self, Begin, Loss, ReadSoFar, Step};
+use super::restorable::{self, BaseChoice, Loss, ReadSoFar, Step};
 
 /// A store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -140,7 +140,7 @@ pub fn of(listing: &Listing, known: &ReadSoFar, read: Read) -> Inventory {
         let says = base.key.name.last();
         assumed.holds.entry(base.key.clone()).or_insert(says);
     }
-    let step = |loss| restorable::next(listing, &assumed, &Begin::Newest, loss);
+    let step = |loss| restorable::next(listing, &assumed, &BaseChoice::Newest, loss);
     let used = step(Loss::Accepted).ok();
     let snapshots = listing.snapshots().iter();
     Inventory {

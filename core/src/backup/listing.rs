@@ -32,10 +32,10 @@ impl Object {
     }
 
     /// Why it cannot be read, as far as the listing shows.
-    pub fn flaw(&self) -> Option<Flaw> {
+    pub fn flaw(&self) -> Option<ObjectDefect> {
         match (self.key.name.suffix(), self.bytes) {
-            (Suffix::Unknown(suffix), _) => Some(Flaw::Codec(suffix.to_string())),
-            (Suffix::Known(_), Some(0)) => Some(Flaw::NoBytes),
+            (Suffix::Unknown(suffix), _) => Some(ObjectDefect::Codec(suffix.to_string())),
+            (Suffix::Known(_), Some(0)) => Some(ObjectDefect::NoBytes),
             (Suffix::Known(_), Some(_) | None) => None,
         }
     }
@@ -56,7 +56,7 @@ impl Object {
 
 /// Why an object cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum Flaw {
+pub enum ObjectDefect {
     /// Left by an upload that did not finish.
     #[error("it has no bytes")]
     NoBytes,
@@ -382,7 +382,7 @@ pub enum Refusal {
         /// Which.
         object: Box<Key>,
         /// Why.
-        flaw: Flaw,
+        flaw: ObjectDefect,
     },
     /// The full snapshot is not what its name says.
     #[error(
@@ -403,7 +403,7 @@ pub enum Refusal {
         /// Which.
         object: Box<Key>,
         /// Why.
-        flaw: Flaw,
+        flaw: ObjectDefect,
         /// What can be restored.
         reach: Box<Chain>,
     },

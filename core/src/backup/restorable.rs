@@ -36,7 +36,7 @@ pub enum Loss {
 
 /// Which full snapshot to begin with.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Begin {
+pub enum BaseChoice {
     /// The newest by revision that is whole.
     Newest,
     /// The one with this name, or key, or path; what is not based on it does not count.
@@ -125,12 +125,12 @@ pub enum Refusal {
 pub fn next(
     listing: &Listing,
     known: &ReadSoFar,
-    begin: &Begin,
+    begin: &BaseChoice,
     loss: Loss,
 ) -> Result<Step, Refusal> {
     let whole = listing.without(|key| known.damaged.contains_key(key));
     let base = base(listing, &whole, known, begin)?;
-    if *begin == Begin::Newest
+    if *begin == BaseChoice::Newest
         && let Some(younger) = listing.younger_but_lower().next()
         && let Some(newest) = listing.bases().next()
     {
@@ -164,21 +164,21 @@ fn base<'a>(
     listing: &Listing,
     whole: &'a Listing,
     known: &ReadSoFar,
-    begin: &Begin,
+    begin: &BaseChoice,
 ) -> Result<&'a Object, Refusal> {
     let wanted = |it: &&Object| match begin {
-        Begin::Newest => true,
-        Begin::At(name) => name.trim().rsplit('/').next() == Some(&*it.key.name.to_string()),
+        BaseChoice::Newest => true,
+        BaseChoice::At(name) => name.trim().rsplit('/').next() == Some(&*it.key.name.to_string()),
     };
     if let Some(base) = whole.bases().filter(|it| it.readable()).find(wanted) {
         return Ok(base);
     }
     let Some(newest) = listing.bases().find(wanted) else {
         return Err(match (begin, listing.newest()) {
-            (Begin::At(name), _) => Refusal::NoSuchBase { name: name.clone() },
-            (Begin::Newest, Err(refusal)) => Refusal::Nothing(refusal),
+            (BaseChoice::At(name), _) => Refusal::NoSuchBase { name: name.clone() },
+            (BaseChoice::Newest, Err(refusal)) => Refusal::Nothing(refusal),
             // A chain has a base, which would have been found.
-            (Begin::Newest, Ok(chain)) => no_base(listing, known, &chain.base),
+            (BaseChoice::Newest, Ok(chain)) => no_base(listing, known, &chain.base),
         });
     };
     Err(no_base(listing, known, newest))
@@ -216,10 +216,10 @@ fn reach(
 
 /// What was once in the store, damaged or not. On a base that was chosen, what comes before the
 /// next full snapshot of another history does not count: only its own deltas do.
-fn goal(listing: &Listing, base: &Object, begin: &Begin) -> Revision {
+fn goal(listing: &Listing, base: &Object, begin: &BaseChoice) -> Revision {
     let counts = |it: &&Object| match begin {
-        Begin::Newest => true,
-        Begin::At(_) => it.key.name.kind() != Kind::Full || it.key == base.key,
+        BaseChoice::Newest => true,
+        BaseChoice::At(_) => it.key.name.kind() != Kind::Full || it.key == base.key,
     };
     let all = listing.snapshots().iter().filter(counts);
     let last = all.map(|it| it.key.name.last()).max();
@@ -271,7 +271,7 @@ fn lacking(
 /// How far a store reaches by its names alone, and since when: what a member compares its own data
 /// with, and what an old backup is told from a new one by.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Reach {
+pub struct BackupCoverage {
     /// The newest revision that any readable object claims.
     pub last: Revision,
     /// When the object that claims it was written.
@@ -279,11 +279,11 @@ pub struct Reach {
 }
 
 /// By names alone; `None` for a store without snapshots.
-pub fn claimed(listing: &Listing) -> Option<Reach> {
+pub fn claimed(listing: &Listing) -> Option<BackupCoverage> {
     let readable = listing.snapshots().iter().filter(|it| it.readable());
     readable
         .max_by_key(|it| (it.key.name.last(), it.key.name.created()))
-        .map(|it| Reach {
+        .map(|it| BackupCoverage {
             last: it.key.name.last(),
             written: it.key.name.created().time(),
         })
@@ -326,7 +326,7 @@ mod tests {
     fn ask(names: &[&str], damaged: &[&str], loss: Loss) -> Result<(String, i64, bool), String> {
         let listing = listing(names);
         let known = known(&listing, damaged);
-        match next(&listing, &known, &Begin::Newest, loss) {
+        match next(&listing, &known, &BaseChoice::Newest, loss) {
             Ok(Step::Replay { chain, lost }) => Ok((
                 chain.base.key.name.to_string(),
                 chain.to.get(),
@@ -343,7 +343,7 @@ mod tests {
         let step = next(
             &listing,
             &ReadSoFar::default(),
-            &Begin::Newest,
+            &BaseChoice::Newest,
             Loss::Refused,
         );
         assert!(matches!(step, Ok(Step::ReadBase(base)) if base.key == key(NEXT)));
@@ -422,8 +422,14 @@ mod tests {
         assert!(refused.contains("--base"), "{refused}");
         let listing = listing(&[FULL, A, younger]);
         let known = known(&listing, &[]);
-        let chosen =
-            |name: &str| next(&listing, &known, &Begin::At(name.to_owned()), Loss::Refused);
+        let chosen = |name: &str| {
+            next(
+                &listing,
+                &known,
+                &BaseChoice::At(name.to_owned()),
+                Loss::Refused,
+            )
+        };
         assert!(matches!(chosen(FULL), Ok(Step::Replay { chain, .. }) if chain.to.get() == 110));
         assert!(matches!(chosen("Full-x"), Err(Refusal::NoSuchBase { .. })));
     }
@@ -433,7 +439,7 @@ mod tests {
         let listing = listing(&[FULL, A, B]);
         let mut known = known(&listing, &[]);
         known.holds.insert(key(FULL), Revision::new(115).unwrap());
-        let step = next(&listing, &known, &Begin::Newest, Loss::Refused);
+        let step = next(&listing, &known, &BaseChoice::Newest, Loss::Refused);
         let Ok(Step::Replay { chain, lost: None }) = step else {
             panic!("{step:?}");
         };

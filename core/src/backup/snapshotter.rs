@@ -147,7 +147,7 @@ pub enum Event {
         /// Comes back with the answer.
         id: u64,
         /// Of which kind.
-        wanted: Wanted,
+        wanted: RequestedSnapshot,
         /// When the answer has to be there.
         by: Timestamp,
     },
@@ -200,7 +200,7 @@ pub enum WatchEnd {
 
 /// What is asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wanted {
+pub enum RequestedSnapshot {
     /// A full snapshot.
     Full {
         /// The last one before the cluster moves elsewhere.

@@ -13,7 +13,7 @@ use crate::etcd::mvcc::{RowKey, bucket, compaction_mark};
 
 /// What is in a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SnapshotFacts {
+pub struct SnapshotSummary {
     /// The revision that a member restored from it begins at.
     pub revision: i64,
     /// Rows in bucket `key`: changes that are kept, deletions too, not keys that live.
@@ -97,7 +97,7 @@ const SECTOR: u64 = 512;
 const PIECE: u64 = 1 << 18;
 
 /// Checks everything that can be checked without starting an etcd.
-pub fn verify<S: ReadAt>(source: S) -> Result<SnapshotFacts, VerifyError<S::Error>> {
+pub fn verify<S: ReadAt>(source: S) -> Result<SnapshotSummary, VerifyError<S::Error>> {
     let digested = digest(&source)?;
     facts(source, digested)
 }
@@ -106,9 +106,9 @@ pub fn verify<S: ReadAt>(source: S) -> Result<SnapshotFacts, VerifyError<S::Erro
 pub fn facts<S: ReadAt>(
     source: S,
     digested: Digested,
-) -> Result<SnapshotFacts, VerifyError<S::Error>> {
+) -> Result<SnapshotSummary, VerifyError<S::Error>> {
     let contents = contents(Database(&source, digested.database_bytes))?;
-    Ok(SnapshotFacts {
+    Ok(SnapshotSummary {
         revision: contents.revision.get(),
         total_keys: contents.rows,
         bytes: digested.bytes,

@@ -4,7 +4,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use thiserror::Error;
 
-use super::found::{annotation, is_acknowledged, is_paused};
+use super::etcd_object::{annotation, is_acknowledged, is_paused};
 use super::target::{Key, said};
 use crate::api::{Etcd, names};
 use crate::upgrade::ShownPhase;
@@ -68,7 +68,7 @@ pub enum InvalidChange {
 
 /// What is to be done.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Decided {
+pub enum PlannedChange {
     /// Write this.
     Write {
         /// The merge patch.
@@ -99,7 +99,7 @@ impl ChangeRequest {
     ///
     /// # Errors
     /// If it makes no sense for this Etcd.
-    pub fn decide(self, etcd: &Etcd) -> Result<Decided, InvalidChange> {
+    pub fn decide(self, etcd: &Etcd) -> Result<PlannedChange, InvalidChange> {
         Ok(match self {
             Self::Pause => pause(etcd, true),
             Self::Resume => pause(etcd, false),
@@ -129,7 +129,7 @@ impl ChangeRequest {
 
 /// What is said of an annotation.
 #[derive(Clone, Copy)]
-struct Words {
+struct AnnotationMessages {
     /// It was put on.
     on: &'static str,
     /// It was there.
@@ -140,28 +140,28 @@ struct Words {
     was_off: &'static str,
 }
 
-const SUSPENDED: Words = Words {
+const SUSPENDED: AnnotationMessages = AnnotationMessages {
     on: "is suspended: what its spec asks for is not done until its reconciliation is resumed",
     was_on: "is suspended already",
     off: "is reconciled again",
     was_off: "is not suspended",
 };
-const UNPROTECTED: Words = Words {
+const UNPROTECTED: AnnotationMessages = AnnotationMessages {
     on: "is not protected any more: everybody who has the right may change what belongs to it",
     was_on: "is not protected already",
     off: "is protected: the webhook lets only the operator change what belongs to it",
     was_off: "is protected already",
 };
 
-fn mark(etcd: &Etcd, name: &str, on: bool, words: Words) -> Decided {
+fn mark(etcd: &Etcd, name: &str, on: bool, words: AnnotationMessages) -> PlannedChange {
     let value = match (annotation(etcd, name), on) {
-        (Some(_), true) => return Decided::Already(words.was_on.to_owned()),
-        (None, false) => return Decided::Already(words.was_off.to_owned()),
+        (Some(_), true) => return PlannedChange::Already(words.was_on.to_owned()),
+        (None, false) => return PlannedChange::Already(words.was_off.to_owned()),
         (None, true) => json!(""),
         (Some(_), false) => Value::Null,
     };
     let says = if on { words.on } else { words.off };
-    Decided::Write {
+    PlannedChange::Write {
         patch: annotate(name, &value),
         says: says.to_owned(),
     }
@@ -172,7 +172,7 @@ fn annotate(name: &str, value: &Value) -> Value {
 }
 
 /// Asks for one reconciliation.
-fn trigger(etcd: &Etcd) -> Result<Decided, InvalidChange> {
+fn trigger(etcd: &Etcd) -> Result<PlannedChange, InvalidChange> {
     if etcd.metadata.deletion_timestamp.is_some() {
         return Err(InvalidChange::Deleting);
     }
@@ -181,16 +181,16 @@ fn trigger(etcd: &Etcd) -> Result<Decided, InvalidChange> {
     }
     if annotation(etcd, names::OPERATION) == Some(names::OPERATION_RECONCILE) {
         let already = "is to be reconciled already; the operator has yet to take it up";
-        return Ok(Decided::Already(already.to_owned()));
+        return Ok(PlannedChange::Already(already.to_owned()));
     }
-    Ok(Decided::Write {
+    Ok(PlannedChange::Write {
         patch: annotate(names::OPERATION, &json!(names::OPERATION_RECONCILE)),
         says: "is to be reconciled".to_owned(),
     })
 }
 
 /// Acknowledges the halt that is in the status, and no later one.
-fn acknowledge(etcd: &Etcd) -> Result<Decided, NotHalted> {
+fn acknowledge(etcd: &Etcd) -> Result<PlannedChange, NotHalted> {
     let upgrade = etcd.status.as_ref().and_then(|it| it.upgrade.as_ref());
     let upgrade = upgrade.ok_or(NotHalted::Never)?;
     let phase = upgrade.phase.as_deref().ok_or(NotHalted::Never)?;
@@ -200,33 +200,33 @@ fn acknowledge(etcd: &Etcd) -> Result<Decided, NotHalted> {
     let record = upgrade.record.as_ref().ok_or(NotHalted::NoRecord)?;
     if is_acknowledged(etcd, record.attempt) {
         let already = "has its halt acknowledged already; the operator has yet to take it up";
-        return Ok(Decided::Already(already.to_owned()));
+        return Ok(PlannedChange::Already(already.to_owned()));
     }
     let attempt = record.attempt.to_string();
     let said = upgrade.message.as_ref().or(upgrade.reason.as_ref());
     let said = said.map_or(phase, String::as_str);
-    Ok(Decided::Write {
+    Ok(PlannedChange::Write {
         patch: annotate(names::ACKNOWLEDGE_HALT, &json!(attempt)),
         says: format!("has its halt acknowledged: {said}"),
     })
 }
 
 /// Pauses or resumes.
-fn pause(etcd: &Etcd, paused: bool) -> Decided {
+fn pause(etcd: &Etcd, paused: bool) -> PlannedChange {
     if is_paused(etcd) == paused {
         let how = if paused {
             "is paused already"
         } else {
             "is not paused"
         };
-        return Decided::Already(how.to_owned());
+        return PlannedChange::Already(how.to_owned());
     }
     let says = if paused {
         "is paused: a member in hand is finished, no further one is touched"
     } else {
         "is resumed"
     };
-    Decided::Write {
+    PlannedChange::Write {
         patch: json!({ "spec": { "upgrade": { "paused": paused } } }),
         says: says.to_owned(),
     }
@@ -260,10 +260,10 @@ pub struct Outcome {
 
 impl Outcome {
     /// Of a wish that was decided on and done.
-    pub fn done(key: &Key, decided: Decided) -> Self {
+    pub fn done(key: &Key, decided: PlannedChange) -> Self {
         let (outcome, says) = match decided {
-            Decided::Write { says, .. } => (ChangeResult::Changed, says),
-            Decided::Already(says) => (ChangeResult::Unchanged, says),
+            PlannedChange::Write { says, .. } => (ChangeResult::Changed, says),
+            PlannedChange::Already(says) => (ChangeResult::Unchanged, says),
         };
         Self::of(key, outcome, format!("Etcd {} {says}", said(key)))
     }

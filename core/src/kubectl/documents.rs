@@ -10,7 +10,7 @@ use super::target::Key;
 use super::tasks::TaskRow;
 
 /// A row about an object of this name.
-pub trait Named: PartialEq {
+pub trait NamedRow: PartialEq {
     /// Its namespace and name.
     fn key(&self) -> Key;
 
@@ -20,19 +20,19 @@ pub trait Named: PartialEq {
     }
 }
 
-impl Named for Progress {
+impl NamedRow for Progress {
     fn key(&self) -> Key {
         (self.namespace.clone(), self.name.clone())
     }
 }
 
-impl Named for TaskRow {
+impl NamedRow for TaskRow {
     fn key(&self) -> Key {
         (self.namespace.clone(), self.name.clone())
     }
 }
 
-impl Named for Reconciliation {
+impl NamedRow for Reconciliation {
     fn key(&self) -> Key {
         (self.namespace.clone(), self.name.clone())
     }
@@ -75,7 +75,7 @@ impl<T> Default for Documents<T> {
     }
 }
 
-impl<T: Named + Clone> Documents<T> {
+impl<T: NamedRow + Clone> Documents<T> {
     /// What is new since the last time, in the order of the rows; then what is gone.
     pub fn next(&mut self, rows: &[T]) -> Vec<Document<T>> {
         let is_new = |it: &&T| {

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::age::age_of;
 use super::colour::{Colours, Tone};
-use super::found::Found;
+use super::etcd_object::EtcdObject;
 use super::image;
 use super::table::{Cell, lines};
 use crate::api::conditions::{self, Kind};
@@ -45,7 +45,7 @@ pub struct Row {
 impl Row {
     /// One for each, by namespace and name. The sets tell what those Etcds run that were
     /// never upgraded; nobody need have any.
-    pub fn all(found: &[Found], stateful_sets: &[StatefulSet]) -> Vec<Self> {
+    pub fn all(found: &[EtcdObject], stateful_sets: &[StatefulSet]) -> Vec<Self> {
         let mut images = BTreeMap::new();
         for set in stateful_sets {
             let of = (&set.metadata.namespace, &set.metadata.name);
@@ -62,7 +62,7 @@ impl Row {
         rows
     }
 
-    fn of(found: &Found, image: Option<String>) -> Self {
+    fn of(found: &EtcdObject, image: Option<String>) -> Self {
         let bare = Self {
             namespace: found.namespace.clone(),
             name: found.name.clone(),

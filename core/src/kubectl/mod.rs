@@ -9,7 +9,7 @@ mod change;
 pub(crate) mod colour;
 pub mod doctor;
 mod documents;
-pub(crate) mod found;
+pub(crate) mod etcd_object;
 pub(crate) mod image;
 mod list;
 mod maintenance;
@@ -29,10 +29,10 @@ mod task;
 mod tasks;
 mod version;
 
-pub use change::{ChangeRequest, ChangeResult, Decided, InvalidChange, NotHalted, Outcome};
+pub use change::{ChangeRequest, ChangeResult, InvalidChange, NotHalted, Outcome, PlannedChange};
 pub use colour::Colours;
-pub use documents::{Document, Documents, Named};
-pub use found::Found;
+pub use documents::{Document, Documents, NamedRow};
+pub use etcd_object::EtcdObject;
 pub use list::{Row, list};
 pub use maintenance::{CompactTo, maintenance_task};
 pub use preflight::{PreflightInputs, PreflightReport, UpgradeBlocker, judge};
@@ -44,8 +44,8 @@ pub use resources::{
 };
 pub use snapshot::{SnapshotKind, snapshot_task};
 pub use target::{
-    Consent, Given, Key, Name, NoName, NotChosen, Scope, Targets, Unanswered, consent, is_yes,
+    Consent, Key, Name, NoName, NotChosen, Scope, TargetArgs, Targets, Unanswered, consent, is_yes,
 };
-pub use task::TaskShown;
+pub use task::TaskSummary;
 pub use tasks::{TaskChanges, TaskRow, tasks};
 pub use version::Build;

@@ -10,7 +10,7 @@ use serde::Serialize;
 pub use self::blocker::UpgradeBlocker;
 use self::members::Member;
 use super::colour::Colours;
-use super::found::{Found, annotation, is_acknowledged, is_paused};
+use super::etcd_object::{EtcdObject, annotation, is_acknowledged, is_paused};
 use super::table::{Cell, lines};
 use crate::api::conditions::{self, Kind};
 use crate::api::{Condition, Etcd, EtcdStatus, UpgradeStatus, names};
@@ -23,7 +23,7 @@ use crate::upgrade::ShownPhase;
 #[derive(Clone, Debug)]
 pub struct PreflightInputs {
     /// The Etcd.
-    pub etcd: Found,
+    pub etcd: EtcdObject,
     /// Its StatefulSet.
     pub stateful_set: Lookup<StatefulSet>,
     /// The pods of the Etcd. `Missing` is as good as none.
@@ -46,7 +46,7 @@ pub struct PreflightReport {
 
 /// Looks at everything that the API server has.
 pub fn judge(looked: &PreflightInputs) -> PreflightReport {
-    let Found {
+    let EtcdObject {
         namespace,
         name,
         created: _,

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::age::age_of;
 use super::colour::{Colours, Tone};
-use super::found::{Found, is_acknowledged, is_paused};
+use super::etcd_object::{EtcdObject, is_acknowledged, is_paused};
 use super::table::{Cell, lines};
 use crate::api::{Time, UpgradeMember, UpgradeSnapshot, UpgradeStatus};
 use crate::lines::{Line, Lines};
@@ -71,13 +71,13 @@ pub struct Progress {
 
 impl Progress {
     /// One for each, by namespace and name.
-    pub fn all<'a>(found: impl IntoIterator<Item = &'a Found>) -> Vec<Self> {
+    pub fn all<'a>(found: impl IntoIterator<Item = &'a EtcdObject>) -> Vec<Self> {
         let mut all: Vec<_> = found.into_iter().map(Self::of).collect();
         all.sort_by(|a, b| (&a.namespace, &a.name).cmp(&(&b.namespace, &b.name)));
         all
     }
 
-    fn of(found: &Found) -> Self {
+    fn of(found: &EtcdObject) -> Self {
         let bare = Self {
             namespace: found.namespace.clone(),
             name: found.name.clone(),

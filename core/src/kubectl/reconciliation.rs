@@ -5,7 +5,7 @@ use std::fmt;
 use serde::Serialize;
 
 use super::colour::{Colours, Tone};
-use super::found::annotation;
+use super::etcd_object::annotation;
 use super::table::{Cell, lines};
 use super::target::{Key, said};
 use crate::api::conditions::{self, Kind};

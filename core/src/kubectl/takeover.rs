@@ -4,7 +4,7 @@
 use k8s_openapi::api::apps::v1::StatefulSet;
 use serde::Serialize;
 
-use super::found::Found;
+use super::etcd_object::EtcdObject;
 use super::move_cluster::busy;
 use crate::lines::Lines;
 use crate::operator::render::{Spec, deviations};
@@ -22,7 +22,7 @@ pub struct Takeover {
 
 impl Takeover {
     /// `sets`: the `StatefulSet`s of all Etcds.
-    pub fn of(found: &Found, sets: &[StatefulSet]) -> Self {
+    pub fn of(found: &EtcdObject, sets: &[StatefulSet]) -> Self {
         let (namespace, name) = found.key();
         let is_its = |it: &&StatefulSet| {
             (it.metadata.namespace.as_ref(), it.metadata.name.as_ref())

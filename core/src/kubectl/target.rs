@@ -49,7 +49,7 @@ pub type Key = (String, String);
 
 /// What was written on a command line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Given {
+pub struct TargetArgs {
     /// Names.
     pub names: Vec<Name>,
     /// `--all-namespaces`.
@@ -84,9 +84,9 @@ pub struct Scope {
 )]
 pub struct NotChosen;
 
-impl Given {
+impl TargetArgs {
     /// Of a command that only looks: nothing means the namespace.
-    pub fn to_look(self, namespace: &str) -> Targets {
+    pub fn to_read(self, namespace: &str) -> Targets {
         if !self.names.is_empty() {
             let key = |it: Name| {
                 let namespace = it.namespace.unwrap_or_else(|| namespace.to_owned());
@@ -111,7 +111,7 @@ impl Given {
         if self == Self::default() {
             return Err(NotChosen);
         }
-        Ok(self.to_look(namespace))
+        Ok(self.to_read(namespace))
     }
 }
 
@@ -212,10 +212,10 @@ mod tests {
         (namespace.to_owned(), name.to_owned())
     }
 
-    fn given(names: &[&str]) -> Given {
-        Given {
+    fn given(names: &[&str]) -> TargetArgs {
+        TargetArgs {
             names: names.iter().map(|it| it.parse().unwrap()).collect(),
-            ..Given::default()
+            ..TargetArgs::default()
         }
     }
 
@@ -226,7 +226,7 @@ mod tests {
         ] {
             assert_eq!(bad.parse::<Name>(), Err(NoName), "{bad}");
         }
-        let both = given(&["main", "shoot/main", "other/x", "here/main", "main"]).to_look("here");
+        let both = given(&["main", "shoot/main", "other/x", "here/main", "main"]).to_read("here");
         let keys = vec![key("here", "main"), key("other", "x"), key("shoot", "main")];
         assert_eq!(both, Targets::Named(keys), "each once, in order");
         let namespaces = ["here", "other", "shoot"].map(|it| Some(it.to_owned()));
@@ -239,19 +239,19 @@ mod tests {
             namespace: Some("here".to_owned()),
             selector: None,
         };
-        let nothing = Given::default();
-        assert_eq!(nothing.clone().to_look("here"), Targets::Found(here));
+        let nothing = TargetArgs::default();
+        assert_eq!(nothing.clone().to_read("here"), Targets::Found(here));
         assert_eq!(nothing.chosen("here"), Err(NotChosen));
         assert!(NotChosen.to_string().contains("-A"));
-        let labelled = Given {
+        let labelled = TargetArgs {
             selector: Some("a=b".to_owned()),
-            ..Given::default()
+            ..TargetArgs::default()
         };
         let Ok(Targets::Found(scope)) = labelled.clone().chosen("here") else {
             panic!("{labelled:?}");
         };
         assert_eq!(scope.namespace.as_deref(), Some("here"));
-        let all = Given {
+        let all = TargetArgs {
             all_namespaces: true,
             ..labelled
         };

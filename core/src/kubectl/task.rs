@@ -25,7 +25,7 @@ pub(super) fn task(etcd: &str, about: &str, config: EtcdOpsTaskConfig) -> EtcdOp
 
 /// How far a task is, for people.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum TaskShown {
+pub enum TaskSummary {
     /// No operator has looked at it yet.
     Unseen,
     /// It waits or is being done: what is said of it.
@@ -36,7 +36,7 @@ pub enum TaskShown {
     Ended(Line),
 }
 
-impl TaskShown {
+impl TaskSummary {
     /// What a task says of itself.
     pub fn of(task: &EtcdOpsTask) -> Self {
         let Some(status) = &task.status else {

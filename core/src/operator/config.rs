@@ -206,7 +206,7 @@ pub enum LogFormat {
 
 /// A configuration, and what is hardly meant in it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Loaded {
+pub struct LoadedConfig {
     /// The configuration.
     pub config: Config,
     /// To be logged.
@@ -228,7 +228,7 @@ impl Config {
     ///
     /// # Errors
     /// All that is wrong with it.
-    pub fn read(file: Value) -> Result<Loaded, ConfigErrors> {
+    pub fn read(file: Value) -> Result<LoadedConfig, ConfigErrors> {
         let mut notes = Notes::default();
         let mut root = Section::root(file, &mut notes);
         sections::identified(&mut root, &mut notes);
@@ -236,7 +236,7 @@ impl Config {
         root.end(&mut notes);
         if notes.problems.is_empty() {
             let warnings = notes.warnings;
-            Ok(Loaded { config, warnings })
+            Ok(LoadedConfig { config, warnings })
         } else {
             Err(ConfigErrors(notes.problems))
         }

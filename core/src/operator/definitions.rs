@@ -56,7 +56,7 @@ impl DefinitionProblem {
 /// What the operator needs: a kind, the name of its definition, and which fields of ours etcd-druid's
 /// own definition has not.
 #[derive(Clone, Copy, Debug)]
-pub struct Needed {
+pub struct RequiredDefinition {
     /// The name of the `CustomResourceDefinition`.
     pub name: &'static str,
     /// The kind.
@@ -65,13 +65,13 @@ pub struct Needed {
 }
 
 /// All that it needs.
-pub const NEEDED: [Needed; 2] = [
-    Needed {
+pub const NEEDED: [RequiredDefinition; 2] = [
+    RequiredDefinition {
         name: "etcds.druid.gardener.cloud",
         kind: Kind::Etcd,
         fields: &["spec.upgrade", "status.upgrade"],
     },
-    Needed {
+    RequiredDefinition {
         name: "etcdopstasks.druid.gardener.cloud",
         kind: Kind::EtcdOpsTask,
         fields: &["status.result"],
@@ -79,13 +79,13 @@ pub const NEEDED: [Needed; 2] = [
 ];
 
 /// What it needs where it copies backups.
-pub const NEEDED_FOR_COPIES: Needed = Needed {
+pub const NEEDED_FOR_COPIES: RequiredDefinition = RequiredDefinition {
     name: "etcdcopybackupstasks.druid.gardener.cloud",
     kind: Kind::EtcdCopyBackupsTask,
     fields: &[],
 };
 
-impl Needed {
+impl RequiredDefinition {
     /// Judges the definition as the API server has it; `None`: it has none.
     ///
     /// # Errors
@@ -143,7 +143,7 @@ mod tests {
     #[test]
     fn what_is_missing_is_told_with_the_remedy() {
         let [etcds, tasks] = NEEDED;
-        let told = |needed: Needed, stored: Option<&Value>| {
+        let told = |needed: RequiredDefinition, stored: Option<&Value>| {
             let problem = needed.check(stored).unwrap_err();
             (problem.to_string(), problem.passes())
         };

@@ -19,7 +19,7 @@ pub struct Terms {
 
 /// What a Lease says.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Held {
+pub struct LeaderRecord {
     /// Who holds it; nobody if empty.
     pub holder: String,
     /// Since when.
@@ -45,7 +45,7 @@ pub struct Moment {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Write this, if the lease is still as it was read. Then say [`Campaign::written`].
-    Write(Held),
+    Write(LeaderRecord),
     /// Another holds it.
     Stand,
     /// Another has taken it from us, or we could not renew it in time: nothing of this process may go on.
@@ -58,7 +58,7 @@ pub struct Campaign {
     me: String,
     terms: Terms,
     /// The lease as it was last seen to change, and when.
-    seen: Option<(Held, SignedDuration)>,
+    seen: Option<(LeaderRecord, SignedDuration)>,
     /// When the last renewal was begun that went in.
     renewed: Option<SignedDuration>,
 }
@@ -75,7 +75,7 @@ impl Campaign {
     }
 
     /// Whether a lease is held in our name.
-    pub fn is_ours(&self, lease: &Held) -> bool {
+    pub fn is_ours(&self, lease: &LeaderRecord) -> bool {
         lease.holder == self.me
     }
 
@@ -90,7 +90,7 @@ impl Campaign {
     }
 
     /// What to do, now that the lease was read; `None` if there is none.
-    pub fn read(&mut self, lease: Option<Held>, now: Moment) -> Step {
+    pub fn read(&mut self, lease: Option<LeaderRecord>, now: Moment) -> Step {
         if self.overdue(now) {
             return Step::Lost;
         }
@@ -110,7 +110,7 @@ impl Campaign {
         };
         if self.is_ours(&lease) {
             // Of a process that had this name before, if it was not written by this one.
-            return Step::Write(Held {
+            return Step::Write(LeaderRecord {
                 renewed: now.wall,
                 lease: self.terms.lease,
                 ..lease
@@ -134,15 +134,15 @@ impl Campaign {
     }
 
     /// What was to be written is written. `begun` is when it was decided.
-    pub fn written(&mut self, lease: Held, begun: Moment) {
+    pub fn written(&mut self, lease: LeaderRecord, begun: Moment) {
         self.renewed = Some(begun.steady);
         self.seen = Some((lease, begun.steady));
     }
 
     /// What to write when the leader ends in good order, so that nobody has to wait.
-    pub fn released(&self, now: Moment) -> Option<Held> {
+    pub fn released(&self, now: Moment) -> Option<LeaderRecord> {
         let (lease, _) = self.seen.as_ref().filter(|_| self.leads())?;
-        Some(Held {
+        Some(LeaderRecord {
             holder: String::new(),
             renewed: now.wall,
             lease: SignedDuration::from_secs(1),
@@ -154,8 +154,8 @@ impl Campaign {
         self.ends().is_some_and(|ends| now.steady >= ends)
     }
 
-    fn taken(&self, transitions: i32, now: Moment) -> Held {
-        Held {
+    fn taken(&self, transitions: i32, now: Moment) -> LeaderRecord {
+        LeaderRecord {
             holder: self.me.clone(),
             acquired: now.wall,
             renewed: now.wall,
@@ -183,7 +183,7 @@ mod tests {
     }
 
     /// One that got the lease at a second.
-    fn leader(name: &str, second: i64) -> (Campaign, Held) {
+    fn leader(name: &str, second: i64) -> (Campaign, LeaderRecord) {
         let mut campaign = Campaign::new(name.to_owned(), TERMS);
         let Step::Write(held) = campaign.read(None, at(second)) else {
             panic!()
@@ -227,7 +227,7 @@ mod tests {
         assert_eq!((taken.holder.as_str(), taken.transitions), ("b", 1));
         assert_eq!(a.read(Some(taken), at(5)), Step::Lost);
         // One that says it lasts longer is waited for.
-        let longer = Held {
+        let longer = LeaderRecord {
             lease: SignedDuration::from_secs(60),
             ..held
         };
@@ -262,13 +262,13 @@ mod tests {
     }
 
     /// A candidate, and what it is about to write on what version of the lease, since when.
-    type Candidate = (Campaign, Option<(Held, u32, Moment)>);
+    type Candidate = (Campaign, Option<(LeaderRecord, u32, Moment)>);
 
     /// Two of them with a store of one lease, every interleaving of read and write up to a length:
     /// never two leaders whose time has not run out.
     #[test]
     fn never_two_lead() {
-        fn go(store: &(Option<Held>, u32), who: &[Candidate], second: i64, left: u32) {
+        fn go(store: &(Option<LeaderRecord>, u32), who: &[Candidate], second: i64, left: u32) {
             let leading = who.iter().filter(|(it, _)| {
                 it.ends()
                     .is_some_and(|ends| SignedDuration::from_secs(second) < ends)

@@ -2,9 +2,9 @@
 
 use serde_json::{Map, Value, json};
 
-use super::config::{API_VERSION, Config, ConfigErrors, KIND, Loaded};
+use super::config::{API_VERSION, Config, ConfigErrors, KIND, LoadedConfig};
 use super::gates::pairs;
-use super::reader::{ConfigProblem, ConfigWarning, Wrong};
+use super::reader::{ConfigProblem, ConfigWarning, FieldProblem};
 
 /// A flag, its field in the file, and its value if it was given.
 type Row = (&'static str, &'static str, Option<Value>);
@@ -92,7 +92,7 @@ impl DeprecatedFlags {
     ///
     /// # Errors
     /// All that is wrong with them, by flag.
-    pub fn config(&self) -> Result<Loaded, ConfigErrors> {
+    pub fn config(&self) -> Result<LoadedConfig, ConfigErrors> {
         let rows = self.rows();
         let mut file = json!({
             "apiVersion": API_VERSION,
@@ -114,7 +114,7 @@ impl DeprecatedFlags {
         }
         match Config::read(file) {
             // What it would rather have is a file.
-            Ok(Loaded { config, .. }) if problems.is_empty() => Ok(Loaded {
+            Ok(LoadedConfig { config, .. }) if problems.is_empty() => Ok(LoadedConfig {
                 config,
                 warnings: Vec::new(),
             }),
@@ -144,11 +144,11 @@ impl DeprecatedFlags {
 /// The same problem, told of the flag.
 fn by_flag(rows: &[Row], problem: ConfigProblem) -> ConfigProblem {
     let ConfigProblem { field, wrong } = problem;
-    if matches!(wrong, Wrong::OneOf { .. }) {
+    if matches!(wrong, FieldProblem::OneOf { .. }) {
         let wanted = "system:serviceaccount:NAMESPACE:NAME, the operator's own";
         return ConfigProblem {
             field: OPERATOR.to_owned(),
-            wrong: Wrong::Missing { wanted },
+            wrong: FieldProblem::Missing { wanted },
         };
     }
     let flag = rows.iter().find(|(_, path, _)| *path == field);

@@ -8,7 +8,7 @@ use crate::api::names;
 
 /// How a Job has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ended {
+pub struct JobOutcome {
     /// Whether it has done its work.
     pub complete: bool,
     /// Why, as a word.
@@ -20,14 +20,14 @@ pub struct Ended {
 }
 
 /// `None` as long as it has not: then all of its pods have ended, too.
-pub fn ended(job: &Job) -> Option<Ended> {
+pub fn ended(job: &Job) -> Option<JobOutcome> {
     let found = |kind: &str| condition(job, kind);
     let (complete, condition) = match (found("Complete"), found("Failed")) {
         (Some(it), _) => (true, it),
         (None, Some(it)) => (false, it),
         (None, None) => return None,
     };
-    Some(Ended {
+    Some(JobOutcome {
         complete,
         reason: condition.reason.clone().unwrap_or_default(),
         message: condition.message.clone().unwrap_or_default(),
@@ -51,7 +51,7 @@ pub fn condition<'a>(job: &'a Job, kind: &str) -> Option<&'a JobCondition> {
 
 /// What an Etcd's Job was made for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MadeFor {
+pub enum JobPurpose {
     /// The Etcd itself, of whatever uid.
     Etcd,
     /// A task.
@@ -61,14 +61,14 @@ pub enum MadeFor {
 }
 
 /// What it was made for, by the kinds of its owners.
-pub fn made_for(job: &Job) -> MadeFor {
+pub fn made_for(job: &Job) -> JobPurpose {
     let owners = job.metadata.owner_references.as_deref();
     let ours = |it: &&OwnerReference| it.api_version == names::API_VERSION;
     let mut kinds = owners.unwrap_or_default().iter().filter(ours);
     match kinds.next().map(|it| it.kind.as_str()) {
-        Some("Etcd") => MadeFor::Etcd,
-        Some("EtcdOpsTask") => MadeFor::Task,
-        Some(_) | None => MadeFor::Other,
+        Some("Etcd") => JobPurpose::Etcd,
+        Some("EtcdOpsTask") => JobPurpose::Task,
+        Some(_) | None => JobPurpose::Other,
     }
 }
 

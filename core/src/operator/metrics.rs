@@ -8,7 +8,7 @@ use crate::exposition::{escaped, head, text};
 
 /// What is told of the operator.
 #[derive(Clone, Copy, Debug)]
-pub struct About<'a> {
+pub struct OperatorInfo<'a> {
     /// Its version.
     pub version: &'a str,
     /// The feature gates.
@@ -19,7 +19,7 @@ pub struct About<'a> {
     pub leads: bool,
 }
 
-impl About<'_> {
+impl OperatorInfo<'_> {
     /// The text that Prometheus reads.
     pub fn text(&self) -> String {
         text(|it| self.write(it))
@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn what_is_told_is_what_is() {
         let set = [("UpgradeEtcdVersion".to_owned(), true)];
-        let about = About {
+        let about = OperatorInfo {
             version: "1.2.3",
             gates: Gates::new(&set.into()).unwrap(),
             lease: Some("the-lease"),
@@ -90,7 +90,7 @@ mod tests {
         ] {
             assert!(text.lines().any(|it| it == line), "{line}\n{text}");
         }
-        let alone = About {
+        let alone = OperatorInfo {
             lease: None,
             gates: Gates::default(),
             ..about

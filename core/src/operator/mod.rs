@@ -26,7 +26,7 @@ pub mod secrets;
 pub mod status;
 pub mod webhook;
 
-pub use config::{Config, ConfigErrors, Loaded};
+pub use config::{Config, ConfigErrors, LoadedConfig};
 pub use flags::DeprecatedFlags;
 pub use gates::{Gate, GateError, Gates};
-pub use reader::{ConfigProblem, ConfigWarning, Wrong};
+pub use reader::{ConfigProblem, ConfigWarning, FieldProblem};

@@ -24,12 +24,12 @@ pub struct ConfigProblem {
     /// Where: the path of the field, or the flag.
     pub field: String,
     /// What is wrong with it.
-    pub wrong: Wrong,
+    pub wrong: FieldProblem,
 }
 
 /// What is wrong with a field, and what to do.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum Wrong {
+pub enum FieldProblem {
     /// Another kind of value.
     #[error("{found} is not {wanted}: write {wanted}")]
     Kind {
@@ -151,7 +151,7 @@ pub(super) struct Notes {
 }
 
 impl Notes {
-    pub(super) fn wrong(&mut self, field: impl Into<String>, wrong: impl Into<Wrong>) {
+    pub(super) fn wrong(&mut self, field: impl Into<String>, wrong: impl Into<FieldProblem>) {
         self.problems.push(ConfigProblem {
             field: field.into(),
             wrong: wrong.into(),
@@ -184,7 +184,7 @@ impl Section {
                     shown(&other)
                 };
                 let wanted = "a mapping";
-                notes.wrong(at, Wrong::Kind { found, wanted });
+                notes.wrong(at, FieldProblem::Kind { found, wanted });
                 Map::new()
             }
         };
@@ -237,7 +237,7 @@ impl Section {
         let read = of(&value);
         if read.is_none() {
             let found = shown(&value);
-            notes.wrong(self.path(field), Wrong::Kind { found, wanted });
+            notes.wrong(self.path(field), FieldProblem::Kind { found, wanted });
         }
         read
     }
@@ -297,7 +297,7 @@ impl Section {
                 Ok(it) => read.push(it),
                 Err(why) => notes.wrong(
                     format!("{}[{at}]", self.path(field)),
-                    Wrong::Unreadable(why.to_string()),
+                    FieldProblem::Unreadable(why.to_string()),
                 ),
             }
         }
@@ -317,7 +317,7 @@ impl Section {
             return Some(number);
         }
         let found = number.to_string();
-        notes.wrong(self.path(field), Wrong::Range { found, least, most });
+        notes.wrong(self.path(field), FieldProblem::Range { found, least, most });
         None
     }
 
@@ -350,7 +350,7 @@ impl Section {
                 if address.is_none() {
                     let wanted = "an IP address, or nothing for all of them";
                     let found = format!("{text:?}");
-                    notes.wrong(self.path(field), Wrong::Kind { found, wanted });
+                    notes.wrong(self.path(field), FieldProblem::Kind { found, wanted });
                 }
                 address
             }
@@ -369,7 +369,7 @@ impl Section {
             return read;
         }
         let found = "0s".to_owned();
-        notes.wrong(self.path(field), Wrong::Duration { found });
+        notes.wrong(self.path(field), FieldProblem::Duration { found });
         default
     }
 
@@ -392,7 +392,7 @@ impl Section {
         let parsed = parsed.and_then(|it| SignedDuration::try_from(it.0).ok());
         parsed.unwrap_or_else(|| {
             let found = value.as_str().map_or_else(|| shown(&value), str::to_owned);
-            notes.wrong(self.path(field), Wrong::Duration { found });
+            notes.wrong(self.path(field), FieldProblem::Duration { found });
             default
         })
     }
@@ -415,7 +415,7 @@ impl Section {
             return *value;
         }
         let allowed = words.iter().map(|(word, _)| *word).collect();
-        notes.wrong(self.path(field), Wrong::Word { found, allowed });
+        notes.wrong(self.path(field), FieldProblem::Word { found, allowed });
         default
     }
 
@@ -436,7 +436,7 @@ impl Section {
         for field in self.fields.keys() {
             notes.wrong(
                 self.path(field),
-                Wrong::Unreadable("there is no such field".to_owned()),
+                FieldProblem::Unreadable("there is no such field".to_owned()),
             );
         }
     }

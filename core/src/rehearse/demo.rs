@@ -17,7 +17,7 @@ use crate::rehearse::report::{
 /// A line to the load, in JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Ask {
+pub enum LoadRequest {
     /// Begin.
     Start,
     /// A pass over the members is over. What did you see, and are they well?
@@ -31,7 +31,7 @@ pub enum Ask {
     },
     /// Stop, and say what it all came to.
     End,
-    /// The same, and stay for [`Ask::Reread`].
+    /// The same, and stay for [`LoadRequest::Reread`].
     Stop,
     /// Does this etcd, which was made from the backups since, hold what was acknowledged?
     Reread {
@@ -43,14 +43,14 @@ pub enum Ask {
 /// A line from the load, in JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Said {
+pub enum LoadResponse {
     /// Clients are at work.
     Started,
-    /// The answer to [`Ask::Pass`].
-    Passed(Box<Witnessed>),
-    /// The answer to [`Ask::End`] and [`Ask::Stop`].
+    /// The answer to [`LoadRequest::Pass`].
+    Passed(Box<ClientObservations>),
+    /// The answer to [`LoadRequest::End`] and [`LoadRequest::Stop`].
     Ended(Box<Account>),
-    /// The answer to [`Ask::Reread`]: everything that must not be, in words.
+    /// The answer to [`LoadRequest::Reread`]: everything that must not be, in words.
     Reread(Vec<String>),
     /// It could not go on; the last answer too.
     Failed(String),
@@ -58,7 +58,7 @@ pub enum Said {
 
 /// What clients saw of a pass.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Witnessed {
+pub struct ClientObservations {
     /// How long writing stood still.
     pub gaps: Gaps,
     /// How often another member became leader.
@@ -96,7 +96,7 @@ pub struct Account {
 
 /// A pass as everybody saw it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Passed {
+pub struct ObservedPass {
     /// Which.
     pub pass: Pass,
     /// From this release.
@@ -108,7 +108,7 @@ pub struct Passed {
     /// When the status of the Etcd said that it was done.
     pub done: Timestamp,
     /// What clients saw.
-    pub seen: Witnessed,
+    pub seen: ClientObservations,
     /// How often each member's pod was replaced, or a container in it started again.
     pub restarts: BTreeMap<String, u64>,
     /// What the operator wrote, if somebody counted; see [`OperatorWrites`].
@@ -119,7 +119,7 @@ pub struct Passed {
 
 /// Everything that a demo saw.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Facts {
+pub struct DemoObservations {
     /// The release of druid.
     pub druid: String,
     /// What does the same again.
@@ -131,7 +131,7 @@ pub struct Facts {
     /// From the Etcd given to the API server to all members ready, milliseconds.
     pub create_ms: u64,
     /// Both passes.
-    pub passes: Vec<Passed>,
+    pub passes: Vec<ObservedPass>,
     /// The verified snapshot.
     pub snapshot: Option<Snapshot>,
     /// What the load came to.
@@ -146,10 +146,10 @@ pub struct Facts {
 
 /// Everything that must not be, in words; empty if every promise was kept. What an operator writes
 /// is told, and no promise.
-pub fn broken(facts: &Facts) -> Vec<String> {
+pub fn broken(facts: &DemoObservations) -> Vec<String> {
     let mut broken = Vec::new();
     for passed in &facts.passes {
-        let Passed {
+        let ObservedPass {
             pass,
             seen,
             restarts,
@@ -186,7 +186,7 @@ pub fn broken(facts: &Facts) -> Vec<String> {
 }
 
 /// The report.
-pub fn report(facts: Facts) -> Report {
+pub fn report(facts: DemoObservations) -> Report {
     let broken = broken(&facts);
     let (outcome, reason) = match broken.first() {
         None => {
@@ -254,7 +254,7 @@ pub fn report(facts: Facts) -> Report {
     }
 }
 
-fn members(facts: &Facts) -> Vec<Member> {
+fn members(facts: &DemoObservations) -> Vec<Member> {
     let member = |lane: &Lane| {
         let mut versions: Vec<_> = lane.spans.iter().map(|span| span.version).collect();
         versions.dedup();
@@ -271,7 +271,7 @@ fn members(facts: &Facts) -> Vec<Member> {
     facts.account.members.iter().map(member).collect()
 }
 
-fn roll(passed: &Passed, since: &impl Fn(Timestamp) -> u64) -> Roll {
+fn roll(passed: &ObservedPass, since: &impl Fn(Timestamp) -> u64) -> Roll {
     let gaps = &passed.seen.gaps;
     Roll {
         direction: passed.pass,
@@ -310,14 +310,14 @@ mod tests {
         Timestamp::from_millisecond(1_795_000_000_000 + ms).unwrap()
     }
 
-    fn passed(pass: Pass, from: Version, to: Version, began: i64) -> Passed {
-        Passed {
+    fn passed(pass: Pass, from: Version, to: Version, began: i64) -> ObservedPass {
+        ObservedPass {
             pass,
             from,
             to,
             switched: at(began),
             done: at(began + 9_250),
-            seen: Witnessed {
+            seen: ClientObservations {
                 gaps: Gaps {
                     longest_gap_ms: 41,
                     ..Gaps::default()
@@ -335,14 +335,14 @@ mod tests {
         }
     }
 
-    fn facts() -> Facts {
+    fn facts() -> DemoObservations {
         let span = |version, from_ms| Span {
             version,
             state: UpDown::Up,
             from_ms,
             to_ms: from_ms + 1,
         };
-        Facts {
+        DemoObservations {
             druid: "0.1.0".to_owned(),
             command: "cargo xtask demo upgrade".to_owned(),
             started: at(0),
@@ -390,7 +390,7 @@ mod tests {
 
     #[test]
     fn each_promise_that_was_broken_is_told() {
-        type Break = fn(&mut Facts);
+        type Break = fn(&mut DemoObservations);
         let table: &[(Break, &str)] = &[
             (
                 |it| it.passes[0].seen.leader_changes = 2,

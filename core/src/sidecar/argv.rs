@@ -13,7 +13,7 @@ pub enum Ignored {
 
 /// A command line without the flags that have no effect.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Sifted {
+pub struct FilteredArgs {
     /// What is left, in order.
     pub kept: Vec<OsString>,
     /// The names of the flags that were there.
@@ -47,8 +47,8 @@ pub fn two_dashes(args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
 pub fn sift(
     args: impl IntoIterator<Item = OsString>,
     ignored: impl Fn(&str) -> Option<Ignored>,
-) -> Sifted {
-    let mut sifted = Sifted::default();
+) -> FilteredArgs {
+    let mut sifted = FilteredArgs::default();
     let mut args = args.into_iter();
     while let Some(arg) = args.next() {
         let name = arg.to_str().and_then(|text| text.strip_prefix("--"));

@@ -91,12 +91,12 @@ impl PodNames {
 
 /// The mounted file.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Mounted {
+pub struct MountedConfig {
     keys: Map<String, Value>,
     founders: Vec<(MemberName, String)>,
 }
 
-impl Mounted {
+impl MountedConfig {
     /// Takes the file as it was parsed.
     pub fn new(file: Value) -> Result<Self, ConfigError> {
         let Value::Object(keys) = file else {

@@ -34,13 +34,13 @@ pub struct Answered {
 /// A round over all members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Round {
-    whom: Whom,
+    whom: DefragmentScope,
     done: BTreeSet<MemberId>,
 }
 
 /// Who is defragmented.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Whom {
+pub enum DefragmentScope {
     /// Those of which at least 1 MiB and a twentieth of the file would become free.
     Worthwhile,
     /// All. After a compaction a member's own sum of its free pages is out of date until it writes
@@ -66,7 +66,7 @@ pub enum Next {
 
 /// Why no member is defragmented now.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum Unwell {
+pub enum DefragmentBlocker {
     /// Members differ in their data.
     #[error("alarm CORRUPT is raised")]
     Corrupt,
@@ -97,7 +97,7 @@ pub fn goes_on(own: MemberId, next: Next, members: &[Answered]) -> bool {
 
 impl Round {
     /// One in which nobody was defragmented yet.
-    pub fn new(whom: Whom) -> Self {
+    pub fn new(whom: DefragmentScope) -> Self {
         Self {
             whom,
             done: BTreeSet::new(),
@@ -107,7 +107,7 @@ impl Round {
     /// Decides. `members` are all of the cluster, and each has answered.
     pub fn next(&self, members: &[Answered]) -> Next {
         let due = |member: &&Answered| {
-            let wanted = self.whom == Whom::All || worthwhile(member);
+            let wanted = self.whom == DefragmentScope::All || worthwhile(member);
             wanted && !self.done.contains(&member.id)
         };
         let next = members.iter().filter(due);
@@ -134,11 +134,11 @@ impl Round {
 ///
 /// # Errors
 /// Why not.
-pub fn well(seen: &ClusterState) -> Result<(), Unwell> {
+pub fn well(seen: &ClusterState) -> Result<(), DefragmentBlocker> {
     if seen.has_alarm(AlarmKind::Corrupt) {
-        return Err(Unwell::Corrupt);
+        return Err(DefragmentBlocker::Corrupt);
     }
-    let unwell = |why: String| Err(Unwell::Because(why));
+    let unwell = |why: String| Err(DefragmentBlocker::Because(why));
     if seen.members.is_empty() {
         return unwell("nobody was asked".to_owned());
     }
@@ -175,14 +175,14 @@ pub fn well(seen: &ClusterState) -> Result<(), Unwell> {
 ///
 /// # Errors
 /// They run different releases.
-pub fn same_release(seen: &ClusterState) -> Result<(), Unwell> {
+pub fn same_release(seen: &ClusterState) -> Result<(), DefragmentBlocker> {
     let releases: BTreeSet<_> = seen.answers().map(|(_, status)| status.version).collect();
     if releases.len() < 2 {
         return Ok(());
     }
     let releases: Vec<_> = releases.iter().map(ToString::to_string).collect();
     let releases = releases.join(" and ");
-    Err(Unwell::Because(format!(
+    Err(DefragmentBlocker::Because(format!(
         "members run {releases}: it waits for the end of the upgrade"
     )))
 }
@@ -214,7 +214,7 @@ mod tests {
             member(3, false, free),
             member(2, false, free),
         ];
-        let mut round = Round::new(Whom::Worthwhile);
+        let mut round = Round::new(DefragmentScope::Worthwhile);
         let mut order = Vec::new();
         loop {
             match round.next(&members) {
@@ -237,7 +237,7 @@ mod tests {
     #[test]
     fn a_leader_without_another_voter_is_defragmented_as_it_is() {
         let free = 5 << 20;
-        let round = Round::new(Whom::Worthwhile);
+        let round = Round::new(DefragmentScope::Worthwhile);
         let alone = [member(1, true, free)];
         assert_eq!(round.next(&alone), Next::Defragment(MemberId(1)));
         let learner = Answered {
@@ -269,7 +269,7 @@ mod tests {
     #[test]
     fn the_leadership_goes_to_one_that_is_done() {
         let free = 5 << 20;
-        let mut round = Round::new(Whom::Worthwhile);
+        let mut round = Round::new(DefragmentScope::Worthwhile);
         round.done(MemberId(3));
         let members = [
             member(1, true, free),
@@ -283,7 +283,7 @@ mod tests {
     #[test]
     fn who_has_become_the_leader_meanwhile_waits_for_the_rest() {
         let free = 5 << 20;
-        let mut round = Round::new(Whom::Worthwhile);
+        let mut round = Round::new(DefragmentScope::Worthwhile);
         round.done(MemberId(1));
         let members = [
             member(1, false, free),
@@ -295,7 +295,7 @@ mod tests {
 
     #[test]
     fn a_member_with_nothing_to_gain_is_left_alone_unless_all_are_wanted() {
-        let round = Round::new(Whom::Worthwhile);
+        let round = Round::new(DefragmentScope::Worthwhile);
         let little = [member(1, true, LITTLE - 1)];
         assert_eq!(round.next(&little), Next::Finished);
         let large = Answered {
@@ -307,7 +307,7 @@ mod tests {
         };
         assert_eq!(round.next(&[large]), Next::Finished);
         assert_eq!(round.next(&[]), Next::Finished);
-        let all = Round::new(Whom::All);
+        let all = Round::new(DefragmentScope::All);
         assert_eq!(all.next(&little), Next::Defragment(MemberId(1)));
         assert_eq!(all.next(&[]), Next::Finished);
     }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::lease::Ran;
+use super::lease::RunHistory;
 use crate::etcd::data_dir::ClusterId;
 use crate::etcd::member::MemberName;
 
@@ -47,7 +47,7 @@ pub fn parse_peer_answer(status: u16, body: &[u8]) -> PeerAnswer {
 
 /// What is known of the other members.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Others {
+pub enum PeerHistory {
     /// Nobody was asked.
     NotYet,
     /// None of them ever ran.
@@ -59,30 +59,33 @@ pub enum Others {
 }
 
 /// Judges all others. `founded`: the cluster that this member would begin.
-pub fn others(heard: &BTreeMap<MemberName, (PeerAnswer, Ran)>, founded: ClusterId) -> Others {
+pub fn others(
+    heard: &BTreeMap<MemberName, (PeerAnswer, RunHistory)>,
+    founded: ClusterId,
+) -> PeerHistory {
     let mut unknown = None;
     for (member, (heard, lease)) in heard {
         match ran(member, heard, lease, founded) {
             Ok(false) => {}
-            Ok(true) => return Others::Ran(member.clone()),
-            Err(why) => unknown = Some(Others::Unknown(member.clone(), why)),
+            Ok(true) => return PeerHistory::Ran(member.clone()),
+            Err(why) => unknown = Some(PeerHistory::Unknown(member.clone(), why)),
         }
     }
-    unknown.unwrap_or(Others::NeverRan)
+    unknown.unwrap_or(PeerHistory::NeverRan)
 }
 
 /// Whether one of them ever ran; `Err`: why that is not known.
 fn ran(
     member: &MemberName,
     heard: &PeerAnswer,
-    lease: &Ran,
+    lease: &RunHistory,
     founded: ClusterId,
 ) -> Result<bool, String> {
     match lease {
         // Its volume may be a new one.
-        Ran::Before => return Ok(true),
-        Ran::Unknown(why) => return Err(why.clone()),
-        Ran::Never | Ran::NotKept => {}
+        RunHistory::Before => return Ok(true),
+        RunHistory::Unknown(why) => return Err(why.clone()),
+        RunHistory::Never | RunHistory::NotKept => {}
     }
     match heard {
         PeerAnswer::History(it) if it.member == *member && it.ran => Ok(true),
@@ -108,36 +111,52 @@ mod tests {
         })
     }
 
-    fn one(heard: PeerAnswer, lease: Ran) -> Others {
+    fn one(heard: PeerAnswer, lease: RunHistory) -> PeerHistory {
         others(&[("b".into(), (heard, lease))].into(), OURS)
     }
 
     #[test]
     fn a_sidecar_is_believed_and_else_the_lease() {
         let silent = || PeerAnswer::Nothing("refused".to_owned());
-        let unread = || Ran::Unknown("503".to_owned());
-        let unknown = |why: &str| Others::Unknown("b".into(), why.to_owned());
-        let ran = || Others::Ran("b".into());
+        let unread = || RunHistory::Unknown("503".to_owned());
+        let unknown = |why: &str| PeerHistory::Unknown("b".into(), why.to_owned());
+        let ran = || PeerHistory::Ran("b".into());
         for (heard, lease, expected) in [
-            (says("b", "ab", false), Ran::Never, Others::NeverRan),
-            (says("b", "ab", false), Ran::Before, ran()),
+            (
+                says("b", "ab", false),
+                RunHistory::Never,
+                PeerHistory::NeverRan,
+            ),
+            (says("b", "ab", false), RunHistory::Before, ran()),
             (says("b", "ab", false), unread(), unknown("503")),
-            (says("b", "ab", true), Ran::Never, ran()),
+            (says("b", "ab", true), RunHistory::Never, ran()),
             (
                 says("b", "cd", false),
-                Ran::Never,
+                RunHistory::Never,
                 unknown("its configuration names other members than ours"),
             ),
             // Another one answers there.
-            (says("a", "ab", false), Ran::Before, ran()),
-            (says("a", "ab", true), Ran::Never, Others::NeverRan),
-            (PeerAnswer::CannotSay, Ran::Never, Others::NeverRan),
-            (PeerAnswer::CannotSay, Ran::NotKept, Others::NeverRan),
-            (PeerAnswer::CannotSay, Ran::Before, ran()),
+            (says("a", "ab", false), RunHistory::Before, ran()),
+            (
+                says("a", "ab", true),
+                RunHistory::Never,
+                PeerHistory::NeverRan,
+            ),
+            (
+                PeerAnswer::CannotSay,
+                RunHistory::Never,
+                PeerHistory::NeverRan,
+            ),
+            (
+                PeerAnswer::CannotSay,
+                RunHistory::NotKept,
+                PeerHistory::NeverRan,
+            ),
+            (PeerAnswer::CannotSay, RunHistory::Before, ran()),
             (PeerAnswer::CannotSay, unread(), unknown("503")),
-            (silent(), Ran::Before, ran()),
-            (silent(), Ran::Never, unknown("refused")),
-            (silent(), Ran::NotKept, unknown("refused")),
+            (silent(), RunHistory::Before, ran()),
+            (silent(), RunHistory::Never, unknown("refused")),
+            (silent(), RunHistory::NotKept, unknown("refused")),
             (silent(), unread(), unknown("503")),
         ] {
             let found = one(heard.clone(), lease.clone());
@@ -166,12 +185,18 @@ mod tests {
     #[test]
     fn one_that_ran_counts_more_than_one_that_is_not_known() {
         let all = [
-            ("a".into(), (PeerAnswer::Nothing(String::new()), Ran::Never)),
-            ("b".into(), (says("b", "ab", true), Ran::Never)),
-            ("c".into(), (PeerAnswer::Nothing(String::new()), Ran::Never)),
+            (
+                "a".into(),
+                (PeerAnswer::Nothing(String::new()), RunHistory::Never),
+            ),
+            ("b".into(), (says("b", "ab", true), RunHistory::Never)),
+            (
+                "c".into(),
+                (PeerAnswer::Nothing(String::new()), RunHistory::Never),
+            ),
         ];
         let found = others(&all.into(), OURS);
-        assert_eq!(found, Others::Ran("b".into()));
-        assert_eq!(others(&BTreeMap::new(), OURS), Others::NeverRan);
+        assert_eq!(found, PeerHistory::Ran("b".into()));
+        assert_eq!(others(&BTreeMap::new(), OURS), PeerHistory::NeverRan);
     }
 }

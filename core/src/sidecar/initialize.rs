@@ -14,17 +14,17 @@ use std::time::Duration;
 use serde_json::Value;
 use thiserror::Error;
 
-use super::history::Others;
+use super::history::PeerHistory;
 use super::lease;
-use super::lease::Ran;
-use super::recovery::{Course, Follow, Instruction, Memory, Order};
+use super::lease::RunHistory;
+use super::recovery::{Instruction, InstructionAction, Memory, Order, OrderProgress};
 use crate::backup::history::History;
 use crate::etcd::Revision;
 use crate::etcd::member::MemberName;
 
 /// What is known. What a [`Probe`] asks for is filled in, and [`decide`] asked again.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Facts {
+pub struct StartInputs {
     /// Whose volume it is, by `safe_guard` beside the data directory.
     pub volume: Volume,
     /// The data directory.
@@ -36,7 +36,7 @@ pub struct Facts {
     /// Whether the volume remembers that its member was told to wait.
     pub held: bool,
     /// Whether this member ever ran, by its Lease.
-    pub ran: Ran,
+    pub ran: RunHistory,
     /// What its Lease tells it to do.
     pub told: LeaseInstruction,
     /// The store.
@@ -46,7 +46,7 @@ pub struct Facts {
     /// What the cluster says of this member.
     pub cluster: Cluster,
     /// Whether the other members ever ran.
-    pub others: Others,
+    pub others: PeerHistory,
     /// Whether this is one of several members, by `initial-cluster`.
     pub several: bool,
     /// Where its cluster comes from, by `initial-cluster-state`.
@@ -419,7 +419,7 @@ impl Wait {
 }
 
 /// A rule decides, leaves it to the next one, or has to know more.
-type Rule = fn(&Facts) -> Result<Option<Decision>, Probe>;
+type Rule = fn(&StartInputs) -> Result<Option<Decision>, Probe>;
 
 /// Every rule, the most cautious first.
 const RULES: [Rule; 11] = [
@@ -430,9 +430,9 @@ const RULES: [Rule; 11] = [
 ///
 /// # Errors
 /// What has to be known first.
-pub fn decide(facts: &Facts) -> Result<Decision, Probe> {
+pub fn decide(inputs: &StartInputs) -> Result<Decision, Probe> {
     for rule in RULES {
-        if let Some(decision) = rule(facts)? {
+        if let Some(decision) = rule(inputs)? {
             return Ok(decision);
         }
     }
@@ -440,8 +440,8 @@ pub fn decide(facts: &Facts) -> Result<Decision, Probe> {
 }
 
 /// The files of another Etcd are not touched.
-fn foreign(facts: &Facts) -> Result<Option<Decision>, Probe> {
-    Ok(match &facts.volume {
+fn foreign(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
+    Ok(match &inputs.volume {
         Volume::Ours => None,
         Volume::Foreign(owner) => ask(Refusal::ForeignVolume {
             owner: owner.clone(),
@@ -453,25 +453,25 @@ fn foreign(facts: &Facts) -> Result<Option<Decision>, Probe> {
 ///
 /// A member that has data, and was never told to wait, does not wait for an API server that does not answer:
 /// it may be what that is waiting for.
-fn ordered(facts: &Facts) -> Result<Option<Decision>, Probe> {
-    let told = match &facts.told {
+fn ordered(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
+    let told = match &inputs.told {
         // Until it has left, it is needed as every other.
         LeaseInstruction::Nothing | LeaseInstruction::Leave => return Ok(None),
         LeaseInstruction::Order(told) => told,
         LeaseInstruction::Unknown(why) | LeaseInstruction::Malformed { why, .. } => {
-            let begun = facts.memory.as_ref().is_some_and(|it| it.begun);
+            let begun = inputs.memory.as_ref().is_some_and(|it| it.begun);
             let why = why.clone();
-            return Ok((facts.held || begun).then_some(Decision::Wait(Wait::HeldBefore { why })));
+            return Ok((inputs.held || begun).then_some(Decision::Wait(Wait::HeldBefore { why })));
         }
     };
-    let (order, ends) = match told.follow(facts.memory.as_ref()) {
-        Follow::Done => return Ok(None),
-        Follow::Hold => return Ok(Some(hold(told))),
-        Follow::Obey(order) => (order, false),
-        Follow::End(order) => (order, true),
+    let (order, ends) = match told.follow(inputs.memory.as_ref()) {
+        InstructionAction::Done => return Ok(None),
+        InstructionAction::Hold => return Ok(Some(hold(told))),
+        InstructionAction::Obey(order) => (order, false),
+        InstructionAction::End(order) => (order, true),
     };
     let obey = |action| Some(Decision::Obey(order, action));
-    Ok(match (order, facts.cluster) {
+    Ok(match (order, inputs.cluster) {
         (Order::Hold, _) => Some(hold(told)),
         (_, Cluster::NotYet) => return Err(Probe::Cluster),
         (Order::Alone, Cluster::Silent) => obey(Action::Alone),
@@ -495,22 +495,22 @@ fn hold(told: &Instruction) -> Decision {
 }
 
 /// Nothing is decided over data that an etcd has open.
-fn locked(facts: &Facts) -> Result<Option<Decision>, Probe> {
-    let locked = facts.data == Data::Locked;
+fn locked(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
+    let locked = inputs.data == Data::Locked;
     Ok(locked.then_some(Decision::Ask(Refusal::Locked)))
 }
 
 /// One of several that its cluster does not have yet, or has and never saw.
-fn listed(facts: &Facts) -> Result<Option<Decision>, Probe> {
-    if !facts.several {
+fn listed(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
+    if !inputs.several {
         return Ok(None);
     }
-    Ok(match (facts.cluster, &facts.data) {
+    Ok(match (inputs.cluster, &inputs.data) {
         (Cluster::NotYet, _) => return Err(Probe::Cluster),
         (Cluster::Taken, _) => ask(Refusal::NameTaken),
         (Cluster::OtherData, _) => ask(Refusal::OtherData),
         // It may have been removed. The cluster serves, so nobody waits for this member.
-        (Cluster::NotListed, _) => match &facts.told {
+        (Cluster::NotListed, _) => match &inputs.told {
             LeaseInstruction::Unknown(why) => {
                 let why = why.clone();
                 Some(Decision::Wait(Wait::Unlisted { why }))
@@ -520,58 +520,58 @@ fn listed(facts: &Facts) -> Result<Option<Decision>, Probe> {
             }
             LeaseInstruction::Nothing
             | LeaseInstruction::Order(_)
-            | LeaseInstruction::Malformed { leaves: false, .. } => Some(join(facts, Action::Join)),
+            | LeaseInstruction::Malformed { leaves: false, .. } => Some(join(inputs, Action::Join)),
         },
         // The others may have to reach it before it can vote, and before etcd 3.5.31 and 3.6.12 a learner
         // whose addresses are changed never votes.
-        (Cluster::Elsewhere, _) => Some(join(facts, Action::Rejoin)),
+        (Cluster::Elsewhere, _) => Some(join(inputs, Action::Rejoin)),
         (Cluster::Added, Data::Absent | Data::Incomplete) => Some(Decision::Do(Action::Follow)),
         (Cluster::Added | Cluster::Listed | Cluster::Silent, _) => None,
     })
 }
 
 /// Whole data that reaches as far as the backups is kept.
-fn whole(facts: &Facts) -> Result<Option<Decision>, Probe> {
-    Ok(match worth(facts)? {
-        Worth::Good => Some(Decision::Do(Action::Keep)),
-        Worth::Nothing(_) | Worth::Behind(_) | Worth::Broken(_) => None,
-        Worth::Unknown(why) => ask(why),
+fn whole(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
+    Ok(match worth(inputs)? {
+        DataCondition::Good => Some(Decision::Do(Action::Keep)),
+        DataCondition::Nothing(_) | DataCondition::Behind(_) | DataCondition::Broken(_) => None,
+        DataCondition::Unknown(why) => ask(why),
     })
 }
 
 /// The others have what this member lacks.
-fn rejoined(facts: &Facts) -> Result<Option<Decision>, Probe> {
-    let answers = matches!(facts.cluster, Cluster::Listed | Cluster::Added);
-    Ok((facts.several && answers).then(|| join(facts, Action::Rejoin)))
+fn rejoined(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
+    let answers = matches!(inputs.cluster, Cluster::Listed | Cluster::Added);
+    Ok((inputs.several && answers).then(|| join(inputs, Action::Rejoin)))
 }
 
 /// etcd does not start in a cluster of which it is not told every member, and would stay a learner that is in the
 /// way. That also keeps a member out that the Etcd which its cluster has moved to has removed.
-fn join(facts: &Facts, how: Action) -> Decision {
-    match facts.stranger.clone() {
+fn join(inputs: &StartInputs, how: Action) -> Decision {
+    match inputs.stranger.clone() {
         Some(member) => Decision::Wait(Wait::Stranger { member }),
         None => Decision::Do(how),
     }
 }
 
 /// Data comes from the cluster that is joined and from nowhere else, however long that is silent.
-fn existing(facts: &Facts) -> Result<Option<Decision>, Probe> {
-    let joins = facts.several && facts.origin == Origin::Existing;
+fn existing(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
+    let joins = inputs.several && inputs.origin == Origin::Existing;
     Ok(joins.then_some(Decision::Wait(Wait::Source)))
 }
 
 /// A damaged log does not make the database beside it worthless. What it takes is a cluster of this member
 /// alone: with others it would forget what it has promised them.
-fn rebuilt(facts: &Facts) -> Result<Option<Decision>, Probe> {
-    let Worth::Broken(_) = worth(facts)? else {
+fn rebuilt(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
+    let DataCondition::Broken(_) = worth(inputs)? else {
         return Ok(None);
     };
-    let reaches = match &facts.rebuilt {
+    let reaches = match &inputs.rebuilt {
         OnDemand::NotYet => return Err(Probe::Rebuilt),
         OnDemand::Broken(_) => return Ok(None),
         OnDemand::Found(reaches) => reaches,
     };
-    Ok(match &facts.store {
+    Ok(match &inputs.store {
         Store::Holds(newest) if newest > reaches => None,
         Store::NotYet => return Err(Probe::Store),
         Store::Unknown(why) => ask(Refusal::StoreUnknown { why: why.clone() }),
@@ -580,38 +580,38 @@ fn rebuilt(facts: &Facts) -> Result<Option<Decision>, Probe> {
 }
 
 /// A single member has its backups. Of several, one that restored would be a cluster beside the others.
-fn restored(facts: &Facts) -> Result<Option<Decision>, Probe> {
-    let why = match worth(facts)? {
-        Worth::Nothing(why) => why.to_owned(),
-        Worth::Good | Worth::Unknown(_) => String::new(),
-        Worth::Behind(why) | Worth::Broken(why) => why,
+fn restored(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
+    let why = match worth(inputs)? {
+        DataCondition::Nothing(why) => why.to_owned(),
+        DataCondition::Good | DataCondition::Unknown(_) => String::new(),
+        DataCondition::Behind(why) | DataCondition::Broken(why) => why,
     };
-    Ok(match &facts.store {
+    Ok(match &inputs.store {
         Store::NotYet => return Err(Probe::Store),
         Store::None | Store::Empty => None,
         Store::Unknown(why) => ask(Refusal::StoreUnknown { why: why.clone() }),
-        Store::Holds(_) if facts.several => ask(Refusal::NoQuorum { why }),
+        Store::Holds(_) if inputs.several => ask(Refusal::NoQuorum { why }),
         Store::Holds(_) => Some(Decision::Do(Action::Restore)),
     })
 }
 
 /// There was data, and nobody has it any more: only a person can say that it may go.
-fn lost(facts: &Facts) -> Result<Option<Decision>, Probe> {
-    let (why, broken) = match worth(facts)? {
-        Worth::Nothing(why) => (why.to_owned(), false),
-        Worth::Good | Worth::Unknown(_) => return Ok(None),
-        Worth::Behind(why) | Worth::Broken(why) => (why, true),
+fn lost(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
+    let (why, broken) = match worth(inputs)? {
+        DataCondition::Nothing(why) => (why.to_owned(), false),
+        DataCondition::Good | DataCondition::Unknown(_) => return Ok(None),
+        DataCondition::Behind(why) | DataCondition::Broken(why) => (why, true),
     };
-    if !broken && facts.ran != Ran::Before {
+    if !broken && inputs.ran != RunHistory::Before {
         return Ok(None);
     }
-    Ok(if facts.several {
+    Ok(if inputs.several {
         ask(Refusal::NoQuorum { why })
-    } else if facts.accept_empty_store {
+    } else if inputs.accept_empty_store {
         Some(Decision::Do(Action::Begin))
     } else if !broken {
         ask(Refusal::Gone)
-    } else if facts.store == Store::Empty {
+    } else if inputs.store == Store::Empty {
         ask(Refusal::StoreEmpty { broken: why })
     } else {
         ask(Refusal::NoBackup { broken: why })
@@ -619,25 +619,25 @@ fn lost(facts: &Facts) -> Result<Option<Decision>, Probe> {
 }
 
 /// A new cluster begins where it is proven that no member of it ever ran.
-fn unproven(facts: &Facts) -> Result<Option<Decision>, Probe> {
+fn unproven(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
     // A single member that takes backups begins with one: where there is none, it never ran.
-    let proven = !facts.several && facts.store == Store::Empty;
-    if let Ran::Unknown(why) = &facts.ran
+    let proven = !inputs.several && inputs.store == Store::Empty;
+    if let RunHistory::Unknown(why) = &inputs.ran
         && !proven
     {
         let why = why.clone();
         return Ok(Some(Decision::Wait(Wait::Lease { why })));
     }
-    if !facts.several {
+    if !inputs.several {
         return Ok(None);
     }
-    Ok(match &facts.others {
-        Others::NotYet => return Err(Probe::Others),
-        Others::NeverRan => None,
-        Others::Ran(member) => Some(Decision::Wait(Wait::Member {
+    Ok(match &inputs.others {
+        PeerHistory::NotYet => return Err(Probe::Others),
+        PeerHistory::NeverRan => None,
+        PeerHistory::Ran(member) => Some(Decision::Wait(Wait::Member {
             member: member.to_string(),
         })),
-        Others::Unknown(member, why) => Some(Decision::Wait(Wait::Unheard {
+        PeerHistory::Unknown(member, why) => Some(Decision::Wait(Wait::Unheard {
             member: member.to_string(),
             why: why.clone(),
         })),
@@ -649,7 +649,7 @@ fn ask(why: Refusal) -> Option<Decision> {
 }
 
 /// What the data is worth.
-enum Worth {
+enum DataCondition {
     Good,
     /// Nothing was ever in it.
     Nothing(&'static str),
@@ -662,37 +662,40 @@ enum Worth {
 
 /// Looks at the data, and of a single member at how far the store reaches: of several, the others hold what
 /// this one lacks, and the store may lag behind or be ahead of all.
-fn worth(facts: &Facts) -> Result<Worth, Probe> {
-    let (database, log, deep) = match &facts.data {
-        Data::Absent => return Ok(Worth::Nothing("there is no data directory")),
-        Data::Incomplete => return Ok(Worth::Nothing("the data directory is incomplete")),
-        Data::Locked => return Ok(Worth::Broken("another process holds it".to_owned())),
-        Data::Broken(why) => return Ok(Worth::Broken(why.clone())),
+fn worth(inputs: &StartInputs) -> Result<DataCondition, Probe> {
+    let (database, log, deep) = match &inputs.data {
+        Data::Absent => return Ok(DataCondition::Nothing("there is no data directory")),
+        Data::Incomplete => return Ok(DataCondition::Nothing("the data directory is incomplete")),
+        Data::Locked => return Ok(DataCondition::Broken("another process holds it".to_owned())),
+        Data::Broken(why) => return Ok(DataCondition::Broken(why.clone())),
         Data::Readable {
             database,
             log,
             deep,
         } => (*database, log, deep),
     };
-    if !facts.several {
-        match &facts.store {
+    if !inputs.several {
+        match &inputs.store {
             Store::NotYet => return Err(Probe::Store),
             Store::None | Store::Empty => {}
             Store::Unknown(why) => return Ok(silent(why)),
             Store::Holds(newest) if database >= *newest => {}
             Store::Holds(newest) => match log {
                 OnDemand::NotYet => return Err(Probe::Log),
-                OnDemand::Broken(why) => return Ok(Worth::Broken(why.clone())),
-                OnDemand::Found(reached) if reached < newest => match &facts.continued {
+                OnDemand::Broken(why) => return Ok(DataCondition::Broken(why.clone())),
+                OnDemand::Found(reached) if reached < newest => match &inputs.continued {
                     OnDemand::NotYet => return Err(Probe::History),
                     OnDemand::Broken(why) => return Ok(silent(why)),
                     OnDemand::Found(History::Same) => {
                         let why = format!("it reaches revision {reached}, the store {newest}");
-                        return Ok(Worth::Behind(why));
+                        return Ok(DataCondition::Behind(why));
                     }
                     OnDemand::Found(History::Unknown) => {
                         let (reached, newest) = (*reached, *newest);
-                        return Ok(Worth::Unknown(Refusal::Unproven { reached, newest }));
+                        return Ok(DataCondition::Unknown(Refusal::Unproven {
+                            reached,
+                            newest,
+                        }));
                     }
                     // What the store has is somebody else's.
                     OnDemand::Found(History::Other) => {}
@@ -702,37 +705,40 @@ fn worth(facts: &Facts) -> Result<Worth, Probe> {
         }
     }
     // etcd-backup-restore lets a member of several with a store pass without it.
-    let wanted = facts.mode == Mode::Full && (!facts.several || facts.store == Store::None);
+    let wanted = inputs.mode == Mode::Full && (!inputs.several || inputs.store == Store::None);
     match deep {
         OnDemand::NotYet if wanted => Err(Probe::Deep),
-        OnDemand::NotYet | OnDemand::Found(()) => Ok(Worth::Good),
-        OnDemand::Broken(why) => Ok(Worth::Broken(why.clone())),
+        OnDemand::NotYet | OnDemand::Found(()) => Ok(DataCondition::Good),
+        OnDemand::Broken(why) => Ok(DataCondition::Broken(why.clone())),
     }
 }
 
-fn silent(why: &str) -> Worth {
+fn silent(why: &str) -> DataCondition {
     let why = why.to_owned();
-    Worth::Unknown(Refusal::StoreUnknown { why })
+    DataCondition::Unknown(Refusal::StoreUnknown { why })
 }
 
-impl Facts {
+impl StartInputs {
     /// What the operator is told of an order that is not carried out: it was done before, or must not be
     /// done any more. Of a member that waits it wants to know what that holds.
-    pub fn course(&self, decision: &Decision) -> Option<Course> {
+    pub fn course(&self, decision: &Decision) -> Option<OrderProgress> {
         let LeaseInstruction::Order(told) = &self.told else {
             return None;
         };
         if let Decision::Ask(why @ (Refusal::Halfway | Refusal::NobodyToJoin)) = decision {
             let why = why.to_string();
-            return Some(Course::Failed { why });
+            return Some(OrderProgress::Failed { why });
         }
         match (told.follow(self.memory.as_ref()), decision) {
-            (Follow::Done, _) => Some(Course::Done),
-            (Follow::Obey(_), Decision::Do(_)) => {
+            (InstructionAction::Done, _) => Some(OrderProgress::Done),
+            (InstructionAction::Obey(_), Decision::Do(_)) => {
                 let why = "its cluster answers, so it goes on as a member of that".to_owned();
-                Some(Course::Failed { why })
+                Some(OrderProgress::Failed { why })
             }
-            (Follow::Hold | Follow::Obey(_) | Follow::End(_), _) => None,
+            (
+                InstructionAction::Hold | InstructionAction::Obey(_) | InstructionAction::End(_),
+                _,
+            ) => None,
         }
     }
 }

@@ -9,7 +9,7 @@ use thiserror::Error;
 
 /// Bytes, or where they are.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Given {
+pub enum DataOrFile {
     /// In the file itself.
     Inline(Vec<u8>),
     /// In another file.
@@ -22,11 +22,11 @@ pub struct Kubeconfig {
     /// Without a slash at the end.
     pub server: String,
     /// The CA of its certificate, PEM.
-    pub ca: Option<Given>,
+    pub ca: Option<DataOrFile>,
     /// Our certificate and its key, PEM.
-    pub pair: Option<(Given, Given)>,
+    pub pair: Option<(DataOrFile, DataOrFile)>,
     /// A bearer token.
-    pub token: Option<Given>,
+    pub token: Option<DataOrFile>,
 }
 
 /// Why it cannot be used.
@@ -70,7 +70,7 @@ impl Kubeconfig {
             .ok_or_else(|| KubeconfigError::Missing("server of the cluster".to_owned()))?;
         let cert = given(user, "client-certificate", "client-certificate-data")?;
         let key = given(user, "client-key", "client-key-data")?;
-        let token = text(user, "token").map(|token| Given::Inline(token.as_bytes().to_vec()));
+        let token = text(user, "token").map(|token| DataOrFile::Inline(token.as_bytes().to_vec()));
         Ok(Self {
             server: server.trim_end_matches('/').to_owned(),
             ca: given(
@@ -79,7 +79,8 @@ impl Kubeconfig {
                 "certificate-authority-data",
             )?,
             pair: cert.zip(key),
-            token: token.or_else(|| text(user, "tokenFile").map(|path| Given::File(path.into()))),
+            token: token
+                .or_else(|| text(user, "tokenFile").map(|path| DataOrFile::File(path.into()))),
         })
     }
 }
@@ -108,13 +109,13 @@ fn given(
     value: &Value,
     file: &str,
     inline: &'static str,
-) -> Result<Option<Given>, KubeconfigError> {
+) -> Result<Option<DataOrFile>, KubeconfigError> {
     match text(value, inline) {
         Some(data) => STANDARD
             .decode(data)
-            .map(|bytes| Some(Given::Inline(bytes)))
+            .map(|bytes| Some(DataOrFile::Inline(bytes)))
             .map_err(|_| KubeconfigError::Base64(inline)),
-        None => Ok(text(value, file).map(|path| Given::File(path.into()))),
+        None => Ok(text(value, file).map(|path| DataOrFile::File(path.into()))),
     }
 }
 
@@ -143,19 +144,22 @@ mod tests {
         let user = json!({"client-certificate": "/c", "client-key-data": "S0VZ"});
         let expected = Kubeconfig {
             server: "https://api:6443".to_owned(),
-            ca: Some(Given::Inline(b"CA".to_vec())),
-            pair: Some((Given::File("/c".into()), Given::Inline(b"KEY".to_vec()))),
+            ca: Some(DataOrFile::Inline(b"CA".to_vec())),
+            pair: Some((
+                DataOrFile::File("/c".into()),
+                DataOrFile::Inline(b"KEY".to_vec()),
+            )),
             token: None,
         };
         assert_eq!(Kubeconfig::new(&file(&user)), Ok(expected));
         let token = Kubeconfig::new(&file(&json!({"token": "t"})))
             .unwrap()
             .token;
-        assert_eq!(token, Some(Given::Inline(b"t".to_vec())));
+        assert_eq!(token, Some(DataOrFile::Inline(b"t".to_vec())));
         let token = Kubeconfig::new(&file(&json!({"tokenFile": "/t"})))
             .unwrap()
             .token;
-        assert_eq!(token, Some(Given::File("/t".into())));
+        assert_eq!(token, Some(DataOrFile::File("/t".into())));
     }
 
     #[test]

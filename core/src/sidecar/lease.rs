@@ -33,14 +33,14 @@ pub struct Heartbeat {
 
 /// A lease as it is.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Held {
+pub struct LeaseState {
     /// `spec.holderIdentity`, if there is any.
     pub holder: Option<String>,
     /// `metadata.resourceVersion`.
     pub version: Option<String>,
 }
 
-impl Held {
+impl LeaseState {
     /// Reads a lease. What is not there is `None`.
     pub fn of(lease: &Value) -> Self {
         let text = |pointer: &str| {
@@ -54,10 +54,10 @@ impl Held {
     }
 
     /// Whether the member whose lease it is ever ran.
-    pub fn ran(&self) -> Ran {
+    pub fn ran(&self) -> RunHistory {
         match self.holder {
-            Some(_) => Ran::Before,
-            None => Ran::Never,
+            Some(_) => RunHistory::Before,
+            None => RunHistory::Never,
         }
     }
 }
@@ -97,7 +97,7 @@ pub fn heartbeat(beat: &Heartbeat, now: Timestamp) -> Value {
 
 /// The patch of the full snapshots' lease; `None` if it speaks of a newer one already. It fails if
 /// another writes the lease at the same time.
-pub fn full(held: &Held, last: Revision, created: Timestamp) -> Option<Value> {
+pub fn full(held: &LeaseState, last: Revision, created: Timestamp) -> Option<Value> {
     let holder = held
         .holder
         .as_deref()
@@ -115,7 +115,7 @@ pub fn full(held: &Held, last: Revision, created: Timestamp) -> Option<Value> {
 }
 
 /// The patch of the deltas' lease. `newest`: the last revision of the newest delta in the store.
-pub fn delta(held: &Held, newest: Option<Revision>, now: Timestamp) -> Value {
+pub fn delta(held: &LeaseState, newest: Option<Revision>, now: Timestamp) -> Value {
     let mut spec = json!({"renewTime": micro_time(now)});
     match (newest, &held.holder) {
         (Some(revision), _) => spec["holderIdentity"] = revision.to_string().into(),
@@ -132,7 +132,7 @@ fn micro_time(time: Timestamp) -> String {
 
 /// Whether a member ever ran, by its Lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ran {
+pub enum RunHistory {
     /// It did.
     Before,
     /// Its Lease was read, and nobody ever held it.
@@ -155,8 +155,8 @@ mod tests {
         Revision::new(number).unwrap()
     }
 
-    fn holds(text: &str) -> Held {
-        Held {
+    fn holds(text: &str) -> LeaseState {
+        LeaseState {
             holder: Some(text.to_owned()),
             version: Some("7".to_owned()),
         }
@@ -202,7 +202,7 @@ mod tests {
         assert!(full(&holds("100"), revision(100), now()).is_some());
         assert_eq!(full(&holds("101"), revision(100), now()), None);
         assert!(full(&holds("nonsense"), revision(1), now()).is_some());
-        let fresh = full(&Held::default(), revision(1), now()).unwrap();
+        let fresh = full(&LeaseState::default(), revision(1), now()).unwrap();
         assert!(fresh.get("metadata").is_none());
     }
 
@@ -212,7 +212,7 @@ mod tests {
         let newest = Some(revision(9));
         assert_eq!(holder(delta(&holds("5"), newest, now())), Some(json!("9")));
         assert_eq!(
-            holder(delta(&Held::default(), None, now())),
+            holder(delta(&LeaseState::default(), None, now())),
             Some(json!("0"))
         );
         assert_eq!(holder(delta(&holds("5"), None, now())), None);
@@ -223,13 +223,13 @@ mod tests {
         for (lease, ran) in [
             (
                 json!({"spec": {"holderIdentity": "1:2:Member"}}),
-                Ran::Before,
+                RunHistory::Before,
             ),
-            (json!({"spec": {"holderIdentity": ""}}), Ran::Never),
-            (json!({"spec": {}}), Ran::Never),
-            (json!({}), Ran::Never),
+            (json!({"spec": {"holderIdentity": ""}}), RunHistory::Never),
+            (json!({"spec": {}}), RunHistory::Never),
+            (json!({}), RunHistory::Never),
         ] {
-            assert_eq!(Held::of(&lease).ran(), ran, "{lease}");
+            assert_eq!(LeaseState::of(&lease).ran(), ran, "{lease}");
         }
     }
 }

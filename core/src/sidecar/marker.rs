@@ -52,7 +52,7 @@ pub enum End {
 
 /// What is left to say when etcd has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Farewell {
+pub struct ExitRecord {
     /// What the file is to say, if there is to be one.
     pub marker: Option<Signal>,
     /// Our own exit code.
@@ -64,17 +64,17 @@ pub struct Farewell {
 const IN_ORDER: [i32; 2] = [2, 15];
 
 /// Judges an end. `asked`: how it was asked to stop; `ready`: whether it ever served.
-pub fn farewell(end: End, asked: Option<Signal>, ready: bool) -> Farewell {
+pub fn farewell(end: End, asked: Option<Signal>, ready: bool) -> ExitRecord {
     let in_order = match end {
         End::Code(code) => code == 0,
         End::Signal(signal) => IN_ORDER.contains(&signal),
     };
     match (asked, end) {
-        (Some(signal), _) if in_order => Farewell {
+        (Some(signal), _) if in_order => ExitRecord {
             marker: ready.then_some(signal),
             code: 0,
         },
-        (_, End::Code(code)) => Farewell {
+        (_, End::Code(code)) => ExitRecord {
             marker: None,
             // An etcd that ends unasked has failed, whatever it says.
             code: u8::try_from(code)
@@ -82,7 +82,7 @@ pub fn farewell(end: End, asked: Option<Signal>, ready: bool) -> Farewell {
                 .filter(|code| *code != 0)
                 .unwrap_or(1),
         },
-        (_, End::Signal(signal)) => Farewell {
+        (_, End::Signal(signal)) => ExitRecord {
             marker: None,
             code: u8::try_from(signal.saturating_add(128)).unwrap_or(1),
         },
@@ -123,7 +123,7 @@ mod tests {
             (End::Code(300), None, true, None, 1),
             (End::Signal(15), None, true, None, 143),
         ] {
-            let expected = Farewell { marker, code };
+            let expected = ExitRecord { marker, code };
             assert_eq!(
                 farewell(end, asked, ready),
                 expected,

@@ -81,7 +81,7 @@ pub struct Memory {
 
 /// What a member does about an instruction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Follow {
+pub enum InstructionAction {
     /// Nothing: it was done on this volume.
     Done,
     /// It waits.
@@ -95,7 +95,7 @@ pub enum Follow {
 /// What a member holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", tag = "is")]
-pub enum Holding {
+pub enum MemberData {
     /// No data.
     Nothing,
     /// Data that etcd would not start with, or that is not to be used.
@@ -122,11 +122,11 @@ pub enum Holding {
 /// How it goes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", tag = "state")]
-pub enum Course {
+pub enum OrderProgress {
     /// It waits.
     Holds {
         /// What it has.
-        data: Holding,
+        data: MemberData,
     },
     /// The order was carried out.
     Done,
@@ -149,7 +149,7 @@ pub struct Report {
     pub revokes: Option<Order>,
     /// How it goes.
     #[serde(flatten)]
-    pub course: Course,
+    pub course: OrderProgress,
 }
 
 /// Why an annotation says nothing.
@@ -225,20 +225,22 @@ impl Instruction {
 
     /// What to do about it on a volume that remembers this. Who has done anything for a task has nothing to
     /// wait for in it, and who has begun something ends it: what it has changed by then is not known.
-    pub fn follow(&self, memory: Option<&Memory>) -> Follow {
+    pub fn follow(&self, memory: Option<&Memory>) -> InstructionAction {
         let ours = memory.filter(|it| it.task == self.task);
         match (ours, self.order) {
-            (Some(memory), Order::Hold) if memory.begun => Follow::End(memory.order),
-            (Some(_), Order::Hold) => Follow::Done,
-            (Some(memory), order) if memory.order == order && memory.begun => Follow::End(order),
-            (Some(memory), order) if memory.order == order => Follow::Done,
-            (None, Order::Hold) => Follow::Hold,
-            (_, order) => Follow::Obey(order),
+            (Some(memory), Order::Hold) if memory.begun => InstructionAction::End(memory.order),
+            (Some(_), Order::Hold) => InstructionAction::Done,
+            (Some(memory), order) if memory.order == order && memory.begun => {
+                InstructionAction::End(order)
+            }
+            (Some(memory), order) if memory.order == order => InstructionAction::Done,
+            (None, Order::Hold) => InstructionAction::Hold,
+            (_, order) => InstructionAction::Obey(order),
         }
     }
 
     /// The report on it.
-    pub fn report(&self, course: Course) -> Report {
+    pub fn report(&self, course: OrderProgress) -> Report {
         Report {
             task: self.task.clone(),
             order: self.order,
@@ -305,7 +307,7 @@ impl Report {
     }
 }
 
-impl Holding {
+impl MemberData {
     /// Of a log, the newest revision that it may lead to, and what its volume remembers.
     pub fn data(standing: &RaftState, revision: i64, made: Option<Memory>) -> Self {
         if !standing.votes {
@@ -359,7 +361,7 @@ mod tests {
     #[test]
     fn a_report_is_read_as_it_was_written() {
         let told = Instruction::new("t", Order::Hold);
-        let data = Holding::Data {
+        let data = MemberData::Data {
             cluster: "1f".to_owned(),
             term: 2,
             index: 9,
@@ -368,15 +370,15 @@ mod tests {
         };
         let why = "w".to_owned();
         for course in [
-            Course::Holds { data },
-            Course::Holds {
-                data: Holding::Nothing,
+            OrderProgress::Holds { data },
+            OrderProgress::Holds {
+                data: MemberData::Nothing,
             },
-            Course::Holds {
-                data: Holding::Broken { why: why.clone() },
+            OrderProgress::Holds {
+                data: MemberData::Broken { why: why.clone() },
             },
-            Course::Done,
-            Course::Failed { why },
+            OrderProgress::Done,
+            OrderProgress::Failed { why },
         ] {
             let report = told.report(course);
             assert_eq!(Report::of(&report.patch()), Some(report));
@@ -390,30 +392,33 @@ mod tests {
         let done = |order| of("t", order).begin(order).done();
         for order in [Order::Alone, Order::Restore, Order::Join] {
             let told = of("t", order);
-            assert_eq!(told.follow(None), Follow::Obey(order));
+            assert_eq!(told.follow(None), InstructionAction::Obey(order));
             let before = of("before", order).begin(order).done();
-            assert_eq!(told.follow(Some(&before)), Follow::Obey(order));
-            assert_eq!(told.follow(Some(&told.begin(order))), Follow::End(order));
-            assert_eq!(told.follow(Some(&done(order))), Follow::Done);
+            assert_eq!(told.follow(Some(&before)), InstructionAction::Obey(order));
+            assert_eq!(
+                told.follow(Some(&told.begin(order))),
+                InstructionAction::End(order)
+            );
+            assert_eq!(told.follow(Some(&done(order))), InstructionAction::Done);
             // Who has done anything for it does not wait.
             assert_eq!(
                 of("t", Order::Hold).follow(Some(&done(order))),
-                Follow::Done
+                InstructionAction::Done
             );
             let hold = of("t", Order::Hold).follow(Some(&before));
-            assert_eq!(hold, Follow::Hold);
+            assert_eq!(hold, InstructionAction::Hold);
         }
-        assert_eq!(of("t", Order::Hold).follow(None), Follow::Hold);
+        assert_eq!(of("t", Order::Hold).follow(None), InstructionAction::Hold);
         // The survivor was behind the backup.
         let restore = of("t", Order::Restore).follow(Some(&done(Order::Alone)));
-        assert_eq!(restore, Follow::Obey(Order::Restore));
+        assert_eq!(restore, InstructionAction::Obey(Order::Restore));
         let for_another_pod = Instruction {
             pod: Some("p".to_owned()),
             ..of("t", Order::Join)
         };
         assert_eq!(
             for_another_pod.follow(Some(&done(Order::Join))),
-            Follow::Done
+            InstructionAction::Done
         );
     }
 
@@ -422,13 +427,16 @@ mod tests {
         for order in [Order::Alone, Order::Restore] {
             let revoking = Instruction::revoking("t", order, None);
             let begun = revoking.begin(order);
-            assert_eq!(revoking.follow(None), Follow::Hold);
-            assert_eq!(revoking.follow(Some(&begun)), Follow::End(order));
-            assert_eq!(revoking.follow(Some(&begun.done())), Follow::Done);
+            assert_eq!(revoking.follow(None), InstructionAction::Hold);
+            assert_eq!(revoking.follow(Some(&begun)), InstructionAction::End(order));
+            assert_eq!(
+                revoking.follow(Some(&begun.done())),
+                InstructionAction::Done
+            );
             // An answer to what was asked before says nothing of it.
             let holds = |told: &Instruction| {
-                told.report(Course::Holds {
-                    data: Holding::Nothing,
+                told.report(OrderProgress::Holds {
+                    data: MemberData::Nothing,
                 })
             };
             assert_ne!(holds(&revoking), holds(&Instruction::new("t", Order::Hold)));

@@ -2,12 +2,12 @@
 //! status, and what people are told.
 
 #[cfg(feature = "kubernetes")]
-mod shown;
-#[cfg(feature = "kubernetes")]
 mod stored;
+#[cfg(feature = "kubernetes")]
+mod summary;
 
 pub use druid_upgrade::upgrade::*;
 #[cfg(feature = "kubernetes")]
-pub use shown::{Event, Shown, ShownPhase, SnapshotTask, shown};
+pub use stored::{FieldDefect, StoredError};
 #[cfg(feature = "kubernetes")]
-pub use stored::{StoredError, StoredWhat};
+pub use summary::{Event, ShownPhase, SnapshotTask, UpgradeSummary, shown};

@@ -21,12 +21,12 @@ pub struct StoredError {
     /// Where in the record.
     pub field: &'static str,
     /// What is wrong there.
-    pub what: StoredWhat,
+    pub what: FieldDefect,
 }
 
 /// What is wrong with a field of a stored record.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum StoredWhat {
+pub enum FieldDefect {
     /// It is not there.
     #[error("is missing")]
     Missing,
@@ -44,7 +44,7 @@ pub enum StoredWhat {
     Number(i64),
 }
 
-impl StoredWhat {
+impl FieldDefect {
     fn of(self, field: &'static str) -> StoredError {
         StoredError { field, what: self }
     }
@@ -166,7 +166,7 @@ impl TryFrom<&api::SnapshotRecord> for Snapshot {
                 sha256: needed(stored.sha256.clone(), "snapshot.sha256")?,
                 at: at()?,
             },
-            other => return Err(StoredWhat::Word(other.to_owned()).of("snapshot.state")),
+            other => return Err(FieldDefect::Word(other.to_owned()).of("snapshot.state")),
         };
         Ok(Self {
             tries: number(stored.tries, "snapshot.tries")?,
@@ -258,7 +258,7 @@ impl TryFrom<&api::TroubleRecord> for MemberProblem {
             "NoLeader" => Self::NoLeader,
             "Behind" => {
                 let entries = needed(stored.behind, "trouble.behind")?;
-                let wrong = |_| StoredWhat::Number(entries).of("trouble.behind");
+                let wrong = |_| FieldDefect::Number(entries).of("trouble.behind");
                 Self::Behind(u64::try_from(entries).map_err(wrong)?)
             }
             "OtherVersion" => Self::OtherVersion(version(
@@ -267,7 +267,7 @@ impl TryFrom<&api::TroubleRecord> for MemberProblem {
             )?),
             "NoWrites" => Self::NoWrites(text()?),
             "TargetChanged" => Self::TargetChanged,
-            other => return Err(StoredWhat::Word(other.to_owned()).of("trouble.code")),
+            other => return Err(FieldDefect::Word(other.to_owned()).of("trouble.code")),
         })
     }
 }
@@ -357,7 +357,7 @@ impl TryFrom<&api::HaltRecord> for Halt {
                 hashes: text()?,
             },
             "Corrupt" => Self::Corrupt,
-            other => return Err(StoredWhat::Word(other.to_owned()).of("halt.code")),
+            other => return Err(FieldDefect::Word(other.to_owned()).of("halt.code")),
         })
     }
 }
@@ -410,16 +410,16 @@ fn word<T: Copy>(
     all.iter()
         .copied()
         .find(|it| of(*it) == text)
-        .ok_or_else(|| StoredWhat::Word(text.to_owned()).of(field))
+        .ok_or_else(|| FieldDefect::Word(text.to_owned()).of(field))
 }
 
 fn needed<T>(value: Option<T>, field: &'static str) -> Result<T, StoredError> {
-    value.ok_or_else(|| StoredWhat::Missing.of(field))
+    value.ok_or_else(|| FieldDefect::Missing.of(field))
 }
 
 fn version(text: &str, field: &'static str) -> Result<Version, StoredError> {
     text.parse()
-        .map_err(|_| StoredWhat::Version(text.to_owned()).of(field))
+        .map_err(|_| FieldDefect::Version(text.to_owned()).of(field))
 }
 
 fn mixed(stored: &[String]) -> Result<Option<(Version, Version)>, StoredError> {
@@ -428,7 +428,7 @@ fn mixed(stored: &[String]) -> Result<Option<(Version, Version)>, StoredError> {
         [one, other] => Ok(Some((version(one, "mixed")?, version(other, "mixed")?))),
         [_] | [_, _, ..] => {
             let many = i64::try_from(stored.len()).unwrap_or(i64::MAX);
-            Err(StoredWhat::Number(many).of("mixed"))
+            Err(FieldDefect::Number(many).of("mixed"))
         }
     }
 }
@@ -447,13 +447,13 @@ fn make(
 
 fn moment(time: &api::Time, field: &'static str) -> Result<Timestamp, StoredError> {
     time.at()
-        .ok_or_else(|| StoredWhat::Time(time.0.clone()).of(field))
+        .ok_or_else(|| FieldDefect::Time(time.0.clone()).of(field))
 }
 
 fn number(number: i64, field: &'static str) -> Result<u32, StoredError> {
     number
         .try_into()
-        .map_err(|_| StoredWhat::Number(number).of(field))
+        .map_err(|_| FieldDefect::Number(number).of(field))
 }
 
 #[cfg(test)]

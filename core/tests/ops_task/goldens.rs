@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use druid_core::api::{Etcd, EtcdOpsTask};
 use druid_core::operator::ops_task::{
-    Act, Attempt, Cluster, Decision, Done, EtcdSeen, Kind, Limits, Progress, Queue, Queued, Task,
-    TaskInputs, Trouble, Work, decide, taken,
+    Act, Attempt, Cluster, Decision, EtcdLookup, Kind, Limits, Progress, Queue, Queued, Task,
+    TaskFailure, TaskInputs, TaskOutput, Work, decide, taken,
 };
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
@@ -34,7 +34,7 @@ enum Met {
     Silence,
 }
 
-fn etcd(name: &str, ready: &str, store: bool) -> EtcdSeen {
+fn etcd(name: &str, ready: &str, store: bool) -> EtcdLookup {
     let mut object = json!({
         "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "Etcd",
         "metadata": { "name": name, "namespace": "golden" },
@@ -48,14 +48,14 @@ fn etcd(name: &str, ready: &str, store: bool) -> EtcdSeen {
         object["spec"]["backup"]["store"] = json!({ "prefix": "p", "provider": "Local" });
     }
     let object: Etcd = serde_json::from_value(object).unwrap();
-    EtcdSeen::There(Cluster::of(&object))
+    EtcdLookup::There(Cluster::of(&object))
 }
 
-fn trouble() -> Trouble {
-    Trouble::Unreached("http://ops-unreachable-client.golden:8080: no such host".to_owned())
+fn trouble() -> TaskFailure {
+    TaskFailure::Unreached("http://ops-unreachable-client.golden:8080: no such host".to_owned())
 }
 
-fn answered(attempt: &Attempt, status: u16, body: &str) -> Result<Done, Trouble> {
+fn answered(attempt: &Attempt, status: u16, body: &str) -> Result<TaskOutput, TaskFailure> {
     let Kind::Snapshot(take) = attempt.operation.kind else {
         panic!("{attempt:?}");
     };
@@ -63,7 +63,7 @@ fn answered(attempt: &Attempt, status: u16, body: &str) -> Result<Done, Trouble>
 }
 
 /// Decides until the task is over, or waits for something that does not come.
-fn play(object: &mut Value, mut cluster: EtcdSeen, others: &[Queued], meets: &[Met]) {
+fn play(object: &mut Value, mut cluster: EtcdLookup, others: &[Queued], meets: &[Met]) {
     let mut now: Timestamp = "2026-11-24T10:20:30.5Z".parse().unwrap();
     let mut meets = meets.iter();
     let (mut work, mut asked) = (Work::None, false);
@@ -154,15 +154,15 @@ fn masked(mut status: Value) -> Value {
     status
 }
 
-fn missing() -> EtcdSeen {
-    EtcdSeen::Missing {
+fn missing() -> EtcdLookup {
+    EtcdLookup::Missing {
         namespace: "golden".to_owned(),
         name: "absent".to_owned(),
     }
 }
 
 /// Plays the task of a file under `specs-ops`, and compares it with one that was stored.
-fn is_as(spec: &str, stored: &str, cluster: EtcdSeen, meets: &[Met]) {
+fn is_as(spec: &str, stored: &str, cluster: EtcdLookup, meets: &[Met]) {
     let mut object = yaml(&goldens().join("specs-ops").join(spec));
     // The definition fills these in.
     object["spec"]["ttlSecondsAfterFinished"] = json!(3600);

@@ -9,8 +9,8 @@ use druid_core::api::{
 };
 use druid_core::backup::snapshotter::Backoff;
 use druid_core::operator::ops_task::{
-    Act, Attempt, Cluster, Decision, Done, EtcdSeen, Kind, Limits, Progress, Queue, Queued,
-    Snapshot, State, Task, TaskInputs, Trouble, Work, decide, latest,
+    Act, Attempt, Cluster, Decision, EtcdLookup, Kind, Limits, Progress, Queue, Queued, Snapshot,
+    State, Task, TaskFailure, TaskInputs, TaskOutput, Work, decide, latest,
 };
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time as MetaTime;
@@ -32,8 +32,8 @@ pub(crate) fn limits() -> Limits {
 }
 
 /// The Etcd, ready or not.
-fn cluster(ready: bool) -> &'static EtcdSeen {
-    static BOTH: LazyLock<[EtcdSeen; 2]> = LazyLock::new(|| {
+fn cluster(ready: bool) -> &'static EtcdLookup {
+    static BOTH: LazyLock<[EtcdLookup; 2]> = LazyLock::new(|| {
         ["False", "True"].map(|ready| {
             let object = json!({
                 "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "Etcd",
@@ -47,7 +47,7 @@ fn cluster(ready: bool) -> &'static EtcdSeen {
                     "lastTransitionTime": "", "lastUpdateTime": "",
                 }] },
             });
-            EtcdSeen::There(Cluster::of(
+            EtcdLookup::There(Cluster::of(
                 &serde_json::from_value::<Etcd>(object).unwrap(),
             ))
         })
@@ -89,7 +89,7 @@ pub(crate) struct Object {
 pub(crate) enum Doing {
     Nothing,
     Tries(Box<Attempt>),
-    Has(u32, Result<Done, Trouble>),
+    Has(u32, Result<TaskOutput, TaskFailure>),
     HasFailed(u32, i64),
 }
 
@@ -312,7 +312,7 @@ impl World {
                     self.unheard(index);
                 }
                 // Heard, and forgotten.
-                Doing::Has(_, Ok(Done::Taken(_))) => self.unheard(index),
+                Doing::Has(_, Ok(TaskOutput::Taken(_))) => self.unheard(index),
                 Doing::Nothing | Doing::Tries(_) | Doing::Has(..) | Doing::HasFailed(..) => {}
             }
         }
@@ -347,22 +347,22 @@ impl World {
         let Doing::Tries(attempt) = self.works[index].clone() else {
             panic!("nothing is tried");
         };
-        let lost = || Trouble::Unreached("lost".to_owned());
+        let lost = || TaskFailure::Unreached("lost".to_owned());
         let result = if meets == Meets::Nobody {
             Err(lost())
         } else if let Some(found) = self.found(&attempt) {
-            Ok(Done::Taken(found))
+            Ok(TaskOutput::Taken(found))
         } else if !attempt.take {
-            Err(Trouble::TooLate(attempt.limit))
+            Err(TaskFailure::TooLate(attempt.limit))
         } else {
             match meets {
-                Meets::Does => Ok(Done::Taken(self.serve())),
+                Meets::Does => Ok(TaskOutput::Taken(self.serve())),
                 Meets::DoesUnheard => {
                     self.serve();
                     self.unheard(index);
                     Err(lost())
                 }
-                Meets::SaysNo => Err(Trouble::NotTaken {
+                Meets::SaysNo => Err(TaskFailure::NotTaken {
                     status: 500,
                     text: String::new(),
                 }),

@@ -5,67 +5,67 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use druid_core::backup::Hole;
-use druid_core::operator::ops_task::{Obstacle, Trouble, Unsupported};
+use druid_core::operator::ops_task::{RecoveryBlocker, TaskFailure, Unsupported};
 use druid_core::operator::render::Problem;
 use jiff::SignedDuration;
 
 /// What is wrong with the task, its Etcd, or the way to its sidecars.
-fn before() -> Vec<Trouble> {
+fn before() -> Vec<TaskFailure> {
     let text = str::to_owned;
     vec![
-        Trouble::EtcdMissing {
+        TaskFailure::EtcdMissing {
             namespace: text("ns"),
             name: text("main"),
         },
-        Trouble::EtcdUnreadable(text("missing field")),
-        Trouble::EtcdLeaving(text("main")),
-        Trouble::Forbidden {
+        TaskFailure::EtcdUnreadable(text("missing field")),
+        TaskFailure::EtcdLeaving(text("main")),
+        TaskFailure::Forbidden {
             what: text("Etcds"),
             why: text("403"),
         },
-        Trouble::NoStore(text("main")),
-        Trouble::NotReady {
+        TaskFailure::NoStore(text("main")),
+        TaskFailure::NotReady {
             name: text("main"),
             status: text("False"),
             why: text(" (QuorumLost: 1 of 3)"),
         },
-        Trouble::Hibernated(text("main")),
-        Trouble::Unsupported(Unsupported::Unreadable(text("missing field"))),
-        Trouble::Unsupported(Unsupported::Unknown),
-        Trouble::Unsupported(Unsupported::Unconfirmed),
-        Trouble::Unsupported(Unsupported::Patience {
+        TaskFailure::Hibernated(text("main")),
+        TaskFailure::Unsupported(Unsupported::Unreadable(text("missing field"))),
+        TaskFailure::Unsupported(Unsupported::Unknown),
+        TaskFailure::Unsupported(Unsupported::Unconfirmed),
+        TaskFailure::Unsupported(Unsupported::Patience {
             field: "podReadyTimeout",
             text: text("soon"),
         }),
-        Trouble::Spec(Problem::ExternalMembers),
-        Trouble::OneMember(text("main")),
-        Trouble::Unsupported(Unsupported::NoMaintenance),
-        Trouble::Unsupported(Unsupported::NoCompaction("compactionAge")),
-        Trouble::Unsupported(Unsupported::TwoTargets),
-        Trouble::Unsupported(Unsupported::Target {
+        TaskFailure::Spec(Problem::ExternalMembers),
+        TaskFailure::OneMember(text("main")),
+        TaskFailure::Unsupported(Unsupported::NoMaintenance),
+        TaskFailure::Unsupported(Unsupported::NoCompaction("compactionAge")),
+        TaskFailure::Unsupported(Unsupported::TwoTargets),
+        TaskFailure::Unsupported(Unsupported::Target {
             field: "compactionAge",
             text: text("0s"),
             remedy: "make a task with a duration such as 30m or 1h30m",
         }),
-        Trouble::Unsupported(Unsupported::Several),
-        Trouble::Unsupported(Unsupported::SnapshotType(text("half"))),
-        Trouble::Unsupported(Unsupported::FinalDelta),
-        Trouble::Unsupported(Unsupported::NoEtcd),
-        Trouble::Port {
+        TaskFailure::Unsupported(Unsupported::Several),
+        TaskFailure::Unsupported(Unsupported::SnapshotType(text("half"))),
+        TaskFailure::Unsupported(Unsupported::FinalDelta),
+        TaskFailure::Unsupported(Unsupported::NoEtcd),
+        TaskFailure::Port {
             name: text("main"),
             port: 70_000,
         },
-        Trouble::CaUnnamed(text("there is no StatefulSet ns/main")),
-        Trouble::CaUnknown(text("get the Secret: refused")),
-        Trouble::CaSecret {
+        TaskFailure::CaUnnamed(text("there is no StatefulSet ns/main")),
+        TaskFailure::CaUnknown(text("get the Secret: refused")),
+        TaskFailure::CaSecret {
             secret: text("ns/ca"),
             why: text("it does not exist"),
         },
-        Trouble::CaKey {
+        TaskFailure::CaKey {
             secret: text("ca"),
             keys: text("bundle.crt or ca.crt"),
         },
-        Trouble::CaCertificate {
+        TaskFailure::CaCertificate {
             secret: text("ns/ca"),
             why: text("there is no certificate in it"),
         },
@@ -73,50 +73,50 @@ fn before() -> Vec<Trouble> {
 }
 
 /// What stands against maintenance and compaction.
-fn meanwhile() -> Vec<Trouble> {
+fn meanwhile() -> Vec<TaskFailure> {
     let text = str::to_owned;
     vec![
-        Trouble::BackupsUnknown(text("status 503: busy")),
-        Trouble::NothingCovered,
-        Trouble::Uncovered {
+        TaskFailure::BackupsUnknown(text("status 503: busy")),
+        TaskFailure::NothingCovered,
+        TaskFailure::Uncovered {
             wanted: 81,
             covered: 80,
         },
-        Trouble::Hole(Hole {
+        TaskFailure::Hole(Hole {
             from: 41,
             to: 60,
             next: text("Incr-00000061-00000080-1795355041"),
         }),
-        Trouble::OtherHistory {
+        TaskFailure::OtherHistory {
             covered: 101,
             present: 100,
         },
-        Trouble::Ahead {
+        TaskFailure::Ahead {
             wanted: 101,
             present: 100,
         },
-        Trouble::Undated,
-        Trouble::NothingThatOld(SignedDuration::from_mins(90)),
-        Trouble::JobUnmade(text("Secret bucket is missing")),
-        Trouble::JobTaken(text("main-compactor")),
-        Trouble::JobUnknown {
+        TaskFailure::Undated,
+        TaskFailure::NothingThatOld(SignedDuration::from_mins(90)),
+        TaskFailure::JobUnmade(text("Secret bucket is missing")),
+        TaskFailure::JobTaken(text("main-compactor")),
+        TaskFailure::JobUnknown {
             job: text("main-compactor"),
             why: text("get the Job: refused"),
         },
-        Trouble::JobFailed {
+        TaskFailure::JobFailed {
             job: text("main-compactor"),
             namespace: text("ns"),
             why: text("BackoffLimitExceeded"),
         },
-        Trouble::NotCompacted {
+        TaskFailure::NotCompacted {
             newest: text("Full-00000000-00000100-1795355041"),
             began: "2026-11-24T10:00:00Z".parse().unwrap(),
         },
-        Trouble::Unwell(text("main-1: it has no pod")),
-        Trouble::Corrupt,
-        Trouble::Members(text("Secret ns/client is missing: create it")),
-        Trouble::Rolling,
-        Trouble::Step {
+        TaskFailure::Unwell(text("main-1: it has no pod")),
+        TaskFailure::Corrupt,
+        TaskFailure::Members(text("Secret ns/client is missing: create it")),
+        TaskFailure::Rolling,
+        TaskFailure::Step {
             step: text("Defragments member main-1"),
             why: text("no answer within 60s"),
         },
@@ -124,26 +124,26 @@ fn meanwhile() -> Vec<Trouble> {
 }
 
 /// What stands against the recovery of a cluster.
-fn without_quorum() -> Vec<Trouble> {
+fn without_quorum() -> Vec<TaskFailure> {
     let text = str::to_owned;
     let member = |name: &str| druid_core::etcd::member::MemberName(name.to_owned());
     let obstacles = [
-        Obstacle::QuorumThere(member("main-1")),
-        Obstacle::Unreached(text("main-0, main-1")),
-        Obstacle::NoBackup,
-        Obstacle::Unverified(text(
+        RecoveryBlocker::QuorumThere(member("main-1")),
+        RecoveryBlocker::Unreached(text("main-0, main-1")),
+        RecoveryBlocker::NoBackup,
+        RecoveryBlocker::Unverified(text(
             "main-0: status 500: none of the 3 full snapshots can be used",
         )),
-        Obstacle::NotStopped(text("main-1, main-2")),
-        Obstacle::Unheard(text("main-2")),
-        Obstacle::TwoClusters(member("main-0"), member("main-2")),
-        Obstacle::NothingLeft,
-        Obstacle::NoSeed(text("main-0 to serve")),
-        Obstacle::NotWhole(text("main-2 to join and to vote")),
-        Obstacle::Differ(81),
+        RecoveryBlocker::NotStopped(text("main-1, main-2")),
+        RecoveryBlocker::Unheard(text("main-2")),
+        RecoveryBlocker::TwoClusters(member("main-0"), member("main-2")),
+        RecoveryBlocker::NothingLeft,
+        RecoveryBlocker::NoSeed(text("main-0 to serve")),
+        RecoveryBlocker::NotWhole(text("main-2 to join and to vote")),
+        RecoveryBlocker::Differ(81),
     ];
-    let mut all: Vec<_> = obstacles.into_iter().map(Trouble::Recovery).collect();
-    all.push(Trouble::Object {
+    let mut all: Vec<_> = obstacles.into_iter().map(TaskFailure::Recovery).collect();
+    all.push(TaskFailure::Object {
         what: text("changing Lease main-0"),
         why: text("refused"),
     });
@@ -151,23 +151,23 @@ fn without_quorum() -> Vec<Trouble> {
 }
 
 /// What comes of a request.
-fn after() -> Vec<Trouble> {
+fn after() -> Vec<TaskFailure> {
     let text = str::to_owned;
     vec![
-        Trouble::Request(text("invalid uri character")),
-        Trouble::Unreached(text(
+        TaskFailure::Request(text("invalid uri character")),
+        TaskFailure::Unreached(text(
             "http://main-client.ns:8080/snapshot/full: Connection refused",
         )),
-        Trouble::TooLate(SignedDuration::from_secs(900)),
-        Trouble::NotTaken {
+        TaskFailure::TooLate(SignedDuration::from_secs(900)),
+        TaskFailure::NotTaken {
             status: 500,
             text: text("no space left"),
         },
-        Trouble::NotTaken {
+        TaskFailure::NotTaken {
             status: 405,
             text: String::new(),
         },
-        Trouble::NotNamed {
+        TaskFailure::NotNamed {
             wanted: "full",
             text: text("<html>"),
         },

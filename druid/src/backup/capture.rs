@@ -94,7 +94,7 @@ impl Capture {
             next: Revision::FIRST,
             split: None,
             before: None,
-            bench: Bench::default(),
+            bench: SpoolState::default(),
         };
         let task = tokio::spawn(work.run(received));
         Self { commands, task }
@@ -132,12 +132,12 @@ struct Work {
     split: Option<Revision>,
     /// What etcd said of the revision before the watch was opened.
     before: Option<Fingerprint>,
-    bench: Bench,
+    bench: SpoolState,
 }
 
 /// What goes to a thread and comes back.
 #[derive(Default)]
-struct Bench {
+struct SpoolState {
     spool: Option<Spool>,
     leases: Leases,
     /// The events of the last revision.
@@ -325,7 +325,7 @@ impl Work {
                 }
                 true
             }
-            Ok((bench, Err(Broken::Gap { after, found }))) => {
+            Ok((bench, Err(AppendError::Gap { after, found }))) => {
                 self.bench = bench;
                 self.watch = None;
                 if let Some(has) = self.bench.spool.as_ref().map(|it| it.has) {
@@ -335,14 +335,14 @@ impl Work {
                     .await;
                 false
             }
-            Ok((_, Err(Broken::Spool(error)))) => self.lost(error.to_string()).await,
+            Ok((_, Err(AppendError::Spool(error)))) => self.lost(error.to_string()).await,
             Err(error) => self.lost(error.to_string()).await,
         }
     }
 
     async fn lost(&mut self, why: String) -> bool {
         self.watch = None;
-        self.bench = Bench::default();
+        self.bench = SpoolState::default();
         self.tell(CaptureEvent::SpoolFailed(why)).await;
         false
     }
@@ -368,12 +368,12 @@ impl Work {
 }
 
 /// Why events were not added.
-enum Broken {
+enum AppendError {
     Gap { after: Revision, found: Revision },
     Spool(SpoolError),
 }
 
-impl Bench {
+impl SpoolState {
     /// Adds events. Returns which revision comes next, or goes on.
     fn append(
         &mut self,
@@ -381,25 +381,25 @@ impl Bench {
         mut next: Revision,
         events: &[Change],
         now: Timestamp,
-    ) -> Result<Revision, Broken> {
+    ) -> Result<Revision, AppendError> {
         for event in events {
             let found = Revision::new(event.mod_revision())
-                .ok_or_else(|| Broken::Spool(SpoolError::Revision(event.mod_revision())))?;
+                .ok_or_else(|| AppendError::Spool(SpoolError::Revision(event.mod_revision())))?;
             let goes_on = self.spool.as_ref().is_some_and(|it| it.has.to == found);
             if found != next && !goes_on {
                 let after = Revision::new(next.get() - 1).unwrap_or(Revision::FIRST);
-                return Err(Broken::Gap { after, found });
+                return Err(AppendError::Gap { after, found });
             }
             let spool = match &mut self.spool {
                 Some(spool) => spool,
                 none @ None => {
                     let spool = Spool::create(&options.directory, options.packing, found);
-                    none.insert(spool.map_err(Broken::Spool)?)
+                    none.insert(spool.map_err(AppendError::Spool)?)
                 }
             };
             spool
                 .push(event, now, &self.leases)
-                .map_err(Broken::Spool)?;
+                .map_err(AppendError::Spool)?;
             next = found.next();
         }
         let last = events.last().map(Change::mod_revision);

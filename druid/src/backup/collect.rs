@@ -13,7 +13,7 @@ use crate::backup::store::{ErrorKind, Listed, Store, StoreError};
 
 /// What is counted: the label `kind` of `etcdbr_snapshot_gc_total`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Counted {
+pub(crate) enum CollectedKind {
     /// A full snapshot.
     Full,
     /// A delta.
@@ -26,9 +26,9 @@ pub(crate) enum Counted {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Round {
     /// How many were deleted.
-    pub(crate) deleted: BTreeMap<Counted, u64>,
+    pub(crate) deleted: BTreeMap<CollectedKind, u64>,
     /// How many could not be.
-    pub(crate) failed: BTreeMap<Counted, u64>,
+    pub(crate) failed: BTreeMap<CollectedKind, u64>,
     /// How many may not be yet.
     pub(crate) immutable: u64,
     /// The last error.
@@ -55,9 +55,9 @@ pub(crate) async fn collect(
     let mut round = Round::default();
     for key in snapshots.chain(parts) {
         let counted = match (key.part, key.name.kind()) {
-            (Some(_), _) => Counted::Part,
-            (None, Kind::Full) => Counted::Full,
-            (None, Kind::Delta { .. }) => Counted::Delta,
+            (Some(_), _) => CollectedKind::Part,
+            (None, Kind::Full) => CollectedKind::Full,
+            (None, Kind::Delta { .. }) => CollectedKind::Delta,
         };
         let key = key.to_string();
         if is_immutable(&listed, &key, now) {

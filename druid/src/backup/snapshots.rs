@@ -12,7 +12,7 @@ use druid_core::backup::leftovers::Parts;
 use druid_core::backup::listing::{Listing, Object};
 use druid_core::backup::names::Prefix;
 use druid_core::backup::retention::Policy;
-use druid_core::backup::snapshotter::{Answer, Config, Denial, State, Wanted};
+use druid_core::backup::snapshotter::{Answer, Config, Denial, RequestedSnapshot, State};
 use druid_core::etcd::Revision;
 use druid_core::sidecar::metrics::Failure;
 use jiff::Timestamp;
@@ -114,7 +114,7 @@ pub(crate) struct Handle {
 enum Order {
     Lead(Leadership),
     Ask {
-        wanted: Wanted,
+        wanted: RequestedSnapshot,
         within: Duration,
         answer: oneshot::Sender<Answer>,
     },
@@ -158,12 +158,12 @@ impl Handle {
 
     /// Wants a full snapshot. Answered within the time.
     pub(crate) async fn full(&self, is_final: bool, within: Duration) -> Answer {
-        self.ask(Wanted::Full { is_final }, within).await
+        self.ask(RequestedSnapshot::Full { is_final }, within).await
     }
 
     /// Wants a delta. Answered within the time.
     pub(crate) async fn delta(&self, within: Duration) -> Answer {
-        self.ask(Wanted::Delta, within).await
+        self.ask(RequestedSnapshot::Delta, within).await
     }
 
     /// What is in the store now.
@@ -215,7 +215,7 @@ impl Handle {
         self.orders.send(order).await.is_ok()
     }
 
-    async fn ask(&self, wanted: Wanted, within: Duration) -> Answer {
+    async fn ask(&self, wanted: RequestedSnapshot, within: Duration) -> Answer {
         let (answer, answered) = oneshot::channel();
         let order = Order::Ask {
             wanted,

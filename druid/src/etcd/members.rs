@@ -14,7 +14,7 @@ use crate::etcd::{self, Client, Endpoint, Http, Member, Tls, TlsError};
 
 /// How they are reached.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct Reach {
+pub(crate) struct ConnectionArgs {
     /// The CA of the members' client addresses, PEM
     #[arg(long, value_name = "FILE")]
     cacert: Option<PathBuf>,
@@ -55,7 +55,10 @@ pub(crate) struct Members(Vec<(MemberName, Client)>);
 
 impl Members {
     /// Reads the certificates; nobody is asked yet.
-    pub(crate) fn new(endpoints: &[Endpoint], reach: &Reach) -> Result<Self, MembersError> {
+    pub(crate) fn new(
+        endpoints: &[Endpoint],
+        reach: &ConnectionArgs,
+    ) -> Result<Self, MembersError> {
         let tls = Tls {
             ca: reach.cacert.clone(),
             cert: reach.cert.clone(),

@@ -83,7 +83,7 @@ pub(crate) struct Client {
 }
 
 /// Calls with a name, once there is one.
-type Named = InterceptedService<Channel, Token>;
+type AuthChannel = InterceptedService<Channel, Token>;
 
 /// How to make a call as often as it takes.
 macro_rules! ask {
@@ -761,28 +761,28 @@ impl Client {
 }
 
 impl Client {
-    fn kv(&self) -> pb::kv_client::KvClient<Named> {
+    fn kv(&self) -> pb::kv_client::KvClient<AuthChannel> {
         pb::kv_client::KvClient::with_interceptor(self.channel.clone(), self.token.clone())
             .max_decoding_message_size(usize::MAX)
     }
 
-    fn lease(&self) -> pb::lease_client::LeaseClient<Named> {
+    fn lease(&self) -> pb::lease_client::LeaseClient<AuthChannel> {
         pb::lease_client::LeaseClient::with_interceptor(self.channel.clone(), self.token.clone())
     }
 
-    fn watcher(&self) -> pb::watch_client::WatchClient<Named> {
+    fn watcher(&self) -> pb::watch_client::WatchClient<AuthChannel> {
         pb::watch_client::WatchClient::with_interceptor(self.channel.clone(), self.token.clone())
             .max_decoding_message_size(usize::MAX)
     }
 
-    fn cluster(&self) -> pb::cluster_client::ClusterClient<Named> {
+    fn cluster(&self) -> pb::cluster_client::ClusterClient<AuthChannel> {
         pb::cluster_client::ClusterClient::with_interceptor(
             self.channel.clone(),
             self.token.clone(),
         )
     }
 
-    fn maintenance(&self) -> pb::maintenance_client::MaintenanceClient<Named> {
+    fn maintenance(&self) -> pb::maintenance_client::MaintenanceClient<AuthChannel> {
         pb::maintenance_client::MaintenanceClient::with_interceptor(
             self.channel.clone(),
             self.token.clone(),

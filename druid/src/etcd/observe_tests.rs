@@ -129,7 +129,7 @@ async fn observing_is_cheap_enough_for_ten_times_a_second() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_busy_cluster_can_be_compared_and_is_not_called_behind() {
-    use druid_core::upgrade::preflight::{Ask, PreflightVerdict, judge};
+    use druid_core::upgrade::preflight::{PreflightRequest, PreflightVerdict, judge};
     // A disk that stalls for half a second would cost the leader his place, and an upgrade is
     // rightly refused then. Here it is the load alone that must not lead to a refusal.
     let patient = ["--heartbeat-interval=100", "--election-timeout=10000"].map(str::to_owned);
@@ -145,7 +145,7 @@ async fn a_busy_cluster_can_be_compared_and_is_not_called_behind() {
             }
         });
     }
-    let ask = Ask {
+    let ask = PreflightRequest {
         to: Version::new(3, 5, 27),
         config: None,
         allowed_mixed: None,

@@ -1,7 +1,7 @@
 //! The API server, as far as the commands need it. Each request has a deadline.
 
 use druid_core::api::{Etcd, EtcdOpsTask, names};
-use druid_core::kubectl::{Found, Resource as Kind, Targets, part_of};
+use druid_core::kubectl::{EtcdObject, Resource as Kind, Targets, part_of};
 use druid_core::operator::render::owner_labels;
 use druid_core::operator::status::Lookup;
 use futures_util::{StreamExt as _, stream};
@@ -37,7 +37,7 @@ pub(super) type Object = DeserializeGuard<Etcd>;
 #[derive(Debug, Default)]
 pub(super) struct FoundEtcds {
     /// Those that are there.
-    pub(super) found: Vec<Found>,
+    pub(super) found: Vec<EtcdObject>,
     /// Why some are not.
     pub(super) failed: Vec<KubectlError>,
 }
@@ -60,11 +60,11 @@ impl Cluster {
     }
 
     /// One that has to be there.
-    pub(super) async fn etcd(&self, name: &str) -> Result<Found, KubectlError> {
+    pub(super) async fn etcd(&self, name: &str) -> Result<EtcdObject, KubectlError> {
         let api = self.etcds(Some(&self.namespace));
         let found = self.within("get the Etcd", api.get(name)).await;
         found
-            .map(Found::of)
+            .map(EtcdObject::of)
             .map_err(|error| self.missing(name, error))
     }
 
@@ -103,7 +103,7 @@ impl Cluster {
         };
         let all = self.listed("list Etcds", &api, params).await?;
         Ok(FoundEtcds {
-            found: all.into_iter().map(Found::of).collect(),
+            found: all.into_iter().map(EtcdObject::of).collect(),
             failed: Vec::new(),
         })
     }
@@ -163,19 +163,19 @@ impl Cluster {
             .map(|(name, value)| format!("{name}={value}"))
             .collect();
         let labelled = ListParams::default().labels(&labels.join(","));
-        sought(self.listed(what, &api, labelled).await)
+        lookup(self.listed(what, &api, labelled).await)
     }
 
     /// The warnings of the namespace.
     pub(super) async fn warnings(&self) -> Lookup<Vec<Event>> {
         let api: Api<Event> = Api::namespaced(self.client.clone(), &self.namespace);
         let warnings = ListParams::default().fields("type=Warning");
-        sought(self.listed("list events", &api, warnings).await)
+        lookup(self.listed("list events", &api, warnings).await)
     }
 
     /// The tasks of the namespace.
     pub(super) async fn tasks_there(&self) -> Lookup<Vec<EtcdOpsTask>> {
-        sought(self.all_tasks(Some(&self.namespace)).await)
+        lookup(self.all_tasks(Some(&self.namespace)).await)
     }
 
     /// A Secret.
@@ -189,7 +189,11 @@ impl Cluster {
     }
 
     /// Changes an Etcd; what is stored now.
-    pub(super) async fn patch(&self, name: &str, patch: &Value) -> Result<Found, KubectlError> {
+    pub(super) async fn patch(
+        &self,
+        name: &str,
+        patch: &Value,
+    ) -> Result<EtcdObject, KubectlError> {
         let api = self.etcds(Some(&self.namespace));
         let params = PatchParams {
             field_manager: Some(MANAGER.to_owned()),
@@ -199,7 +203,7 @@ impl Cluster {
         let patched = api.patch(name, &params, &patch);
         let patched = self.within("change the Etcd", patched).await;
         patched
-            .map(Found::of)
+            .map(EtcdObject::of)
             .map_err(|error| self.missing(name, error))
     }
 
@@ -371,7 +375,7 @@ impl Cluster {
 }
 
 /// What could not be read is not known, and why.
-fn sought<T>(found: Result<T, KubectlError>) -> Lookup<T> {
+fn lookup<T>(found: Result<T, KubectlError>) -> Lookup<T> {
     match found {
         Ok(found) => Lookup::Found(found),
         Err(error) => Lookup::Unknown(error.to_string()),

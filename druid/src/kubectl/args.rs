@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Subcommand, ValueEnum};
 use druid_core::duration::{DurationError, GoDuration};
-use druid_core::kubectl::{Filter, Given, Name};
+use druid_core::kubectl::{Filter, Name, TargetArgs};
 
 use super::connect::Connection;
 use crate::etcd::Endpoint;
-use crate::etcd::members::Reach;
+use crate::etcd::members::ConnectionArgs;
 
 /// What stands for the name of an Etcd.
 pub(super) const ETCD: &str = "ETCD";
@@ -57,7 +57,7 @@ pub(super) enum Command {
 Exit codes: 0 nothing stands against it; 1 something does, or could not be found out.")]
     Preflight {
         #[command(flatten)]
-        etcd: One,
+        etcd: EtcdArg,
         /// How to say it.
         #[arg(long, short, value_enum, default_value_t)]
         output: Format,
@@ -87,7 +87,7 @@ Exit codes: 0 nothing stands against it; 1 something does, or could not be found
 
 /// One Etcd.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct One {
+pub(super) struct EtcdArg {
     /// The name of the Etcd: NAME, or NAMESPACE/NAME.
     #[arg(value_name = ETCD)]
     pub(super) name: Name,
@@ -107,7 +107,7 @@ Examples:
   kubectl druid move shoot/main shoot/main --to-context other --patch target.yaml")]
 pub(super) struct MoveArgs {
     #[command(flatten)]
-    pub(super) source: One,
+    pub(super) source: EtcdArg,
     /// The Etcd to make: NAME, or NAMESPACE/NAME.
     pub(super) target: Name,
     /// The context of the kubeconfig that the target is in; without it that of the source.
@@ -157,7 +157,7 @@ pub(super) struct TakeoverArgs {
 
 /// Which Etcds.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct Several {
+pub(super) struct EtcdSelection {
     /// The names of Etcds: NAME, or NAMESPACE/NAME.
     #[arg(value_name = ETCD)]
     names: Vec<Name>,
@@ -169,10 +169,10 @@ pub(super) struct Several {
     selector: Option<String>,
 }
 
-impl Several {
+impl EtcdSelection {
     /// What was written.
-    pub(super) fn given(&self) -> Given {
-        Given {
+    pub(super) fn given(&self) -> TargetArgs {
+        TargetArgs {
             names: self.names.clone(),
             all_namespaces: self.all_namespaces,
             selector: self.selector.clone(),
@@ -184,7 +184,7 @@ impl Several {
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct ChangeArgs {
     #[command(flatten)]
-    pub(super) etcds: Several,
+    pub(super) etcds: EtcdSelection,
     /// Do it to all that -A or a selector finds, without asking.
     #[arg(long, short)]
     pub(super) yes: bool,
@@ -260,7 +260,7 @@ Examples:
   kubectl druid list-resources -A -o json")]
 pub(super) struct ListResourcesArgs {
     #[command(flatten)]
-    pub(super) etcds: Several,
+    pub(super) etcds: EtcdSelection,
     /// Which kinds, with commas between them, as kubectl knows them.
     #[arg(long, short, default_value = "all", value_name = "KINDS")]
     pub(super) filter: Filter,
@@ -316,12 +316,12 @@ Examples:
       --endpoints https://localhost:2379,https://localhost:22379,https://localhost:32379")]
 pub(super) struct DoctorArgs {
     #[command(flatten)]
-    pub(super) etcd: One,
+    pub(super) etcd: EtcdArg,
     /// The client URL of every member, separated by commas: ask them, and not their sidecars.
     #[arg(long, value_delimiter = ',', value_name = "URL")]
     pub(super) endpoints: Vec<Endpoint>,
     #[command(flatten)]
-    pub(super) reach: Reach,
+    pub(super) reach: ConnectionArgs,
     /// How to say it.
     #[arg(long, short, value_enum, default_value_t)]
     pub(super) output: Format,
@@ -343,12 +343,12 @@ Examples:
   kubectl druid restore-plan main -n shoot -o json")]
 pub(super) struct RestorePlanArgs {
     #[command(flatten)]
-    pub(super) etcd: One,
+    pub(super) etcd: EtcdArg,
     /// The client URL of every member, separated by commas: ask them, and not their sidecars.
     #[arg(long, value_delimiter = ',', value_name = "URL")]
     pub(super) endpoints: Vec<Endpoint>,
     #[command(flatten)]
-    pub(super) reach: Reach,
+    pub(super) reach: ConnectionArgs,
     /// How to say it.
     #[arg(long, short, value_enum, default_value_t)]
     pub(super) output: Format,
@@ -360,7 +360,7 @@ pub(super) struct RestorePlanArgs {
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct ListArgs {
     #[command(flatten)]
-    pub(super) etcds: Several,
+    pub(super) etcds: EtcdSelection,
     /// How to say it.
     #[arg(long, short, value_enum, default_value_t)]
     pub(super) output: Format,
@@ -425,7 +425,7 @@ pub(super) struct StatusArgs {
     #[command(flatten)]
     pub(super) operator: Operator,
     #[command(flatten)]
-    pub(super) etcds: Several,
+    pub(super) etcds: EtcdSelection,
     /// Go on until interrupted: redraw on a terminal, otherwise print a line for each change, or one
     /// JSON or YAML document.
     #[arg(long, short)]
@@ -450,7 +450,7 @@ Examples:
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub(super) struct SnapshotArgs {
     #[command(flatten)]
-    pub(super) etcd: One,
+    pub(super) etcd: EtcdArg,
     /// Everything.
     #[arg(long)]
     pub(super) full: bool,
@@ -491,7 +491,7 @@ pub(super) struct Waiting {
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct MaintenanceArgs {
     #[command(flatten)]
-    pub(super) etcd: One,
+    pub(super) etcd: EtcdArg,
     /// How long all of it may take; then it is given up.
     #[arg(long, default_value = "15m", value_name = "DURATION", value_parser = limit)]
     pub(super) limit: GoDuration,
@@ -526,7 +526,7 @@ Examples:
   kubectl druid recover main --confirm --allow-data-loss --remove-volumes --wait")]
 pub(super) struct RecoverArgs {
     #[command(flatten)]
-    pub(super) etcd: One,
+    pub(super) etcd: EtcdArg,
     /// Do it: all members are stopped, and what only lost members had is given up.
     #[arg(long)]
     pub(super) confirm: bool,
@@ -598,7 +598,7 @@ pub(super) struct CompactArgs {
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct TasksArgs {
     #[command(flatten)]
-    pub(super) etcds: Several,
+    pub(super) etcds: EtcdSelection,
     /// Go on until interrupted: a line for each change, or one JSON or YAML document.
     #[arg(long, short)]
     pub(super) watch: bool,

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use druid_core::kubectl::{
-    ChangeRequest, ChangeResult, Consent, Decided, Key, Outcome, consent, is_yes,
+    ChangeRequest, ChangeResult, Consent, Key, Outcome, PlannedChange, consent, is_yes,
 };
 use druid_core::lines::{Line, Lines};
 use futures_util::{StreamExt as _, stream};
@@ -70,7 +70,7 @@ async fn one(
     cluster: &Cluster,
     (namespace, name): &Key,
     wish: ChangeRequest,
-) -> Result<Decided, KubectlError> {
+) -> Result<PlannedChange, KubectlError> {
     let cluster = cluster.at(namespace);
     let etcd = cluster.readable(name).await?;
     let decided = wish
@@ -79,7 +79,7 @@ async fn one(
             name: format!("{namespace}/{name}"),
             why,
         })?;
-    if let Decided::Write { patch, .. } = &decided {
+    if let PlannedChange::Write { patch, .. } = &decided {
         let answered = cluster.patch(name, patch).await?.etcd;
         if !answered.is_ok_and(|it| wish.is_kept(&it)) {
             return Err(KubectlError::Dropped(format!("{namespace}/{name}")));

@@ -8,11 +8,11 @@ use super::args::ListArgs;
 use super::connect::Cluster;
 use super::error::KubectlError;
 use super::output::{colours, show, tell};
-use super::several::told;
+use super::several::print_errors;
 use crate::clock;
 
 pub(super) async fn run(cluster: &Cluster, args: &ListArgs) -> Result<ExitCode, KubectlError> {
-    let targets = args.etcds.given().to_look(&cluster.namespace);
+    let targets = args.etcds.given().to_read(&cluster.namespace);
     let sighted = cluster.found(&targets).await?;
     let mut sets = Vec::new();
     for namespace in targets.namespaces() {
@@ -25,7 +25,7 @@ pub(super) async fn run(cluster: &Cluster, args: &ListArgs) -> Result<ExitCode, 
     }
     let rows = Row::all(&sighted.found, &sets);
     show(&rows, args.output, || list(&rows, clock::now(), colours()));
-    if told(&sighted.failed) {
+    if print_errors(&sighted.failed) {
         return Ok(ExitCode::FAILURE);
     }
     if rows.is_empty() {

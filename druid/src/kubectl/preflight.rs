@@ -4,14 +4,14 @@ use std::process::ExitCode;
 
 use druid_core::kubectl::{PreflightInputs, judge};
 
-use super::args::{Format, One};
+use super::args::{EtcdArg, Format};
 use super::connect::Cluster;
 use super::error::KubectlError;
 use super::output::{colours, show};
 
 pub(super) async fn run(
     cluster: &Cluster,
-    etcd: &One,
+    etcd: &EtcdArg,
     output: Format,
 ) -> Result<ExitCode, KubectlError> {
     let (cluster, name) = cluster.of_one(&etcd.name);

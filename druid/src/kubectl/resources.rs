@@ -11,7 +11,7 @@ use super::args::{Format, ListResourcesArgs, RawFormat};
 use super::connect::Cluster;
 use super::error::KubectlError;
 use super::output::{colours, show, tell};
-use super::several::{keys, told};
+use super::several::{keys, print_errors};
 use crate::clock;
 
 pub(super) async fn run(
@@ -33,7 +33,7 @@ pub(super) async fn run(
         RawFormat::Yaml => listed(cluster, args, &there, Format::Yaml).await,
         RawFormat::JsonRaw => objects(cluster, args, &there).await,
     };
-    Ok(if told(&failed) || !whole {
+    Ok(if print_errors(&failed) || !whole {
         ExitCode::FAILURE
     } else {
         ExitCode::SUCCESS

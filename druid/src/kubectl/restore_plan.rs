@@ -23,7 +23,7 @@ pub(super) async fn run(
     let sidecar = async {
         let etcd = etcd.etcd.as_ref().map_err(Clone::clone);
         match etcd.and_then(|it| Spec::parse(it).map_err(|it| it.to_string())) {
-            Ok(spec) => cluster.heard(&spec).await,
+            Ok(spec) => cluster.store_report(&spec).await,
             Err(why) => StoreReport::Silent(why),
         }
     };

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use druid_core::kubectl::rollout::{Plan, PlanInputs};
-use druid_core::kubectl::{Found, Scope, Targets};
+use druid_core::kubectl::{EtcdObject, Scope, Targets};
 use druid_core::operator::Config;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::ConfigMap;
@@ -55,7 +55,7 @@ pub(super) async fn plan(cluster: &Cluster, args: &PlanArgs) -> Result<ExitCode,
 pub(super) async fn progress(
     cluster: &Cluster,
     operator: &Operator,
-    etcds: &[Found],
+    etcds: &[EtcdObject],
 ) -> Option<Plan> {
     let config = &installed(cluster, operator)
         .await

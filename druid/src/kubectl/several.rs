@@ -1,6 +1,6 @@
 //! Several Etcds.
 
-use druid_core::kubectl::{Found, Key, Targets};
+use druid_core::kubectl::{EtcdObject, Key, Targets};
 
 use super::connect::Cluster;
 use super::error::KubectlError;
@@ -12,7 +12,7 @@ pub(super) async fn keys(cluster: &Cluster, targets: &Targets) -> Result<Vec<Key
         Targets::Named(keys) => Ok(keys.clone()),
         Targets::Found(_) => {
             let sighted = cluster.found(targets).await?;
-            let mut keys: Vec<_> = sighted.found.iter().map(Found::key).collect();
+            let mut keys: Vec<_> = sighted.found.iter().map(EtcdObject::key).collect();
             keys.sort();
             if keys.is_empty() {
                 tell(targets.nothing());
@@ -23,7 +23,7 @@ pub(super) async fn keys(cluster: &Cluster, targets: &Targets) -> Result<Vec<Key
 }
 
 /// Says why some are not there; whether that is so.
-pub(super) fn told(failed: &[KubectlError]) -> bool {
+pub(super) fn print_errors(failed: &[KubectlError]) -> bool {
     for error in failed {
         tell(format_args!("error: {error}"));
     }

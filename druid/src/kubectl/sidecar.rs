@@ -8,10 +8,10 @@ use std::time::Duration;
 use druid_core::backup::access::Access;
 use druid_core::etcd::cluster::ClusterState;
 use druid_core::etcd::member::MemberName;
-use druid_core::kubectl::Found;
+use druid_core::kubectl::EtcdObject;
 use druid_core::kubectl::restore_plan::StoreReport;
 use druid_core::operator::ops_task::{
-    Latest, Says, Trouble, answering, chain, leading, restorable,
+    Latest, SidecarRole, TaskFailure, answering, chain, leading, restorable,
 };
 use druid_core::operator::render::Spec;
 use druid_core::sidecar::member::{joined, parse_answer};
@@ -38,7 +38,7 @@ const LONGEST: usize = 16 << 20;
 
 /// What members answered, asked in one way or another.
 #[derive(Debug, Default)]
-pub(super) struct Asked {
+pub(super) struct MemberAnswers {
     /// Those that could be asked.
     pub(super) live: Option<ClusterState>,
     /// The others, and why not.
@@ -47,9 +47,14 @@ pub(super) struct Asked {
 
 impl Cluster {
     /// What the members answer: at the addresses that were given, or else through their sidecars.
-    pub(super) async fn asked(&self, named: Members, deadline: Duration, etcd: &Found) -> Asked {
+    pub(super) async fn asked(
+        &self,
+        named: Members,
+        deadline: Duration,
+        etcd: &EtcdObject,
+    ) -> MemberAnswers {
         if let Some(live) = named.asked(deadline).await {
-            return Asked {
+            return MemberAnswers {
                 live: Some(live),
                 unasked: BTreeMap::new(),
             };
@@ -58,11 +63,11 @@ impl Cluster {
         // What is wrong with the spec is told by itself.
         match etcd.and_then(|it| Spec::parse(it).ok()) {
             Some(spec) => self.members(&spec).await,
-            None => Asked::default(),
+            None => MemberAnswers::default(),
         }
     }
 
-    async fn members(&self, spec: &Spec) -> Asked {
+    async fn members(&self, spec: &Spec) -> MemberAnswers {
         let client = self.direct().await.map_err(|error| error.to_string());
         let each = (0..spec.running()).map(async |at| {
             let told = async {
@@ -86,14 +91,14 @@ impl Cluster {
                 }
             }
         }
-        Asked {
+        MemberAnswers {
             live: joined(said),
             unasked,
         }
     }
 
     /// Who may do more with the store than is needed, by the first sidecar that says it. An older one does not.
-    pub(super) async fn access(&self, etcd: &Found) -> Access {
+    pub(super) async fn access(&self, etcd: &EtcdObject) -> Access {
         let spec = etcd.etcd.as_ref().ok();
         let spec = spec.and_then(|it| Spec::parse(it).ok());
         let has_store = |spec: &Spec| spec.pods.as_ref().is_ok_and(|it| it.store.is_some());
@@ -117,7 +122,7 @@ impl Cluster {
 
     /// What sidecars say of the store: the one beside the leading member, or else the first that restores the
     /// newest backup on trial.
-    pub(super) async fn heard(&self, spec: &Spec) -> StoreReport {
+    pub(super) async fn store_report(&self, spec: &Spec) -> StoreReport {
         let client = match self.direct().await {
             Ok(client) => client,
             Err(error) => return StoreReport::Silent(error.to_string()),
@@ -125,8 +130,8 @@ impl Cluster {
         let pods = (0..spec.replicas).map(|at| spec.pod(at));
         let asked = pods.map(async |pod| {
             let says = match self.ask(&client, spec, &pod, "healthz", HEALTH).await {
-                Ok((status, body)) => Says::through(status, &body),
-                Err(why) => Says::Unknown(why),
+                Ok((status, body)) => SidecarRole::through(status, &body),
+                Err(why) => SidecarRole::Unknown(why),
             };
             (pod, says)
         });
@@ -159,10 +164,10 @@ impl Cluster {
         &self,
         client: &Client,
         spec: &Spec,
-        leader: Result<&str, Trouble>,
-    ) -> Result<Latest, Trouble> {
+        leader: Result<&str, TaskFailure>,
+    ) -> Result<Latest, TaskFailure> {
         let listed = self.ask(client, spec, leader?, "snapshot/latest", LISTING);
-        let (status, body) = listed.await.map_err(Trouble::BackupsUnknown)?;
+        let (status, body) = listed.await.map_err(TaskFailure::BackupsUnknown)?;
         chain(status, &body)
     }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use druid_core::api::EtcdOpsTask;
-use druid_core::kubectl::{TaskRow, TaskShown};
+use druid_core::kubectl::{TaskRow, TaskSummary};
 use druid_core::lines::{Line, Lines};
 use tokio::time::Instant;
 
@@ -73,19 +73,19 @@ async fn follow(
             }
             Ok(Some(now)) => {
                 *seen = now;
-                match TaskShown::of(seen) {
-                    TaskShown::Succeeded(text) => return Ok(text),
-                    TaskShown::Ended(said) => {
+                match TaskSummary::of(seen) {
+                    TaskSummary::Succeeded(text) => return Ok(text),
+                    TaskSummary::Ended(said) => {
                         return Err(KubectlError::Task {
                             task: task.to_owned(),
                             said: said.into(),
                         });
                     }
-                    TaskShown::Going(line) => {
+                    TaskSummary::Going(line) => {
                         news(line.to_string());
                         line.into()
                     }
-                    TaskShown::Unseen => {
+                    TaskSummary::Unseen => {
                         if began.elapsed() > UNSEEN {
                             news(NOBODY.to_owned());
                         }

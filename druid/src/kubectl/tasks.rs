@@ -4,7 +4,7 @@ use std::io;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use druid_core::kubectl::{Documents, Found, Targets, TaskChanges, TaskRow, tasks};
+use druid_core::kubectl::{Documents, EtcdObject, Targets, TaskChanges, TaskRow, tasks};
 
 use super::args::{Format, TasksArgs};
 use super::connect::Cluster;
@@ -16,7 +16,7 @@ use crate::clock;
 const LOOK: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(cluster: &Cluster, args: &TasksArgs) -> Result<ExitCode, KubectlError> {
-    let targets = args.etcds.given().to_look(&cluster.namespace);
+    let targets = args.etcds.given().to_read(&cluster.namespace);
     if !args.watch {
         let rows = rows(cluster, &targets).await?;
         show(&rows, args.output, || tasks(&rows, clock::now(), colours()));
@@ -43,7 +43,7 @@ async fn rows(cluster: &Cluster, targets: &Targets) -> Result<Vec<TaskRow>, Kube
         Targets::Found(scope) if scope.selector.is_none() => return Ok(rows),
         Targets::Found(_) => {
             let sighted = cluster.found(targets).await?;
-            sighted.found.iter().map(Found::key).collect()
+            sighted.found.iter().map(EtcdObject::key).collect()
         }
     };
     Ok(TaskRow::about(rows, &etcds.into_iter().collect()))
@@ -51,7 +51,7 @@ async fn rows(cluster: &Cluster, targets: &Targets) -> Result<Vec<TaskRow>, Kube
 
 /// A line or a document for each change, until nobody reads on.
 async fn watch(cluster: &Cluster, targets: &Targets, format: Format) -> Result<(), KubectlError> {
-    let mut news = News::default();
+    let mut news = PrintedTasks::default();
     let mut trouble = String::new();
     loop {
         match rows(cluster, targets).await {
@@ -76,12 +76,12 @@ async fn watch(cluster: &Cluster, targets: &Targets, format: Format) -> Result<(
 
 /// What was said so far.
 #[derive(Default)]
-struct News {
+struct PrintedTasks {
     lines: TaskChanges,
     documents: Documents<TaskRow>,
 }
 
-impl News {
+impl PrintedTasks {
     fn tell(&mut self, rows: Vec<TaskRow>, format: Format) -> io::Result<()> {
         match format {
             Format::Text => self.lines.next(rows).into_iter().try_for_each(say),

@@ -8,14 +8,14 @@ use super::args::{Format, StatusArgs};
 use super::connect::Cluster;
 use super::error::KubectlError;
 use super::output::{colours, say, show, tell};
-use super::several::told;
+use super::several::print_errors;
 use super::{rollout, watch};
 use crate::clock;
 
 pub(super) async fn status(cluster: &Cluster, args: &StatusArgs) -> Result<ExitCode, KubectlError> {
-    let targets = args.etcds.given().to_look(&cluster.namespace);
+    let targets = args.etcds.given().to_read(&cluster.namespace);
     let sighted = cluster.found(&targets).await?;
-    let failed = told(&sighted.failed);
+    let failed = print_errors(&sighted.failed);
     if args.watch {
         if failed {
             return Ok(ExitCode::FAILURE);

@@ -5,7 +5,7 @@ use std::io;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use druid_core::kubectl::{Changes, Documents, Found, Key, Progress, Scope, Targets, bars};
+use druid_core::kubectl::{Changes, Documents, EtcdObject, Key, Progress, Scope, Targets, bars};
 use druid_core::lines::Line;
 use futures_util::StreamExt as _;
 use futures_util::stream::{BoxStream, select_all};
@@ -28,7 +28,7 @@ const TICK: Duration = Duration::from_secs(1);
 pub(super) async fn run(
     cluster: &Cluster,
     targets: &Targets,
-    found: Vec<Found>,
+    found: Vec<EtcdObject>,
     format: Format,
 ) -> ExitCode {
     tokio::select! {
@@ -49,7 +49,7 @@ pub(super) async fn run(
 async fn follow(
     cluster: &Cluster,
     targets: &Targets,
-    found: Vec<Found>,
+    found: Vec<EtcdObject>,
     format: Format,
 ) -> io::Result<()> {
     let watches = watches(cluster, targets);
@@ -65,7 +65,7 @@ async fn follow(
     loop {
         tokio::select! {
             event = events.next() => match event {
-                Some((at, Ok(event))) => if etcds.heard(at, event) {
+                Some((at, Ok(event))) => if etcds.apply(at, event) {
                     screen.show(&etcds)?;
                 },
                 Some((_, Err(error))) => screen.trouble(&meaning(cluster, error)),
@@ -108,16 +108,16 @@ fn watches(cluster: &Cluster, targets: &Targets) -> Vec<Watch> {
 
 /// What is known.
 struct Etcds {
-    known: BTreeMap<Key, Found>,
+    known: BTreeMap<Key, EtcdObject>,
     /// What a listing under way has brought so far, watch by watch.
-    listed: Vec<BTreeMap<Key, Found>>,
+    listed: Vec<BTreeMap<Key, EtcdObject>>,
     /// What each watch has told of.
     told: Vec<BTreeSet<Key>>,
 }
 
 impl Etcds {
     /// Before any of so many watches has told anything.
-    fn new(watches: usize, found: Vec<Found>) -> Self {
+    fn new(watches: usize, found: Vec<EtcdObject>) -> Self {
         let known: BTreeMap<_, _> = found.into_iter().map(|it| (it.key(), it)).collect();
         let mut told = vec![BTreeSet::new(); watches];
         for (at, key) in known.keys().enumerate() {
@@ -134,14 +134,14 @@ impl Etcds {
     }
 
     /// Whether what a watch tells is worth a look.
-    fn heard(&mut self, at: usize, event: Event<Object>) -> bool {
+    fn apply(&mut self, at: usize, event: Event<Object>) -> bool {
         let (Some(listed), Some(told)) = (self.listed.get_mut(at), self.told.get_mut(at)) else {
             return false;
         };
         match event {
             Event::Init => listed.clear(),
             Event::InitApply(object) => {
-                let found = Found::of(object);
+                let found = EtcdObject::of(object);
                 listed.insert(found.key(), found);
             }
             Event::InitDone => {
@@ -154,13 +154,13 @@ impl Etcds {
                 return true;
             }
             Event::Apply(object) => {
-                let found = Found::of(object);
+                let found = EtcdObject::of(object);
                 told.insert(found.key());
                 self.known.insert(found.key(), found);
                 return true;
             }
             Event::Delete(object) => {
-                let key = Found::of(object).key();
+                let key = EtcdObject::of(object).key();
                 told.remove(&key);
                 self.known.remove(&key);
                 return true;

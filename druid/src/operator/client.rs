@@ -77,7 +77,7 @@ async fn config(kubeconfig: Option<&Path>) -> Result<Config, ClientError> {
 fn limited(config: Config, limits: Limits) -> Result<Client, ClientError> {
     let builder = ClientBuilder::try_from(config)?;
     #[cfg(debug_assertions)]
-    let builder = builder.with_layer(&super::crash_injection::CrashInjection::as_told());
+    let builder = builder.with_layer(&super::crash_injection::CrashInjection::from_env());
     let Some(per_second) = limits.per_second else {
         return Ok(builder.build());
     };

@@ -23,7 +23,7 @@ pub(super) struct CrashInjection {
 }
 
 impl CrashInjection {
-    pub(super) fn as_told() -> Self {
+    pub(super) fn from_env() -> Self {
         let mut told = [EVERY, ONCE].into_iter();
         let told = told.find_map(|it| std::env::var(it).ok());
         let told = told.and_then(|it| it.parse().ok());

@@ -16,7 +16,7 @@ const WAIT: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(5)]
 
 /// Why they are not.
 #[derive(Debug, Error)]
-enum Wanting {
+enum DefinitionsNotReady {
     #[error(transparent)]
     Problem(#[from] DefinitionProblem),
     #[error("the API server does not tell how custom resource {name} is defined: {source}")]
@@ -33,9 +33,9 @@ enum Wanting {
 pub(super) async fn until_defined(client: &Client, copies: bool) -> Result<(), DefinitionProblem> {
     let [mut wait, most] = WAIT;
     loop {
-        match look(client, copies).await {
+        match check(client, copies).await {
             Ok(()) => return Ok(()),
-            Err(Wanting::Problem(problem)) if !problem.passes() => return Err(problem),
+            Err(DefinitionsNotReady::Problem(problem)) if !problem.passes() => return Err(problem),
             Err(why) => tracing::warn!(%why, "waiting for the custom resources"),
         }
         tokio::time::sleep(wait).await;
@@ -43,15 +43,15 @@ pub(super) async fn until_defined(client: &Client, copies: bool) -> Result<(), D
     }
 }
 
-async fn look(client: &Client, copies: bool) -> Result<(), Wanting> {
+async fn check(client: &Client, copies: bool) -> Result<(), DefinitionsNotReady> {
     let kind = GroupVersionKind::gvk("apiextensions.k8s.io", "v1", "CustomResourceDefinition");
     let api = Api::<DynamicObject>::all_with(client.clone(), &ApiResource::from_gvk(&kind));
     let copies = copies.then_some(NEEDED_FOR_COPIES);
     for needed in NEEDED.into_iter().chain(copies) {
         let name = needed.name;
         let stored = match tokio::time::timeout(ANSWER, api.get_opt(name)).await {
-            Ok(answer) => answer.map_err(|source| Wanting::Api { name, source })?,
-            Err(_) => return Err(Wanting::Late { name }),
+            Ok(answer) => answer.map_err(|source| DefinitionsNotReady::Api { name, source })?,
+            Err(_) => return Err(DefinitionsNotReady::Late { name }),
         };
         needed.check(stored.as_ref().map(|it| &it.data))?;
     }

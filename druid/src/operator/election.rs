@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use druid_core::operator::election::{Campaign, Held, Moment, Step, Terms};
+use druid_core::operator::election::{Campaign, LeaderRecord, Moment, Step, Terms};
 use jiff::SignedDuration;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
@@ -25,12 +25,12 @@ pub(crate) struct Election {
     /// Whether this one leads. It turns true once, and never false: who loses the lease begins anew.
     pub(crate) leads: watch::Receiver<bool>,
     /// Ends when it is no longer to lead.
-    pub(crate) task: JoinHandle<Ended>,
+    pub(crate) task: JoinHandle<ElectionEnd>,
 }
 
 /// Why an election is over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ended {
+pub(crate) enum ElectionEnd {
     /// As asked; the lease was given back.
     Stopped,
     /// The lease is another's, or could not be renewed in time.
@@ -66,11 +66,11 @@ struct Candidate {
 }
 
 impl Candidate {
-    async fn run(mut self, retry: SignedDuration, mut stop: watch::Receiver<bool>) -> Ended {
+    async fn run(mut self, retry: SignedDuration, mut stop: watch::Receiver<bool>) -> ElectionEnd {
         let retry = Duration::try_from(retry).unwrap_or(ANSWER);
         loop {
             if self.round().await == Step::Lost {
-                return Ended::Lost;
+                return ElectionEnd::Lost;
             }
             let wait = if self.campaign.leads() {
                 retry
@@ -83,7 +83,7 @@ impl Candidate {
             };
             if stopped {
                 self.release().await;
-                return Ended::Stopped;
+                return ElectionEnd::Stopped;
             }
         }
     }
@@ -120,7 +120,7 @@ impl Candidate {
     }
 
     /// Creates it, or replaces what was read and nothing else.
-    async fn write(&self, held: &Held, version: Option<String>) -> Result<(), String> {
+    async fn write(&self, held: &LeaderRecord, version: Option<String>) -> Result<(), String> {
         let lease = lease(&self.name, held, version);
         let params = PostParams::default();
         if lease.metadata.resource_version.is_some() {
@@ -167,10 +167,10 @@ async fn within<T>(call: impl Future<Output = kube::Result<T>>) -> Result<T, Str
     }
 }
 
-fn held(lease: Lease) -> Held {
+fn held(lease: Lease) -> LeaderRecord {
     let spec = lease.spec.unwrap_or_default();
     let at = |time: Option<MicroTime>| time.map_or(jiff::Timestamp::UNIX_EPOCH, |it| it.0);
-    Held {
+    LeaderRecord {
         holder: spec.holder_identity.unwrap_or_default(),
         acquired: at(spec.acquire_time),
         renewed: at(spec.renew_time),
@@ -179,7 +179,7 @@ fn held(lease: Lease) -> Held {
     }
 }
 
-fn lease(name: &str, held: &Held, version: Option<String>) -> Lease {
+fn lease(name: &str, held: &LeaderRecord, version: Option<String>) -> Lease {
     let seconds = i32::try_from(held.lease.as_secs()).unwrap_or(i32::MAX);
     Lease {
         metadata: ObjectMeta {

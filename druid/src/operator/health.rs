@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use druid_core::operator::Gates;
-use druid_core::operator::metrics::About;
+use druid_core::operator::metrics::OperatorInfo;
 use http::{Request, StatusCode};
 use hyper::body::Incoming;
 use tokio::sync::watch;
@@ -51,12 +51,12 @@ pub(super) struct Health {
     pub(super) tasks: ops_task::Counts,
     pub(super) compaction: compaction::Counts,
     /// The webhook, if there is one.
-    pub(super) webhook: Option<Asked>,
+    pub(super) webhook: Option<WebhookReadiness>,
 }
 
 /// The webhook, which the API server asks.
 #[derive(Debug)]
-pub(super) struct Asked {
+pub(super) struct WebhookReadiness {
     /// Whether it is answered.
     pub(super) ready: watch::Receiver<bool>,
     pub(super) metrics: webhook::Counts,
@@ -89,7 +89,7 @@ impl Health {
     }
 
     fn metrics(&self) -> String {
-        let about = About {
+        let about = OperatorInfo {
             version: env!("CARGO_PKG_VERSION"),
             gates: self.gates,
             lease: self.lease.as_deref(),

@@ -8,7 +8,8 @@ use druid_core::operator::etcds::{SidecarConnection, sidecar_connection};
 #[cfg(test)]
 use druid_core::operator::ops_task::ca_secret;
 use druid_core::operator::ops_task::{
-    Done, Says, Sidecar, Take, Trouble, any_ca_keys, ca_certificates, leading, places, taken,
+    Sidecar, SidecarRole, SnapshotRequest, TaskFailure, TaskOutput, any_ca_keys, ca_certificates,
+    leading, places, taken,
 };
 use druid_core::operator::render::owner_labels;
 use futures_util::future::join_all;
@@ -43,27 +44,31 @@ pub(crate) enum Sidecars {
 
 /// A sidecar: the one beside the leading member, unless somebody says otherwise.
 #[derive(Debug)]
-pub(super) struct Leading {
+pub(super) struct SidecarClient {
     /// Trusts it.
     pub(super) web: Web,
     /// What paths are appended to.
     pub(super) base: String,
 }
 
-impl Leading {
+impl SidecarClient {
     /// What it answers at `/snapshot/latest`. It lists the store for that.
-    pub(super) async fn latest(&self, deadline: Duration) -> Result<Answer, Trouble> {
+    pub(super) async fn latest(&self, deadline: Duration) -> Result<Answer, TaskFailure> {
         let url = format!("{}/snapshot/latest", self.base);
         let answer = self.web.get(&url, deadline).await;
         answer.map_err(|error| unanswered(&error))
     }
 
     /// Asks it for a snapshot. Whoever asks has a deadline of its own, [`MARGIN`] before this one.
-    pub(super) async fn take(&self, take: Take, deadline: Duration) -> Result<Done, Trouble> {
+    pub(super) async fn take(
+        &self,
+        take: SnapshotRequest,
+        deadline: Duration,
+    ) -> Result<TaskOutput, TaskFailure> {
         let request = Request::post(format!("{}{}", self.base, take.path()))
             .header(CONTENT_LENGTH, 0)
             .body(Full::default())
-            .map_err(|error| Trouble::Request(error.to_string()))?;
+            .map_err(|error| TaskFailure::Request(error.to_string()))?;
         let answer = self.web.send(request, deadline).await;
         let answer = answer.map_err(|error| unanswered(&error))?;
         taken(take, answer.status.as_u16(), &answer.body)
@@ -75,7 +80,7 @@ pub(super) async fn find(
     client: &Client,
     sidecars: &Sidecars,
     sidecar: &Sidecar,
-) -> Result<Leading, Trouble> {
+) -> Result<SidecarClient, TaskFailure> {
     let (web, bases) = all(client, sidecars, sidecar).await?;
     let asked = bases
         .iter()
@@ -83,7 +88,7 @@ pub(super) async fn find(
     let said: BTreeMap<_, _> = join_all(asked).await.into_iter().collect();
     let base = bases.get(leading(&said)?).cloned().flatten();
     let base = base.unwrap_or_default();
-    Ok(Leading { web, base })
+    Ok(SidecarClient { web, base })
 }
 
 /// What the paths of each sidecar are appended to, by pod; `None` for one without an address.
@@ -94,7 +99,7 @@ pub(super) async fn all(
     client: &Client,
     sidecars: &Sidecars,
     sidecar: &Sidecar,
-) -> Result<(Web, Bases), Trouble> {
+) -> Result<(Web, Bases), TaskFailure> {
     match sidecars {
         Sidecars::Pods => in_pods(client, sidecar).await,
         #[cfg(test)]
@@ -117,13 +122,13 @@ pub(super) async fn all(
     }
 }
 
-async fn says(web: &Web, base: Option<&str>) -> Says {
+async fn says(web: &Web, base: Option<&str>) -> SidecarRole {
     let Some(base) = base else {
-        return Says::Unknown("it has no address".to_owned());
+        return SidecarRole::Unknown("it has no address".to_owned());
     };
     match web.get(&format!("{base}/healthz"), HEALTH).await {
-        Ok(answer) => Says::of(answer.status.as_u16()),
-        Err(error) => Says::Unknown(error.to_string()),
+        Ok(answer) => SidecarRole::of(answer.status.as_u16()),
+        Err(error) => SidecarRole::Unknown(error.to_string()),
     }
 }
 
@@ -131,14 +136,16 @@ async fn stateful_set(
     client: &Client,
     namespace: &str,
     etcd: &str,
-) -> Result<StatefulSet, Trouble> {
+) -> Result<StatefulSet, TaskFailure> {
     let api = Api::<StatefulSet>::namespaced(client.clone(), namespace);
     let found = within("get the StatefulSet", api.get_opt(etcd)).await;
-    let found = found.map_err(|error| refused("StatefulSets", &error, Trouble::PodsUnknown))?;
-    found.ok_or_else(|| Trouble::PodsUnknown(format!("there is no StatefulSet {namespace}/{etcd}")))
+    let found = found.map_err(|error| refused("StatefulSets", &error, TaskFailure::PodsUnknown))?;
+    found.ok_or_else(|| {
+        TaskFailure::PodsUnknown(format!("there is no StatefulSet {namespace}/{etcd}"))
+    })
 }
 
-async fn in_pods(client: &Client, sidecar: &Sidecar) -> Result<(Web, Bases), Trouble> {
+async fn in_pods(client: &Client, sidecar: &Sidecar) -> Result<(Web, Bases), TaskFailure> {
     let set = stateful_set(client, &sidecar.namespace, &sidecar.etcd).await?;
     if !sidecar.addresses.is_empty() {
         return at_addresses(client, sidecar, set).await;
@@ -148,7 +155,7 @@ async fn in_pods(client: &Client, sidecar: &Sidecar) -> Result<(Web, Bases), Tro
     let params = ListParams::default().labels(&labels.join(","));
     let api = Api::<Pod>::namespaced(client.clone(), &sidecar.namespace);
     let pods = within("list the pods", api.list(&params)).await;
-    let pods = pods.map_err(|error| refused("pods", &error, Trouble::PodsUnknown))?;
+    let pods = pods.map_err(|error| refused("pods", &error, TaskFailure::PodsUnknown))?;
     let places = places(&set, &pods.items);
     let (mut bases, mut cas, mut own) = (Bases::new(), BTreeSet::new(), None);
     for pod in &pods.items {
@@ -175,7 +182,7 @@ async fn at_addresses(
     client: &Client,
     sidecar: &Sidecar,
     set: StatefulSet,
-) -> Result<(Web, Bases), Trouble> {
+) -> Result<(Web, Bases), TaskFailure> {
     let template = Pod {
         spec: set.spec.and_then(|it| it.template.spec),
         ..Pod::default()
@@ -203,7 +210,7 @@ async fn trusting(
     sidecar: &Sidecar,
     cas: &BTreeSet<String>,
     own: Option<String>,
-) -> Result<Web, Trouble> {
+) -> Result<Web, TaskFailure> {
     if cas.is_empty() {
         return Web::new(&Trust::default()).map_err(|error| unanswered(&error));
     }
@@ -212,8 +219,8 @@ async fn trusting(
     let api = Api::<Secret>::namespaced(client.clone(), namespace);
     let read = async |name: &str| {
         let secret = within("get the Secret", api.get_opt(name)).await;
-        let secret = secret.map_err(|error| refused("Secrets", &error, Trouble::CaUnknown))?;
-        secret.ok_or_else(|| Trouble::CaSecret {
+        let secret = secret.map_err(|error| refused("Secrets", &error, TaskFailure::CaUnknown))?;
+        secret.ok_or_else(|| TaskFailure::CaSecret {
             secret: format!("{namespace}/{name}"),
             why: "it does not exist".to_owned(),
         })
@@ -228,7 +235,7 @@ async fn trusting(
         None => None,
     };
     let all: Vec<_> = cas.iter().map(String::as_str).collect();
-    let unusable = |why: String| Trouble::CaCertificate {
+    let unusable = |why: String| TaskFailure::CaCertificate {
         secret: format!("{namespace}/{}", all.join(", ")),
         why,
     };
@@ -246,9 +253,9 @@ fn pair(secret: &Secret) -> Option<(Vec<u8>, Vec<u8>)> {
     of("tls.crt").zip(of("tls.key"))
 }
 
-fn refused(what: &str, error: &ApiError, other: fn(String) -> Trouble) -> Trouble {
+fn refused(what: &str, error: &ApiError, other: fn(String) -> TaskFailure) -> TaskFailure {
     match error.status() {
-        Some(401 | 403) => Trouble::Forbidden {
+        Some(401 | 403) => TaskFailure::Forbidden {
             what: what.to_owned(),
             why: error.to_string(),
         },
@@ -257,15 +264,15 @@ fn refused(what: &str, error: &ApiError, other: fn(String) -> Trouble) -> Troubl
 }
 
 /// Why a sidecar did not answer.
-pub(super) fn unanswered(error: &WebError) -> Trouble {
+pub(super) fn unanswered(error: &WebError) -> TaskFailure {
     match error {
         WebError::Deadline { .. } | WebError::Untrusted { .. } | WebError::Failed { .. } => {
-            Trouble::Unreached(error.to_string())
+            TaskFailure::Unreached(error.to_string())
         }
         WebError::Pem { .. }
         | WebError::Read { .. }
         | WebError::Tls(_)
         | WebError::Name { .. }
-        | WebError::Http(_) => Trouble::Request(error.to_string()),
+        | WebError::Http(_) => TaskFailure::Request(error.to_string()),
     }
 }

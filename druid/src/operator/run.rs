@@ -23,10 +23,10 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use super::args::Args;
 use super::client::{ClientError, Clients, clients};
-use super::health::{Asked, Health, Stage};
+use super::health::{Health, Stage, WebhookReadiness};
 use super::identity::OperatorIdentity;
 use super::leading::Sidecars;
-use super::settings::{self, Configured};
+use super::settings::{self, LoadedSettings};
 use super::store::Namespaces;
 use super::{compaction, copy_task, definitions, election, etcds, ops_task, secrets, webhook};
 use crate::web::serve;
@@ -110,10 +110,10 @@ fn begin_anew() -> std::io::Error {
     again.args(args).exec()
 }
 
-async fn operate(args: &Args, configured: Configured) -> Result<(), OperatorError> {
+async fn operate(args: &Args, configured: LoadedSettings) -> Result<(), OperatorError> {
     let stopped = until_stopped()?;
     let place = OperatorIdentity::find(args.namespace.first().map(String::as_str));
-    let Configured { config, images, .. } = configured;
+    let LoadedSettings { config, images, .. } = configured;
     let bounds = Bounds::of(args, &config);
     let clients = clients(args.kubeconfig.as_deref(), config.client).await?;
     let (tell, stage) = watch::channel(Stage::Begins);
@@ -196,7 +196,7 @@ async fn webhook_of(
     place: &OperatorIdentity,
     stopped: &watch::Receiver<bool>,
     end: watch::Receiver<bool>,
-) -> Result<(Option<JoinHandle<()>>, Option<Asked>), OperatorError> {
+) -> Result<(Option<JoinHandle<()>>, Option<WebhookReadiness>), OperatorError> {
     let Some(rules) = config.protection.clone() else {
         return Ok((None, None));
     };
@@ -211,14 +211,14 @@ async fn webhook_of(
         stop: end,
     };
     let running = tokio::spawn(webhook::run(client.clone(), settings, listener, tell, end));
-    Ok((Some(running), Some(Asked { ready, metrics })))
+    Ok((Some(running), Some(WebhookReadiness { ready, metrics })))
 }
 
 /// Ends so long after it was told to that nobody is sent here any more.
 fn leaving(stopped: &watch::Receiver<bool>) -> JoinHandle<()> {
     let mut stopped = stopped.clone();
     tokio::spawn(async move {
-        told(&mut stopped).await;
+        stop_requested(&mut stopped).await;
         tokio::time::sleep(LEAVE).await;
     })
 }
@@ -343,7 +343,7 @@ impl Operator {
         let mut stopped = self.stopped.clone();
         tokio::select! {
             defined = definitions::until_defined(&clients.lease, self.copies.is_some()) => defined?,
-            () = told(&mut stopped) => return Ok(()),
+            () = stop_requested(&mut stopped) => return Ok(()),
         }
         match election {
             None => self.work().await,
@@ -373,7 +373,7 @@ impl Operator {
                     Ok(_) => {}
                     Err(_) => std::future::pending().await,
                 },
-                () = told(&mut stopped) => {
+                () = stop_requested(&mut stopped) => {
                     self.tell.send_replace(Stage::Ends);
                     return Ok(());
                 }
@@ -404,38 +404,38 @@ impl Operator {
             };
             let (client, mut stopped) = (self.client.clone(), self.stopped.clone());
             controllers.spawn(async move {
-                ops_task::run(client, settings, told(&mut stopped)).await;
+                ops_task::run(client, settings, stop_requested(&mut stopped)).await;
                 "EtcdOpsTasks"
             });
         }
         if let Some(settings) = self.compaction {
             let (client, mut stopped) = (self.client.clone(), self.stopped.clone());
             controllers.spawn(async move {
-                compaction::run(client, settings, told(&mut stopped)).await;
+                compaction::run(client, settings, stop_requested(&mut stopped)).await;
                 "snapshot compaction"
             });
         }
         if let Some(settings) = self.copies {
             let (client, mut stopped) = (self.client.clone(), self.stopped.clone());
             controllers.spawn(async move {
-                copy_task::run(client, settings, told(&mut stopped)).await;
+                copy_task::run(client, settings, stop_requested(&mut stopped)).await;
                 "EtcdCopyBackupsTasks"
             });
         }
         let (client, mut stopped) = (self.client.clone(), self.stopped.clone());
         controllers.spawn(async move {
-            secrets::run(client, self.secrets, told(&mut stopped)).await;
+            secrets::run(client, self.secrets, stop_requested(&mut stopped)).await;
             "the finalizers of Secrets"
         });
         let (client, mut stopped) = (self.client, self.stopped.clone());
         controllers.spawn(async move {
-            etcds::run(client, self.etcds, told(&mut stopped)).await;
+            etcds::run(client, self.etcds, stop_requested(&mut stopped)).await;
             "Etcds"
         });
         let mut stopped = self.stopped.clone();
         tokio::select! {
             biased;
-            () = told(&mut stopped) => {}
+            () = stop_requested(&mut stopped) => {}
             Some(ended) = controllers.join_next() => {
                 let of = ended?;
                 // It may have been told to stop since the line above was looked at.
@@ -455,7 +455,7 @@ impl Operator {
 }
 
 /// Until it is told to stop, or nobody is left to tell it.
-async fn told(stopped: &mut watch::Receiver<bool>) {
+async fn stop_requested(stopped: &mut watch::Receiver<bool>) {
     let _ = stopped.wait_for(|it| *it).await;
 }
 

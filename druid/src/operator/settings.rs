@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use druid_core::operator::etcds::Releases;
 use druid_core::operator::images::{ImageVector, ImageVectorError};
-use druid_core::operator::{Config, ConfigErrors, Loaded};
+use druid_core::operator::{Config, ConfigErrors, LoadedConfig};
 use serde_json::Value;
 use thiserror::Error;
 
@@ -15,7 +15,7 @@ const IMAGES: &str = "IMAGEVECTOR_OVERWRITE";
 
 /// What is configured.
 #[derive(Debug)]
-pub(super) struct Configured {
+pub(super) struct LoadedSettings {
     pub(super) config: Config,
     pub(super) images: ImageVector,
     /// To be logged.
@@ -55,10 +55,10 @@ fn remedy(source: &std::io::Error) -> &'static str {
 }
 
 /// Reads everything. All that is wrong is told of.
-pub(super) fn read(args: &Args) -> Result<Configured, Vec<SettingsError>> {
+pub(super) fn read(args: &Args) -> Result<LoadedSettings, Vec<SettingsError>> {
     let overridden = std::env::var_os(IMAGES).filter(|it| !it.is_empty());
     match (config(args), images(overridden.map(PathBuf::from))) {
-        (Ok(Loaded { config, warnings }), Ok((images, more))) => Ok(Configured {
+        (Ok(LoadedConfig { config, warnings }), Ok((images, more))) => Ok(LoadedSettings {
             config,
             images,
             warnings: warnings
@@ -71,7 +71,7 @@ pub(super) fn read(args: &Args) -> Result<Configured, Vec<SettingsError>> {
     }
 }
 
-fn config(args: &Args) -> Result<Loaded, SettingsError> {
+fn config(args: &Args) -> Result<LoadedConfig, SettingsError> {
     let flags = args.deprecated();
     let Some(path) = &args.config else {
         return Ok(flags.config()?);

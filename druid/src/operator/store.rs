@@ -193,7 +193,7 @@ impl<F: CachedObject> Listener<F> {
             match event {
                 // What is known stays until the next listing is complete.
                 Err(error) => tracing::warn!(%error, "a watch ended and begins anew"),
-                Ok(event) => self.heard(event),
+                Ok(event) => self.apply(event),
             }
             if self.changed.is_closed() {
                 return;
@@ -201,7 +201,7 @@ impl<F: CachedObject> Listener<F> {
         }
     }
 
-    fn heard(&mut self, event: Event<F::Object>) {
+    fn apply(&mut self, event: Event<F::Object>) {
         match event {
             Event::Init => self.listed = HashMap::new(),
             Event::InitApply(object) => self.listed.extend(F::of(object)),

@@ -8,7 +8,7 @@ use druid_core::etcd::version::{Version, way};
 use druid_core::quantity::bytes;
 
 use super::faults::Fault;
-use crate::rehearse::lab::binaries::{EtcdAt, offered};
+use crate::rehearse::lab::binaries::{EtcdFlag, offered};
 use crate::rehearse::lab::cluster::Size;
 use crate::rehearse::lab::config::Tuning;
 
@@ -106,7 +106,7 @@ pub(crate) struct Args {
     pub(super) report: Option<PathBuf>,
     /// The binary of a release. May be given several times.
     #[arg(long, value_name = "VERSION=PATH")]
-    pub(super) etcd: Vec<EtcdAt>,
+    pub(super) etcd: Vec<EtcdFlag>,
     /// A directory that holds binaries named etcd-VERSION.
     #[arg(long, value_name = "DIR")]
     pub(super) etcd_dir: Option<PathBuf>,

@@ -203,7 +203,7 @@ async fn until_all_answer(clients: &[(MemberName, Client)]) {
 }
 
 /// Stops a member four fifths of the time, until the guard is dropped.
-pub(super) fn slow(lab: &Arc<Lab>, member: MemberName) -> Slow {
+pub(super) fn slow(lab: &Arc<Lab>, member: MemberName) -> SlowMember {
     let at_work = lab.clone();
     let name = member.clone();
     let task = tokio::spawn(async move {
@@ -214,7 +214,7 @@ pub(super) fn slow(lab: &Arc<Lab>, member: MemberName) -> Slow {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     });
-    Slow {
+    SlowMember {
         lab: lab.clone(),
         member,
         task,
@@ -222,13 +222,13 @@ pub(super) fn slow(lab: &Arc<Lab>, member: MemberName) -> Slow {
 }
 
 /// A member that is slowed down.
-pub(super) struct Slow {
+pub(super) struct SlowMember {
     lab: Arc<Lab>,
     member: MemberName,
     task: tokio::task::JoinHandle<()>,
 }
 
-impl Drop for Slow {
+impl Drop for SlowMember {
     fn drop(&mut self) {
         self.task.abort();
         let _ = self.lab.resume(&self.member);

@@ -15,7 +15,7 @@ use thiserror::Error;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
-use super::wire::{Plan, Reply, Request, Said, View};
+use super::wire::{DecisionSummary, Plan, Reply, Request, View};
 use super::worker;
 use crate::etcd::Client;
 use crate::rehearse::lab::cluster::{Lab, LabError};
@@ -68,14 +68,14 @@ pub(super) struct Host {
 #[derive(Clone, Copy)]
 pub(super) enum EngineEvent<'a> {
     /// The engine has decided something.
-    Said(&'a Said),
+    Said(&'a DecisionSummary),
     /// It was killed where it said that it might be.
     Killed(&'a str),
 }
 
 /// What one life of the engine came to.
-enum Life {
-    Final(Box<Said>),
+enum EngineExit {
+    Final(Box<DecisionSummary>),
     Killed,
 }
 
@@ -86,7 +86,7 @@ impl Host {
         want: Want,
         runs: Version,
         heard: &mut (dyn FnMut(EngineEvent) + Send),
-    ) -> Result<Said, HostError> {
+    ) -> Result<DecisionSummary, HostError> {
         let plan = Plan {
             want,
             runs: MemberTemplate::plain(runs),
@@ -103,8 +103,8 @@ impl Host {
                     heard(what);
                 };
                 match self.life(&plan, &mut crossed, &mut heard).await? {
-                    Life::Final(said) => return Ok(*said),
-                    Life::Killed => {}
+                    EngineExit::Final(said) => return Ok(*said),
+                    EngineExit::Killed => {}
                 }
             }
         };
@@ -119,7 +119,7 @@ impl Host {
         plan: &Plan,
         crossed: &mut BTreeSet<String>,
         heard: &mut (dyn FnMut(EngineEvent) + Send),
-    ) -> Result<Life, HostError> {
+    ) -> Result<EngineExit, HostError> {
         let (mut child, mut answers, mut questions) = self.spawn()?;
         while let Some(line) = questions.next_line().await.map_err(HostError::Pipe)? {
             let reply = match serde_json::from_str(&line)? {
@@ -130,7 +130,7 @@ impl Host {
                     heard(EngineEvent::Said(&said));
                     if said.kind.is_final() {
                         let _ = child.kill().await;
-                        return Ok(Life::Final(said));
+                        return Ok(EngineExit::Final(said));
                     }
                     Reply::Done
                 }
@@ -138,7 +138,7 @@ impl Host {
                     if self.kill_engine && crossed.insert(label.clone()) {
                         heard(EngineEvent::Killed(&label));
                         child.kill().await.map_err(HostError::Pipe)?;
-                        return Ok(Life::Killed);
+                        return Ok(EngineExit::Killed);
                     }
                     Reply::Done
                 }

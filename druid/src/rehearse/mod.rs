@@ -9,13 +9,13 @@ pub(crate) mod bulk;
 mod error;
 mod faults;
 mod host;
+mod journal;
 pub(crate) mod lab;
 pub(crate) mod load;
 mod pass;
 mod report;
 mod sampler;
 mod source;
-mod story;
 mod verdict;
 mod wire;
 mod witness;
@@ -41,8 +41,8 @@ use args::StopAfter;
 use error::RehearseError;
 use faults::Fault;
 use host::Host;
+use journal::Journal;
 use pass::PassEnd;
-use story::Story;
 use wire::Kind;
 
 use crate::clock;
@@ -55,7 +55,7 @@ use crate::rehearse::lab::seed::Seed;
 use crate::rehearse::load::{Load, LoadSpec};
 use crate::rehearse::report::terminal::{self, Counters, Ui};
 use crate::rehearse::witness::check::check;
-use crate::rehearse::witness::seen::Looking;
+use crate::rehearse::witness::timeline::MemberPoller;
 use crate::terminal::Mode;
 use crate::units::{counted, duration};
 
@@ -80,12 +80,12 @@ pub(super) fn limits() -> Limits {
 pub(super) struct Rehearsal {
     args: Args,
     seed: u64,
-    story: Story,
+    journal: Journal,
     ui: Arc<Ui>,
     /// The longest time without a write that was seen so far, milliseconds.
     longest_gap: u64,
     host: Arc<Host>,
-    sampler: Looking,
+    sampler: MemberPoller,
     /// The load, until it is over; then there is `evidence`.
     load: Option<Load>,
     evidence: Option<Evidence>,
@@ -165,16 +165,16 @@ async fn hold(args: Args, ui: Arc<Ui>) -> Result<Report, RehearseError> {
         }
         .into());
     }
-    let mut story = Story::new(ui.clone());
-    story.begin("start", None);
+    let mut journal = Journal::new(ui.clone());
+    journal.begin("start", None);
     let runs = if args.has(Fault::DowngradeEnabled) {
         args.to
     } else {
         args.from
     };
     let seed = source::open(&args).await?;
-    let lab = Arc::new(start_lab(&args, runs, seed, &mut story).await?);
-    match hold_on(lab.clone(), args, ui, story, runs).await {
+    let lab = Arc::new(start_lab(&args, runs, seed, &mut journal).await?);
+    match hold_on(lab.clone(), args, ui, journal, runs).await {
         // Whatever went wrong, it went wrong because of this.
         Err(error) if disk_is_full(lab.dir()) => {
             let dir = lab.dir().to_owned();
@@ -199,10 +199,10 @@ async fn hold_on(
     lab: Arc<Lab>,
     args: Args,
     ui: Arc<Ui>,
-    story: Story,
+    journal: Journal,
     runs: Version,
 ) -> Result<Report, RehearseError> {
-    let mut rehearsal = prepare(lab, args, ui, story, runs).await?;
+    let mut rehearsal = prepare(lab, args, ui, journal, runs).await?;
     for (pass, to) in rehearsal.plan() {
         if !rehearsal.do_pass(pass, to).await? {
             break;
@@ -210,7 +210,7 @@ async fn hold_on(
     }
     let evidence = rehearsal.stop_load().await?;
     let findings = judge(evidence.clone()).await?;
-    rehearsal.story.end(StepResult::Passed);
+    rehearsal.journal.end(StepResult::Passed);
     let report = rehearsal.report(&findings, &evidence.record);
     rehearsal.close().await;
     Ok(report)
@@ -227,13 +227,13 @@ async fn prepare(
     lab: Arc<Lab>,
     args: Args,
     ui: Arc<Ui>,
-    mut story: Story,
+    mut journal: Journal,
     runs: Version,
 ) -> Result<Rehearsal, RehearseError> {
     let seed = args
         .seed
         .unwrap_or_else(|| clock::now().subsec_nanosecond().unsigned_abs().into());
-    story.found(format!("{} on {runs}", members(args.members.count())));
+    journal.found(format!("{} on {runs}", members(args.members.count())));
     let clients = clients(&lab)?;
     let sampler = sampler::start(lab.clone(), clients.clone(), ui.clone());
     let program = std::env::current_exe().map_err(RehearseError::Program)?;
@@ -245,7 +245,7 @@ async fn prepare(
         kill_engine,
     });
 
-    let (source, warnings) = look_at_source(&args, &host, &mut story).await?;
+    let (source, warnings) = inspect_source(&args, &host, &mut journal).await?;
     let filled = match args.keys() {
         Some(keys) => {
             let spec = FillSpec {
@@ -253,22 +253,22 @@ async fn prepare(
                 value_size: args.value_size as usize,
                 seed,
             };
-            Some(fill(&host.clients, spec, &mut story, &ui).await?)
+            Some(fill(&host.clients, spec, &mut journal, &ui).await?)
         }
         None => None,
     };
-    story.begin("load", None);
+    journal.begin("load", None);
     let load = Load::start(
         host.clients.clone(),
         LoadSpec::with_seed(seed),
-        story.origin,
+        journal.origin,
     )
     .await?;
     tokio::time::sleep(WARM_UP).await;
     let mut rehearsal = Rehearsal {
         args,
         seed,
-        story,
+        journal,
         ui,
         longest_gap: 0,
         host,
@@ -289,18 +289,18 @@ async fn prepare(
 }
 
 /// What the cluster was restored from, if it was.
-async fn look_at_source(
+async fn inspect_source(
     args: &Args,
     host: &Host,
-    story: &mut Story,
+    journal: &mut Journal,
 ) -> Result<(Option<Source>, Vec<Warning>), RehearseError> {
     let (Some(seeded), Some(store)) = (host.lab.seeded(), &args.from_store) else {
         return Ok((None, Vec::new()));
     };
-    story.begin("look at the backup", None);
+    journal.begin("look at the backup", None);
     let source = source::look(store, seeded, &host.clients).await?;
     let warnings = source::warn(seeded, args.quota(), args.from, args.to);
-    story.found(format!(
+    journal.found(format!(
         "revision {}, {}, {} and {}, restored in {}",
         source.revision,
         counted(source.keys, "key"),
@@ -314,13 +314,13 @@ async fn look_at_source(
 async fn fill(
     clients: &[(MemberName, Client)],
     spec: FillSpec,
-    story: &mut Story,
+    journal: &mut Journal,
     ui: &Ui,
 ) -> Result<Filled, RehearseError> {
-    story.begin("fill", Some(u64::from(spec.keys)));
+    journal.begin("fill", Some(u64::from(spec.keys)));
     let each: Vec<Client> = clients.iter().map(|(_, client)| client.clone()).collect();
     let filled = load::fill(&each, spec, |done, _| ui.step_progress(done)).await?;
-    story.found(format!(
+    journal.found(format!(
         "{} keys of {} bytes, {} leases",
         spec.keys,
         spec.value_size,
@@ -337,7 +337,7 @@ async fn start_lab(
     args: &Args,
     runs: Version,
     seed: Option<Seed>,
-    story: &mut Story,
+    journal: &mut Journal,
 ) -> Result<Lab, RehearseError> {
     let parent = args.dir.clone().unwrap_or_else(std::env::temp_dir);
     let binaries = Binaries::from_flags(args.etcd.clone(), args.etcd_dir.clone(), parent);
@@ -349,7 +349,7 @@ async fn start_lab(
         }
     }
     if !found.is_empty() {
-        story.say(&format!("etcd: {}", found.join(", ")));
+        journal.say(&format!("etcd: {}", found.join(", ")));
     }
     let spec = Spec {
         members: args.members,
@@ -414,7 +414,7 @@ impl Rehearsal {
             if fault.ends_the_load() {
                 self.stop_load().await?;
             }
-            self.story.say(&format!("fault: {}", fault.name()));
+            self.journal.say(&format!("fault: {}", fault.name()));
             faults::make(fault, &self.host.lab, &self.host.clients).await?;
         }
         Ok(())
@@ -434,7 +434,7 @@ impl Rehearsal {
     /// Ends the load if it still goes on; what it left behind.
     async fn stop_load(&mut self) -> Result<Evidence, RehearseError> {
         if let Some(load) = self.load.take() {
-            self.story.begin("check the load", None);
+            self.journal.begin("check the load", None);
             self.evidence = Some(load.stop(self.filled.as_ref()).await?);
         }
         self.evidence.clone().ok_or(RehearseError::NoEvidence)
@@ -448,9 +448,9 @@ impl Rehearsal {
             self.pass(pass, to).await?
         };
         if end.kind != Kind::Done {
-            self.story.found(end.words.clone());
+            self.journal.found(end.words.clone());
         }
-        self.story.end(pass::result(&end.kind));
+        self.journal.end(pass::result(&end.kind));
         let arrived = end.kind == Kind::Done;
         let goes_on = matches!(end.kind, Kind::Done | Kind::Waits { .. });
         self.passes.push((pass, [self.runs, to], end));
@@ -458,7 +458,7 @@ impl Rehearsal {
             self.runs = to;
         }
         if goes_on {
-            self.story.begin(&format!("verify {pass}"), None);
+            self.journal.begin(&format!("verify {pass}"), None);
             self.verify(arrived.then_some(to)).await?;
             let result = if self.broken.is_empty() {
                 StepResult::Passed
@@ -466,9 +466,9 @@ impl Rehearsal {
                 StepResult::Failed
             };
             if !self.broken.is_empty() {
-                self.story.found(self.broken.join("; "));
+                self.journal.found(self.broken.join("; "));
             }
-            self.story.end(result);
+            self.journal.end(result);
         }
         Ok(goes_on && self.broken.is_empty())
     }
@@ -493,7 +493,7 @@ impl Rehearsal {
             let backup = self.source.as_ref().map_or_else(String::new, |source| {
                 format!(", {} keys of the backup as they were", source.survived.keys)
             });
-            self.story.found(format!(
+            self.journal.found(format!(
                 "{} writes there on every member, HashKV equal{backup}",
                 findings.writes.acknowledged
             ));
@@ -528,11 +528,11 @@ impl Rehearsal {
         } = work
         {
             if self
-                .story
+                .journal
                 .current()
                 .is_some_and(|step| step.starts_with("snapshot"))
             {
-                self.story.found(format!(
+                self.journal.found(format!(
                     "revision {revision}, {bytes} bytes, digest verified"
                 ));
             }

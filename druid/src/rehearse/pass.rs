@@ -11,9 +11,9 @@ use druid_core::rehearse::report::{Pass, StepResult};
 use druid_core::upgrade::{Act, MemberPhase, Phase, Policy, Want};
 use jiff::Timestamp;
 
-use super::faults::{self, Fault, Slow};
+use super::faults::{self, Fault, SlowMember};
 use super::host::{EngineEvent, HostError, leader};
-use super::wire::{Kind, Said};
+use super::wire::{DecisionSummary, Kind};
 use super::{Rehearsal, limits};
 use crate::clock;
 
@@ -35,7 +35,7 @@ pub(super) struct PassEnd {
 }
 
 /// What is heard of a pass while it goes on.
-struct Ear<'a> {
+struct PassListener<'a> {
     rehearsal: &'a mut Rehearsal,
     pass: Pass,
     last: String,
@@ -69,15 +69,17 @@ impl Rehearsal {
         let (kill_leader, killer) = self.leader_killer();
         let host = self.host.clone();
         let runs = self.runs;
-        let mut ear = Ear {
+        let mut listener = PassListener {
             rehearsal: self,
             pass,
             last: String::new(),
             touched: None,
             kill_leader,
         };
-        let end = host.roll(want, runs, &mut |heard| ear.hear(heard)).await;
-        let touched = ear.touched;
+        let end = host
+            .roll(want, runs, &mut |heard| listener.on_event(heard))
+            .await;
+        let touched = listener.touched;
         killer.abort();
         drop(slow);
         let said = end?;
@@ -90,7 +92,7 @@ impl Rehearsal {
         })
     }
 
-    async fn slow_follower(&self, upgrade: bool) -> Option<Slow> {
+    async fn slow_follower(&self, upgrade: bool) -> Option<SlowMember> {
         if !upgrade || !self.args.has(Fault::SlowFollower) {
             return None;
         }
@@ -127,7 +129,7 @@ impl Rehearsal {
         to: Version,
     ) -> Result<PassEnd, HostError> {
         let members = self.host.clients.len() as u64;
-        self.story.begin(&pass.to_string(), Some(members));
+        self.journal.begin(&pass.to_string(), Some(members));
         let from = clock::now();
         self.host.lab.set_template(to).await?;
         let clients = self.host.clients.clone();
@@ -137,7 +139,7 @@ impl Rehearsal {
             else {
                 continue;
             };
-            self.story.say(&format!("restart {name}"));
+            self.journal.say(&format!("restart {name}"));
             self.host.lab.restart(name, incarnation).await?;
             let ready = async {
                 loop {
@@ -155,7 +157,7 @@ impl Rehearsal {
                     last: format!("{name} is not ready"),
                 });
             }
-            self.story.progress(done);
+            self.journal.progress(done);
         }
         // Our own roll is over when the cluster has agreed on the release, so this one is too.
         let agreed = async {
@@ -185,20 +187,20 @@ impl Rehearsal {
     }
 }
 
-impl Ear<'_> {
-    fn hear(&mut self, heard: EngineEvent) {
+impl PassListener<'_> {
+    fn on_event(&mut self, heard: EngineEvent) {
         self.rehearsal.show_counters();
         match heard {
-            EngineEvent::Said(said) => self.hear_decision(said),
+            EngineEvent::Said(said) => self.on_decision(said),
             EngineEvent::Killed(label) => {
                 self.rehearsal
-                    .story
+                    .journal
                     .say(&format!("fault: the engine is killed at {label}"));
             }
         }
     }
 
-    fn hear_decision(&mut self, said: &Said) {
+    fn on_decision(&mut self, said: &DecisionSummary) {
         let record = &said.record;
         self.rehearsal.note_snapshot(record);
         let name = match record.phase {
@@ -210,7 +212,7 @@ impl Ear<'_> {
             | Phase::RolledBack => self.pass.to_string(),
             Phase::Done | Phase::Blocked => self
                 .rehearsal
-                .story
+                .journal
                 .current()
                 .unwrap_or("preflight")
                 .to_owned(),
@@ -219,11 +221,11 @@ impl Ear<'_> {
             (Pass::Upgrade, _) | (Pass::Rollback, "rollback") | (_, "upgrade again") => name,
             (pass, _) => format!("{name} ({pass})"),
         };
-        let story = &mut self.rehearsal.story;
-        if story.current() != Some(&name) {
+        let journal = &mut self.rehearsal.journal;
+        if journal.current() != Some(&name) {
             let members = self.rehearsal.host.clients.len() as u64;
             let rolls = name == self.pass.to_string();
-            story.begin(&name, rolls.then_some(members));
+            journal.begin(&name, rolls.then_some(members));
         }
         let replaced = record
             .members
@@ -231,7 +233,7 @@ impl Ear<'_> {
             .filter(|phase| **phase == MemberPhase::Replaced)
             .count();
         if record.phase == Phase::Rolling {
-            story.progress(replaced as u64);
+            journal.progress(replaced as u64);
         }
         if let Kind::Acts(Act::Restart { .. } | Act::MoveLeader { .. }) = said.kind {
             self.touched.get_or_insert_with(clock::now);
@@ -240,12 +242,12 @@ impl Ear<'_> {
         let midway =
             record.phase == Phase::Rolling && replaced > 0 || alone && record.cleared.is_some();
         if midway && let Some(tell) = self.kill_leader.take() {
-            story.say("fault: the leader is killed");
+            journal.say("fault: the leader is killed");
             let _ = tell.send(());
         }
         if said.step != self.last && said.kind != Kind::Looks {
             self.last.clone_from(&said.step);
-            story.say(&said.step);
+            journal.say(&said.step);
         }
     }
 }
@@ -273,20 +275,20 @@ pub(super) fn demanded(
     from: Timestamp,
     to: Timestamp,
 ) -> Vec<MemberName> {
-    use crate::rehearse::lab::events::{Cause, What};
+    use crate::rehearse::lab::events::{Cause, EventKind};
     events
         .iter()
         .filter(|event| event.at >= from && event.at <= to)
         .filter_map(|event| match &event.what {
-            What::Started {
+            EventKind::Started {
                 member,
                 cause: Cause::Demanded,
                 ..
             } => Some(member.clone()),
-            What::Started { .. }
-            | What::Stopped { .. }
-            | What::Exited { .. }
-            | What::TemplateSet { .. } => None,
+            EventKind::Started { .. }
+            | EventKind::Stopped { .. }
+            | EventKind::Exited { .. }
+            | EventKind::TemplateSet { .. } => None,
         })
         .collect()
 }

@@ -8,11 +8,15 @@ use druid_core::etcd::member::{MemberId, MemberName};
 use crate::etcd::{Client, MemberStatus};
 use crate::rehearse::lab::cluster::Lab;
 use crate::rehearse::report::terminal::{MemberRow, Role, State, Ui};
-use crate::rehearse::witness::seen::{Answers, Looking, leader};
+use crate::rehearse::witness::timeline::{Answers, MemberPoller, leader};
 
 /// Watches until it is dropped.
-pub(super) fn start(lab: Arc<Lab>, clients: Vec<(MemberName, Client)>, ui: Arc<Ui>) -> Looking {
-    Looking::start(clients, move |seen, at, answers| {
+pub(super) fn start(
+    lab: Arc<Lab>,
+    clients: Vec<(MemberName, Client)>,
+    ui: Arc<Ui>,
+) -> MemberPoller {
+    MemberPoller::start(clients, move |seen, at, answers| {
         let processes = lab.processes();
         let mut rows = Vec::new();
         for (name, answer) in answers {

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use druid_core::backup::restorable::{Begin, Loss};
+use druid_core::backup::restorable::{BaseChoice, Loss};
 use druid_core::etcd::cluster::Switch;
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::version::Version;
 use druid_core::rehearse::oracle::OWN_PREFIX;
-use druid_core::rehearse::oracle::foreign::{Census, Counted, Foreign};
+use druid_core::rehearse::oracle::foreign::{ExistingKey, KeyDigest, KeyDigester};
 use druid_core::rehearse::report::{self, Survived};
 use druid_core::rehearse::warnings::{self, Database, Warning};
 use thiserror::Error;
@@ -16,7 +16,7 @@ use thiserror::Error;
 use super::Args;
 use crate::backup::store::StoreError;
 use crate::backup::store::at::{self, StoreAtError};
-use crate::backup::store::credentials::Whose;
+use crate::backup::store::credentials::StoreRole;
 use crate::backup::store::flags::StoreFlags;
 use crate::etcd::observe::PROBE_KEY;
 use crate::etcd::{self, Client, Keys, Range, RangeOptions};
@@ -71,7 +71,7 @@ pub(super) async fn open(args: &Args) -> Result<Option<Seed>, SourceError> {
     let Some(store) = &args.from_store else {
         return Ok(None);
     };
-    let mut flags = StoreFlags::named(Whose::Main);
+    let mut flags = StoreFlags::named(StoreRole::Main);
     flags.endpoint.clone_from(&args.store_endpoint_override);
     at::name(store, &mut flags)?;
     let location = at::to_read(&flags)?;
@@ -79,7 +79,7 @@ pub(super) async fn open(args: &Args) -> Result<Option<Seed>, SourceError> {
     Ok(Some(Seed {
         location,
         listing,
-        begin: args.base.clone().map_or(Begin::Newest, Begin::At),
+        begin: args.base.clone().map_or(BaseChoice::Newest, BaseChoice::At),
         loss: if args.accept_loss {
             Loss::Accepted
         } else {
@@ -178,14 +178,14 @@ pub(super) async fn compare(
 }
 
 /// Every key that is not a rehearsal's own, nor the one that the engine probes with, at one revision.
-async fn census(clients: &[(MemberName, Client)]) -> Result<Counted, SourceError> {
+async fn census(clients: &[(MemberName, Client)]) -> Result<KeyDigest, SourceError> {
     let own_end = [OWN_PREFIX.trim_end_matches('/').as_bytes(), b"0"].concat();
     // An end of one zero byte is that of the whole key space.
     let ranges = [
         (vec![0], OWN_PREFIX.as_bytes().to_vec()),
         (own_end, vec![0]),
     ];
-    let mut census = Census::default();
+    let mut census = KeyDigester::default();
     let mut options = RangeOptions::default();
     let (mut bytes, mut keys) = (0_u64, 0_u64);
     for (mut from, end) in ranges {
@@ -204,7 +204,7 @@ async fn census(clients: &[(MemberName, Client)]) -> Result<Counted, SourceError
                 if kv.key == PROBE_KEY.as_bytes() {
                     continue;
                 }
-                census.add(Foreign {
+                census.add(ExistingKey {
                     key: &kv.key,
                     value: &kv.value,
                     created: kv.create_revision,

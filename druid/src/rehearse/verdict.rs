@@ -19,7 +19,7 @@ use super::pass::{PassEnd, demanded};
 use super::wire::Kind;
 use super::{Rehearsal, faults};
 use crate::clock;
-use crate::rehearse::lab::events::{Cause, Event, What};
+use crate::rehearse::lab::events::{Cause, Event, EventKind};
 
 impl Rehearsal {
     /// The report.
@@ -33,7 +33,7 @@ impl Rehearsal {
         let ended = clock::now();
         let (outcome, reason) = self.outcome();
         let seen = self.sampler.seen();
-        let since = |moment| self.story.since(moment);
+        let since = |moment| self.journal.since(moment);
         let rolls: Vec<Roll> = self
             .passes
             .iter()
@@ -47,7 +47,7 @@ impl Rehearsal {
             druid: env!("CARGO_PKG_VERSION").to_owned(),
             outcome,
             reason,
-            started: self.story.started,
+            started: self.journal.started,
             ended,
             from: self.args.from,
             to: self.args.to,
@@ -59,7 +59,7 @@ impl Rehearsal {
                 .collect(),
             seed: self.seed,
             command: self.args.command(self.seed),
-            steps: self.story.steps.clone(),
+            steps: self.journal.steps.clone(),
             writes: writes(findings, &rolls),
             watch: findings.into(),
             hash_kv: self.hash_kv.clone(),
@@ -83,9 +83,9 @@ impl Rehearsal {
                 members: seen.lanes(&since, ended),
                 leaders: seen.leaders(&since),
                 writes: findings.series.iter().map(WriteBucket::from).collect(),
-                marks: self.story.marks.clone(),
+                marks: self.journal.marks.clone(),
             },
-            log: self.story.log.clone(),
+            log: self.journal.log.clone(),
         }
     }
 
@@ -156,7 +156,7 @@ impl Rehearsal {
         record: &Record,
     ) -> Roll {
         let nanoseconds = |moment: Timestamp| {
-            u64::try_from(moment.duration_since(self.story.started).as_nanos()).unwrap_or(0)
+            u64::try_from(moment.duration_since(self.journal.started).as_nanos()).unwrap_or(0)
         };
         let window = Window {
             from: nanoseconds(end.from),
@@ -172,8 +172,8 @@ impl Rehearsal {
             direction: *pass,
             from: *from,
             to: *to,
-            started_ms: self.story.since(end.from),
-            duration_ms: self.story.since(end.to) - self.story.since(end.from),
+            started_ms: self.journal.since(end.from),
+            duration_ms: self.journal.since(end.to) - self.journal.since(end.from),
             longest_gap_ms: gaps.longest_gap_ms,
             gaps_over_100ms: gaps.gaps_over_100ms,
             gap_total_ms: gaps.gaps_over_100ms_total_ms,
@@ -235,16 +235,16 @@ fn writes(findings: &Findings, rolls: &[Roll]) -> report::Writes {
 
 fn started(event: &Event, name: &MemberName) -> Option<(Version, Cause)> {
     match &event.what {
-        What::Started {
+        EventKind::Started {
             member,
             version,
             cause,
             ..
         } if member == name => Some((*version, *cause)),
-        What::Started { .. }
-        | What::Stopped { .. }
-        | What::Exited { .. }
-        | What::TemplateSet { .. } => None,
+        EventKind::Started { .. }
+        | EventKind::Stopped { .. }
+        | EventKind::Exited { .. }
+        | EventKind::TemplateSet { .. } => None,
     }
 }
 

@@ -27,7 +27,7 @@ pub(super) enum Request {
     /// I am about to cross a point at which I might be killed.
     Boundary(String),
     /// This is what I have decided.
-    Said(Box<Said>),
+    Said(Box<DecisionSummary>),
 }
 
 /// What the lab answers.
@@ -68,7 +68,7 @@ pub(super) struct View {
 
 /// A decision, as the lab needs it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Said {
+pub(super) struct DecisionSummary {
     /// The record.
     pub(super) record: Record,
     /// The step in words.

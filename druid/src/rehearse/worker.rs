@@ -10,7 +10,7 @@ use druid_core::upgrade::{Act, Decision, Needs, Record, Step};
 use thiserror::Error;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines, Stdin, Stdout};
 
-use super::wire::{Kind, Plan, Reply, Request, Said, View};
+use super::wire::{DecisionSummary, Kind, Plan, Reply, Request, View};
 use crate::clock;
 use crate::etcd;
 use crate::etcd::Client;
@@ -232,7 +232,7 @@ impl Platform for Processes {
     }
 
     async fn report(&mut self, decision: &Decision, _: &Observation) -> Result<(), WorkerError> {
-        let said = Said {
+        let said = DecisionSummary {
             record: decision.record.clone(),
             step: decision.step.to_string(),
             kind: Kind::from(&decision.step),

@@ -21,7 +21,7 @@ use super::leadership::{Leadership, Refresh};
 use super::members::Members;
 use super::metrics::SharedMetrics;
 use super::mounted::{MountedError, Source};
-use super::parts::{self, Later, NoSnapshot, Snapshots};
+use super::parts::{self, BoxFuture, NoSnapshot, Snapshots};
 use crate::etcd::observe;
 use crate::web::serve::{self, Answer, Service};
 
@@ -135,7 +135,7 @@ impl Api {
             let says = json!({"healthy": true, "says": "no store is configured"});
             return json(StatusCode::OK, &says);
         };
-        let standing = snapshots.standing();
+        let standing = snapshots.health();
         let status = if standing.good {
             StatusCode::OK
         } else {
@@ -209,7 +209,7 @@ impl Api {
 
     fn metrics(&self) -> Answer {
         if let Some(snapshots) = &self.snapshots {
-            let standing = snapshots.standing();
+            let standing = snapshots.health();
             self.metrics.with(|it| {
                 it.set(Gauge::Healthy, if standing.good { 1.0 } else { 0.0 });
                 match standing.age {
@@ -247,7 +247,7 @@ impl Api {
     async fn snapshot(
         &self,
         request: &Request<Incoming>,
-        take: impl for<'a> FnOnce(&'a dyn Snapshots) -> Later<'a, Result<Value, NoSnapshot>> + Send,
+        take: impl for<'a> FnOnce(&'a dyn Snapshots) -> BoxFuture<'a, Result<Value, NoSnapshot>> + Send,
     ) -> Answer {
         let Some(snapshots) = &self.snapshots else {
             return serve::text(StatusCode::METHOD_NOT_ALLOWED, NO_STORE);

@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use druid_core::sidecar::kubeconfig::{Given, Kubeconfig, KubeconfigError};
+use druid_core::sidecar::kubeconfig::{DataOrFile, Kubeconfig, KubeconfigError};
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{Method, Request, StatusCode};
 use http_body_util::Full;
@@ -221,17 +221,17 @@ fn stamps(access: &Kubeconfig) -> Vec<Option<Stamp>> {
         pair.map(|(cert, _)| cert),
         pair.map(|(_, key)| key),
     ];
-    let stamp = |given: Option<&Given>| match given {
-        Some(Given::File(path)) => Stamp::of(path),
-        Some(Given::Inline(_)) | None => None,
+    let stamp = |given: Option<&DataOrFile>| match given {
+        Some(DataOrFile::File(path)) => Stamp::of(path),
+        Some(DataOrFile::Inline(_)) | None => None,
     };
     files.map(stamp).into()
 }
 
-fn bytes_of(given: &Given) -> Result<Vec<u8>, ApiError> {
+fn bytes_of(given: &DataOrFile) -> Result<Vec<u8>, ApiError> {
     match given {
-        Given::Inline(bytes) => Ok(bytes.clone()),
-        Given::File(path) => std::fs::read(path).map_err(|source| ApiError::Read {
+        DataOrFile::Inline(bytes) => Ok(bytes.clone()),
+        DataOrFile::File(path) => std::fs::read(path).map_err(|source| ApiError::Read {
             path: path.clone(),
             source,
         }),
@@ -253,9 +253,9 @@ fn read_kubeconfig(path: PathBuf) -> Result<Kubeconfig, ApiError> {
     })?;
     // Other files are named relative to it.
     let dir = path.parent().unwrap_or(Path::new("."));
-    let resolve = |given: &mut Given| match given {
-        Given::File(path) => *path = dir.join(&*path),
-        Given::Inline(_) => {}
+    let resolve = |given: &mut DataOrFile| match given {
+        DataOrFile::File(path) => *path = dir.join(&*path),
+        DataOrFile::Inline(_) => {}
     };
     if let Some((cert, key)) = &mut access.pair {
         resolve(cert);
@@ -280,8 +280,8 @@ fn in_pod() -> Option<Kubeconfig> {
     let mounted = Path::new(MOUNTED);
     Some(Kubeconfig {
         server: format!("https://{host}:{port}"),
-        ca: Some(Given::File(mounted.join("ca.crt"))),
+        ca: Some(DataOrFile::File(mounted.join("ca.crt"))),
         pair: None,
-        token: Some(Given::File(mounted.join("token"))),
+        token: Some(DataOrFile::File(mounted.join("token"))),
     })
 }

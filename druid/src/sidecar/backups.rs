@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use druid_core::backup::history::{Fingerprint, History, object_covering};
 use druid_core::backup::listing::{Listing, Object};
-use druid_core::backup::restorable::{Begin, Loss, claimed};
+use druid_core::backup::restorable::{BaseChoice, Loss, claimed};
 use druid_core::etcd::Revision;
 use druid_core::etcd::data_dir::{Identity, IdentityError, InitialCluster};
 use druid_core::sidecar::initialize::Store;
 use tokio::runtime::Handle;
 
-use super::parts::{self, Later, Target};
+use super::parts::{self, BoxFuture, Target};
 use crate::backup::restore::data_dir::{self, Options, Restored};
 use crate::backup::restore::read::{self, ReadError};
 use crate::backup::restore::source::{Progress, Source};
@@ -29,7 +29,7 @@ const LISTING: Duration = Duration::from_mins(5);
 
 /// Those of one store.
 #[derive(Clone, Debug)]
-pub(crate) struct OfStore {
+pub(crate) struct StoreBackups {
     /// The store.
     pub(crate) location: Location,
     /// Whose data directory it is.
@@ -38,8 +38,8 @@ pub(crate) struct OfStore {
     pub(crate) spool: PathBuf,
 }
 
-impl parts::Backups for OfStore {
-    fn newest(&self) -> Later<'_, Store> {
+impl parts::Backups for StoreBackups {
+    fn newest(&self) -> BoxFuture<'_, Store> {
         Box::pin(async {
             let left = self.dir.left_in_store().map_err(|error| error.to_string());
             match (self.listing().await, left) {
@@ -49,7 +49,7 @@ impl parts::Backups for OfStore {
         })
     }
 
-    fn has(&self, happened: Fingerprint) -> Later<'_, Result<History, String>> {
+    fn has(&self, happened: Fingerprint) -> BoxFuture<'_, Result<History, String>> {
         Box::pin(async move {
             let listing = self.listing().await?;
             let Some(object) = object_covering(&listing, happened.revision).cloned() else {
@@ -62,7 +62,7 @@ impl parts::Backups for OfStore {
         })
     }
 
-    fn restore(&self, target: Target) -> Later<'_, Result<(), String>> {
+    fn restore(&self, target: Target) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
             let listing = self.listing().await?;
             let identity = identity(&target).map_err(|error| error.to_string())?;
@@ -88,7 +88,7 @@ impl parts::Backups for OfStore {
     }
 }
 
-impl OfStore {
+impl StoreBackups {
     async fn listing(&self) -> Result<Listing, String> {
         let listed = tokio::time::timeout(LISTING, self.location.listing()).await;
         let text = |error: StoreError| error.to_string();
@@ -126,7 +126,7 @@ impl OfStore {
             runtime,
             location: &self.location,
             listing,
-            begin: Begin::Newest,
+            begin: BaseChoice::Newest,
             loss: Loss::Refused,
             spool: &self.spool,
         };

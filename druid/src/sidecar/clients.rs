@@ -45,11 +45,11 @@ pub(crate) struct Clients {
     service: Vec<Endpoint>,
     tls: Tls,
     login: Option<Login>,
-    made: Mutex<Made>,
+    made: Mutex<CachedClients>,
 }
 
 #[derive(Debug)]
-struct Made {
+struct CachedClients {
     local: Client,
     service: Vec<Client>,
     config: Option<TlsConfig>,
@@ -129,7 +129,7 @@ impl Clients {
         self.tls.ca.as_deref()
     }
 
-    fn with<T>(&self, take: impl FnOnce(&Made) -> T) -> T {
+    fn with<T>(&self, take: impl FnOnce(&CachedClients) -> T) -> T {
         let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
         if made.looked.elapsed() >= EVERY {
             made.looked = Instant::now();
@@ -154,14 +154,14 @@ fn make(
     service: &[Endpoint],
     tls: &Tls,
     login: Option<&Login>,
-) -> Result<Made, ClientsError> {
+) -> Result<CachedClients, ClientsError> {
     let stamp = stamp(tls);
     let config = tls.read()?;
     let client = |endpoint: &Endpoint| {
         let client = Client::new(endpoint.clone(), config.as_ref());
         client.map(|it| it.with_login(login))
     };
-    Ok(Made {
+    Ok(CachedClients {
         local: client(local)?,
         service: service.iter().map(client).collect::<Result<_, _>>()?,
         config,

@@ -4,14 +4,14 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::ArgAction::Set;
-use druid_core::backup::restorable::{Begin, Loss};
+use druid_core::backup::restorable::{BaseChoice, Loss};
 use druid_core::lines::Line;
 use serde::Serialize;
 use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use crate::backup::commands::output::{self, Format, Shown};
+use crate::backup::commands::output::{self, Format, RestoreProgress};
 use crate::backup::restore::compact::{CompactError, Compacted, compact};
 use crate::backup::restore::source::{Progress, Source};
 use crate::backup::store::StoreError;
@@ -165,11 +165,11 @@ async fn compacted(args: Args) -> Result<(Compacted, Leases), Error> {
             runtime: &runtime,
             location: &location,
             listing: &listing,
-            begin: Begin::Newest,
+            begin: BaseChoice::Newest,
             loss: Loss::Refused,
             spool: &path,
         };
-        let mut shown = Shown::start();
+        let mut shown = RestoreProgress::start();
         let now = clock::now();
         let compacted = compact(&source, now, &mut |what: Progress<'_>| shown.show(&what))?;
         shown.end();

@@ -8,11 +8,11 @@ use druid_core::etcd::Revision;
 use druid_core::etcd::member::MemberId;
 use druid_core::etcd::member_files::MemberFiles;
 use druid_core::sidecar::initialize::{Data, OnDemand, Probe, Volume};
-use druid_core::sidecar::recovery::{Holding, Memory};
+use druid_core::sidecar::recovery::{MemberData, Memory};
 
-use super::parts::{self, Later};
+use super::parts::{self, BoxFuture};
 use crate::clock;
-use crate::etcd::data_dir::inspect::{Past, StandingError};
+use crate::etcd::data_dir::inspect::{MembershipHistory, RaftStateError};
 use crate::etcd::data_dir::volume::volume;
 use crate::etcd::data_dir::{DataDir, DataDirError};
 
@@ -40,51 +40,51 @@ async fn blocking<T: Send + 'static, E: Display + Send + 'static>(
 }
 
 impl parts::DataDir for OnDisk {
-    fn volume(&self) -> Later<'_, Result<Volume, String>> {
+    fn volume(&self) -> BoxFuture<'_, Result<Volume, String>> {
         let Self { dir, namespace } = self.clone();
         Box::pin(blocking(move || volume(&dir, namespace.as_deref())))
     }
 
-    fn inspect<'a>(&'a self, probes: &'a [Probe]) -> Later<'a, Result<Data, String>> {
+    fn inspect<'a>(&'a self, probes: &'a [Probe]) -> BoxFuture<'a, Result<Data, String>> {
         let (dir, probes) = (self.dir.clone(), probes.to_vec());
         Box::pin(blocking(move || {
             Ok::<_, DataDirError>(dir.inspect(&probes)?.data)
         }))
     }
 
-    fn move_aside(&self) -> Later<'_, Result<Option<PathBuf>, String>> {
+    fn move_aside(&self) -> BoxFuture<'_, Result<Option<PathBuf>, String>> {
         let dir = self.dir.clone();
         let now = clock::now();
         Box::pin(blocking(move || dir.move_aside(now)))
     }
 
-    fn rebuilt(&self) -> Later<'_, Result<OnDemand<Revision>, String>> {
+    fn rebuilt(&self) -> BoxFuture<'_, Result<OnDemand<Revision>, String>> {
         let dir = self.dir.clone();
         Box::pin(blocking(move || dir.rebuilt()))
     }
 
-    fn rebuild(&self) -> Later<'_, Result<Option<PathBuf>, String>> {
+    fn rebuild(&self) -> BoxFuture<'_, Result<Option<PathBuf>, String>> {
         let dir = self.dir.clone();
         let now = clock::now();
         Box::pin(blocking(move || dir.rebuild(now)))
     }
 
-    fn past(&self) -> Later<'_, Result<Past, String>> {
+    fn past(&self) -> BoxFuture<'_, Result<MembershipHistory, String>> {
         let dir = self.dir.clone();
         Box::pin(blocking(move || dir.past()))
     }
 
-    fn last(&self) -> Later<'_, Result<Option<Fingerprint>, String>> {
+    fn last(&self) -> BoxFuture<'_, Result<Option<Fingerprint>, String>> {
         let dir = self.dir.clone();
         Box::pin(blocking(move || dir.last()))
     }
 
-    fn member(&self) -> Later<'_, Result<Option<MemberId>, String>> {
+    fn member(&self) -> BoxFuture<'_, Result<Option<MemberId>, String>> {
         let dir = self.dir.clone();
         Box::pin(blocking(move || dir.member()))
     }
 
-    fn member_files(&self) -> Later<'_, Result<MemberFiles, String>> {
+    fn member_files(&self) -> BoxFuture<'_, Result<MemberFiles, String>> {
         // Anybody may ask, and all of the log is read for it.
         static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
         let dir = self.dir.clone();
@@ -98,41 +98,41 @@ impl parts::DataDir for OnDisk {
         })
     }
 
-    fn holding(&self) -> Later<'_, Result<Holding, String>> {
+    fn holding(&self) -> BoxFuture<'_, Result<MemberData, String>> {
         let dir = self.dir.clone();
         Box::pin(blocking(move || holding(&dir)))
     }
 
-    fn make_alone(&self) -> Later<'_, Result<Vec<MemberId>, String>> {
+    fn make_alone(&self) -> BoxFuture<'_, Result<Vec<MemberId>, String>> {
         let dir = self.dir.clone();
         Box::pin(blocking(move || dir.make_alone()))
     }
 
-    fn recovered(&self) -> Later<'_, Result<Option<Memory>, String>> {
+    fn recovered(&self) -> BoxFuture<'_, Result<Option<Memory>, String>> {
         let dir = self.dir.clone();
         Box::pin(blocking(move || dir.recovered()))
     }
 
-    fn remember(&self, memory: Memory) -> Later<'_, Result<(), String>> {
+    fn remember(&self, memory: Memory) -> BoxFuture<'_, Result<(), String>> {
         let dir = self.dir.clone();
         Box::pin(blocking(move || dir.remember(&memory)))
     }
 
-    fn held(&self) -> Later<'_, Result<bool, String>> {
+    fn held(&self) -> BoxFuture<'_, Result<bool, String>> {
         let dir = self.dir.clone();
         Box::pin(blocking(move || dir.held()))
     }
 
-    fn hold(&self, held: bool) -> Later<'_, Result<(), String>> {
+    fn hold(&self, held: bool) -> BoxFuture<'_, Result<(), String>> {
         let dir = self.dir.clone();
         Box::pin(blocking(move || dir.remember_held(held)))
     }
 }
 
-fn holding(dir: &DataDir) -> Result<Holding, DataDirError> {
+fn holding(dir: &DataDir) -> Result<MemberData, DataDirError> {
     let (database, log) = match dir.inspect(&[Probe::Log, Probe::Deep])?.data {
-        Data::Absent | Data::Incomplete => return Ok(Holding::Nothing),
-        Data::Broken(why) => return Ok(Holding::Broken { why }),
+        Data::Absent | Data::Incomplete => return Ok(MemberData::Nothing),
+        Data::Broken(why) => return Ok(MemberData::Broken { why }),
         Data::Locked => {
             let path = dir.database();
             return Err(DataDirError::Locked { path });
@@ -142,19 +142,19 @@ fn holding(dir: &DataDir) -> Result<Holding, DataDirError> {
             deep,
             database,
         } => match deep {
-            OnDemand::Broken(why) => return Ok(Holding::Broken { why }),
+            OnDemand::Broken(why) => return Ok(MemberData::Broken { why }),
             OnDemand::Found(()) | OnDemand::NotYet => (database, log),
         },
     };
     let newest = match log {
         OnDemand::Found(newest) => newest,
         OnDemand::NotYet => database,
-        OnDemand::Broken(why) => return Ok(Holding::Broken { why }),
+        OnDemand::Broken(why) => return Ok(MemberData::Broken { why }),
     };
     match dir.standing() {
-        Ok(Some(standing)) => Ok(Holding::data(&standing, newest.get(), dir.recovered()?)),
-        Ok(None) => Ok(Holding::Nothing),
-        Err(StandingError::Broken(why)) => Ok(Holding::Broken { why }),
-        Err(StandingError::DataDir(error)) => Err(error),
+        Ok(Some(standing)) => Ok(MemberData::data(&standing, newest.get(), dir.recovered()?)),
+        Ok(None) => Ok(MemberData::Nothing),
+        Err(RaftStateError::Broken(why)) => Ok(MemberData::Broken { why }),
+        Err(RaftStateError::DataDir(error)) => Err(error),
     }
 }

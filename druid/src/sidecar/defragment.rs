@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use druid_core::etcd::member::MemberName;
-use druid_core::sidecar::defragment::{Answered, Next, Round, Whom, goes_on, same_release, well};
+use druid_core::sidecar::defragment::{
+    Answered, DefragmentScope, Next, Round, goes_on, same_release, well,
+};
 use druid_core::sidecar::metrics::Gauge;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -86,7 +88,7 @@ impl Defragmenter {
     }
 
     async fn round(&self, leadership: &watch::Receiver<Leadership>) {
-        let mut round = Round::new(Whom::Worthwhile);
+        let mut round = Round::new(DefragmentScope::Worthwhile);
         for _ in 0..TRIES {
             match self.go_on(&mut round).await {
                 Ok(()) => return,
@@ -263,9 +265,13 @@ mod tests {
             deadline: D,
         };
         cluster.nodes[2].stop();
-        let mut round = Round::new(Whom::Worthwhile);
+        let mut round = Round::new(DefragmentScope::Worthwhile);
         assert!(defragmenter.go_on(&mut round).await.is_err());
-        assert_eq!(round, Round::new(Whom::Worthwhile), "nobody was touched");
+        assert_eq!(
+            round,
+            Round::new(DefragmentScope::Worthwhile),
+            "nobody was touched"
+        );
         cluster.restart(2, Release::V3_5_27);
         // A compaction frees pages in the background, and its sum comes with the next commit: there is
         // one if something is written.
@@ -300,7 +306,7 @@ mod tests {
                 && line.ends_with(" 1")
         };
         assert_eq!(text.lines().filter(done).count(), 3, "{text}");
-        let mut again = Round::new(Whom::Worthwhile);
+        let mut again = Round::new(DefragmentScope::Worthwhile);
         defragmenter.go_on(&mut again).await.unwrap();
         assert_eq!(
             metrics.text().lines().filter(done).count(),

@@ -12,9 +12,9 @@ use druid_core::etcd::Revision;
 use druid_core::etcd::member::{MemberId, MemberName};
 use druid_core::etcd::member_files::MemberFiles;
 use druid_core::sidecar::handshake::Status;
-use druid_core::sidecar::history::{self, Others, others};
+use druid_core::sidecar::history::{self, PeerHistory, others};
 use druid_core::sidecar::initialize::{
-    Action, Cluster, Data, Decision, Facts, LeaseInstruction, Mode, OnDemand, Probe, Refusal,
+    Action, Cluster, Data, Decision, LeaseInstruction, Mode, OnDemand, Probe, Refusal, StartInputs,
     Store, Wait, decide,
 };
 use druid_core::sidecar::membership::{Listed, PeerState, standing};
@@ -28,10 +28,10 @@ use super::delegate::Delegate;
 use super::leases::Leases;
 use super::members::{Members, Patience, listed};
 use super::metrics::SharedMetrics;
-use super::mounted::{MountedError, Ours, Source};
+use super::mounted::{MemberConfig, MountedError, Source};
 use super::parts::{Backups, DataDir, Target};
 use crate::etcd;
-use crate::etcd::data_dir::inspect::Past;
+use crate::etcd::data_dir::inspect::MembershipHistory;
 
 /// For one change of the member list.
 const CHANGE: Duration = Duration::from_secs(10);
@@ -209,7 +209,11 @@ impl Parts {
     }
 
     /// Finds out what the decision needs to know.
-    async fn decide(&self, ours: &Ours, mode: Mode) -> Result<(Facts, Decision), InitError> {
+    async fn decide(
+        &self,
+        ours: &MemberConfig,
+        mode: Mode,
+    ) -> Result<(StartInputs, Decision), InitError> {
         let looks = Instant::now();
         let mut facts = self.facts(ours, mode).await?;
         let mut probes = Vec::new();
@@ -248,10 +252,10 @@ impl Parts {
         Ok((facts, decision))
     }
 
-    async fn facts(&self, ours: &Ours, mode: Mode) -> Result<Facts, InitError> {
+    async fn facts(&self, ours: &MemberConfig, mode: Mode) -> Result<StartInputs, InitError> {
         let volume = self.data.volume().await.map_err(InitError::Data)?;
         let (ran, told) = self.leases.read(&ours.name).await;
-        Ok(Facts {
+        Ok(StartInputs {
             volume,
             data: self.data.inspect(&[]).await.map_err(InitError::Data)?,
             rebuilt: OnDemand::NotYet,
@@ -262,7 +266,7 @@ impl Parts {
             store: self.backups.as_ref().map_or(Store::None, |_| Store::NotYet),
             continued: OnDemand::NotYet,
             cluster: Cluster::NotYet,
-            others: Others::NotYet,
+            others: PeerHistory::NotYet,
             several: ours.file.several(),
             origin: ours.file.origin(),
             stranger: None,
@@ -305,7 +309,7 @@ impl Parts {
 
     async fn cluster(
         &self,
-        ours: &Ours,
+        ours: &MemberConfig,
         data: &Data,
     ) -> Result<(Cluster, Option<MemberName>), InitError> {
         let patience = match data {
@@ -341,7 +345,7 @@ impl Parts {
         false
     }
 
-    async fn others(&self, ours: &Ours) -> Result<Others, InitError> {
+    async fn others(&self, ours: &MemberConfig) -> Result<PeerHistory, InitError> {
         let founded = self.source.founded(&ours.file)?;
         let mut all = JoinSet::new();
         for (name, url) in ours.file.others(&ours.name, ours.pods.as_ref()) {
@@ -360,9 +364,9 @@ impl Parts {
         let ours = self.source.ours()?;
         let founded = self.source.founded(&ours.file)?;
         let (cluster, ran) = match self.data.past().await.map_err(InitError::Data)? {
-            Past::Nothing => (founded, false),
-            Past::Begun(cluster) => (cluster, false),
-            Past::Ran => (founded, true),
+            MembershipHistory::Nothing => (founded, false),
+            MembershipHistory::Begun(cluster) => (cluster, false),
+            MembershipHistory::Ran => (founded, true),
         };
         Ok(history::History {
             member: ours.name,
@@ -371,7 +375,7 @@ impl Parts {
         })
     }
 
-    pub(super) async fn act(&self, action: Action, ours: &Ours) -> Result<(), InitError> {
+    pub(super) async fn act(&self, action: Action, ours: &MemberConfig) -> Result<(), InitError> {
         let joins = match action {
             Action::Follow | Action::Join | Action::Rejoin => true,
             Action::Keep | Action::Alone | Action::Rebuild | Action::Begin | Action::Restore => {
@@ -414,7 +418,7 @@ impl Parts {
         Ok(())
     }
 
-    async fn restore(&self, ours: &Ours) -> Result<(), InitError> {
+    async fn restore(&self, ours: &MemberConfig) -> Result<(), InitError> {
         let Some(backups) = &self.backups else {
             return Err(InitError::Restore("no store is configured".to_owned()));
         };
@@ -431,7 +435,7 @@ impl Parts {
     }
 
     /// This member, as the cluster lists it.
-    async fn own(&self, ours: &Ours) -> Result<Option<Listed>, InitError> {
+    async fn own(&self, ours: &MemberConfig) -> Result<Option<Listed>, InitError> {
         let mut failed = None;
         for client in self.clients.service() {
             match client.member_list(CHANGE).await {
@@ -447,7 +451,7 @@ impl Parts {
 
     /// Becomes a learner, after it was removed if it was a member. The cluster is changed first: if
     /// that fails, the data is as it was.
-    async fn join(&self, ours: &Ours, remove: Option<MemberId>) -> Result<(), InitError> {
+    async fn join(&self, ours: &MemberConfig, remove: Option<MemberId>) -> Result<(), InitError> {
         if let Some(id) = remove {
             let began = Instant::now();
             let done = self.change(&Change::Remove(id)).await;

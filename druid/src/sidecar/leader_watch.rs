@@ -15,7 +15,7 @@ use crate::etcd::{Client, Error, MemberStatus};
 
 /// What the others need.
 #[derive(Debug)]
-pub(crate) struct Follow {
+pub(crate) struct LeaderWatch {
     pub(crate) clients: Arc<Clients>,
     pub(crate) metrics: SharedMetrics,
     pub(crate) initialization: Arc<Initialization>,
@@ -31,7 +31,7 @@ const SOON: Duration = Duration::from_millis(250);
 /// How often that, before it is as slow as always.
 const SOON_TIMES: u32 = 8;
 
-impl Follow {
+impl LeaderWatch {
     /// Until `stop`.
     pub(crate) async fn run(
         mut self,
@@ -41,7 +41,7 @@ impl Follow {
         let mut unknown: u32 = 0;
         let mut waiters = Vec::new();
         loop {
-            let found = self.look().await;
+            let found = self.poll().await;
             unknown = match found {
                 Leadership::Unknown => unknown.saturating_add(1),
                 Leadership::Follows | Leadership::Leads => 0,
@@ -68,7 +68,7 @@ impl Follow {
         }
     }
 
-    async fn look(&self) -> Leadership {
+    async fn poll(&self) -> Leadership {
         let client = self.clients.local();
         match client.status(self.deadline).await {
             Err(error) => {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use druid_core::etcd::Revision;
 use druid_core::etcd::member::{MemberId, MemberName};
 use druid_core::sidecar::initialize::LeaseInstruction;
-use druid_core::sidecar::lease::{self, Heartbeat, Held, Ran};
+use druid_core::sidecar::lease::{self, Heartbeat, LeaseState, RunHistory};
 use druid_core::sidecar::recovery::{Instruction, Report};
 use jiff::Timestamp;
 use tokio::sync::watch;
@@ -52,17 +52,20 @@ impl Leases {
     }
 
     /// What a member's lease says of its past, and what it tells it to do.
-    pub(crate) async fn read(&self, member: &MemberName) -> (Ran, LeaseInstruction) {
+    pub(crate) async fn read(&self, member: &MemberName) -> (RunHistory, LeaseInstruction) {
         let Some(api) = &self.api else {
-            return (Ran::NotKept, LeaseInstruction::Nothing);
+            return (RunHistory::NotKept, LeaseInstruction::Nothing);
         };
         match api.lease(&member.0, self.deadline).await {
-            Ok(lease) => (Held::of(&lease).ran(), LeaseInstruction::of(&lease)),
+            Ok(lease) => (LeaseState::of(&lease).ran(), LeaseInstruction::of(&lease)),
             // The operator makes it after the pod.
-            Err(ApiError::NoLease { .. }) => (Ran::Never, LeaseInstruction::Nothing),
+            Err(ApiError::NoLease { .. }) => (RunHistory::Never, LeaseInstruction::Nothing),
             Err(error) => {
                 let why = error.to_string();
-                (Ran::Unknown(why.clone()), LeaseInstruction::Unknown(why))
+                (
+                    RunHistory::Unknown(why.clone()),
+                    LeaseInstruction::Unknown(why),
+                )
             }
         }
     }
@@ -135,7 +138,7 @@ impl Leases {
         let Some(api) = &self.api else { return Ok(()) };
         let mut conflicts = 0;
         loop {
-            let held = Held::of(&api.lease(name, self.deadline).await?);
+            let held = LeaseState::of(&api.lease(name, self.deadline).await?);
             let Some(patch) = lease::full(&held, last, created) else {
                 return Ok(());
             };
@@ -148,7 +151,7 @@ impl Leases {
 
     async fn delta(&self, name: &str, newest: Option<Revision>) -> Result<(), ApiError> {
         let Some(api) = &self.api else { return Ok(()) };
-        let held = Held::of(&api.lease(name, self.deadline).await?);
+        let held = LeaseState::of(&api.lease(name, self.deadline).await?);
         let patch = lease::delta(&held, newest, clock::now());
         api.patch(name, &patch, self.deadline).await
     }

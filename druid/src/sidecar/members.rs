@@ -32,7 +32,7 @@ const RECENT: Duration = Duration::from_secs(10);
 
 /// What one address says.
 #[derive(Debug)]
-enum Voice {
+enum EndpointAnswer {
     /// Nothing listens there, or there is no such name.
     Nobody,
     /// It listens and says nothing.
@@ -116,10 +116,10 @@ async fn ask(clients: &[Client], patience: Patience) -> PeerState {
         let mut mute = false;
         for voice in voices {
             match voice {
-                Voice::List(list) => return PeerState::List(list),
-                Voice::Nobody => {}
-                Voice::Mute => mute = true,
-                Voice::Unclear(why) => unclear = Some(why),
+                EndpointAnswer::List(list) => return PeerState::List(list),
+                EndpointAnswer::Nobody => {}
+                EndpointAnswer::Mute => mute = true,
+                EndpointAnswer::Unclear(why) => unclear = Some(why),
             }
         }
         match unclear {
@@ -141,7 +141,7 @@ async fn ask(clients: &[Client], patience: Patience) -> PeerState {
 }
 
 /// All at once; the first list ends it.
-async fn voices(clients: &[Client]) -> Vec<Voice> {
+async fn voices(clients: &[Client]) -> Vec<EndpointAnswer> {
     let mut asked = JoinSet::new();
     for client in clients {
         asked.spawn(voice(client.clone()));
@@ -149,7 +149,7 @@ async fn voices(clients: &[Client]) -> Vec<Voice> {
     let mut voices = Vec::new();
     while let Some(voice) = asked.join_next().await {
         let Ok(voice) = voice else { continue };
-        let is_list = matches!(voice, Voice::List(_));
+        let is_list = matches!(voice, EndpointAnswer::List(_));
         voices.push(voice);
         if is_list {
             break;
@@ -158,26 +158,28 @@ async fn voices(clients: &[Client]) -> Vec<Voice> {
     voices
 }
 
-async fn voice(client: Client) -> Voice {
+async fn voice(client: Client) -> EndpointAnswer {
     let url = client.endpoint().as_str();
     let address = url.split_once("://").map_or(url, |(_, address)| address);
     match tokio::time::timeout(CONNECT, TcpStream::connect(address)).await {
-        Err(_) => return Voice::Unclear(format!("{url}: no connection within {CONNECT:?}")),
-        Ok(Err(_)) => return Voice::Nobody,
+        Err(_) => {
+            return EndpointAnswer::Unclear(format!("{url}: no connection within {CONNECT:?}"));
+        }
+        Ok(Err(_)) => return EndpointAnswer::Nobody,
         Ok(Ok(_)) => {}
     }
     if let Err(error) = client.status(LIFE).await {
         return if matches!(error.kind, Kind::DeadlineExceeded(_)) {
-            Voice::Mute
+            EndpointAnswer::Mute
         } else if matches!(error.kind, Kind::Unreachable(_)) {
-            Voice::Nobody
+            EndpointAnswer::Nobody
         } else {
-            Voice::Unclear(error.to_string())
+            EndpointAnswer::Unclear(error.to_string())
         };
     }
     match client.member_list(LIST).await {
-        Ok(list) => Voice::List(list.into_iter().map(listed).collect()),
-        Err(error) => Voice::Unclear(error.to_string()),
+        Ok(list) => EndpointAnswer::List(list.into_iter().map(listed).collect()),
+        Err(error) => EndpointAnswer::Unclear(error.to_string()),
     }
 }
 

@@ -57,7 +57,7 @@ use clients::{Clients, ClientsError};
 use defragment::{Defragmenter, Schedule, ScheduleError};
 use delegate::Delegate;
 use initialization::{Initialization, Parts};
-use leader_watch::Follow;
+use leader_watch::LeaderWatch;
 use leadership::{Leadership, Refresh};
 use leases::Leases;
 use members::Members;
@@ -212,7 +212,7 @@ pub(crate) async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
         })?;
     let (stop, stopped) = watch::channel(false);
     let (refresh, refresh_requests) = Refresh::channel();
-    let follow = Follow {
+    let follow = LeaderWatch {
         refresh_requests,
         clients: Arc::clone(&shared.clients),
         metrics: shared.metrics.clone(),

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use druid_core::etcd::data_dir::ClusterId;
 use druid_core::etcd::member::MemberName;
-use druid_core::sidecar::config::{ConfigError, Mounted, PodNames};
+use druid_core::sidecar::config::{ConfigError, MountedConfig, PodNames};
 use serde_json::Value;
 use thiserror::Error;
 
@@ -47,14 +47,14 @@ pub(crate) struct Source {
     pod: Option<String>,
     service: Option<String>,
     /// What counts where no file is mounted.
-    given: Option<Mounted>,
+    given: Option<MountedConfig>,
 }
 
 /// It and the name of this member.
 #[derive(Debug)]
-pub(crate) struct Ours {
+pub(crate) struct MemberConfig {
     /// The file of all members.
-    pub(crate) file: Mounted,
+    pub(crate) file: MountedConfig,
     /// Which of them we are.
     pub(crate) name: MemberName,
     /// Where peers are to reach us.
@@ -79,7 +79,7 @@ impl Source {
         if self.path.exists() {
             return Ok(self);
         }
-        let given = Mounted::new(keys).map_err(config(&self.path))?;
+        let given = MountedConfig::new(keys).map_err(config(&self.path))?;
         Ok(Self {
             pod: Some(name.to_owned()),
             given: Some(given),
@@ -96,7 +96,7 @@ impl Source {
     }
 
     /// Reads it.
-    pub(crate) fn read(&self) -> Result<Mounted, MountedError> {
+    pub(crate) fn read(&self) -> Result<MountedConfig, MountedError> {
         if let Some(given) = &self.given {
             return Ok(given.clone());
         }
@@ -105,16 +105,16 @@ impl Source {
             path: self.path.clone(),
             why,
         })?;
-        Mounted::new(value).map_err(config(&self.path))
+        MountedConfig::new(value).map_err(config(&self.path))
     }
 
     /// Reads it, and says who we are in it.
-    pub(crate) fn ours(&self) -> Result<Ours, MountedError> {
+    pub(crate) fn ours(&self) -> Result<MemberConfig, MountedError> {
         let pod = self.pod.as_deref().ok_or(MountedError::NoPodName)?;
         let file = self.read()?;
         let name = file.member(pod).map_err(config(&self.path))?;
         let peer_urls = file.peer_urls(&name).map_err(config(&self.path))?;
-        Ok(Ours {
+        Ok(MemberConfig {
             file,
             name,
             peer_urls,
@@ -126,7 +126,7 @@ impl Source {
     }
 
     /// The cluster that its members would begin.
-    pub(crate) fn founded(&self, file: &Mounted) -> Result<ClusterId, MountedError> {
+    pub(crate) fn founded(&self, file: &MountedConfig) -> Result<ClusterId, MountedError> {
         file.founded().map_err(config(&self.path))
     }
 

@@ -11,49 +11,49 @@ use druid_core::etcd::Revision;
 use druid_core::etcd::member::{MemberId, MemberName};
 use druid_core::etcd::member_files::MemberFiles;
 use druid_core::sidecar::initialize::{Data, OnDemand, Probe, Store, Volume};
-use druid_core::sidecar::recovery::{Holding, Memory};
+use druid_core::sidecar::recovery::{MemberData, Memory};
 use serde_json::Value;
 use thiserror::Error;
 use tokio::sync::watch;
 
 use super::leases::Progress;
-use crate::etcd::data_dir::inspect::Past;
+use crate::etcd::data_dir::inspect::MembershipHistory;
 
 /// An answer that takes time.
-pub(crate) type Later<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// The data directory, and the volume that it is on.
 pub(crate) trait DataDir: fmt::Debug + Send + Sync {
     /// Whose volume it is. The first to ask owns it.
-    fn volume(&self) -> Later<'_, Result<Volume, String>>;
+    fn volume(&self) -> BoxFuture<'_, Result<Volume, String>>;
     /// Looks at it, as far as that is cheap, and at what is asked for besides.
-    fn inspect<'a>(&'a self, probes: &'a [Probe]) -> Later<'a, Result<Data, String>>;
+    fn inspect<'a>(&'a self, probes: &'a [Probe]) -> BoxFuture<'a, Result<Data, String>>;
     /// Moves it aside, if there is one. Returns where it is then.
-    fn move_aside(&self) -> Later<'_, Result<Option<PathBuf>, String>>;
+    fn move_aside(&self) -> BoxFuture<'_, Result<Option<PathBuf>, String>>;
     /// How far its member gets if it is rebuilt.
-    fn rebuilt(&self) -> Later<'_, Result<OnDemand<Revision>, String>>;
+    fn rebuilt(&self) -> BoxFuture<'_, Result<OnDemand<Revision>, String>>;
     /// Gives its database a new log. Returns where the old directory is then.
-    fn rebuild(&self) -> Later<'_, Result<Option<PathBuf>, String>>;
+    fn rebuild(&self) -> BoxFuture<'_, Result<Option<PathBuf>, String>>;
     /// Whether it was ever part of a cluster. An etcd may run on it.
-    fn past(&self) -> Later<'_, Result<Past, String>>;
+    fn past(&self) -> BoxFuture<'_, Result<MembershipHistory, String>>;
     /// What happened at the last revision of its database, if that still tells.
-    fn last(&self) -> Later<'_, Result<Option<Fingerprint>, String>>;
+    fn last(&self) -> BoxFuture<'_, Result<Option<Fingerprint>, String>>;
     /// Whose it is, by its log.
-    fn member(&self) -> Later<'_, Result<Option<MemberId>, String>>;
+    fn member(&self) -> BoxFuture<'_, Result<Option<MemberId>, String>>;
     /// What etcd 3.6 would find in it. An etcd may run on it.
-    fn member_files(&self) -> Later<'_, Result<MemberFiles, String>>;
+    fn member_files(&self) -> BoxFuture<'_, Result<MemberFiles, String>>;
     /// What it holds, as far as a recovery has to know.
-    fn holding(&self) -> Later<'_, Result<Holding, String>>;
+    fn holding(&self) -> BoxFuture<'_, Result<MemberData, String>>;
     /// Makes its member a cluster of its own. Returns whom that had besides.
-    fn make_alone(&self) -> Later<'_, Result<Vec<MemberId>, String>>;
+    fn make_alone(&self) -> BoxFuture<'_, Result<Vec<MemberId>, String>>;
     /// What a recovery has begun or done to it last.
-    fn recovered(&self) -> Later<'_, Result<Option<Memory>, String>>;
+    fn recovered(&self) -> BoxFuture<'_, Result<Option<Memory>, String>>;
     /// Remembers that.
-    fn remember(&self, memory: Memory) -> Later<'_, Result<(), String>>;
+    fn remember(&self, memory: Memory) -> BoxFuture<'_, Result<(), String>>;
     /// Whether a recovery told its member to wait.
-    fn held(&self) -> Later<'_, Result<bool, String>>;
+    fn held(&self) -> BoxFuture<'_, Result<bool, String>>;
     /// Remembers that, or forgets it.
-    fn hold(&self, held: bool) -> Later<'_, Result<(), String>>;
+    fn hold(&self, held: bool) -> BoxFuture<'_, Result<(), String>>;
 }
 
 /// Whose data is made from the store.
@@ -68,12 +68,12 @@ pub(crate) struct Target {
 /// The store, as far as a member's start needs it.
 pub(crate) trait Backups: fmt::Debug + Send + Sync {
     /// How far it reaches.
-    fn newest(&self) -> Later<'_, Store>;
+    fn newest(&self) -> BoxFuture<'_, Store>;
     /// Whether it has the history in which this happened.
-    fn has(&self, happened: Fingerprint) -> Later<'_, Result<History, String>>;
+    fn has(&self, happened: Fingerprint) -> BoxFuture<'_, Result<History, String>>;
     /// Makes the data directory from the newest chain. The old one is moved aside, and only once the
     /// new one is whole.
-    fn restore(&self, target: Target) -> Later<'_, Result<(), String>>;
+    fn restore(&self, target: Target) -> BoxFuture<'_, Result<(), String>>;
 }
 
 /// Why there is no snapshot, or nothing is known of one.
@@ -109,28 +109,28 @@ pub(crate) struct BackupHealth {
 /// Whoever takes snapshots while this member leads.
 pub(crate) trait Snapshots: fmt::Debug + Send + Sync {
     /// Takes a full one. The answer is that of `/snapshot/full`.
-    fn full(&self, is_final: bool) -> Later<'_, Result<Value, NoSnapshot>>;
+    fn full(&self, is_final: bool) -> BoxFuture<'_, Result<Value, NoSnapshot>>;
     /// Takes a delta; null if nothing happened.
-    fn delta(&self) -> Later<'_, Result<Value, NoSnapshot>>;
+    fn delta(&self) -> BoxFuture<'_, Result<Value, NoSnapshot>>;
     /// The newest chain. The answer is that of `/snapshot/latest`.
-    fn latest(&self) -> Later<'_, Result<Value, NoSnapshot>>;
+    fn latest(&self) -> BoxFuture<'_, Result<Value, NoSnapshot>>;
     /// Who may do more with the store than is needed.
-    fn access(&self) -> Later<'_, Result<Value, NoSnapshot>>;
+    fn access(&self) -> BoxFuture<'_, Result<Value, NoSnapshot>>;
     /// Reads a full snapshot again, all of it.
-    fn verify(&self, name: String) -> Later<'_, Result<Value, NoSnapshot>>;
+    fn verify(&self, name: String) -> BoxFuture<'_, Result<Value, NoSnapshot>>;
     /// Restores the newest chain without keeping the result: how far does that go?
-    fn restorable(&self) -> Later<'_, Result<Value, NoSnapshot>>;
+    fn restorable(&self) -> BoxFuture<'_, Result<Value, NoSnapshot>>;
     /// How the backup stands.
-    fn standing(&self) -> BackupHealth;
+    fn health(&self) -> BackupHealth;
     /// What the leases are to say.
     fn progress(&self) -> watch::Receiver<Progress>;
     /// Takes what is not in the store yet there, as this program ends.
-    fn finish(&self) -> Later<'_, ()>;
+    fn finish(&self) -> BoxFuture<'_, ()>;
 }
 
 /// What comes with a store.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Stored {
+pub(crate) struct BackupServices {
     /// For a member's start.
     pub(crate) backups: Option<Arc<dyn Backups>>,
     /// For the time after it.

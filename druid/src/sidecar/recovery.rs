@@ -5,20 +5,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use druid_core::sidecar::initialize::{Action, LeaseInstruction};
-use druid_core::sidecar::recovery::{Course, Order};
+use druid_core::sidecar::recovery::{Order, OrderProgress};
 
 use super::initialization::{InitError, Parts};
-use super::mounted::Ours;
+use super::mounted::MemberConfig;
 
 /// Before what nobody has heard is said again.
 const AGAIN: Duration = Duration::from_secs(1);
 
 impl Parts {
     /// Waits, which the volume remembers, and says what it holds.
-    pub(super) async fn hold(&self, told: &LeaseInstruction, ours: &Ours) -> Result<(), InitError> {
+    pub(super) async fn hold(
+        &self,
+        told: &LeaseInstruction,
+        ours: &MemberConfig,
+    ) -> Result<(), InitError> {
         self.data.hold(true).await.map_err(InitError::Data)?;
         let data = self.data.holding().await.map_err(InitError::Data)?;
-        self.report(told, Course::Holds { data }, ours).await;
+        self.report(told, OrderProgress::Holds { data }, ours).await;
         Ok(())
     }
 
@@ -28,13 +32,13 @@ impl Parts {
         told: &LeaseInstruction,
         order: Order,
         action: Action,
-        ours: &Ours,
+        ours: &MemberConfig,
     ) -> Result<(), InitError> {
         tracing::warn!(?order, "the cluster is being recovered");
         let done = self.carry_out(told, order, action, ours).await;
         let course = match &done {
-            Ok(()) => Course::Done,
-            Err(error) => Course::Failed {
+            Ok(()) => OrderProgress::Done,
+            Err(error) => OrderProgress::Failed {
                 why: error.to_string(),
             },
         };
@@ -47,7 +51,7 @@ impl Parts {
         told: &LeaseInstruction,
         order: Order,
         action: Action,
-        ours: &Ours,
+        ours: &MemberConfig,
     ) -> Result<(), InitError> {
         let LeaseInstruction::Order(told) = told else {
             return Ok(());
@@ -64,7 +68,12 @@ impl Parts {
 
     /// If nobody hears it, it is said again beside everything else, until it is heard or the member is told
     /// something else: the operator may be waiting for it, and etcd may be what the API server waits for.
-    pub(super) async fn report(&self, told: &LeaseInstruction, course: Course, ours: &Ours) {
+    pub(super) async fn report(
+        &self,
+        told: &LeaseInstruction,
+        course: OrderProgress,
+        ours: &MemberConfig,
+    ) {
         let LeaseInstruction::Order(told) = told else {
             return;
         };

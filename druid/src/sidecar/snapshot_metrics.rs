@@ -10,7 +10,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
 
 use super::metrics::SharedMetrics;
-use crate::backup::collect::{Counted, Round};
+use crate::backup::collect::{CollectedKind, Round};
 use crate::backup::snapshots::Notice;
 
 /// Counts until the snapshotter ends.
@@ -134,9 +134,9 @@ fn collected(metrics: &mut Metrics, round: Option<&Round>) {
     for (succeeded, counts) in [(true, &round.deleted), (false, &round.failed)] {
         for (counted, count) in counts {
             let kind = match counted {
-                Counted::Full => Kind::Full,
-                Counted::Delta => Kind::Incr,
-                Counted::Part => Kind::Chunk,
+                CollectedKind::Full => Kind::Full,
+                CollectedKind::Delta => Kind::Incr,
+                CollectedKind::Part => Kind::Chunk,
             };
             metrics.add(Counter::Collected(kind, succeeded), *count);
         }
@@ -206,8 +206,8 @@ mod tests {
     fn what_was_deleted_is_counted_by_kind() {
         let mut metrics = Metrics::default();
         let round = Round {
-            deleted: [(Counted::Full, 2), (Counted::Delta, 3)].into(),
-            failed: [(Counted::Part, 1)].into(),
+            deleted: [(CollectedKind::Full, 2), (CollectedKind::Delta, 3)].into(),
+            failed: [(CollectedKind::Part, 1)].into(),
             ..Round::default()
         };
         Tail::default().note(&mut metrics, Notice::Collected(Ok(round)));

@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 
 use super::leadership::Leadership;
 use super::leases::Progress;
-use super::parts::{self, BackupHealth, Later, NoSnapshot};
+use super::parts::{self, BackupHealth, BoxFuture, NoSnapshot};
 use super::verifier::Verifier;
 use crate::backup::snapshots::{Handle, Leadership as Led, Leases};
 use crate::backup::store::digests::Digests;
@@ -33,7 +33,7 @@ pub(crate) struct Deadlines {
 
 /// The one of this member.
 #[derive(Debug)]
-pub(crate) struct OfMember {
+pub(crate) struct MemberSnapshots {
     handle: Handle,
     state: watch::Receiver<State>,
     progress: watch::Receiver<Progress>,
@@ -46,7 +46,7 @@ pub(crate) struct OfMember {
     task: Mutex<Option<JoinHandle<()>>>,
 }
 
-impl OfMember {
+impl MemberSnapshots {
     /// Around one that runs. `root` is for a store that is a directory.
     pub(crate) fn new(
         (handle, task): (Handle, JoinHandle<()>),
@@ -109,26 +109,26 @@ impl OfMember {
     }
 }
 
-impl parts::Snapshots for OfMember {
-    fn full(&self, is_final: bool) -> Later<'_, Result<Value, NoSnapshot>> {
+impl parts::Snapshots for MemberSnapshots {
+    fn full(&self, is_final: bool) -> BoxFuture<'_, Result<Value, NoSnapshot>> {
         Box::pin(async move {
             let answer = self.handle.full(is_final, self.deadlines.full).await;
             self.answer(answer).await
         })
     }
 
-    fn delta(&self) -> Later<'_, Result<Value, NoSnapshot>> {
+    fn delta(&self) -> BoxFuture<'_, Result<Value, NoSnapshot>> {
         Box::pin(async {
             let answer = self.handle.delta(self.deadlines.quick).await;
             self.answer(answer).await
         })
     }
 
-    fn latest(&self) -> Later<'_, Result<Value, NoSnapshot>> {
+    fn latest(&self) -> BoxFuture<'_, Result<Value, NoSnapshot>> {
         Box::pin(self.listed())
     }
 
-    fn access(&self) -> Later<'_, Result<Value, NoSnapshot>> {
+    fn access(&self) -> BoxFuture<'_, Result<Value, NoSnapshot>> {
         Box::pin(async {
             let asked = tokio::time::timeout(self.deadlines.quick, self.handle.access()).await;
             let access = asked
@@ -138,15 +138,15 @@ impl parts::Snapshots for OfMember {
         })
     }
 
-    fn verify(&self, name: String) -> Later<'_, Result<Value, NoSnapshot>> {
+    fn verify(&self, name: String) -> BoxFuture<'_, Result<Value, NoSnapshot>> {
         Box::pin(async move { self.verifier.verify(&name).await })
     }
 
-    fn restorable(&self) -> Later<'_, Result<Value, NoSnapshot>> {
+    fn restorable(&self) -> BoxFuture<'_, Result<Value, NoSnapshot>> {
         Box::pin(self.verifier.restorable())
     }
 
-    fn standing(&self) -> BackupHealth {
+    fn health(&self) -> BackupHealth {
         if self.state.has_changed().is_err() {
             return BackupHealth {
                 good: false,
@@ -167,7 +167,7 @@ impl parts::Snapshots for OfMember {
         self.progress.clone()
     }
 
-    fn finish(&self) -> Later<'_, ()> {
+    fn finish(&self) -> BoxFuture<'_, ()> {
         let task = self
             .task
             .lock()

@@ -9,11 +9,11 @@ use tokio::task::JoinSet;
 
 use super::Shared;
 use super::args::Args;
-use super::backups::{self, OfStore};
-use super::parts::Stored;
+use super::backups::{self, StoreBackups};
+use super::parts::BackupServices;
 use super::secondary::Secondary;
 use super::snapshot_metrics;
-use super::snapshots::{self, Deadlines, OfMember};
+use super::snapshots::{self, Deadlines, MemberSnapshots};
 use super::verifier::Verifier;
 use crate::backup::snapshot_args::{SnapshotArgsError, parts_of};
 use crate::backup::snapshots::{Options, start};
@@ -48,11 +48,11 @@ pub(super) fn open(
     dir: DataDir,
     end: Duration,
     tasks: &mut JoinSet<()>,
-) -> Result<Stored, StoredError> {
+) -> Result<BackupServices, StoredError> {
     let flags = args.store.flags();
     let Some(provider) = flags.provider else {
         tracing::info!("no store is configured: no snapshots are taken, and nothing is restored");
-        return Ok(Stored::default());
+        return Ok(BackupServices::default());
     };
     let location = renewing::open(flags, Env::of_process())?;
     let options = options(args, provider, &location)?;
@@ -89,13 +89,14 @@ pub(super) fn open(
     let prefix = location.prefix.clone();
     let spool = args.snapshots.restoration_temp_snapshots_dir.clone();
     let verifier = Verifier::new(location.clone(), spool);
-    let snapshots = OfMember::new((handle, task), deadlines, prefix, root, digests, verifier);
-    let backups = OfStore {
+    let snapshots =
+        MemberSnapshots::new((handle, task), deadlines, prefix, root, digests, verifier);
+    let backups = StoreBackups {
         location,
         dir,
         spool: args.snapshots.restoration_temp_snapshots_dir.clone(),
     };
-    Ok(Stored {
+    Ok(BackupServices {
         backups: Some(Arc::new(backups)),
         snapshots: Some(Arc::new(snapshots)),
     })

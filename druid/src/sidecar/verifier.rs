@@ -6,7 +6,7 @@ use std::sync::Arc;
 use druid_core::backup::listing::{Listing, Object};
 use druid_core::backup::names::Kind;
 use druid_core::backup::replay::Plan;
-use druid_core::backup::restorable::{Begin, Loss};
+use druid_core::backup::restorable::{BaseChoice, Loss};
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -107,7 +107,7 @@ impl Verifier {
             runtime,
             location: &self.location,
             listing,
-            begin: Begin::Newest,
+            begin: BaseChoice::Newest,
             loss: Loss::Refused,
             spool: &self.spool,
         };

@@ -35,7 +35,7 @@ pub(crate) async fn round<P: Platform>(
     let Step::Act(act) = &decided else {
         return Ok(decided);
     };
-    if act.needs_live_look() {
+    if act.needs_live_observation() {
         let again = consider(platform, want, record, &Needs::Nothing).await?;
         if again != decided {
             return Ok(Step::Look(Needs::Nothing));

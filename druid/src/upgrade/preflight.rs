@@ -13,13 +13,13 @@ use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_files::MemberFiles;
 use druid_core::etcd::version::Version;
 use druid_core::upgrade::config_keys::{self, Config};
-use druid_core::upgrade::preflight::{self, Ask, Preflight, PreflightVerdict};
+use druid_core::upgrade::preflight::{self, Preflight, PreflightRequest, PreflightVerdict};
 use druid_core::upgrade::{flags, member_files};
 use thiserror::Error;
 
 use crate::etcd::Endpoint;
 use crate::etcd::data_dir::DataDir;
-use crate::etcd::members::{Members, MembersError, Reach};
+use crate::etcd::members::{ConnectionArgs, Members, MembersError};
 use crate::etcd::observe;
 use config::Settings;
 use output::Report;
@@ -57,7 +57,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "VERSION")]
     to: Version,
     #[command(flatten)]
-    reach: Reach,
+    reach: ConnectionArgs,
     /// The members' configuration file, or the manifest of their pod; keys and flags are checked against both releases
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -96,7 +96,7 @@ enum UsageError {
 
 struct Question {
     members: Members,
-    ask: Ask,
+    ask: PreflightRequest,
     /// The command line of the members, where that is known.
     flags: Option<Config>,
 }
@@ -146,7 +146,7 @@ fn question(args: &Args) -> Result<Question, UsageError> {
     Ok(Question {
         flags,
         members,
-        ask: Ask {
+        ask: PreflightRequest {
             to: args.to,
             config,
             allowed_mixed: None,

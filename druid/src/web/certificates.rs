@@ -139,7 +139,7 @@ pub(crate) fn also_themselves(
     usual: Arc<dyn ServerCertVerifier>,
     authorities: &[CertificateDer<'static>],
 ) -> Arc<dyn ServerCertVerifier> {
-    Arc::new(Themselves {
+    Arc::new(SelfSignedVerifier {
         usual,
         authorities: authorities.to_vec(),
     })
@@ -150,7 +150,7 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
 }
 
 #[derive(Debug)]
-struct Themselves {
+struct SelfSignedVerifier {
     usual: Arc<dyn ServerCertVerifier>,
     authorities: Vec<CertificateDer<'static>>,
 }
@@ -165,7 +165,7 @@ fn is_authority(error: &rustls::Error) -> bool {
     matches!(cause.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity))
 }
 
-impl ServerCertVerifier for Themselves {
+impl ServerCertVerifier for SelfSignedVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

@@ -10,9 +10,9 @@ use druid_core::api::conditions::Kind;
 use druid_core::api::{EtcdOpsTask, EtcdStatus};
 use druid_core::operator::Gates;
 use druid_core::operator::compaction::{self, Conclusion, Failure, Outcome};
-use druid_core::operator::metrics::About;
-use druid_core::operator::ops_task::{self, Done, State, Task, Trouble};
-use druid_core::operator::status::metrics::{EtcdMetrics, OfEtcd};
+use druid_core::operator::metrics::OperatorInfo;
+use druid_core::operator::ops_task::{self, State, Task, TaskFailure, TaskOutput};
+use druid_core::operator::status::metrics::{EtcdMetrics, EtcdSeries};
 use druid_core::operator::webhook::metrics;
 use druid_core::sidecar::metrics::{Gauge, Metrics, Process};
 use druid_core::upgrade::ShownPhase;
@@ -68,7 +68,7 @@ pub(crate) fn operator() -> Exported {
 
 /// What Prometheus reads of the operator.
 pub(crate) fn operator_text() -> String {
-    let about = About {
+    let about = OperatorInfo {
         version: "1.2.3",
         gates: Gates::default(),
         lease: Some("lease"),
@@ -126,7 +126,7 @@ fn compactions() -> String {
             }),
         );
     }
-    for result in [Ok(Done::Skipped), Err(Trouble::Rolling)] {
+    for result in [Ok(TaskOutput::Skipped), Err(TaskFailure::Rolling)] {
         numbers.concluded("n", "a", &Conclusion::FullSnapshot(result));
     }
     numbers.text()
@@ -151,7 +151,12 @@ fn etcds(now: Timestamp) -> String {
             let certificate = ("tls".to_owned(), "tls.crt".to_owned());
             let certificates = [(certificate, now)].into();
             let name = phase.word();
-            numbers.tell(status_is, name, OfEtcd::new(&status, 3), Some(certificates));
+            numbers.tell(
+                status_is,
+                name,
+                EtcdSeries::new(&status, 3),
+                Some(certificates),
+            );
         }
     }
     numbers.text()

@@ -212,7 +212,7 @@ fn what_the_api_server_answers_is_text_and_secrets_stay_in_it() {
     }
     judge_clients(&proxy(Tainted::Secrets));
     for_any(4, &any::<u64>(), |seed| {
-        drop(judge_clients(&proxy(Tainted::Keys(seed))))
+        drop(judge_clients(&proxy(Tainted::Keys(seed))));
     });
     let events = cluster.list("default", "events.events.k8s.io");
     assert!(!events.is_empty());

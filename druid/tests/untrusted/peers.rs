@@ -97,7 +97,7 @@ fn what_a_store_answers_is_text_without_the_credentials_that_it_was_sent() {
     }
     let statuses = select(&[200, 301, 400, 404, 409, 501][..]);
     for_any(8, &(statuses, select(&FORMATS[..]), damage()), |it| {
-        drop(case(it))
+        drop(case(it));
     });
 }
 

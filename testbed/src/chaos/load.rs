@@ -8,7 +8,7 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError, channel};
 use std::time::Duration;
 
-use druid_core::rehearse::demo::{Account, Ask, Said};
+use druid_core::rehearse::demo::{Account, LoadRequest, LoadResponse};
 use jiff::Timestamp;
 
 use super::seen::{ETCD, NAMESPACE};
@@ -24,7 +24,7 @@ const WITH_NAMES: &str = r#"mount --bind "$1" /etc/resolv.conf; shift; exec "$@"
 pub(super) struct Load {
     child: Child,
     ask: ChildStdin,
-    said: Receiver<Said>,
+    said: Receiver<LoadResponse>,
 }
 
 impl Load {
@@ -62,22 +62,23 @@ impl Load {
         std::thread::spawn(move || {
             for line in BufReader::new(output).lines().map_while(Result::ok) {
                 let said = serde_json::from_str(&line)
-                    .unwrap_or_else(|error| Said::Failed(format!("{error}: {line}")));
+                    .unwrap_or_else(|error| LoadResponse::Failed(format!("{error}: {line}")));
                 if tell.send(said).is_err() {
                     return;
                 }
             }
         });
         let mut load = Self { child, ask, said };
-        match load.ask(&Ask::Start, BEGINS)? {
-            Said::Started => Ok(load),
-            said @ (Said::Passed(_) | Said::Ended(_) | Said::Reread(_) | Said::Failed(_)) => {
-                Err(other(&said))
-            }
+        match load.ask(&LoadRequest::Start, BEGINS)? {
+            LoadResponse::Started => Ok(load),
+            said @ (LoadResponse::Passed(_)
+            | LoadResponse::Ended(_)
+            | LoadResponse::Reread(_)
+            | LoadResponse::Failed(_)) => Err(other(&said)),
         }
     }
 
-    fn ask(&mut self, ask: &Ask, within: Duration) -> Result<Said, Box<dyn Error>> {
+    fn ask(&mut self, ask: &LoadRequest, within: Duration) -> Result<LoadResponse, Box<dyn Error>> {
         writeln!(self.ask, "{}", serde_json::to_string(ask)?)?;
         self.ask.flush()?;
         match self.said.recv_timeout(within) {
@@ -92,10 +93,13 @@ impl Load {
     /// Why it could not go on, if it could not.
     pub(super) fn failed(&self) -> Option<String> {
         match self.said.try_recv() {
-            Ok(Said::Failed(why)) => Some(why),
-            Ok(said @ (Said::Started | Said::Passed(_) | Said::Ended(_) | Said::Reread(_))) => {
-                Some(other(&said).to_string())
-            }
+            Ok(LoadResponse::Failed(why)) => Some(why),
+            Ok(
+                said @ (LoadResponse::Started
+                | LoadResponse::Passed(_)
+                | LoadResponse::Ended(_)
+                | LoadResponse::Reread(_)),
+            ) => Some(other(&said).to_string()),
             Err(TryRecvError::Disconnected) => Some("it has ended".to_owned()),
             Err(TryRecvError::Empty) => None,
         }
@@ -103,11 +107,14 @@ impl Load {
 
     /// Stops all clients. What it came to; one that cannot say so has an account that says that.
     pub(super) fn stop(&mut self) -> Account {
-        let account = match self.ask(&Ask::Stop, JUDGES) {
-            Ok(Said::Ended(account)) => Ok(*account),
-            Ok(said @ (Said::Started | Said::Passed(_) | Said::Reread(_) | Said::Failed(_))) => {
-                Err(other(&said))
-            }
+        let account = match self.ask(&LoadRequest::Stop, JUDGES) {
+            Ok(LoadResponse::Ended(account)) => Ok(*account),
+            Ok(
+                said @ (LoadResponse::Started
+                | LoadResponse::Passed(_)
+                | LoadResponse::Reread(_)
+                | LoadResponse::Failed(_)),
+            ) => Err(other(&said)),
             Err(error) => Err(error),
         };
         account.unwrap_or_else(|why| silent(&why.to_string()))
@@ -116,11 +123,12 @@ impl Load {
     /// After it was stopped: what of that another etcd does not hold.
     pub(super) fn reread(&mut self, url: &str) -> Result<Vec<String>, Box<dyn Error>> {
         let url = url.to_owned();
-        match self.ask(&Ask::Reread { url }, JUDGES)? {
-            Said::Reread(broken) => Ok(broken),
-            said @ (Said::Started | Said::Passed(_) | Said::Ended(_) | Said::Failed(_)) => {
-                Err(other(&said))
-            }
+        match self.ask(&LoadRequest::Reread { url }, JUDGES)? {
+            LoadResponse::Reread(broken) => Ok(broken),
+            said @ (LoadResponse::Started
+            | LoadResponse::Passed(_)
+            | LoadResponse::Ended(_)
+            | LoadResponse::Failed(_)) => Err(other(&said)),
         }
     }
 }
@@ -133,10 +141,13 @@ fn silent(why: &str) -> Account {
     }
 }
 
-fn other(said: &Said) -> Box<dyn Error> {
+fn other(said: &LoadResponse) -> Box<dyn Error> {
     match said {
-        Said::Failed(why) => format!("the load: {why}").into(),
-        Said::Started | Said::Passed(_) | Said::Ended(_) | Said::Reread(_) => {
+        LoadResponse::Failed(why) => format!("the load: {why}").into(),
+        LoadResponse::Started
+        | LoadResponse::Passed(_)
+        | LoadResponse::Ended(_)
+        | LoadResponse::Reread(_) => {
             "the load answered another question; please report this".into()
         }
     }

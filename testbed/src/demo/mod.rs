@@ -16,7 +16,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use druid_core::rehearse::demo::{Account, Ask, Facts, Passed, Said, Witnessed, report};
+use druid_core::rehearse::demo::{
+    Account, ClientObservations, DemoObservations, LoadRequest, LoadResponse, ObservedPass, report,
+};
 use druid_core::rehearse::report::{Mark, Pass, Report, Snapshot, Step, StepResult};
 use jiff::Timestamp;
 use serde_json::Value;
@@ -230,7 +232,7 @@ fn hold(
     for (passed, writes) in passes.iter_mut().zip(writes.into_iter().flatten()) {
         passed.operator_writes = Some(writes);
     }
-    Ok(report(Facts {
+    Ok(report(DemoObservations {
         druid: env!("CARGO_PKG_VERSION").to_owned(),
         command: "cargo xtask demo upgrade".to_owned(),
         started: story.started,
@@ -252,7 +254,7 @@ fn one_pass(
     stage: &Stage,
     witnesses: &mut Witnesses,
     load: &mut Load,
-) -> Result<Passed, Box<dyn Error>> {
+) -> Result<ObservedPass, Box<dyn Error>> {
     let restarts_before = witnesses.restarts();
     let snapshots_before = witnesses.snapshots();
     let [old, new] = stage::releases()?;
@@ -270,14 +272,17 @@ fn one_pass(
     let switched = now();
     stage.switch(gate)?;
     let done = witnesses.until_upgraded(pass, to, PASS)?;
-    let ask = Ask::Pass {
+    let ask = LoadRequest::Pass {
         from: switched,
         to: done,
         runs: to,
     };
     let seen = match load.ask(&ask, witnesses, ANSWER)? {
-        Said::Passed(seen) => *seen,
-        said @ (Said::Started | Said::Ended(_) | Said::Reread(_) | Said::Failed(_)) => {
+        LoadResponse::Passed(seen) => *seen,
+        said @ (LoadResponse::Started
+        | LoadResponse::Ended(_)
+        | LoadResponse::Reread(_)
+        | LoadResponse::Failed(_)) => {
             return Err(unexpected(&said).into());
         }
     };
@@ -287,7 +292,7 @@ fn one_pass(
         let before = restarts_before.get(name).copied().unwrap_or(0);
         (name.clone(), now.saturating_sub(before))
     };
-    Ok(Passed {
+    Ok(ObservedPass {
         pass,
         from,
         to,
@@ -300,27 +305,29 @@ fn one_pass(
     })
 }
 
-fn tell(seen: &Witnessed, pass: Pass) {
+fn tell(seen: &ClientObservations, pass: Pass) {
     for fault in &seen.broken {
         println!("  {pass}: {fault}");
     }
 }
 
 fn end(load: &mut Load, witnesses: &mut Witnesses) -> Result<Account, DemoError> {
-    match load.ask(&Ask::End, witnesses, ANSWER)? {
-        Said::Ended(account) => Ok(*account),
-        said @ (Said::Started | Said::Passed(_) | Said::Reread(_) | Said::Failed(_)) => {
-            Err(unexpected(&said))
-        }
+    match load.ask(&LoadRequest::End, witnesses, ANSWER)? {
+        LoadResponse::Ended(account) => Ok(*account),
+        said @ (LoadResponse::Started
+        | LoadResponse::Passed(_)
+        | LoadResponse::Reread(_)
+        | LoadResponse::Failed(_)) => Err(unexpected(&said)),
     }
 }
 
-fn unexpected(said: &Said) -> DemoError {
+fn unexpected(said: &LoadResponse) -> DemoError {
     DemoError::Load(match said {
-        Said::Failed(why) => why.clone(),
-        Said::Started | Said::Passed(_) | Said::Ended(_) | Said::Reread(_) => {
-            "it answered another question; please report this".to_owned()
-        }
+        LoadResponse::Failed(why) => why.clone(),
+        LoadResponse::Started
+        | LoadResponse::Passed(_)
+        | LoadResponse::Ended(_)
+        | LoadResponse::Reread(_) => "it answered another question; please report this".to_owned(),
     })
 }
 

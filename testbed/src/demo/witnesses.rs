@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use druid_core::api::UpgradeStatus;
 use druid_core::etcd::version::Version;
-use druid_core::rehearse::demo::{Ask, Said};
+use druid_core::rehearse::demo::{LoadRequest, LoadResponse};
 use druid_core::rehearse::report::{LogLine, Pass};
 use jiff::Timestamp;
 use serde_json::Value;
@@ -25,7 +25,7 @@ enum WitnessEvent {
     /// An object changed.
     Object(What, Value),
     /// The load said something.
-    Load(Said),
+    Load(LoadResponse),
     /// Somebody says nothing any more.
     Silent(&'static str),
     /// A person wants it to end.
@@ -37,7 +37,7 @@ enum Next {
     /// An object changed.
     Object,
     /// The load said something.
-    Load(Said),
+    Load(LoadResponse),
     /// Nothing, and it is time.
     Late,
 }
@@ -213,7 +213,7 @@ impl Witnesses {
         &mut self,
         what: &'static str,
         within: Duration,
-        mut done: impl FnMut(&Self, Option<&Said>) -> Option<T>,
+        mut done: impl FnMut(&Self, Option<&LoadResponse>) -> Option<T>,
     ) -> Result<T, DemoError> {
         let until = Instant::now() + within;
         let mut said = None;
@@ -240,7 +240,7 @@ impl Witnesses {
                 self.note(what, &event);
                 Ok(Next::Object)
             }
-            Ok(WitnessEvent::Load(Said::Failed(why))) => Err(DemoError::Load(why)),
+            Ok(WitnessEvent::Load(LoadResponse::Failed(why))) => Err(DemoError::Load(why)),
             Ok(WitnessEvent::Load(said)) => Ok(Next::Load(said)),
             Ok(WitnessEvent::Silent(who)) => Err(DemoError::Silent(who)),
             Ok(WitnessEvent::Interrupted) => Err(DemoError::Interrupted),
@@ -345,12 +345,12 @@ impl Load {
         let tell = witnesses.tell.clone();
         std::thread::spawn(move || {
             for line in BufReader::new(output).lines().map_while(Result::ok) {
-                let said = match serde_json::from_str::<Said>(&line) {
+                let said = match serde_json::from_str::<LoadResponse>(&line) {
                     Ok(said) => said,
                     Err(_) if line.trim().is_empty() => continue,
-                    Err(error) => Said::Failed(format!("{error}: {line}")),
+                    Err(error) => LoadResponse::Failed(format!("{error}: {line}")),
                 };
-                let last = matches!(said, Said::Ended(_));
+                let last = matches!(said, LoadResponse::Ended(_));
                 if tell.send(WitnessEvent::Load(said)).is_err() || last {
                     return;
                 }
@@ -362,21 +362,22 @@ impl Load {
             ask,
             _talker: talker,
         };
-        match load.ask(&Ask::Start, witnesses, ANSWER)? {
-            Said::Started => Ok(load),
-            said @ (Said::Passed(_) | Said::Ended(_) | Said::Reread(_) | Said::Failed(_)) => {
-                Err(super::unexpected(&said).into())
-            }
+        match load.ask(&LoadRequest::Start, witnesses, ANSWER)? {
+            LoadResponse::Started => Ok(load),
+            said @ (LoadResponse::Passed(_)
+            | LoadResponse::Ended(_)
+            | LoadResponse::Reread(_)
+            | LoadResponse::Failed(_)) => Err(super::unexpected(&said).into()),
         }
     }
 
     /// Asks it, and waits for the answer.
     pub(super) fn ask(
         &mut self,
-        ask: &Ask,
+        ask: &LoadRequest,
         witnesses: &mut Witnesses,
         within: Duration,
-    ) -> Result<Said, DemoError> {
+    ) -> Result<LoadResponse, DemoError> {
         let line = serde_json::to_string(ask).map_err(|it| DemoError::Load(it.to_string()))?;
         writeln!(self.ask, "{line}")
             .and_then(|()| self.ask.flush())

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use druid_core::kubectl::{Found, Progress};
+use druid_core::kubectl::{EtcdObject, Progress};
 use druid_core::rehearse::report::{Outcome, Pass, Report, Roll, Seconds};
 use serde_json::Value;
 
@@ -21,7 +21,7 @@ pub(super) fn seconds(ms: u64) -> String {
 
 /// How far it is, on one line; nothing of an Etcd that was never upgraded.
 pub(super) fn upgrade(etcd: &Value) -> Option<String> {
-    let progress = Progress::all([&Found::from(etcd.clone())]).pop()?;
+    let progress = Progress::all([&EtcdObject::from(etcd.clone())]).pop()?;
     let phase = progress.phase.as_deref()?;
     let direction = progress.direction.as_deref().unwrap_or("Upgrade");
     let message = progress.message.as_deref().unwrap_or_default();

@@ -61,6 +61,9 @@ pub(crate) fn built(module: &Module, wanted: &[Programs]) -> Result<PathBuf, GoE
     )
 }
 
+/// For the programs of a cluster: they take more memory, and less of the processors for collecting garbage.
+pub(crate) const LESS_COLLECTION: [(&str, &str); 2] = [("GOGC", "400"), ("GOMEMLIMIT", "8GiB")];
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -79,6 +82,3 @@ mod tests {
         assert!(programs.are_in(directory.path()));
     }
 }
-
-/// For the programs of a cluster: they take more memory, and less of the processors for collecting garbage.
-pub(crate) const LESS_COLLECTION: [(&str, &str); 2] = [("GOGC", "400"), ("GOMEMLIMIT", "8GiB")];

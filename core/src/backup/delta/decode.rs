@@ -2,7 +2,7 @@
 
 use sha2::{Digest as _, Sha256};
 
-use super::element::{self, Meant, Said};
+use super::element::{self, EventHeader, RawEventHeader};
 use super::{DIGEST, DeltaDamage, Event, Sequence, Summary};
 
 /// Takes an unpacked delta in pieces of any size and gives its events. Between calls it holds one
@@ -36,8 +36,8 @@ enum DecoderState {
 }
 
 /// What [`Decoder::advance`] found.
-enum Found {
-    Element { said: Said, end: usize },
+enum DecodeStep {
+    Element { said: RawEventHeader, end: usize },
     NotYet,
 }
 
@@ -113,8 +113,8 @@ impl Decoder {
         self.sequence.0.ok_or(DeltaDamage::Empty)
     }
 
-    fn element(&mut self) -> Result<Option<Meant>, DeltaDamage> {
-        let Found::Element { said, end } = self.advance()? else {
+    fn element(&mut self) -> Result<Option<EventHeader>, DeltaDamage> {
+        let DecodeStep::Element { said, end } = self.advance()? else {
             return Ok(None);
         };
         let meant = said.meaning(&self.key);
@@ -131,10 +131,10 @@ impl Decoder {
     }
 
     /// Goes to the next element, if all of it is there.
-    fn advance(&mut self) -> Result<Found, DeltaDamage> {
+    fn advance(&mut self) -> Result<DecodeStep, DeltaDamage> {
         loop {
             let Some(next) = self.skip_white_space() else {
-                return Ok(Found::NotYet);
+                return Ok(DecodeStep::NotYet);
             };
             self.place = match (self.place, next) {
                 (DecoderState::GivenUp, _) => return Err(DeltaDamage::GivenUp),
@@ -158,7 +158,7 @@ impl Decoder {
     }
 
     /// Reads the element that begins here, if it ends.
-    fn whole_element(&mut self) -> Result<Found, DeltaDamage> {
+    fn whole_element(&mut self) -> Result<DecodeStep, DeltaDamage> {
         let at = self.read;
         let json = self.buffer.get(at..self.json_end()).unwrap_or_default();
         if self.scan.at == 0
@@ -166,11 +166,11 @@ impl Decoder {
             && length <= self.limit
         {
             let end = at + length;
-            return Ok(Found::Element { said, end });
+            return Ok(DecodeStep::Element { said, end });
         }
         let length = match self.scan.object_length(json) {
             Some(length) if length <= self.limit => length,
-            None if json.len() < self.limit => return Ok(Found::NotYet),
+            None if json.len() < self.limit => return Ok(DecodeStep::NotYet),
             Some(_) | None => {
                 return Err(DeltaDamage::TooLong {
                     at: self.dropped + at as u64,
@@ -184,7 +184,7 @@ impl Decoder {
             Some((said, _)) => Ok(said),
             None => element::any(json, &mut self.key, &mut self.value),
         };
-        Ok(Found::Element {
+        Ok(DecodeStep::Element {
             said: said.map_err(|why| self.bad_event(why))?,
             end: at + length,
         })

@@ -14,7 +14,7 @@ use crate::text::place_in_json;
 
 /// What an element says, its key and value aside.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Said {
+pub(super) struct RawEventHeader {
     kind: i32,
     create_revision: i64,
     mod_revision: i64,
@@ -25,7 +25,7 @@ pub(super) struct Said {
 }
 
 /// An event without its key and value.
-pub(super) struct Meant {
+pub(super) struct EventHeader {
     pub(super) revision: Revision,
     pub(super) body: Body,
     pub(super) time: Timestamp,
@@ -62,9 +62,9 @@ impl Body {
     }
 }
 
-impl Said {
+impl RawEventHeader {
     /// What etcd can have meant by it, or why nothing.
-    pub(super) fn meaning(self, key: &[u8]) -> Result<Meant, String> {
+    pub(super) fn meaning(self, key: &[u8]) -> Result<EventHeader, String> {
         if key.is_empty() {
             return Err("it has no key".to_owned());
         }
@@ -76,7 +76,7 @@ impl Said {
             1 => Body::Delete,
             other => return Err(format!("its type {other} is unknown")),
         };
-        Ok(Meant {
+        Ok(EventHeader {
             revision,
             body,
             time,
@@ -105,7 +105,11 @@ impl Said {
 
 /// Reads an element that `json` begins with and says how long it is; `None` if it is not all there,
 /// or is not written as Go and we write it. Then what is in `key` and `value` means nothing.
-pub(super) fn plain(json: &[u8], key: &mut Vec<u8>, value: &mut Vec<u8>) -> Option<(Said, usize)> {
+pub(super) fn plain(
+    json: &[u8],
+    key: &mut Vec<u8>,
+    value: &mut Vec<u8>,
+) -> Option<(RawEventHeader, usize)> {
     let mut rest = Plain(json);
     rest.literal(br#"{"etcdEvent":{"#)?;
     let kind = i32::from(rest.literal(br#""type":1,"#).is_some());
@@ -127,7 +131,7 @@ pub(super) fn plain(json: &[u8], key: &mut Vec<u8>, value: &mut Vec<u8>) -> Opti
         None
     };
     rest.literal(b"}")?;
-    let said = Said {
+    let said = RawEventHeader {
         kind,
         create_revision,
         mod_revision,
@@ -185,7 +189,11 @@ impl<'a> Plain<'a> {
 }
 
 /// Reads a whole element.
-pub(super) fn any(json: &[u8], key: &mut Vec<u8>, value: &mut Vec<u8>) -> Result<Said, String> {
+pub(super) fn any(
+    json: &[u8],
+    key: &mut Vec<u8>,
+    value: &mut Vec<u8>,
+) -> Result<RawEventHeader, String> {
     let element: Element<'_> = serde_json::from_slice(json).map_err(|it| place_in_json(&it))?;
     let kv = element.event.kv;
     for (name, text, bytes) in [("key", &kv.key, key), ("value", &kv.value, value)] {
@@ -193,7 +201,7 @@ pub(super) fn any(json: &[u8], key: &mut Vec<u8>, value: &mut Vec<u8>) -> Result
         let decoded = BASE64_STANDARD.decode_vec(text.as_bytes(), bytes);
         decoded.map_err(|error| format!("its {name} is not base64: {error}"))?;
     }
-    Ok(Said {
+    Ok(RawEventHeader {
         kind: element.event.kind,
         create_revision: kv.create_revision,
         mod_revision: kv.mod_revision,

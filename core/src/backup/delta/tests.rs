@@ -313,7 +313,7 @@ fn both_ways(json: &[u8]) -> (Option<Read>, Result<Read, String>) {
 
 #[derive(Debug, PartialEq)]
 struct Read {
-    said: element::Said,
+    said: element::RawEventHeader,
     key: Vec<u8>,
     value: Vec<u8>,
 }

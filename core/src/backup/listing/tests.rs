@@ -165,7 +165,7 @@ fn an_unreadable_object_is_named_unless_another_covers_it() {
         matches!(
             error,
             Refusal::Base {
-                flaw: Flaw::Codec(_),
+                flaw: ObjectDefect::Codec(_),
                 ..
             }
         ),
@@ -186,7 +186,7 @@ fn an_unreadable_object_is_named_unless_another_covers_it() {
         matches!(
             error,
             Refusal::Base {
-                flaw: Flaw::NoBytes,
+                flaw: ObjectDefect::NoBytes,
                 ..
             }
         ),

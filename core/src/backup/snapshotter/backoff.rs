@@ -45,7 +45,7 @@ pub(super) enum Op {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Trouble {
+pub(super) struct FailingOp {
     pub(super) failures: u32,
     pub(super) again: Timestamp,
     pub(super) why: String,
@@ -53,13 +53,13 @@ pub(super) struct Trouble {
 
 /// What fails at present.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Troubles(pub(super) BTreeMap<Op, Trouble>);
+pub(super) struct FailingOps(pub(super) BTreeMap<Op, FailingOp>);
 
-impl Troubles {
+impl FailingOps {
     pub(super) fn note(&mut self, op: Op, why: String, moment: Moment, backoff: &Backoff) {
         let failures = self.0.get(&op).map_or(0, |it| it.failures) + 1;
         let wait = backoff.wait(failures, moment.chance);
-        let trouble = Trouble {
+        let trouble = FailingOp {
             failures,
             again: moment.now.saturating_add(wait).unwrap_or(Timestamp::MAX),
             why,

@@ -3,13 +3,14 @@
 use jiff::{SignedDuration, Timestamp};
 
 use super::super::history::History;
-use super::backoff::{Moment, Op, Troubles};
+use super::backoff::{FailingOps, Moment, Op};
 use super::health::{Health, State};
-use super::running::{Running, WentBack};
+use super::running::{RevisionRegressed, Running};
 use super::shared::{Role, Shared, Waiting};
 use super::view::StoreView;
 use super::{
-    Action, Answer, Config, Denial, Diverged, Event, FullSnapshotReason, Schedule, Wanted,
+    Action, Answer, Config, Denial, Diverged, Event, FullSnapshotReason, RequestedSnapshot,
+    Schedule,
 };
 use crate::duration::later;
 use crate::etcd::Revision;
@@ -58,7 +59,7 @@ impl<S: Schedule> Snapshotter<S> {
             phase: Phase::Idle,
             shared: Shared {
                 config,
-                troubles: Troubles::default(),
+                troubles: FailingOps::default(),
                 waiting: Vec::new(),
                 stopping: None,
                 stop_sequence: 0,
@@ -127,7 +128,7 @@ impl<S: Schedule> Snapshotter<S> {
             Phase::Surveying { .. } => (None, now),
             Phase::Running(running) => (running.as_of, running.started),
         };
-        let failing = |it: &&super::backoff::Trouble| it.failures >= FAILING;
+        let failing = |it: &&super::backoff::FailingOp| it.failures >= FAILING;
         if let Some(trouble) = self.shared.troubles.0.values().find(failing) {
             let why = trouble.why.clone();
             return Health::Failing { why };
@@ -236,7 +237,7 @@ impl<S: Schedule> Snapshotter<S> {
         if matches!(event, Event::FullDone(_)) {
             self.shared.foreign = false;
         }
-        if let Err(WentBack) = running.take(event, &mut self.shared, moment) {
+        if let Err(RevisionRegressed) = running.take(event, &mut self.shared, moment) {
             self.leave();
             self.shared.foreign = true;
         }
@@ -264,7 +265,7 @@ impl<S: Schedule> Snapshotter<S> {
         for request in &mut self.shared.waiting {
             request.delta = None;
         }
-        self.shared.troubles = Troubles::default();
+        self.shared.troubles = FailingOps::default();
         self.phase = Phase::Idle;
     }
 
@@ -352,7 +353,7 @@ impl<S: Schedule> Snapshotter<S> {
         for op in [Op::Upload, Op::Revision, Op::Watch] {
             self.shared.troubles.at_once(op, now);
         }
-        let full = |it: &Waiting| matches!(it.wanted, Wanted::Full { .. });
+        let full = |it: &Waiting| matches!(it.wanted, RequestedSnapshot::Full { .. });
         self.shared.answer(&Answer::Refused(Denial::Stopping), full);
         if let Phase::Running(running) = &mut self.phase {
             running.cancel_full(&mut self.shared);
@@ -410,7 +411,7 @@ impl<S: Schedule> Snapshotter<S> {
     /// Where no deltas are taken by the clock, the watch is there only while somebody waits for one. What
     /// the store has is looked at anew: it is continued only if its history is known.
     fn on_demand(&mut self) {
-        let asked = |it: &Waiting| it.wanted == Wanted::Delta;
+        let asked = |it: &Waiting| it.wanted == RequestedSnapshot::Delta;
         let asked = self.shared.waiting.iter().any(asked);
         let full = matches!(&self.phase, Phase::Running(running) if running.full.is_some());
         let changes = self.shared.config.delta_period.is_some() != asked;

@@ -9,8 +9,8 @@ use super::backoff::{Moment, Op};
 use super::shared::{Role, Shared, Waiting, created};
 use super::view::StoreView;
 use super::{
-    Action, Answer, Denial, Event, FullSnapshotReason, Lease, Schedule, Sealed, Spool, Wanted,
-    WatchEnd,
+    Action, Answer, Denial, Event, FullSnapshotReason, Lease, RequestedSnapshot, Schedule, Sealed,
+    Spool, WatchEnd,
 };
 use crate::duration::later;
 use crate::etcd::Revision;
@@ -122,7 +122,7 @@ enum Flush {
 
 /// etcd no longer has what it told before: somebody set it back.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct WentBack;
+pub(super) struct RevisionRegressed;
 
 impl Running {
     pub(super) fn new(
@@ -222,7 +222,7 @@ impl Running {
         event: Event,
         shared: &mut Shared,
         moment: Moment,
-    ) -> Result<(), WentBack> {
+    ) -> Result<(), RevisionRegressed> {
         match event {
             Event::AtRevision(etcd) => return self.at_revision(etcd, shared),
             Event::RevisionFailed(why) => self.revision_failed(why, shared, moment),
@@ -346,7 +346,7 @@ impl Running {
             Flush::None => {}
             Flush::Asking { .. } | Flush::Reaching { .. } => return,
         }
-        let asked = |it: &Waiting| it.wanted == Wanted::Delta && it.delta.is_none();
+        let asked = |it: &Waiting| it.wanted == RequestedSnapshot::Delta && it.delta.is_none();
         let stop = shared.stopping.is_some() && !self.flushed_to_stop;
         let wanted = stop || self.next_delta <= now || shared.waiting.iter().any(asked);
         if self.link == Link::Closed || !wanted || !shared.troubles.ready(Op::Revision, now) {
@@ -360,13 +360,17 @@ impl Running {
         shared.act(Action::AskRevision);
     }
 
-    fn at_revision(&mut self, etcd: Revision, shared: &mut Shared) -> Result<(), WentBack> {
+    fn at_revision(
+        &mut self,
+        etcd: Revision,
+        shared: &mut Shared,
+    ) -> Result<(), RevisionRegressed> {
         let Flush::Asking { at, sequence, seen } = self.flush else {
             return Ok(());
         };
         shared.troubles.over(Op::Revision);
         if Some(etcd) < seen {
-            return Err(WentBack);
+            return Err(RevisionRegressed);
         }
         self.told = self.told.max(etcd);
         self.mark = Some((etcd, at));
@@ -439,7 +443,9 @@ impl Running {
             self.next_delta = later(at, period).max(now);
         }
         if let Some(id) = self.queue.back().map(|it| it.sealed.id) {
-            let asked = |it: &&mut Waiting| it.wanted == Wanted::Delta && it.sequence <= sequence;
+            let asked = |it: &&mut Waiting| {
+                it.wanted == RequestedSnapshot::Delta && it.sequence <= sequence
+            };
             for request in shared.waiting.iter_mut().filter(asked) {
                 request.delta.get_or_insert(id);
             }
@@ -451,7 +457,7 @@ impl Running {
             shared.act(Action::Renew(Lease::Delta { last }));
         }
         shared.answer(&Answer::Nothing, |it| {
-            it.wanted == Wanted::Delta && it.sequence <= sequence
+            it.wanted == RequestedSnapshot::Delta && it.sequence <= sequence
         });
     }
 
@@ -540,7 +546,7 @@ impl Running {
         front.uploading = false;
         shared.fail(Op::Upload, why.to_owned(), moment);
         let answer = Answer::Refused(Denial::Failed(why.to_owned()));
-        shared.answer(&answer, |it| it.wanted == Wanted::Delta);
+        shared.answer(&answer, |it| it.wanted == RequestedSnapshot::Delta);
     }
 
     fn watch_ended(
@@ -548,13 +554,13 @@ impl Running {
         end: WatchEnd,
         shared: &mut Shared,
         moment: Moment,
-    ) -> Result<(), WentBack> {
+    ) -> Result<(), RevisionRegressed> {
         let why = match end {
             WatchEnd::Failed(why) => {
                 self.broken(why, shared, moment);
                 return Ok(());
             }
-            WatchEnd::OtherHistory => return Err(WentBack),
+            WatchEnd::OtherHistory => return Err(RevisionRegressed),
             WatchEnd::Compacted => "etcd compacted what was not watched yet".to_owned(),
             WatchEnd::Gap { after, found } => {
                 format!("after revision {after} the watch went on with {found}")
@@ -586,8 +592,8 @@ impl Running {
     }
 
     fn take_full(&mut self, shared: &mut Shared, now: Timestamp) {
-        let finals = |it: &Waiting| it.wanted == Wanted::Full { is_final: true };
-        let fulls = |it: &Waiting| matches!(it.wanted, Wanted::Full { .. });
+        let finals = |it: &Waiting| it.wanted == RequestedSnapshot::Full { is_final: true };
+        let fulls = |it: &Waiting| matches!(it.wanted, RequestedSnapshot::Full { .. });
         let why = match &self.due {
             Some(why) => why.clone(),
             None if shared.waiting.iter().any(fulls) => FullSnapshotReason::Asked,
@@ -621,12 +627,12 @@ impl Running {
         named: Revision,
         shared: &mut Shared,
         now: Timestamp,
-    ) -> Result<(), WentBack> {
+    ) -> Result<(), RevisionRegressed> {
         let Some(full) = &mut self.full else {
             return Ok(());
         };
         if Some(named) < full.seen {
-            return Err(WentBack);
+            return Err(RevisionRegressed);
         }
         full.named = Some(named);
         // A watch that is closed is opened right after the name.
@@ -682,7 +688,7 @@ impl Running {
         shared.full_failed = true;
         self.due.get_or_insert(FullSnapshotReason::Failed);
         let answer = Answer::Refused(Denial::Failed(why.clone()));
-        let fulls = |it: &Waiting| matches!(it.wanted, Wanted::Full { .. });
+        let fulls = |it: &Waiting| matches!(it.wanted, RequestedSnapshot::Full { .. });
         shared.answer(&answer, |it| fulls(it) && it.sequence <= sequence);
         shared.fail(Op::Full, why, moment);
         // Who asked meanwhile gets a try of his own, without waiting for it.
@@ -738,7 +744,9 @@ impl Running {
 fn answer_full(object: &Object, full: FullRun, shared: &mut Shared) {
     let answer = Answer::Taken(Box::new(object.clone()));
     shared.answer(&answer, |it| match it.wanted {
-        Wanted::Delta => false,
-        Wanted::Full { is_final } => it.sequence <= full.sequence && (full.is_final || !is_final),
+        RequestedSnapshot::Delta => false,
+        RequestedSnapshot::Full { is_final } => {
+            it.sequence <= full.sequence && (full.is_final || !is_final)
+        }
     });
 }

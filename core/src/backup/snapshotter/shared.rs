@@ -3,14 +3,14 @@
 use jiff::Timestamp;
 
 use super::super::listing::Object;
-use super::backoff::{Moment, Op, Troubles};
-use super::{Action, Answer, Config, Denial, Wanted};
+use super::backoff::{FailingOps, Moment, Op};
+use super::{Action, Answer, Config, Denial, RequestedSnapshot};
 
 /// What does not depend on the phase.
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) config: Config,
-    pub(super) troubles: Troubles,
+    pub(super) troubles: FailingOps,
     pub(super) waiting: Vec<Waiting>,
     /// When it has to be over.
     pub(super) stopping: Option<Timestamp>,
@@ -38,7 +38,7 @@ pub(super) enum Role {
 #[derive(Clone, Debug)]
 pub(super) struct Waiting {
     pub(super) id: u64,
-    pub(super) wanted: Wanted,
+    pub(super) wanted: RequestedSnapshot,
     pub(super) by: Timestamp,
     pub(super) sequence: u64,
     /// The delta whose upload answers it.
@@ -57,10 +57,10 @@ impl Shared {
 
     /// Somebody waits: what failed before, and is on the way to this, is tried now. It is once for
     /// each request, so whoever asks does not make it hot.
-    pub(super) fn hurry(&mut self, wanted: Wanted, now: Timestamp) {
+    pub(super) fn hurry(&mut self, wanted: RequestedSnapshot, now: Timestamp) {
         let on_the_way: &[Op] = match wanted {
-            Wanted::Full { .. } => &[Op::Survey, Op::Full],
-            Wanted::Delta => &[Op::Survey, Op::Watch, Op::Revision, Op::Upload],
+            RequestedSnapshot::Full { .. } => &[Op::Survey, Op::Full],
+            RequestedSnapshot::Delta => &[Op::Survey, Op::Watch, Op::Revision, Op::Upload],
         };
         for op in on_the_way {
             self.troubles.at_once(*op, now);

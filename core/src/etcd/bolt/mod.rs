@@ -28,7 +28,7 @@ mod write_tests;
 use thiserror::Error;
 
 pub use read::{PastEnd, ReadAt, Reader, Row, WalkError, length, walk};
-pub use write::{DrainError, Drained, Finish, PageSize, Sink, WriteError, Writer};
+pub use write::{DrainError, Finish, PageSize, Sink, StreamingWriter, WriteError, Writer};
 
 /// What is wrong with a bbolt file.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

@@ -255,8 +255,8 @@ impl<S: ReadAt> Reader<S> {
         let last = loop {
             let found = self.claimed.claim(id).map_err(WalkError::Damage);
             match found.and_then(|()| self.last_of_page(id)) {
-                Ok(Last::Child(child)) => id = child,
-                Ok(Last::Key(key)) => break Ok(key),
+                Ok(LastElement::Child(child)) => id = child,
+                Ok(LastElement::Key(key)) => break Ok(key),
                 Err(error) => break Err(error),
             }
         };
@@ -264,16 +264,16 @@ impl<S: ReadAt> Reader<S> {
         last
     }
 
-    fn last_of_page<V>(&mut self, id: u64) -> Result<Last, WalkError<S::Error, V>> {
+    fn last_of_page<V>(&mut self, id: u64) -> Result<LastElement, WalkError<S::Error, V>> {
         let page = self.page(id)?;
         if page.flags == LEAF {
             let last = page.elements(&[], &mut |_| Ok::<(), WalkError<S::Error, V>>(()))?;
-            return Ok(Last::Key(last.map(<[u8]>::to_vec)));
+            return Ok(LastElement::Key(last.map(<[u8]>::to_vec)));
         }
         let mut children = Vec::new();
         page.children(&mut children)?;
         let none = BoltDamage::EmptyBranch { page: id };
-        Ok(Last::Child(children.pop().ok_or(none)?))
+        Ok(LastElement::Child(children.pop().ok_or(none)?))
     }
 
     fn read_buckets<V>(&mut self) -> Result<Vec<Bucket>, WalkError<S::Error, V>> {
@@ -354,7 +354,7 @@ impl<S: ReadAt> Reader<S> {
 }
 
 /// The last of a page.
-enum Last {
+enum LastElement {
     Key(Option<Vec<u8>>),
     Child(u64),
 }

@@ -228,14 +228,14 @@ pub enum DrainError<E> {
 
 /// A writer whose pages are taken whenever there are enough. The taker leaves the buffer empty.
 #[derive(Debug)]
-pub struct Drained<F> {
+pub struct StreamingWriter<F> {
     writer: Writer,
     drain: F,
     /// Bytes to gather first.
     pub at_least: usize,
 }
 
-impl<F> Drained<F> {
+impl<F> StreamingWriter<F> {
     /// Gathers 1 MiB at a time.
     pub fn new<E>(size: PageSize, drain: F) -> Self
     where
@@ -259,7 +259,7 @@ impl<F> Drained<F> {
     }
 }
 
-impl<E, F: FnMut(&mut Vec<u8>) -> Result<(), E>> Sink for Drained<F> {
+impl<E, F: FnMut(&mut Vec<u8>) -> Result<(), E>> Sink for StreamingWriter<F> {
     type Error = DrainError<E>;
 
     fn bucket(&mut self, name: &[u8]) -> Result<(), DrainError<E>> {

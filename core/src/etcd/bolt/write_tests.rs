@@ -15,7 +15,7 @@ fn size(bytes: usize) -> PageSize {
 
 fn write(rows: &Rows, page_size: PageSize) -> Vec<u8> {
     let mut body = Vec::new();
-    let mut writer = Drained::new(page_size, |out: &mut Vec<u8>| {
+    let mut writer = StreamingWriter::new(page_size, |out: &mut Vec<u8>| {
         body.append(out);
         Ok::<(), Infallible>(())
     });
@@ -144,7 +144,7 @@ fn what_bbolt_would_not_take_is_refused() {
 
 #[test]
 fn a_taker_that_fails_ends_it() {
-    let mut writer = Drained::new(PageSize::DEFAULT, |_: &mut Vec<u8>| Err("disk full"));
+    let mut writer = StreamingWriter::new(PageSize::DEFAULT, |_: &mut Vec<u8>| Err("disk full"));
     writer.at_least = 1;
     writer.bucket(b"b").unwrap();
     writer.row(b"a", &[0; 4096]).unwrap();

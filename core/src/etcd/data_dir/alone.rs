@@ -15,7 +15,7 @@ use std::io::{self, Read};
 use thiserror::Error;
 
 use super::identity::ClusterId;
-use super::members::Stored;
+use super::members::StoredMember;
 use super::proto::Message;
 use super::snap_file::Position;
 use super::wal::{Records, entry, kind};
@@ -79,7 +79,7 @@ pub enum NotAlone {
 pub fn raft_state<R, F>(
     segments: &Segments<F>,
     start: Position,
-    stored: &[Stored],
+    stored: &[StoredMember],
 ) -> Result<RaftState, WalError>
 where
     R: Read,

@@ -60,8 +60,8 @@ fn change_at(index: u64, what: u64, member: u64) -> (u64, Vec<u8>) {
     )
 }
 
-fn stored(id: MemberId, votes: bool) -> Stored {
-    Stored { id, votes }
+fn stored(id: MemberId, votes: bool) -> StoredMember {
+    StoredMember { id, votes }
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::io::{self, Read};
 
 use serde::Deserialize;
 
-use super::members::Stored;
+use super::members::StoredMember;
 use super::snap_file::Snap;
 use super::wal_read::{Members, Record, SegmentName, Segments, WalError, visit_after};
 use crate::etcd::member_files::{ConfState, MemberFiles};
@@ -15,7 +15,7 @@ use crate::etcd::member_files::{ConfState, MemberFiles};
 pub fn member_files<R, F>(
     segments: &Segments<F>,
     snap: Snap<'_>,
-    stored: &[Stored],
+    stored: &[StoredMember],
     conf_state: Option<&[u8]>,
 ) -> Result<MemberFiles, WalError>
 where

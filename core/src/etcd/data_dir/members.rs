@@ -39,7 +39,7 @@ pub fn json(member: &NewMember) -> String {
 
 /// A member as a row of bucket `members` has it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stored {
+pub struct StoredMember {
     /// Its id.
     pub id: MemberId,
     /// Whether it has a vote.
@@ -47,11 +47,11 @@ pub struct Stored {
 }
 
 /// Reads a row of bucket `members`; `None` if no release writes such a one.
-pub fn stored(key: &[u8], value: &[u8]) -> Option<Stored> {
+pub fn stored(key: &[u8], value: &[u8]) -> Option<StoredMember> {
     let id = u64::from_str_radix(std::str::from_utf8(key).ok()?, 16).ok()?;
     let value: Value = serde_json::from_slice(value).ok()?;
     let learner = value.as_object()?.get("isLearner");
-    Some(Stored {
+    Some(StoredMember {
         id: MemberId(id),
         votes: learner != Some(&Value::Bool(true)),
     })

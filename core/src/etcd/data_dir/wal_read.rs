@@ -201,7 +201,7 @@ pub(super) fn visit_after<R, F>(
     segments: &Segments<F>,
     start: Position,
     visit: impl FnMut(Record) -> Result<(), BadRecord>,
-) -> Result<Whole, WalError>
+) -> Result<CompleteSegments, WalError>
 where
     R: Read,
     F: Fn(SegmentName) -> io::Result<(R, u64)>,
@@ -210,7 +210,7 @@ where
 }
 
 /// Segments that were read to their end.
-pub(super) struct Whole {
+pub(super) struct CompleteSegments {
     pub(super) member: MemberId,
     pub(super) cluster: ClusterId,
     end: End,
@@ -335,7 +335,7 @@ fn read<R: Read>(
     names: &[SegmentName],
     open: &impl Fn(SegmentName) -> io::Result<(R, u64)>,
     mut visit: impl FnMut(Record) -> Result<(), BadRecord>,
-) -> Result<Whole, WalError> {
+) -> Result<CompleteSegments, WalError> {
     let mut metadata: Option<Vec<u8>> = None;
     let mut crc = 0;
     let mut end = End::Clean;
@@ -383,7 +383,7 @@ fn read<R: Read>(
     }
     let whose = metadata.and_then(|metadata| whose(&metadata));
     let (member, cluster) = whose.ok_or(WalDamage::NoMetadata)?;
-    Ok(Whole {
+    Ok(CompleteSegments {
         member,
         cluster,
         end,

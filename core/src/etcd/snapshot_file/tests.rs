@@ -10,7 +10,7 @@ use crate::etcd::bolt::{PageSize, Sink as _, Writer, walk};
 const OF_34: &[u8] = include_bytes!("../../../tests/data/etcd-3.4.34.db");
 const OF_35: &[u8] = include_bytes!("../../../tests/data/etcd-3.5.27.db");
 
-fn verify(file: &[u8]) -> Result<SnapshotFacts, SnapshotDamage> {
+fn verify(file: &[u8]) -> Result<SnapshotSummary, SnapshotDamage> {
     super::verify(file).map_err(|error| match error {
         VerifyError::Damage(damage) => damage,
         VerifyError::Read(error) => panic!("it reads past the end: {error}"),

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::DoctorInputs;
 use super::cluster::Cluster;
-use super::finding::{Finding, How};
+use super::finding::{EvidenceSource, Finding};
 use crate::api::conditions::{self, Kind};
 use crate::api::{Condition, Etcd, EtcdStatus, Time};
 use crate::duration::GoDuration;
@@ -149,11 +149,11 @@ impl Backups {
         condition: Option<&Condition>,
         quorate: bool,
         now: Timestamp,
-    ) -> Option<(Finding, How)> {
+    ) -> Option<(Finding, EvidenceSource)> {
         let age = self.newest().map(|at| now.duration_since(at));
         let old = |says: String| Finding::BackupOld { age, says, quorate };
         if let Some(condition) = condition.filter(|it| it.status == "False") {
-            let how = How::condition(Kind::BackupReady, condition);
+            let how = EvidenceSource::condition(Kind::BackupReady, condition);
             return Some((old(condition.message.clone()), how));
         }
         let Answered::Known(Some(delta)) = &self.delta else {
@@ -165,7 +165,7 @@ impl Backups {
         let lease = identity(etcd).delta_snapshot_lease();
         late.then(|| {
             let says = "no delta snapshot was taken for more than three periods";
-            (old(says.to_owned()), How::Lease(lease))
+            (old(says.to_owned()), EvidenceSource::Lease(lease))
         })
     }
 }

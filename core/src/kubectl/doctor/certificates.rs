@@ -4,7 +4,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde::Serialize;
 
 use super::Gap;
-use super::finding::{Finding, How};
+use super::finding::{EvidenceSource, Finding};
 use crate::api::Time;
 use crate::etcd::cluster::Answered;
 use crate::operator::status::Lookup;
@@ -52,9 +52,9 @@ impl Certificate {
     }
 
     /// What is wrong with it.
-    pub(super) fn finding(&self, now: Timestamp) -> Option<(Finding, How)> {
+    pub(super) fn finding(&self, now: Timestamp) -> Option<(Finding, EvidenceSource)> {
         let (secret, key) = (self.secret.clone(), self.key.clone());
-        let how = How::Secret(secret.clone());
+        let how = EvidenceSource::Secret(secret.clone());
         let finding = match &self.expires {
             Lookup::Unknown(_) => return None,
             Lookup::Missing => Finding::SecretMissing(secret),

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 
 use super::DoctorInputs;
-use super::finding::How;
-use super::members::{Member, heard};
+use super::finding::EvidenceSource;
+use super::members::{Member, live_state};
 use crate::api::conditions::{self, Kind};
 use crate::api::{Condition, EtcdStatus};
 use crate::etcd::cluster::{Answer, Answered, ClusterState};
@@ -21,7 +21,7 @@ pub struct Cluster {
     pub quorum: Answered<bool>,
     /// How that is known.
     #[serde(skip)]
-    pub(super) how: How,
+    pub(super) how: EvidenceSource,
     /// The series that all members have agreed to speak.
     pub cluster_version: Answered<String>,
     /// Every raised alarm.
@@ -37,7 +37,7 @@ pub(super) fn of_members<T>(
     observed: &DoctorInputs,
     read: impl FnOnce(&ClusterState) -> Answered<T>,
 ) -> Answered<T> {
-    match (heard(observed), &observed.live) {
+    match (live_state(observed), &observed.live) {
         (Some(live), _) => read(live),
         (None, Some(_)) => Answered::Unknown("no member answered".to_owned()),
         (None, None) => Answered::Unknown("no member could be asked".to_owned()),
@@ -47,12 +47,15 @@ pub(super) fn of_members<T>(
 /// What they are together.
 pub(super) fn cluster(observed: &DoctorInputs, status: &EtcdStatus, members: &[Member]) -> Cluster {
     let ready = conditions::find(status, Kind::Ready);
-    let (quorum, how) = match heard(observed) {
-        Some(live) => (by_answers(live, members.len(), ready), How::Answers),
+    let (quorum, how) = match live_state(observed) {
+        Some(live) => (
+            by_answers(live, members.len(), ready),
+            EvidenceSource::Answers,
+        ),
         None => (
             by_status(ready, members),
-            ready.map_or(How::Field("status.conditions"), |it| {
-                How::condition(Kind::Ready, it)
+            ready.map_or(EvidenceSource::Field("status.conditions"), |it| {
+                EvidenceSource::condition(Kind::Ready, it)
             }),
         ),
     };

@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use super::DoctorInputs;
 use super::cluster::of_members;
-use super::finding::{Finding, How};
+use super::finding::{EvidenceSource, Finding};
 use crate::api::Etcd;
 use crate::etcd::cluster::{Answered, Status};
 use crate::operator::render::Spec;
@@ -81,7 +81,7 @@ fn percent(part: u64, whole: u64) -> u64 {
 }
 
 /// What is wrong with them. One that is near its quota is not told of as fragmented, too.
-pub(super) fn finding(databases: &[Database]) -> Option<(Finding, How)> {
+pub(super) fn finding(databases: &[Database]) -> Option<(Finding, EvidenceSource)> {
     let near: Vec<_> = databases.iter().filter(|it| it.is_near()).collect();
     if !near.is_empty() {
         let words = |it: &&Database| {
@@ -95,12 +95,12 @@ pub(super) fn finding(databases: &[Database]) -> Option<(Finding, How)> {
             members: near.iter().map(words).collect(),
             hollow: near.iter().all(|it| it.is_hollow()),
         };
-        return Some((finding, How::Answers));
+        return Some((finding, EvidenceSource::Answers));
     }
     let hollow = databases
         .iter()
         .filter(|it| it.is_hollow() && it.is_large());
     let words = |it: &Database| format!("{} {} %", it.member, it.fragmentation_percent);
     let members: Vec<_> = hollow.map(words).collect();
-    (!members.is_empty()).then_some((Finding::Fragmented { members }, How::Answers))
+    (!members.is_empty()).then_some((Finding::Fragmented { members }, EvidenceSource::Answers))
 }

@@ -16,7 +16,7 @@ const OLD: SignedDuration = SignedDuration::from_hours(1);
 /// A warning.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Happened {
+pub struct WarningEvent {
     /// When it was last seen.
     pub at: Time,
     /// What it is about: kind and name.
@@ -34,7 +34,7 @@ pub(super) fn events(
     observed: &DoctorInputs,
     etcd: &str,
     now: Timestamp,
-) -> Answered<Vec<Happened>> {
+) -> Answered<Vec<WarningEvent>> {
     let all = match super::answered(&observed.events) {
         Answered::Known(all) => all,
         Answered::Unknown(why) => return Answered::Unknown(why),
@@ -70,11 +70,11 @@ fn last(event: &Event) -> Option<Timestamp> {
     last.max(micro)
 }
 
-fn told(at: Timestamp, event: &Event) -> Happened {
+fn told(at: Timestamp, event: &Event) -> WarningEvent {
     let text = |it: &Option<String>| it.clone().unwrap_or_default();
     let object = &event.involved_object;
     let series = event.series.as_ref().and_then(|it| it.count);
-    Happened {
+    WarningEvent {
         at: Time::seconds(at),
         object: format!("{} {}", text(&object.kind), text(&object.name)),
         reason: text(&event.reason),

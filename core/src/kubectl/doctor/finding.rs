@@ -37,7 +37,7 @@ impl Severity {
 
 /// How something is known.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum How {
+pub enum EvidenceSource {
     /// The members said so.
     #[error("what the members answered just now")]
     Answers,
@@ -76,7 +76,7 @@ pub enum How {
     Task(String),
 }
 
-impl How {
+impl EvidenceSource {
     /// A condition of the Etcd.
     pub(super) fn condition(kind: Kind, of: &Condition) -> Self {
         Self::Condition {
@@ -241,7 +241,7 @@ pub enum Finding {
         /// What it is told.
         order: Order,
         /// By whom.
-        by: By,
+        by: OrderingTask,
     },
     /// A member is told something by a recovery that nobody can read.
     #[error(
@@ -408,8 +408,8 @@ impl Finding {
             Self::NearQuota { .. } => "NearQuota",
             Self::PodNotReady { .. } => "PodNotReady",
             Self::RecoveryOrder { by, .. } => match by {
-                By::UnderWay(_) => "RecoveryUnderWay",
-                By::Over(_) | By::Gone => "RecoveryOrderLeft",
+                OrderingTask::UnderWay(_) => "RecoveryUnderWay",
+                OrderingTask::Over(_) | OrderingTask::Gone => "RecoveryOrderLeft",
             },
             Self::RecoveryOrderUnreadable { .. } => "RecoveryOrderUnreadable",
             Self::TaskFailed { .. } => "TaskFailed",
@@ -472,7 +472,7 @@ impl Finding {
             | Self::Spec(_)
             | Self::PodNotReady { .. }
             | Self::RecoveryOrder {
-                by: By::Over(_) | By::Gone,
+                by: OrderingTask::Over(_) | OrderingTask::Gone,
                 ..
             }
             | Self::RecoveryOrderUnreadable { .. }
@@ -483,7 +483,7 @@ impl Finding {
             | Self::Fragmented { .. }
             | Self::NoConsistentList { .. } => Severity::Warning,
             Self::RecoveryOrder {
-                by: By::UnderWay(_),
+                by: OrderingTask::UnderWay(_),
                 ..
             }
             | Self::Deleting
@@ -502,7 +502,7 @@ impl Finding {
 
 /// The task that a member was told by.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum By {
+pub enum OrderingTask {
     /// It is under way.
     UnderWay(String),
     /// It is over, and has left this.
@@ -511,7 +511,7 @@ pub enum By {
     Gone,
 }
 
-impl By {
+impl OrderingTask {
     /// In words.
     pub(super) fn words(&self) -> String {
         match self {
@@ -523,14 +523,16 @@ impl By {
 }
 
 /// What comes of it if nobody does anything.
-pub(super) fn comes(order: Order, by: &By) -> &'static str {
+pub(super) fn comes(order: Order, by: &OrderingTask) -> &'static str {
     match (by, order) {
-        (By::UnderWay(_), _) => "the recovery goes on by itself",
-        (By::Over(_) | By::Gone, Order::Hold) => "its etcd does not start until that is taken away",
-        (By::Over(_) | By::Gone, Order::Join) => {
+        (OrderingTask::UnderWay(_), _) => "the recovery goes on by itself",
+        (OrderingTask::Over(_) | OrderingTask::Gone, Order::Hold) => {
+            "its etcd does not start until that is taken away"
+        }
+        (OrderingTask::Over(_) | OrderingTask::Gone, Order::Join) => {
             "it joins the cluster as a learner when its pod comes up with a volume that has not done so"
         }
-        (By::Over(_) | By::Gone, Order::Alone | Order::Restore) => {
+        (OrderingTask::Over(_) | OrderingTask::Gone, Order::Alone | Order::Restore) => {
             "on a new volume it would begin a cluster of its own"
         }
     }

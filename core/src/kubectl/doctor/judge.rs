@@ -6,8 +6,8 @@ use jiff::Timestamp;
 
 use super::backups::backups;
 use super::cluster::cluster;
-use super::finding::{Finding, How, Severity};
-use super::members::{Member, heard, members};
+use super::finding::{EvidenceSource, Finding, Severity};
+use super::members::{Member, live_state, members};
 use super::remedy::Target;
 use super::{
     Diagnosis, DoctorInputs, Gap, OverallHealth, Report, databases, events, orders, tasks, upgrade,
@@ -17,14 +17,14 @@ use crate::api::{Etcd, EtcdSpec, EtcdStatus, Time, names};
 use crate::etcd::cluster::{AlarmKind, Answer, Answered};
 use crate::etcd::version::{known_bad, lists_from_cache};
 use crate::kubectl::Progress;
-use crate::kubectl::found::annotation;
+use crate::kubectl::etcd_object::annotation;
 use crate::operator::render::Spec;
 use crate::operator::status::Lookup;
 
 /// What was found so far.
 #[derive(Default)]
 struct Judge {
-    found: Vec<(Finding, How)>,
+    found: Vec<(Finding, EvidenceSource)>,
     gaps: Vec<Gap>,
 }
 
@@ -85,7 +85,7 @@ impl Judge {
         });
     }
 
-    fn add(&mut self, finding: Finding, how: How) {
+    fn add(&mut self, finding: Finding, how: EvidenceSource) {
         self.found.push((finding, how));
     }
 
@@ -136,7 +136,10 @@ impl Judge {
     fn operator(&mut self, etcd: &Etcd, status: &EtcdStatus) {
         if etcd.status.is_none() {
             let says = "the Etcd has no status".to_owned();
-            self.add(Finding::OperatorSilent(says), How::Field("status"));
+            self.add(
+                Finding::OperatorSilent(says),
+                EvidenceSource::Field("status"),
+            );
         }
         let failed = status
             .last_operation
@@ -152,18 +155,21 @@ impl Judge {
             };
             self.add(
                 Finding::OperatorFailed(says),
-                How::Field("status.lastErrors"),
+                EvidenceSource::Field("status.lastErrors"),
             );
         }
         self.found.extend(waits(status));
         let problems = Spec::problems(etcd);
         for problem in problems {
-            self.add(Finding::Spec(problem), How::Field("spec"));
+            self.add(Finding::Spec(problem), EvidenceSource::Field("spec"));
         }
         let volumes = conditions::find(status, Kind::DataVolumesReady);
         if let Some(condition) = volumes.filter(|it| it.status == "False") {
             let finding = Finding::Volumes(condition.message.clone());
-            self.add(finding, How::condition(Kind::DataVolumesReady, condition));
+            self.add(
+                finding,
+                EvidenceSource::condition(Kind::DataVolumesReady, condition),
+            );
         }
     }
 
@@ -186,7 +192,10 @@ impl Judge {
         let mismatch = conditions::find(status, Kind::ClusterIdMismatch);
         if let Some(condition) = mismatch.filter(|it| it.status == "True") {
             let finding = Finding::ClusterIdMismatch(condition.message.clone());
-            self.add(finding, How::condition(Kind::ClusterIdMismatch, condition));
+            self.add(
+                finding,
+                EvidenceSource::condition(Kind::ClusterIdMismatch, condition),
+            );
         }
         match &report.cluster.alarms {
             Answered::Known(alarms) => {
@@ -197,7 +206,7 @@ impl Judge {
                 ];
                 for (kind, finding) in kinds {
                     if alarms.contains(&kind.to_string()) {
-                        self.add(finding, How::Answers);
+                        self.add(finding, EvidenceSource::Answers);
                     }
                 }
             }
@@ -230,7 +239,7 @@ impl Judge {
                         Answered::Known(state) | Answered::Unknown(state) => state.clone(),
                     };
                     let pod = member.pod.clone();
-                    let how = How::Pod(pod.clone());
+                    let how = EvidenceSource::Pod(pod.clone());
                     self.add(Finding::PodNotReady { pod, state }, how);
                 }
                 Answered::Known(_) => {}
@@ -249,17 +258,20 @@ impl Judge {
         now: Timestamp,
     ) {
         let Some(backups) = &report.backups else {
-            self.add(Finding::NoStore, How::Field("spec.backup.store"));
+            self.add(Finding::NoStore, EvidenceSource::Field("spec.backup.store"));
             return;
         };
         if report.replicas == 0 {
             return;
         }
         if observed.access.anybody_reads == Some(true) {
-            self.add(Finding::StorePublic(backups.store.clone()), How::Store);
+            self.add(
+                Finding::StorePublic(backups.store.clone()),
+                EvidenceSource::Store,
+            );
         }
         if observed.access.sees_other_buckets == Some(true) {
-            self.add(Finding::StoreCredentialsWide, How::Store);
+            self.add(Finding::StoreCredentialsWide, EvidenceSource::Store);
         }
         let quorate = report.cluster.quorum != Answered::Known(false);
         let condition = conditions::find(status, Kind::BackupReady);
@@ -283,10 +295,10 @@ impl Judge {
         });
         let found: BTreeSet<_> = known.collect();
         let how = || {
-            if heard_all(report) {
-                How::Answers
+            if all_answered(report) {
+                EvidenceSource::Answers
             } else {
-                How::Images
+                EvidenceSource::Images
             }
         };
         if found.len() > 1 && !report.upgrade.as_ref().is_some_and(upgrade::is_under_way) {
@@ -325,7 +337,7 @@ impl Judge {
         for (name, answer) in answers {
             let shown = report.members.iter().any(|it| it.name == *name);
             match answer {
-                Answer::Silent(why) if !shown || heard(observed).is_none() => {
+                Answer::Silent(why) if !shown || live_state(observed).is_none() => {
                     self.gap(&format!("what the member at {name} says"), why);
                 }
                 Answer::Silent(_) | Answer::Status(_) => {}
@@ -361,17 +373,23 @@ impl Judge {
     /// What people have asked for.
     fn wishes(&mut self, etcd: &Etcd) {
         if etcd.metadata.deletion_timestamp.is_some() {
-            self.add(Finding::Deleting, How::Field("metadata.deletionTimestamp"));
+            self.add(
+                Finding::Deleting,
+                EvidenceSource::Field("metadata.deletionTimestamp"),
+            );
         }
         if annotation(etcd, names::SUSPEND_RECONCILE).is_some() {
-            self.add(Finding::Suspended, How::Field("metadata.annotations"));
+            self.add(
+                Finding::Suspended,
+                EvidenceSource::Field("metadata.annotations"),
+            );
             return;
         }
         let seen = etcd.status.as_ref().and_then(|it| it.observed_generation);
         if etcd.status.is_some() && seen < etcd.metadata.generation {
             self.add(
                 Finding::NotReconciled,
-                How::Field("status.observedGeneration"),
+                EvidenceSource::Field("status.observedGeneration"),
             );
         }
     }
@@ -390,7 +408,7 @@ impl Judge {
         let plain = all.iter().filter(|(has_tls, _)| !has_tls);
         let fields: Vec<_> = plain.map(|(_, field)| *field).collect();
         if !fields.is_empty() {
-            self.add(Finding::NoTls { fields }, How::Field("spec"));
+            self.add(Finding::NoTls { fields }, EvidenceSource::Field("spec"));
         }
     }
 
@@ -408,7 +426,7 @@ impl Judge {
             namespace: &report.namespace,
             name: &report.name,
         };
-        let told = |(finding, how): (Finding, How)| Diagnosis {
+        let told = |(finding, how): (Finding, EvidenceSource)| Diagnosis {
             code: finding.code(),
             severity: finding.severity(),
             what: finding.to_string(),
@@ -431,7 +449,7 @@ impl Judge {
 }
 
 /// For what the operator waits, unless the upgrade says so itself.
-fn waits(status: &EtcdStatus) -> Option<(Finding, How)> {
+fn waits(status: &EtcdStatus) -> Option<(Finding, EvidenceSource)> {
     let operation = status.last_operation.as_ref();
     let operation = operation.filter(|it| it.state == "Requeue")?;
     let upgrade = status.upgrade.as_ref().and_then(|it| it.message.as_ref());
@@ -443,11 +461,11 @@ fn waits(status: &EtcdStatus) -> Option<(Finding, How)> {
         from: operation.last_update_time.clone(),
     };
     let known = upgrade.is_some_and(|it| it == says);
-    (!known).then_some((finding, How::Field("status.lastOperation")))
+    (!known).then_some((finding, EvidenceSource::Field("status.lastOperation")))
 }
 
 /// Whether what is known of the releases comes from the members.
-fn heard_all(report: &Report) -> bool {
+fn all_answered(report: &Report) -> bool {
     report.members_asked && matches!(report.cluster.revision, Answered::Known(_))
 }
 

@@ -77,7 +77,7 @@ struct Sources<'a> {
 }
 
 /// What the members answered, if one of them did: if none did, it may be the network between them and us.
-pub(super) fn heard(observed: &DoctorInputs) -> Option<&ClusterState> {
+pub(super) fn live_state(observed: &DoctorInputs) -> Option<&ClusterState> {
     let live = observed.live.as_ref();
     live.filter(|it| it.answers().next().is_some())
 }
@@ -93,7 +93,7 @@ pub(super) fn members(
         etcd,
         status,
         observed,
-        live: heard(observed),
+        live: live_state(observed),
         now,
     };
     (0..etcd.spec.replicas.0)

@@ -30,22 +30,22 @@ pub use self::backups::{Backups, Covered};
 pub use self::certificates::{Certificate, Expiry};
 pub use self::cluster::Cluster;
 pub use self::databases::Database;
-pub use self::events::Happened;
-pub use self::finding::{By, Finding, How, Severity};
+pub use self::events::WarningEvent;
+pub use self::finding::{EvidenceSource, Finding, OrderingTask, Severity};
 pub use self::members::{Member, Role};
 pub use self::remedy::Act;
 use crate::api::{EtcdOpsTask, Time};
 use crate::backup::access::Access;
 use crate::etcd::cluster::{Answered, ClusterState};
 use crate::etcd::member::MemberName;
-use crate::kubectl::{Found, Progress, TaskRow};
+use crate::kubectl::{EtcdObject, Progress, TaskRow};
 use crate::operator::status::Lookup;
 
 /// The objects and answers that it is judged by.
 #[derive(Clone, Debug)]
 pub struct DoctorInputs {
     /// The Etcd.
-    pub etcd: Found,
+    pub etcd: EtcdObject,
     /// Its pods. `Missing` is as good as none, here and below.
     pub pods: Lookup<Vec<Pod>>,
     /// Its Leases: those of members, and those of snapshots.
@@ -139,7 +139,7 @@ pub struct Report {
     /// The tasks of this Etcd that are kept.
     pub tasks: Answered<Vec<TaskRow>>,
     /// The newest warnings about this Etcd and its pods.
-    pub events: Answered<Vec<Happened>>,
+    pub events: Answered<Vec<WarningEvent>>,
 }
 
 /// Judges everything that was looked at.

@@ -1,6 +1,6 @@
 //! What members are told by recoveries, and whether anybody will ever tell them otherwise.
 
-use super::finding::{By, Finding, How};
+use super::finding::{EvidenceSource, Finding, OrderingTask};
 use super::{DoctorInputs, Gap};
 use crate::api::EtcdOpsTask;
 use crate::operator::ops_task::State;
@@ -8,7 +8,7 @@ use crate::operator::status::Lookup;
 use crate::sidecar::recovery::Instruction;
 
 /// What the Leases of members say, in their order, and what could not be found out.
-pub(super) fn orders(observed: &DoctorInputs) -> (Vec<(Finding, How)>, Vec<Gap>) {
+pub(super) fn orders(observed: &DoctorInputs) -> (Vec<(Finding, EvidenceSource)>, Vec<Gap>) {
     let (mut found, mut gaps) = (Vec::new(), Vec::new());
     let Lookup::Found(leases) = &observed.leases else {
         return (found, gaps);
@@ -40,12 +40,12 @@ pub(super) fn orders(observed: &DoctorInputs) -> (Vec<(Finding, How)>, Vec<Gap>)
                 why: why.to_string(),
             },
         };
-        found.push((finding, How::Lease(member)));
+        found.push((finding, EvidenceSource::Lease(member)));
     }
     (found, gaps)
 }
 
-fn by(observed: &DoctorInputs, told: &Instruction) -> Result<By, String> {
+fn by(observed: &DoctorInputs, told: &Instruction) -> Result<OrderingTask, String> {
     let tasks = match &observed.tasks {
         Lookup::Found(tasks) => tasks.as_slice(),
         Lookup::Missing => &[],
@@ -53,12 +53,12 @@ fn by(observed: &DoctorInputs, told: &Instruction) -> Result<By, String> {
     };
     let is_it = |it: &&EtcdOpsTask| it.metadata.uid.as_ref() == Some(&told.task);
     let Some(task) = tasks.iter().find(is_it) else {
-        return Ok(By::Gone);
+        return Ok(OrderingTask::Gone);
     };
     let name = task.metadata.name.clone().unwrap_or_default();
     let state = task.status.as_ref().and_then(|it| it.state.as_deref());
     Ok(match state.and_then(State::parse) {
-        Some(State::Succeeded | State::Failed | State::Rejected) => By::Over(name),
-        Some(State::Pending | State::InProgress) | None => By::UnderWay(name),
+        Some(State::Succeeded | State::Failed | State::Rejected) => OrderingTask::Over(name),
+        Some(State::Pending | State::InProgress) | None => OrderingTask::UnderWay(name),
     })
 }

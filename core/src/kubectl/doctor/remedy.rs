@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::finding::{By, Finding};
+use super::finding::{Finding, OrderingTask};
 use crate::api::names;
 use crate::etcd::cluster::AlarmKind;
 use crate::etcd::member::MemberId;
@@ -167,24 +167,24 @@ impl Target<'_> {
     }
 
     /// What a member is told by a recovery.
-    fn order(self, member: &str, order: Order, by: &By) -> Vec<Act> {
+    fn order(self, member: &str, order: Order, by: &OrderingTask) -> Vec<Act> {
         match (by, order) {
-            (By::UnderWay(_), _) => vec![run(
+            (OrderingTask::UnderWay(_), _) => vec![run(
                 "to follow it",
                 format!("kubectl druid tasks {} -n {} -w", self.name, self.namespace),
             )],
-            (By::Over(task), Order::Hold) => vec![run(
+            (OrderingTask::Over(task), Order::Hold) => vec![run(
                 "delete the task: that lets the members start as they were",
                 self.kubectl(&format!("delete eot {task}")),
             )],
-            (By::Gone, Order::Hold) => {
+            (OrderingTask::Gone, Order::Hold) => {
                 vec![self.take_away(member, "take it away: the member starts with what it holds")]
             }
-            (By::Over(_) | By::Gone, Order::Join) => vec![
+            (OrderingTask::Over(_) | OrderingTask::Gone, Order::Join) => vec![
                 only("leave it until the member serves"),
                 self.take_away(member, "then take it away"),
             ],
-            (By::Over(_) | By::Gone, Order::Alone | Order::Restore) => vec![
+            (OrderingTask::Over(_) | OrderingTask::Gone, Order::Alone | Order::Restore) => vec![
                 only(
                     "delete no volume of this member, and see first whether the others serve with it",
                 ),

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use jiff::{SignedDuration, Timestamp};
 
 use super::DoctorInputs;
-use super::finding::{Finding, How};
+use super::finding::{EvidenceSource, Finding};
 use crate::api::{EtcdOpsTask, Time};
 use crate::etcd::cluster::Answered;
 use crate::kubectl::TaskRow;
@@ -26,7 +26,7 @@ pub(super) fn tasks(observed: &DoctorInputs, etcd: &str) -> Answered<Vec<TaskRow
 }
 
 /// The last failure of each kind, unless one has succeeded since; and one that nobody looks at.
-pub(super) fn findings(rows: &[TaskRow], now: Timestamp) -> Vec<(Finding, How)> {
+pub(super) fn findings(rows: &[TaskRow], now: Timestamp) -> Vec<(Finding, EvidenceSource)> {
     let mut settled = BTreeSet::new();
     let mut found = Vec::new();
     for row in rows.iter().rev() {
@@ -39,14 +39,14 @@ pub(super) fn findings(rows: &[TaskRow], now: Timestamp) -> Vec<(Finding, How)> 
                     state: row.state.clone().unwrap_or_default().to_lowercase(),
                     says: row.says.clone(),
                 };
-                found.push((finding, How::Task(row.name.clone())));
+                found.push((finding, EvidenceSource::Task(row.name.clone())));
             }
             Some(State::Succeeded) => {
                 settled.insert(row.kind);
             }
             None if is_old(row, now) => {
                 let says = format!("EtcdOpsTask {} waits for one", row.name);
-                let how = How::Task(row.name.clone());
+                let how = EvidenceSource::Task(row.name.clone());
                 found.push((Finding::OperatorSilent(says), how));
             }
             Some(State::Failed | State::Rejected | State::Pending | State::InProgress) | None => {}

@@ -1,11 +1,11 @@
 //! What the upgrade waits for.
 
-use super::finding::{Finding, How};
+use super::finding::{EvidenceSource, Finding};
 use crate::kubectl::Progress;
 use crate::upgrade::ShownPhase;
 
 /// What is to be done about it.
-pub(super) fn findings(progress: &Progress) -> Vec<(Finding, How)> {
+pub(super) fn findings(progress: &Progress) -> Vec<(Finding, EvidenceSource)> {
     let mut found = Vec::new();
     let text = |it: &Option<String>| it.clone().unwrap_or_default();
     let (reason, message) = (text(&progress.reason), text(&progress.message));
@@ -45,10 +45,10 @@ pub(super) fn findings(progress: &Progress) -> Vec<(Finding, How)> {
         )
         | None => {}
     }
-    let how = |finding| (finding, How::Field("status.upgrade"));
+    let how = |finding| (finding, EvidenceSource::Field("status.upgrade"));
     let mut found: Vec<_> = found.into_iter().map(how).collect();
     if progress.paused {
-        found.push((Finding::Paused, How::Field("spec.upgrade")));
+        found.push((Finding::Paused, EvidenceSource::Field("spec.upgrade")));
     }
     found
 }

@@ -13,7 +13,7 @@ use serde::Serialize;
 use crate::api::{Etcd, Time};
 use crate::backup::Hole;
 use crate::etcd::cluster::{Answered, ClusterState};
-use crate::kubectl::Found;
+use crate::kubectl::EtcdObject;
 use crate::kubectl::doctor::Act;
 use crate::kubectl::doctor::backups::{both, identity, lease, store};
 use crate::kubectl::doctor::remedy::{only, run};
@@ -32,7 +32,7 @@ const BASIS: &str = "an estimate: 188 MB of packed snapshots per second on two c
 #[derive(Clone, Debug)]
 pub struct RestorePlanInputs {
     /// The Etcd.
-    pub etcd: Found,
+    pub etcd: EtcdObject,
     /// Its Leases.
     pub leases: Lookup<Vec<Lease>>,
     /// What sidecars say of the store.
@@ -192,7 +192,7 @@ pub fn plan(observed: &RestorePlanInputs, now: Timestamp) -> Plan {
     plan
 }
 
-fn bare(found: &Found, now: Timestamp) -> Plan {
+fn bare(found: &EtcdObject, now: Timestamp) -> Plan {
     Plan {
         namespace: found.namespace.clone(),
         name: found.name.clone(),

@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::api::names;
 use crate::duration::later;
 use crate::etcd::version::{Minor, Version};
-use crate::kubectl::found::Found;
+use crate::kubectl::etcd_object::EtcdObject;
 use crate::kubectl::preflight::{PreflightInputs, judge};
 use crate::kubectl::target::Key;
 use crate::operator::config::Config;
@@ -26,7 +26,7 @@ pub struct PlanInputs<'a> {
     /// The operator's configuration.
     pub config: &'a Config,
     /// All Etcds that it works on.
-    pub etcds: &'a [Found],
+    pub etcds: &'a [EtcdObject],
     /// Their StatefulSets and pods, if refusals are to be foreseen.
     pub workloads: Option<(&'a [StatefulSet], &'a [Pod])>,
     /// What the upgrade of one Etcd is taken to last.
@@ -202,7 +202,7 @@ fn fleet(inputs: PlanInputs<'_>, policy: &Policy) -> BTreeMap<Key, Entry> {
         runs: None,
         state: State::Skipped("it cannot be read: update kubectl-druid"),
     };
-    let entry = |it: &Found| {
+    let entry = |it: &EtcdObject| {
         it.readable()
             .map_or_else(unreadable, |it| Entry::of(it, policy, target))
     };

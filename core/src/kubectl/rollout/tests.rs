@@ -2,7 +2,7 @@ use jiff::SignedDuration;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::kubectl::{Colours, Found};
+use crate::kubectl::{Colours, EtcdObject};
 use crate::operator::config::{API_VERSION, Config, KIND};
 
 fn plan(upgrade_of_first: &Value) -> Plan {
@@ -15,7 +15,7 @@ fn plan(upgrade_of_first: &Value) -> Plan {
         },
     });
     let etcds = [("a", "dev"), ("b", "dev"), ("c", "live")].map(|(name, tier)| {
-        Found::from(json!({
+        EtcdObject::from(json!({
             "metadata": { "name": name, "namespace": "n", "labels": { "tier": tier } },
             "spec": { "replicas": 3, "labels": {}, "etcd": {}, "backup": {} },
             "status": { "upgrade": (name == "a").then_some(upgrade_of_first) },

@@ -5,11 +5,11 @@ use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
 
-use super::outcome::{Last, Outcome};
+use super::outcome::{LastCompaction, Outcome};
 use super::skip_reason::SkipReason;
 use crate::api::Etcd;
 use crate::operator::config::Compaction;
-use crate::operator::jobs::{self, MadeFor};
+use crate::operator::jobs::{self, JobPurpose};
 use crate::operator::ops_task::{Cluster, Sidecar};
 use crate::operator::render::{Identity, Spec};
 
@@ -26,12 +26,12 @@ pub enum Subject {
     /// Nothing can be made from it; why.
     Unusable(String),
     /// It has backups.
-    Backed(Box<Backed>),
+    Backed(Box<BackedUpEtcd>),
 }
 
 /// An Etcd with backups.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Backed {
+pub struct BackedUpEtcd {
     /// Who it is.
     pub identity: Identity,
     /// How its sidecars are reached.
@@ -44,7 +44,7 @@ pub struct Backed {
     pub(super) full_events: u64,
     pub(super) rolling: bool,
     pub(super) hibernated: bool,
-    pub(super) last: Option<Last>,
+    pub(super) last: Option<LastCompaction>,
 }
 
 impl Subject {
@@ -71,12 +71,12 @@ impl Subject {
         };
         let own = &pods.compaction;
         let limit = pods.sidecar.snapshot_timeout;
-        Self::Backed(Box::new(Backed {
+        Self::Backed(Box::new(BackedUpEtcd {
             events: positive(own.events_threshold, config.events),
             full_events: positive(own.full_snapshot_threshold, config.full_snapshot_events),
             rolling: cluster.rolling,
             hibernated: spec.replicas == 0,
-            last: etcd.status.as_ref().and_then(Last::of),
+            last: etcd.status.as_ref().and_then(LastCompaction::of),
             snapshot_limit: limit.map_or(SNAPSHOT, |it| {
                 SignedDuration::try_from(it.0).unwrap_or(SignedDuration::MAX)
             }),
@@ -150,7 +150,7 @@ impl Backlog {
 
 /// The Job of an Etcd.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub enum JobSeen {
+pub enum JobState {
     /// There is none.
     #[default]
     None,
@@ -179,7 +179,7 @@ pub enum JobSeen {
     },
 }
 
-impl JobSeen {
+impl JobState {
     /// What is seen of it. `etcd`: the uid of the Etcd. `pods`: those that are there; why a pod failed is
     /// known of them alone.
     pub fn of(job: &Job, etcd: &str, pods: &[Pod]) -> Self {
@@ -190,9 +190,9 @@ impl JobSeen {
         }
         if !jobs::is_of(job, etcd) {
             return match (jobs::made_for(job), jobs::ended(job)) {
-                (MadeFor::Task, None) => Self::OfTask,
-                (MadeFor::Task, Some(_)) => Self::LeftByTask { uid },
-                (MadeFor::Etcd | MadeFor::Other, _) => Self::Foreign,
+                (JobPurpose::Task, None) => Self::OfTask,
+                (JobPurpose::Task, Some(_)) => Self::LeftByTask { uid },
+                (JobPurpose::Etcd | JobPurpose::Other, _) => Self::Foreign,
             };
         }
         let Some(ended) = jobs::ended(job) else {

@@ -3,7 +3,7 @@
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::batch::v1::Job;
 
-use crate::operator::ops_task::Trouble;
+use crate::operator::ops_task::TaskFailure;
 use crate::operator::render::{
     HostPaths, Images, Release, RenderInputs, Settings, Spec, compaction_job,
 };
@@ -17,7 +17,7 @@ pub fn job(
     set: &StatefulSet,
     settings: &Settings,
     host_paths: &HostPaths,
-) -> Result<Job, Trouble> {
+) -> Result<Job, TaskFailure> {
     let images = Images {
         etcd: String::new(),
         backup_restore: sidecar_image(set).unwrap_or_default(),
@@ -31,8 +31,8 @@ pub fn job(
         host_paths,
     };
     let rendered = compaction_job(spec, &facts);
-    let rendered = rendered.map_err(|problems| Trouble::JobUnmade(problems.to_string()))?;
-    rendered.ok_or_else(|| Trouble::NoStore(spec.identity.name.clone()))
+    let rendered = rendered.map_err(|problems| TaskFailure::JobUnmade(problems.to_string()))?;
+    rendered.ok_or_else(|| TaskFailure::NoStore(spec.identity.name.clone()))
 }
 
 fn sidecar_image(set: &StatefulSet) -> Option<String> {
@@ -78,7 +78,7 @@ mod tests {
         json!({ "store": { "provider": "Local", "container": "c", "prefix": "p" } })
     }
 
-    fn made(backup: &Value) -> Result<Value, Trouble> {
+    fn made(backup: &Value) -> Result<Value, TaskFailure> {
         let settings = Settings {
             compaction_deadline: GoDuration::seconds(60),
             metrics_scrape_wait: GoDuration::seconds(5),
@@ -106,13 +106,16 @@ mod tests {
 
     #[test]
     fn without_a_store_that_can_be_reached_there_is_none() {
-        assert_eq!(made(&json!({})), Err(Trouble::NoStore("main".to_owned())));
+        assert_eq!(
+            made(&json!({})),
+            Err(TaskFailure::NoStore("main".to_owned()))
+        );
         let secret = json!({ "store": {
             "provider": "Local", "container": "c", "prefix": "p", "secretRef": { "name": "gone" },
         } });
         let trouble = made(&secret).unwrap_err();
         assert!(
-            matches!(&trouble, Trouble::JobUnmade(why) if why.contains("gone")),
+            matches!(&trouble, TaskFailure::JobUnmade(why) if why.contains("gone")),
             "{trouble}"
         );
     }

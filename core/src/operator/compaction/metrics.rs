@@ -17,30 +17,30 @@ const EVENTS: &str = "etcddruid_compaction_num_delta_events";
 const BUCKETS: [f64; 6] = [60.0, 300.0, 600.0, 900.0, 1200.0, 1800.0];
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct OfJob {
+struct JobSeries {
     succeeded: bool,
     failure: &'static str,
-    of: Named,
+    of: EtcdLabels,
 }
 
 /// An Etcd: its namespace and its name. Prints as labels.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Named(String, String);
+struct EtcdLabels(String, String);
 
-impl Named {
+impl EtcdLabels {
     fn new(namespace: &str, etcd: &str) -> Self {
         Self(namespace.to_owned(), etcd.to_owned())
     }
 }
 
-impl fmt::Display for Named {
+impl fmt::Display for EtcdLabels {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (namespace, etcd) = (escaped(&self.0), escaped(&self.1));
         write!(f, "etcd_namespace=\"{namespace}\",etcd=\"{etcd}\"")
     }
 }
 
-impl fmt::Display for OfJob {
+impl fmt::Display for JobSeries {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -51,7 +51,7 @@ impl fmt::Display for OfJob {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct OfEtcd {
+struct EtcdSeries {
     runs: bool,
     events: Option<u64>,
 }
@@ -59,23 +59,23 @@ struct OfEtcd {
 /// All of them.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct CompactionMetrics {
-    jobs: BTreeMap<OfJob, u64>,
-    took: BTreeMap<OfJob, Histogram>,
+    jobs: BTreeMap<JobSeries, u64>,
+    took: BTreeMap<JobSeries, Histogram>,
     /// By success.
-    full: BTreeMap<(bool, Named), u64>,
-    etcds: BTreeMap<Named, OfEtcd>,
+    full: BTreeMap<(bool, EtcdLabels), u64>,
+    etcds: BTreeMap<EtcdLabels, EtcdSeries>,
 }
 
 impl CompactionMetrics {
     /// This is so of an Etcd now. `events`: nothing if they are not known.
     pub fn tell(&mut self, namespace: &str, etcd: &str, runs: bool, events: Option<u64>) {
-        let named = Named::new(namespace, etcd);
-        self.etcds.insert(named, OfEtcd { runs, events });
+        let named = EtcdLabels::new(namespace, etcd);
+        self.etcds.insert(named, EtcdSeries { runs, events });
     }
 
     /// There is no such Etcd any more, or it has no backups.
     pub fn forget(&mut self, namespace: &str, etcd: &str) {
-        let named = Named::new(namespace, etcd);
+        let named = EtcdLabels::new(namespace, etcd);
         self.jobs.retain(|it, _| it.of != named);
         self.took.retain(|it, _| it.of != named);
         self.full.retain(|(_, it), _| *it != named);
@@ -84,7 +84,7 @@ impl CompactionMetrics {
 
     /// This came of it.
     pub fn concluded(&mut self, namespace: &str, etcd: &str, conclusion: &Conclusion) {
-        let named = Named::new(namespace, etcd);
+        let named = EtcdLabels::new(namespace, etcd);
         match conclusion {
             Conclusion::Job(outcome) => self.ended(named, outcome),
             Conclusion::NotMade(_) => {}
@@ -94,8 +94,8 @@ impl CompactionMetrics {
         }
     }
 
-    fn ended(&mut self, named: Named, outcome: &Outcome) {
-        let of = OfJob {
+    fn ended(&mut self, named: EtcdLabels, outcome: &Outcome) {
+        let of = JobSeries {
             succeeded: outcome.failure.is_none(),
             failure: outcome.failure.map_or("none", Failure::label),
             of: named,

@@ -26,15 +26,15 @@ mod tests;
 
 use jiff::{SignedDuration, Timestamp};
 
-pub use inputs::{Backed, Backlog, JobSeen, Revision, Subject};
+pub use inputs::{BackedUpEtcd, Backlog, JobState, Revision, Subject};
 pub use job::job;
 pub use metrics::CompactionMetrics;
 pub use outcome::{Conclusion, Failure, Notice, Outcome, put};
 pub use skip_reason::SkipReason;
 
 use crate::backup::snapshotter::Backoff;
-use crate::operator::ops_task::{Done, Trouble};
-use outcome::Last;
+use crate::operator::ops_task::{TaskFailure, TaskOutput};
+use outcome::LastCompaction;
 
 /// How patient it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,7 +69,7 @@ pub enum Work {
     /// A sidecar was asked for a full snapshot.
     Asked,
     /// This came of it.
-    Answered(Result<Done, Trouble>),
+    Answered(Result<TaskOutput, TaskFailure>),
 }
 
 /// Everything that the decision depends on, at one moment.
@@ -80,7 +80,7 @@ pub struct CompactionInputs<'a> {
     /// What its leases say.
     pub backlog: &'a Backlog,
     /// Its Job.
-    pub job: &'a JobSeen,
+    pub job: &'a JobState,
     /// The task of it that is under way.
     pub task: Option<&'a str>,
     /// What this process does.
@@ -157,16 +157,16 @@ pub fn decide(seen: &CompactionInputs<'_>, limits: &Limits, now: Timestamp) -> D
 }
 
 /// Nobody needs the Job of an Etcd that goes, or that has no backups any more.
-fn unwanted(job: &JobSeen, why: SkipReason) -> Decision {
+fn unwanted(job: &JobState, why: SkipReason) -> Decision {
     match job {
-        JobSeen::Runs { uid } | JobSeen::Ended { uid, .. } => {
+        JobState::Runs { uid } | JobState::Ended { uid, .. } => {
             Decision::Act(Act::DeleteJob { uid: uid.clone() })
         }
-        JobSeen::None
-        | JobSeen::Foreign
-        | JobSeen::OfTask
-        | JobSeen::LeftByTask { .. }
-        | JobSeen::Leaves => Decision::wait(why),
+        JobState::None
+        | JobState::Foreign
+        | JobState::OfTask
+        | JobState::LeftByTask { .. }
+        | JobState::Leaves => Decision::wait(why),
     }
 }
 
@@ -180,29 +180,29 @@ fn answered(work: &Work) -> Option<Decision> {
 }
 
 /// What a Job has come to is told before the Job goes.
-fn ended(job: &JobSeen) -> Option<Decision> {
+fn ended(job: &JobState) -> Option<Decision> {
     match job {
-        JobSeen::Ended { uid, outcome } => Some(Decision::Act(Act::ConcludeJob {
+        JobState::Ended { uid, outcome } => Some(Decision::Act(Act::ConcludeJob {
             conclusion: Conclusion::Job(outcome.clone()),
             uid: uid.clone(),
         })),
-        JobSeen::None
-        | JobSeen::Foreign
-        | JobSeen::OfTask
-        | JobSeen::LeftByTask { .. }
-        | JobSeen::Leaves
-        | JobSeen::Runs { .. } => None,
+        JobState::None
+        | JobState::Foreign
+        | JobState::OfTask
+        | JobState::LeftByTask { .. }
+        | JobState::Leaves
+        | JobState::Runs { .. } => None,
     }
 }
 
 /// One thing at a time.
 fn occupied(seen: &CompactionInputs<'_>) -> Option<Decision> {
     let why = match seen.job {
-        JobSeen::Foreign => SkipReason::JobTaken,
-        JobSeen::OfTask => SkipReason::JobOfTask,
-        JobSeen::Leaves => SkipReason::JobLeaves,
-        JobSeen::Runs { .. } => SkipReason::JobRuns,
-        JobSeen::None | JobSeen::LeftByTask { .. } | JobSeen::Ended { .. } => match seen.work {
+        JobState::Foreign => SkipReason::JobTaken,
+        JobState::OfTask => SkipReason::JobOfTask,
+        JobState::Leaves => SkipReason::JobLeaves,
+        JobState::Runs { .. } => SkipReason::JobRuns,
+        JobState::None | JobState::LeftByTask { .. } | JobState::Ended { .. } => match seen.work {
             Work::Asked => SkipReason::SnapshotRuns,
             Work::None | Work::Answered(_) => return None,
         },
@@ -210,25 +210,31 @@ fn occupied(seen: &CompactionInputs<'_>) -> Option<Decision> {
     Some(Decision::wait(why))
 }
 
-fn due(seen: &CompactionInputs<'_>, backed: &Backed, limits: &Limits, now: Timestamp) -> Decision {
+fn due(
+    seen: &CompactionInputs<'_>,
+    backed: &BackedUpEtcd,
+    limits: &Limits,
+    now: Timestamp,
+) -> Decision {
     let events = match seen.backlog.events() {
         Ok(events) => events,
         Err(why) => return Decision::wait(why),
     };
     let last = backed.last.as_ref();
-    let act = if last.is_some_and(Last::wants_full_snapshot) || events >= backed.full_events {
-        if backed.hibernated {
-            return Decision::wait(SkipReason::Hibernated);
-        }
-        Act::TakeFullSnapshot
-    } else if events >= backed.events {
-        Act::MakeJob { events }
-    } else {
-        return Decision::wait(SkipReason::FewEvents {
-            events,
-            threshold: backed.events,
-        });
-    };
+    let act =
+        if last.is_some_and(LastCompaction::wants_full_snapshot) || events >= backed.full_events {
+            if backed.hibernated {
+                return Decision::wait(SkipReason::Hibernated);
+            }
+            Act::TakeFullSnapshot
+        } else if events >= backed.events {
+            Act::MakeJob { events }
+        } else {
+            return Decision::wait(SkipReason::FewEvents {
+                events,
+                threshold: backed.events,
+            });
+        };
     let busy = || now.saturating_add(limits.busy).unwrap_or(Timestamp::MAX);
     if backed.rolling {
         return Decision::wait_until(SkipReason::Rolling, busy());
@@ -239,7 +245,7 @@ fn due(seen: &CompactionInputs<'_>, backed: &Backed, limits: &Limits, now: Times
     match last.and_then(|it| it.rests(&act, limits, now)) {
         Some((why, until)) => Decision::wait_until(why, until),
         None => match (act, seen.job) {
-            (Act::MakeJob { .. }, JobSeen::LeftByTask { uid }) => {
+            (Act::MakeJob { .. }, JobState::LeftByTask { uid }) => {
                 Decision::Act(Act::DeleteJob { uid: uid.clone() })
             }
             (act, _) => Decision::Act(act),

@@ -10,8 +10,8 @@ use super::skip_reason::SkipReason;
 use super::{Act, Limits};
 use crate::api::conditions::{Kind, Truth, find};
 use crate::api::{Condition, EtcdStatus, Time};
-use crate::operator::jobs::Ended;
-use crate::operator::ops_task::{Done, Trouble};
+use crate::operator::jobs::JobOutcome;
+use crate::operator::ops_task::{TaskFailure, TaskOutput};
 use crate::operator::render::Identity;
 
 /// The reason of the condition when the sidecar did not take a full snapshot.
@@ -105,7 +105,7 @@ pub struct Outcome {
 impl Outcome {
     pub(super) fn of<'a>(
         job: &Job,
-        ended: &Ended,
+        ended: &JobOutcome,
         mut pods: impl Iterator<Item = &'a Pod>,
     ) -> Self {
         let failure = if ended.complete {
@@ -132,9 +132,9 @@ pub enum Conclusion {
     /// What came of a Job.
     Job(Outcome),
     /// There could be none.
-    NotMade(Trouble),
+    NotMade(TaskFailure),
     /// What came of asking for a full snapshot.
-    FullSnapshot(Result<Done, Trouble>),
+    FullSnapshot(Result<TaskOutput, TaskFailure>),
 }
 
 /// What people are told by an Event.
@@ -245,7 +245,7 @@ pub fn put(status: &mut EtcdStatus, conclusion: &Conclusion, of: &Identity, at: 
 
 /// What came of the last compaction, as the condition tells it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Last {
+pub(super) struct LastCompaction {
     succeeded: bool,
     reason: String,
     /// Since when it succeeds, or fails.
@@ -254,7 +254,7 @@ pub(super) struct Last {
     updated: Timestamp,
 }
 
-impl Last {
+impl LastCompaction {
     pub(super) fn of(status: &EtcdStatus) -> Option<Self> {
         let told = find(status, Kind::LastSnapshotCompactionSucceeded)?;
         let updated = told.last_update_time.at()?;

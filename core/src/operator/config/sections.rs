@@ -9,7 +9,7 @@ use super::{
 use crate::duration::GoDuration;
 use crate::operator::election::Terms;
 use crate::operator::gates::Gates;
-use crate::operator::reader::{ConfigWarning, Notes, Section, Wrong};
+use crate::operator::reader::{ConfigWarning, FieldProblem, Notes, Section};
 use crate::operator::rollout::Policy;
 use crate::operator::status::Thresholds;
 
@@ -67,11 +67,11 @@ pub(super) fn config(root: &mut Section, notes: &mut Notes) -> Config {
 pub(super) fn identified(root: &mut Section, notes: &mut Notes) {
     for (field, wanted) in [("apiVersion", API_VERSION), ("kind", KIND)] {
         match root.text(field, notes) {
-            None => notes.wrong(field, Wrong::Missing { wanted }),
+            None => notes.wrong(field, FieldProblem::Missing { wanted }),
             Some(found) if found == wanted => {}
             Some(found) => {
                 let allowed = vec![wanted];
-                notes.wrong(field, Wrong::Word { found, allowed });
+                notes.wrong(field, FieldProblem::Word { found, allowed });
             }
         }
     }
@@ -127,7 +127,10 @@ fn election(root: &mut Section, notes: &mut Notes) -> Option<Election> {
                     GoDuration(length.unsigned_abs()),
                     GoDuration(than.unsigned_abs()),
                 );
-                notes.wrong(section.path(field), Wrong::NotLonger { found, other, than });
+                notes.wrong(
+                    section.path(field),
+                    FieldProblem::NotLonger { found, other, than },
+                );
             }
         }
     }
@@ -235,7 +238,10 @@ fn local_stores(root: &mut Section, notes: &mut Notes) -> Option<Vec<String>> {
     let directories = section.texts("hostPaths", notes);
     for found in directories.iter().filter(|it| !it.starts_with('/')) {
         let (found, wanted) = (format!("{found:?}"), "an absolute path");
-        notes.wrong(section.path("hostPaths"), Wrong::Kind { found, wanted });
+        notes.wrong(
+            section.path("hostPaths"),
+            FieldProblem::Kind { found, wanted },
+        );
     }
     section.end(notes);
     given.then_some(directories)
@@ -256,34 +262,39 @@ fn protection(root: &mut Section, notes: &mut Notes) -> Option<Protection> {
     section.end(notes);
     webhooks.end(notes);
     match (enabled, by_parts, by_name) {
-        (false, _, _) | (true, Given::Wrong, _) | (true, _, Given::Wrong) => None,
-        (true, Given::Account(operator), Given::Nothing)
-        | (true, Given::Nothing, Given::Account(operator)) => Some(Protection {
-            operator,
-            exempt: exempt.into_iter().collect(),
-        }),
-        (true, Given::Nothing, Given::Nothing) | (true, Given::Account(_), Given::Account(_)) => {
-            notes.wrong(path, Wrong::OneOf { fields });
+        (false, _, _)
+        | (true, RawServiceAccount::Wrong, _)
+        | (true, _, RawServiceAccount::Wrong) => None,
+        (true, RawServiceAccount::Account(operator), RawServiceAccount::Nothing)
+        | (true, RawServiceAccount::Nothing, RawServiceAccount::Account(operator)) => {
+            Some(Protection {
+                operator,
+                exempt: exempt.into_iter().collect(),
+            })
+        }
+        (true, RawServiceAccount::Nothing, RawServiceAccount::Nothing)
+        | (true, RawServiceAccount::Account(_), RawServiceAccount::Account(_)) => {
+            notes.wrong(path, FieldProblem::OneOf { fields });
             None
         }
     }
 }
 
 /// A service account in the file.
-enum Given {
+enum RawServiceAccount {
     Nothing,
     Account(ServiceAccount),
     /// Noted.
     Wrong,
 }
 
-fn account_by_parts(section: &mut Section, notes: &mut Notes) -> Given {
+fn account_by_parts(section: &mut Section, notes: &mut Notes) -> RawServiceAccount {
     let given = section.has("serviceAccountInfo");
     let mut info = section.section("serviceAccountInfo", notes);
     let mut part = |field, wanted| {
         let text = info.text(field, notes);
         if given && text.is_none() {
-            notes.wrong(info.path(field), Wrong::Missing { wanted });
+            notes.wrong(info.path(field), FieldProblem::Missing { wanted });
         }
         text
     };
@@ -291,26 +302,28 @@ fn account_by_parts(section: &mut Section, notes: &mut Notes) -> Given {
     let namespace = part("namespace", "the namespace of the operator");
     info.end(notes);
     match (given, namespace, name) {
-        (false, _, _) => Given::Nothing,
-        (true, Some(namespace), Some(name)) => Given::Account(ServiceAccount { namespace, name }),
-        (true, None, _) | (true, _, None) => Given::Wrong,
+        (false, _, _) => RawServiceAccount::Nothing,
+        (true, Some(namespace), Some(name)) => {
+            RawServiceAccount::Account(ServiceAccount { namespace, name })
+        }
+        (true, None, _) | (true, _, None) => RawServiceAccount::Wrong,
     }
 }
 
-fn account_by_name(section: &mut Section, notes: &mut Notes) -> Given {
+fn account_by_name(section: &mut Section, notes: &mut Notes) -> RawServiceAccount {
     let field = section.path("reconcilerServiceAccountFQDN");
     let Some(found) = section.text("reconcilerServiceAccountFQDN", notes) else {
-        return Given::Nothing;
+        return RawServiceAccount::Nothing;
     };
     let Some(account) = ServiceAccount::read(&found) else {
-        notes.wrong(field, Wrong::Account { found });
-        return Given::Wrong;
+        notes.wrong(field, FieldProblem::Account { found });
+        return RawServiceAccount::Wrong;
     };
     let instead = section.path("serviceAccountInfo");
     notes
         .warnings
         .push(ConfigWarning::Deprecated { field, instead });
-    Given::Account(account)
+    RawServiceAccount::Account(account)
 }
 
 fn gates(root: &mut Section, notes: &mut Notes) -> Gates {

@@ -25,13 +25,13 @@ use thiserror::Error;
 pub use status::Notice;
 
 use crate::api::{EtcdCopyBackupsTask, EtcdCopyBackupsTaskStatus, names};
-use crate::operator::jobs::{self, Ended};
+use crate::operator::jobs::{self, JobOutcome};
 use crate::operator::render::{CopySpec, Problem, Problems, copy_accepts_loss, copy_job_name};
 use status::{mirrored, succeeded};
 
 /// Why a task is not begun. What it displays is `lastError`.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum Trouble {
+pub enum CopyBlocker {
     /// Nothing can be made from it, or Secrets are missing.
     #[error("the Job cannot be made: {}", told(.0))]
     Problems(Problems),
@@ -51,7 +51,7 @@ fn told(problems: &Problems) -> String {
 
 /// The Job of a task.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum JobSeen {
+pub enum JobState {
     /// There is none.
     #[default]
     None,
@@ -74,11 +74,11 @@ pub enum JobSeen {
         /// Its uid.
         uid: String,
         /// How.
-        how: Ended,
+        how: JobOutcome,
     },
 }
 
-impl JobSeen {
+impl JobState {
     /// What is seen of it. `task`: the uid of the task. `accepts_loss`: whether that says so.
     pub fn of(job: &Job, task: &str, accepts_loss: bool) -> Self {
         let uid = job.metadata.uid.clone().unwrap_or_default();
@@ -107,7 +107,7 @@ pub struct CopyTaskInputs<'a> {
     /// Which Secrets of those that it names are there.
     pub secrets: &'a BTreeSet<String>,
     /// Its Job.
-    pub job: &'a JobSeen,
+    pub job: &'a JobState,
 }
 
 /// What is to be done.
@@ -161,40 +161,40 @@ pub fn decide<'a>(seen: &CopyTaskInputs<'a>, now: Timestamp) -> Decision<'a> {
 }
 
 /// The finalizer stays until the Job is gone.
-fn leaving(job: &JobSeen) -> Option<Act<'_>> {
+fn leaving(job: &JobState) -> Option<Act<'_>> {
     match job {
-        JobSeen::None | JobSeen::Foreign => Some(Act::RemoveFinalizer),
-        JobSeen::Leaves => None,
-        JobSeen::Refused { uid } | JobSeen::Runs { uid } | JobSeen::Ended { uid, .. } => {
+        JobState::None | JobState::Foreign => Some(Act::RemoveFinalizer),
+        JobState::Leaves => None,
+        JobState::Refused { uid } | JobState::Runs { uid } | JobState::Ended { uid, .. } => {
             Some(Act::DeleteJob(uid))
         }
     }
 }
 
-fn next<'a>(seen: &CopyTaskInputs<'a>) -> (Option<Act<'a>>, Option<Trouble>) {
+fn next<'a>(seen: &CopyTaskInputs<'a>) -> (Option<Act<'a>>, Option<CopyBlocker>) {
     match seen.job {
-        JobSeen::Runs { .. } | JobSeen::Ended { .. } | JobSeen::Leaves => return (None, None),
-        JobSeen::Refused { uid } => return (Some(Act::DeleteJob(uid)), None),
-        JobSeen::None | JobSeen::Foreign if succeeded(seen.task) => return (None, None),
-        JobSeen::Foreign => {
+        JobState::Runs { .. } | JobState::Ended { .. } | JobState::Leaves => return (None, None),
+        JobState::Refused { uid } => return (Some(Act::DeleteJob(uid)), None),
+        JobState::None | JobState::Foreign if succeeded(seen.task) => return (None, None),
+        JobState::Foreign => {
             let name = copy_job_name(seen.task.metadata.name.as_deref().unwrap_or_default());
-            return (Some(Act::LookAgain), Some(Trouble::JobTaken(name)));
+            return (Some(Act::LookAgain), Some(CopyBlocker::JobTaken(name)));
         }
-        JobSeen::None => {}
+        JobState::None => {}
     }
     let spec = match seen.wanted {
         // Another spec is heard of.
-        Err(problems) => return (None, Some(Trouble::Problems(problems.clone()))),
+        Err(problems) => return (None, Some(CopyBlocker::Problems(problems.clone()))),
         Ok(spec) => spec,
     };
     if let Err(two) = spec.ecs_secret() {
-        return (None, Some(Trouble::Problems(Problems(vec![two]))));
+        return (None, Some(CopyBlocker::Problems(Problems(vec![two]))));
     }
     let missing = missing(spec, seen.secrets);
     if missing.is_empty() {
         (Some(Act::MakeJob(spec)), None)
     } else {
-        let trouble = Trouble::Problems(Problems(missing));
+        let trouble = CopyBlocker::Problems(Problems(missing));
         (Some(Act::LookAgain), Some(trouble))
     }
 }
@@ -211,10 +211,10 @@ fn missing(spec: &CopySpec, there: &BTreeSet<String>) -> Vec<Problem> {
 
 /// The status after the API server has said no to a Job.
 pub fn refused(task: &EtcdCopyBackupsTask, why: String, now: Timestamp) -> Decision<'static> {
-    let trouble = Trouble::Refused(why);
+    let trouble = CopyBlocker::Refused(why);
     told_of(
         task,
-        &JobSeen::None,
+        &JobState::None,
         Some(&trouble),
         Some(Act::LookAgain),
         now,
@@ -223,8 +223,8 @@ pub fn refused(task: &EtcdCopyBackupsTask, why: String, now: Timestamp) -> Decis
 
 fn told_of<'a>(
     task: &EtcdCopyBackupsTask,
-    job: &JobSeen,
-    trouble: Option<&Trouble>,
+    job: &JobState,
+    trouble: Option<&CopyBlocker>,
     act: Option<Act<'a>>,
     now: Timestamp,
 ) -> Decision<'a> {

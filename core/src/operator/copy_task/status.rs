@@ -2,9 +2,9 @@
 
 use jiff::Timestamp;
 
-use super::{JobSeen, Trouble};
+use super::{CopyBlocker, JobState};
 use crate::api::{Condition, EtcdCopyBackupsTask, EtcdCopyBackupsTaskStatus, Time};
-use crate::operator::jobs::Ended;
+use crate::operator::jobs::JobOutcome;
 
 const SUCCEEDED: &str = "Succeeded";
 const FAILED: &str = "Failed";
@@ -22,15 +22,17 @@ pub(super) fn succeeded(task: &EtcdCopyBackupsTask) -> bool {
 /// The status of now. What a Job that is gone has said stays; one that runs has said nothing.
 pub(super) fn mirrored(
     task: &EtcdCopyBackupsTask,
-    job: &JobSeen,
-    trouble: Option<&Trouble>,
+    job: &JobState,
+    trouble: Option<&CopyBlocker>,
     now: Timestamp,
 ) -> EtcdCopyBackupsTaskStatus {
     let before = task.status.clone().unwrap_or_default();
     let conditions = match job {
-        JobSeen::None | JobSeen::Foreign | JobSeen::Leaves => before.conditions,
-        JobSeen::Refused { .. } | JobSeen::Runs { .. } => None,
-        JobSeen::Ended { how, .. } => Some(vec![condition(how, before.conditions.as_deref(), now)]),
+        JobState::None | JobState::Foreign | JobState::Leaves => before.conditions,
+        JobState::Refused { .. } | JobState::Runs { .. } => None,
+        JobState::Ended { how, .. } => {
+            Some(vec![condition(how, before.conditions.as_deref(), now)])
+        }
     };
     EtcdCopyBackupsTaskStatus {
         conditions,
@@ -39,11 +41,11 @@ pub(super) fn mirrored(
     }
 }
 
-fn kind(ended: &Ended) -> &'static str {
+fn kind(ended: &JobOutcome) -> &'static str {
     if ended.complete { SUCCEEDED } else { FAILED }
 }
 
-fn condition(ended: &Ended, before: Option<&[Condition]>, now: Timestamp) -> Condition {
+fn condition(ended: &JobOutcome, before: Option<&[Condition]>, now: Timestamp) -> Condition {
     let now = Time::seconds(now);
     let fresh = Condition {
         kind: kind(ended).to_owned(),
@@ -85,8 +87,8 @@ impl Notice {
     /// What is new.
     pub(super) fn of(
         before: &EtcdCopyBackupsTaskStatus,
-        job: &JobSeen,
-        trouble: Option<&Trouble>,
+        job: &JobState,
+        trouble: Option<&CopyBlocker>,
     ) -> Option<Self> {
         if let Some(trouble) = trouble {
             let note = trouble.to_string();
@@ -96,7 +98,7 @@ impl Notice {
                 note,
             });
         }
-        let JobSeen::Ended { how: ended, .. } = job else {
+        let JobState::Ended { how: ended, .. } = job else {
             return None;
         };
         let mut all = before.conditions.iter().flatten();

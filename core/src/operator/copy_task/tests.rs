@@ -46,7 +46,7 @@ fn local(status: &Value) -> EtcdCopyBackupsTask {
 fn decided(
     task: &EtcdCopyBackupsTask,
     secrets: &[&str],
-    job: &JobSeen,
+    job: &JobState,
 ) -> (Value, Option<&'static str>, String) {
     let wanted = CopySpec::parse(task);
     let secrets = secrets.iter().map(|it| (*it).to_owned()).collect();
@@ -67,16 +67,16 @@ fn decided(
     (status, decision.notice.map(|it| it.reason), act)
 }
 
-fn runs() -> JobSeen {
-    JobSeen::Runs {
+fn runs() -> JobState {
+    JobState::Runs {
         uid: "j".to_owned(),
     }
 }
 
-fn over(complete: bool) -> JobSeen {
-    JobSeen::Ended {
+fn over(complete: bool) -> JobState {
+    JobState::Ended {
         uid: "j".to_owned(),
-        how: Ended {
+        how: JobOutcome {
             complete,
             reason: "R".to_owned(),
             message: "m".to_owned(),
@@ -100,8 +100,8 @@ fn it_is_marked_then_its_job_is_made_and_what_that_says_is_mirrored() {
     let mut fresh = local(&Value::Null);
     fresh.metadata.finalizers = Some(vec!["other".to_owned()]);
     let marked = (Value::Null, None, "AddFinalizer".to_owned());
-    assert_eq!(decided(&fresh, &[], &JobSeen::None), marked);
-    let begun = decided(&local(&Value::Null), &[], &JobSeen::None);
+    assert_eq!(decided(&fresh, &[], &JobState::None), marked);
+    let begun = decided(&local(&Value::Null), &[], &JobState::None);
     assert_eq!(begun, (seen(), None, "MakeJob copy-worker".to_owned()));
     let nothing = (Value::Null, None, String::new());
     assert_eq!(decided(&local(&seen()), &[], &runs()), nothing);
@@ -119,16 +119,16 @@ fn it_is_marked_then_its_job_is_made_and_what_that_says_is_mirrored() {
 fn one_that_has_succeeded_is_over_and_one_that_failed_is_tried_again_once_its_job_is_gone() {
     let done = json!({ "observedGeneration": 3, "conditions": [condition("Succeeded", -9)] });
     let nothing = (Value::Null, None, String::new());
-    for job in [JobSeen::None, JobSeen::Foreign, JobSeen::Leaves] {
+    for job in [JobState::None, JobState::Foreign, JobState::Leaves] {
         assert_eq!(decided(&local(&done), &[], &job), nothing);
     }
     // Another spec.
     let older = json!({ "observedGeneration": 2, "conditions": [condition("Succeeded", -9)] });
-    let (_, _, act) = decided(&local(&older), &[], &JobSeen::None);
+    let (_, _, act) = decided(&local(&older), &[], &JobState::None);
     assert_eq!(act, "MakeJob copy-worker");
     let failed = json!({ "observedGeneration": 3, "conditions": [condition("Failed", -9)] });
     let again = (Value::Null, None, "MakeJob copy-worker".to_owned());
-    assert_eq!(decided(&local(&failed), &[], &JobSeen::None), again);
+    assert_eq!(decided(&local(&failed), &[], &JobState::None), again);
     let (status, _, _) = decided(&local(&failed), &[], &runs());
     assert_eq!(status, seen());
 }
@@ -145,7 +145,7 @@ fn a_copy_that_was_refused_is_made_anew_once_its_task_accepts_the_loss() {
         job
     };
     let of = |task: &EtcdCopyBackupsTask, job: &Job| {
-        let seen = JobSeen::of(job, "t", accepts_loss(&task.metadata));
+        let seen = JobState::of(job, "t", accepts_loss(&task.metadata));
         decided(task, &[], &seen).2
     };
     let (refused, running, done) = (
@@ -172,15 +172,15 @@ fn a_missing_secret_of_any_provider_is_named_until_it_is_there() {
     for provider in ["S3", "ABS", "GCS", "Swift", "OSS", "OCS", "Local"] {
         let (source, target) = (store(provider, Some("from")), store(provider, Some("to")));
         let both = |status: &Value| task(&source, &target, status);
-        let (status, told, act) = decided(&both(&Value::Null), &["from"], &JobSeen::None);
+        let (status, told, act) = decided(&both(&Value::Null), &["from"], &JobState::None);
         assert_eq!((told, act.as_str()), (Some("NotStarted"), "LookAgain"));
         let error = status["lastError"].as_str().unwrap();
         let named = "Secret `to`, which spec.targetStore.secretRef.name names, is not there";
         assert!(error.contains(named), "{provider}: {error}");
         assert!(!error.contains("`from`"), "{error}");
         let again = (Value::Null, None, "LookAgain".to_owned());
-        assert_eq!(decided(&both(&status), &["from"], &JobSeen::None), again);
-        let there = decided(&both(&status), &["from", "to"], &JobSeen::None);
+        assert_eq!(decided(&both(&status), &["from"], &JobState::None), again);
+        let there = decided(&both(&status), &["from", "to"], &JobState::None);
         assert_eq!(there, (seen(), None, "MakeJob copy-worker".to_owned()));
     }
 }
@@ -201,7 +201,8 @@ fn what_cannot_be_copied_is_told_and_waits_for_another_spec() {
         ),
         (bare, "spec.sourceStore.container is missing"),
     ] {
-        let (status, told, act) = decided(&task(&source, &good, &Value::Null), &[], &JobSeen::None);
+        let (status, told, act) =
+            decided(&task(&source, &good, &Value::Null), &[], &JobState::None);
         assert_eq!((told, act.as_str()), (Some("NotStarted"), ""));
         let error = status["lastError"].as_str().unwrap();
         assert!(error.contains(part), "{error}");
@@ -228,7 +229,7 @@ fn a_copy_has_the_credentials_of_ecs_of_one_secret() {
     assert_eq!(credentials(&s3, &s3), []);
 
     let two = task(&ecs, &store("ECS", Some("f")), &Value::Null);
-    let (status, told, act) = decided(&two, &["e", "f"], &JobSeen::None);
+    let (status, told, act) = decided(&two, &["e", "f"], &JobState::None);
     assert_eq!((told, act.as_str()), (Some("NotStarted"), ""));
     let error = status["lastError"].as_str().unwrap();
     assert!(error.contains("name different Secrets"), "{error}");
@@ -236,7 +237,7 @@ fn a_copy_has_the_credentials_of_ecs_of_one_secret() {
 
 #[test]
 fn the_job_of_somebody_else_is_told_of_and_left_alone() {
-    let (status, told, act) = decided(&local(&Value::Null), &[], &JobSeen::Foreign);
+    let (status, told, act) = decided(&local(&Value::Null), &[], &JobState::Foreign);
     assert_eq!((told, act.as_str()), (Some("NotStarted"), "LookAgain"));
     let error = status["lastError"].as_str().unwrap();
     assert!(error.starts_with("Job copy-worker is there"), "{error}");
@@ -254,9 +255,9 @@ fn one_that_is_deleted_goes_when_its_job_is_gone() {
     for (job, act) in [
         (runs(), "DeleteJob(\"j\")"),
         (over(true), "DeleteJob(\"j\")"),
-        (JobSeen::Leaves, ""),
-        (JobSeen::None, "RemoveFinalizer"),
-        (JobSeen::Foreign, "RemoveFinalizer"),
+        (JobState::Leaves, ""),
+        (JobState::None, "RemoveFinalizer"),
+        (JobState::Foreign, "RemoveFinalizer"),
     ] {
         assert_eq!(
             decided(&gone, &[], &job),
@@ -265,7 +266,7 @@ fn one_that_is_deleted_goes_when_its_job_is_gone() {
     }
     gone.metadata.finalizers = Some(vec!["other".to_owned()]);
     let nothing = (Value::Null, None, String::new());
-    assert_eq!(decided(&gone, &[], &JobSeen::None), nothing);
+    assert_eq!(decided(&gone, &[], &JobState::None), nothing);
 }
 
 #[test]
@@ -280,23 +281,23 @@ fn a_job_is_its_own_runs_leaves_or_has_ended() {
     };
     let ended = |kind: &str| json!({ "conditions": [{ "type": kind, "status": "True", "reason": "R", "message": "m" }] });
     assert_eq!(
-        JobSeen::of(&job("x", ended("Complete")), "t", false),
-        JobSeen::Foreign
+        JobState::of(&job("x", ended("Complete")), "t", false),
+        JobState::Foreign
     );
-    assert_eq!(JobSeen::of(&job("t", json!({})), "t", false), runs());
+    assert_eq!(JobState::of(&job("t", json!({})), "t", false), runs());
     assert_eq!(
-        JobSeen::of(&job("t", ended("FailureTarget")), "t", false),
+        JobState::of(&job("t", ended("FailureTarget")), "t", false),
         runs()
     );
     assert_eq!(
-        JobSeen::of(&job("t", ended("Complete")), "t", false),
+        JobState::of(&job("t", ended("Complete")), "t", false),
         over(true)
     );
     assert_eq!(
-        JobSeen::of(&job("t", ended("Failed")), "t", false),
+        JobState::of(&job("t", ended("Failed")), "t", false),
         over(false)
     );
     let mut leaves = job("t", json!({}));
     leaves.metadata.deletion_timestamp = serde_json::from_value(json!("2026-11-24T10:00:00Z")).ok();
-    assert_eq!(JobSeen::of(&leaves, "t", false), JobSeen::Leaves);
+    assert_eq!(JobState::of(&leaves, "t", false), JobState::Leaves);
 }

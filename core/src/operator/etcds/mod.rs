@@ -26,7 +26,7 @@ pub use claims::{Growth, awaited, claim_warning, growth, is_bound};
 pub use connection::{ClientTls, Connection, SidecarConnection, connection, sidecar_connection};
 pub use effective_spec::{EffectiveSpec, effective_spec, is_reconcile_requested, note};
 pub use hibernation::registered_members;
-pub use pace::{Pace, Writing};
+pub use pace::{Pace, StatusWrite};
 pub use processes::{Process, changed_by_hand, endpoint, incarnation, process, stranded};
 pub use releases::{BASE, NEXT, NoImage, OwnImage, Releases, UnknownRelease, release_of};
 pub use revisions::{MemberTemplate, RevisionHistory};

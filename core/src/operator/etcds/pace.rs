@@ -13,7 +13,7 @@ const GATHERED: SignedDuration = SignedDuration::from_millis(4200);
 
 /// What is written, and when.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Writing {
+pub enum StatusWrite {
     /// Nothing has changed.
     Nothing,
     /// Now.
@@ -22,7 +22,7 @@ pub enum Writing {
     At(Timestamp),
 }
 
-impl Writing {
+impl StatusWrite {
     /// Whether a status is to be written that has differed from what people see since `since`.
     /// Outside of a roll, and if it is of importance, at once.
     pub fn of(
@@ -183,50 +183,53 @@ mod tests {
     fn what_is_the_same_is_not_written() {
         let same = said("True", "Rolling", 3);
         for rolling in [true, false] {
-            let writing = Writing::of(Some(&same), &same, rolling, at(0), at(60_000));
-            assert_eq!(writing, Writing::Nothing);
+            let writing = StatusWrite::of(Some(&same), &same, rolling, at(0), at(60_000));
+            assert_eq!(writing, StatusWrite::Nothing);
         }
     }
 
     #[test]
     fn during_a_roll_changes_are_gathered_for_less_than_five_seconds() {
         let (before, after) = (said("True", "Rolling", 3), said("True", "Rolling", 2));
-        let of = |rolling, now| Writing::of(Some(&before), &after, rolling, at(0), at(now));
-        let Writing::At(until) = of(true, 0) else {
+        let of = |rolling, now| StatusWrite::of(Some(&before), &after, rolling, at(0), at(now));
+        let StatusWrite::At(until) = of(true, 0) else {
             panic!("it is written at once");
         };
         assert!(until <= at(4500), "{until}");
-        assert_eq!(of(true, 4199), Writing::At(until));
-        assert_eq!(of(true, 4200), Writing::Now);
-        assert_eq!(of(false, 0), Writing::Now);
+        assert_eq!(of(true, 4199), StatusWrite::At(until));
+        assert_eq!(of(true, 4200), StatusWrite::Now);
+        assert_eq!(of(false, 0), StatusWrite::Now);
     }
 
     #[test]
     fn a_quorum_that_is_lost_or_back_and_an_end_are_told_at_once() {
         let before = said("True", "Rolling", 3);
         let of = |before: &EtcdStatus, after: &EtcdStatus| {
-            Writing::of(Some(before), after, true, at(0), at(0))
+            StatusWrite::of(Some(before), after, true, at(0), at(0))
         };
         for phase in ENDS {
             assert_eq!(
                 of(&before, &said("True", phase, 3)),
-                Writing::Now,
+                StatusWrite::Now,
                 "{phase}"
             );
             assert_eq!(
                 of(&said("True", phase, 3), &before),
-                Writing::Now,
+                StatusWrite::Now,
                 "{phase}"
             );
         }
         let lost = said("False", "Rolling", 3);
-        assert_eq!(of(&before, &lost), Writing::Now);
-        assert_eq!(of(&lost, &before), Writing::Now);
+        assert_eq!(of(&before, &lost), StatusWrite::Now);
+        assert_eq!(of(&lost, &before), StatusWrite::Now);
         assert!(matches!(
             of(&before, &said("True", "Finalizing", 3)),
-            Writing::At(_)
+            StatusWrite::At(_)
         ));
-        assert_eq!(Writing::of(None, &before, true, at(0), at(0)), Writing::Now);
+        assert_eq!(
+            StatusWrite::of(None, &before, true, at(0), at(0)),
+            StatusWrite::Now
+        );
     }
 
     #[test]

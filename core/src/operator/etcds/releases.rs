@@ -117,7 +117,7 @@ impl Releases {
     ///
     /// # Errors
     /// If another release is known to be in it.
-    pub fn can_make(&self, wanted: Version, own: Option<&str>) -> Result<(), OwnImage> {
+    pub fn can_run(&self, wanted: Version, own: Option<&str>) -> Result<(), OwnImage> {
         let Some(image) = own else { return Ok(()) };
         match self.version_in(image).filter(|has| *has != wanted) {
             None => Ok(()),
@@ -302,7 +302,7 @@ mod tests {
     #[test]
     fn a_template_with_an_image_of_somebody_s_own_can_be_of_no_other_release() {
         let old = Version::new(3, 4, 34);
-        let can = |own| releases().can_make(old, own);
+        let can = |own| releases().can_run(old, own);
         let why = can(Some("mine/etcd:v3.5.27")).unwrap_err();
         assert_eq!((why.wanted, why.has), (old, Version::new(3, 5, 27)));
         assert!(why.to_string().contains("mine/etcd:v3.5.27"), "{why}");

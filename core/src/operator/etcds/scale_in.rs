@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 use super::pace::Pace;
 use crate::etcd::cluster::{Answered, DeepReads, Hashes, Listed, Observation, SnapshotWork};
 use crate::etcd::member::{MemberId, MemberName};
-pub use crate::operator::status::scale_in_obstacle::Obstacle;
+pub use crate::operator::status::scale_in_blocker::ScaleInBlocker;
 
 /// A cluster that is to have fewer members.
 #[derive(Clone, Debug)]
-pub struct Facts<'a> {
+pub struct ScaleInInputs<'a> {
     /// The cluster. Its `snapshot` is the one that is taken before the first member leaves, and `looked` compares
     /// the data of the members that answer.
     pub seen: &'a Observation,
@@ -36,7 +36,7 @@ pub enum Step {
     /// Nothing: no member has to leave any more.
     Done,
     /// Nothing can be done now.
-    Wait(Obstacle),
+    Wait(ScaleInBlocker),
     /// Take the snapshot.
     TakeSnapshot,
     /// Compare the data of the members that answer, and decide again.
@@ -53,89 +53,89 @@ pub enum Step {
 }
 
 /// A rule decides, or leaves it to the next one.
-type Rule = fn(&Facts<'_>, &[Listed]) -> Option<Step>;
+type Rule = fn(&ScaleInInputs<'_>, &[Listed]) -> Option<Step>;
 
 /// Every rule but the first and the last, the most cautious first.
 const RULES: [Rule; 5] = [named, agreed, well, snapshotted, compared];
 
 /// Decides. The same values always give the same decision.
-pub fn decide(facts: &Facts<'_>) -> Step {
-    if facts.suspended {
-        return Step::Wait(Obstacle::Suspended);
+pub fn decide(inputs: &ScaleInInputs<'_>) -> Step {
+    if inputs.suspended {
+        return Step::Wait(ScaleInBlocker::Suspended);
     }
-    if let Some(task) = facts.task {
-        return Step::Wait(Obstacle::Task(task.to_owned()));
+    if let Some(task) = inputs.task {
+        return Step::Wait(ScaleInBlocker::Task(task.to_owned()));
     }
-    if facts.rolling {
-        return Step::Wait(Obstacle::Roll);
+    if inputs.rolling {
+        return Step::Wait(ScaleInBlocker::Roll);
     }
-    let listed = match &facts.seen.etcd.membership {
-        Answered::Unknown(why) => return Step::Wait(Obstacle::MembersUnknown(why.clone())),
+    let listed = match &inputs.seen.etcd.membership {
+        Answered::Unknown(why) => return Step::Wait(ScaleInBlocker::MembersUnknown(why.clone())),
         Answered::Known(listed) => listed,
     };
-    if listed.iter().all(|it| !goes(facts, it)) {
+    if listed.iter().all(|it| !goes(inputs, it)) {
         return Step::Done;
     }
-    let decided = RULES.iter().find_map(|rule| rule(facts, listed));
-    decided.unwrap_or_else(|| next(facts, listed))
+    let decided = RULES.iter().find_map(|rule| rule(inputs, listed));
+    decided.unwrap_or_else(|| next(inputs, listed))
 }
 
 /// Whether a member has to leave. One without a name has never started, and may yet be one of those.
-fn goes(facts: &Facts<'_>, member: &Listed) -> bool {
-    member.name.0.is_empty() || facts.leave.contains(&member.name)
+fn goes(inputs: &ScaleInInputs<'_>, member: &Listed) -> bool {
+    member.name.0.is_empty() || inputs.leave.contains(&member.name)
 }
 
 /// It is not known whose a member without a name is.
-fn named(_: &Facts<'_>, listed: &[Listed]) -> Option<Step> {
+fn named(_: &ScaleInInputs<'_>, listed: &[Listed]) -> Option<Step> {
     let nameless = listed.iter().find(|it| it.name.0.is_empty())?;
-    Some(Step::Wait(Obstacle::Nameless(nameless.id)))
+    Some(Step::Wait(ScaleInBlocker::Nameless(nameless.id)))
 }
 
 /// Alarms are for a person: members that differ must all stay.
-fn agreed(facts: &Facts<'_>, _: &[Listed]) -> Option<Step> {
-    match &facts.seen.etcd.alarms {
-        Answered::Unknown(why) => Some(Step::Wait(Obstacle::MembersUnknown(why.clone()))),
+fn agreed(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<Step> {
+    match &inputs.seen.etcd.alarms {
+        Answered::Unknown(why) => Some(Step::Wait(ScaleInBlocker::MembersUnknown(why.clone()))),
         Answered::Known(alarms) => {
             let alarm = alarms.first()?;
-            Some(Step::Wait(Obstacle::Alarm(alarm.kind)))
+            Some(Step::Wait(ScaleInBlocker::Alarm(alarm.kind)))
         }
     }
 }
 
 /// Whoever stays has to be well: all that is written is in their hands then.
-fn well(facts: &Facts<'_>, _: &[Listed]) -> Option<Step> {
-    let trouble = |name: &MemberName| Some((name.clone(), facts.seen.trouble(name)?));
-    let (member, trouble) = facts.stay.iter().find_map(trouble)?;
-    Some(Step::Wait(Obstacle::Unwell { member, trouble }))
+fn well(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<Step> {
+    let trouble = |name: &MemberName| Some((name.clone(), inputs.seen.trouble(name)?));
+    let (member, trouble) = inputs.stay.iter().find_map(trouble)?;
+    Some(Step::Wait(ScaleInBlocker::Unwell { member, trouble }))
 }
 
-fn snapshotted(facts: &Facts<'_>, _: &[Listed]) -> Option<Step> {
-    if !facts.snapshot {
+fn snapshotted(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<Step> {
+    if !inputs.snapshot {
         return None;
     }
-    let name = facts.seen.snapshot_name.clone();
-    match &facts.seen.snapshot {
+    let name = inputs.seen.snapshot_name.clone();
+    match &inputs.seen.snapshot {
         SnapshotWork::Taken | SnapshotWork::Verifying | SnapshotWork::Verified { .. } => None,
         SnapshotWork::Absent => Some(Step::TakeSnapshot),
         SnapshotWork::Queued(_) | SnapshotWork::Taking => {
-            Some(Step::Wait(Obstacle::SnapshotTaking(name)))
+            Some(Step::Wait(ScaleInBlocker::SnapshotTaking(name)))
         }
         SnapshotWork::Rejected(why) | SnapshotWork::Failed(why) | SnapshotWork::Damaged(why) => {
             let why = why.clone();
-            Some(Step::Wait(Obstacle::SnapshotFailed { name, why }))
+            Some(Step::Wait(ScaleInBlocker::SnapshotFailed { name, why }))
         }
     }
 }
 
 /// With fewer members there are fewer copies, and which is the right one cannot be told later.
-fn compared(facts: &Facts<'_>, _: &[Listed]) -> Option<Step> {
-    match &facts.seen.looked {
+fn compared(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<Step> {
+    match &inputs.seen.looked {
         DeepReads::Data(Hashes::Equal { .. }) => None,
         DeepReads::Data(Hashes::Different { revision, .. }) => {
-            Some(Step::Wait(Obstacle::DataDiffers(*revision)))
+            Some(Step::Wait(ScaleInBlocker::DataDiffers(*revision)))
         }
         DeepReads::Data(Hashes::Unknown(why)) => {
-            Some(Step::Wait(Obstacle::NotComparable(why.clone())))
+            Some(Step::Wait(ScaleInBlocker::NotComparable(why.clone())))
         }
         DeepReads::Nothing | DeepReads::Preflight(_) | DeepReads::Member { .. } => {
             Some(Step::Compare)
@@ -144,22 +144,22 @@ fn compared(facts: &Facts<'_>, _: &[Listed]) -> Option<Step> {
 }
 
 /// Who serves nobody leaves first, and the leader last. Whoever is left has a quorum of members that are well.
-fn next(facts: &Facts<'_>, listed: &[Listed]) -> Step {
-    let well = |it: &Listed| facts.seen.trouble(&it.name).is_none();
+fn next(inputs: &ScaleInInputs<'_>, listed: &[Listed]) -> Step {
+    let well = |it: &Listed| inputs.seen.trouble(&it.name).is_none();
     let rank = |it: &&Listed| {
         let name = Reverse(it.name.clone());
-        (leads(facts, it.id), !it.learner, well(it), name)
+        (leads(inputs, it.id), !it.learner, well(it), name)
     };
-    let leaving = listed.iter().filter(|it| goes(facts, it));
+    let leaving = listed.iter().filter(|it| goes(inputs, it));
     let Some(member) = leaving.min_by_key(rank) else {
         return Step::Done;
     };
-    if leads(facts, member.id)
-        && let Some(to) = facts.stay.first()
+    if leads(inputs, member.id)
+        && let Some(to) = inputs.stay.first()
     {
         // Only the leader itself can be asked for it.
-        if facts.seen.etcd.answers().all(|(_, it)| it.id != member.id) {
-            return Step::Wait(Obstacle::MembersUnknown(format!(
+        if inputs.seen.etcd.answers().all(|(_, it)| it.id != member.id) {
+            return Step::Wait(ScaleInBlocker::MembersUnknown(format!(
                 "{} leads, and the operator does not reach it",
                 member.name
             )));
@@ -172,7 +172,7 @@ fn next(facts: &Facts<'_>, listed: &[Listed]) -> Step {
     let serve = left.iter().filter(|it| well(it)).count();
     if !member.learner && serve * 2 <= left.len() {
         let (member, voters) = (member.name.clone(), left.len());
-        return Step::Wait(Obstacle::Quorum {
+        return Step::Wait(ScaleInBlocker::Quorum {
             member,
             serve,
             voters,
@@ -182,12 +182,12 @@ fn next(facts: &Facts<'_>, listed: &[Listed]) -> Step {
 }
 
 /// Whether anybody takes it for the leader.
-fn leads(facts: &Facts<'_>, member: MemberId) -> bool {
-    let mut answers = facts.seen.etcd.answers();
+fn leads(inputs: &ScaleInInputs<'_>, member: MemberId) -> bool {
+    let mut answers = inputs.seen.etcd.answers();
     answers.any(|(_, status)| status.leader == member)
 }
 
-impl Obstacle {
+impl ScaleInBlocker {
     /// When to look again: some take a read of all data.
     pub fn pace(&self) -> Pace {
         match self {

@@ -3,7 +3,7 @@
 use super::releases::Releases;
 use crate::etcd::version::{self, Minor};
 use crate::operator::gates::Gates;
-use crate::operator::render::{Problem, Release, UpgradeWish};
+use crate::operator::render::{Problem, Release, UpgradeSpec};
 use crate::upgrade::{Phase, Record};
 
 impl Releases {
@@ -11,7 +11,7 @@ impl Releases {
     /// pods' template, if there is one.
     pub fn asked(
         &self,
-        wish: UpgradeWish,
+        wish: UpgradeSpec,
         series: Option<Minor>,
         gates: Gates,
         has: Option<Release>,
@@ -81,10 +81,10 @@ mod tests {
     fn the_etcd_goes_before_the_operator_and_a_series_before_the_gate() {
         let asked = |version: Option<u16>, enabled, operator: Option<u16>, has| {
             let [version, operator] = [version, operator].map(|it| it.map(|it| Minor::new(3, it)));
-            let wish = UpgradeWish {
+            let wish = UpgradeSpec {
                 enabled,
                 version,
-                ..UpgradeWish::default()
+                ..UpgradeSpec::default()
             };
             releases().asked(wish, operator, Gates::default(), Some(has))
         };

@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use serde::Deserialize;
 use thiserror::Error;
 
-use super::trouble::Trouble;
+use super::failure::TaskFailure;
 use crate::api::TaskResult;
 use crate::backup::Hole;
 use crate::lines::excerpt;
@@ -15,7 +15,7 @@ const QUOTED: usize = 200;
 
 /// What came of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Done {
+pub enum TaskOutput {
     /// A snapshot is in the store.
     Taken(Snapshot),
     /// There is nothing since the last one.
@@ -117,8 +117,8 @@ impl Latest {
 ///
 /// # Errors
 /// If it is no such answer.
-pub fn chain(status: u16, body: &[u8]) -> Result<Latest, Trouble> {
-    let unknown = || Trouble::BackupsUnknown(format!("status {status}: {}", quoted(body)));
+pub fn chain(status: u16, body: &[u8]) -> Result<Latest, TaskFailure> {
+    let unknown = || TaskFailure::BackupsUnknown(format!("status {status}: {}", quoted(body)));
     if status != 200 {
         return Err(unknown());
     }
@@ -137,13 +137,13 @@ pub fn chain(status: u16, body: &[u8]) -> Result<Latest, Trouble> {
 ///
 /// # Errors
 /// If it is no such answer, or there is none, or the Job has left the deltas as they were.
-pub fn newest(began: Timestamp, status: u16, body: &[u8]) -> Result<Snapshot, Trouble> {
-    let unknown = || Trouble::BackupsUnknown(format!("status {status}: {}", quoted(body)));
+pub fn newest(began: Timestamp, status: u16, body: &[u8]) -> Result<Snapshot, TaskFailure> {
+    let unknown = || TaskFailure::BackupsUnknown(format!("status {status}: {}", quoted(body)));
     let Latest { full, deltas } = chain(status, body)?;
     let full = full.ok_or_else(unknown)?;
     // Names have whole seconds.
     if full.at.as_second() < began.as_second() && !deltas.is_empty() {
-        return Err(Trouble::NotCompacted {
+        return Err(TaskFailure::NotCompacted {
             newest: full.name,
             began,
         });
@@ -157,10 +157,10 @@ pub fn newest(began: Timestamp, status: u16, body: &[u8]) -> Result<Snapshot, Tr
 ///
 /// # Errors
 /// If it is no such answer, or the chain lacks revisions: nothing but the cluster has them.
-pub fn covered(status: u16, body: &[u8]) -> Result<Vec<Covered>, Trouble> {
+pub fn covered(status: u16, body: &[u8]) -> Result<Vec<Covered>, TaskFailure> {
     let latest = chain(status, body)?;
     if let (_, Some(hole)) = latest.unbroken() {
-        return Err(Trouble::Hole(hole));
+        return Err(TaskFailure::Hole(hole));
     }
     let all = latest.full.iter().chain(&latest.deltas);
     let covered = |link: &Link| Covered {
@@ -218,28 +218,33 @@ pub fn restorable(status: u16, body: &[u8]) -> Result<Covered, NotRestorable> {
     })
 }
 
-/// The answer to [`Take::path`].
-pub fn taken(take: Take, status: u16, body: &[u8]) -> Result<Done, Trouble> {
+/// The answer to [`SnapshotRequest::path`].
+pub fn taken(take: SnapshotRequest, status: u16, body: &[u8]) -> Result<TaskOutput, TaskFailure> {
     if status != 200 {
-        return Err(Trouble::NotTaken {
+        return Err(TaskFailure::NotTaken {
             status,
             text: quoted(body),
         });
     }
     let told: Option<Option<SnapshotAnswer>> = serde_json::from_slice(body).ok();
     match (take, told) {
-        (Take::Delta, Some(None)) => Ok(Done::Skipped),
+        (SnapshotRequest::Delta, Some(None)) => Ok(TaskOutput::Skipped),
         (_, Some(Some(told))) if told.is_for(take) => told
             .snapshot()
-            .map(Done::Taken)
+            .map(TaskOutput::Taken)
             .ok_or_else(|| not_named(take, body)),
-        (Take::Full { .. } | Take::Delta, _) => Err(not_named(take, body)),
+        (SnapshotRequest::Full { .. } | SnapshotRequest::Delta, _) => Err(not_named(take, body)),
     }
 }
 
 /// The answer of `/snapshot/latest`: the newest full snapshot, if it is the one that is wanted and was
 /// made after `since`, in a later second: names have no more.
-pub fn latest(take: Take, since: Timestamp, status: u16, body: &[u8]) -> Option<Snapshot> {
+pub fn latest(
+    take: SnapshotRequest,
+    since: Timestamp,
+    status: u16,
+    body: &[u8],
+) -> Option<Snapshot> {
     if status != 200 {
         return None;
     }
@@ -250,13 +255,13 @@ pub fn latest(take: Take, since: Timestamp, status: u16, body: &[u8]) -> Option<
 }
 
 impl SnapshotAnswer {
-    fn is_for(&self, take: Take) -> bool {
+    fn is_for(&self, take: SnapshotRequest) -> bool {
         let kind = self.kind.as_deref();
         match take {
-            Take::Full { is_final } => {
+            SnapshotRequest::Full { is_final } => {
                 kind == Some("Full") && (!is_final || self.is_final == Some(true))
             }
-            Take::Delta => kind == Some("Incr"),
+            SnapshotRequest::Delta => kind == Some("Incr"),
         }
     }
 
@@ -280,12 +285,12 @@ impl SnapshotAnswer {
     }
 }
 
-fn not_named(take: Take, body: &[u8]) -> Trouble {
-    Trouble::NotNamed {
+fn not_named(take: SnapshotRequest, body: &[u8]) -> TaskFailure {
+    TaskFailure::NotNamed {
         wanted: match take {
-            Take::Full { is_final: true } => "final full",
-            Take::Full { is_final: false } => "full",
-            Take::Delta => "delta",
+            SnapshotRequest::Full { is_final: true } => "final full",
+            SnapshotRequest::Full { is_final: false } => "full",
+            SnapshotRequest::Delta => "delta",
         },
         text: quoted(body),
     }
@@ -298,7 +303,7 @@ fn quoted(body: &[u8]) -> String {
 
 /// Which snapshot is taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Take {
+pub enum SnapshotRequest {
     /// A full one.
     Full {
         /// Whether it is marked as the last one of its cluster.
@@ -308,7 +313,7 @@ pub enum Take {
     Delta,
 }
 
-impl Take {
+impl SnapshotRequest {
     /// The path that the sidecar takes it under.
     pub fn path(self) -> &'static str {
         match self {

@@ -3,8 +3,8 @@
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Secret;
 
+use super::failure::TaskFailure;
 use super::task::{Kind, Operation, Stage, Task};
-use super::trouble::Trouble;
 use crate::api::conditions::{self, find};
 use crate::api::{Condition, Etcd, EtcdStatus, UpgradeStatus};
 use crate::operator::render::{Problem, Source};
@@ -20,7 +20,7 @@ const WAITING: &str = "Waiting";
 
 /// An Etcd, as far as it could be seen.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum EtcdSeen {
+pub enum EtcdLookup {
     /// There is none.
     Missing {
         /// The namespace.
@@ -40,7 +40,7 @@ pub enum EtcdSeen {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cluster {
     name: String,
-    life: Life,
+    life: Lifecycle,
     replicas: i64,
     /// Whether its cluster has members of another Etcd.
     shared: bool,
@@ -56,7 +56,7 @@ pub struct Cluster {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Life {
+enum Lifecycle {
     Runs,
     Hibernates,
     Leaves,
@@ -113,11 +113,11 @@ impl Cluster {
         // A snapshot may be taken before it goes to sleep.
         let serves = status.is_some_and(|it| it.ready_replicas.is_some_and(|it| it.0 > 0));
         let life = if metadata.deletion_timestamp.is_some() {
-            Life::Leaves
+            Lifecycle::Leaves
         } else if object.spec.replicas.0 == 0 && !serves {
-            Life::Hibernates
+            Lifecycle::Hibernates
         } else {
-            Life::Runs
+            Lifecycle::Runs
         };
         Self {
             life,
@@ -187,23 +187,23 @@ pub fn any_ca_keys() -> Vec<String> {
     vec!["bundle.crt".to_owned(), "ca.crt".to_owned()]
 }
 
-impl EtcdSeen {
+impl EtcdLookup {
     /// The Etcd, if the operation can be done to it now.
-    pub(super) fn fit_for(&self, operation: &Operation) -> Result<&Cluster, Trouble> {
+    pub(super) fn fit_for(&self, operation: &Operation) -> Result<&Cluster, TaskFailure> {
         let cluster = match self {
             Self::Missing { namespace, name } => {
-                return Err(Trouble::EtcdMissing {
+                return Err(TaskFailure::EtcdMissing {
                     namespace: namespace.clone(),
                     name: name.clone(),
                 });
             }
             Self::Forbidden(why) => {
-                return Err(Trouble::Forbidden {
+                return Err(TaskFailure::Forbidden {
                     what: "Etcds".to_owned(),
                     why: why.clone(),
                 });
             }
-            Self::Unreadable(why) => return Err(Trouble::EtcdUnreadable(why.clone())),
+            Self::Unreadable(why) => return Err(TaskFailure::EtcdUnreadable(why.clone())),
             Self::There(cluster) => cluster,
         };
         let name = cluster.name.clone();
@@ -216,27 +216,27 @@ impl EtcdSeen {
         };
         let recovers = matches!(operation.kind, Kind::Recovery(_));
         if !store && !cluster.sidecar.addresses.is_empty() {
-            return Err(Trouble::Spec(Problem::ExternalMembers));
+            return Err(TaskFailure::Spec(Problem::ExternalMembers));
         }
         if recovers && cluster.shared {
-            return Err(Trouble::Spec(Problem::ExistingCluster));
+            return Err(TaskFailure::Spec(Problem::ExistingCluster));
         }
         if recovers && cluster.replicas == 1 {
-            return Err(Trouble::OneMember(name));
+            return Err(TaskFailure::OneMember(name));
         }
         match cluster.life {
-            Life::Leaves => return Err(Trouble::EtcdLeaving(name)),
-            Life::Runs | Life::Hibernates if store && !cluster.store => {
-                return Err(Trouble::NoStore(name));
+            Lifecycle::Leaves => return Err(TaskFailure::EtcdLeaving(name)),
+            Lifecycle::Runs | Lifecycle::Hibernates if store && !cluster.store => {
+                return Err(TaskFailure::NoStore(name));
             }
-            Life::Hibernates => return Err(Trouble::Hibernated(name)),
-            Life::Runs => {}
+            Lifecycle::Hibernates => return Err(TaskFailure::Hibernated(name)),
+            Lifecycle::Runs => {}
         }
         if let Some((status, why)) = cluster.not_ready.clone().filter(|_| ready) {
-            return Err(Trouble::NotReady { name, status, why });
+            return Err(TaskFailure::NotReady { name, status, why });
         }
         if let Err(port) = cluster.port {
-            return Err(Trouble::Port { name, port });
+            return Err(TaskFailure::Port { name, port });
         }
         Ok(cluster)
     }
@@ -326,7 +326,7 @@ pub fn next_in_line<'a>(task: &Task, others: &'a [Queued]) -> Vec<&'a Queued> {
 
 /// The Secret with the CA of the sidecars that run: that of the live StatefulSet, as the spec may be
 /// ahead of it.
-pub fn ca_secret(stateful_set: &StatefulSet) -> Result<String, Trouble> {
+pub fn ca_secret(stateful_set: &StatefulSet) -> Result<String, TaskFailure> {
     let template = stateful_set.spec.as_ref().map(|it| &it.template);
     let pod = template.and_then(|it| it.spec.as_ref());
     let volumes = pod.and_then(|it| it.volumes.as_deref());
@@ -338,18 +338,20 @@ pub fn ca_secret(stateful_set: &StatefulSet) -> Result<String, Trouble> {
         .and_then(|it| it.secret.as_ref()?.secret_name.clone())
         .ok_or_else(|| {
             let name = stateful_set.metadata.name.as_deref().unwrap_or_default();
-            Trouble::CaUnnamed(format!(
+            TaskFailure::CaUnnamed(format!(
                 "StatefulSet {name} has no volume {CA_VOLUME} of a Secret"
             ))
         })
 }
 
 /// The certificates in it.
-pub fn ca_certificates(secret: &Secret, keys: &[String]) -> Result<Vec<u8>, Trouble> {
+pub fn ca_certificates(secret: &Secret, keys: &[String]) -> Result<Vec<u8>, TaskFailure> {
     let data = secret.data.as_ref();
     let found = keys.iter().find_map(|key| data?.get(key));
-    found.map(|it| it.0.clone()).ok_or_else(|| Trouble::CaKey {
-        secret: secret.metadata.name.clone().unwrap_or_default(),
-        keys: keys.join(" or "),
-    })
+    found
+        .map(|it| it.0.clone())
+        .ok_or_else(|| TaskFailure::CaKey {
+            secret: secret.metadata.name.clone().unwrap_or_default(),
+            keys: keys.join(" or "),
+        })
 }

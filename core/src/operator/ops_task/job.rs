@@ -6,7 +6,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 
 use super::task::Owner;
 use crate::api::names;
-use crate::operator::jobs::{self, MadeFor};
+use crate::operator::jobs::{self, JobPurpose};
 
 /// How long the end of a Job of the Etcd itself is left to be told of. Its controller needs a moment, and may
 /// have been switched off since it made the Job.
@@ -14,7 +14,7 @@ const TOLD: SignedDuration = SignedDuration::from_mins(1);
 
 /// How far a Job is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum JobSeen {
+pub enum JobState {
     /// It is none of ours, and stays.
     Foreign,
     /// It is being deleted.
@@ -51,7 +51,7 @@ pub fn job_of_task(mut job: Job, owner: &Owner) -> Job {
     job
 }
 
-impl JobSeen {
+impl JobState {
     /// What a Job says to a task. At one time one task of an Etcd is under way, so that of a Job that another
     /// was made for and that is over all is told.
     pub fn of(job: &Job, owner: &Owner, now: Timestamp) -> Self {
@@ -76,7 +76,7 @@ impl JobSeen {
 
     fn of_another(job: &Job, now: Timestamp) -> Self {
         let made_for = jobs::made_for(job);
-        if made_for == MadeFor::Other {
+        if made_for == JobPurpose::Other {
             return Self::Foreign;
         }
         let uid = job.metadata.uid.clone().unwrap_or_default();
@@ -84,7 +84,7 @@ impl JobSeen {
             None => Self::Before,
             Some(ended) => {
                 let long = ended.at.is_none_or(|at| now.duration_since(at) >= TOLD);
-                if made_for == MadeFor::Task || long {
+                if made_for == JobPurpose::Task || long {
                     Self::Over { uid }
                 } else {
                     Self::Before
@@ -143,26 +143,26 @@ mod tests {
         }])
     }
 
-    fn seen(job: &Job, second: i64) -> JobSeen {
-        JobSeen::of(job, &owner(), Timestamp::from_second(second).unwrap())
+    fn seen(job: &Job, second: i64) -> JobState {
+        JobState::of(job, &owner(), Timestamp::from_second(second).unwrap())
     }
 
-    fn complete(second: i64) -> JobSeen {
+    fn complete(second: i64) -> JobState {
         let began = Timestamp::from_second(second).unwrap();
-        JobSeen::Complete { began }
+        JobState::Complete { began }
     }
 
     #[test]
     fn what_it_says_counts_only_if_it_is_of_the_task() {
         let mine = |conditions: Value| job("EtcdOpsTask", "u", &conditions);
         for (job, expected) in [
-            (Job::default(), JobSeen::Foreign),
-            (mine(json!([])), JobSeen::Runs),
-            (mine(condition("Complete", "False")), JobSeen::Runs),
+            (Job::default(), JobState::Foreign),
+            (mine(json!([])), JobState::Runs),
+            (mine(condition("Complete", "False")), JobState::Runs),
             (mine(condition("Complete", "True")), complete(100)),
             (
                 mine(condition("Failed", "True")),
-                JobSeen::Failed("R: m".to_owned()),
+                JobState::Failed("R: m".to_owned()),
             ),
         ] {
             assert_eq!(seen(&job, 100), expected, "{job:?}");
@@ -175,24 +175,24 @@ mod tests {
         assert_eq!(seen(&dated, 100), complete(50));
         let mut leaves = mine(condition("Complete", "True"));
         leaves.metadata.deletion_timestamp = Some(Time(Timestamp::UNIX_EPOCH));
-        assert_eq!(seen(&leaves, 100), JobSeen::Leaves);
+        assert_eq!(seen(&leaves, 100), JobState::Leaves);
     }
 
     #[test]
     fn a_job_of_ours_before_it_goes_when_it_is_over_and_told_of() {
-        let over = || JobSeen::Over {
+        let over = || JobState::Over {
             uid: "j".to_owned(),
         };
         let running = json!([]);
         for end in ["Complete", "Failed"] {
             let ended = condition(end, "True");
             for (kind, conditions, second, expected) in [
-                ("EtcdOpsTask", &running, 900, JobSeen::Before),
+                ("EtcdOpsTask", &running, 900, JobState::Before),
                 ("EtcdOpsTask", &ended, 100, over()),
-                ("Etcd", &running, 900, JobSeen::Before),
-                ("Etcd", &ended, 159, JobSeen::Before),
+                ("Etcd", &running, 900, JobState::Before),
+                ("Etcd", &ended, 159, JobState::Before),
                 ("Etcd", &ended, 160, over()),
-                ("CronJob", &ended, 900, JobSeen::Foreign),
+                ("CronJob", &ended, 900, JobState::Foreign),
             ] {
                 let job = job(kind, "x", conditions);
                 assert_eq!(seen(&job, second), expected, "{job:?}");
@@ -206,6 +206,6 @@ mod tests {
         assert_eq!(seen(&undated, 0), over());
         let mut other = job("Etcd", "x", &condition("Complete", "True"));
         other.metadata.owner_references.as_mut().unwrap()[0].api_version = "v1".to_owned();
-        assert_eq!(seen(&other, 900), JobSeen::Foreign);
+        assert_eq!(seen(&other, 900), JobState::Foreign);
     }
 }

@@ -8,12 +8,12 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::Value;
 
+use super::failure::TaskFailure;
 use super::inputs::Sidecar;
-use super::trouble::Trouble;
 
 /// What the sidecar of a pod says of itself, or why nothing was heard.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Says {
+pub enum SidecarRole {
     /// Its member leads.
     Leads,
     /// Its member does not lead.
@@ -22,7 +22,7 @@ pub enum Says {
     Unknown(String),
 }
 
-impl Says {
+impl SidecarRole {
     /// From the status of `/healthz`: 200 beside the leader, 503 elsewhere; etcd-backup-restore's are
     /// the same.
     pub fn of(status: u16) -> Self {
@@ -75,29 +75,29 @@ pub fn places(set: &StatefulSet, pods: &[Pod]) -> BTreeMap<String, Option<IpAddr
 ///
 /// # Errors
 /// If none says that it leads, or more than one: who leads has just changed, or is not heard.
-pub fn leading(said: &BTreeMap<String, Says>) -> Result<&str, Trouble> {
-    let mut leaders = said.iter().filter(|(_, it)| **it == Says::Leads);
+pub fn leading(said: &BTreeMap<String, SidecarRole>) -> Result<&str, TaskFailure> {
+    let mut leaders = said.iter().filter(|(_, it)| **it == SidecarRole::Leads);
     match (leaders.next(), leaders.next()) {
         (Some((pod, _)), None) => Ok(pod),
-        (None, _) | (Some(_), Some(_)) => Err(Trouble::LeaderUnknown(words(said))),
+        (None, _) | (Some(_), Some(_)) => Err(TaskFailure::LeaderUnknown(words(said))),
     }
 }
 
 /// The pods whose sidecars answer, whether they lead or not: one of them can restore a backup on trial.
-pub fn answering(said: &BTreeMap<String, Says>) -> Vec<&str> {
-    let answers = |says: &Says| match says {
-        Says::Leads | Says::Follows => true,
-        Says::Unknown(_) => false,
+pub fn answering(said: &BTreeMap<String, SidecarRole>) -> Vec<&str> {
+    let answers = |says: &SidecarRole| match says {
+        SidecarRole::Leads | SidecarRole::Follows => true,
+        SidecarRole::Unknown(_) => false,
     };
     let answering = said.iter().filter(|(_, says)| answers(says));
     answering.map(|(pod, _)| pod.as_str()).collect()
 }
 
-fn words(said: &BTreeMap<String, Says>) -> String {
-    let word = |(pod, says): (&String, &Says)| match says {
-        Says::Leads => format!("{pod} says that it leads"),
-        Says::Follows => format!("{pod} says that it does not lead"),
-        Says::Unknown(why) => format!("{pod}: {why}"),
+fn words(said: &BTreeMap<String, SidecarRole>) -> String {
+    let word = |(pod, says): (&String, &SidecarRole)| match says {
+        SidecarRole::Leads => format!("{pod} says that it leads"),
+        SidecarRole::Follows => format!("{pod} says that it does not lead"),
+        SidecarRole::Unknown(why) => format!("{pod}: {why}"),
     };
     let words: Vec<_> = said.iter().map(word).collect();
     if words.is_empty() {
@@ -113,23 +113,32 @@ mod tests {
 
     use super::*;
 
-    fn said(all: &[Says]) -> BTreeMap<String, Says> {
-        let named = |(at, it): (usize, &Says)| (format!("main-{at}"), it.clone());
+    fn said(all: &[SidecarRole]) -> BTreeMap<String, SidecarRole> {
+        let named = |(at, it): (usize, &SidecarRole)| (format!("main-{at}"), it.clone());
         all.iter().enumerate().map(named).collect()
     }
 
     #[test]
     fn the_one_that_leads_is_asked_whatever_the_others_say() {
-        let silent = || Says::Unknown("refused".to_owned());
+        let silent = || SidecarRole::Unknown("refused".to_owned());
         for (all, leader) in [
-            (vec![Says::of(503), Says::of(200)], Some("main-1")),
-            (vec![silent(), Says::Follows, Says::Leads], Some("main-2")),
-            (vec![Says::Leads], Some("main-0")),
-            (vec![Says::Follows, silent()], None),
-            (vec![Says::of(404)], None),
+            (
+                vec![SidecarRole::of(503), SidecarRole::of(200)],
+                Some("main-1"),
+            ),
+            (
+                vec![silent(), SidecarRole::Follows, SidecarRole::Leads],
+                Some("main-2"),
+            ),
+            (vec![SidecarRole::Leads], Some("main-0")),
+            (vec![SidecarRole::Follows, silent()], None),
+            (vec![SidecarRole::of(404)], None),
             (vec![], None),
             // Each took over from the other, or thinks so.
-            (vec![Says::Leads, Says::Leads, Says::Follows], None),
+            (
+                vec![SidecarRole::Leads, SidecarRole::Leads, SidecarRole::Follows],
+                None,
+            ),
         ] {
             let all = said(&all);
             assert_eq!(leading(&all).ok(), leader, "{all:?}");
@@ -138,16 +147,19 @@ mod tests {
 
     #[test]
     fn whoever_answers_can_try_a_restore() {
-        let silent = Says::Unknown("refused".to_owned());
-        let all = said(&[Says::Follows, silent, Says::Leads]);
+        let silent = SidecarRole::Unknown("refused".to_owned());
+        let all = said(&[SidecarRole::Follows, silent, SidecarRole::Leads]);
         assert_eq!(answering(&all), ["main-0", "main-2"]);
     }
 
     #[test]
     fn through_the_api_server_only_a_sidecar_says_who_leads() {
-        let leads = Says::through(200, b"{\"health\":true}");
-        assert_eq!(leads, Says::Leads);
-        assert_eq!(Says::through(503, b"{\"health\":false}"), Says::Follows);
+        let leads = SidecarRole::through(200, b"{\"health\":true}");
+        assert_eq!(leads, SidecarRole::Leads);
+        assert_eq!(
+            SidecarRole::through(503, b"{\"health\":false}"),
+            SidecarRole::Follows
+        );
         let unreached =
             br#"{"kind":"Status","code":503,"message":"error trying to reach service"}"#;
         for (status, body, said) in [
@@ -155,13 +167,19 @@ mod tests {
             (503, b"no\n", "503: no"),
             (200, b"", "200: "),
         ] {
-            assert_eq!(Says::through(status, body), Says::Unknown(said.to_owned()));
+            assert_eq!(
+                SidecarRole::through(status, body),
+                SidecarRole::Unknown(said.to_owned())
+            );
         }
     }
 
     #[test]
     fn that_nobody_leads_is_told_in_full_and_may_pass() {
-        let all = said(&[Says::Follows, Says::Unknown("refused".to_owned())]);
+        let all = said(&[
+            SidecarRole::Follows,
+            SidecarRole::Unknown("refused".to_owned()),
+        ]);
         let trouble = leading(&all).unwrap_err();
         assert!(trouble.may_pass());
         let text = trouble.to_string();

@@ -6,26 +6,26 @@ use std::fmt;
 use jiff::{SignedDuration, Timestamp};
 
 use super::answer::Covered;
-use super::trouble::{Trouble, capitalised};
+use super::failure::{TaskFailure, capitalised};
 use super::unsupported::Unsupported;
 use crate::api::{OnDemandMaintenance, TaskMember, TaskResult};
 use crate::duration::GoDuration;
 use crate::etcd::cluster::{AlarmKind, Answered, ClusterState};
 use crate::etcd::member::{MemberId, MemberName};
-use crate::sidecar::defragment::{self, Round, Unwell, Whom};
+use crate::sidecar::defragment::{self, DefragmentBlocker, DefragmentScope, Round};
 
 /// What is to be done.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Maintenance {
     /// How far to compact, if at all.
-    pub compact: Option<Reach>,
+    pub compact: Option<CompactionTarget>,
     /// Whether to defragment.
     pub defragment: bool,
 }
 
 /// How far to compact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reach {
+pub enum CompactionTarget {
     /// As far as the backups cover; to the present without backups.
     Covered,
     /// To this revision.
@@ -68,13 +68,13 @@ impl Maintenance {
         let compact = asked.etcd_compaction.unwrap_or(false);
         let defragment = asked.etcd_defragmentation.unwrap_or(false);
         let reach = match (asked.compaction_revision, &asked.compaction_age) {
-            (None, None) => Reach::Covered,
+            (None, None) => CompactionTarget::Covered,
             (Some(_), Some(_)) => return Err(Unsupported::TwoTargets),
             (Some(_), None) if !compact => {
                 return Err(Unsupported::NoCompaction("compactionRevision"));
             }
             (None, Some(_)) if !compact => return Err(Unsupported::NoCompaction("compactionAge")),
-            (Some(revision), None) if revision > 0 => Reach::Revision(revision),
+            (Some(revision), None) if revision > 0 => CompactionTarget::Revision(revision),
             (Some(revision), None) => {
                 return Err(Unsupported::Target {
                     field: "compactionRevision",
@@ -82,7 +82,7 @@ impl Maintenance {
                     remedy: "make a task with a revision from 1 on",
                 });
             }
-            (None, Some(age)) => Reach::Age(length(age)?),
+            (None, Some(age)) => CompactionTarget::Age(length(age)?),
         };
         if !compact && !defragment {
             return Err(Unsupported::NoMaintenance);
@@ -96,14 +96,14 @@ impl Maintenance {
     /// Decides what is next. `result`: what has come of it so far.
     ///
     /// # Errors
-    /// Why nothing can be done now; [`Trouble::may_pass`] says whether that may change.
+    /// Why nothing can be done now; [`TaskFailure::may_pass`] says whether that may change.
     pub fn next(
         &self,
         result: &TaskResult,
         seen: &ClusterState,
         backups: &Backups,
         now: Timestamp,
-    ) -> Result<Next, Trouble> {
+    ) -> Result<Next, TaskFailure> {
         defragment::well(seen)?;
         if let Some(reach) = self.compact
             && result.compacted_revision.is_none()
@@ -114,8 +114,8 @@ impl Maintenance {
             return Ok(Next::Finished);
         }
         let whom = match self.compact {
-            Some(_) => Whom::All,
-            None => Whom::Worthwhile,
+            Some(_) => DefragmentScope::All,
+            None => DefragmentScope::Worthwhile,
         };
         let mut round = Round::new(whom);
         let done = result.members.as_deref().unwrap_or_default();
@@ -158,7 +158,12 @@ fn length(age: &str) -> Result<SignedDuration, Unsupported> {
 
 /// Up to which revision to compact. What the backups do not cover is still needed: the next delta
 /// snapshot is made of it.
-fn target(reach: Reach, present: i64, backups: &Backups, now: Timestamp) -> Result<i64, Trouble> {
+fn target(
+    reach: CompactionTarget,
+    present: i64,
+    backups: &Backups,
+    now: Timestamp,
+) -> Result<i64, TaskFailure> {
     let covered = match backups {
         Backups::None => None,
         Backups::Reach(all) => Some(all.as_slice()),
@@ -167,25 +172,29 @@ fn target(reach: Reach, present: i64, backups: &Backups, now: Timestamp) -> Resu
     if let Some(Some(covered)) = newest
         && covered > present
     {
-        return Err(Trouble::OtherHistory { covered, present });
+        return Err(TaskFailure::OtherHistory { covered, present });
     }
     match (reach, newest) {
-        (Reach::Revision(wanted), _) if wanted > present => Err(Trouble::Ahead { wanted, present }),
-        (Reach::Covered | Reach::Revision(_), Some(None)) => Err(Trouble::NothingCovered),
-        (Reach::Covered, None) => Ok(present),
-        (Reach::Covered, Some(Some(newest))) => Ok(newest),
-        (Reach::Revision(wanted), Some(Some(covered))) if wanted > covered => {
-            Err(Trouble::Uncovered { wanted, covered })
+        (CompactionTarget::Revision(wanted), _) if wanted > present => {
+            Err(TaskFailure::Ahead { wanted, present })
         }
-        (Reach::Revision(wanted), _) => Ok(wanted),
-        (Reach::Age(_), None) => Err(Trouble::Undated),
-        (Reach::Age(age), Some(_)) => {
+        (CompactionTarget::Covered | CompactionTarget::Revision(_), Some(None)) => {
+            Err(TaskFailure::NothingCovered)
+        }
+        (CompactionTarget::Covered, None) => Ok(present),
+        (CompactionTarget::Covered, Some(Some(newest))) => Ok(newest),
+        (CompactionTarget::Revision(wanted), Some(Some(covered))) if wanted > covered => {
+            Err(TaskFailure::Uncovered { wanted, covered })
+        }
+        (CompactionTarget::Revision(wanted), _) => Ok(wanted),
+        (CompactionTarget::Age(_), None) => Err(TaskFailure::Undated),
+        (CompactionTarget::Age(age), Some(_)) => {
             let latest = now.saturating_sub(age).unwrap_or(Timestamp::MIN);
             let old = covered.unwrap_or_default().iter();
             old.filter(|it| it.at <= latest)
                 .map(|it| it.revision)
                 .max()
-                .ok_or(Trouble::NothingThatOld(age))
+                .ok_or(TaskFailure::NothingThatOld(age))
         }
     }
 }
@@ -257,11 +266,11 @@ impl TaskResult {
     }
 }
 
-impl From<Unwell> for Trouble {
-    fn from(unwell: Unwell) -> Self {
+impl From<DefragmentBlocker> for TaskFailure {
+    fn from(unwell: DefragmentBlocker) -> Self {
         match unwell {
-            Unwell::Corrupt => Self::Corrupt,
-            Unwell::Because(why) => Self::Unwell(why),
+            DefragmentBlocker::Corrupt => Self::Corrupt,
+            DefragmentBlocker::Because(why) => Self::Unwell(why),
         }
     }
 }

@@ -58,11 +58,15 @@ const DEFRAGMENT: Maintenance = Maintenance {
     defragment: true,
 };
 const COMPACT: Maintenance = Maintenance {
-    compact: Some(Reach::Covered),
+    compact: Some(CompactionTarget::Covered),
     defragment: false,
 };
 
-fn next(wanted: &Maintenance, result: &TaskResult, seen: &ClusterState) -> Result<Next, Trouble> {
+fn next(
+    wanted: &Maintenance,
+    result: &TaskResult,
+    seen: &ClusterState,
+) -> Result<Next, TaskFailure> {
     wanted.next(result, seen, &Backups::None, at(NOW))
 }
 
@@ -73,7 +77,7 @@ fn of(name: &str) -> MemberName {
 #[test]
 fn the_history_goes_first_then_followers_then_the_leader_as_one() {
     let both = Maintenance {
-        compact: Some(Reach::Covered),
+        compact: Some(CompactionTarget::Covered),
         defragment: true,
     };
     let mut result = TaskResult::default();
@@ -102,7 +106,7 @@ fn after_a_compaction_all_are_defragmented_otherwise_those_that_gain() {
     assert_eq!(next(&DEFRAGMENT, &result, &full), Ok(Next::Finished));
     result.compacted(100);
     let both = Maintenance {
-        compact: Some(Reach::Covered),
+        compact: Some(CompactionTarget::Covered),
         defragment: true,
     };
     let first = Ok(Next::Defragment(of("e-1")));
@@ -137,7 +141,7 @@ fn nothing_is_done_unless_all_members_are_well() {
         let seen = seen(change);
         for wanted in [&DEFRAGMENT, &COMPACT] {
             let trouble = next(wanted, &TaskResult::default(), &seen).unwrap_err();
-            assert_eq!(trouble, Trouble::Unwell(why.to_owned()));
+            assert_eq!(trouble, TaskFailure::Unwell(why.to_owned()));
         }
     }
     let enough = seen(|all| all[2].raft_applied_index = 900 - MAX_RAFT_LAG);
@@ -156,12 +160,12 @@ fn nothing_is_done_unless_all_members_are_well() {
         (nobody, "nobody was asked"),
     ] {
         let trouble = next(&DEFRAGMENT, &TaskResult::default(), &seen).unwrap_err();
-        assert_eq!(trouble, Trouble::Unwell(why.to_owned()));
+        assert_eq!(trouble, TaskFailure::Unwell(why.to_owned()));
         assert!(trouble.may_pass());
     }
     let corrupt = alarmed(AlarmKind::Corrupt, |_| {});
     let trouble = next(&DEFRAGMENT, &TaskResult::default(), &corrupt).unwrap_err();
-    assert_eq!(trouble, Trouble::Corrupt);
+    assert_eq!(trouble, TaskFailure::Corrupt);
     assert!(!trouble.may_pass());
 }
 
@@ -216,43 +220,55 @@ fn no_history_is_forgotten_that_the_next_backup_is_made_of() {
     };
     let empty = || Backups::Reach(Vec::new());
     for (reach, backups, wanted) in [
-        (Reach::Covered, Backups::None, Ok(100)),
-        (Reach::Covered, chain(), Ok(80)),
-        (Reach::Covered, empty(), Err(Trouble::NothingCovered)),
-        (Reach::Revision(100), Backups::None, Ok(100)),
-        (Reach::Revision(80), chain(), Ok(80)),
-        (Reach::Revision(7), chain(), Ok(7)),
+        (CompactionTarget::Covered, Backups::None, Ok(100)),
+        (CompactionTarget::Covered, chain(), Ok(80)),
         (
-            Reach::Revision(81),
+            CompactionTarget::Covered,
+            empty(),
+            Err(TaskFailure::NothingCovered),
+        ),
+        (CompactionTarget::Revision(100), Backups::None, Ok(100)),
+        (CompactionTarget::Revision(80), chain(), Ok(80)),
+        (CompactionTarget::Revision(7), chain(), Ok(7)),
+        (
+            CompactionTarget::Revision(81),
             chain(),
-            Err(Trouble::Uncovered {
+            Err(TaskFailure::Uncovered {
                 wanted: 81,
                 covered: 80,
             }),
         ),
-        (Reach::Revision(7), empty(), Err(Trouble::NothingCovered)),
         (
-            Reach::Revision(101),
+            CompactionTarget::Revision(7),
+            empty(),
+            Err(TaskFailure::NothingCovered),
+        ),
+        (
+            CompactionTarget::Revision(101),
             Backups::None,
-            Err(Trouble::Ahead {
+            Err(TaskFailure::Ahead {
                 wanted: 101,
                 present: 100,
             }),
         ),
-        (Reach::Age(minutes(15)), chain(), Ok(80)),
-        (Reach::Age(minutes(16)), chain(), Ok(60)),
-        (Reach::Age(minutes(60)), chain(), Ok(40)),
+        (CompactionTarget::Age(minutes(15)), chain(), Ok(80)),
+        (CompactionTarget::Age(minutes(16)), chain(), Ok(60)),
+        (CompactionTarget::Age(minutes(60)), chain(), Ok(40)),
         (
-            Reach::Age(minutes(61)),
+            CompactionTarget::Age(minutes(61)),
             chain(),
-            Err(Trouble::NothingThatOld(minutes(61))),
+            Err(TaskFailure::NothingThatOld(minutes(61))),
         ),
         (
-            Reach::Age(minutes(1)),
+            CompactionTarget::Age(minutes(1)),
             empty(),
-            Err(Trouble::NothingThatOld(minutes(1))),
+            Err(TaskFailure::NothingThatOld(minutes(1))),
         ),
-        (Reach::Age(minutes(1)), Backups::None, Err(Trouble::Undated)),
+        (
+            CompactionTarget::Age(minutes(1)),
+            Backups::None,
+            Err(TaskFailure::Undated),
+        ),
     ] {
         let asked = Maintenance {
             compact: Some(reach),
@@ -275,15 +291,19 @@ fn backups_that_are_ahead_of_the_cluster_cover_nothing_of_it() {
             at: at("2026-11-24T09:00:00Z"),
         },
     ]);
-    let age = Reach::Age(SignedDuration::from_mins(1));
-    for reach in [Reach::Covered, Reach::Revision(7), age] {
+    let age = CompactionTarget::Age(SignedDuration::from_mins(1));
+    for reach in [
+        CompactionTarget::Covered,
+        CompactionTarget::Revision(7),
+        age,
+    ] {
         let asked = Maintenance {
             compact: Some(reach),
             defragment: false,
         };
         let next = asked.next(&TaskResult::default(), &well_seen(), &ahead, at(NOW));
         let (covered, present) = (101, 100);
-        let refused = Trouble::OtherHistory { covered, present };
+        let refused = TaskFailure::OtherHistory { covered, present };
         assert!(!refused.may_pass());
         assert_eq!(next, Err(refused), "{reach:?}");
     }

@@ -8,44 +8,44 @@
 //! can be deleted. What came of it is in `status.result`.
 
 mod answer;
+mod failure;
 mod inputs;
 mod job;
 mod leading;
 mod maintenance;
 mod metrics;
-mod obstacle;
 mod progress;
 mod recovery;
+mod recovery_blocker;
 mod status;
 mod task;
 #[cfg(test)]
 mod tests;
-mod trouble;
 mod unsupported;
 
 use jiff::{SignedDuration, Timestamp};
 
 pub use answer::{
-    Covered, Done, Latest, Link, NotRestorable, Snapshot, Take, chain, covered, latest, newest,
-    restorable, taken,
+    Covered, Latest, Link, NotRestorable, Snapshot, SnapshotRequest, TaskOutput, chain, covered,
+    latest, newest, restorable, taken,
 };
+pub use failure::{TaskFailure, no_may_pass};
 pub use inputs::{
-    CA_VOLUME, Cluster, EtcdSeen, Queue, Queued, Sidecar, any_ca_keys, at_work, ca_certificates,
+    CA_VOLUME, Cluster, EtcdLookup, Queue, Queued, Sidecar, any_ca_keys, at_work, ca_certificates,
     ca_secret, next_in_line, recovering, under_way,
 };
-pub use job::{JobSeen, job_of_task};
-pub use leading::{Says, answering, leading, places};
-pub use maintenance::{Backups, Maintenance, Next, Reach};
+pub use job::{JobState, job_of_task};
+pub use leading::{SidecarRole, answering, leading, places};
+pub use maintenance::{Backups, CompactionTarget, Maintenance, Next};
 pub use metrics::{Labels, TaskMetrics};
-pub use obstacle::Obstacle;
 pub use progress::Progress;
 pub use recovery::{
-    Backup, Deletion, Held, MemberResources, Next as Recover, Phase, Recovery,
-    RecoveryInputs as Recovering, TRIAL, There, WindUp, wind_up,
+    Backup, Deletion, MemberResources, Next as Recover, Phase, Recovery, RecoveryCluster,
+    RecoveryInputs as Recovering, RemovableObject, TRIAL, WindUp, wind_up,
 };
+pub use recovery_blocker::RecoveryBlocker;
 pub use status::TaskEvent;
 pub use task::{Kind, Operation, Owner, Stage, State, Task};
-pub use trouble::{Trouble, no_may_pass};
 pub use unsupported::Unsupported;
 
 use crate::api::{EtcdOpsTaskStatus, TaskResult};
@@ -91,7 +91,7 @@ pub struct TaskInputs<'a> {
     /// The task.
     pub task: &'a Task,
     /// Its Etcd; `None` until it was asked for ([`Act::AskEtcd`]).
-    pub etcd: Option<&'a EtcdSeen>,
+    pub etcd: Option<&'a EtcdLookup>,
     /// The other tasks of that Etcd.
     pub others: &'a [Queued],
     /// What this process does for the task.
@@ -116,7 +116,7 @@ pub enum Work {
         /// [`Attempt::number`].
         attempt: u32,
         /// What came of it.
-        result: Result<Done, Trouble>,
+        result: Result<TaskOutput, TaskFailure>,
     },
     /// An attempt has failed, and the status tells of it.
     Failed {
@@ -268,7 +268,7 @@ impl Round<'_> {
         let Err(unsupported) = &self.seen.task.wanted else {
             return None;
         };
-        Some(self.refuse(&Trouble::Unsupported(unsupported.clone())))
+        Some(self.refuse(&TaskFailure::Unsupported(unsupported.clone())))
     }
 
     /// An attempt is under way. It has a deadline of its own; this is for one that breaks its word.
@@ -387,7 +387,7 @@ impl Round<'_> {
         let newer_than = started.filter(|_| operation.leaves_a_trace());
         let take = self.now < by;
         if !take && newer_than.is_none() {
-            return self.end(&Change::failed(&Trouble::TooLate(limit), failed));
+            return self.end(&Change::failed(&TaskFailure::TooLate(limit), failed));
         }
         let attempt = Attempt {
             number: failed + 1,
@@ -427,7 +427,7 @@ impl Round<'_> {
     }
 
     /// Ends a task that cannot be done as things are: rejected if it has not begun.
-    fn refuse(&self, trouble: &Trouble) -> Decision {
+    fn refuse(&self, trouble: &TaskFailure) -> Decision {
         self.end(&match self.seen.task.stage {
             Stage::InProgress { failed, .. } => Change::failed(trouble, failed),
             Stage::Waiting | Stage::Over { .. } | Stage::Unreadable => Change::rejected(trouble),

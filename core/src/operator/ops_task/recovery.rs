@@ -26,16 +26,16 @@ use std::fmt;
 
 use jiff::{SignedDuration, Timestamp};
 
-pub use member_resources::{Held, MemberResources};
+pub use member_resources::{MemberResources, RemovableObject};
 pub use winding_up::{WindUp, wind_up};
 
-use super::obstacle::Obstacle;
+use super::recovery_blocker::RecoveryBlocker;
 use super::unsupported::Unsupported;
 use crate::api::{RecoverFromQuorumLoss, TaskResult};
 use crate::duration::GoDuration;
 use crate::etcd::cluster::{Answer, Answered, ClusterState, Hashes};
 use crate::etcd::member::MemberName;
-use crate::sidecar::recovery::{Course, Instruction, Order};
+use crate::sidecar::recovery::{Instruction, Order, OrderProgress};
 use member_resources::uid;
 use source::source;
 
@@ -88,7 +88,7 @@ pub enum Backup {
 
 /// What there is of a cluster at one moment.
 #[derive(Clone, Copy, Debug)]
-pub struct There<'a> {
+pub struct RecoveryCluster<'a> {
     /// The uid of the task.
     pub task: &'a str,
     /// What its status says of the result so far.
@@ -105,7 +105,7 @@ pub struct There<'a> {
 #[derive(Clone, Copy, Debug)]
 pub struct RecoveryInputs<'a> {
     /// What there is.
-    pub there: There<'a>,
+    pub there: RecoveryCluster<'a>,
     /// Since when this process has found it in its phase.
     pub since: Timestamp,
     /// The present.
@@ -185,7 +185,7 @@ impl Recovery {
     ///
     /// # Errors
     /// Why it cannot go on.
-    pub fn next(&self, seen: &RecoveryInputs<'_>) -> Result<Next, Obstacle> {
+    pub fn next(&self, seen: &RecoveryInputs<'_>) -> Result<Next, RecoveryBlocker> {
         if let Some(deletion) = deletion(&seen.there, |_| true) {
             return Ok(Next::Delete(deletion));
         }
@@ -198,9 +198,9 @@ impl Recovery {
     }
 
     /// Nothing was changed, and nothing is before all is known.
-    fn admit(&self, seen: &RecoveryInputs<'_>) -> Result<Next, Obstacle> {
+    fn admit(&self, seen: &RecoveryInputs<'_>) -> Result<Next, RecoveryBlocker> {
         if let Some((member, _)) = seen.there.serving.first_key_value() {
-            return Err(Obstacle::QuorumThere(member.clone()));
+            return Err(RecoveryBlocker::QuorumThere(member.clone()));
         }
         if let Some(next) = self.verified(seen)? {
             return Ok(next);
@@ -210,18 +210,18 @@ impl Recovery {
         if !ready.is_empty() {
             let waits =
                 format!("the pods of {ready}, which are ready, to answer or to be ready no more");
-            return seen.wait(self.stop, waits, || Obstacle::Unreached(ready));
+            return seen.wait(self.stop, waits, || RecoveryBlocker::Unreached(ready));
         }
         Ok(Next::Tell(self.holds(seen)))
     }
 
     /// Whether the backup is good, as far as it has to be. Whoever takes over has what the status says of it.
-    fn verified(&self, seen: &RecoveryInputs<'_>) -> Result<Option<Next>, Obstacle> {
+    fn verified(&self, seen: &RecoveryInputs<'_>) -> Result<Option<Next>, RecoveryBlocker> {
         let unverified = |why: &str| {
             if self.allow_data_loss {
                 Ok(None)
             } else {
-                Err(Obstacle::Unverified(why.to_owned()))
+                Err(RecoveryBlocker::Unverified(why.to_owned()))
             }
         };
         match seen.backup {
@@ -232,7 +232,7 @@ impl Recovery {
                 }
                 unverified(why)
             }
-            Backup::None if !self.allow_data_loss => Err(Obstacle::NoBackup),
+            Backup::None if !self.allow_data_loss => Err(RecoveryBlocker::NoBackup),
             // Without it what a member has would be gone on with, however far behind it is.
             Backup::Unverified(_) if self.allow_data_loss && seen.within(self.pod) => {
                 Ok(Some(Next::VerifyBackup))
@@ -252,10 +252,10 @@ impl Recovery {
     }
 
     /// All members are to wait, and to say what they hold; then one is told what to begin with.
-    fn hold(&self, seen: &RecoveryInputs<'_>) -> Result<Next, Obstacle> {
+    fn hold(&self, seen: &RecoveryInputs<'_>) -> Result<Next, RecoveryBlocker> {
         let there = &seen.there;
         if let Some((member, _)) = there.serving.first_key_value() {
-            return Err(Obstacle::QuorumBack(member.clone()));
+            return Err(RecoveryBlocker::QuorumBack(member.clone()));
         }
         let holds = self.holds(seen);
         if !holds.is_empty() {
@@ -264,14 +264,14 @@ impl Recovery {
         let stopping = seen.named(|place| place.is_stopping(there.task));
         if !stopping.is_empty() {
             return seen.wait(self.stop, format!("the pods of {stopping} to stop"), || {
-                Obstacle::NotStopped(stopping)
+                RecoveryBlocker::NotStopped(stopping)
             });
         }
         let silent = |place: &MemberResources| place.holding(there.task).is_none();
         let unheard = seen.named(|it| silent(it) && (it.lost.is_none() || it.runs()));
         if !unheard.is_empty() {
             let waits = format!("{unheard} to say what they hold");
-            let waited = seen.wait(self.saying(), waits, || Obstacle::Unheard(unheard));
+            let waited = seen.wait(self.saying(), waits, || RecoveryBlocker::Unheard(unheard));
             // One whose etcd may run is never counted as lost.
             let running = there.places.values().any(|it| silent(it) && it.runs());
             if waited.is_ok() || !self.allow_data_loss || running {
@@ -303,7 +303,7 @@ impl Recovery {
         let all = all.filter(|(_, place)| to_tell(place));
         let hold = |(name, place): (&MemberName, &MemberResources)| {
             // One that leaves goes by itself, and the next one may have come since this was seen.
-            let stays = |it: &&Held| !it.leaves || place.told_by(task).is_some();
+            let stays = |it: &&RemovableObject| !it.leaves || place.told_by(task).is_some();
             let told = Instruction {
                 pod: uid(place.pod.as_ref().filter(stays)),
                 ..Instruction::new(task, Order::Hold)
@@ -319,7 +319,7 @@ impl Recovery {
         seen: &RecoveryInputs<'_>,
         seed: &MemberName,
         place: &MemberResources,
-    ) -> Result<Next, Obstacle> {
+    ) -> Result<Next, RecoveryBlocker> {
         match seeded(&seen.there, seed, place) {
             Some(revision) => {
                 let written = seen.backup.restorable().and_then(|(_, written)| written);
@@ -331,7 +331,7 @@ impl Recovery {
     }
 
     /// The seed serves, and the status says so.
-    fn join(&self, seen: &RecoveryInputs<'_>) -> Result<Next, Obstacle> {
+    fn join(&self, seen: &RecoveryInputs<'_>) -> Result<Next, RecoveryBlocker> {
         let task = seen.there.task;
         // What it was told is done, and a volume that it gets later is not to do it again.
         if let Some((seed, _)) = seen.there.seed() {
@@ -341,8 +341,11 @@ impl Recovery {
         if !joins.is_empty() {
             return Ok(Next::Tell(joins));
         }
-        let late =
-            |lacks: String| seen.wait(self.whole, lacks.clone(), || Obstacle::NotWhole(lacks));
+        let late = |lacks: String| {
+            seen.wait(self.whole, lacks.clone(), || {
+                RecoveryBlocker::NotWhole(lacks)
+            })
+        };
         let replaced = seen.named(|place| place.is_being_replaced(task));
         if !replaced.is_empty() {
             return late(format!("the volumes of {replaced} to be replaced"));
@@ -353,7 +356,7 @@ impl Recovery {
         match seen.hashes {
             None => Ok(Next::Compare),
             Some(Hashes::Equal { .. }) => Ok(Next::Finished),
-            Some(Hashes::Different { revision, .. }) => Err(Obstacle::Differ(*revision)),
+            Some(Hashes::Different { revision, .. }) => Err(RecoveryBlocker::Differ(*revision)),
             Some(Hashes::Unknown(why)) => late(format!("the members' data to be compared ({why})")),
         }
     }
@@ -363,12 +366,14 @@ impl Recovery {
         seen: &RecoveryInputs<'_>,
         seed: &MemberName,
         place: &MemberResources,
-    ) -> Result<Next, Obstacle> {
+    ) -> Result<Next, RecoveryBlocker> {
         let waits = match place.answer(seen.there.task) {
-            Some(Course::Failed { why }) => format!("{seed}, which cannot start yet: {why}"),
-            Some(Course::Holds { .. } | Course::Done) | None => format!("{seed} to serve"),
+            Some(OrderProgress::Failed { why }) => format!("{seed}, which cannot start yet: {why}"),
+            Some(OrderProgress::Holds { .. } | OrderProgress::Done) | None => {
+                format!("{seed} to serve")
+            }
         };
-        let late = Obstacle::NoSeed(waits.clone());
+        let late = RecoveryBlocker::NoSeed(waits.clone());
         seen.wait(self.founding(), waits, || late)
     }
 
@@ -416,7 +421,7 @@ impl Recovery {
 impl Backup {
     /// What is known of it before anybody was asked. `store`: whether there is one. Once members are told
     /// anything, what was found before that holds.
-    pub fn at_first(store: bool, there: &There<'_>) -> Self {
+    pub fn at_first(store: bool, there: &RecoveryCluster<'_>) -> Self {
         let before = there.result.backup_revision;
         match (store, there.phase(), before) {
             (false, _, _) => Self::None,
@@ -460,7 +465,7 @@ impl Backup {
     }
 }
 
-impl There<'_> {
+impl RecoveryCluster<'_> {
     /// How far it is.
     pub fn phase(&self) -> Phase {
         let told = self
@@ -495,8 +500,8 @@ impl RecoveryInputs<'_> {
         &self,
         limit: SignedDuration,
         waits: String,
-        late: impl FnOnce() -> Obstacle,
-    ) -> Result<Next, Obstacle> {
+        late: impl FnOnce() -> RecoveryBlocker,
+    ) -> Result<Next, RecoveryBlocker> {
         if self.within(limit) {
             Ok(Next::Wait(waits))
         } else {
@@ -512,12 +517,12 @@ impl RecoveryInputs<'_> {
 }
 
 /// What has to go and does not go yet. A claim first: it goes with the last pod that uses it.
-fn deletion(there: &There<'_>, whose: impl Fn(&MemberName) -> bool) -> Option<Deletion> {
+fn deletion(there: &RecoveryCluster<'_>, whose: impl Fn(&MemberName) -> bool) -> Option<Deletion> {
     for (name, place) in there.places.iter().filter(|(name, _)| whose(name)) {
         let Some(told) = place.told_by(there.task) else {
             continue;
         };
-        let goes = |held: &Option<Held>, uid: &Option<String>| {
+        let goes = |held: &Option<RemovableObject>, uid: &Option<String>| {
             let held = held.as_ref().filter(|it| !it.leaves)?;
             (Some(&held.uid) == uid.as_ref()).then(|| held.uid.clone())
         };
@@ -532,8 +537,8 @@ fn deletion(there: &There<'_>, whose: impl Fn(&MemberName) -> bool) -> Option<De
 }
 
 /// The revision of the seed, once it has done as it was told and serves alone.
-fn seeded(there: &There<'_>, seed: &MemberName, place: &MemberResources) -> Option<i64> {
-    let done = place.answer(there.task) == Some(&Course::Done);
+fn seeded(there: &RecoveryCluster<'_>, seed: &MemberName, place: &MemberResources) -> Option<i64> {
+    let done = place.answer(there.task) == Some(&OrderProgress::Done);
     let alone = match &there.etcd.membership {
         Answered::Known(listed) => listed.iter().all(|it| it.name == *seed),
         Answered::Unknown(_) => false,
@@ -543,7 +548,7 @@ fn seeded(there: &There<'_>, seed: &MemberName, place: &MemberResources) -> Opti
 
 /// What the status says of the seed.
 fn result(
-    there: &There<'_>,
+    there: &RecoveryCluster<'_>,
     seed: &MemberName,
     place: &MemberResources,
     revision: i64,
@@ -598,8 +603,8 @@ fn whole(seen: &RecoveryInputs<'_>) -> Result<(), String> {
     if let Some(first) = lacking.first() {
         let place = seen.there.places.get(*first);
         let why = match place.and_then(|it| it.answer(seen.there.task)) {
-            Some(Course::Failed { why }) => format!(" ({why})"),
-            Some(Course::Holds { .. } | Course::Done) | None => String::new(),
+            Some(OrderProgress::Failed { why }) => format!(" ({why})"),
+            Some(OrderProgress::Holds { .. } | OrderProgress::Done) | None => String::new(),
         };
         return Err(format!("{first} to join and to vote{why}"));
     }

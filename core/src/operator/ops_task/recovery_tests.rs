@@ -8,7 +8,7 @@ use super::*;
 use crate::etcd::cluster::{Listed, Status};
 use crate::etcd::member::MemberId;
 use crate::etcd::version::{Minor, Version};
-use crate::sidecar::recovery::{Holding, Memory};
+use crate::sidecar::recovery::{MemberData, Memory};
 
 const TASK: &str = "task";
 /// When the phase began that it is in.
@@ -31,8 +31,8 @@ fn restorable_to(revision: i64) -> Backup {
     }
 }
 
-fn data(term: u64, index: u64, revision: i64) -> Holding {
-    Holding::Data {
+fn data(term: u64, index: u64, revision: i64) -> MemberData {
+    MemberData::Data {
         cluster: "c".to_owned(),
         term,
         index,
@@ -45,7 +45,7 @@ fn data(term: u64, index: u64, revision: i64) -> Holding {
 #[derive(Clone, Debug)]
 struct World {
     places: BTreeMap<MemberName, MemberResources>,
-    holds: BTreeMap<MemberName, Holding>,
+    holds: BTreeMap<MemberName, MemberData>,
     cluster: Vec<MemberName>,
     backup: Backup,
     result: TaskResult,
@@ -56,7 +56,7 @@ struct World {
 }
 
 impl World {
-    fn of(holds: &[Holding], backup: Backup) -> Self {
+    fn of(holds: &[MemberData], backup: Backup) -> Self {
         let name = |at: usize| MemberName(format!("m-{at}"));
         let place = |at: usize| MemberResources {
             pod: Some(held(&format!("pod-{at}"), true)),
@@ -140,10 +140,10 @@ impl World {
     }
 
     /// `asked`: whether this process has had the backup restored on trial.
-    fn next(&self, wanted: &Recovery, asked: bool) -> Result<Next, Obstacle> {
+    fn next(&self, wanted: &Recovery, asked: bool) -> Result<Next, RecoveryBlocker> {
         let serving = self.cluster.iter().map(|it| (it.clone(), self.revision));
         let (etcd, serving) = (self.etcd(), serving.collect());
-        let there = There {
+        let there = RecoveryCluster {
             task: TASK,
             result: &self.result,
             places: &self.places,
@@ -162,7 +162,7 @@ impl World {
 
     fn wind_up(&self) -> WindUp {
         let serving = self.cluster.iter().map(|it| (it.clone(), self.revision));
-        wind_up(&There {
+        wind_up(&RecoveryCluster {
             task: TASK,
             result: &self.result,
             places: &self.places,
@@ -187,7 +187,7 @@ impl World {
                 place.pod = Some(held(&format!("new-pod-{}", self.counter), true));
                 if place.claim.as_ref().is_some_and(|it| it.leaves) {
                     place.claim = Some(held(&format!("new-claim-{}", self.counter), false));
-                    self.holds.insert(name.clone(), Holding::Nothing);
+                    self.holds.insert(name.clone(), MemberData::Nothing);
                 }
             }
             Next::Delete(Deletion::Claim(name, uid)) => {
@@ -216,28 +216,28 @@ impl World {
                 .as_ref()
                 .is_some_and(|it| Some(&it.uid) != told.pod.as_ref());
             let report = match told.order {
-                Order::Hold if new => told.report(Course::Holds {
+                Order::Hold if new => told.report(OrderProgress::Holds {
                     data: self.holds[name].clone(),
                 }),
                 Order::Hold => continue,
                 Order::Alone => {
-                    let Holding::Data { revision, .. } = self.holds[name] else {
+                    let MemberData::Data { revision, .. } = self.holds[name] else {
                         panic!("{name} has nothing to go on with");
                     };
                     self.revision = self.revision.max(revision);
-                    told.report(Course::Done)
+                    told.report(OrderProgress::Done)
                 }
                 Order::Restore => {
                     let Backup::Restorable { revision, .. } = self.backup else {
                         panic!("there is nothing to restore");
                     };
                     self.revision = self.revision.max(revision);
-                    told.report(Course::Done)
+                    told.report(OrderProgress::Done)
                 }
                 Order::Join if self.cluster.is_empty() => continue,
-                Order::Join => told.report(Course::Done),
+                Order::Join => told.report(OrderProgress::Done),
             };
-            if report.course == Course::Done && !self.cluster.contains(name) {
+            if report.course == OrderProgress::Done && !self.cluster.contains(name) {
                 self.cluster.push(name.clone());
             }
             if place.says.as_ref() != Some(&report) {
@@ -289,8 +289,8 @@ impl World {
     }
 }
 
-fn held(uid: &str, ran: bool) -> Held {
-    Held {
+fn held(uid: &str, ran: bool) -> RemovableObject {
+    RemovableObject {
         uid: uid.to_owned(),
         leaves: false,
         ran,
@@ -319,7 +319,7 @@ fn seeds(steps: &[Next]) -> Vec<(String, Order)> {
 
 #[test]
 fn whoever_is_ahead_of_the_backup_is_the_seed_and_the_others_join_it() {
-    let holds = [data(2, 9, 90), data(2, 11, 110), Holding::Nothing];
+    let holds = [data(2, 9, 90), data(2, 11, 110), MemberData::Nothing];
     for crash in 0..6 {
         let mut world = World::of(&holds, restorable_to(100));
         // One that crashes at each decision never has the answer of a trial that it asked for.
@@ -360,7 +360,7 @@ fn whoever_is_ahead_of_the_backup_is_the_seed_and_the_others_join_it() {
 
 #[test]
 fn the_backup_is_restored_if_no_member_reaches_it() {
-    let holds = [data(2, 9, 90), Holding::Nothing, Holding::Nothing];
+    let holds = [data(2, 9, 90), MemberData::Nothing, MemberData::Nothing];
     let mut world = World::of(&holds, restorable_to(100));
     let steps = world.run(&wanted(false, false), 0);
     // By one that has nothing to put aside.
@@ -376,7 +376,7 @@ fn the_backup_is_restored_if_no_member_reaches_it() {
     );
     assert!(said.contains("after revision 100"), "{said}");
     // As new as the backup is enough.
-    let mut world = World::of(&[data(2, 9, 100), Holding::Nothing], restorable_to(100));
+    let mut world = World::of(&[data(2, 9, 100), MemberData::Nothing], restorable_to(100));
     let steps = world.run(&wanted(false, false), 0);
     assert_eq!(seeds(&steps), [("m-0".to_owned(), Order::Alone)]);
 }
@@ -396,7 +396,7 @@ fn the_log_and_not_the_revision_says_who_is_up_to_date() {
 
 #[test]
 fn volumes_are_replaced_if_asked_for_and_never_that_of_the_seed() {
-    let holds = [data(2, 9, 90), data(2, 11, 110), Holding::Nothing];
+    let holds = [data(2, 9, 90), data(2, 11, 110), MemberData::Nothing];
     let mut world = World::of(&holds, restorable_to(100));
     let steps = world.run(&wanted(false, true), 0);
     let claims: Vec<_> = steps
@@ -428,18 +428,18 @@ fn volumes_are_replaced_if_asked_for_and_never_that_of_the_seed() {
 fn nothing_is_changed_while_quorum_is_there_or_the_backup_is_not_good() {
     let mut world = World::of(&[data(1, 1, 1), data(1, 1, 1)], restorable_to(1));
     world.cluster = vec![MemberName("m-1".to_owned())];
-    let obstacle = world.next(&wanted(true, false), true).unwrap_err();
+    let blocker = world.next(&wanted(true, false), true).unwrap_err();
     assert_eq!(
-        obstacle,
-        Obstacle::QuorumThere(MemberName("m-1".to_owned()))
+        blocker,
+        RecoveryBlocker::QuorumThere(MemberName("m-1".to_owned()))
     );
-    assert!(obstacle.rejects());
-    let of = |backup| World::of(&[data(1, 1, 1), Holding::Nothing], backup);
+    assert!(blocker.rejects());
+    let of = |backup| World::of(&[data(1, 1, 1), MemberData::Nothing], backup);
     let none = of(Backup::None).next(&wanted(false, false), true);
-    assert_eq!(none, Err(Obstacle::NoBackup));
+    assert_eq!(none, Err(RecoveryBlocker::NoBackup));
     let bad = of(Backup::Unverified("x".to_owned()));
     let refused = bad.next(&wanted(false, false), true);
-    assert_eq!(refused, Err(Obstacle::Unverified("x".to_owned())));
+    assert_eq!(refused, Err(RecoveryBlocker::Unverified("x".to_owned())));
     assert!(refused.unwrap_err().rejects());
     // Somebody accepts that.
     for backup in [
@@ -471,7 +471,10 @@ fn a_quorum_that_comes_back_ends_it_as_long_as_there_is_no_seed() {
         world.place(at).pod = Some(held(&format!("new-{at}"), true));
     }
     let there = world.next(&wanted(false, false), true).unwrap_err();
-    assert_eq!(there, Obstacle::QuorumBack(MemberName("m-1".to_owned())));
+    assert_eq!(
+        there,
+        RecoveryBlocker::QuorumBack(MemberName("m-1".to_owned()))
+    );
     assert!(!there.rejects(), "pods were replaced");
 }
 
@@ -489,7 +492,7 @@ fn nothing_is_changed_while_a_kubelet_calls_a_pod_ready() {
         );
         world.seconds = 60;
         let late = world.next(&wanted(allow, false), true).unwrap_err();
-        assert_eq!(late, Obstacle::Unreached("m-1".to_owned()));
+        assert_eq!(late, RecoveryBlocker::Unreached("m-1".to_owned()));
         assert!(late.rejects());
         world.place(1).pod.as_mut().unwrap().ready = false;
         let next = world.next(&wanted(allow, false), true).unwrap();
@@ -501,7 +504,7 @@ fn nothing_is_changed_while_a_kubelet_calls_a_pod_ready() {
 #[test]
 fn a_pod_that_does_not_stop_is_waited_for_whatever_may_be_lost() {
     for allow in [false, true] {
-        let mut world = World::of(&[data(1, 1, 1), Holding::Nothing], restorable_to(1));
+        let mut world = World::of(&[data(1, 1, 1), MemberData::Nothing], restorable_to(1));
         let next = world.next(&wanted(allow, false), true).unwrap();
         world.act(&next);
         for at in 0..2 {
@@ -512,7 +515,7 @@ fn a_pod_that_does_not_stop_is_waited_for_whatever_may_be_lost() {
         assert_eq!(waits, Next::Wait("the pods of m-0, m-1 to stop".to_owned()));
         world.seconds = 60;
         let late = world.next(&wanted(allow, false), true).unwrap_err();
-        assert_eq!(late, Obstacle::NotStopped("m-0, m-1".to_owned()));
+        assert_eq!(late, RecoveryBlocker::NotStopped("m-0, m-1".to_owned()));
         assert!(!late.rejects());
     }
 }
@@ -520,7 +523,7 @@ fn a_pod_that_does_not_stop_is_waited_for_whatever_may_be_lost() {
 /// All but `m-1` say what they hold.
 fn one_is_silent(allow: bool) -> World {
     let mut world = World::of(
-        &[data(1, 5, 5), data(1, 6, 6), Holding::Nothing],
+        &[data(1, 5, 5), data(1, 6, 6), MemberData::Nothing],
         restorable_to(1),
     );
     let next = world.next(&wanted(allow, false), true).unwrap();
@@ -533,7 +536,7 @@ fn one_is_silent(allow: bool) -> World {
         let name = MemberName(format!("m-{at}"));
         let holds = world.holds[&name].clone();
         let told = world.place(at).told.clone().unwrap();
-        world.place(at).says = Some(told.report(Course::Holds { data: holds }));
+        world.place(at).says = Some(told.report(OrderProgress::Holds { data: holds }));
     }
     world
 }
@@ -552,12 +555,12 @@ fn who_does_not_say_what_it_holds_counts_as_lost_only_if_that_is_allowed_and_it_
             let expected = BTreeMap::from([(MemberName("m-0".to_owned()), Some(told))]);
             assert_eq!(late, Ok(Next::Tell(expected)));
         } else {
-            assert_eq!(late, Err(Obstacle::Unheard("m-1".to_owned())));
+            assert_eq!(late, Err(RecoveryBlocker::Unheard("m-1".to_owned())));
         }
         // Its etcd may run.
         world.place(1).pod = Some(held("new-1", true));
         let late = world.next(&wanted(allow, false), true);
-        assert_eq!(late, Err(Obstacle::Unheard("m-1".to_owned())));
+        assert_eq!(late, Err(RecoveryBlocker::Unheard("m-1".to_owned())));
     }
 }
 
@@ -602,12 +605,12 @@ fn a_member_whose_volume_is_lost_is_not_waited_for_and_gets_a_new_one() {
 /// It may have read its lease before it was told.
 #[test]
 fn a_pod_that_came_while_it_was_told_is_replaced_once() {
-    let leaves = Held {
+    let leaves = RemovableObject {
         leaves: true,
         ..held("leaves", true)
     };
     for before in [None, Some(leaves)] {
-        let mut world = World::of(&[data(1, 1, 1), Holding::Nothing], restorable_to(1));
+        let mut world = World::of(&[data(1, 1, 1), MemberData::Nothing], restorable_to(1));
         world.place(1).pod.clone_from(&before);
         let next = world.next(&wanted(false, false), true).unwrap();
         world.act(&next);
@@ -642,7 +645,7 @@ fn a_pod_that_leaves_and_never_goes_is_one_that_does_not_stop() {
         let mut world = one_is_silent(allow);
         let name = MemberName("m-1".to_owned());
         world.place(1).told = None;
-        let pod = Held {
+        let pod = RemovableObject {
             leaves: true,
             ..held("leaves", true)
         };
@@ -658,36 +661,39 @@ fn a_pod_that_leaves_and_never_goes_is_one_that_does_not_stop() {
         let again = world.next(&wanted(allow, false), true).unwrap();
         world.act(&again);
         let late = world.next(&wanted(allow, false), true);
-        assert_eq!(late, Err(Obstacle::NotStopped("m-1".to_owned())));
+        assert_eq!(late, Err(RecoveryBlocker::NotStopped("m-1".to_owned())));
     }
 }
 
 #[test]
 fn what_cannot_be_recovered_from_is_told() {
-    let held = |holds: &[Holding], backup: Backup| {
+    let held = |holds: &[MemberData], backup: Backup| {
         let mut world = World::of(holds, backup);
         for (at, hold) in holds.iter().enumerate() {
             let told = Instruction::new(TASK, Order::Hold);
-            world.place(at).says = Some(told.report(Course::Holds { data: hold.clone() }));
+            world.place(at).says = Some(told.report(OrderProgress::Holds { data: hold.clone() }));
             world.place(at).told = Some(told);
         }
         world.next(&wanted(true, false), true)
     };
-    let broken = Holding::Broken {
+    let broken = MemberData::Broken {
         why: "x".to_owned(),
     };
-    let nothing = held(&[Holding::Nothing, broken.clone()], Backup::None);
-    assert_eq!(nothing, Err(Obstacle::NothingLeft));
-    let other = Holding::Data {
+    let nothing = held(&[MemberData::Nothing, broken.clone()], Backup::None);
+    assert_eq!(nothing, Err(RecoveryBlocker::NothingLeft));
+    let other = MemberData::Data {
         cluster: "d".to_owned(),
         term: 9,
         index: 9,
         revision: 9,
         made: None,
     };
-    let two = held(&[data(1, 1, 1), Holding::Nothing, other], restorable_to(1));
+    let two = held(
+        &[data(1, 1, 1), MemberData::Nothing, other],
+        restorable_to(1),
+    );
     let names = |at: usize| MemberName(format!("m-{at}"));
-    assert_eq!(two, Err(Obstacle::TwoClusters(names(0), names(2))));
+    assert_eq!(two, Err(RecoveryBlocker::TwoClusters(names(0), names(2))));
     // Broken data is put aside.
     let told = Instruction::new(TASK, Order::Restore);
     let restore = held(&[broken.clone(), broken], restorable_to(1));
@@ -699,9 +705,9 @@ fn what_cannot_be_recovered_from_is_told() {
 
 /// A seed that serves, and others that were told.
 fn joining() -> World {
-    let mut world = World::of(&[data(1, 5, 5), Holding::Nothing], restorable_to(1));
+    let mut world = World::of(&[data(1, 5, 5), MemberData::Nothing], restorable_to(1));
     let alone = Instruction::new(TASK, Order::Alone);
-    world.place(0).says = Some(alone.report(Course::Done));
+    world.place(0).says = Some(alone.report(OrderProgress::Done));
     world.place(1).told = Some(Instruction::new(TASK, Order::Join));
     world.result.recovered_from = Some("m-0".to_owned());
     world.cluster = vec![MemberName("m-0".to_owned())];
@@ -729,7 +735,7 @@ fn the_seed_counts_once_it_has_done_as_it_was_told_and_serves_alone() {
     world.place(0).says = None;
     assert!(!is_recorded(&world));
     let before = Instruction::new("before", Order::Alone);
-    world.place(0).says = Some(before.report(Course::Done));
+    world.place(0).says = Some(before.report(OrderProgress::Done));
     assert!(!is_recorded(&world), "a report of another task");
     let mut world = fresh();
     world.cluster.push(MemberName("m-1".to_owned()));
@@ -737,7 +743,7 @@ fn the_seed_counts_once_it_has_done_as_it_was_told_and_serves_alone() {
     let mut world = fresh();
     world.cluster.clear();
     assert!(!is_recorded(&world));
-    let why = Course::Failed {
+    let why = OrderProgress::Failed {
         why: "no space".to_owned(),
     };
     world.place(0).says = Some(Instruction::new(TASK, Order::Alone).report(why));
@@ -746,7 +752,7 @@ fn the_seed_counts_once_it_has_done_as_it_was_told_and_serves_alone() {
     world.seconds = 360;
     let late = world.next(&wanted(false, false), true).unwrap_err();
     assert!(
-        matches!(&late, Obstacle::NoSeed(why) if why.contains("no space")),
+        matches!(&late, RecoveryBlocker::NoSeed(why) if why.contains("no space")),
         "{late}"
     );
 }
@@ -758,7 +764,7 @@ fn it_is_done_once_all_vote_serve_and_hold_the_same() {
     let waits = next(&world).unwrap().to_string();
     assert_eq!(waits, "Waits for m-1 to join and to vote");
     world.seconds = 300;
-    assert!(matches!(next(&world), Err(Obstacle::NotWhole(_))));
+    assert!(matches!(next(&world), Err(RecoveryBlocker::NotWhole(_))));
     world.cluster.push(MemberName("m-1".to_owned()));
     assert_eq!(next(&world), Ok(Next::Compare));
     for (hashes, expected) in [
@@ -774,7 +780,7 @@ fn it_is_done_once_all_vote_serve_and_hold_the_same() {
                 revision: 5,
                 hashes: BTreeMap::new(),
             },
-            Err(Obstacle::Differ(5)),
+            Err(RecoveryBlocker::Differ(5)),
         ),
     ] {
         world.hashes = Some(hashes);
@@ -794,7 +800,7 @@ fn what_was_begun_is_not_begun_again_whoever_lost_its_order() {
     world.place(1).told = None;
     world
         .holds
-        .insert(MemberName("m-0".to_owned()), Holding::Nothing);
+        .insert(MemberName("m-0".to_owned()), MemberData::Nothing);
     let next = world.next(&wanted(true, true), true).unwrap();
     assert_eq!(
         orders(&[next]),
@@ -834,7 +840,7 @@ fn the_order_of_the_seed_goes_before_anybody_joins() {
 
 #[test]
 fn the_backup_is_asked_for_again_while_nobody_can_say() {
-    let world = World::of(&[data(1, 1, 1), Holding::Nothing], restorable_to(1));
+    let world = World::of(&[data(1, 1, 1), MemberData::Nothing], restorable_to(1));
     let next = |tries, seconds, allow| {
         let mut world = world.clone();
         world.backup = Backup::Later {
@@ -849,13 +855,13 @@ fn the_backup_is_asked_for_again_while_nobody_can_say() {
     }
     assert_eq!(
         next(2, 180, false),
-        Err(Obstacle::Unverified("x".to_owned()))
+        Err(RecoveryBlocker::Unverified("x".to_owned()))
     );
     assert_eq!(orders(&[next(2, 180, true).unwrap()]).len(), 2);
     // One that cannot be restored is tried once, unless the members' data would do for it.
     let mut bad = world.clone();
     bad.backup = Backup::Unverified("x".to_owned());
-    let refused = Err(Obstacle::Unverified("x".to_owned()));
+    let refused = Err(RecoveryBlocker::Unverified("x".to_owned()));
     assert_eq!(bad.next(&wanted(false, false), true), refused);
     bad.seconds = 179;
     assert_eq!(bad.next(&wanted(true, false), true), Ok(Next::VerifyBackup));
@@ -884,7 +890,7 @@ fn the_backup_is_asked_for_again_while_nobody_can_say() {
 /// Whoever takes over need not restore it on trial again, and tells where it was begun from all the same.
 #[test]
 fn what_the_backup_reaches_is_written_down_before_anybody_is_told_anything() {
-    let mut world = World::of(&[data(1, 1, 1), Holding::Nothing], restorable_to(7));
+    let mut world = World::of(&[data(1, 1, 1), MemberData::Nothing], restorable_to(7));
     world.result = TaskResult::default();
     let next = world.next(&wanted(false, false), true).unwrap();
     assert_eq!(
@@ -923,18 +929,18 @@ fn what_an_earlier_recovery_restored_counts_and_what_it_only_began_to_does_not()
             begun,
         })
     };
-    let of = |cluster: &str, revision, made| Holding::Data {
+    let of = |cluster: &str, revision, made| MemberData::Data {
         cluster: cluster.to_owned(),
         term: 1,
         index: 1,
         revision,
         made,
     };
-    let source = |holds: &[Holding]| {
+    let source = |holds: &[MemberData]| {
         let mut world = World::of(holds, Backup::None);
         for (at, hold) in holds.iter().enumerate() {
             let told = Instruction::new(TASK, Order::Hold);
-            world.place(at).says = Some(told.report(Course::Holds { data: hold.clone() }));
+            world.place(at).says = Some(told.report(OrderProgress::Holds { data: hold.clone() }));
             world.place(at).told = Some(told);
         }
         world.next(&wanted(true, false), true)
@@ -948,7 +954,7 @@ fn what_an_earlier_recovery_restored_counts_and_what_it_only_began_to_does_not()
     let restored = of("d", 8, made(Order::Restore, false));
     assert_eq!(source(&[old.clone(), restored.clone()]), seed(1));
     // Whoever has joined it since is of its history.
-    let joined = Holding::Data {
+    let joined = MemberData::Data {
         cluster: "d".to_owned(),
         term: 2,
         index: 5,
@@ -958,11 +964,11 @@ fn what_an_earlier_recovery_restored_counts_and_what_it_only_began_to_does_not()
     assert_eq!(source(&[old.clone(), restored.clone(), joined]), seed(2));
     let begun = of("d", 8, made(Order::Restore, true));
     assert_eq!(source(&[begun.clone(), old.clone()]), seed(1));
-    assert_eq!(source(&[Holding::Nothing, begun]), seed(1));
+    assert_eq!(source(&[MemberData::Nothing, begun]), seed(1));
     // Alone it is of the same history as before.
     let alone = of("d", 8, made(Order::Alone, false));
     let names = |at: usize| MemberName(format!("m-{at}"));
-    let two = Err(Obstacle::TwoClusters(names(0), names(1)));
+    let two = Err(RecoveryBlocker::TwoClusters(names(0), names(1)));
     assert_eq!(source(&[old, alone]), two);
     let again = of("e", 8, made(Order::Restore, false));
     assert_eq!(source(&[restored, again]), two);
@@ -982,7 +988,7 @@ fn a_seed_that_turns_out_to_be_behind_the_backup_is_told_of() {
         world.result.backup_revision = Some(8);
         world.revision = 5;
         let told = Instruction::new(TASK, order);
-        world.place(0).says = Some(told.report(Course::Done));
+        world.place(0).says = Some(told.report(OrderProgress::Done));
         world.place(0).told = Some(told);
         let Next::Record(result) = world.next(&wanted(false, false), true).unwrap() else {
             panic!("it is recorded");
@@ -1004,7 +1010,7 @@ fn a_place_is_read_from_its_objects() {
     };
     let waits = pod(json!({ "waiting": {} }));
     let place = MemberResources::of(Some(&waits), None, None);
-    let expected = Held {
+    let expected = RemovableObject {
         uid: "p".to_owned(),
         leaves: true,
         ran: false,
@@ -1036,7 +1042,7 @@ fn a_place_is_read_from_its_objects() {
             .is_none()
     );
     let told = Instruction::new(TASK, Order::Hold);
-    let report = told.report(Course::Done);
+    let report = told.report(OrderProgress::Done);
     let mut lease = report.patch();
     lease["metadata"]["annotations"][crate::sidecar::recovery::INSTRUCTION] = told.to_text().into();
     let lease: Lease = serde_json::from_value(lease).unwrap();

@@ -2,11 +2,11 @@
 
 use jiff::Timestamp;
 
-use super::answer::{Done, Snapshot};
+use super::answer::{Snapshot, TaskOutput};
+use super::failure::{TaskFailure, capitalised};
 use super::inputs::{Queue, Queued};
 use super::progress::Progress;
 use super::task::{State, Task};
-use super::trouble::{Trouble, capitalised};
 use crate::api::{EtcdOpsTaskStatus, LastError, TaskOperation, TaskResult, TaskSnapshot, Time};
 
 /// How many errors are kept.
@@ -22,7 +22,7 @@ pub(super) enum Phase {
 
 /// How that part goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Course {
+pub(super) enum OperationProgress {
     InProgress,
     Completed,
     Failed,
@@ -34,9 +34,9 @@ pub(super) struct Change {
     /// `None` leaves it.
     state: Option<State>,
     phase: Phase,
-    course: Course,
+    course: OperationProgress,
     description: String,
-    trouble: Option<Trouble>,
+    trouble: Option<TaskFailure>,
     /// `None` leaves it.
     failed: Option<u32>,
     result: Option<TaskResult>,
@@ -54,7 +54,7 @@ pub struct TaskEvent {
 }
 
 impl Change {
-    fn new(state: State, phase: Phase, course: Course, description: String) -> Self {
+    fn new(state: State, phase: Phase, course: OperationProgress, description: String) -> Self {
         Self {
             state: Some(state),
             phase,
@@ -75,7 +75,7 @@ impl Change {
         Self::new(
             State::Pending,
             Phase::Admit,
-            Course::InProgress,
+            OperationProgress::InProgress,
             description,
         )
     }
@@ -85,7 +85,7 @@ impl Change {
         Self::new(
             State::Pending,
             Phase::Admit,
-            Course::InProgress,
+            OperationProgress::InProgress,
             description,
         )
     }
@@ -99,7 +99,7 @@ impl Change {
         Self::new(
             State::InProgress,
             Phase::Execution,
-            Course::InProgress,
+            OperationProgress::InProgress,
             description,
         )
     }
@@ -109,12 +109,12 @@ impl Change {
         Self::new(
             State::InProgress,
             Phase::Execution,
-            Course::InProgress,
+            OperationProgress::InProgress,
             progress.step.clone(),
         )
     }
 
-    pub(super) fn again(trouble: &Trouble, attempt: u32) -> Self {
+    pub(super) fn again(trouble: &TaskFailure, attempt: u32) -> Self {
         Self {
             trouble: Some(trouble.clone()),
             failed: Some(attempt),
@@ -122,54 +122,54 @@ impl Change {
         }
     }
 
-    pub(super) fn succeeded(done: &Done) -> Self {
+    pub(super) fn succeeded(done: &TaskOutput) -> Self {
         let (description, result) = match done {
-            Done::Taken(snapshot) => (
+            TaskOutput::Taken(snapshot) => (
                 "Snapshot created successfully".to_owned(),
                 Some(result(snapshot)),
             ),
-            Done::Skipped => (
+            TaskOutput::Skipped => (
                 "Delta snapshot was skipped by backup-restore server".to_owned(),
                 None,
             ),
-            Done::Compacted(snapshot) => (
+            TaskOutput::Compacted(snapshot) => (
                 "Snapshots compacted into one full snapshot".to_owned(),
                 Some(result(snapshot)),
             ),
-            Done::Maintained(result) => (result.maintained(), Some(result.as_ref().clone())),
-            Done::Recovered(result) => (result.recovered(), Some(result.as_ref().clone())),
+            TaskOutput::Maintained(result) => (result.maintained(), Some(result.as_ref().clone())),
+            TaskOutput::Recovered(result) => (result.recovered(), Some(result.as_ref().clone())),
         };
         Self {
             result: result.filter(|it| *it != TaskResult::default()),
             ..Self::new(
                 State::Succeeded,
                 Phase::Execution,
-                Course::Completed,
+                OperationProgress::Completed,
                 description,
             )
         }
     }
 
-    pub(super) fn failed(trouble: &Trouble, failed: u32) -> Self {
+    pub(super) fn failed(trouble: &TaskFailure, failed: u32) -> Self {
         Self {
             trouble: Some(trouble.clone()),
             failed: (failed > 0).then_some(failed),
             ..Self::new(
                 State::Failed,
                 Phase::Execution,
-                Course::Failed,
+                OperationProgress::Failed,
                 capitalised(trouble.message()),
             )
         }
     }
 
-    pub(super) fn rejected(trouble: &Trouble) -> Self {
+    pub(super) fn rejected(trouble: &TaskFailure) -> Self {
         Self {
             trouble: Some(trouble.clone()),
             ..Self::new(
                 State::Rejected,
                 Phase::Admit,
-                Course::Failed,
+                OperationProgress::Failed,
                 capitalised(trouble.message()),
             )
         }
@@ -182,7 +182,7 @@ impl Change {
             ..Self::new(
                 State::Failed,
                 Phase::Cleanup,
-                Course::InProgress,
+                OperationProgress::InProgress,
                 description,
             )
         }
@@ -205,11 +205,11 @@ impl Task {
         let told = last.is_some_and(|it| it.kind == Phase::Cleanup.word());
         let (course, description) = match waits {
             Some(what) => (
-                Course::InProgress,
+                OperationProgress::InProgress,
                 format!("What members were told is taken back: waits for {what}"),
             ),
             None if told => (
-                Course::Completed,
+                OperationProgress::Completed,
                 "What members were told is taken back".to_owned(),
             ),
             None => return None,
@@ -293,7 +293,7 @@ fn note(change: &Change) -> String {
     }
 }
 
-fn error(trouble: &Trouble, phase: Phase, now: Timestamp) -> LastError {
+fn error(trouble: &TaskFailure, phase: Phase, now: Timestamp) -> LastError {
     let (code, message) = (trouble.code(), trouble.message());
     LastError {
         code: code.to_owned(),
@@ -328,7 +328,7 @@ impl Phase {
     }
 }
 
-impl Course {
+impl OperationProgress {
     fn word(self) -> &'static str {
         match self {
             Self::InProgress => "InProgress",

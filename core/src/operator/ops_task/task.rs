@@ -5,7 +5,7 @@ use std::fmt;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::answer::Take;
+use super::answer::SnapshotRequest;
 use super::maintenance::Maintenance;
 use super::recovery::Recovery;
 use super::unsupported::Unsupported;
@@ -59,7 +59,7 @@ pub struct Operation {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A snapshot of the cluster into its store.
-    Snapshot(Take),
+    Snapshot(SnapshotRequest),
     /// Compaction, defragmentation, or one after the other.
     Maintenance(Maintenance),
     /// One snapshot of the last full one and its deltas, made in the store.
@@ -251,8 +251,8 @@ impl Operation {
     /// again, it has what is new since. Maintenance tells of each step when it is done.
     pub(super) fn leaves_a_trace(&self) -> bool {
         match &self.kind {
-            Kind::Snapshot(Take::Full { .. }) => true,
-            Kind::Snapshot(Take::Delta)
+            Kind::Snapshot(SnapshotRequest::Full { .. }) => true,
+            Kind::Snapshot(SnapshotRequest::Delta)
             | Kind::Maintenance(_)
             | Kind::SnapshotCompaction
             | Kind::Recovery(_) => false,
@@ -359,11 +359,14 @@ fn of_snapshot(snapshot: &OnDemandSnapshot) -> Result<Operation, Unsupported> {
     let is_final = snapshot.is_final.unwrap_or(false);
     let (take, limit) = match snapshot.kind.as_str() {
         "full" => (
-            Take::Full { is_final },
+            SnapshotRequest::Full { is_final },
             seconds(snapshot.timeout_seconds_full, 900),
         ),
         "delta" if is_final => return Err(Unsupported::FinalDelta),
-        "delta" => (Take::Delta, seconds(snapshot.timeout_seconds_delta, 60)),
+        "delta" => (
+            SnapshotRequest::Delta,
+            seconds(snapshot.timeout_seconds_delta, 60),
+        ),
         other => return Err(Unsupported::SnapshotType(other.to_owned())),
     };
     Ok(Operation {

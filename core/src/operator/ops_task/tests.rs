@@ -40,7 +40,7 @@ fn with_status(status: Value) -> Task {
     parsed(&task)
 }
 
-fn etcd(change: impl FnOnce(&mut Value)) -> EtcdSeen {
+fn etcd(change: impl FnOnce(&mut Value)) -> EtcdLookup {
     let mut object = json!({
         "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "Etcd",
         "metadata": { "name": "e", "namespace": "n" },
@@ -54,12 +54,12 @@ fn etcd(change: impl FnOnce(&mut Value)) -> EtcdSeen {
         }] },
     });
     change(&mut object);
-    EtcdSeen::There(Cluster::of(
+    EtcdLookup::There(Cluster::of(
         &serde_json::from_value::<Etcd>(object).unwrap(),
     ))
 }
 
-fn decided(task: &Task, etcd: Option<&EtcdSeen>, others: &[Queued], work: &Work) -> Decision {
+fn decided(task: &Task, etcd: Option<&EtcdLookup>, others: &[Queued], work: &Work) -> Decision {
     let seen = TaskInputs {
         task,
         etcd,
@@ -71,7 +71,7 @@ fn decided(task: &Task, etcd: Option<&EtcdSeen>, others: &[Queued], work: &Work)
     decide(&seen, &Limits::default(), now())
 }
 
-fn failed(number: u32, trouble: Trouble) -> Work {
+fn failed(number: u32, trouble: TaskFailure) -> Work {
     Work::Answered {
         attempt: number,
         result: Err(trouble),
@@ -100,15 +100,15 @@ fn every_configuration_is_an_operation_or_says_why_not() {
     for (config, wanted) in [
         (
             snapshot(json!({ "type": "full" })),
-            taking(Take::Full { is_final: false }, minutes(15)),
+            taking(SnapshotRequest::Full { is_final: false }, minutes(15)),
         ),
         (
             snapshot(json!({ "type": "full", "isFinal": true, "timeoutSecondsFull": 120 })),
-            taking(Take::Full { is_final: true }, minutes(2)),
+            taking(SnapshotRequest::Full { is_final: true }, minutes(2)),
         ),
         (
             snapshot(json!({ "type": "delta", "isFinal": false, "timeoutSecondsDelta": -5 })),
-            taking(Take::Delta, minutes(1)),
+            taking(SnapshotRequest::Delta, minutes(1)),
         ),
         (
             snapshot(json!({ "type": "delta", "isFinal": true })),
@@ -167,7 +167,7 @@ fn maintenance_is_compaction_defragmentation_or_both_or_says_why_not() {
     for (config, wanted) in [
         (
             maintenance(json!({ "etcdCompaction": true })),
-            maintaining(Some(Reach::Covered), false, minutes(15)),
+            maintaining(Some(CompactionTarget::Covered), false, minutes(15)),
         ),
         (
             maintenance(json!({ "etcdDefragmentation": true, "timeoutSeconds": 60 })),
@@ -177,11 +177,11 @@ fn maintenance_is_compaction_defragmentation_or_both_or_says_why_not() {
             maintenance(json!({
                 "etcdCompaction": true, "etcdDefragmentation": true, "compactionRevision": 7,
             })),
-            maintaining(Some(Reach::Revision(7)), true, minutes(15)),
+            maintaining(Some(CompactionTarget::Revision(7)), true, minutes(15)),
         ),
         (
             maintenance(json!({ "etcdCompaction": true, "compactionAge": "1h30m" })),
-            maintaining(Some(Reach::Age(minutes(90))), false, minutes(15)),
+            maintaining(Some(CompactionTarget::Age(minutes(90))), false, minutes(15)),
         ),
         (maintenance(json!({})), Err(Unsupported::NoMaintenance)),
         (
@@ -247,7 +247,7 @@ fn a_task_that_cannot_be_done_here_is_rejected_and_can_be_deleted() {
 
 #[test]
 fn each_thing_that_is_wrong_with_the_etcd_has_its_code_and_names_it() {
-    let missing = EtcdSeen::Missing {
+    let missing = EtcdLookup::Missing {
         namespace: "n".to_owned(),
         name: "e".to_owned(),
     };
@@ -257,12 +257,12 @@ fn each_thing_that_is_wrong_with_the_etcd_has_its_code_and_names_it() {
     for (seen, code, named) in [
         (missing, "ERR_GET_ETCD", "no Etcd n/e"),
         (
-            EtcdSeen::Forbidden("no".to_owned()),
+            EtcdLookup::Forbidden("no".to_owned()),
             "ERR_INSUFFICIENT_PERMISSIONS",
             "service account",
         ),
         (
-            EtcdSeen::Unreadable("odd".to_owned()),
+            EtcdLookup::Unreadable("odd".to_owned()),
             "ERR_GET_ETCD",
             "cannot be read (odd)",
         ),
@@ -429,8 +429,8 @@ fn who_is_in_the_queue_follows_from_the_object_and_from_what_this_process_does()
 
 #[test]
 fn what_may_pass_is_tried_again_until_attempts_or_time_are_used_up() {
-    let unreached = Trouble::Unreached("refused".to_owned());
-    let busy = |status| Trouble::NotTaken {
+    let unreached = TaskFailure::Unreached("refused".to_owned());
+    let busy = |status| TaskFailure::NotTaken {
         status,
         text: "t".to_owned(),
     };
@@ -443,7 +443,7 @@ fn what_may_pass_is_tried_again_until_attempts_or_time_are_used_up() {
         (busy(500), 1, started, false),
         (unreached.clone(), 5, started, false),
         (unreached, 1, long_ago, false),
-        (Trouble::Request("r".to_owned()), 1, started, false),
+        (TaskFailure::Request("r".to_owned()), 1, started, false),
     ] {
         let failures = vec![started; usize::try_from(number).unwrap() - 1];
         let task = in_progress(started, &failures);
@@ -474,7 +474,7 @@ fn what_may_pass_is_tried_again_until_attempts_or_time_are_used_up() {
 #[test]
 fn a_failure_that_was_written_down_is_waited_out_and_then_tried_again_after_a_look() {
     let seen = etcd(|_| {});
-    let heard = failed(1, Trouble::Unreached("refused".to_owned()));
+    let heard = failed(1, TaskFailure::Unreached("refused".to_owned()));
     let work = Work::Failed {
         attempt: 1,
         at: at("2026-11-24T10:20:28.5Z"),
@@ -544,7 +544,7 @@ fn work_that_nobody_remembers_is_looked_for_once_even_when_its_time_is_up() {
     assert!(!attempt.take);
     assert_eq!(attempt.newer_than, task.started());
     assert_eq!(attempt.by, now() + SignedDuration::from_secs(15));
-    let late = failed(1, Trouble::TooLate(attempt.limit));
+    let late = failed(1, TaskFailure::TooLate(attempt.limit));
     let status = decided(&task, None, &[], &late).status.unwrap();
     assert_eq!(status.state.as_deref(), Some("Failed"));
 
@@ -615,7 +615,7 @@ fn maintenance_needs_neither_backups_nor_the_condition_but_members() {
             panic!("{decision:?}");
         };
         assert_eq!(attempt.newer_than, None);
-        let EtcdSeen::There(cluster) = seen else {
+        let EtcdLookup::There(cluster) = seen else {
             panic!("it is there");
         };
         assert_eq!(attempt.store, cluster.store);
@@ -638,7 +638,7 @@ fn what_has_come_of_steps_is_told_at_once_and_known_to_the_next_attempt() {
     };
     progress.result.compacted(7);
     progress.result.defragmented(&"e-0".into(), 30, 10);
-    let looked = |task: &Task, work: &Work, etcd: Option<&EtcdSeen>, progress: &Progress| {
+    let looked = |task: &Task, work: &Work, etcd: Option<&EtcdLookup>, progress: &Progress| {
         let seen = TaskInputs {
             task,
             etcd,
@@ -666,7 +666,7 @@ fn what_has_come_of_steps_is_told_at_once_and_known_to_the_next_attempt() {
 
     // It fails after one more step, and is tried again from there.
     progress.result.defragmented(&"e-1".into(), 30, 20);
-    let unwell = failed(1, Trouble::Unwell("e-2: it has no pod".to_owned()));
+    let unwell = failed(1, TaskFailure::Unwell("e-2: it has no pod".to_owned()));
     let status = looked(&task, &unwell, None, &progress).status.unwrap();
     assert_eq!(status.result.as_ref(), Some(&progress.result));
     task.status = status;
@@ -685,7 +685,7 @@ fn what_has_come_of_maintenance_is_said_in_the_end() {
     let ended = |result: &TaskResult| {
         let work = Work::Answered {
             attempt: 1,
-            result: Ok(Done::Maintained(Box::new(result.clone()))),
+            result: Ok(TaskOutput::Maintained(Box::new(result.clone()))),
         };
         let status = decided(&task, None, &[], &work).status.unwrap();
         assert_eq!(status.state.as_deref(), Some("Succeeded"));
@@ -740,7 +740,7 @@ fn what_backups_cover_is_read_from_the_newest_chain() {
         link("Incr-1", (8, 9), "2026-11-24T10:05:00Z"),
         link("Incr-2", (12, 15), "2026-11-24T10:10:00Z"),
     ]);
-    let hole = Trouble::Hole(Hole {
+    let hole = TaskFailure::Hole(Hole {
         from: 10,
         to: 11,
         next: "Incr-2".to_owned(),
@@ -785,8 +785,10 @@ fn a_task_that_is_deleted_gives_up_its_work_before_it_goes() {
 
 #[test]
 fn an_answer_is_what_was_asked_for_or_an_error() {
-    let full = |is_final| Take::Full { is_final };
-    let of = |take: Take, status, body: &Value| taken(take, status, body.to_string().as_bytes());
+    let full = |is_final| SnapshotRequest::Full { is_final };
+    let of = |take: SnapshotRequest, status, body: &Value| {
+        taken(take, status, body.to_string().as_bytes())
+    };
     let said = json!({
         "kind": "Full", "snapName": "Full-1", "lastRevision": 7, "isFinal": false,
         "createdOn": "2026-11-24T10:20:30Z", "sizeBytes": 12, "sha256": "ab", "versionID": null,
@@ -797,12 +799,15 @@ fn an_answer_is_what_was_asked_for_or_an_error() {
         size: Some(12),
         sha256: Some("ab".to_owned()),
     };
-    assert_eq!(of(full(false), 200, &said), Ok(Done::Taken(snapshot)));
-    assert_eq!(of(Take::Delta, 200, &Value::Null), Ok(Done::Skipped));
+    assert_eq!(of(full(false), 200, &said), Ok(TaskOutput::Taken(snapshot)));
+    assert_eq!(
+        of(SnapshotRequest::Delta, 200, &Value::Null),
+        Ok(TaskOutput::Skipped)
+    );
     for (take, status, body, code) in [
         (full(true), 200, said.clone(), "ERR_CREATE_SNAPSHOT"),
         (full(false), 200, Value::Null, "ERR_CREATE_SNAPSHOT"),
-        (Take::Delta, 200, said, "ERR_CREATE_SNAPSHOT"),
+        (SnapshotRequest::Delta, 200, said, "ERR_CREATE_SNAPSHOT"),
         (full(false), 200, json!({}), "ERR_CREATE_SNAPSHOT"),
         (full(false), 500, json!("no space"), "ERR_CREATE_SNAPSHOT"),
     ] {
@@ -815,8 +820,8 @@ fn an_answer_is_what_was_asked_for_or_an_error() {
 
 #[test]
 fn a_snapshot_made_earlier_is_recognised_if_it_is_newer_and_of_the_kind() {
-    let full = |is_final| Take::Full { is_final };
-    let finds = |take: Take, since: &str, full: &Value, status| {
+    let full = |is_final| SnapshotRequest::Full { is_final };
+    let finds = |take: SnapshotRequest, since: &str, full: &Value, status| {
         let body = json!({ "fullSnapshot": full, "deltaSnapshots": null }).to_string();
         latest(take, at(since), status, body.as_bytes()).is_some()
     };
@@ -867,7 +872,7 @@ fn the_ca_is_the_one_that_the_live_pods_have() {
     }))
     .unwrap();
     let keys = |data_key: Option<&str>| {
-        let EtcdSeen::There(cluster) = etcd(|it| {
+        let EtcdLookup::There(cluster) = etcd(|it| {
             let mut ca = json!({ "name": "br-ca" });
             if let Some(key) = data_key {
                 ca["dataKey"] = json!(key);
@@ -1056,7 +1061,7 @@ fn what_a_compaction_has_made_is_newer_than_its_beginning_or_all_there_is() {
         assert_eq!((found.name.as_str(), found.size), ("Full-1", Some(12)));
     }
     let newest = "Full-1".to_owned();
-    let none = Trouble::NotCompacted { newest, began };
+    let none = TaskFailure::NotCompacted { newest, began };
     assert!(!none.may_pass());
     assert_eq!(result(&told(99, &[later])), Err(none));
     let empty = json!({ "fullSnapshot": null, "deltaSnapshots": null });

@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::ServiceAccount;
 use k8s_openapi::api::rbac::v1::{PolicyRule, Role, RoleBinding, RoleRef, Subject};
 
-use super::facts::Settings;
+use super::inputs::Settings;
 use super::meta;
 use super::spec::Spec;
 use crate::api::MOST_MEMBERS;

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Written;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::facts::RenderInputs;
+use super::inputs::RenderInputs;
 use super::meta;
 use super::problem::Problems;
 use super::security;
@@ -24,7 +24,7 @@ const BUCKETS: &str = "host-storage";
 ///
 /// # Errors
 /// If the store cannot be reached as it is configured.
-pub fn compaction_job(spec: &Spec, facts: &RenderInputs<'_>) -> Result<Option<Job>, Problems> {
+pub fn compaction_job(spec: &Spec, inputs: &RenderInputs<'_>) -> Result<Option<Job>, Problems> {
     let pods = spec.pods.as_ref().map_err(Clone::clone)?;
     let Some(store) = &pods.store else {
         return Ok(None);
@@ -45,7 +45,7 @@ pub fn compaction_job(spec: &Spec, facts: &RenderInputs<'_>) -> Result<Option<Jo
     }
     let mut annotations = pods.annotations.clone();
     annotations.remove(names::SAFE_TO_EVICT);
-    let seconds = facts.settings.compaction_deadline.0.as_secs();
+    let seconds = inputs.settings.compaction_deadline.0.as_secs();
     let deadline = i64::try_from(seconds).unwrap_or(i64::MAX);
     Ok(Some(Job {
         spec: Some(JobSpec {
@@ -60,12 +60,12 @@ pub fn compaction_job(spec: &Spec, facts: &RenderInputs<'_>) -> Result<Option<Jo
                 }),
                 spec: Some(PodSpec {
                     active_deadline_seconds: Some(deadline),
-                    containers: vec![container(spec, pods, store, facts)],
+                    containers: vec![container(spec, pods, store, inputs)],
                     restart_policy: Some("Never".to_owned()),
                     security_context: Some(security::of_pod(pods.user)),
                     service_account_name: Some(identity.name.clone()),
                     termination_grace_period_seconds: Some(60),
-                    volumes: Some(volumes(store, facts)?),
+                    volumes: Some(volumes(store, inputs)?),
                     ..PodSpec::default()
                 }),
             },
@@ -76,16 +76,16 @@ pub fn compaction_job(spec: &Spec, facts: &RenderInputs<'_>) -> Result<Option<Jo
     }))
 }
 
-fn container(spec: &Spec, pods: &Pods, store: &Store, facts: &RenderInputs<'_>) -> Container {
+fn container(spec: &Spec, pods: &Pods, store: &Store, inputs: &RenderInputs<'_>) -> Container {
     let compaction = &pods.compaction;
     let requests = [("cpu", compaction.cpu), ("memory", compaction.memory)];
     let requests = requests.map(|(name, it)| (name.to_owned(), Written(it.to_string())));
     let mut mounts = vec![mount(WORKSPACE, "/var/etcd/data")];
     mounts.extend(store_mount(store, pods));
     Container {
-        args: Some(arguments(spec, pods, store, facts)),
+        args: Some(arguments(spec, pods, store, inputs)),
         env: Some(sidecar::environment(Some(store))),
-        image: Some(sidecar::image(pods, facts.live_images)),
+        image: Some(sidecar::image(pods, inputs.live_images)),
         image_pull_policy: Some("IfNotPresent".to_owned()),
         name: "compact-backup".to_owned(),
         resources: Some(ResourceRequirements {
@@ -98,7 +98,7 @@ fn container(spec: &Spec, pods: &Pods, store: &Store, facts: &RenderInputs<'_>) 
     }
 }
 
-fn arguments(spec: &Spec, pods: &Pods, store: &Store, facts: &RenderInputs<'_>) -> Vec<String> {
+fn arguments(spec: &Spec, pods: &Pods, store: &Store, inputs: &RenderInputs<'_>) -> Vec<String> {
     let identity = &spec.identity;
     let mut all = Arguments::new("compact");
     all.flag("data-dir", "/var/etcd/data/compaction.etcd");
@@ -109,7 +109,7 @@ fn arguments(spec: &Spec, pods: &Pods, store: &Store, facts: &RenderInputs<'_>) 
     all.flag("snapstore-temp-directory", "/var/etcd/data/tmp");
     all.flag(
         "metrics-scrape-wait-duration",
-        facts.settings.metrics_scrape_wait,
+        inputs.settings.metrics_scrape_wait,
     );
     all.flag("enable-snapshot-lease-renewal", true);
     all.flag("full-snapshot-lease-name", identity.full_snapshot_lease());
@@ -141,7 +141,7 @@ fn store_mount(store: &Store, pods: &Pods) -> Option<VolumeMount> {
     }
 }
 
-fn volumes(store: &Store, facts: &RenderInputs<'_>) -> Result<Vec<Volume>, Problems> {
+fn volumes(store: &Store, inputs: &RenderInputs<'_>) -> Result<Vec<Volume>, Problems> {
     let mut volumes = vec![Volume {
         name: WORKSPACE.to_owned(),
         empty_dir: Some(EmptyDirVolumeSource::default()),
@@ -151,7 +151,7 @@ fn volumes(store: &Store, facts: &RenderInputs<'_>) -> Result<Vec<Volume>, Probl
         Provider::Unset | Provider::Ecs { .. } => {}
         Provider::Local { secret } => {
             let (secret, bucket) = (secret.as_deref(), store.container.as_deref());
-            let path = facts.host_paths.bucket(secret, bucket, store::ETCD.secret);
+            let path = inputs.host_paths.bucket(secret, bucket, store::ETCD.secret);
             volumes.push(host_volume(BUCKETS, path.map_err(Problems::one)?));
         }
         // As it is made by default: everybody in the pod may read it.

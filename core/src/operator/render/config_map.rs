@@ -7,8 +7,8 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
-use super::facts::Release;
 use super::go_yaml::{self, Yaml};
+use super::inputs::Release;
 use super::meta;
 use super::spec::{AdvertisedUrls, Spec};
 use crate::etcd::snapshot_file::hex;

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::facts::{HostPaths, Images};
+use super::inputs::{HostPaths, Images};
 use super::meta::{self, Owner};
 use super::problem::{Problem, Problems};
 use super::reader::Reader;

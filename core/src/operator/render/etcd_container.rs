@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::{Container, ContainerPort, HTTPGetAction, Probe,
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::deviations;
-use super::facts::Images;
+use super::inputs::Images;
 use super::security;
 use super::security::{HOMES, home_mount};
 use super::spec::{Pods, Spec};

@@ -17,10 +17,10 @@ mod difference;
 mod disruption_budget;
 mod etcd_container;
 mod external_members;
-mod facts;
 mod go_yaml;
 mod healing;
 mod image_check_job;
+mod inputs;
 mod lease;
 mod meta;
 mod objects;
@@ -52,13 +52,13 @@ pub use copy_job::{
 pub use difference::{Difference, compare};
 pub use disruption_budget::disruption_budget;
 pub use external_members::Source;
-pub use facts::{BUCKETS, HostPaths, Images, Release, RenderInputs, Settings};
 pub use healing::{applicable, before_apply};
 pub use image_check_job::image_check_job;
+pub use inputs::{BUCKETS, HostPaths, Images, Release, RenderInputs, Settings};
 pub use lease::{member_leases, snapshot_leases};
 pub use meta::owner_labels;
 pub use objects::{Objects, Runtime, Services, objects};
-pub use ownership::{Foreign, is_its_own};
+pub use ownership::{NotOwned, is_its_own};
 pub use problem::{Notice, Problem, ProblemReport, Problems};
 pub use secrets::{
     CertificateReference, SecretReference, TLS_CERTIFICATE, certificates, missing_secrets,
@@ -68,7 +68,7 @@ pub use service::{client_service, peer_service};
 pub use sidecar::CLIENT_CA;
 pub use spec::{
     Additions, AdvertisedUrls, Ca, ClientService, Compaction, Config, GarbageCollection, Identity,
-    PeerCa, PeerTls, Pods, Ports, Sidecar, Spec, Tls, UpgradeWish, User, Volume,
+    PeerCa, PeerTls, Pods, Ports, Sidecar, Spec, Tls, UpgradeSpec, User, Volume,
 };
 pub use stateful_set::stateful_set;
 pub use store::{Cloud, Provider, Store};

@@ -9,7 +9,7 @@ use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 use super::access::{role, role_binding, service_account};
 use super::config_map::config_map;
 use super::disruption_budget::disruption_budget;
-use super::facts::RenderInputs;
+use super::inputs::RenderInputs;
 use super::lease::{member_leases, snapshot_leases};
 use super::problem::Problems;
 use super::service::{client_service, peer_service};
@@ -56,9 +56,9 @@ pub struct Services {
 }
 
 /// Renders all of them.
-pub fn objects(spec: &Spec, facts: &RenderInputs<'_>) -> Objects {
+pub fn objects(spec: &Spec, inputs: &RenderInputs<'_>) -> Objects {
     let runtime = || Runtime {
-        service_account: service_account(spec, facts.settings),
+        service_account: service_account(spec, inputs.settings),
         role: role(spec),
         role_binding: role_binding(spec),
         member_leases: member_leases(spec),
@@ -71,7 +71,7 @@ pub fn objects(spec: &Spec, facts: &RenderInputs<'_>) -> Objects {
     };
     Objects {
         runtime: spec.runtime_components.then(runtime),
-        config_map: config_map(spec, facts.release),
-        stateful_set: stateful_set(spec, facts),
+        config_map: config_map(spec, inputs.release),
+        stateful_set: stateful_set(spec, inputs),
     }
 }

@@ -9,7 +9,7 @@ use crate::api::names;
 
 /// Why an object is not the Etcd's.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum Foreign {
+pub enum NotOwned {
     /// Another one controls it.
     #[error("it belongs to {owner}: delete it, or make the Etcd under another name")]
     Owned {
@@ -35,14 +35,14 @@ pub enum Foreign {
 ///
 /// # Errors
 /// If it is not.
-pub fn is_its_own(there: &ObjectMeta, etcd: &Identity) -> Result<(), Foreign> {
+pub fn is_its_own(there: &ObjectMeta, etcd: &Identity) -> Result<(), NotOwned> {
     let owners = there.owner_references.as_deref().unwrap_or_default();
     if let Some(owner) = owners.iter().find(|it| it.controller == Some(true)) {
         return if owner.uid == etcd.uid {
             Ok(())
         } else {
             let owner = format!("{} {}", owner.kind, owner.name);
-            Err(Foreign::Owned { owner })
+            Err(NotOwned::Owned { owner })
         };
     }
     let labels = there.labels.as_ref();
@@ -53,7 +53,7 @@ pub fn is_its_own(there: &ObjectMeta, etcd: &Identity) -> Result<(), Foreign> {
         Ok(())
     } else {
         let etcd = etcd.name.clone();
-        Err(Foreign::Unlabelled { etcd })
+        Err(NotOwned::Unlabelled { etcd })
     }
 }
 
@@ -67,7 +67,7 @@ mod tests {
         serde_json::from_value(metadata).unwrap()
     }
 
-    fn judged(metadata: Value) -> Result<(), Foreign> {
+    fn judged(metadata: Value) -> Result<(), NotOwned> {
         let etcd = Identity {
             name: "main".to_owned(),
             namespace: "n".to_owned(),
@@ -89,7 +89,7 @@ mod tests {
         ] {
             assert_eq!(judged(metadata.clone()), Ok(()), "{metadata}");
         }
-        let owned = Foreign::Owned {
+        let owned = NotOwned::Owned {
             owner: "Etcd other".to_owned(),
         };
         let metadata = json!({ "labels": ours, "ownerReferences": owner("8", true) });
@@ -101,7 +101,7 @@ mod tests {
             json!({ "ownerReferences": owner("8", false) }),
         ] {
             let why = judged(metadata.clone()).unwrap_err();
-            assert!(matches!(why, Foreign::Unlabelled { .. }), "{metadata}");
+            assert!(matches!(why, NotOwned::Unlabelled { .. }), "{metadata}");
             let remedy = "managed-by=etcd-druid,app.kubernetes.io/part-of=main";
             assert!(why.to_string().contains(remedy), "{why}");
         }

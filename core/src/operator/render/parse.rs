@@ -10,7 +10,7 @@ use super::problem::{Notice, Problem, Problems};
 use super::reader::Reader;
 use super::spec::{
     Additions, Ca, ClientService, Compaction, Config, GarbageCollection, Identity, PeerCa, PeerTls,
-    Pods, Ports, Sidecar, Spec, Tls, UpgradeWish, User, Volume,
+    Pods, Ports, Sidecar, Spec, Tls, UpgradeSpec, User, Volume,
 };
 use super::store::{self, Store};
 use super::{advertised, external_members};
@@ -205,8 +205,8 @@ fn client_service(wanted: &api::EtcdSpec, reader: &mut Reader) -> ClientService 
     }
 }
 
-fn upgrade(wanted: &api::Upgrade) -> UpgradeWish {
-    UpgradeWish {
+fn upgrade(wanted: &api::Upgrade) -> UpgradeSpec {
+    UpgradeSpec {
         enabled: wanted.enabled,
         // The API server takes nothing else.
         version: wanted.version.as_ref().and_then(|it| it.parse().ok()),

@@ -7,7 +7,7 @@ use super::problem::Problem;
 use super::spec::{Ca, Pods};
 use super::store;
 use crate::api;
-use crate::certificate::Use;
+use crate::certificate::CertificateUsage;
 
 /// The key of a certificate in a Secret of the type `kubernetes.io/tls`.
 pub const TLS_CERTIFICATE: &str = "tls.crt";
@@ -72,7 +72,7 @@ pub struct CertificateReference<'a> {
     /// The key in it.
     pub key: &'a str,
     /// What they are for.
-    pub of: Use,
+    pub of: CertificateUsage,
 }
 
 /// Every place with certificates that the pods are given.
@@ -86,12 +86,12 @@ pub fn certificates(pods: &Pods) -> BTreeSet<CertificateReference<'_>> {
     let own = own.map(|secret| CertificateReference {
         secret,
         key: TLS_CERTIFICATE,
-        of: Use::Own,
+        of: CertificateUsage::Own,
     });
     let trusted = trusted.map(|ca: &Ca| CertificateReference {
         secret: &ca.secret,
         key: &ca.key,
-        of: Use::Trust,
+        of: CertificateUsage::Trust,
     });
     own.chain(trusted).collect()
 }

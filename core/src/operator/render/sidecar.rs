@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{
 
 use super::config_map::DATA_DIR;
 use super::etcd_container::port;
-use super::facts::{Images, RenderInputs};
+use super::inputs::{Images, RenderInputs};
 use super::security;
 use super::security::{HOMES, home_mount};
 use super::spec::{GarbageCollection, Pods, Spec, Tls, User};
@@ -23,11 +23,11 @@ pub(super) const PEER_SERVICE: &str = "PEER_SERVICE";
 pub const CLIENT_CA: &str = "SERVER_CLIENT_CA";
 
 /// Renders it.
-pub(super) fn container(spec: &Spec, pods: &Pods, facts: &RenderInputs<'_>) -> Container {
+pub(super) fn container(spec: &Spec, pods: &Pods, inputs: &RenderInputs<'_>) -> Container {
     let mut container = Container {
         args: Some(arguments(spec, pods)),
         env: Some(own_environment(spec, pods)),
-        image: Some(image(pods, facts.images)),
+        image: Some(image(pods, inputs.images)),
         image_pull_policy: Some("IfNotPresent".to_owned()),
         name: "backup-restore".to_owned(),
         ports: Some(vec![port("server", spec.ports.backup)]),
@@ -40,7 +40,7 @@ pub(super) fn container(spec: &Spec, pods: &Pods, facts: &RenderInputs<'_>) -> C
     if let Some(tls) = pods
         .backup_tls
         .as_ref()
-        .filter(|_| facts.settings.known_clients)
+        .filter(|_| inputs.settings.known_clients)
     {
         ask_clients(tls, &mut container);
     }

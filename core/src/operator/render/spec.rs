@@ -54,7 +54,7 @@ pub struct Spec {
     /// runs already goes on.
     pub pods: Result<Pods, Problems>,
     /// How it takes part in upgrades.
-    pub upgrade: UpgradeWish,
+    pub upgrade: UpgradeSpec,
     /// What is hardly meant.
     pub notices: Vec<Notice>,
 }
@@ -141,7 +141,7 @@ pub struct ClientService {
 
 /// How an Etcd takes part in upgrades.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct UpgradeWish {
+pub struct UpgradeSpec {
     /// Whether it is to be on the next release; without it, the feature gate says so.
     pub enabled: Option<bool>,
     /// The series that it is to run.

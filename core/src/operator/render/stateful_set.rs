@@ -11,7 +11,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 
 use super::config_map::{self, FILE};
 use super::deviations;
-use super::facts::{Images, RenderInputs};
+use super::inputs::{Images, RenderInputs};
 use super::meta;
 use super::problem::Problems;
 use super::security::HOMES;
@@ -30,7 +30,7 @@ pub(super) const PRIVATE: i32 = 0o640;
 ///
 /// # Errors
 /// If the pods cannot be, or the Secret of a Local store is missing.
-pub fn stateful_set(spec: &Spec, facts: &RenderInputs<'_>) -> Result<StatefulSet, Problems> {
+pub fn stateful_set(spec: &Spec, inputs: &RenderInputs<'_>) -> Result<StatefulSet, Problems> {
     let pods = spec.pods.as_ref().map_err(Clone::clone)?;
     let identity = &spec.identity;
     let service = spec.has_pods().then(|| identity.peer_service());
@@ -44,7 +44,7 @@ pub fn stateful_set(spec: &Spec, facts: &RenderInputs<'_>) -> Result<StatefulSet
                 ..LabelSelector::default()
             },
             service_name: service,
-            template: template(spec, pods, facts)?,
+            template: template(spec, pods, inputs)?,
             update_strategy: Some(StatefulSetUpdateStrategy {
                 type_: Some(deviations::UPDATE_STRATEGY.to_owned()),
                 ..StatefulSetUpdateStrategy::default()
@@ -59,13 +59,13 @@ pub fn stateful_set(spec: &Spec, facts: &RenderInputs<'_>) -> Result<StatefulSet
 fn template(
     spec: &Spec,
     pods: &Pods,
-    facts: &RenderInputs<'_>,
+    inputs: &RenderInputs<'_>,
 ) -> Result<PodTemplateSpec, Problems> {
     let identity = &spec.identity;
     let mut labels = pods.labels.clone();
     labels.extend(meta::labels(&identity.name, &identity.name, COMPONENT));
     let mut annotations = pods.annotations.clone();
-    let checksum = config_map::checksum(&config_map::config_map(spec, facts.release));
+    let checksum = config_map::checksum(&config_map::config_map(spec, inputs.release));
     annotations.insert(names::CONFIG_CHECKSUM.to_owned(), checksum);
     Ok(PodTemplateSpec {
         metadata: Some(ObjectMeta {
@@ -76,21 +76,21 @@ fn template(
         spec: Some(PodSpec {
             affinity: pods.affinity.clone(),
             containers: vec![
-                etcd_container::container(spec, pods, facts.images),
-                sidecar::container(spec, pods, facts),
+                etcd_container::container(spec, pods, inputs.images),
+                sidecar::container(spec, pods, inputs),
             ],
             host_aliases: Some(vec![HostAlias {
                 hostnames: Some(vec![identity.local_host()]),
                 ip: "127.0.0.1".to_owned(),
             }]),
-            init_containers: init_container(pods, facts.images).map(|it| vec![it]),
+            init_containers: init_container(pods, inputs.images).map(|it| vec![it]),
             priority_class_name: pods.priority_class.clone(),
             security_context: Some(security::of_pod(pods.user)),
             service_account_name: spec.runtime_components.then(|| identity.name.clone()),
             share_process_namespace: Some(true),
             tolerations: pods.tolerations.clone(),
             topology_spread_constraints: pods.topology_spread_constraints.clone(),
-            volumes: Some(volumes(spec, pods, facts)?),
+            volumes: Some(volumes(spec, pods, inputs)?),
             ..PodSpec::default()
         }),
     })
@@ -126,7 +126,7 @@ pub(super) fn give_away(paths: &[String], mounts: Vec<VolumeMount>, images: &Ima
     }
 }
 
-fn volumes(spec: &Spec, pods: &Pods, facts: &RenderInputs<'_>) -> Result<Vec<Volume>, Problems> {
+fn volumes(spec: &Spec, pods: &Pods, inputs: &RenderInputs<'_>) -> Result<Vec<Volume>, Problems> {
     let mut volumes = vec![Volume {
         name: "etcd-config-file".to_owned(),
         config_map: Some(ConfigMapVolumeSource {
@@ -161,7 +161,7 @@ fn volumes(spec: &Spec, pods: &Pods, facts: &RenderInputs<'_>) -> Result<Vec<Vol
             Provider::Unset | Provider::Ecs { .. } => {}
             Provider::Local { secret } => {
                 let (secret, bucket) = (secret.as_deref(), store.container.as_deref());
-                let path = facts.host_paths.bucket(secret, bucket, store::ETCD.secret);
+                let path = inputs.host_paths.bucket(secret, bucket, store::ETCD.secret);
                 volumes.push(host_volume(LOCAL, path.map_err(Problems::one)?));
             }
             Provider::Cloud { secret: name, .. } => {

@@ -63,22 +63,22 @@ pub enum Cloud {
 }
 
 /// All names of a provider.
-enum Named {
+enum ProviderNames {
     Local,
     Ecs,
     Cloud(Cloud),
 }
 
-fn named(name: &str) -> Option<Named> {
+fn named(name: &str) -> Option<ProviderNames> {
     Some(match name {
-        "aws" | "S3" | "s3" | "stackit" => Named::Cloud(Cloud::S3),
-        "azure" | "ABS" | "abs" => Named::Cloud(Cloud::Abs),
-        "gcp" | "GCS" | "gcs" => Named::Cloud(Cloud::Gcs),
-        "openstack" | "Swift" | "swift" => Named::Cloud(Cloud::Swift),
-        "alicloud" | "OSS" | "oss" => Named::Cloud(Cloud::Oss),
-        "openshift" | "OCS" | "ocs" => Named::Cloud(Cloud::Ocs),
-        "dell" | "ECS" | "ecs" => Named::Ecs,
-        "Local" | "local" => Named::Local,
+        "aws" | "S3" | "s3" | "stackit" => ProviderNames::Cloud(Cloud::S3),
+        "azure" | "ABS" | "abs" => ProviderNames::Cloud(Cloud::Abs),
+        "gcp" | "GCS" | "gcs" => ProviderNames::Cloud(Cloud::Gcs),
+        "openstack" | "Swift" | "swift" => ProviderNames::Cloud(Cloud::Swift),
+        "alicloud" | "OSS" | "oss" => ProviderNames::Cloud(Cloud::Oss),
+        "openshift" | "OCS" | "ocs" => ProviderNames::Cloud(Cloud::Ocs),
+        "dell" | "ECS" | "ecs" => ProviderNames::Ecs,
+        "Local" | "local" => ProviderNames::Local,
         _ => return None,
     })
 }
@@ -132,17 +132,17 @@ impl Store {
                         found: name.to_owned(),
                     });
                 }
-                Some(Named::Local) => Provider::Local {
+                Some(ProviderNames::Local) => Provider::Local {
                     secret: secret.clone(),
                 },
-                Some(Named::Ecs) => Provider::Ecs {
+                Some(ProviderNames::Ecs) => Provider::Ecs {
                     secret: credentials("ECS")?,
                 },
-                Some(Named::Cloud(cloud)) if cloud.knows_workloads() => Provider::Cloud {
+                Some(ProviderNames::Cloud(cloud)) if cloud.knows_workloads() => Provider::Cloud {
                     cloud,
                     secret: secret.clone(),
                 },
-                Some(Named::Cloud(cloud)) => Provider::Cloud {
+                Some(ProviderNames::Cloud(cloud)) => Provider::Cloud {
                     cloud,
                     secret: credentials(cloud.name()).map(Some)?,
                 },

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::api::{self, names};
-use crate::certificate::Use;
+use crate::certificate::CertificateUsage;
 use crate::operator::images::ImageVector;
 
 fn etcd() -> Value {
@@ -43,14 +43,14 @@ fn render<T>(
     render: impl Fn(&Spec, &RenderInputs<'_>) -> T,
 ) -> T {
     let images = ImageVector::default().images(Release::Base).unwrap();
-    let facts = RenderInputs {
+    let inputs = RenderInputs {
         release: Release::Base,
         images: &images,
         live_images: &images,
         settings: &Settings::default(),
         host_paths,
     };
-    render(spec, &facts)
+    render(spec, &inputs)
 }
 
 /// Code and field of every problem.
@@ -701,23 +701,23 @@ fn pods_are_of_the_release_that_is_wanted_and_jobs_of_the_one_that_runs() {
         compaction_deadline: "90s".parse().unwrap(),
         metrics_scrape_wait: "1m".parse().unwrap(),
     };
-    let facts = RenderInputs {
+    let inputs = RenderInputs {
         release: Release::Next,
         images: &next,
         live_images: &base,
         settings: &settings,
         host_paths: &HostPaths::default(),
     };
-    let pods = serde_json::to_value(stateful_set(&spec, &facts).unwrap()).unwrap();
+    let pods = serde_json::to_value(stateful_set(&spec, &inputs).unwrap()).unwrap();
     let containers = &pods["spec"]["template"]["spec"]["containers"];
     assert_eq!(containers[0]["image"], next.etcd.as_str());
     assert_eq!(containers[1]["image"], next.backup_restore.as_str());
-    let config = config_map(&spec, facts.release);
+    let config = config_map(&spec, inputs.release);
     let annotations = &pods["spec"]["template"]["metadata"]["annotations"];
     assert_eq!(annotations["checksum/etcd-configmap"], checksum(&config));
     assert!(config.data.unwrap()["etcd.conf.yaml"].contains("freelist"));
 
-    let job = serde_json::to_value(compaction_job(&spec, &facts).unwrap()).unwrap();
+    let job = serde_json::to_value(compaction_job(&spec, &inputs).unwrap()).unwrap();
     let pod = &job["spec"]["template"]["spec"];
     assert_eq!(pod["containers"][0]["image"], base.backup_restore.as_str());
     assert_eq!(pod["activeDeadlineSeconds"], 90);
@@ -812,13 +812,13 @@ fn every_place_with_certificates_is_found_once() {
     let found = certificates(spec.pods.as_ref().unwrap());
     let found: Vec<_> = found.iter().map(|it| (it.secret, it.key, it.of)).collect();
     let expected = [
-        ("backup-ca", "bundle.crt", Use::Trust),
-        ("backup-server", "tls.crt", Use::Own),
-        ("client-ca", "bundle.crt", Use::Trust),
-        ("client-server", "tls.crt", Use::Own),
-        ("of-both", "tls.crt", Use::Own),
-        ("peer-ca", "bundle.crt", Use::Trust),
-        ("peer-server", "tls.crt", Use::Own),
+        ("backup-ca", "bundle.crt", CertificateUsage::Trust),
+        ("backup-server", "tls.crt", CertificateUsage::Own),
+        ("client-ca", "bundle.crt", CertificateUsage::Trust),
+        ("client-server", "tls.crt", CertificateUsage::Own),
+        ("of-both", "tls.crt", CertificateUsage::Own),
+        ("peer-ca", "bundle.crt", CertificateUsage::Trust),
+        ("peer-server", "tls.crt", CertificateUsage::Own),
     ];
     assert_eq!(found, expected);
 }

@@ -1,6 +1,6 @@
 //! Are snapshots taken as planned? Their leases say when the newest ones were.
 
-use super::facts::Backup;
+use super::inputs::Backup;
 use super::timing::Timing;
 use crate::api::conditions::{Finding, Kind, Truth};
 use crate::duration::later;

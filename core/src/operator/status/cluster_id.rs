@@ -2,20 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use super::facts::StatusInputs;
 use super::identity::Identity;
+use super::inputs::StatusInputs;
 use super::members::{Member, State};
 use crate::api::conditions::{Finding, Kind, Truth};
 
 /// The condition `ClusterIDMismatch`. Members of whom nobody can tell how they are do not count.
-pub(super) fn mismatch(facts: &StatusInputs, members: &[Member]) -> Finding {
+pub(super) fn mismatch(inputs: &StatusInputs, members: &[Member]) -> Finding {
     let found = |truth, reason, message: &str| {
         Finding::new(Kind::ClusterIdMismatch, truth, reason, message)
     };
     let mut clusters = BTreeSet::new();
-    for (name, lease) in facts
+    for (name, lease) in inputs
         .expected()
-        .filter_map(|(name, _)| facts.leases.get_key_value(&name))
+        .filter_map(|(name, _)| inputs.leases.get_key_value(&name))
     {
         let identity = match Identity::of(lease) {
             Ok(identity) => identity,

@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 
-use super::facts::MemberLease;
+use super::inputs::MemberLease;
 
 /// A member, as it has written itself into its lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,7 +8,12 @@ use crate::api::{EtcdStatus, JoinedCluster, Time};
 use crate::etcd::cluster::Answered;
 
 /// A member that the spec no longer lists is remembered until the cluster itself says that it is gone.
-pub(super) fn note(facts: &StatusInputs, all_ready: bool, status: &mut EtcdStatus, now: Timestamp) {
+pub(super) fn note(
+    inputs: &StatusInputs,
+    all_ready: bool,
+    status: &mut EtcdStatus,
+    now: Timestamp,
+) {
     let kind = Kind::BootstrappedWithExistingCluster;
     let first = all_ready.then(|| JoinedCluster {
         joined_at: Time::seconds(now),
@@ -21,13 +26,13 @@ pub(super) fn note(facts: &StatusInputs, all_ready: bool, status: &mut EtcdStatu
         .map(|mut joined| {
             joined
                 .members
-                .retain(|it| facts.source.iter().all(|kept| kept.name != it.name));
-            if let Some(Answered::Known(listed)) = facts.live.as_ref().map(|it| &it.membership) {
+                .retain(|it| inputs.source.iter().all(|kept| kept.name != it.name));
+            if let Some(Answered::Known(listed)) = inputs.live.as_ref().map(|it| &it.membership) {
                 joined
                     .members
                     .retain(|it| listed.iter().any(|listed| listed.name.0 == it.name));
             }
-            joined.members.splice(..0, facts.source.clone());
+            joined.members.splice(..0, inputs.source.clone());
             joined
         });
     status.bootstrap_with_existing_cluster = joined.filter(|it| !it.members.is_empty());
@@ -38,13 +43,13 @@ pub(super) fn note(facts: &StatusInputs, all_ready: bool, status: &mut EtcdStatu
             "BootstrapSucceeded",
             "All members have joined",
         )]
-    } else if facts.source.is_empty() {
+    } else if inputs.source.is_empty() {
         Vec::new()
     } else {
-        let why = facts
+        let why = inputs
             .held
             .as_ref()
-            .map_or_else(|| starts(facts), |it| format!(": {it}"));
+            .map_or_else(|| starts(inputs), |it| format!(": {it}"));
         vec![Finding::new(
             kind,
             Truth::False,

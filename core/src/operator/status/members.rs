@@ -1,7 +1,7 @@
 //! The members: what each one's lease says of it, and what it answers.
 
-use super::facts::{MemberLease, StatusInputs};
 use super::identity::{Identity, Role};
+use super::inputs::{MemberLease, StatusInputs};
 use super::timing::Timing;
 use crate::api::{EtcdMember, Time};
 use crate::duration::later;
@@ -85,27 +85,27 @@ impl MemberReason {
 
 /// What the members answered, if one of them did. If none did, that says nothing of them: it may
 /// be the network between them and the operator.
-pub(super) fn heard(facts: &StatusInputs) -> Option<&ClusterState> {
-    facts.live.as_ref().filter(|live| {
-        let mut expected = facts.expected();
+pub(super) fn live_state(inputs: &StatusInputs) -> Option<&ClusterState> {
+    inputs.live.as_ref().filter(|live| {
+        let mut expected = inputs.expected();
         expected.any(|(name, _)| live.members.get(&name).and_then(Answer::status).is_some())
     })
 }
 
 /// The members that are known of, by name.
-pub(super) fn members(facts: &StatusInputs, timing: &mut Timing) -> Vec<Member> {
-    let live = heard(facts);
-    let mut members: Vec<_> = facts
+pub(super) fn members(inputs: &StatusInputs, timing: &mut Timing) -> Vec<Member> {
+    let live = live_state(inputs);
+    let mut members: Vec<_> = inputs
         .expected()
         .filter_map(|(name, pod)| {
-            let lease = facts.leases.get(&name);
-            let registered = lease.and_then(|lease| registered(lease, &pod, facts, timing));
+            let lease = inputs.leases.get(&name);
+            let registered = lease.and_then(|lease| registered(lease, &pod, inputs, timing));
             match live.and_then(|live| Some((live, live.members.get(&name)?.status()?))) {
                 Some((live, status)) => {
-                    let before = role_before(facts, &name);
+                    let before = role_before(inputs, &name);
                     Some(answering(name, live, status, before, registered))
                 }
-                None => Some(silent(name, &pod, facts, registered?)),
+                None => Some(silent(name, &pod, inputs, registered?)),
             }
         })
         .collect();
@@ -117,17 +117,17 @@ pub(super) fn members(facts: &StatusInputs, timing: &mut Timing) -> Vec<Member> 
 fn registered<'a>(
     lease: &'a MemberLease,
     pod: &str,
-    facts: &StatusInputs,
+    inputs: &StatusInputs,
     timing: &mut Timing,
 ) -> Option<(Identity<'a>, MemberReason)> {
     let identity = Identity::of(lease).ok()?;
-    let unknown = later(lease.renewed?, facts.thresholds.unknown);
-    let not_ready = later(unknown, facts.thresholds.not_ready);
+    let unknown = later(lease.renewed?, inputs.thresholds.unknown);
+    let not_ready = later(unknown, inputs.thresholds.not_ready);
     let why = if timing.passed(not_ready) {
         MemberReason::UnknownGracePeriodExceeded
     } else if !timing.passed(unknown) {
         MemberReason::LeaseSucceeded
-    } else if facts.containers_ready(pod) {
+    } else if inputs.containers_ready(pod) {
         MemberReason::LeaseExpired
     } else {
         MemberReason::ContainersNotReady
@@ -136,8 +136,8 @@ fn registered<'a>(
 }
 
 /// The role that was told last.
-fn role_before(facts: &StatusInputs, name: &MemberName) -> Option<Role> {
-    let mut before = facts.previous.members.iter().flatten();
+fn role_before(inputs: &StatusInputs, name: &MemberName) -> Option<Role> {
+    let mut before = inputs.previous.members.iter().flatten();
     let before = before.find(|it| it.name == name.0)?;
     Role::read(before.role.as_deref()?)
 }
@@ -183,12 +183,12 @@ pub(crate) fn serves(status: &Status) -> bool {
 fn silent(
     name: MemberName,
     pod: &str,
-    facts: &StatusInputs,
+    inputs: &StatusInputs,
     (identity, lease): (Identity<'_>, MemberReason),
 ) -> Member {
-    let live = facts.live.as_ref();
+    let live = inputs.live.as_ref();
     let asked = live.is_some_and(|live| live.members.contains_key(&name));
-    let down = asked && (heard(facts).is_some() || !facts.containers_ready(pod));
+    let down = asked && (live_state(inputs).is_some() || !inputs.containers_ready(pod));
     Member {
         id: identity.id.to_owned(),
         role: identity.role,

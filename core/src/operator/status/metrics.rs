@@ -16,7 +16,7 @@ use crate::upgrade::ShownPhase;
 
 /// What is told of an Etcd.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct OfEtcd {
+pub struct EtcdSeries {
     /// How many members it is to have; 0 while it is hibernated.
     members: u16,
     /// How many of them are ready.
@@ -36,11 +36,11 @@ pub struct EtcdMetrics {
     looks: u64,
     failed: u64,
     /// By namespace and name.
-    etcds: BTreeMap<(String, String), OfEtcd>,
+    etcds: BTreeMap<(String, String), EtcdSeries>,
     certificates: BTreeMap<(String, String), Expiries>,
 }
 
-impl OfEtcd {
+impl EtcdSeries {
     /// From its status. `members`: how many it is to have; 0 while it is hibernated: then its conditions
     /// are those of before, and are not told.
     pub fn new(status: &EtcdStatus, members: u16) -> Self {
@@ -70,7 +70,7 @@ impl OfEtcd {
 
 impl EtcdMetrics {
     /// An Etcd was looked at; `failed`: the look did not come to its end.
-    pub fn looked(&mut self, failed: bool) {
+    pub fn reconciled(&mut self, failed: bool) {
         self.looks += 1;
         self.failed += u64::from(failed);
     }
@@ -80,7 +80,7 @@ impl EtcdMetrics {
         &mut self,
         namespace: &str,
         name: &str,
-        told: OfEtcd,
+        told: EtcdSeries,
         certificates: Option<Expiries>,
     ) {
         let key = || (namespace.to_owned(), name.to_owned());
@@ -154,7 +154,7 @@ impl EtcdMetrics {
         text: &mut String,
         name: &str,
         help: &str,
-        number: impl Fn(&OfEtcd) -> Option<N>,
+        number: impl Fn(&EtcdSeries) -> Option<N>,
     ) -> fmt::Result {
         let mut last = "";
         for (of, etcd) in &self.etcds {
@@ -230,12 +230,12 @@ mod tests {
     #[test]
     fn what_is_told_is_what_the_status_says() {
         let mut numbers = EtcdMetrics::default();
-        numbers.looked(false);
-        numbers.looked(true);
+        numbers.reconciled(false);
+        numbers.reconciled(true);
         let expires = Timestamp::from_second(1_800_000_000).unwrap();
         let certificates = [(("tls".to_owned(), "tls.crt".to_owned()), expires)];
         let certificates = Some(certificates.into());
-        numbers.tell("n", "a", OfEtcd::new(&status(), 3), certificates);
+        numbers.tell("n", "a", EtcdSeries::new(&status(), 3), certificates);
         let of = "etcd_namespace=\"n\",etcd=\"a\"";
         let expected = [
             "druid_etcd_looks_total 2".to_owned(),
@@ -255,7 +255,7 @@ mod tests {
         assert_eq!(series(&numbers), expected);
 
         // Certificates that were not looked at are those of before.
-        numbers.tell("n", "a", OfEtcd::new(&status(), 3), None);
+        numbers.tell("n", "a", EtcdSeries::new(&status(), 3), None);
         assert_eq!(series(&numbers), expected);
         numbers.forget("n", "a");
         assert_eq!(series(&numbers), expected[..2]);
@@ -264,7 +264,7 @@ mod tests {
     #[test]
     fn one_that_is_hibernated_needs_no_quorum_and_its_conditions_are_not_told() {
         let mut numbers = EtcdMetrics::default();
-        numbers.tell("n", "a", OfEtcd::new(&status(), 0), None);
+        numbers.tell("n", "a", EtcdSeries::new(&status(), 0), None);
         let of = "etcd_namespace=\"n\",etcd=\"a\"";
         let told = series(&numbers);
         for name in [
@@ -282,7 +282,7 @@ mod tests {
     fn each_name_has_one_block_however_many_etcds_there_are() {
         let mut numbers = EtcdMetrics::default();
         for name in ["a", "b"] {
-            numbers.tell("n", name, OfEtcd::new(&status(), 1), None);
+            numbers.tell("n", name, EtcdSeries::new(&status(), 1), None);
         }
         let text = numbers.text();
         let mut names: Vec<_> = text.lines().filter(|it| it.starts_with("# TYPE")).collect();

@@ -29,15 +29,15 @@
 
 mod backup;
 mod cluster_id;
-mod facts;
 mod identity;
+mod inputs;
 mod joining;
 mod members;
 pub mod metrics;
 pub mod operation;
 mod pods;
 mod quorum;
-pub(super) mod scale_in_obstacle;
+pub(super) mod scale_in_blocker;
 mod scaling;
 #[cfg(test)]
 mod tests;
@@ -45,7 +45,7 @@ mod timing;
 
 use jiff::Timestamp;
 
-pub use facts::{
+pub use inputs::{
     Backup, BackupPlan, ClaimWarning, Lookup, MemberLease, Pod, ScaleIn, SnapshotLease,
     StatefulSet, StatusInputs, Thresholds,
 };
@@ -68,39 +68,39 @@ pub struct StatusUpdate {
 }
 
 /// The status of an Etcd.
-pub fn status(facts: &StatusInputs, now: Timestamp) -> StatusUpdate {
-    let mut status = facts.previous.clone();
-    if !facts.runtime_components {
+pub fn status(inputs: &StatusInputs, now: Timestamp) -> StatusUpdate {
+    let mut status = inputs.previous.clone();
+    if !inputs.runtime_components {
         return StatusUpdate {
             status,
             next_change: None,
         };
     }
     let mut timing = Timing::at(now);
-    let found = if facts.replicas == 0 {
+    let found = if inputs.replicas == 0 {
         status.members = None;
-        hibernated(facts)
+        hibernated(inputs)
     } else {
-        let members = members::members(facts, &mut timing);
+        let members = members::members(inputs, &mut timing);
         let before = status.members.take().unwrap_or_default();
         let written = members::written(&members, &before, timing);
         status.members = (!written.is_empty()).then_some(written);
-        found(facts, &members, &mut timing)
+        found(inputs, &members, &mut timing)
     };
     let ready = |it: &Finding| it.kind == Kind::AllMembersReady && it.status == Truth::True.word();
     let all_ready = found.iter().any(ready);
     put(&mut status, &BY_STATUS, found, now);
-    joining::note(facts, all_ready, &mut status, now);
-    if (facts.replicas > 0 || !facts.source.is_empty())
-        && let Some(scaled) = scaling::complete(facts, all_ready)
+    joining::note(inputs, all_ready, &mut status, now);
+    if (inputs.replicas > 0 || !inputs.source.is_empty())
+        && let Some(scaled) = scaling::complete(inputs, all_ready)
     {
         put(&mut status, &[scaled.kind], vec![scaled], now);
     }
-    pods::count(facts, &mut status);
-    if !facts.addresses.is_empty() {
+    pods::count(inputs, &mut status);
+    if !inputs.addresses.is_empty() {
         status.ready = Some(all_ready);
     }
-    status.selector = Some(format!("{MANAGED_BY}={MANAGER},{PART_OF}={}", facts.name));
+    status.selector = Some(format!("{MANAGED_BY}={MANAGER},{PART_OF}={}", inputs.name));
     StatusUpdate {
         status,
         next_change: timing.next(),
@@ -108,35 +108,35 @@ pub fn status(facts: &StatusInputs, now: Timestamp) -> StatusUpdate {
 }
 
 /// The first moment at which time alone may change the status: a lease runs out, a snapshot is due.
-pub fn next_change(facts: &StatusInputs, now: Timestamp) -> Option<Timestamp> {
-    status(facts, now).next_change
+pub fn next_change(inputs: &StatusInputs, now: Timestamp) -> Option<Timestamp> {
+    status(inputs, now).next_change
 }
 
-fn found(facts: &StatusInputs, members: &[Member], timing: &mut Timing) -> Vec<Finding> {
+fn found(inputs: &StatusInputs, members: &[Member], timing: &mut Timing) -> Vec<Finding> {
     let mut found = vec![
-        quorum::ready(facts, members, timing),
-        all_ready(facts, members),
-        pods::all_updated(facts),
-        pods::volumes_ready(facts),
-        cluster_id::mismatch(facts, members),
+        quorum::ready(inputs, members, timing),
+        all_ready(inputs, members),
+        pods::all_updated(inputs),
+        pods::volumes_ready(inputs),
+        cluster_id::mismatch(inputs, members),
     ];
-    let backup = facts.backup.as_ref();
+    let backup = inputs.backup.as_ref();
     found.extend(backup.map(|backup| backup::backup_ready(backup, timing)));
     found
 }
 
 /// The condition `AllMembersReady`.
-fn all_ready(facts: &StatusInputs, members: &[Member]) -> Finding {
+fn all_ready(inputs: &StatusInputs, members: &[Member]) -> Finding {
     let kind = Kind::AllMembersReady;
     if members.is_empty() {
         return quorum::no_members(kind);
     }
     let ready = |member: &Member| member.why.state() == State::Ready;
-    if members.len() == usize::from(facts.replicas) && members.iter().all(ready) {
+    if members.len() == usize::from(inputs.replicas) && members.iter().all(ready) {
         let message = "All members are ready";
         Finding::new(kind, Truth::True, "AllMembersReady", message)
     } else {
-        let message = format!("{NOT_ALL}{}", starts(facts));
+        let message = format!("{NOT_ALL}{}", starts(inputs));
         Finding::new(kind, Truth::False, "NotAllMembersReady", message)
     }
 }
@@ -144,8 +144,8 @@ fn all_ready(facts: &StatusInputs, members: &[Member]) -> Finding {
 const NOT_ALL: &str = "At least one member is not ready";
 
 /// What sidecars say of members that have not started, each after a separator.
-fn starts(facts: &StatusInputs) -> String {
-    let all = facts.leases.iter();
+fn starts(inputs: &StatusInputs) -> String {
+    let all = inputs.leases.iter();
     let all = all.filter_map(|(member, it)| Some(format!("{member}: {}", it.start.as_ref()?)));
     let all: Vec<_> = all.collect();
     if all.is_empty() {
@@ -162,12 +162,12 @@ pub fn not_started(status: &EtcdStatus) -> Option<&str> {
 }
 
 /// What was said last, as far as it was said.
-fn hibernated(facts: &StatusInputs) -> Vec<Finding> {
-    let looked_at = |kind: &Kind| *kind != Kind::BackupReady || facts.backup.is_some();
+fn hibernated(inputs: &StatusInputs) -> Vec<Finding> {
+    let looked_at = |kind: &Kind| *kind != Kind::BackupReady || inputs.backup.is_some();
     let kinds = BY_STATUS.into_iter().filter(looked_at);
     kinds
         .map(|kind| {
-            let before = find(&facts.previous, kind);
+            let before = find(&inputs.previous, kind);
             let status = before.map_or(Truth::Unknown.word(), |before| &before.status);
             Finding {
                 kind,

@@ -9,7 +9,7 @@ use std::fmt;
 use jiff::Timestamp;
 
 use crate::api::{EtcdStatus, LastError, LastOperation, Time};
-use crate::upgrade::{Shown, ShownPhase};
+use crate::upgrade::{ShownPhase, UpgradeSummary};
 
 /// What is being done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -259,7 +259,7 @@ impl Outcome {
     /// what pods are not yet as they are wanted, if there are any.
     pub fn reconciled(
         failures: Vec<Failure>,
-        upgrade: Option<&Shown>,
+        upgrade: Option<&UpgradeSummary>,
         behind: Option<String>,
     ) -> Self {
         if !failures.is_empty() {

@@ -1,6 +1,6 @@
 //! What the StatefulSet, its pods and their volumes say.
 
-use super::facts::{ClaimWarning, Lookup, StatefulSet, StatusInputs};
+use super::inputs::{ClaimWarning, Lookup, StatefulSet, StatusInputs};
 use crate::api::conditions::{Finding, Kind, Truth};
 use crate::api::{CrossVersionObjectReference, EtcdStatus, Int32};
 use crate::lines::Line;
@@ -9,19 +9,19 @@ use crate::lines::Line;
 const WARNINGS: usize = 2;
 
 /// The condition `AllMembersUpdated`.
-pub(super) fn all_updated(facts: &StatusInputs) -> Finding {
+pub(super) fn all_updated(inputs: &StatusInputs) -> Finding {
     let found = |truth, reason, message: &str| {
         Finding::new(Kind::AllMembersUpdated, truth, reason, message)
     };
-    match &facts.stateful_set {
+    match &inputs.stateful_set {
         Lookup::Unknown(why) => found(Truth::Unknown, "UnableToFetchStatefulSet", why),
         Lookup::Missing => {
-            let message = not_found(facts);
+            let message = not_found(inputs);
             found(Truth::Unknown, "StatefulSetNotFound", &message)
         }
         Lookup::Found(set)
             if observed(set)
-                && (updated(facts, set) == facts.replicas || !facts.addresses.is_empty()) =>
+                && (updated(inputs, set) == inputs.replicas || !inputs.addresses.is_empty()) =>
         {
             let message = "All members reflect latest desired spec";
             found(Truth::True, "AllMembersUpdated", message)
@@ -34,15 +34,15 @@ pub(super) fn all_updated(facts: &StatusInputs) -> Finding {
 }
 
 /// The condition `DataVolumesReady`.
-pub(super) fn volumes_ready(facts: &StatusInputs) -> Finding {
+pub(super) fn volumes_ready(inputs: &StatusInputs) -> Finding {
     let kind = Kind::DataVolumesReady;
     let unknown = |reason: &str, message: &str| Finding::new(kind, Truth::Unknown, reason, message);
-    match &facts.stateful_set {
+    match &inputs.stateful_set {
         Lookup::Found(_) => {}
-        Lookup::Missing => return unknown("StatefulSetNotFound", &not_found(facts)),
+        Lookup::Missing => return unknown("StatefulSetNotFound", &not_found(inputs)),
         Lookup::Unknown(why) => return unknown("UnableToFetchStatefulSet", why),
     }
-    let warned: Vec<_> = match &facts.claims {
+    let warned: Vec<_> = match &inputs.claims {
         Lookup::Unknown(why) => {
             return unknown("UnableToFetchWarningEventsForDataVolumes", why);
         }
@@ -50,10 +50,10 @@ pub(super) fn volumes_ready(facts: &StatusInputs) -> Finding {
         Lookup::Found(claims) => claims
             .iter()
             .filter(|(_, warnings)| !warnings.is_empty())
-            .map(|(name, warnings)| warning(&facts.namespace, name, warnings))
+            .map(|(name, warnings)| warning(&inputs.namespace, name, warnings))
             .collect(),
     };
-    let (namespace, name) = (&facts.namespace, &facts.name);
+    let (namespace, name) = (&inputs.namespace, &inputs.name);
     if warned.is_empty() {
         let message =
             format!("No warning events found for PVCs used by StatefulSet {namespace}/{name}");
@@ -86,8 +86,8 @@ fn warning(namespace: &str, claim: &str, warnings: &[ClaimWarning]) -> String {
     lines.join("\n")
 }
 
-fn not_found(facts: &StatusInputs) -> String {
-    format!("StatefulSet {} not found for etcd", facts.name)
+fn not_found(inputs: &StatusInputs) -> String {
+    format!("StatefulSet {} not found for etcd", inputs.name)
 }
 
 /// Whether what the StatefulSet says is about its newest spec.
@@ -96,25 +96,25 @@ fn observed(set: &StatefulSet) -> bool {
 }
 
 /// How many of the pods that there are to be need no update.
-fn updated(facts: &StatusInputs, set: &StatefulSet) -> u16 {
-    facts
+fn updated(inputs: &StatusInputs, set: &StatefulSet) -> u16 {
+    inputs
         .expected()
-        .map(|(_, pod)| current(facts, set, &pod))
+        .map(|(_, pod)| current(inputs, set, &pod))
         .sum()
 }
 
 /// 1 if the pod needs no update.
-fn current(facts: &StatusInputs, set: &StatefulSet, pod: &str) -> u16 {
-    let revision = facts.pods.get(pod).and_then(|pod| pod.revision.as_deref());
+fn current(inputs: &StatusInputs, set: &StatefulSet, pod: &str) -> u16 {
+    let revision = inputs.pods.get(pod).and_then(|pod| pod.revision.as_deref());
     revision
         .is_some_and(|revision| set.is_current(revision))
         .into()
 }
 
 /// Puts the reference and the counters into the status.
-pub(super) fn count(facts: &StatusInputs, status: &mut EtcdStatus) {
+pub(super) fn count(inputs: &StatusInputs, status: &mut EtcdStatus) {
     let counted = |count: u16| (count > 0).then_some(Int32(count.into()));
-    let set = match &facts.stateful_set {
+    let set = match &inputs.stateful_set {
         Lookup::Found(set) => set,
         Lookup::Unknown(_) => return,
         Lookup::Missing => {
@@ -126,20 +126,20 @@ pub(super) fn count(facts: &StatusInputs, status: &mut EtcdStatus) {
             return;
         }
     };
-    let all_current = facts
+    let all_current = inputs
         .pods
         .keys()
-        .map(|pod| current(facts, set, pod))
+        .map(|pod| current(inputs, set, pod))
         .sum::<u16>();
     // What the Etcd asks for counts once the StatefulSet was told.
-    let told = facts.previous.observed_generation == Some(facts.generation);
-    let expected = if told { facts.replicas } else { set.wanted };
+    let told = inputs.previous.observed_generation == Some(inputs.generation);
+    let expected = if told { inputs.replicas } else { set.wanted };
     let of_expected = (0..expected)
-        .map(|ordinal| current(facts, set, &format!("{}-{ordinal}", facts.name)))
+        .map(|ordinal| current(inputs, set, &format!("{}-{ordinal}", inputs.name)))
         .sum::<u16>();
     status.etcd = Some(CrossVersionObjectReference {
         kind: "StatefulSet".to_owned(),
-        name: facts.name.clone(),
+        name: inputs.name.clone(),
         api_version: Some("apps/v1".to_owned()),
     });
     status.current_replicas = counted(all_current);

@@ -2,8 +2,8 @@
 
 use jiff::SignedDuration;
 
-use super::facts::StatusInputs;
-use super::members::{Member, State, heard, serves};
+use super::inputs::StatusInputs;
+use super::members::{Member, State, live_state, serves};
 use super::timing::Timing;
 use crate::api::conditions::{Finding, Kind, Truth, find};
 use crate::duration::later;
@@ -25,13 +25,13 @@ pub(super) fn no_members(kind: Kind) -> Finding {
 }
 
 /// The condition `Ready`.
-pub(super) fn ready(facts: &StatusInputs, members: &[Member], timing: &mut Timing) -> Finding {
+pub(super) fn ready(inputs: &StatusInputs, members: &[Member], timing: &mut Timing) -> Finding {
     if members.is_empty() {
         return no_members(Kind::Ready);
     }
-    match heard(facts) {
-        Some(live) => by_answers(facts, live, timing),
-        None => by_leases(facts, members),
+    match live_state(inputs) {
+        Some(live) => by_answers(inputs, live, timing),
+        None => by_leases(inputs, members),
     }
 }
 
@@ -54,12 +54,12 @@ fn not_formed() -> Finding {
 }
 
 /// Whether this was the reason before.
-fn said(facts: &StatusInputs, reason: &str) -> bool {
-    find(&facts.previous, Kind::Ready).is_some_and(|it| it.reason == reason)
+fn said(inputs: &StatusInputs, reason: &str) -> bool {
+    find(&inputs.previous, Kind::Ready).is_some_and(|it| it.reason == reason)
 }
 
-fn by_leases(facts: &StatusInputs, members: &[Member]) -> Finding {
-    let all = usize::from(facts.replicas);
+fn by_leases(inputs: &StatusInputs, members: &[Member]) -> Finding {
+    let all = usize::from(inputs.replicas);
     let quorum = all / 2 + 1;
     let down = members
         .iter()
@@ -70,7 +70,7 @@ fn by_leases(facts: &StatusInputs, members: &[Member]) -> Finding {
     } else if all - down >= quorum {
         let message = "Too few members are known to tell whether the majority is ready";
         unknown("TooFewMembersInStatus", message)
-    } else if said(facts, NOT_CHECKED) || said(facts, NOT_FORMED) {
+    } else if said(inputs, NOT_CHECKED) || said(inputs, NOT_FORMED) {
         // The leases are from before the cluster was hibernated.
         not_formed()
     } else {
@@ -79,23 +79,23 @@ fn by_leases(facts: &StatusInputs, members: &[Member]) -> Finding {
 }
 
 /// A member that serves has read from a quorum. If none does, it may be an election.
-fn by_answers(facts: &StatusInputs, live: &ClusterState, timing: &mut Timing) -> Finding {
+fn by_answers(inputs: &StatusInputs, live: &ClusterState, timing: &mut Timing) -> Finding {
     let read = matches!(live.membership, Answered::Known(_));
     if read || live.answers().any(|(_, status)| serves(status)) {
         return quorate();
     }
-    let before = find(&facts.previous, Kind::Ready);
+    let before = find(&inputs.previous, Kind::Ready);
     let was_there = before.is_some_and(|it| it.status == Truth::True.word());
-    if !(was_there && !said(facts, NOT_CHECKED) || said(facts, LOST) || said(facts, NO_LEADER)) {
+    if !(was_there && !said(inputs, NOT_CHECKED) || said(inputs, LOST) || said(inputs, NO_LEADER)) {
         return not_formed();
     }
-    let quorum = usize::from(facts.replicas) / 2 + 1;
+    let quorum = usize::from(inputs.replicas) / 2 + 1;
     let few = live.answers().count() < quorum;
     let mut leaders = live.answers().map(|(_, status)| status.leader);
-    if few && leaders.all(|it| it == MemberId::NOBODY) || said(facts, LOST) {
+    if few && leaders.all(|it| it == MemberId::NOBODY) || said(inputs, LOST) {
         return lost();
     }
-    let since = before.filter(|_| said(facts, NO_LEADER));
+    let since = before.filter(|_| said(inputs, NO_LEADER));
     let since = since.and_then(|it| it.last_transition_time.at());
     if timing.passed(later(since.unwrap_or(timing.now), ELECTION)) {
         return lost();

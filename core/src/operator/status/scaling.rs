@@ -7,9 +7,9 @@ use crate::api::conditions::{Finding, Kind, Truth, find};
 /// What is found, if there is anything to say. The API server holds up other changes of the number for the
 /// reasons `ScalingOut` and `ScalingIn`, and not while members have to leave and cannot: that is taken back by
 /// such a change.
-pub(super) fn complete(facts: &StatusInputs, all_ready: bool) -> Option<Finding> {
+pub(super) fn complete(inputs: &StatusInputs, all_ready: bool) -> Option<Finding> {
     let kind = Kind::ScaleOperationComplete;
-    if let Some(leave) = &facts.scale_in {
+    if let Some(leave) = &inputs.scale_in {
         return Some(Finding::new(
             kind,
             Truth::False,
@@ -17,15 +17,15 @@ pub(super) fn complete(facts: &StatusInputs, all_ready: bool) -> Option<Finding>
             leave.to_string(),
         ));
     }
-    let Lookup::Found(set) = &facts.stateful_set else {
+    let Lookup::Found(set) = &inputs.stateful_set else {
         return None;
     };
-    let adds = set.wanted > 0 && facts.replicas > set.wanted;
-    let before = find(&facts.previous, kind).filter(|it| it.status == Truth::False.word());
+    let adds = set.wanted > 0 && inputs.replicas > set.wanted;
+    let before = find(&inputs.previous, kind).filter(|it| it.status == Truth::False.word());
     let was = |reason: &str| before.is_some_and(|it| it.reason == reason);
-    let have_left = was("ScalingIn") || was("BootstrapMembersRemoval") || facts.replicas == 0;
+    let have_left = was("ScalingIn") || was("BootstrapMembersRemoval") || inputs.replicas == 0;
     if adds || before.is_some() && !have_left && !all_ready {
-        let message = format!("The cluster is to have {} members", facts.replicas);
+        let message = format!("The cluster is to have {} members", inputs.replicas);
         Some(Finding::new(kind, Truth::False, "ScalingOut", message))
     } else if before.is_some() {
         let message = "All members that are asked for are there";

@@ -7,7 +7,7 @@ use crate::api::{Condition, EtcdMember};
 use crate::etcd::cluster::{Answer, Answered, ClusterState, Listed, Status};
 use crate::etcd::member::{MemberId, MemberName};
 use crate::etcd::version::{Minor, Version};
-use crate::operator::etcds::scale_in::Obstacle;
+use crate::operator::etcds::scale_in::ScaleInBlocker;
 
 mod backups;
 mod lasting;
@@ -22,7 +22,7 @@ fn secs(seconds: i64) -> SignedDuration {
 }
 
 /// Three members, registered at second 0, all well.
-fn facts() -> StatusInputs {
+fn inputs() -> StatusInputs {
     let pod = || Pod {
         revision: Some("r1".to_owned()),
         containers_ready: true,
@@ -70,8 +70,8 @@ fn facts() -> StatusInputs {
     }
 }
 
-fn set(facts: &mut StatusInputs) -> &mut StatefulSet {
-    match &mut facts.stateful_set {
+fn set(inputs: &mut StatusInputs) -> &mut StatefulSet {
+    match &mut inputs.stateful_set {
         Lookup::Found(set) => set,
         Lookup::Missing | Lookup::Unknown(_) => panic!("there is one"),
     }
@@ -135,34 +135,34 @@ fn reasons(status: &EtcdStatus) -> Vec<(&str, &str)> {
 
 #[test]
 fn a_member_that_may_not_start_is_told_of_with_the_reason() {
-    let mut facts = facts();
-    let lease = facts.leases.get_mut(&MemberName("e-1".to_owned()));
+    let mut inputs = inputs();
+    let lease = inputs.leases.get_mut(&MemberName("e-1".to_owned()));
     lease.unwrap().start = Some("the disk is full".to_owned());
     // It runs by now.
-    assert_eq!(not_started(&status(&facts, at(0)).status), None);
-    let late = status(&facts, at(10_000)).status;
+    assert_eq!(not_started(&status(&inputs, at(0)).status), None);
+    let late = status(&inputs, at(10_000)).status;
     assert_eq!(not_started(&late), Some("e-1: the disk is full"));
 }
 
 #[test]
 fn a_lease_runs_out_in_two_steps_and_the_pod_says_what_the_first_means() {
-    let mut facts = facts();
-    facts.pods.get_mut("e-1").unwrap().containers_ready = false;
-    facts.pods.remove("e-2");
+    let mut inputs = inputs();
+    inputs.pods.get_mut("e-1").unwrap().containers_ready = false;
+    inputs.pods.remove("e-2");
     let fresh = ("Ready", "LeaseSucceeded");
-    let told = status(&facts, at(59));
+    let told = status(&inputs, at(59));
     assert_eq!(reasons(&told.status), [fresh; 3]);
     assert_eq!(told.next_change, Some(at(60)));
-    let told = status(&facts, at(60));
+    let told = status(&inputs, at(60));
     let containers = ("NotReady", "ContainersNotReady");
     let expected = [("Unknown", "LeaseExpired"), containers, containers];
     assert_eq!(reasons(&told.status), expected);
     assert_eq!(told.next_change, Some(at(360)));
-    let told = status(&facts, at(360));
+    let told = status(&inputs, at(360));
     let gone = ("NotReady", "UnknownGracePeriodExceeded");
     assert_eq!(reasons(&told.status), [gone; 3]);
     assert_eq!(
-        (told.next_change, next_change(&facts, at(360))),
+        (told.next_change, next_change(&inputs, at(360))),
         (None, None)
     );
 }
@@ -195,15 +195,15 @@ fn a_quorum_is_one_of_all_members_that_there_are_to_be() {
         ),
         (0, 0, "NoMembersInStatus", ("Unknown", "NoMembersInStatus")),
     ] {
-        let mut facts = facts();
-        for (lease, ordinal) in facts.leases.values_mut().zip(0..) {
+        let mut inputs = inputs();
+        for (lease, ordinal) in inputs.leases.values_mut().zip(0..) {
             if ordinal >= registered {
                 *lease = MemberLease::default();
             } else if ordinal < down {
                 lease.renewed = Some(at(-1000));
             }
         }
-        let status = status(&facts, at(0)).status;
+        let status = status(&inputs, at(0)).status;
         let what = format!("{registered} {down}");
         assert_eq!(condition(&status, Kind::Ready), ready, "{what}");
         assert_eq!(
@@ -219,9 +219,9 @@ type Change<'a> = &'a dyn Fn(&mut StatusInputs);
 #[test]
 fn pods_are_updated_if_their_own_revision_says_so() {
     let of = |change: Change<'_>| {
-        let mut facts = facts();
-        change(&mut facts);
-        let status = status(&facts, at(0)).status;
+        let mut inputs = inputs();
+        change(&mut inputs);
+        let status = status(&inputs, at(0)).status;
         let counters = [
             status.current_replicas,
             status.replicas,
@@ -236,30 +236,30 @@ fn pods_are_updated_if_their_own_revision_says_so() {
     let cases: [(Change<'_>, _); 7] = [
         (&|_| {}, (updated.clone(), Some(true), [3, 3, 3])),
         (
-            &|facts| set(facts).update_revision = "r2".to_owned(),
+            &|inputs| set(inputs).update_revision = "r2".to_owned(),
             (not.clone(), Some(false), [0, 3, 3]),
         ),
         (
-            &|facts| {
-                set(facts).update_revision = "r2".to_owned();
-                set(facts).good_revisions.insert("r1".to_owned());
+            &|inputs| {
+                set(inputs).update_revision = "r2".to_owned();
+                set(inputs).good_revisions.insert("r1".to_owned());
             },
             (updated.clone(), Some(true), [3, 3, 3]),
         ),
         (
-            &|facts| set(facts).observed_generation = 0,
+            &|inputs| set(inputs).observed_generation = 0,
             (not.clone(), Some(false), [3, 3, 3]),
         ),
         (
-            &|facts| set(facts).ready = 2,
+            &|inputs| set(inputs).ready = 2,
             (updated, Some(false), [3, 3, 2]),
         ),
         (
-            &|facts| drop(facts.pods.remove("e-2")),
+            &|inputs| drop(inputs.pods.remove("e-2")),
             (not, Some(false), [2, 3, 3]),
         ),
         (
-            &|facts| facts.stateful_set = Lookup::Missing,
+            &|inputs| inputs.stateful_set = Lookup::Missing,
             ("StatefulSetNotFound".to_owned(), Some(false), [0, 0, 0]),
         ),
     ];
@@ -267,15 +267,15 @@ fn pods_are_updated_if_their_own_revision_says_so() {
         assert_eq!(of(change), expected);
     }
     // A scale-out that the StatefulSet has not been told of.
-    let mut facts = facts();
-    facts.replicas = 5;
-    facts.generation = 2;
-    let told = status(&facts, at(0)).status;
+    let mut inputs = inputs();
+    inputs.replicas = 5;
+    inputs.generation = 2;
+    let told = status(&inputs, at(0)).status;
     assert_eq!(told.ready, Some(true));
     assert_eq!(condition(&told, Kind::AllMembersUpdated).0, "False");
-    facts.stateful_set = Lookup::Unknown("no connection".to_owned());
-    facts.previous = told;
-    let told = status(&facts, at(0)).status;
+    inputs.stateful_set = Lookup::Unknown("no connection".to_owned());
+    inputs.previous = told;
+    let told = status(&inputs, at(0)).status;
     assert_eq!((told.ready, told.replicas), (Some(true), Some(3.into())));
     let updated = find(&told, Kind::AllMembersUpdated).unwrap();
     assert_eq!(updated.reason, "UnableToFetchStatefulSet");
@@ -284,7 +284,7 @@ fn pods_are_updated_if_their_own_revision_says_so() {
 
 #[test]
 fn warnings_about_volumes_do_not_say_something_new_each_time() {
-    let mut facts = facts();
+    let mut inputs = inputs();
     let warn = |first, message: &str| ClaimWarning {
         source: "pvc".to_owned(),
         message: message.to_owned(),
@@ -296,64 +296,64 @@ fn warnings_about_volumes_do_not_say_something_new_each_time() {
         ("data-e-0".to_owned(), vec![warn(0, "x")]),
         ("data-e-2".to_owned(), Vec::new()),
     ];
-    facts.claims = Lookup::Found(claims.into_iter().collect());
-    let status = status(&facts, at(0)).status;
+    inputs.claims = Lookup::Found(claims.into_iter().collect());
+    let status = status(&inputs, at(0)).status;
     let volumes = find(&status, Kind::DataVolumesReady).unwrap();
     assert_eq!(
         volumes.message,
         "Warning for PVC n/data-e-0: -> Events:\n* pvc reported: x; \
          Warning for PVC n/data-e-1: -> Events:\n* pvc reported: c\n* pvc reported: b"
     );
-    facts.claims = Lookup::Unknown("no connection".to_owned());
-    let status = super::status(&facts, at(0)).status;
+    inputs.claims = Lookup::Unknown("no connection".to_owned());
+    let status = super::status(&inputs, at(0)).status;
     let expected = ("Unknown", "UnableToFetchWarningEventsForDataVolumes");
     assert_eq!(condition(&status, Kind::DataVolumesReady), expected);
 }
 
 #[test]
 fn members_of_which_nobody_can_tell_do_not_count_for_the_cluster() {
-    let mut facts = facts();
-    let other = facts.leases.get_mut(&MemberName::from("e-2")).unwrap();
+    let mut inputs = inputs();
+    let other = inputs.leases.get_mut(&MemberName::from("e-2")).unwrap();
     other.holder = Some("a2:c2:Member".to_owned());
-    let mismatch = |facts: &StatusInputs| {
-        let status = status(facts, at(60)).status;
+    let mismatch = |inputs: &StatusInputs| {
+        let status = status(inputs, at(60)).status;
         condition(&status, Kind::ClusterIdMismatch).1.to_owned()
     };
-    assert_eq!(mismatch(&facts), "NoClusterIDDetected");
-    for lease in facts.leases.values_mut() {
+    assert_eq!(mismatch(&inputs), "NoClusterIDDetected");
+    for lease in inputs.leases.values_mut() {
         lease.renewed = Some(at(1));
     }
-    assert_eq!(mismatch(&facts), "MultipleClusterIDsDetected");
-    facts
+    assert_eq!(mismatch(&inputs), "MultipleClusterIDsDetected");
+    inputs
         .leases
         .get_mut(&MemberName::from("e-2"))
         .unwrap()
         .renewed = Some(at(0));
-    assert_eq!(mismatch(&facts), "NoClusterIDMismatchDetected");
-    facts.leases.remove(&MemberName::from("e-2"));
-    assert_eq!(mismatch(&facts), "NoClusterIDMismatchDetected");
+    assert_eq!(mismatch(&inputs), "NoClusterIDMismatchDetected");
+    inputs.leases.remove(&MemberName::from("e-2"));
+    assert_eq!(mismatch(&inputs), "NoClusterIDMismatchDetected");
 }
 
 #[test]
 fn names_of_members_have_the_prefix_and_names_of_pods_have_not() {
-    let mut facts = facts();
-    facts.member_prefix = Some("p".to_owned());
-    facts.leases = std::mem::take(&mut facts.leases)
+    let mut inputs = inputs();
+    inputs.member_prefix = Some("p".to_owned());
+    inputs.leases = std::mem::take(&mut inputs.leases)
         .into_iter()
         .map(|(name, lease)| (MemberName(format!("p-{name}")), lease))
         .collect();
-    let status = status(&facts, at(60)).status;
+    let status = status(&inputs, at(60)).status;
     assert_eq!(reasons(&status), [("Unknown", "LeaseExpired"); 3]);
     assert_eq!(status.members.unwrap()[1].name, "p-e-1");
 }
 
 #[test]
 fn a_hibernated_cluster_keeps_what_was_said_and_when() {
-    let mut facts = facts();
-    let awake = status(&facts, at(0)).status;
-    facts.previous = awake.clone();
-    facts.replicas = 0;
-    let asleep = status(&facts, at(500));
+    let mut inputs = inputs();
+    let awake = status(&inputs, at(0)).status;
+    inputs.previous = awake.clone();
+    inputs.replicas = 0;
+    let asleep = status(&inputs, at(500));
     assert_eq!(
         (asleep.status.members.as_ref(), asleep.next_change),
         (None, None)
@@ -368,29 +368,29 @@ fn a_hibernated_cluster_keeps_what_was_said_and_when() {
         all.into_iter().map(|it| it.last_transition_time).collect()
     };
     assert_eq!(times(&asleep.status), times(&awake));
-    facts.previous = asleep.status.clone();
-    assert_eq!(status(&facts, at(900)).status, asleep.status);
+    inputs.previous = asleep.status.clone();
+    assert_eq!(status(&inputs, at(900)).status, asleep.status);
 }
 
 #[test]
 fn a_woken_cluster_has_not_lost_its_quorum() {
-    let mut facts = facts();
-    facts.previous = status(&facts, at(0)).status;
-    facts.replicas = 0;
-    facts.previous = status(&facts, at(500)).status;
-    facts.replicas = 3;
+    let mut inputs = inputs();
+    inputs.previous = status(&inputs, at(0)).status;
+    inputs.replicas = 0;
+    inputs.previous = status(&inputs, at(500)).status;
+    inputs.replicas = 3;
     // The leases are as they were before.
-    let woken = status(&facts, at(1000)).status;
+    let woken = status(&inputs, at(1000)).status;
     assert_eq!(
         condition(&woken, Kind::Ready),
         ("Unknown", "QuorumNotFormed")
     );
-    facts.previous = woken;
+    inputs.previous = woken;
     let silent = || Answer::Silent("refused".to_owned());
     let mut lonely = answer(0);
     lonely.leader = MemberId::NOBODY;
-    facts.live = Some(live([Answer::Status(lonely), silent(), silent()]));
-    let woken = status(&facts, at(1001)).status;
+    inputs.live = Some(live([Answer::Status(lonely), silent(), silent()]));
+    let woken = status(&inputs, at(1001)).status;
     assert_eq!(
         condition(&woken, Kind::Ready),
         ("Unknown", "QuorumNotFormed")
@@ -399,73 +399,73 @@ fn a_woken_cluster_has_not_lost_its_quorum() {
 
 #[test]
 fn scaling_is_over_when_the_new_members_are_ready() {
-    let told = |facts: &StatusInputs| {
-        let status = status(facts, at(1)).status;
+    let told = |inputs: &StatusInputs| {
+        let status = status(inputs, at(1)).status;
         let condition = find(&status, Kind::ScaleOperationComplete);
         let said = condition.map(|it| (it.status.clone(), it.reason.clone()));
         (status, said)
     };
     let said = |status: &str, reason: &str| Some((status.to_owned(), reason.to_owned()));
-    let mut facts = facts();
-    assert_eq!(told(&facts).1, None);
+    let mut inputs = inputs();
+    assert_eq!(told(&inputs).1, None);
     // From none: they wake up.
-    set(&mut facts).wanted = 0;
-    assert_eq!(told(&facts).1, None);
-    set(&mut facts).wanted = 1;
-    let last = facts.leases.remove(&MemberName("e-2".to_owned()));
-    let (status, begun) = told(&facts);
+    set(&mut inputs).wanted = 0;
+    assert_eq!(told(&inputs).1, None);
+    set(&mut inputs).wanted = 1;
+    let last = inputs.leases.remove(&MemberName("e-2".to_owned()));
+    let (status, begun) = told(&inputs);
     assert_eq!(begun, said("False", "ScalingOut"));
     // Their pods are asked for, and one has not come.
-    facts.previous = status;
-    set(&mut facts).wanted = 3;
-    let (status, under_way) = told(&facts);
+    inputs.previous = status;
+    set(&mut inputs).wanted = 3;
+    let (status, under_way) = told(&inputs);
     assert_eq!(under_way, said("False", "ScalingOut"));
-    facts.previous = status;
-    facts
+    inputs.previous = status;
+    inputs
         .leases
         .insert(MemberName("e-2".to_owned()), last.unwrap());
-    let (status, done) = told(&facts);
+    let (status, done) = told(&inputs);
     assert_eq!(done, said("True", "NoScaleOperation"));
-    facts.previous = status;
-    assert_eq!(told(&facts).1, done);
+    inputs.previous = status;
+    assert_eq!(told(&inputs).1, done);
     // Members have to leave, and cannot yet: who asks for more again holds up nothing.
-    let obstacle = Obstacle::Task("t".to_owned());
-    facts.scale_in = Some(ScaleIn {
+    let blocker = ScaleInBlocker::Task("t".to_owned());
+    inputs.scale_in = Some(ScaleIn {
         members: 1,
         of_source: false,
-        waits: Some(obstacle),
+        waits: Some(blocker),
     });
-    let (status, waits) = told(&facts);
+    let (status, waits) = told(&inputs);
     assert_eq!(waits, said("False", "TaskAtWork"));
-    facts.previous = status;
-    let before = facts.scale_in.take();
-    assert_eq!(told(&facts).1, done);
+    inputs.previous = status;
+    let before = inputs.scale_in.take();
+    assert_eq!(told(&inputs).1, done);
     // They do, and whoever stays may restart at the end of it.
-    facts.scale_in = before.map(|it| ScaleIn { waits: None, ..it });
-    let (status, leave) = told(&facts);
+    inputs.scale_in = before.map(|it| ScaleIn { waits: None, ..it });
+    let (status, leave) = told(&inputs);
     assert_eq!(leave, said("False", "ScalingIn"));
-    facts.previous = status;
-    facts.scale_in = None;
-    facts.leases.clear();
-    let (status, left) = told(&facts);
+    inputs.previous = status;
+    inputs.scale_in = None;
+    inputs.leases.clear();
+    let (status, left) = told(&inputs);
     assert_eq!(left, done);
     // So do those of a cluster that was joined.
-    facts.previous = status;
-    facts.scale_in = Some(ScaleIn {
+    inputs.previous = status;
+    inputs.scale_in = Some(ScaleIn {
         members: 1,
         of_source: true,
         waits: None,
     });
-    let (status, leaving) = told(&facts);
+    let (status, leaving) = told(&inputs);
     assert_eq!(leaving, said("False", "BootstrapMembersRemoval"));
-    (facts.previous, facts.scale_in) = (status, None);
-    assert_eq!(told(&facts).1, done);
+    (inputs.previous, inputs.scale_in) = (status, None);
+    assert_eq!(told(&inputs).1, done);
 }
 
 #[test]
 fn without_runtime_components_nothing_is_said() {
-    let mut facts = facts();
-    facts.runtime_components = false;
-    let told = status(&facts, at(1000));
-    assert_eq!((told.status, told.next_change), (facts.previous, None));
+    let mut inputs = inputs();
+    inputs.runtime_components = false;
+    let told = status(&inputs, at(1000));
+    assert_eq!((told.status, told.next_change), (inputs.previous, None));
 }

@@ -96,7 +96,7 @@ pub struct Pair {
 
 /// What is in the Secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Kept {
+pub enum CertificateSecret {
     /// There is none.
     Missing,
     /// It is not the operator's.
@@ -189,19 +189,21 @@ pub enum Step {
 }
 
 /// What comes next, of what is kept and of who calls.
-pub fn next(kept: &Kept, callers: &[Caller], now: Timestamp, terms: Terms) -> Step {
+pub fn next(kept: &CertificateSecret, callers: &[Caller], now: Timestamp, terms: Terms) -> Step {
     if callers.is_empty() {
         return Step::Stuck(CertificateProblem::NobodyCalls);
     }
     let names: BTreeSet<_> = callers.iter().filter_map(|it| it.server.clone()).collect();
     let pair = match kept {
-        Kept::Foreign => return Step::Stuck(CertificateProblem::Foreign),
-        Kept::Missing => return make(RenewalReason::Missing, names, &[], callers, now, terms),
-        Kept::Unusable(why) => {
+        CertificateSecret::Foreign => return Step::Stuck(CertificateProblem::Foreign),
+        CertificateSecret::Missing => {
+            return make(RenewalReason::Missing, names, &[], callers, now, terms);
+        }
+        CertificateSecret::Unusable(why) => {
             let why = RenewalReason::Unusable(why.clone());
             return make(why, names, &[], callers, now, terms);
         }
-        Kept::Pair(pair) => pair,
+        CertificateSecret::Pair(pair) => pair,
     };
     let due = pair.expires.saturating_sub(terms.early());
     let due = due.unwrap_or(Timestamp::MIN);

@@ -7,7 +7,7 @@ use crate::operator::status::operation::Code;
 
 /// An Etcd.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Guarded {
+pub struct ProtectedEtcd {
     /// Its name.
     pub name: String,
     /// Whether it is being deleted.
@@ -41,7 +41,7 @@ impl Work {
     }
 }
 
-impl Guarded {
+impl ProtectedEtcd {
     /// Of an Etcd as the API server has it, also one that cannot be read in full.
     pub fn of(etcd: &Value) -> Self {
         let metadata = &etcd["metadata"];

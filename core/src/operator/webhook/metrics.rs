@@ -95,7 +95,7 @@ impl WebhookMetrics {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Allowed;
+    use super::super::AllowReason;
     use super::*;
 
     #[test]
@@ -103,7 +103,7 @@ mod tests {
         let mut numbers = WebhookMetrics::default();
         let before = numbers.text();
         assert!(!before.contains("expiry"), "{before}");
-        numbers.count(End::with(&Admission::Allowed(Allowed::Kind)));
+        numbers.count(End::with(&Admission::Allowed(AllowReason::Kind)));
         numbers.count(End::FAILED);
         numbers.serves_until(Timestamp::from_second(12).unwrap());
         let text = numbers.text();

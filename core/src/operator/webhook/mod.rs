@@ -29,9 +29,9 @@ mod verdict;
 
 use std::collections::BTreeSet;
 
-pub use etcd::{Guarded, Work};
+pub use etcd::{ProtectedEtcd, Work};
 pub use request::{Component, Item, Object, Operation, Request, ReviewError};
-pub use verdict::{Admission, Allowed, Denial, Warning, failure};
+pub use verdict::{Admission, AllowReason, Denial, Warning, failure};
 
 use crate::operator::config::{Protection, ServiceAccount};
 
@@ -70,12 +70,12 @@ enum Claim {
 /// The answer, or what is missing for it.
 pub fn judge<'a>(request: &'a Request, rules: &Protection) -> Next<'a> {
     let component = match (request.operation, request.component) {
-        (Operation::Create | Operation::Connect, _) => return Next::from(Allowed::Operation),
-        (Operation::Update | Operation::Delete, None) => return Next::from(Allowed::Kind),
+        (Operation::Create | Operation::Connect, _) => return Next::from(AllowReason::Operation),
+        (Operation::Update | Operation::Delete, None) => return Next::from(AllowReason::Kind),
         (Operation::Update | Operation::Delete, Some(component)) => component,
     };
     if request.user == rules.operator.to_string() {
-        return Next::from(Allowed::Operator);
+        return Next::from(AllowReason::Operator);
     }
     if component == Component::Scale {
         return Next::StatefulSet(request.item(component));
@@ -87,7 +87,7 @@ pub fn judge<'a>(request: &'a Request, rules: &Protection) -> Next<'a> {
 pub fn scaled(request: &Request, stateful_set: Option<Object>) -> Next<'_> {
     match stateful_set {
         Some(object) => managed(request, Component::Scale, &[object]),
-        None => Next::from(Allowed::NoStatefulSet),
+        None => Next::from(AllowReason::NoStatefulSet),
     }
 }
 
@@ -99,7 +99,7 @@ fn managed<'a>(request: &'a Request, component: Component, objects: &[Object]) -
         .map(|it| it.part_of.clone().map_or(Claim::Nobody, Claim::Etcd))
         .collect();
     if claims.is_empty() {
-        return Next::from(Allowed::Unmanaged);
+        return Next::from(AllowReason::Unmanaged);
     }
     let case = Case {
         request,
@@ -109,7 +109,7 @@ fn managed<'a>(request: &'a Request, component: Component, objects: &[Object]) -
     };
     if request.operation == Operation::Update && case.claims.iter().all(|it| case.is_own_lease(it))
     {
-        return Next::from(Allowed::OwnLease);
+        return Next::from(AllowReason::OwnLease);
     }
     Next::Etcds(case)
 }
@@ -125,7 +125,7 @@ impl Case<'_> {
     }
 
     /// The answer, the strictest of all that apply. `etcds`: those that there are.
-    pub fn decide(&self, rules: &Protection, etcds: &[Guarded]) -> Admission {
+    pub fn decide(&self, rules: &Protection, etcds: &[ProtectedEtcd]) -> Admission {
         let answers = self.claims.iter().map(|claim| match claim {
             Claim::Nobody => Admission::Warned(Warning::NoEtcdNamed { item: self.item() }),
             Claim::Etcd(name) => match etcds.iter().find(|it| it.name == *name) {
@@ -138,20 +138,20 @@ impl Case<'_> {
         });
         answers
             .max_by_key(Admission::strictness)
-            .unwrap_or(Admission::Allowed(Allowed::Unmanaged))
+            .unwrap_or(Admission::Allowed(AllowReason::Unmanaged))
     }
 
-    fn of(&self, etcd: &Guarded, claim: &Claim, rules: &Protection) -> Admission {
+    fn of(&self, etcd: &ProtectedEtcd, claim: &Claim, rules: &Protection) -> Admission {
         let exempt = rules.exempt.contains(&self.request.user);
         if etcd.protection_disabled {
-            return Admission::Allowed(Allowed::ProtectionDisabled);
+            return Admission::Allowed(AllowReason::ProtectionDisabled);
         }
         if etcd.runtime_components_disabled && self.component.is_runtime() {
-            return Admission::Allowed(Allowed::RuntimeComponent);
+            return Admission::Allowed(AllowReason::RuntimeComponent);
         }
         if etcd.leaves && self.request.operation == Operation::Delete {
             return if exempt {
-                Admission::Allowed(Allowed::Exempt)
+                Admission::Allowed(AllowReason::Exempt)
             } else {
                 Admission::Denied(Denial::EtcdLeaves {
                     item: self.item(),
@@ -160,7 +160,7 @@ impl Case<'_> {
             };
         }
         if self.is_own_lease(claim) {
-            return Admission::Allowed(Allowed::OwnLease);
+            return Admission::Allowed(AllowReason::OwnLease);
         }
         match (exempt, etcd.work) {
             (true, Some(work)) if !self.leaves => Admission::Denied(Denial::Reconciled {
@@ -169,7 +169,7 @@ impl Case<'_> {
                 user: self.request.user.clone(),
                 work,
             }),
-            (true, _) => Admission::Allowed(Allowed::Exempt),
+            (true, _) => Admission::Allowed(AllowReason::Exempt),
             (false, _) => Admission::Denied(Denial::NotTheirs {
                 item: self.item(),
                 etcd: etcd.name.clone(),
@@ -198,8 +198,8 @@ impl Case<'_> {
     }
 }
 
-impl From<Allowed> for Next<'_> {
-    fn from(why: Allowed) -> Self {
+impl From<AllowReason> for Next<'_> {
+    fn from(why: AllowReason) -> Self {
         Self::Answer(Admission::Allowed(why))
     }
 }

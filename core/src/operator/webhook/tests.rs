@@ -85,7 +85,7 @@ impl Asked {
     }
 
     /// The answer if there are these Etcds.
-    fn among(&self, etcds: &[Guarded]) -> Admission {
+    fn among(&self, etcds: &[ProtectedEtcd]) -> Admission {
         let request = self.request();
         match judge(&request, &rules()) {
             Next::Answer(verdict) => verdict,
@@ -95,13 +95,13 @@ impl Asked {
     }
 
     /// The answer if Etcd `a` is like this.
-    fn with(&self, etcd: Guarded) -> Admission {
+    fn with(&self, etcd: ProtectedEtcd) -> Admission {
         self.among(&[etcd])
     }
 }
 
-fn etcd() -> Guarded {
-    Guarded {
+fn etcd() -> ProtectedEtcd {
+    ProtectedEtcd {
         name: "a".to_owned(),
         leaves: false,
         protection_disabled: false,
@@ -110,7 +110,7 @@ fn etcd() -> Guarded {
     }
 }
 
-fn allowed(why: Allowed) -> Admission {
+fn allowed(why: AllowReason) -> Admission {
     Admission::Allowed(why)
 }
 
@@ -132,7 +132,7 @@ fn what_is_made_or_connected_to_is_nobodys_business() {
             operation,
             ..Asked::default()
         };
-        assert_eq!(asked.with(etcd()), allowed(Allowed::Operation));
+        assert_eq!(asked.with(etcd()), allowed(AllowReason::Operation));
     }
 }
 
@@ -178,7 +178,7 @@ fn every_kind_that_an_etcd_is_made_of_is_protected_and_no_other() {
             of,
             ..Asked::default()
         };
-        assert_eq!(asked.with(etcd()), allowed(Allowed::Kind), "{of:?}");
+        assert_eq!(asked.with(etcd()), allowed(AllowReason::Kind), "{of:?}");
     }
 }
 
@@ -189,14 +189,14 @@ fn what_was_not_and_will_not_be_managed_may_be_changed() {
         new: foreign(),
         ..Asked::default()
     };
-    assert_eq!(asked.with(etcd()), allowed(Allowed::Unmanaged));
+    assert_eq!(asked.with(etcd()), allowed(AllowReason::Unmanaged));
     let mut helms = foreign();
     helms["metadata"]["labels"][names::MANAGED_BY] = "Helm".into();
     let asked = Asked {
         old: helms,
         ..Asked::delete()
     };
-    assert_eq!(asked.with(etcd()), allowed(Allowed::Unmanaged));
+    assert_eq!(asked.with(etcd()), allowed(AllowReason::Unmanaged));
 }
 
 /// Not so in etcd-druid v0.37.1, which looks at the new object alone.
@@ -225,7 +225,7 @@ fn taking_off_a_label_is_a_change_like_any_other() {
         new: labelled(Some("b")),
         ..Asked::default()
     };
-    let lifted = Guarded {
+    let lifted = ProtectedEtcd {
         name: "b".to_owned(),
         protection_disabled: true,
         ..etcd()
@@ -254,7 +254,7 @@ fn without_an_etcd_it_may_be_changed_and_that_is_told() {
 
 #[test]
 fn the_annotation_lifts_the_protection_also_while_the_etcd_is_deleted() {
-    let lifted = Guarded {
+    let lifted = ProtectedEtcd {
         protection_disabled: true,
         leaves: true,
         work: Some(Work::Processing),
@@ -263,14 +263,14 @@ fn the_annotation_lifts_the_protection_also_while_the_etcd_is_deleted() {
     for asked in [Asked::default(), Asked::delete()] {
         assert_eq!(
             asked.with(lifted.clone()),
-            allowed(Allowed::ProtectionDisabled)
+            allowed(AllowReason::ProtectionDisabled)
         );
     }
 }
 
 #[test]
 fn without_runtime_components_only_the_map_the_set_and_the_claims_are_protected() {
-    let without = Guarded {
+    let without = ProtectedEtcd {
         runtime_components_disabled: true,
         leaves: true,
         ..etcd()
@@ -292,7 +292,7 @@ fn without_runtime_components_only_the_map_the_set_and_the_claims_are_protected(
         }
         .with(without.clone());
         assert_eq!(
-            verdict == allowed(Allowed::RuntimeComponent),
+            verdict == allowed(AllowReason::RuntimeComponent),
             runtime,
             "{of:?}: {verdict:?}"
         );
@@ -301,7 +301,7 @@ fn without_runtime_components_only_the_map_the_set_and_the_claims_are_protected(
 
 #[test]
 fn with_an_etcd_that_leaves_the_operator_and_the_exempt_delete_and_nobody_else() {
-    let leaves = Guarded {
+    let leaves = ProtectedEtcd {
         leaves: true,
         work: Some(Work::Processing),
         ..etcd()
@@ -312,9 +312,9 @@ fn with_an_etcd_that_leaves_the_operator_and_the_exempt_delete_and_nobody_else()
         ..Asked::delete()
     };
     let verdict = by(EXEMPT, STATEFUL_SET).with(leaves.clone());
-    assert_eq!(verdict, allowed(Allowed::Exempt));
+    assert_eq!(verdict, allowed(AllowReason::Exempt));
     let verdict = by(DRUID, STATEFUL_SET).with(leaves.clone());
-    assert_eq!(verdict, allowed(Allowed::Operator));
+    assert_eq!(verdict, allowed(AllowReason::Operator));
     for asked in [by(PERSON, STATEFUL_SET), by(MEMBER, LEASE)] {
         let denial = denial(asked.with(leaves.clone()));
         assert!(matches!(denial, Denial::EtcdLeaves { .. }), "{denial:?}");
@@ -334,7 +334,7 @@ fn the_operator_is_let_through_without_a_look_at_anything() {
             }
             .request();
             let next = judge(&request, &rules());
-            assert_eq!(next, Next::from(Allowed::Operator));
+            assert_eq!(next, Next::from(AllowReason::Operator));
         }
     }
 }
@@ -347,14 +347,14 @@ fn a_member_renews_the_leases_of_its_own_etcd_without_a_look_at_it() {
         ..Asked::default()
     };
     let request = lease(MEMBER).request();
-    assert_eq!(judge(&request, &rules()), Next::from(Allowed::OwnLease));
+    assert_eq!(judge(&request, &rules()), Next::from(AllowReason::OwnLease));
     // To delete one depends on the Etcd.
     let deleted = Asked {
         of: LEASE,
         user: MEMBER,
         ..Asked::delete()
     };
-    assert_eq!(deleted.with(etcd()), allowed(Allowed::OwnLease));
+    assert_eq!(deleted.with(etcd()), allowed(AllowReason::OwnLease));
 
     for user in [
         "system:serviceaccount:n:b",
@@ -368,7 +368,7 @@ fn a_member_renews_the_leases_of_its_own_etcd_without_a_look_at_it() {
         new: labelled(Some("b")),
         ..lease(MEMBER)
     };
-    let another = Guarded {
+    let another = ProtectedEtcd {
         name: "b".to_owned(),
         ..etcd()
     };
@@ -387,9 +387,9 @@ fn the_exempt_wait_while_the_operator_changes_it_unless_the_object_is_going() {
             user: EXEMPT,
             ..asked
         };
-        assert_eq!(asked.with(etcd()), allowed(Allowed::Exempt));
+        assert_eq!(asked.with(etcd()), allowed(AllowReason::Exempt));
         for work in [Work::Processing, Work::Error] {
-            let busy = Guarded {
+            let busy = ProtectedEtcd {
                 work: Some(work),
                 ..etcd()
             };
@@ -401,7 +401,7 @@ fn the_exempt_wait_while_the_operator_changes_it_unless_the_object_is_going() {
                 old: leaving(),
                 ..Asked::delete()
             };
-            assert_eq!(going.with(busy.clone()), allowed(Allowed::Exempt));
+            assert_eq!(going.with(busy.clone()), allowed(AllowReason::Exempt));
             // It helps nobody else.
             let going = Asked {
                 user: PERSON,
@@ -435,22 +435,22 @@ fn the_job_that_compacts_is_protected_and_one_that_copies_belongs_to_a_task() {
         };
         assert!(theirs(asked(PERSON).with(etcd())));
         assert!(theirs(asked(MEMBER).with(etcd())));
-        assert_eq!(asked(DRUID).among(&[]), allowed(Allowed::Operator));
-        assert_eq!(asked(EXEMPT).with(etcd()), allowed(Allowed::Exempt));
+        assert_eq!(asked(DRUID).among(&[]), allowed(AllowReason::Operator));
+        assert_eq!(asked(EXEMPT).with(etcd()), allowed(AllowReason::Exempt));
     }
     // What the Job controller writes.
     let status = Asked {
         of: ("batch", "jobs", "status"),
         ..Asked::default()
     };
-    assert_eq!(status.with(etcd()), allowed(Allowed::Kind));
+    assert_eq!(status.with(etcd()), allowed(AllowReason::Kind));
     let copies = || of(crate::operator::render::COPY_JOB);
     let copy = Asked {
         of: job,
         old: copies(),
         ..Asked::delete()
     };
-    assert_eq!(copy.with(etcd()), allowed(Allowed::Unmanaged));
+    assert_eq!(copy.with(etcd()), allowed(AllowReason::Unmanaged));
     // Another label lifts nothing.
     let disguised = Asked {
         of: job,
@@ -496,8 +496,11 @@ fn a_scale_is_judged_by_the_stateful_set_that_is_scaled() {
         ..ours
     };
     let next = scaled(&request, Some(without));
-    assert_eq!(next, Next::from(Allowed::Unmanaged));
-    assert_eq!(scaled(&request, None), Next::from(Allowed::NoStatefulSet));
+    assert_eq!(next, Next::from(AllowReason::Unmanaged));
+    assert_eq!(
+        scaled(&request, None),
+        Next::from(AllowReason::NoStatefulSet)
+    );
 }
 
 #[test]
@@ -528,7 +531,7 @@ fn of_an_etcd_is_read_what_decides() {
         "metadata": { "name": "a", "annotations": { "other": "" } },
         "status": { "lastOperation": { "type": "Reconcile", "state": "Succeeded" } },
     });
-    assert_eq!(Guarded::of(&object), etcd());
+    assert_eq!(ProtectedEtcd::of(&object), etcd());
     for (state, work) in [
         ("Processing", Some(Work::Processing)),
         ("Error", Some(Work::Error)),
@@ -536,9 +539,9 @@ fn of_an_etcd_is_read_what_decides() {
         ("Requeue", None),
     ] {
         object["status"]["lastOperation"] = json!({ "type": "Reconcile", "state": state });
-        assert_eq!(Guarded::of(&object).work, work, "{state}");
+        assert_eq!(ProtectedEtcd::of(&object).work, work, "{state}");
         object["status"]["lastOperation"]["type"] = "Create".into();
-        assert_eq!(Guarded::of(&object).work, None);
+        assert_eq!(ProtectedEtcd::of(&object).work, None);
     }
     let halted = json!({ "code": "ERR_UPGRADE_HALTED" });
     let failed = json!({ "code": "ERR_SYNC_STATEFULSET" });
@@ -550,19 +553,19 @@ fn of_an_etcd_is_read_what_decides() {
         object["status"] = json!({
             "lastOperation": { "type": "Reconcile", "state": "Error" }, "lastErrors": errors,
         });
-        assert_eq!(Guarded::of(&object).work, work, "{errors}");
+        assert_eq!(ProtectedEtcd::of(&object).work, work, "{errors}");
     }
     object["metadata"]["annotations"] = json!({ names::DISABLE_PROTECTION: "" });
     object["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z".into();
-    let found = Guarded::of(&object);
+    let found = ProtectedEtcd::of(&object);
     assert!(found.protection_disabled && found.leaves);
     assert!(!found.runtime_components_disabled);
     object["metadata"]["annotations"] = json!({ names::DISABLE_RUNTIME_COMPONENTS: "" });
-    let found = Guarded::of(&object);
+    let found = ProtectedEtcd::of(&object);
     assert!(found.runtime_components_disabled && !found.protection_disabled);
     object["metadata"]["annotations"] = json!({});
     object["spec"] = json!({ "externallyManagedMemberAddresses": ["10.0.0.1"] });
-    assert!(Guarded::of(&object).runtime_components_disabled);
+    assert!(ProtectedEtcd::of(&object).runtime_components_disabled);
 }
 
 #[test]
@@ -584,7 +587,7 @@ fn a_no_names_the_object_why_and_the_remedy() {
         no.starts_with(why) && no.contains("exemptServiceAccounts") && no.ends_with(lift),
         "{no}"
     );
-    let busy = Guarded {
+    let busy = ProtectedEtcd {
         work: Some(Work::Error),
         ..etcd()
     };
@@ -595,7 +598,7 @@ fn a_no_names_the_object_why_and_the_remedy() {
     let no = said(asked, busy);
     let why = format!("reconciling (Error): {EXEMPT} is exempt only when that is over");
     assert!(no.contains(&why) && no.ends_with(lift), "{no}");
-    let leaves = Guarded {
+    let leaves = ProtectedEtcd {
         leaves: true,
         ..etcd()
     };
@@ -608,7 +611,7 @@ fn a_no_names_the_object_why_and_the_remedy() {
 
 #[test]
 fn a_yes_says_nothing_a_warning_says_why_and_a_failure_is_a_no() {
-    let yes = allowed(Allowed::Kind).review("u");
+    let yes = allowed(AllowReason::Kind).review("u");
     assert_eq!(yes["apiVersion"], "admission.k8s.io/v1");
     assert_eq!(yes["kind"], "AdmissionReview");
     assert_eq!(yes["response"], json!({ "uid": "u", "allowed": true }));

@@ -12,7 +12,7 @@ use crate::api::names;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Admission {
     /// Yes.
-    Allowed(Allowed),
+    Allowed(AllowReason),
     /// Yes, and whoever asks is told something.
     Warned(Warning),
     /// No.
@@ -21,7 +21,7 @@ pub enum Admission {
 
 /// Why somebody may change an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Allowed {
+pub enum AllowReason {
     /// Nothing is changed or deleted.
     Operation,
     /// Nothing of this kind is protected.

@@ -89,7 +89,7 @@ pub struct Filled {
 
 /// A key as a read returns it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stored {
+pub struct StoredKey {
     /// Its value.
     pub value: Vec<u8>,
     /// Its `mod_revision`.
@@ -103,7 +103,7 @@ pub struct Stored {
 /// What is wrong with a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Wrong {
+pub enum KeyMismatch {
     /// It is not there.
     Gone,
     /// Its value is another.
@@ -116,7 +116,7 @@ pub enum Wrong {
     NotGone,
 }
 
-impl fmt::Display for Wrong {
+impl fmt::Display for KeyMismatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Gone => "it is gone",
@@ -134,7 +134,7 @@ pub struct FillFindings {
     /// How many keys must be there.
     pub keys: u32,
     /// The keys that are not as they were, and how.
-    pub wrong: BTreeMap<String, Wrong>,
+    pub wrong: BTreeMap<String, KeyMismatch>,
     /// The leases that are gone.
     pub leases_gone: Vec<i64>,
 }
@@ -154,7 +154,7 @@ impl Filled {
     }
 
     /// Compares with everything under [`FILL_PREFIX`] and the leases that are alive.
-    pub fn verify(&self, mut stored: BTreeMap<String, Stored>, alive: &[i64]) -> FillFindings {
+    pub fn verify(&self, mut stored: BTreeMap<String, StoredKey>, alive: &[i64]) -> FillFindings {
         let mut findings = FillFindings {
             keys: self.present(),
             leases_gone: self.leases.clone(),
@@ -167,17 +167,19 @@ impl Filled {
                 findings.wrong.insert(key, wrong);
             }
         }
-        let strangers = stored.into_keys().map(|key| (key, Wrong::NotGone));
+        let strangers = stored.into_keys().map(|key| (key, KeyMismatch::NotGone));
         findings.wrong.extend(strangers);
         findings
     }
 
-    fn judge(&self, number: u32, stored: Option<&Stored>) -> Option<Wrong> {
+    fn judge(&self, number: u32, stored: Option<&StoredKey>) -> Option<KeyMismatch> {
         let kind = self.spec.kind(number);
         let stored = match (kind, stored) {
             (Kind::Deleted, None) => return None,
-            (Kind::Deleted, Some(_)) => return Some(Wrong::NotGone),
-            (Kind::Once | Kind::Rewritten | Kind::Leased(_), None) => return Some(Wrong::Gone),
+            (Kind::Deleted, Some(_)) => return Some(KeyMismatch::NotGone),
+            (Kind::Once | Kind::Rewritten | Kind::Leased(_), None) => {
+                return Some(KeyMismatch::Gone);
+            }
             (Kind::Once | Kind::Rewritten | Kind::Leased(_), Some(stored)) => stored,
         };
         let writes = self.spec.writes(number);
@@ -187,11 +189,11 @@ impl Filled {
         };
         let revision = self.revisions.get(number as usize).copied();
         if stored.value != self.spec.value(number, writes - 1) {
-            Some(Wrong::Value)
+            Some(KeyMismatch::Value)
         } else if Some(stored.revision) != revision || stored.version != i64::from(writes) {
-            Some(Wrong::Revision)
+            Some(KeyMismatch::Revision)
         } else if Some(stored.lease) != lease {
-            Some(Wrong::Lease)
+            Some(KeyMismatch::Lease)
         } else {
             None
         }
@@ -202,7 +204,7 @@ impl Filled {
 mod tests {
     use super::*;
 
-    fn filled() -> (Filled, BTreeMap<String, Stored>) {
+    fn filled() -> (Filled, BTreeMap<String, StoredKey>) {
         let spec = FillSpec {
             keys: 40,
             value_size: 32,
@@ -220,7 +222,7 @@ mod tests {
                     Kind::Leased(index) => filled.leases[index],
                     Kind::Once | Kind::Rewritten | Kind::Deleted => 0,
                 };
-                let stored = Stored {
+                let stored = StoredKey {
                     value: spec.value(number, spec.writes(number) - 1),
                     revision: i64::from(number) + 2,
                     version: i64::from(spec.writes(number)),
@@ -256,7 +258,7 @@ mod tests {
     #[test]
     fn every_kind_of_damage_is_named() {
         let (filled, whole) = filled();
-        let damaged = |damage: &dyn Fn(&mut BTreeMap<String, Stored>)| {
+        let damaged = |damage: &dyn Fn(&mut BTreeMap<String, StoredKey>)| {
             let mut stored = whole.clone();
             damage(&mut stored);
             let findings = filled.verify(stored, &filled.leases);
@@ -265,33 +267,33 @@ mod tests {
             findings.wrong.into_iter().next().unwrap()
         };
         let key = |number| filled.spec.key(number);
-        let get = |stored: &BTreeMap<String, Stored>, number| stored[&key(number)].clone();
+        let get = |stored: &BTreeMap<String, StoredKey>, number| stored[&key(number)].clone();
         assert_eq!(
             damaged(&|stored| drop(stored.remove(&key(4)))),
-            (key(4), Wrong::Gone)
+            (key(4), KeyMismatch::Gone)
         );
         assert_eq!(
             damaged(&|stored| stored.get_mut(&key(4)).unwrap().value[9] ^= 1),
-            (key(4), Wrong::Value)
+            (key(4), KeyMismatch::Value)
         );
         assert_eq!(
             damaged(&|stored| stored.get_mut(&key(4)).unwrap().revision += 1),
-            (key(4), Wrong::Revision)
+            (key(4), KeyMismatch::Revision)
         );
         assert_eq!(
             damaged(&|stored| stored.get_mut(&key(3)).unwrap().version = 2),
-            (key(3), Wrong::Revision)
+            (key(3), KeyMismatch::Revision)
         );
         assert_eq!(
             damaged(&|stored| stored.get_mut(&key(5)).unwrap().lease = 0),
-            (key(5), Wrong::Lease)
+            (key(5), KeyMismatch::Lease)
         );
         assert_eq!(
             damaged(&|stored| {
                 let other = get(stored, 4);
                 stored.insert(key(7), other);
             }),
-            (key(7), Wrong::NotGone)
+            (key(7), KeyMismatch::NotGone)
         );
     }
 

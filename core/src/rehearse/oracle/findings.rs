@@ -7,8 +7,8 @@ use serde::Serialize;
 use super::Key;
 use super::fill::FillFindings;
 use super::gaps::{self, Bucket, Gaps, Window};
-use super::ledger::{Contents, Held, Ledger, Loss};
-use super::watch::{self, Watched, Watcher};
+use super::ledger::{Contents, KeyState, Ledger, Loss};
+use super::watch::{self, WatchFindings, Watcher};
 use crate::etcd::member::MemberName;
 use crate::rehearse::oracle::linearizability::{self, Linearizability, Operation};
 
@@ -23,7 +23,7 @@ pub struct StaleRead {
     /// The revision that the key was acknowledged with.
     pub revision: i64,
     /// What the read found.
-    pub found: Option<Held>,
+    pub found: Option<KeyState>,
     /// When it was sent, nanoseconds.
     pub call: u64,
 }
@@ -78,7 +78,7 @@ pub struct Writes {
     /// Which those are, for each member that misses them.
     pub losses: Vec<Loss>,
     /// Keys that hold what nobody wrote: must be none.
-    pub unwritten: Vec<(Key, Held)>,
+    pub unwritten: Vec<(Key, KeyState)>,
     /// Without an answer: done or not.
     pub ambiguous: u64,
     /// Certainly not done.
@@ -105,7 +105,7 @@ pub struct Findings {
     /// Of the reads.
     pub reads: Reads,
     /// Of the watchers.
-    pub watch: Watched,
+    pub watch: WatchFindings,
     /// Of the history of the registers.
     pub linearizable: Linearizability,
     /// How many operations that history has.
@@ -161,7 +161,7 @@ impl Evidence {
         }
     }
 
-    fn kept(&self, ledger: &Ledger) -> (Vec<Loss>, Vec<(Key, Held)>) {
+    fn kept(&self, ledger: &Ledger) -> (Vec<Loss>, Vec<(Key, KeyState)>) {
         let mut losses = Vec::new();
         let mut unwritten = BTreeMap::new();
         for (member, contents) in &self.contents {
@@ -200,7 +200,7 @@ impl Findings {
                 .iter()
                 .map(|loss| format!("lost: {loss}")),
         );
-        for (key, Held { tag, revision }) in &self.writes.unwritten {
+        for (key, KeyState { tag, revision }) in &self.writes.unwritten {
             faults.push(format!(
                 "{key}: holds {tag} of revision {revision}, which nobody wrote"
             ));
@@ -242,8 +242,8 @@ impl Findings {
 
 #[cfg(test)]
 mod tests {
-    use super::super::fill::Wrong;
-    use super::super::ledger::{Acknowledged, Doubtful};
+    use super::super::fill::KeyMismatch;
+    use super::super::ledger::{Acknowledged, IndeterminateWrite};
     use super::super::watch::Event;
     use super::super::{Change, Tag};
     use super::*;
@@ -251,7 +251,7 @@ mod tests {
 
     const TAG: Tag = Tag { writer: 0, seq: 1 };
     const KEY: Key = Key::Unique(TAG);
-    const HELD: Held = Held {
+    const HELD: KeyState = KeyState {
         tag: TAG,
         revision: 5,
     };
@@ -268,7 +268,7 @@ mod tests {
                     call: 1_000_000,
                     ack: 2_000_000,
                 }],
-                doubtful: vec![Doubtful {
+                doubtful: vec![IndeterminateWrite {
                     writer: 0,
                     key: Key::Register(1),
                     change: Change::Put(TAG),
@@ -345,7 +345,7 @@ mod tests {
         };
         let fill = FillFindings {
             keys: 1,
-            wrong: [("x".to_owned(), Wrong::Gone)].into(),
+            wrong: [("x".to_owned(), KeyMismatch::Gone)].into(),
             leases_gone: vec![255],
         };
         let contents = Contents::from([(Key::Foreign("y".into()), HELD)]);

@@ -5,7 +5,7 @@ use sha2::{Digest as _, Sha256};
 
 /// A key as a read returns it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Foreign<'a> {
+pub struct ExistingKey<'a> {
     /// Its name.
     pub key: &'a [u8],
     /// Its value.
@@ -22,7 +22,7 @@ pub struct Foreign<'a> {
 
 /// All of them, in the order of their names.
 #[derive(Clone, Debug, Default)]
-pub struct Census {
+pub struct KeyDigester {
     all: u64,
     counted: u64,
     digest: Sha256,
@@ -30,7 +30,7 @@ pub struct Census {
 
 /// What it came to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Counted {
+pub struct KeyDigest {
     /// All keys.
     pub all: u64,
     /// Those without a lease.
@@ -39,9 +39,9 @@ pub struct Counted {
     pub sha256: String,
 }
 
-impl Census {
+impl KeyDigester {
     /// The next one. One that has a lease is counted and not compared: it may be gone next time.
-    pub fn add(&mut self, it: Foreign<'_>) {
+    pub fn add(&mut self, it: ExistingKey<'_>) {
         self.all += 1;
         if it.lease != 0 {
             return;
@@ -58,9 +58,9 @@ impl Census {
     }
 
     /// What all came to.
-    pub fn finish(self) -> Counted {
+    pub fn finish(self) -> KeyDigest {
         let digest = self.digest.finalize();
-        Counted {
+        KeyDigest {
             all: self.all,
             keys: self.counted,
             sha256: hex(&digest),
@@ -72,7 +72,7 @@ impl Census {
 mod tests {
     use super::*;
 
-    const KEY: Foreign<'static> = Foreign {
+    const KEY: ExistingKey<'static> = ExistingKey {
         key: b"foo",
         value: b"bar",
         created: 2,
@@ -81,8 +81,8 @@ mod tests {
         lease: 0,
     };
 
-    fn count(keys: &[Foreign<'_>]) -> Counted {
-        let mut census = Census::default();
+    fn count(keys: &[ExistingKey<'_>]) -> KeyDigest {
+        let mut census = KeyDigester::default();
         for key in keys {
             census.add(*key);
         }
@@ -95,18 +95,18 @@ mod tests {
         assert_eq!((whole.all, whole.keys), (1, 1));
         assert_eq!(count(&[KEY]), whole);
         let changes = [
-            Foreign {
+            ExistingKey {
                 key: b"fo",
                 value: b"obar",
                 ..KEY
             },
-            Foreign {
+            ExistingKey {
                 value: b"baz",
                 ..KEY
             },
-            Foreign { created: 3, ..KEY },
-            Foreign { changed: 4, ..KEY },
-            Foreign { version: 3, ..KEY },
+            ExistingKey { created: 3, ..KEY },
+            ExistingKey { changed: 4, ..KEY },
+            ExistingKey { version: 3, ..KEY },
         ];
         for changed in changes {
             assert_ne!(count(&[changed]).sha256, whole.sha256, "{changed:?}");
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn a_key_with_a_lease_is_counted_and_not_compared() {
-        let leased = Foreign {
+        let leased = ExistingKey {
             key: b"x",
             lease: 7,
             ..KEY

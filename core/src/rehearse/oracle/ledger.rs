@@ -28,7 +28,7 @@ pub struct Acknowledged {
 /// A write that got no answer, or one that leaves open whether it was done: it may be there or
 /// may come yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Doubtful {
+pub struct IndeterminateWrite {
     /// Which client wrote it.
     pub writer: u16,
     /// What it wrote to.
@@ -45,12 +45,12 @@ pub struct Ledger {
     /// Those that must be.
     pub acknowledged: Vec<Acknowledged>,
     /// Those that may be.
-    pub doubtful: Vec<Doubtful>,
+    pub doubtful: Vec<IndeterminateWrite>,
 }
 
 /// What a key holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub struct Held {
+pub struct KeyState {
     /// Its value.
     pub tag: Tag,
     /// Its `mod_revision`.
@@ -58,7 +58,7 @@ pub struct Held {
 }
 
 /// Everything under [`super::LOAD_PREFIX`] at one revision, as one member holds it.
-pub type Contents = BTreeMap<Key, Held>;
+pub type Contents = BTreeMap<Key, KeyState>;
 
 /// An acknowledged write that is not there any more.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -72,7 +72,7 @@ pub struct Loss {
     /// The revision that etcd acknowledged it with.
     pub revision: i64,
     /// What is there instead.
-    pub found: Option<Held>,
+    pub found: Option<KeyState>,
 }
 
 impl fmt::Display for Loss {
@@ -89,7 +89,7 @@ impl fmt::Display for Loss {
             "{key}: {expected} was acknowledged at revision {revision}, {member} "
         )?;
         match found {
-            Some(Held { tag, revision }) => write!(f, "holds {tag} of revision {revision}"),
+            Some(KeyState { tag, revision }) => write!(f, "holds {tag} of revision {revision}"),
             None => f.write_str("holds nothing"),
         }
     }
@@ -97,11 +97,11 @@ impl fmt::Display for Loss {
 
 /// What the comparison of a ledger with the store found.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Kept {
+pub struct LedgerFindings {
     /// Acknowledged writes that are gone.
     pub lost: Vec<Loss>,
     /// Keys that hold what no client wrote, and what they hold.
-    pub unwritten: Vec<(Key, Held)>,
+    pub unwritten: Vec<(Key, KeyState)>,
 }
 
 /// What the ledger says of one key.
@@ -114,21 +114,21 @@ struct Account {
 impl Ledger {
     /// Compares with what a member holds. A key must hold its last acknowledged write, or one of
     /// a later revision that got no answer.
-    pub fn verify(&self, member: &MemberName, contents: &Contents) -> Kept {
+    pub fn verify(&self, member: &MemberName, contents: &Contents) -> LedgerFindings {
         let accounts = self.accounts();
-        let mut kept = Kept::default();
+        let mut kept = LedgerFindings::default();
         for (key, account) in &accounts {
             let found = contents.get(*key).copied();
             match account.judge(found) {
-                Fate::Kept => {}
-                Fate::Lost { revision, expected } => kept.lost.push(Loss {
+                WriteOutcome::Kept => {}
+                WriteOutcome::Lost { revision, expected } => kept.lost.push(Loss {
                     member: member.clone(),
                     key: (*key).clone(),
                     expected,
                     revision,
                     found,
                 }),
-                Fate::Unwritten(held) => kept.unwritten.push(((*key).clone(), held)),
+                WriteOutcome::Unwritten(held) => kept.unwritten.push(((*key).clone(), held)),
             }
         }
         let strangers = contents
@@ -153,35 +153,35 @@ impl Ledger {
     }
 }
 
-enum Fate {
+enum WriteOutcome {
     Kept,
     Lost { revision: i64, expected: Change },
-    Unwritten(Held),
+    Unwritten(KeyState),
 }
 
 impl Account {
-    fn judge(&self, found: Option<Held>) -> Fate {
+    fn judge(&self, found: Option<KeyState>) -> WriteOutcome {
         match (self.last, found) {
-            (None | Some((_, Change::Delete)), None) => Fate::Kept,
+            (None | Some((_, Change::Delete)), None) => WriteOutcome::Kept,
             (Some((revision, expected @ Change::Put(_))), None) => {
                 if self.doubtful.contains(&Change::Delete) {
-                    Fate::Kept
+                    WriteOutcome::Kept
                 } else {
-                    Fate::Lost { revision, expected }
+                    WriteOutcome::Lost { revision, expected }
                 }
             }
             (Some((revision, expected)), Some(held)) if held.revision <= revision => {
                 if held.revision == revision && expected == Change::Put(held.tag) {
-                    Fate::Kept
+                    WriteOutcome::Kept
                 } else {
-                    Fate::Lost { revision, expected }
+                    WriteOutcome::Lost { revision, expected }
                 }
             }
             (_, Some(held)) => {
                 if self.doubtful.contains(&Change::Put(held.tag)) {
-                    Fate::Kept
+                    WriteOutcome::Kept
                 } else {
-                    Fate::Unwritten(held)
+                    WriteOutcome::Unwritten(held)
                 }
             }
         }
@@ -209,8 +209,8 @@ mod tests {
         }
     }
 
-    fn doubtful(change: Change) -> Doubtful {
-        Doubtful {
+    fn doubtful(change: Change) -> IndeterminateWrite {
+        IndeterminateWrite {
             writer: 1,
             key: KEY,
             change,
@@ -220,7 +220,7 @@ mod tests {
 
     fn judged(
         acknowledged: &[Acknowledged],
-        doubtful: &[Doubtful],
+        doubtful: &[IndeterminateWrite],
         found: Option<(u32, i64)>,
     ) -> (usize, usize) {
         let ledger = Ledger {
@@ -229,7 +229,7 @@ mod tests {
         };
         let contents = found
             .map(|(seq, revision)| {
-                let held = Held {
+                let held = KeyState {
                     tag: tag(seq),
                     revision,
                 };
@@ -285,7 +285,7 @@ mod tests {
 
     #[test]
     fn a_stranger_is_reported_and_a_loss_has_a_name() {
-        let held = Held {
+        let held = KeyState {
             tag: tag(1),
             revision: 3,
         };

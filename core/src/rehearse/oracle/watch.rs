@@ -37,7 +37,7 @@ pub struct Watcher {
 
 /// What the watchers' events were found to be, summed over all watchers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Watched {
+pub struct WatchFindings {
     /// How many watchers there were.
     pub watchers: usize,
     /// How often a stream had to be opened anew.
@@ -56,7 +56,7 @@ pub struct Watched {
     pub faults: Vec<String>,
 }
 
-impl Watched {
+impl WatchFindings {
     /// Set if every watcher saw everything once and in order, and nothing else.
     pub fn is_complete(&self) -> bool {
         self.missing == 0 && self.duplicated == 0 && self.out_of_order == 0 && self.unwritten == 0
@@ -71,11 +71,11 @@ pub fn judge(
     ledger: &Ledger,
     contents: &BTreeMap<MemberName, Contents>,
     until: i64,
-) -> Watched {
+) -> WatchFindings {
     let expected = expected(watchers, ledger, contents);
-    let mut watched = Watched {
+    let mut watched = WatchFindings {
         watchers: watchers.len(),
-        ..Watched::default()
+        ..WatchFindings::default()
     };
     for watcher in watchers {
         watched.reconnects += watcher.reconnects;
@@ -116,7 +116,7 @@ fn expected<'a>(
     expected
 }
 
-fn judge_one(from: &Watcher, expected: &Expected<'_>, until: i64, watched: &mut Watched) {
+fn judge_one(from: &Watcher, expected: &Expected<'_>, until: i64, watched: &mut WatchFindings) {
     let name = &from.name;
     let mut seen: BTreeSet<(i64, &Key)> = BTreeSet::new();
     let mut highest = from.after;
@@ -150,7 +150,7 @@ fn judge_one(from: &Watcher, expected: &Expected<'_>, until: i64, watched: &mut 
     }
 }
 
-fn describe(watched: &mut Watched, name: &str, at: (i64, &Key), change: Change, fault: &str) {
+fn describe(watched: &mut WatchFindings, name: &str, at: (i64, &Key), change: Change, fault: &str) {
     if watched.faults.len() < DESCRIBED {
         let (revision, key) = at;
         watched.faults.push(format!(
@@ -162,7 +162,7 @@ fn describe(watched: &mut Watched, name: &str, at: (i64, &Key), change: Change, 
 #[cfg(test)]
 mod tests {
     use super::super::Tag;
-    use super::super::ledger::{Acknowledged, Doubtful, Held};
+    use super::super::ledger::{Acknowledged, IndeterminateWrite, KeyState};
     use super::*;
 
     fn tag(seq: u32) -> Tag {
@@ -189,7 +189,7 @@ mod tests {
         };
         Ledger {
             acknowledged: [1, 2, 3].map(acknowledged).to_vec(),
-            doubtful: vec![Doubtful {
+            doubtful: vec![IndeterminateWrite {
                 writer: 1,
                 key: Key::Unique(tag(4)),
                 change: Change::Put(tag(4)),
@@ -269,7 +269,7 @@ mod tests {
         let with = [event(1, 11), event(2, 12), event(3, 13), event(4, 14)];
         let without = &with[..3];
         assert_eq!(judged(&[&with, without], &Contents::new()), [7, 1, 0, 0, 0]);
-        let held = Held {
+        let held = KeyState {
             tag: tag(4),
             revision: 14,
         };

@@ -41,7 +41,7 @@ fn listed(i: usize, learner: bool) -> Listed {
 }
 
 fn line(members: usize, me: &str, seen: &PeerState, key: &str) -> String {
-    let text = Mounted::new(file(members))
+    let text = MountedConfig::new(file(members))
         .unwrap()
         .render(&me.into(), seen)
         .unwrap();
@@ -52,7 +52,7 @@ fn line(members: usize, me: &str, seen: &PeerState, key: &str) -> String {
 
 #[test]
 fn the_configuration_of_one_member_is_made_of_the_file_of_all() {
-    let text = Mounted::new(file(2))
+    let text = MountedConfig::new(file(2))
         .unwrap()
         .render(&"a-1".into(), &PeerState::Silent)
         .unwrap();
@@ -79,7 +79,7 @@ quota-backend-bytes: 8589934592
 fn several_addresses_of_a_member_are_joined() {
     let mut file = file(2);
     file["initial-advertise-peer-urls"]["a-1"] = json!(["http://x:1", "http://y:2"]);
-    let text = Mounted::new(file)
+    let text = MountedConfig::new(file)
         .unwrap()
         .render(&"a-1".into(), &PeerState::Silent)
         .unwrap();
@@ -119,7 +119,7 @@ fn other_members_are_asked_at_their_pods_where_no_url_has_to_lead_there() {
     let elsewhere = json!({
         "initial-cluster": "p-a-0=https://x:1,p-a-0=https://y:1,p-a-1=https://z:1",
     });
-    let mounted = Mounted::new(elsewhere).unwrap();
+    let mounted = MountedConfig::new(elsewhere).unwrap();
     let asked = |pods: Option<&PodNames>| mounted.others(&"p-a-1".into(), pods);
     let at = |url: &str| [("p-a-0".into(), url.to_owned())].into();
     assert_eq!(asked(None), at("https://x:1"));
@@ -159,7 +159,7 @@ fn a_member_joins_what_exists_only_when_it_was_added() {
         state(3, &PeerState::List(vec![listed(0, false), late])),
         "new"
     );
-    let alone = Mounted::new(file(1)).unwrap();
+    let alone = MountedConfig::new(file(1)).unwrap();
     let text = alone
         .render(&"a-0".into(), &PeerState::List(vec![listed(0, true)]))
         .unwrap();
@@ -169,14 +169,14 @@ fn a_member_joins_what_exists_only_when_it_was_added() {
 #[test]
 fn a_member_is_named_after_its_pod_with_a_prefix_if_there_is_one() {
     let mut file = file(3);
-    let plain = Mounted::new(file.clone()).unwrap();
+    let plain = MountedConfig::new(file.clone()).unwrap();
     assert_eq!(plain.member("a-0"), Ok("a-0".into()));
     assert!(plain.several());
     file["member-name-prefix"] = json!("src");
-    let prefixed = Mounted::new(file.clone()).unwrap();
+    let prefixed = MountedConfig::new(file.clone()).unwrap();
     assert_eq!(prefixed.member("a-0"), Ok("src-a-0".into()));
     file["member-name-prefix"] = json!(3);
-    assert!(Mounted::new(file).unwrap().member("a-0").is_err());
+    assert!(MountedConfig::new(file).unwrap().member("a-0").is_err());
 }
 
 #[test]
@@ -184,7 +184,7 @@ fn what_cannot_be_used_is_refused_by_its_key() {
     let with = |key: &str, value: Value| {
         let mut file = file(1);
         file[key] = value;
-        Mounted::new(file)
+        MountedConfig::new(file)
             .and_then(|mounted| mounted.render(&"a-0".into(), &PeerState::Silent))
             .unwrap_err()
             .to_string()
@@ -226,22 +226,22 @@ fn what_cannot_be_used_is_refused_by_its_key() {
     let missing = ConfigError::Missing {
         key: "initial-cluster",
     };
-    assert_eq!(Mounted::new(gone), Err(missing));
-    assert_eq!(Mounted::new(json!([])), Err(ConfigError::NotAMapping));
+    assert_eq!(MountedConfig::new(gone), Err(missing));
+    assert_eq!(MountedConfig::new(json!([])), Err(ConfigError::NotAMapping));
 }
 
 #[test]
 fn addresses_of_one_member_pass_as_etcd_takes_them() {
     let mut file = file(1);
     file["initial-advertise-peer-urls"] = json!("http://x:1,http://y:2");
-    let mounted = Mounted::new(file).unwrap();
+    let mounted = MountedConfig::new(file).unwrap();
     let urls = mounted.peer_urls(&"whoever".into()).unwrap();
     assert_eq!(urls, ["http://x:1", "http://y:2"]);
 }
 
 #[test]
 fn all_client_addresses_are_known_once() {
-    let urls = Mounted::new(file(2)).unwrap().all_client_urls();
+    let urls = MountedConfig::new(file(2)).unwrap().all_client_urls();
     let expected = [
         "http://a-0.a-peer.ns.svc:2379",
         "http://a-1.a-peer.ns.svc:2379",

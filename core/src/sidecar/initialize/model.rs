@@ -201,11 +201,11 @@ impl World {
         Ok(())
     }
 
-    fn lease(&self, member: usize, without: Without) -> Ran {
+    fn lease(&self, member: usize, without: Without) -> RunHistory {
         match (self.api, self.members[member].ran) {
-            (false, _) if without != Without::Lease => Ran::Unknown(String::new()),
-            (true, true) => Ran::Before,
-            (_, _) => Ran::Never,
+            (false, _) if without != Without::Lease => RunHistory::Unknown(String::new()),
+            (true, true) => RunHistory::Before,
+            (_, _) => RunHistory::Never,
         }
     }
 
@@ -221,7 +221,7 @@ impl World {
     fn decide(&self, at: usize, reached: bool, without: Without) -> Decision {
         let member = &self.members[at];
         let broken = || "broken".to_owned();
-        let mut facts = Facts {
+        let mut inputs = StartInputs {
             volume: Volume::Ours,
             data: member.disk.map_or(Data::Absent, |disk| Data::Readable {
                 database: revision(disk.written),
@@ -245,7 +245,7 @@ impl World {
             },
             continued: OnDemand::Found(crate::backup::history::History::Same),
             cluster: Cluster::NotYet,
-            others: Others::NotYet,
+            others: PeerHistory::NotYet,
             several: self.size > 1,
             origin: Origin::New,
             stranger: None,
@@ -253,7 +253,7 @@ impl World {
             accept_empty_store: false,
         };
         loop {
-            match decide(&facts) {
+            match decide(&inputs) {
                 Ok(decision) => return decision,
                 Err(Probe::Rebuilt) => {
                     // A cluster with others is not rebuilt.
@@ -261,7 +261,7 @@ impl World {
                         let seats = self.seats[disk.cluster];
                         seats.iter().filter(|it| **it != Seat::None).count() == 1
                     });
-                    facts.rebuilt = if alone && without != Without::Rebuilt {
+                    inputs.rebuilt = if alone && without != Without::Rebuilt {
                         OnDemand::Found(revision(member.disk.is_some_and(|disk| disk.written)))
                     } else {
                         OnDemand::Broken(broken())
@@ -269,7 +269,7 @@ impl World {
                 }
                 Err(Probe::Cluster) => {
                     let serves = (0..CLUSTERS).find(|it| reached && self.serves(*it));
-                    facts.cluster = match serves.map(|it| self.seats[it][at]) {
+                    inputs.cluster = match serves.map(|it| self.seats[it][at]) {
                         None => Cluster::Silent,
                         Some(Seat::None) => Cluster::NotListed,
                         Some(Seat::Learner | Seat::Founder) => Cluster::Added,
@@ -277,8 +277,8 @@ impl World {
                     };
                 }
                 Err(Probe::Others) => {
-                    facts.others = if without == Without::Others {
-                        Others::NeverRan
+                    inputs.others = if without == Without::Others {
+                        PeerHistory::NeverRan
                     } else {
                         self.others(at, reached, without)
                     };
@@ -290,7 +290,7 @@ impl World {
         }
     }
 
-    fn others(&self, at: usize, reached: bool, without: Without) -> Others {
+    fn others(&self, at: usize, reached: bool, without: Without) -> PeerHistory {
         let id = |cluster: usize| ClusterId(cluster as u64);
         let heard: BTreeMap<_, _> = (0..self.size)
             .filter(|it| *it != at)

@@ -17,19 +17,19 @@ fn broken() -> String {
 }
 
 /// The only member of an Etcd without a store, that never ran.
-fn facts() -> Facts {
-    Facts {
+fn inputs() -> StartInputs {
+    StartInputs {
         volume: Volume::Ours,
         data: Data::Absent,
         rebuilt: OnDemand::Broken(broken()),
         memory: None,
         held: false,
-        ran: Ran::Never,
+        ran: RunHistory::Never,
         told: LeaseInstruction::Nothing,
         store: Store::None,
         continued: OnDemand::Found(History::Same),
         cluster: Cluster::Silent,
-        others: Others::NeverRan,
+        others: PeerHistory::NeverRan,
         several: false,
         origin: Origin::New,
         stranger: None,
@@ -75,7 +75,7 @@ const CLUSTERS: [Cluster; 8] = [
 ];
 
 /// Every combination of what the data, the store, the Lease and the others say.
-fn everything() -> Vec<Facts> {
+fn everything() -> Vec<StartInputs> {
     let holds = |it| Store::Holds(revision(it));
     let unknown = || "503".to_owned();
     let stores = [
@@ -87,26 +87,29 @@ fn everything() -> Vec<Facts> {
         holds(60),
     ];
     let rans = [
-        Ran::Before,
-        Ran::Never,
-        Ran::Unknown(unknown()),
-        Ran::NotKept,
+        RunHistory::Before,
+        RunHistory::Never,
+        RunHistory::Unknown(unknown()),
+        RunHistory::NotKept,
     ];
     let all_others = [
-        Others::NotYet,
-        Others::NeverRan,
-        Others::Ran("b".into()),
-        Others::Unknown("b".into(), unknown()),
+        PeerHistory::NotYet,
+        PeerHistory::NeverRan,
+        PeerHistory::Ran("b".into()),
+        PeerHistory::Unknown("b".into(), unknown()),
     ];
-    let mut all = vec![facts()];
-    let mut vary = |values: &dyn Fn(&Facts) -> Vec<Facts>| {
+    let mut all = vec![inputs()];
+    let mut vary = |values: &dyn Fn(&StartInputs) -> Vec<StartInputs>| {
         all = all.iter().flat_map(values).collect();
     };
-    let each = |facts: &Facts, changes: usize, change: &dyn Fn(&mut Facts, usize)| -> Vec<Facts> {
+    let each = |inputs: &StartInputs,
+                changes: usize,
+                change: &dyn Fn(&mut StartInputs, usize)|
+     -> Vec<StartInputs> {
         let changed = |it| {
-            let mut facts = facts.clone();
-            change(&mut facts, it);
-            facts
+            let mut inputs = inputs.clone();
+            change(&mut inputs, it);
+            inputs
         };
         (0..changes).map(changed).collect()
     };
@@ -130,51 +133,51 @@ fn everything() -> Vec<Facts> {
     all
 }
 
-fn had_data(facts: &Facts) -> bool {
-    !matches!(facts.data, Data::Absent | Data::Incomplete)
+fn had_data(inputs: &StartInputs) -> bool {
+    !matches!(inputs.data, Data::Absent | Data::Incomplete)
 }
 
 #[test]
 fn what_holds_for_every_combination() {
     let all = everything();
     assert_eq!(all.len(), 16 * 6 * 8 * 4 * 4 * 3 * 4);
-    for facts in all {
-        let answers = !matches!(facts.cluster, Cluster::Silent | Cluster::NotYet);
-        let new = match decide(&facts) {
+    for inputs in all {
+        let answers = !matches!(inputs.cluster, Cluster::Silent | Cluster::NotYet);
+        let new = match decide(&inputs) {
             Ok(Decision::Do(action)) => match action {
-                Action::Keep => matches!(facts.data, Data::Readable { .. }),
+                Action::Keep => matches!(inputs.data, Data::Readable { .. }),
                 Action::Rebuild => {
-                    had_data(&facts) && facts.rebuilt == OnDemand::Found(revision(55))
+                    had_data(&inputs) && inputs.rebuilt == OnDemand::Found(revision(55))
                 }
-                Action::Restore => !facts.several && matches!(facts.store, Store::Holds(_)),
+                Action::Restore => !inputs.several && matches!(inputs.store, Store::Holds(_)),
                 Action::Begin => {
-                    let nothing = !had_data(&facts) && facts.ran != Ran::Before;
-                    let first = matches!(facts.ran, Ran::Never | Ran::NotKept)
-                        && facts.others == Others::NeverRan
+                    let nothing = !had_data(&inputs) && inputs.ran != RunHistory::Before;
+                    let first = matches!(inputs.ran, RunHistory::Never | RunHistory::NotKept)
+                        && inputs.others == PeerHistory::NeverRan
                         && !answers;
-                    matches!(facts.store, Store::None | Store::Empty)
-                        && (nothing || facts.accept_empty_store)
-                        && (!facts.several || nothing && first)
+                    matches!(inputs.store, Store::None | Store::Empty)
+                        && (nothing || inputs.accept_empty_store)
+                        && (!inputs.several || nothing && first)
                 }
-                Action::Follow => facts.several && !had_data(&facts) && answers,
-                Action::Join | Action::Rejoin => facts.several && answers,
+                Action::Follow => inputs.several && !had_data(&inputs) && answers,
+                Action::Join | Action::Rejoin => inputs.several && answers,
                 Action::Alone => false,
             },
             Ok(Decision::Obey(..)) => false,
-            Ok(Decision::Wait(_)) => !had_data(&facts),
+            Ok(Decision::Wait(_)) => !had_data(&inputs),
             Ok(Decision::Ask(_)) => true,
-            Err(probe) => match (probe, &facts.data) {
+            Err(probe) => match (probe, &inputs.data) {
                 (Probe::Log, Data::Readable { log, .. }) => *log == OnDemand::NotYet,
                 (Probe::Deep, Data::Readable { deep, .. }) => *deep == OnDemand::NotYet,
                 (Probe::Log | Probe::Deep, _) => false,
-                (Probe::Rebuilt, _) => facts.rebuilt == OnDemand::NotYet,
-                (Probe::Store, _) => facts.store == Store::NotYet,
-                (Probe::History, _) => facts.continued == OnDemand::NotYet,
-                (Probe::Cluster, _) => facts.cluster == Cluster::NotYet,
-                (Probe::Others, _) => facts.others == Others::NotYet,
+                (Probe::Rebuilt, _) => inputs.rebuilt == OnDemand::NotYet,
+                (Probe::Store, _) => inputs.store == Store::NotYet,
+                (Probe::History, _) => inputs.continued == OnDemand::NotYet,
+                (Probe::Cluster, _) => inputs.cluster == Cluster::NotYet,
+                (Probe::Others, _) => inputs.others == PeerHistory::NotYet,
             },
         };
-        assert!(new, "{:?} {facts:?}", decide(&facts));
+        assert!(new, "{:?} {inputs:?}", decide(&inputs));
     }
 }
 
@@ -228,11 +231,11 @@ fn the_only_member() {
         ),
         (Data::Locked, holds(50), Mode::Sanity, ask(Refusal::Locked)),
     ] {
-        let it = Facts {
+        let it = StartInputs {
             data,
             store,
             mode,
-            ..facts()
+            ..inputs()
         };
         assert_eq!(decide(&it), expected, "{it:?}");
     }
@@ -243,10 +246,10 @@ fn a_store_that_does_not_answer_is_not_an_empty_one() {
     let fresh = readable(OnDemand::NotYet, OnDemand::NotYet);
     for data in [Data::Absent, Data::Broken(broken()), fresh] {
         let store = Store::Unknown("503".to_owned());
-        let next = decide(&Facts {
+        let next = decide(&StartInputs {
             data,
             store,
-            ..facts()
+            ..inputs()
         });
         assert!(matches!(
             next,
@@ -258,11 +261,11 @@ fn a_store_that_does_not_answer_is_not_an_empty_one() {
 #[test]
 fn backups_that_do_not_go_on_from_the_data_do_not_take_its_place() {
     let of = |continued, deep| {
-        decide(&Facts {
+        decide(&StartInputs {
             data: readable(OnDemand::Found(revision(50)), deep),
             store: Store::Holds(revision(60)),
             continued,
-            ..facts()
+            ..inputs()
         })
     };
     let whole = || OnDemand::Found(());
@@ -304,11 +307,11 @@ fn a_damaged_log_costs_no_database_unless_the_backup_is_newer() {
             (Store::Holds(revision(55)), Action::Rebuild),
             (Store::Holds(revision(56)), Action::Restore),
         ] {
-            let it = Facts {
+            let it = StartInputs {
                 data: data.clone(),
                 rebuilt: OnDemand::Found(revision(55)),
                 store,
-                ..facts()
+                ..inputs()
             };
             assert_eq!(decide(&it), Ok(Decision::Do(expected)), "{it:?}");
         }
@@ -320,54 +323,66 @@ fn one_of_three_members() {
     let old = || readable(OnDemand::NotYet, OnDemand::NotYet);
     let holds = || Store::Holds(revision(60));
     let of = |data, store, cluster, ran| {
-        decide(&Facts {
+        decide(&StartInputs {
             data,
             store,
             cluster,
             ran,
             several: true,
             mode: Mode::Sanity,
-            ..facts()
+            ..inputs()
         })
     };
     let silent = Cluster::Silent;
     for (data, store, cluster, ran, expected) in [
-        (old(), holds(), Cluster::Listed, Ran::Before, Action::Keep),
-        (old(), holds(), silent, Ran::Before, Action::Keep),
-        (old(), holds(), Cluster::NotListed, Ran::Never, Action::Join),
+        (
+            old(),
+            holds(),
+            Cluster::Listed,
+            RunHistory::Before,
+            Action::Keep,
+        ),
+        (old(), holds(), silent, RunHistory::Before, Action::Keep),
+        (
+            old(),
+            holds(),
+            Cluster::NotListed,
+            RunHistory::Never,
+            Action::Join,
+        ),
         (
             Data::Absent,
             holds(),
             Cluster::Listed,
-            Ran::Before,
+            RunHistory::Before,
             Action::Rejoin,
         ),
         (
             Data::Broken(broken()),
             Store::None,
             Cluster::Listed,
-            Ran::Before,
+            RunHistory::Before,
             Action::Rejoin,
         ),
         (
             Data::Absent,
             holds(),
             Cluster::Added,
-            Ran::Never,
+            RunHistory::Never,
             Action::Follow,
         ),
         (
             old(),
             holds(),
             Cluster::Elsewhere,
-            Ran::Before,
+            RunHistory::Before,
             Action::Rejoin,
         ),
         (
             Data::Absent,
             Store::Empty,
             silent,
-            Ran::Never,
+            RunHistory::Never,
             Action::Begin,
         ),
     ] {
@@ -375,15 +390,15 @@ fn one_of_three_members() {
         assert_eq!(next, Ok(Decision::Do(expected)));
     }
     for (data, store, ran) in [
-        (Data::Absent, holds(), Ran::Never),
-        (Data::Absent, Store::None, Ran::Before),
-        (Data::Broken(broken()), Store::Empty, Ran::Never),
+        (Data::Absent, holds(), RunHistory::Never),
+        (Data::Absent, Store::None, RunHistory::Before),
+        (Data::Broken(broken()), Store::Empty, RunHistory::Never),
     ] {
         let next = of(data, store, silent, ran);
         let asks = matches!(next, Ok(Decision::Ask(Refusal::NoQuorum { .. })));
         assert!(asks, "{next:?}");
     }
-    let unread = Ran::Unknown("503".to_owned());
+    let unread = RunHistory::Unknown("503".to_owned());
     let next = of(Data::Absent, Store::None, silent, unread);
     assert!(matches!(next, Ok(Decision::Wait(Wait::Lease { .. }))));
 }
@@ -397,13 +412,13 @@ fn a_recovery_is_followed_before_everything_else() {
     let data = || readable(OnDemand::NotYet, OnDemand::Found(()));
     let begun = |order| Some(Instruction::new("t", order).begin(order));
     let of = |order, cluster, memory| {
-        let it = Facts {
+        let it = StartInputs {
             data: data(),
             told: told(order),
             cluster,
             memory,
             several: true,
-            ..facts()
+            ..inputs()
         };
         let decision = decide(&it).unwrap();
         let course = it.course(&decision);
@@ -429,28 +444,28 @@ fn a_recovery_is_followed_before_everything_else() {
         // It goes on as a member of the cluster that answers.
         let (decision, course) = of(order, Cluster::Listed, None);
         assert_eq!(decision, Decision::Do(Action::Keep));
-        assert!(matches!(course, Some(Course::Failed { .. })));
+        assert!(matches!(course, Some(OrderProgress::Failed { .. })));
         let (decision, course) = of(order, Cluster::Listed, begun(order));
         assert_eq!(decision, Decision::Ask(Refusal::Halfway));
-        assert!(matches!(course, Some(Course::Failed { .. })));
+        assert!(matches!(course, Some(OrderProgress::Failed { .. })));
         let done = begun(order).map(Memory::done);
-        let expected = (Decision::Do(Action::Keep), Some(Course::Done));
+        let expected = (Decision::Do(Action::Keep), Some(OrderProgress::Done));
         assert_eq!(of(order, Cluster::Silent, done), expected);
     }
     let (decision, course) = of(Order::Join, Cluster::Silent, None);
     assert_eq!(decision, Decision::Ask(Refusal::NobodyToJoin));
-    assert!(matches!(course, Some(Course::Failed { .. })));
+    assert!(matches!(course, Some(OrderProgress::Failed { .. })));
 }
 
 #[test]
 fn a_member_that_was_told_to_wait_waits_for_the_next_word() {
     let of = |held, memory| {
-        decide(&Facts {
+        decide(&StartInputs {
             data: readable(OnDemand::NotYet, OnDemand::Found(())),
             told: LeaseInstruction::Unknown("503".to_owned()),
             held,
             memory,
-            ..facts()
+            ..inputs()
         })
     };
     let waits = |next| matches!(next, Ok(Decision::Wait(Wait::HeldBefore { .. })));
@@ -483,12 +498,12 @@ fn who_leaves_is_a_member_until_it_has_left_and_does_not_join_again() {
             Decision::Wait(Wait::Unlisted { why }),
         ),
     ] {
-        let decided = decide(&Facts {
+        let decided = decide(&StartInputs {
             data: readable(OnDemand::NotYet, OnDemand::Found(())),
             told: told.clone(),
             cluster,
             several: true,
-            ..facts()
+            ..inputs()
         });
         assert_eq!(decided, Ok(next));
     }

@@ -164,32 +164,32 @@ fn a_record_of_another_release_is_refused_with_the_field() {
     let now = Timestamp::constant(1_800_000_000, 0);
     let good = MemberTemplate::plain(Version::new(3, 4, 34));
     let good = api::UpgradeRecord::from(&Record::new(good, now));
-    let cases: [(Spoil, &str, StoredWhat); 7] = [
+    let cases: [(Spoil, &str, FieldDefect); 7] = [
         (
             |it| it.phase = "Levitating".to_owned(),
             "phase",
-            StoredWhat::Word("Levitating".to_owned()),
+            FieldDefect::Word("Levitating".to_owned()),
         ),
         (
             |it| it.to = "four".to_owned(),
             "to",
-            StoredWhat::Version("four".to_owned()),
+            FieldDefect::Version("four".to_owned()),
         ),
         (
             |it| it.started = api::Time("once".to_owned()),
             "started",
-            StoredWhat::Time("once".to_owned()),
+            FieldDefect::Time("once".to_owned()),
         ),
-        (|it| it.attempt = -1, "attempt", StoredWhat::Number(-1)),
+        (|it| it.attempt = -1, "attempt", FieldDefect::Number(-1)),
         (
             |it| it.mixed = vec!["3.4.34".to_owned()],
             "mixed",
-            StoredWhat::Number(1),
+            FieldDefect::Number(1),
         ),
         (
             |it| it.snapshot.state = "Asked".to_owned(),
             "snapshot.revision",
-            StoredWhat::Missing,
+            FieldDefect::Missing,
         ),
         (
             |it| {
@@ -199,7 +199,7 @@ fn a_record_of_another_release_is_refused_with_the_field() {
                 });
             },
             "halt.code",
-            StoredWhat::Word("Bored".to_owned()),
+            FieldDefect::Word("Bored".to_owned()),
         ),
     ];
     for (spoil, field, what) in cases {

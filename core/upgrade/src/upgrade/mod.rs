@@ -248,7 +248,7 @@ impl Round<'_> {
             }
         } else {
             let between = (self.record.from.version, self.record.to.version);
-            let ask = preflight::Ask {
+            let ask = preflight::PreflightRequest {
                 to: self.record.to.version,
                 config: None,
                 allowed_mixed: self.record.inherited().then_some(between),

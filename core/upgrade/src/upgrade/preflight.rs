@@ -17,7 +17,7 @@ use crate::upgrade::refusal::{MAX_QUOTA_PERCENT, Refusal};
 
 /// What is asked.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ask {
+pub struct PreflightRequest {
     /// Where the cluster is to go; what it runs already if its members are only to be restarted.
     pub to: Version,
     /// The configuration file of the members, where it is known.
@@ -66,7 +66,7 @@ impl Preflight {
 }
 
 /// What stands against it at sight, before anything dear is read: all data may be many gigabytes.
-pub fn at_sight(ask: &Ask, etcd: &ClusterState) -> Vec<Refusal> {
+pub fn at_sight(ask: &PreflightRequest, etcd: &ClusterState) -> Vec<Refusal> {
     let hashes = Hashes::Unknown("nobody was asked".to_owned());
     let nothing = PreflightReads {
         hashes,
@@ -81,7 +81,7 @@ pub fn at_sight(ask: &Ask, etcd: &ClusterState) -> Vec<Refusal> {
 }
 
 /// Judges a cluster. It changes nothing and may be asked again.
-pub fn judge(ask: &Ask, etcd: &ClusterState, deep: &PreflightReads) -> Preflight {
+pub fn judge(ask: &PreflightRequest, etcd: &ClusterState, deep: &PreflightReads) -> Preflight {
     let mut found = Preflight::default();
     if etcd.answers().next().is_none() {
         nobody_answers(etcd, &mut found);
@@ -132,7 +132,7 @@ fn nobody_answers(etcd: &ClusterState, found: &mut Preflight) {
 
 /// What the cluster is taken from: the release that most members run, the earlier one on a draw;
 /// in a roll that has begun, the end of it that the target is not.
-fn starting_point(ask: &Ask, etcd: &ClusterState) -> Version {
+fn starting_point(ask: &PreflightRequest, etcd: &ClusterState) -> Version {
     if let Some((one, other)) = ask.allowed_mixed {
         return if ask.to == one { other } else { one };
     }
@@ -145,7 +145,7 @@ fn starting_point(ask: &Ask, etcd: &ClusterState) -> Version {
     first.map_or(ask.to, |(version, _)| version)
 }
 
-fn steps(ask: &Ask, from: Version, found: &mut Preflight) {
+fn steps(ask: &PreflightRequest, from: Version, found: &mut Preflight) {
     let starts = match ask.allowed_mixed {
         Some((one, other)) => BTreeSet::from([one, other]),
         None => BTreeSet::from([from]),
@@ -182,7 +182,7 @@ fn members_answer(etcd: &ClusterState, found: &mut Preflight) {
     }
 }
 
-fn versions(ask: &Ask, from: Version, etcd: &ClusterState, found: &mut Preflight) {
+fn versions(ask: &PreflightRequest, from: Version, etcd: &ClusterState, found: &mut Preflight) {
     let (members, cluster): (BTreeSet<Version>, BTreeSet<Minor>) = match ask.allowed_mixed {
         Some((one, other)) => ([one, other].into(), [one.minor, other.minor].into()),
         None => ([from].into(), [from.minor].into()),
@@ -453,7 +453,7 @@ fn verifier(direction: Direction, deep: &PreflightReads, found: &mut Preflight) 
 
 /// What stops 3.6 is worth a warning on the way to 3.5.
 fn files(
-    ask: &Ask,
+    ask: &PreflightRequest,
     from: Version,
     etcd: &ClusterState,
     deep: &PreflightReads,

@@ -6,7 +6,7 @@ const OLD: Version = Version::new(3, 4, 34);
 const NEW: Version = Version::new(3, 5, 27);
 
 struct Scene {
-    ask: Ask,
+    ask: PreflightRequest,
     etcd: ClusterState,
     deep: PreflightReads,
 }
@@ -50,7 +50,7 @@ fn sized(members: u64, from: Version, to: Version) -> Scene {
     let asked = (1..=members).map(|id| (name(id), Answer::Status(status(id, from))));
     let jobs = (1..=members).map(|id| (name(id), Answered::Known(Switch::Off)));
     Scene {
-        ask: Ask {
+        ask: PreflightRequest {
             to,
             config: None,
             allowed_mixed: None,

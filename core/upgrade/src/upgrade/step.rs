@@ -78,7 +78,7 @@ pub enum Act {
 impl Act {
     /// Whether it matters that the observation was not stale. Such an act is done only if a
     /// second, live observation leads to the same decision.
-    pub fn needs_live_look(&self) -> bool {
+    pub fn needs_live_observation(&self) -> bool {
         match self {
             Self::VerifySnapshot(_) => false,
             // A member that is down may be about to be created from it.

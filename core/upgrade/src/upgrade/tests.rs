@@ -1167,7 +1167,7 @@ fn acts_say_whether_they_need_a_live_look() {
         ),
     ];
     for (act, live) in table {
-        assert_eq!(act.needs_live_look(), live, "{act}");
+        assert_eq!(act.needs_live_observation(), live, "{act}");
     }
 }
 

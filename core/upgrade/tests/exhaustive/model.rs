@@ -630,7 +630,7 @@ impl World {
         if dies {
             return Ok(step);
         }
-        if act.needs_live_look() {
+        if act.needs_live_observation() {
             let again = decide(&want, &self.record, &self.cluster, None, &Needs::Nothing);
             self.turn_page(&again.record);
             self.record = again.record;

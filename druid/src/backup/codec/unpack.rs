@@ -47,16 +47,16 @@ const FREE: u64 = 1 << 20;
 
 /// Unpacks. An end of the reader is a proof that the stream is whole, as far as the codec can tell.
 pub(crate) fn unpack<R: Read>(codec: Codec, packed: R, limit: Limit) -> Unpack<R> {
-    let packed = BufReader::with_capacity(BUFFER, Counted { packed, bytes: 0 });
+    let packed = BufReader::with_capacity(BUFFER, CountingReader { packed, bytes: 0 });
     let way = match codec {
-        Codec::Plain => Way::Plain(packed),
-        Codec::Gzip => Way::Gzip(Box::new(MultiGzDecoder::new(packed))),
-        Codec::Zlib => Way::Zlib(Box::new(Zlib {
+        Codec::Plain => Decompressor::Plain(packed),
+        Codec::Gzip => Decompressor::Gzip(Box::new(MultiGzDecoder::new(packed))),
+        Codec::Zlib => Decompressor::Zlib(Box::new(Zlib {
             packed,
             decoder: Decompress::new(true),
             ended: false,
         })),
-        Codec::Lzw => Way::Lzw(Box::new(Lzw {
+        Codec::Lzw => Decompressor::Lzw(Box::new(Lzw {
             packed,
             decoder: LzwDecoder::new(BitOrder::Lsb, 8),
             ended: false,
@@ -67,36 +67,36 @@ pub(crate) fn unpack<R: Read>(codec: Codec, packed: R, limit: Limit) -> Unpack<R
 
 /// The unpacked bytes.
 pub(crate) struct Unpack<R> {
-    way: Way<R>,
+    way: Decompressor<R>,
     limit: Limit,
     out: u64,
 }
 
-enum Way<R> {
-    Plain(BufReader<Counted<R>>),
-    Gzip(Box<MultiGzDecoder<BufReader<Counted<R>>>>),
+enum Decompressor<R> {
+    Plain(BufReader<CountingReader<R>>),
+    Gzip(Box<MultiGzDecoder<BufReader<CountingReader<R>>>>),
     Zlib(Box<Zlib<R>>),
     Lzw(Box<Lzw<R>>),
 }
 
-struct Counted<R> {
+struct CountingReader<R> {
     packed: R,
     bytes: u64,
 }
 
 struct Zlib<R> {
-    packed: BufReader<Counted<R>>,
+    packed: BufReader<CountingReader<R>>,
     decoder: Decompress,
     ended: bool,
 }
 
 struct Lzw<R> {
-    packed: BufReader<Counted<R>>,
+    packed: BufReader<CountingReader<R>>,
     decoder: LzwDecoder,
     ended: bool,
 }
 
-impl<R: Read> Read for Counted<R> {
+impl<R: Read> Read for CountingReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.packed.read(buffer)?;
         self.bytes += read as u64;
@@ -107,10 +107,10 @@ impl<R: Read> Read for Counted<R> {
 impl<R: Read> Read for Unpack<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = match &mut self.way {
-            Way::Plain(packed) => packed.read(buffer),
-            Way::Gzip(gzip) => gzip.read(buffer).map_err(of_gzip),
-            Way::Zlib(zlib) => zlib.read(buffer),
-            Way::Lzw(lzw) => lzw.read(buffer),
+            Decompressor::Plain(packed) => packed.read(buffer),
+            Decompressor::Gzip(gzip) => gzip.read(buffer).map_err(of_gzip),
+            Decompressor::Zlib(zlib) => zlib.read(buffer),
+            Decompressor::Lzw(lzw) => lzw.read(buffer),
         }?;
         self.out += read as u64;
         let by_ratio = self.taken().saturating_mul(self.limit.ratio).max(FREE);
@@ -125,10 +125,10 @@ impl<R: Read> Read for Unpack<R> {
 impl<R> Unpack<R> {
     fn taken(&self) -> u64 {
         let packed = match &self.way {
-            Way::Plain(packed) => packed,
-            Way::Gzip(gzip) => gzip.get_ref(),
-            Way::Zlib(zlib) => &zlib.packed,
-            Way::Lzw(lzw) => &lzw.packed,
+            Decompressor::Plain(packed) => packed,
+            Decompressor::Gzip(gzip) => gzip.get_ref(),
+            Decompressor::Zlib(zlib) => &zlib.packed,
+            Decompressor::Lzw(lzw) => &lzw.packed,
         };
         packed.get_ref().bytes
     }

@@ -68,9 +68,9 @@ pub(crate) fn bar(bytes: Option<u64>) -> ProgressBar {
 
 /// A restore as it goes on: a bar on a terminal, a line for what somebody should know.
 #[derive(Debug)]
-pub(crate) struct Shown(ProgressBar);
+pub(crate) struct RestoreProgress(ProgressBar);
 
-impl Shown {
+impl RestoreProgress {
     pub(crate) fn start() -> Self {
         Self(bar(None))
     }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::ArgAction::Set;
-use druid_core::backup::restorable::{Begin, Loss};
+use druid_core::backup::restorable::{BaseChoice, Loss};
 use druid_core::etcd::data_dir::{IdentityError, InitialCluster};
 use druid_core::etcd::member::MemberName;
 use druid_core::lines::Lines;
@@ -14,7 +14,7 @@ use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use super::output::{self, Format, Shown};
+use super::output::{self, Format, RestoreProgress};
 use crate::backup::restore::data_dir::{Options, RestoreDirError, Restored, restore};
 use crate::backup::restore::source::Source;
 use crate::backup::store::StoreError;
@@ -188,7 +188,7 @@ async fn restored(args: Args) -> Result<Restored, Error> {
             runtime: &runtime,
             location: &location,
             listing: &listing,
-            begin: args.base.map_or(Begin::Newest, Begin::At),
+            begin: args.base.map_or(BaseChoice::Newest, BaseChoice::At),
             loss: if args.accept_loss {
                 Loss::Accepted
             } else {
@@ -200,7 +200,7 @@ async fn restored(args: Args) -> Result<Restored, Error> {
             unknown_ttl: args.lease_ttl,
             bump: args.bump_revision,
         };
-        let mut shown = Shown::start();
+        let mut shown = RestoreProgress::start();
         let now = clock::now();
         let progress = &mut |what: crate::backup::restore::source::Progress<'_>| shown.show(&what);
         let restored = restore(&source, &identity, options, &dir, now, progress)?;

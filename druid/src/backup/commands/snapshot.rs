@@ -127,7 +127,7 @@ enum Error {
 
 /// What was taken, for programs.
 #[derive(Serialize)]
-struct Taken {
+struct SnapshotReport {
     object: Option<String>,
     last: Option<i64>,
     bytes: Option<u64>,
@@ -149,7 +149,7 @@ pub(crate) async fn run(args: Args) -> ExitCode {
     match taken {
         Err(error) => output::fail("snapshot", &error),
         Ok(object) => {
-            let taken = Taken {
+            let taken = SnapshotReport {
                 object: object.as_ref().map(|it| it.key.to_string()),
                 last: object.as_ref().map(|it| it.key.name.last().get()),
                 bytes: object.and_then(|it| it.bytes),

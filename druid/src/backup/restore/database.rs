@@ -7,7 +7,7 @@ use druid_core::backup::listing::Chain;
 use druid_core::backup::names::Key;
 use druid_core::backup::replay::{Plan, Report};
 use druid_core::backup::restorable::{self, ReadSoFar, Refusal, Step};
-use druid_core::etcd::snapshot_file::SnapshotFacts;
+use druid_core::etcd::snapshot_file::SnapshotSummary;
 use thiserror::Error;
 
 use super::read::{self, Base, ReadError};
@@ -25,7 +25,7 @@ pub(crate) struct Replayed {
     /// What was done.
     pub(crate) report: Report,
     /// The database of the base, as the member that it was taken from had it.
-    pub(crate) base: SnapshotFacts,
+    pub(crate) base: SnapshotSummary,
     /// Its size, bytes.
     pub(crate) bytes: u64,
 }

@@ -56,7 +56,7 @@ pub(crate) struct Base {
     /// The database with its digest; the file has no name any more.
     pub(crate) file: FileAt,
     /// What is in it.
-    pub(crate) facts: snapshot_file::SnapshotFacts,
+    pub(crate) facts: snapshot_file::SnapshotSummary,
     /// The revision that it holds.
     pub(crate) holds: Revision,
 }

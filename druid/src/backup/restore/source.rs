@@ -4,7 +4,7 @@ use std::path::Path;
 
 use druid_core::backup::listing::Listing;
 use druid_core::backup::names::Key;
-use druid_core::backup::restorable::{Begin, Loss};
+use druid_core::backup::restorable::{BaseChoice, Loss};
 use tokio::runtime::Handle;
 
 use crate::backup::store::location::Location;
@@ -19,7 +19,7 @@ pub(crate) struct Source<'a> {
     /// What is in it.
     pub(crate) listing: &'a Listing,
     /// With which full snapshot to begin.
-    pub(crate) begin: Begin,
+    pub(crate) begin: BaseChoice,
     /// Whether less than all may be restored.
     pub(crate) loss: Loss,
     /// Where one unpacked full snapshot has room, in a file without a name.

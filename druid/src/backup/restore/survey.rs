@@ -39,7 +39,7 @@ pub(crate) enum SurveyError {
 const AT_ONCE: usize = 2;
 
 /// What one object turned out to be.
-enum Found {
+enum ObjectCheck {
     Whole(Option<Revision>),
     Damaged(String),
 }
@@ -78,15 +78,15 @@ pub(crate) fn survey(
 fn note(
     known: &mut Result<ReadSoFar, Box<SurveyError>>,
     object: &Object,
-    found: Result<Found, ReadError>,
+    found: Result<ObjectCheck, ReadError>,
     directory: &Path,
 ) {
     let key = object.key.clone();
     match (known.as_mut(), found) {
-        (Ok(known), Ok(Found::Whole(Some(holds)))) => {
+        (Ok(known), Ok(ObjectCheck::Whole(Some(holds)))) => {
             known.holds.insert(key, holds);
         }
-        (Ok(known), Ok(Found::Damaged(why))) => {
+        (Ok(known), Ok(ObjectCheck::Damaged(why))) => {
             known.damaged.insert(key, why);
         }
         (Ok(_), Err(ReadError::Spool(source))) => {
@@ -96,7 +96,7 @@ fn note(
         (Ok(_), Err(error @ (ReadError::Damaged(_) | ReadError::Store(_)))) => {
             *known = Err(Box::new(SurveyError::Object { object: key, error }));
         }
-        (Ok(_), Ok(Found::Whole(None))) | (Err(_), _) => {}
+        (Ok(_), Ok(ObjectCheck::Whole(None))) | (Err(_), _) => {}
     }
 }
 
@@ -105,16 +105,16 @@ fn read_one(
     location: &Location,
     object: &Object,
     directory: &Path,
-) -> Result<Found, ReadError> {
+) -> Result<ObjectCheck, ReadError> {
     let read = match object.key.name.kind() {
         Kind::Full => read::base(runtime, location, object, directory, |_| ())
-            .map(|base| Found::Whole(Some(base.holds))),
+            .map(|base| ObjectCheck::Whole(Some(base.holds))),
         Kind::Delta { .. } => {
-            read::delta(runtime, location, object, |_| ()).map(|_| Found::Whole(None))
+            read::delta(runtime, location, object, |_| ()).map(|_| ObjectCheck::Whole(None))
         }
     };
     match read {
-        Err(ReadError::Damaged(why)) => Ok(Found::Damaged(why)),
+        Err(ReadError::Damaged(why)) => Ok(ObjectCheck::Damaged(why)),
         read => read,
     }
 }

@@ -16,7 +16,7 @@ use druid_core::backup::delta::{Change, Encoder, Event};
 use druid_core::backup::listing::Listing;
 use druid_core::backup::names::Prefix;
 use druid_core::backup::replay::Plan;
-use druid_core::backup::restorable::{Begin, Loss, ReadSoFar};
+use druid_core::backup::restorable::{BaseChoice, Loss, ReadSoFar};
 use druid_core::etcd::Revision;
 use druid_core::etcd::bolt::{self, PageSize, Sink as _, Writer};
 use druid_core::etcd::mvcc::{KeyValue, Lease, RowKey, bucket};
@@ -90,14 +90,14 @@ impl Bed {
     }
 
     fn restore(&self) -> Result<Made, RestoreError> {
-        self.restore_with(Loss::Refused, Begin::Newest)
+        self.restore_with(Loss::Refused, BaseChoice::Newest)
     }
 
     #[expect(
         clippy::unwrap_in_result,
         reason = "the error is what is tested, not the disk"
     )]
-    fn restore_with(&self, loss: Loss, begin: Begin) -> Result<Made, RestoreError> {
+    fn restore_with(&self, loss: Loss, begin: BaseChoice) -> Result<Made, RestoreError> {
         let mut passed_over = Vec::new();
         let source = Source {
             runtime: self.runtime.handle(),

@@ -10,7 +10,7 @@ use druid_core::backup::history::{Fingerprint, History};
 use druid_core::backup::listing::{Listing, Object};
 use druid_core::backup::names::{Key, Name, UnixSeconds};
 use druid_core::backup::snapshotter::{
-    Action, Answer, Event, Lease, Sealed, Snapshotter, State, StoreView, Wanted,
+    Action, Answer, Event, Lease, RequestedSnapshot, Sealed, Snapshotter, State, StoreView,
 };
 use druid_core::etcd::Revision;
 use druid_core::sidecar::metrics::Failure;
@@ -50,8 +50,8 @@ pub(super) struct Driver {
     state: watch::Sender<State>,
     leases: watch::Sender<Leases>,
     notices: broadcast::Sender<Notice>,
-    work: mpsc::Sender<(Number, Done)>,
-    done: mpsc::Receiver<(Number, Done)>,
+    work: mpsc::Sender<(Number, Completion)>,
+    done: mpsc::Receiver<(Number, Completion)>,
     told: mpsc::Sender<(u64, CaptureEvent)>,
     tellings: mpsc::Receiver<(u64, CaptureEvent)>,
     numbers: u64,
@@ -92,7 +92,7 @@ struct Running {
 
 /// What a task says.
 #[derive(Debug)]
-enum Done {
+enum Completion {
     Event(Event),
     Surveyed(Event, Option<Fingerprint>),
     Full(Result<Option<Object>, FullError>, Duration),
@@ -157,7 +157,7 @@ impl Driver {
                 }
                 done = self.done.recv() => done.and_then(|(number, done)| self.done(number, done)),
                 told = self.tellings.recv() => {
-                    told.and_then(|(number, told)| self.told(number, told))
+                    told.and_then(|(number, told)| self.on_capture(number, told))
                 }
                 () = sleep => Some(Event::Tick),
             };
@@ -185,7 +185,7 @@ impl Driver {
                 within,
                 answer,
             } => {
-                self.continues |= wanted == Wanted::Delta;
+                self.continues |= wanted == RequestedSnapshot::Delta;
                 let id = self.number();
                 self.requests.insert(id, answer);
                 let by = now().saturating_add(within).ok()?;
@@ -250,7 +250,7 @@ impl Driver {
         &mut self,
         task: Task,
         cancel: Option<oneshot::Sender<()>>,
-        work: impl Future<Output = Done> + Send + 'static,
+        work: impl Future<Output = Completion> + Send + 'static,
     ) {
         let number = self.number();
         let say = self.work.clone();
@@ -269,8 +269,9 @@ impl Driver {
         }
     }
 
-    fn done(&mut self, (task, number): Number, done: Done) -> Option<Event> {
-        if let Done::Event(event @ (Event::FullBegan { .. } | Event::FullBound { .. })) = done {
+    fn done(&mut self, (task, number): Number, done: Completion) -> Option<Event> {
+        if let Completion::Event(event @ (Event::FullBegan { .. } | Event::FullBound { .. })) = done
+        {
             let current = self.tasks.get(&task).is_some_and(|it| it.number == number);
             return current.then_some(event);
         }
@@ -279,12 +280,12 @@ impl Driver {
             .filter(|running| running.number == number)?;
         self.tasks.remove(&task);
         Some(match done {
-            Done::Event(event) => event,
-            Done::Surveyed(event, end) => {
+            Completion::Event(event) => event,
+            Completion::Surveyed(event, end) => {
                 self.end = end;
                 event
             }
-            Done::Full(outcome, took) => {
+            Completion::Full(outcome, took) => {
                 let told = match &outcome {
                     Ok(object) => Ok(object.clone()),
                     Err(error) => Err(error.class()),
@@ -305,7 +306,7 @@ impl Driver {
                     }
                 }
             }
-            Done::Delta(id, outcome, took) => {
+            Completion::Delta(id, outcome, took) => {
                 let told = outcome.clone().map_err(|_| Failure::Store);
                 self.notice(Notice::Delta {
                     outcome: told,
@@ -323,7 +324,7 @@ impl Driver {
                     }
                 }
             }
-            Done::Collected(round) => {
+            Completion::Collected(round) => {
                 self.notice(Notice::Collected(round));
                 Event::Collected
             }
@@ -335,7 +336,7 @@ impl Driver {
         let _ = self.notices.send(notice);
     }
 
-    fn told(&mut self, number: u64, told: CaptureEvent) -> Option<Event> {
+    fn on_capture(&mut self, number: u64, told: CaptureEvent) -> Option<Event> {
         let current = self.capture.as_ref().is_some_and(|it| it.0 == number);
         if !current {
             return None;
@@ -381,8 +382,8 @@ impl Driver {
             let listed = tokio::time::timeout(STORE, store.list(&prefix.to_list())).await;
             let listed = match listed {
                 Ok(Ok(listed)) => listed,
-                Ok(Err(error)) => return Done::Event(Event::SurveyFailed(error.to_string())),
-                Err(_) => return Done::Event(Event::SurveyFailed(slow("the listing"))),
+                Ok(Err(error)) => return Completion::Event(Event::SurveyFailed(error.to_string())),
+                Err(_) => return Completion::Event(Event::SurveyFailed(slow("the listing"))),
             };
             let of_listed = listed.iter().map(|it| (it.key.as_str(), it.bytes));
             let listing = Listing::read(&prefix, of_listed);
@@ -408,17 +409,17 @@ impl Driver {
                     etcd,
                     history,
                 };
-                Ok(Done::Surveyed(event, end))
+                Ok(Completion::Surveyed(event, end))
             };
             let surveyed = surveyed.await;
-            surveyed.unwrap_or_else(|why| Done::Event(Event::SurveyFailed(why)))
+            surveyed.unwrap_or_else(|why| Completion::Event(Event::SurveyFailed(why)))
         });
     }
 
     fn ask_revision(&mut self) {
         let client = (self.etcd)();
         self.spawn(Task::Revision, None, async move {
-            Done::Event(match revision(&client).await {
+            Completion::Event(match revision(&client).await {
                 Ok(revision) => Event::AtRevision(revision),
                 Err(why) => Event::RevisionFailed(why),
             })
@@ -457,7 +458,7 @@ impl Driver {
                 }
                 None => Err("the clock is before 1970; set it".to_owned()),
             };
-            Done::Delta(id, outcome, began.elapsed())
+            Completion::Delta(id, outcome, began.elapsed())
         });
     }
 
@@ -485,11 +486,11 @@ impl Driver {
             }
             // A token that has run out is noticed here, and not in the middle.
             if let Err(why) = revision(&client).await {
-                return Done::Event(Event::FullFailed(why));
+                return Completion::Event(Event::FullFailed(why));
             }
             let pass_on = async {
                 while let Some(event) = said.recv().await {
-                    let _ = work.send((number, Done::Event(event))).await;
+                    let _ = work.send((number, Completion::Event(event))).await;
                 }
             };
             let take = async {
@@ -498,7 +499,7 @@ impl Driver {
                 taken
             };
             let (taken, ()) = tokio::join!(take, pass_on);
-            Done::Full(taken, began.elapsed())
+            Completion::Full(taken, began.elapsed())
         });
     }
 
@@ -516,10 +517,10 @@ impl Driver {
         self.spawn(Task::Collect, None, async move {
             let round = collect::collect(store.as_ref(), &prefix, &policy, parts, now());
             if let Ok(round) = tokio::time::timeout(STORE, round).await {
-                return Done::Collected(round);
+                return Completion::Collected(round);
             }
             tracing::warn!("{}", slow("garbage collection"));
-            Done::Collected(Ok(Round::default()))
+            Completion::Collected(Ok(Round::default()))
         });
     }
 

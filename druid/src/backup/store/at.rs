@@ -5,7 +5,7 @@ use std::path::Path;
 use thiserror::Error;
 
 use super::credentials::Env;
-use super::flags::{Chosen, Provider, StoreArgs, StoreFlags};
+use super::flags::{Provider, ProviderFlag, StoreArgs, StoreFlags};
 use super::location::{Location, OpenError};
 use super::one_file::{NoSnapshot, OneFile};
 
@@ -117,7 +117,7 @@ pub(crate) fn name(store: &str, flags: &mut StoreFlags) -> Result<(), StoreAtErr
     let path = schemes.iter().find_map(|it| store.strip_prefix(it));
     let store = path.unwrap_or(store);
     let Some((scheme, rest)) = store.split_once("://") else {
-        flags.provider = "Local".parse::<Chosen>().ok().and_then(|it| it.0);
+        flags.provider = "Local".parse::<ProviderFlag>().ok().and_then(|it| it.0);
         flags.container = absolute(store);
         flags.prefix = String::new();
         return Ok(());
@@ -143,7 +143,7 @@ pub(crate) fn name(store: &str, flags: &mut StoreFlags) -> Result<(), StoreAtErr
             scheme: scheme.to_owned(),
         });
     }
-    flags.provider = known.parse::<Chosen>().ok().and_then(|it| it.0);
+    flags.provider = known.parse::<ProviderFlag>().ok().and_then(|it| it.0);
     container.clone_into(&mut flags.container);
     prefix.trim_end_matches('/').clone_into(&mut flags.prefix);
     Ok(())

@@ -72,7 +72,7 @@ impl fmt::Debug for Secret {
 
 /// Whose credentials: those of the store, of the source of a copy, or of the store that gets one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Whose {
+pub(crate) enum StoreRole {
     /// `--storage-provider` and so on.
     Main,
     /// `--source-*`, `SOURCE_*`.
@@ -81,7 +81,7 @@ pub(crate) enum Whose {
     Secondary,
 }
 
-impl Whose {
+impl StoreRole {
     /// What its environment variables begin with.
     pub(crate) fn variables(self) -> &'static str {
         match self {
@@ -166,8 +166,8 @@ struct Fields {
 
 impl Fields {
     /// Reads `<P>X_JSON` or `<P>X`; `None` if neither is set.
-    fn find(env: &Env, whose: Whose, name: &str) -> Result<Option<Self>, CredentialError> {
-        let variable = format!("{}{name}", whose.variables());
+    fn find(env: &Env, store_role: StoreRole, name: &str) -> Result<Option<Self>, CredentialError> {
+        let variable = format!("{}{name}", store_role.variables());
         for variable in [format!("{variable}_JSON"), variable] {
             if let Some(path) = env.get(&variable).map(PathBuf::from) {
                 return Self::at(variable, path).map(Some);
@@ -176,9 +176,9 @@ impl Fields {
         Ok(None)
     }
 
-    fn read(env: &Env, whose: Whose, name: &str) -> Result<Self, CredentialError> {
-        let variable = || format!("{}{name}", whose.variables());
-        Self::find(env, whose, name)?.ok_or_else(|| CredentialError::NotSet(variable()))
+    fn read(env: &Env, store_role: StoreRole, name: &str) -> Result<Self, CredentialError> {
+        let variable = || format!("{}{name}", store_role.variables());
+        Self::find(env, store_role, name)?.ok_or_else(|| CredentialError::NotSet(variable()))
     }
 
     fn at(variable: String, path: PathBuf) -> Result<Self, CredentialError> {

@@ -7,7 +7,7 @@ use clap::Args;
 use druid_core::quantity::bytes;
 use thiserror::Error;
 
-use super::credentials::Whose;
+use super::credentials::StoreRole;
 use super::parts::SMALLEST_PART;
 
 /// Who keeps the objects.
@@ -65,14 +65,14 @@ impl fmt::Display for Provider {
 
 /// A value of `--storage-provider`: empty for none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Chosen(pub(crate) Option<Provider>);
+pub(crate) struct ProviderFlag(pub(crate) Option<Provider>);
 
 /// A provider that nobody knows.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{0:?} is no storage provider; there are Local, S3, ABS, GCS, Swift, OSS, ECS and OCS")]
 pub(crate) struct UnknownProvider(String);
 
-impl FromStr for Chosen {
+impl FromStr for ProviderFlag {
     type Err = UnknownProvider;
 
     fn from_str(name: &str) -> Result<Self, UnknownProvider> {
@@ -89,7 +89,7 @@ impl FromStr for Chosen {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct StoreFlags {
     /// Which of the stores.
-    pub(crate) whose: Whose,
+    pub(crate) store_role: StoreRole,
     /// `--storage-provider`; `None` for no store at all.
     pub(crate) provider: Option<Provider>,
     /// `--store-container`; empty for the environment's, or the default.
@@ -106,9 +106,9 @@ pub(crate) struct StoreFlags {
 
 impl StoreFlags {
     /// As if no flag were given.
-    pub(crate) fn named(whose: Whose) -> Self {
+    pub(crate) fn named(store_role: StoreRole) -> Self {
         Self {
-            whose,
+            store_role,
             provider: None,
             container: String::new(),
             prefix: String::new(),
@@ -120,7 +120,7 @@ impl StoreFlags {
 }
 
 macro_rules! store_args {
-    ($(#[$doc:meta])* $name:ident, $whose:expr, $dash:literal, $heading:literal) => {
+    ($(#[$doc:meta])* $name:ident, $store_role:expr, $dash:literal, $heading:literal) => {
         $(#[$doc])*
         #[derive(Args, Clone, Debug, PartialEq, Eq)]
         #[command(next_help_heading = $heading)]
@@ -129,7 +129,7 @@ macro_rules! store_args {
             /// Who keeps the backups: Local, S3, ABS, GCS, Swift, OSS, ECS or OCS; empty for nobody
             #[arg(id = concat!($dash, "storage-provider"), long = concat!($dash, "storage-provider"),
                 default_value = "", value_name = "NAME", hide_default_value = true)]
-            provider: Option<Chosen>,
+            provider: Option<ProviderFlag>,
             /// Bucket or container; a directory below $HOME, or anywhere, for Local
             ///
             /// If left out: `STORAGE_CONTAINER` of the environment, then default.bkp for Local.
@@ -167,7 +167,7 @@ macro_rules! store_args {
             /// The same, under no particular names.
             pub(crate) fn flags(&self) -> StoreFlags {
                 StoreFlags {
-                    whose: $whose,
+                    store_role: $store_role,
                     provider: self.provider.and_then(|it| it.0),
                     container: self.container.clone(),
                     prefix: self.prefix.clone(),
@@ -183,14 +183,14 @@ macro_rules! store_args {
 store_args!(
     /// The flags of the store.
     StoreArgs,
-    Whose::Main,
+    StoreRole::Main,
     "",
     "Store"
 );
 store_args!(
     /// The flags of the store that is copied from. What is left out is as in the other one.
     SourceStoreArgs,
-    Whose::Source,
+    StoreRole::Source,
     "source-",
     "Source store"
 );
@@ -198,7 +198,7 @@ store_args!(
 store_args!(
     /// The flags of the store that gets a copy of each snapshot.
     SecondaryStoreArgs,
-    Whose::Secondary,
+    StoreRole::Secondary,
     "secondary-",
     "Secondary store"
 );

@@ -131,7 +131,7 @@ impl Store for Local {
         Box::pin(async move {
             let path = self.path("write", key)?;
             let root = self.root.clone();
-            let given_up = GivenUp(Arc::new(AtomicBool::new(false)));
+            let given_up = CancelOnDrop(Arc::new(AtomicBool::new(false)));
             let flag = Arc::clone(&given_up.0);
             let work = tokio::task::spawn_blocking(move || write(&root, &path, body.pieces, &flag));
             // No deadline: a write and a sync of the kernel cannot be called off, and how long the
@@ -160,9 +160,9 @@ impl Store for Local {
 }
 
 /// Tells the thread that writes when nobody waits for it any more.
-struct GivenUp(Arc<AtomicBool>);
+struct CancelOnDrop(Arc<AtomicBool>);
 
-impl Drop for GivenUp {
+impl Drop for CancelOnDrop {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }

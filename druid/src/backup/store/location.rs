@@ -127,39 +127,41 @@ impl Location {
 /// What a store is, with everything read that it needs: two that are equal reach the same objects
 /// with the same credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Found {
+enum ResolvedStore {
     Local(PathBuf),
     Remote(Box<Site>),
 }
 
 impl StoreFlags {
-    fn find(&self, env: &Env) -> Result<Found, OpenError> {
-        let flag = self.whose.flags();
+    fn find(&self, env: &Env) -> Result<ResolvedStore, OpenError> {
+        let flag = self.store_role.flags();
         let provider = self.provider.ok_or(OpenError::NoProvider(flag))?;
-        let variable = format!("{}STORAGE_CONTAINER", self.whose.variables());
+        let variable = format!("{}STORAGE_CONTAINER", self.store_role.variables());
         let given = Some(self.container.as_str()).filter(|it| !it.is_empty());
         let container = given.or_else(|| env.get(&variable));
         let endpoint = Some(self.endpoint.clone()).filter(|it| !it.is_empty());
-        let whose = self.whose;
+        let store_role = self.store_role;
         let account = match provider {
             Provider::Local => {
                 let container = container.unwrap_or("default.bkp");
                 if container.starts_with('/') {
-                    return Ok(Found::Local(container.into()));
+                    return Ok(ResolvedStore::Local(container.into()));
                 }
                 let home = env.get("HOME").ok_or_else(|| OpenError::NoHome {
                     flag,
                     container: container.to_owned(),
                 })?;
-                return Ok(Found::Local(Path::new(home).join(container)));
+                return Ok(ResolvedStore::Local(Path::new(home).join(container)));
             }
-            Provider::S3 => S3Account::s3(env, whose).map(|it| Account::S3(it.into())),
+            Provider::S3 => S3Account::s3(env, store_role).map(|it| Account::S3(it.into())),
             Provider::Ecs => S3Account::ecs(env).map(|it| Account::S3(it.into())),
-            Provider::Ocs => S3Account::ocs(env, whose).map(|it| Account::S3(it.into())),
-            Provider::Abs => AbsAccount::read(env, whose).map(Account::Abs),
-            Provider::Gcs => GcsAccount::read(env, whose, endpoint.as_deref()).map(Account::Gcs),
-            Provider::Swift => SwiftAccount::read(env, whose).map(Account::Swift),
-            Provider::Oss => OssAccount::read(env, whose).map(Account::Oss),
+            Provider::Ocs => S3Account::ocs(env, store_role).map(|it| Account::S3(it.into())),
+            Provider::Abs => AbsAccount::read(env, store_role).map(Account::Abs),
+            Provider::Gcs => {
+                GcsAccount::read(env, store_role, endpoint.as_deref()).map(Account::Gcs)
+            }
+            Provider::Swift => SwiftAccount::read(env, store_role).map(Account::Swift),
+            Provider::Oss => OssAccount::read(env, store_role).map(Account::Oss),
         };
         let account = account.map_err(|error| OpenError::Credentials { provider, error })?;
         let overridden = match provider {
@@ -173,7 +175,7 @@ impl StoreFlags {
             | Provider::Oss => None,
         };
         let container = container.ok_or(OpenError::NoContainer { flag, variable })?;
-        Ok(Found::Remote(Box::new(Site {
+        Ok(ResolvedStore::Remote(Box::new(Site {
             account,
             container: container.to_owned(),
             endpoint: overridden,
@@ -190,8 +192,8 @@ impl StoreFlags {
         self.open_found(&self.find(env)?, patience)
     }
 
-    fn open_found(&self, found: &Found, patience: Patience) -> Result<Location, OpenError> {
-        let flag = self.whose.flags();
+    fn open_found(&self, found: &ResolvedStore, patience: Patience) -> Result<Location, OpenError> {
+        let flag = self.store_role.flags();
         let provider = self.provider.ok_or(OpenError::NoProvider(flag))?;
         let mut prefix = Prefix::parse(&self.prefix)?;
         if self.min_chunk < SMALLEST_PART {
@@ -201,16 +203,16 @@ impl StoreFlags {
             });
         }
         let (store, address): (Arc<dyn Store>, String) = match found {
-            Found::Local(path) if let Ok(file) = OneFile::open(path) => {
+            ResolvedStore::Local(path) if let Ok(file) = OneFile::open(path) => {
                 return Ok(Location::one_file(file, path));
             }
-            Found::Local(root) => {
+            ResolvedStore::Local(root) => {
                 let (root, above) = above_v2(root, &prefix);
                 prefix = above;
                 let address = root.display().to_string();
                 (Arc::new(Local::new(root)), address)
             }
-            Found::Remote(site) => {
+            ResolvedStore::Remote(site) => {
                 if self.prefix.starts_with('/') {
                     return Err(OpenError::AbsolutePrefix {
                         flag,
@@ -263,7 +265,7 @@ fn above_v2(root: &Path, prefix: &Prefix) -> (PathBuf, Prefix) {
 pub(crate) struct Reopening {
     flags: StoreFlags,
     env: Env,
-    found: Found,
+    found: ResolvedStore,
     location: Location,
 }
 

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use druid_core::backup::codec::{Codec, HEAD, Looks, sniff, unpacked_with};
+use druid_core::backup::codec::{Codec, HEAD, Magic, sniff, unpacked_with};
 use druid_core::backup::names::{Key, Name, Prefix, UnixSeconds};
 use druid_core::etcd::Revision;
 use druid_core::etcd::bolt::{Reader, WalkError};
@@ -146,15 +146,15 @@ fn codec(path: &Path) -> Result<Codec, NoSnapshot> {
         return Err(NoSnapshot::Packed(tool));
     }
     match sniff(head.get(..HEAD).unwrap_or(&head)) {
-        Looks::Packed(codec) => {
+        Magic::Packed(codec) => {
             let (bytes, ratio) = (u64::MAX, u64::MAX);
             let unpacked = beginning(&mut unpack(codec, open()?, Limit { bytes, ratio }));
             let tool = unpacked_with(&unpacked);
             tool.map_or(Ok(codec), |tool| Err(NoSnapshot::Packed(tool)))
         }
-        Looks::Database | Looks::Events => Ok(Codec::Plain),
-        Looks::TooShort if head.is_empty() => Err(NoSnapshot::Empty),
-        Looks::TooShort | Looks::Foreign => Err(NoSnapshot::Unknown),
+        Magic::Database | Magic::Events => Ok(Codec::Plain),
+        Magic::TooShort if head.is_empty() => Err(NoSnapshot::Empty),
+        Magic::TooShort | Magic::Foreign => Err(NoSnapshot::Unknown),
     }
 }
 

@@ -106,7 +106,7 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::backup::store::credentials::Whose;
+    use crate::backup::store::credentials::StoreRole;
     use crate::backup::store::flags::Provider;
 
     fn write(directory: &std::path::Path, name: &str, value: &str) {
@@ -121,7 +121,7 @@ mod tests {
         write(directory, "secretAccessKey", "b");
         write(directory, "region", "eu-west-1");
         let flags = StoreFlags {
-            whose: Whose::Main,
+            store_role: StoreRole::Main,
             provider: Some(Provider::S3),
             container: "bucket".to_owned(),
             prefix: "p".to_owned(),

@@ -13,7 +13,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use super::backoff::Patience;
-use super::credentials::{Env, Whose};
+use super::credentials::{Env, StoreRole};
 use super::flags::{Provider, StoreFlags};
 use super::location::Location;
 use super::read::{ObjectReader, store_error};
@@ -26,7 +26,7 @@ const MIB: usize = 1 << 20;
 /// Flags as they are when only these are given.
 pub(super) fn flags(provider: Provider, prefix: &str) -> StoreFlags {
     StoreFlags {
-        whose: Whose::Main,
+        store_role: StoreRole::Main,
         provider: Some(provider),
         container: String::new(),
         prefix: prefix.to_owned(),

@@ -5,7 +5,7 @@ use std::num::NonZeroUsize;
 use jiff::Timestamp;
 
 use super::*;
-use crate::backup::collect::{Counted, Round, collect};
+use crate::backup::collect::{CollectedKind, Round, collect};
 
 const DAY: i64 = 86_400;
 
@@ -49,7 +49,7 @@ async fn left(store: &Failing) -> usize {
 async fn what_is_no_longer_kept_is_deleted_and_counted() {
     let (_root, store) = store();
     let deleted = round(&store).await;
-    let counted = [(Counted::Full, 6), (Counted::Delta, 7)];
+    let counted = [(CollectedKind::Full, 6), (CollectedKind::Delta, 7)];
     assert_eq!(deleted.deleted, BTreeMap::from(counted));
     assert_eq!((deleted.error, left(&store).await), (None, 3));
     assert_eq!(round(&store).await, Round::default());
@@ -60,12 +60,12 @@ async fn a_round_ends_after_five_errors_and_the_next_finds_the_rest() {
     let (_root, store) = store();
     store.deletions.store(-1, Ordering::SeqCst);
     let failed = round(&store).await;
-    assert_eq!(failed.failed, BTreeMap::from([(Counted::Delta, 5)]));
+    assert_eq!(failed.failed, BTreeMap::from([(CollectedKind::Delta, 5)]));
     assert!(failed.error.is_some() && failed.deleted.is_empty());
     assert_eq!(store.deletions.load(Ordering::SeqCst), -6);
     store.deletions.store(4, Ordering::SeqCst);
     let some = round(&store).await;
-    assert_eq!(some.failed, BTreeMap::from([(Counted::Delta, 4)]));
+    assert_eq!(some.failed, BTreeMap::from([(CollectedKind::Delta, 4)]));
     assert_eq!(some.deleted.values().sum::<u64>(), 9);
     round(&store).await;
     assert_eq!(left(&store).await, 3);
@@ -77,7 +77,7 @@ async fn what_is_immutable_is_passed_over() {
     store.immutable = Some(("Full-", now() + SignedDuration::from_secs(1)));
     let skipped = round(&store).await;
     assert_eq!((skipped.immutable, skipped.error.clone()), (6, None));
-    assert_eq!(skipped.deleted, BTreeMap::from([(Counted::Delta, 7)]));
+    assert_eq!(skipped.deleted, BTreeMap::from([(CollectedKind::Delta, 7)]));
     store.immutable = Some(("Full-", now()));
     assert_eq!(round(&store).await.immutable, 0);
     assert_eq!(left(&store).await, 3);

@@ -8,7 +8,7 @@ use druid_core::etcd::member::MemberId;
 use nix::fcntl::FlockArg;
 use thiserror::Error;
 
-use super::inspect::StandingError;
+use super::inspect::RaftStateError;
 use super::{DataDir, DataDirError, step, sync_dir, wal_dir};
 
 /// Why a member was not made a cluster of its own.
@@ -22,7 +22,7 @@ pub(crate) enum AloneError {
     Not(#[from] NotAlone),
     /// Its log is not understood.
     #[error(transparent)]
-    Standing(#[from] StandingError),
+    Standing(#[from] RaftStateError),
     /// It could not be written.
     #[error(transparent)]
     DataDir(#[from] DataDirError),

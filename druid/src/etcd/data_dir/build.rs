@@ -19,14 +19,14 @@ use super::{
 
 /// One whose database is being written. Dropping it removes it.
 #[derive(Debug)]
-pub(crate) struct Building {
+pub(crate) struct PartialDataDir {
     part: Part,
     database: File,
 }
 
 /// One that is whole and on disk. Dropping it removes it.
 #[derive(Debug)]
-pub(crate) struct Built {
+pub(crate) struct StagedDataDir {
     pub(super) part: Part,
 }
 
@@ -60,7 +60,7 @@ const TRIES: usize = 3;
 
 impl DataDir {
     /// Begins to build. What was left of a build that was killed is removed first.
-    pub(crate) fn begin(&self) -> Result<Building, DataDirError> {
+    pub(crate) fn begin(&self) -> Result<PartialDataDir, DataDirError> {
         fs::create_dir_all(&self.beside).map_err(DataDirError::io(&self.beside))?;
         self.is_there()?;
         self.has_none_of(super::mount_points())?;
@@ -71,7 +71,7 @@ impl DataDir {
         make_dir(&wal_dir(&part.path))?;
         let database = make_file(&database_of(&part.path))?;
         step();
-        Ok(Building { part, database })
+        Ok(PartialDataDir { part, database })
     }
 
     /// A new directory beside it, with nothing in it.
@@ -172,7 +172,7 @@ fn is_part(ending: &str) -> bool {
     digits.is_some_and(|digits| digits.len() == 16 && digits.bytes().all(digit))
 }
 
-impl Building {
+impl PartialDataDir {
     /// Where the database is to be written; it is empty at first. It has to have the rows of
     /// [`druid_core::etcd::data_dir::members`] for the identity that [`Self::finish`] gets.
     pub(crate) fn database(&self) -> &File {
@@ -186,7 +186,7 @@ impl Building {
     }
 
     /// Writes the log and the member list, and everything to disk.
-    pub(crate) fn finish(self, identity: &Identity) -> Result<Built, DataDirError> {
+    pub(crate) fn finish(self, identity: &Identity) -> Result<StagedDataDir, DataDirError> {
         let log = (segment_name(0, 0), restore_wal(identity));
         self.finish_with(&restore_snap(identity), &log)
     }
@@ -196,7 +196,7 @@ impl Building {
         self,
         (snap_name, snap): &(String, Vec<u8>),
         (log_name, log): &(String, Vec<u8>),
-    ) -> Result<Built, DataDirError> {
+    ) -> Result<StagedDataDir, DataDirError> {
         let path = &self.part.path;
         let (snap_dir, wal_dir) = (snap_dir(path), wal_dir(path));
         step();
@@ -213,7 +213,7 @@ impl Building {
             sync_dir(dir)?;
         }
         step();
-        Ok(Built { part: self.part })
+        Ok(StagedDataDir { part: self.part })
     }
 }
 

@@ -31,12 +31,12 @@ pub(crate) struct Inspection {
     /// For the decision.
     pub(crate) data: Data,
     /// What the log says, if it was read and is whole.
-    pub(crate) log: Option<LogFacts>,
+    pub(crate) log: Option<WalSummary>,
 }
 
 /// What a log says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct LogFacts {
+pub(crate) struct WalSummary {
     /// Whose it is.
     pub(crate) member: MemberId,
     /// Of which cluster.
@@ -49,7 +49,7 @@ pub(crate) struct LogFacts {
 
 /// Whether a member was ever part of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Past {
+pub(crate) enum MembershipHistory {
     /// It has no data.
     Nothing,
     /// It has begun this cluster with others, and that never had a leader.
@@ -157,7 +157,7 @@ impl DataDir {
         segments: &[String],
         snaps: &[String],
         database: &Database,
-    ) -> Result<(Revision, LogFacts), Stop> {
+    ) -> Result<(Revision, WalSummary), Stop> {
         let segments = self.segments(segments)?;
         let overview = overview(&segments).map_err(|error| self.stop(error))?;
         let start = self.start(snaps, &overview)?;
@@ -165,7 +165,7 @@ impl DataDir {
         let received = snaps.contains(&format!("{:016x}.snap.db", start.index));
         let newest = newest_revision(database, &tail, received);
         let (newest, pending) = newest.map_err(|why| Stop::Broken(why.to_string()))?;
-        let facts = LogFacts {
+        let facts = WalSummary {
             member: overview.member,
             cluster: overview.cluster,
             end: overview.end,
@@ -175,7 +175,7 @@ impl DataDir {
     }
 
     /// Whether its member was ever part of a cluster. An etcd may run on it.
-    pub(crate) fn past(&self) -> Result<Past, DataDirError> {
+    pub(crate) fn past(&self) -> Result<MembershipHistory, DataDirError> {
         // Read in the order in which etcd makes them.
         let fresh = match read_database(&database_of(&self.path), Depth::LastRow) {
             Ok(database) => database.is_none_or(|it| it.is_fresh()),
@@ -185,12 +185,12 @@ impl DataDir {
         let segments = names(&wal_dir(&self.path))?.unwrap_or_default();
         let segments: Vec<_> = segments.iter().filter(|name| is_segment(name)).collect();
         let first = match (fresh, segments.as_slice()) {
-            (true, []) => return Ok(Past::Nothing),
+            (true, []) => return Ok(MembershipHistory::Nothing),
             (true, [first]) => first,
-            (_, _) => return Ok(Past::Ran),
+            (_, _) => return Ok(MembershipHistory::Ran),
         };
         let bytes = self.beginning(first)?;
-        Ok(begun(&bytes).map_or(Past::Ran, Past::Begun))
+        Ok(begun(&bytes).map_or(MembershipHistory::Ran, MembershipHistory::Begun))
     }
 
     /// What happened at the last revision of its database; `None` if nothing did, or it does not tell.
@@ -228,7 +228,7 @@ impl DataDir {
     pub(super) fn segments(
         &self,
         names: &[String],
-    ) -> Result<Segments<impl Fn(SegmentName) -> Opened>, Stop> {
+    ) -> Result<Segments<impl Fn(SegmentName) -> OpenSegment>, Stop> {
         let dir = wal_dir(&self.path);
         let names = names.iter().filter_map(|name| SegmentName::parse(name));
         let segments = Segments::new(names.collect(), move |name: SegmentName| {
@@ -249,19 +249,19 @@ impl DataDir {
     }
 
     /// How far its log is, and who the others are; `None` if there is no data. Nothing may run on it.
-    pub(crate) fn standing(&self) -> Result<Option<RaftState>, StandingError> {
+    pub(crate) fn standing(&self) -> Result<Option<RaftState>, RaftStateError> {
         if !self.is_there()? {
             return Ok(None);
         }
         let _held = self.hold(FlockArg::LockSharedNonblock)?;
-        match self.read_standing() {
+        match self.read_raft_state() {
             Ok(standing) => Ok(standing),
-            Err(Stop::Broken(why)) => Err(StandingError::Broken(why)),
-            Err(Stop::Failed(error)) => Err(StandingError::DataDir(error)),
+            Err(Stop::Broken(why)) => Err(RaftStateError::Broken(why)),
+            Err(Stop::Failed(error)) => Err(RaftStateError::DataDir(error)),
         }
     }
 
-    fn read_standing(&self) -> Result<Option<RaftState>, Stop> {
+    fn read_raft_state(&self) -> Result<Option<RaftState>, Stop> {
         let segments = names(&wal_dir(&self.path))?;
         let Some(segments) = segments.filter(|names| has_segment(names)) else {
             return Ok(None);
@@ -297,7 +297,7 @@ impl DataDir {
 
 /// Why it is not known how far a log is.
 #[derive(Debug, Error)]
-pub(crate) enum StandingError {
+pub(crate) enum RaftStateError {
     /// It is damaged.
     #[error("the data is broken: {0}")]
     Broken(String),
@@ -307,7 +307,7 @@ pub(crate) enum StandingError {
 }
 
 /// A segment and its length.
-pub(super) type Opened = io::Result<(File, u64)>;
+pub(super) type OpenSegment = io::Result<(File, u64)>;
 
 /// What is broken is an answer too.
 fn looked<T>(answer: Result<T, Stop>) -> Result<OnDemand<T>, DataDirError> {

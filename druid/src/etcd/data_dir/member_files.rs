@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use druid_core::etcd::bolt::Reader;
 use druid_core::etcd::data_dir::member_files::member_files;
-use druid_core::etcd::data_dir::members::{Stored, stored};
+use druid_core::etcd::data_dir::members::{StoredMember, stored};
 use druid_core::etcd::data_dir::snap_file;
 use druid_core::etcd::data_dir::wal_read::overview;
 use druid_core::etcd::member_files::MemberFiles;
@@ -60,7 +60,7 @@ impl DataDir {
     }
 
     /// The bucket `members`, and the row `confState`.
-    fn membership_rows(&self) -> Result<(Vec<Stored>, Option<Vec<u8>>), Stop> {
+    fn membership_rows(&self) -> Result<(Vec<StoredMember>, Option<Vec<u8>>), Stop> {
         let path = self.database();
         let Some(file) = open_database(&path)? else {
             return Err(Stop::Broken("it has no member/snap/db".to_owned()));

@@ -11,11 +11,11 @@ use jiff::tz::TimeZone;
 use nix::errno::Errno;
 use nix::fcntl::{AT_FDCWD, FlockArg, RenameFlags, renameat2};
 
-use super::build::Built;
+use super::build::StagedDataDir;
 use super::{DataDir, DataDirError, is_absent, step, sync_dir};
 use crate::files::chown;
 
-impl Built {
+impl StagedDataDir {
     /// Puts it in the place of the data directory, and returns where that is now; `None` if there
     /// was none, or an empty one.
     ///

@@ -13,7 +13,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tempfile::TempDir;
 
-use super::build::Built;
+use super::build::StagedDataDir;
 use super::volume::{SAFE_GUARD, volume};
 use super::*;
 
@@ -41,7 +41,7 @@ fn identity() -> Identity {
     cluster.member(&"m0".into(), "http://127.0.0.1:1").unwrap()
 }
 
-fn build(dir: &DataDir, database: &[u8]) -> Built {
+fn build(dir: &DataDir, database: &[u8]) -> StagedDataDir {
     let building = dir.begin().unwrap();
     building.database().write_all(database).unwrap();
     building.finish(&identity()).unwrap()

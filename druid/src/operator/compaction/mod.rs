@@ -22,7 +22,7 @@ use super::etcds::Apis;
 use super::leading::Sidecars;
 use super::store::Namespaces;
 use super::workqueue;
-use snapshot_requests::{Ending, SnapshotRequests};
+use snapshot_requests::{AbortGuard, SnapshotRequests};
 use watches::Watches;
 
 /// Who reports, as etcd-druid names itself.
@@ -68,7 +68,7 @@ struct Context {
     settings: Settings,
     watches: Watches,
     snapshot_requests: Arc<SnapshotRequests>,
-    _ending: Ending,
+    _ending: AbortGuard,
 }
 
 /// Runs until `shutdown` is. A Job that runs then is followed by whoever runs next.
@@ -84,7 +84,7 @@ pub(crate) async fn run(
         watches: Watches::listen(&client, &settings.namespaces, &tell),
         apis: Apis::new(client, CONTROLLER, settings.instance.clone()),
         settings,
-        _ending: Ending(Arc::clone(&snapshot_requests)),
+        _ending: AbortGuard(Arc::clone(&snapshot_requests)),
         snapshot_requests,
     });
     let look = |named, _| {

@@ -5,10 +5,10 @@ use std::time::Duration;
 use druid_core::api::Etcd;
 use druid_core::duration::GoDuration;
 use druid_core::operator::compaction::{
-    Act, Backed, Backlog, CompactionInputs, Conclusion, Decision, JobSeen, Notice, Revision,
+    Act, BackedUpEtcd, Backlog, CompactionInputs, Conclusion, Decision, JobState, Notice, Revision,
     Subject, Work, decide, put,
 };
-use druid_core::operator::ops_task::{Trouble, under_way};
+use druid_core::operator::ops_task::{TaskFailure, under_way};
 use druid_core::operator::render::{Identity, Settings as Render};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::Job;
@@ -32,7 +32,7 @@ const MADE: Duration = Duration::from_secs(1);
 /// What the decision needs besides the Etcd itself.
 struct CompactionState {
     backlog: Backlog,
-    job: JobSeen,
+    job: JobState,
     task: Option<String>,
     work: Work,
 }
@@ -59,7 +59,7 @@ async fn try_reconcile(context: &Context, named: &ObjectKey) -> Result<Next, Api
         uid: etcd.metadata.uid.clone().unwrap_or_default(),
     };
     let subject = Subject::of(&etcd, &context.settings.config);
-    let mut world = context.heard(named, &of);
+    let mut world = context.cached_state(named, &of);
     let mut decision = context.decide(&subject, &world);
     if matches!(decision, Decision::Act(_)) {
         world = Box::pin(context.live(named, &of)).await?;
@@ -103,7 +103,7 @@ impl Context {
         let (namespace, name) = (&named.namespace, &named.name);
         match subject {
             Subject::Backed(_) | Subject::Unusable(_) => {
-                let runs = matches!(world.job, JobSeen::Runs { .. });
+                let runs = matches!(world.job, JobState::Runs { .. });
                 let events = world.backlog.events().ok();
                 let metrics = &self.settings.metrics;
                 metrics.with(|it| it.tell(namespace, name, runs, events));
@@ -113,7 +113,7 @@ impl Context {
     }
 
     /// As it was last heard of.
-    fn heard(&self, named: &ObjectKey, of: &Identity) -> CompactionState {
+    fn cached_state(&self, named: &ObjectKey, of: &Identity) -> CompactionState {
         CompactionState {
             backlog: self.watches.backlog(of),
             job: self.watches.job(of),
@@ -146,17 +146,17 @@ impl Context {
     }
 
     /// Its Job, and why that failed: its pods say so.
-    async fn job(&self, named: &ObjectKey, of: &Identity) -> Result<JobSeen, ApiError> {
+    async fn job(&self, named: &ObjectKey, of: &Identity) -> Result<JobState, ApiError> {
         let found = within("get the Job", self.jobs(of).get_opt(&of.compaction_job())).await?;
         let Some(job) = found else {
-            return Ok(JobSeen::None);
+            return Ok(JobState::None);
         };
-        let seen = JobSeen::of(&job, &of.uid, &[]);
-        if !matches!(seen, JobSeen::Ended { .. }) {
+        let seen = JobState::of(&job, &of.uid, &[]);
+        if !matches!(seen, JobState::Ended { .. }) {
             return Ok(seen);
         }
         let pods = self.apis.pods(named).await?;
-        Ok(JobSeen::of(&job, &of.uid, &pods))
+        Ok(JobState::of(&job, &of.uid, &pods))
     }
 
     fn jobs(&self, of: &Identity) -> Api<Job> {
@@ -233,7 +233,7 @@ impl Context {
         &self,
         named: &ObjectKey,
         etcd: &Etcd,
-        backed: &Backed,
+        backed: &BackedUpEtcd,
         events: u64,
     ) -> Result<Next, ApiError> {
         let of = &backed.identity;
@@ -264,7 +264,7 @@ impl Context {
             }
             Err(error) if error.status() == Some(409) => Ok(Next::RequeueAfter(MADE)),
             Err(error) if error.status().is_some_and(|it| it < 500 && it != 429) => {
-                let why = Trouble::JobUnmade(error.to_string());
+                let why = TaskFailure::JobUnmade(error.to_string());
                 self.not_made(named, etcd, of, why).await
             }
             Err(error) => Err(error),
@@ -276,7 +276,7 @@ impl Context {
         named: &ObjectKey,
         etcd: &Etcd,
         of: &Identity,
-        why: Trouble,
+        why: TaskFailure,
     ) -> Result<Next, ApiError> {
         let conclusion = Conclusion::NotMade(why);
         self.conclude(named, etcd, of, &conclusion).await

@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use druid_core::operator::compaction::{Backed, Work};
-use druid_core::operator::ops_task::{Done, Take, Trouble};
+use druid_core::operator::compaction::{BackedUpEtcd, Work};
+use druid_core::operator::ops_task::{SnapshotRequest, TaskFailure, TaskOutput};
 use kube::Client;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
@@ -31,7 +31,7 @@ struct Entry {
 #[derive(Debug)]
 enum State {
     Running(AbortHandle),
-    Answered(Result<Done, Trouble>),
+    Answered(Result<TaskOutput, TaskFailure>),
 }
 
 impl SnapshotRequests {
@@ -65,7 +65,7 @@ impl SnapshotRequests {
         self: &Arc<Self>,
         named: &ObjectKey,
         uid: &str,
-        work: impl Future<Output = Result<Done, Trouble>> + Send + 'static,
+        work: impl Future<Output = Result<TaskOutput, TaskFailure>> + Send + 'static,
     ) {
         let (snapshot_requests, at, of) = (Arc::clone(self), named.clone(), uid.to_owned());
         let mut entries = self.lock();
@@ -83,7 +83,7 @@ impl SnapshotRequests {
         before.iter().for_each(Entry::abort);
     }
 
-    fn answer(&self, named: &ObjectKey, uid: &str, answer: Result<Done, Trouble>) {
+    fn answer(&self, named: &ObjectKey, uid: &str, answer: Result<TaskOutput, TaskFailure>) {
         let mut entries = self.lock();
         if let Some(entry) = entries.get_mut(named).filter(|it| it.uid == uid) {
             entry.state = State::Answered(answer);
@@ -109,9 +109,9 @@ impl Entry {
 }
 
 /// Whoever looks is gone: what is under way would tell nobody.
-pub(super) struct Ending(pub(super) Arc<SnapshotRequests>);
+pub(super) struct AbortGuard(pub(super) Arc<SnapshotRequests>);
 
-impl Drop for Ending {
+impl Drop for AbortGuard {
     fn drop(&mut self) {
         let entries = std::mem::take(&mut *self.0.lock());
         entries.values().for_each(Entry::abort);
@@ -122,14 +122,14 @@ impl Drop for Ending {
 pub(super) async fn full_snapshot(
     client: Client,
     sidecars: Sidecars,
-    backed: Backed,
-) -> Result<Done, Trouble> {
+    backed: BackedUpEtcd,
+) -> Result<TaskOutput, TaskFailure> {
     let limit = Duration::try_from(backed.snapshot_limit).unwrap_or_default();
     let asked = async {
         let leading = leading::find(&client, &sidecars, &backed.sidecar).await?;
-        let take = Take::Full { is_final: false };
+        let take = SnapshotRequest::Full { is_final: false };
         leading.take(take, limit + MARGIN).await
     };
     let answer = tokio::time::timeout(limit, asked).await;
-    answer.unwrap_or(Err(Trouble::TooLate(backed.snapshot_limit)))
+    answer.unwrap_or(Err(TaskFailure::TooLate(backed.snapshot_limit)))
 }

@@ -1,7 +1,7 @@
 //! The watches of snapshot Leases and of compaction Jobs.
 
 use druid_core::api::names;
-use druid_core::operator::compaction::{Backlog, JobSeen, Revision};
+use druid_core::operator::compaction::{Backlog, JobState, Revision};
 use druid_core::operator::render::Identity;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -46,9 +46,9 @@ impl Watches {
     }
 
     /// Its Job, as it was last heard of.
-    pub(super) fn job(&self, of: &Identity) -> JobSeen {
+    pub(super) fn job(&self, of: &Identity) -> JobState {
         match self.jobs.get(&at(of, of.compaction_job())) {
-            None => JobSeen::None,
+            None => JobState::None,
             Some(job) if *job.owner == *of.uid => job.own,
             Some(job) => job.other,
         }
@@ -101,9 +101,9 @@ struct WatchedJob {
     etcd: Box<str>,
     owner: Box<str>,
     /// What it is to its owner.
-    own: JobSeen,
+    own: JobState,
     /// What it is to any other.
-    other: JobSeen,
+    other: JobState,
 }
 
 impl CachedObject for WatchedJob {
@@ -115,8 +115,8 @@ impl CachedObject for WatchedJob {
         let owner = owner.map(|it| it.uid.clone()).unwrap_or_default();
         let heard = Self {
             etcd: part_of(&job.metadata)?,
-            own: JobSeen::of(&job, &owner, &[]),
-            other: JobSeen::of(&job, "", &[]),
+            own: JobState::of(&job, &owner, &[]),
+            other: JobState::of(&job, "", &[]),
             owner: owner.into(),
         };
         Some((ObjectKey::of(&job.metadata), heard))

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use druid_core::api::{EtcdCopyBackupsTask, EtcdCopyBackupsTaskStatus, names};
 use druid_core::operator::copy_task::{
-    Act, CopyTaskInputs, Decision, JobSeen, Notice, decide, refused,
+    Act, CopyTaskInputs, Decision, JobState, Notice, decide, refused,
 };
 use druid_core::operator::render::{CopySpec, HostPaths, accepts_loss, copy_job, copy_job_name};
 use k8s_openapi::api::batch::v1::Job;
@@ -58,12 +58,12 @@ async fn try_reconcile(context: &Context, named: &ObjectKey) -> Result<Next, Api
     let name = copy_job_name(&named.name);
     let job = within("get the Job", jobs.get_opt(&name)).await?;
     let uid = task.uid().unwrap_or_default();
-    let job = job.map_or(JobSeen::None, |it| {
-        JobSeen::of(&it, &uid, accepts_loss(&task.metadata))
+    let job = job.map_or(JobState::None, |it| {
+        JobState::of(&it, &uid, accepts_loss(&task.metadata))
     });
     let wanted = CopySpec::parse(&task);
     let (secrets, paths) = match (&wanted, &job) {
-        (Ok(spec), JobSeen::None) => context.secrets(named, spec).await?,
+        (Ok(spec), JobState::None) => context.secrets(named, spec).await?,
         // A Job that is there has what it needs.
         _ => <_>::default(),
     };

@@ -1,7 +1,7 @@
 //! The watches of tasks and of the Jobs that copy.
 
 use druid_core::api::names;
-use druid_core::operator::copy_task::JobSeen;
+use druid_core::operator::copy_task::JobState;
 use druid_core::operator::render::accepts_loss;
 use k8s_openapi::api::batch::v1::Job;
 use kube::runtime::watcher;
@@ -68,7 +68,7 @@ impl CachedObject for WatchedTask {
 struct WatchedJob {
     task: Box<str>,
     owner: Box<str>,
-    seen: JobSeen,
+    seen: JobState,
 }
 
 impl CachedObject for WatchedJob {
@@ -80,7 +80,7 @@ impl CachedObject for WatchedJob {
         let owner = owner.map(|it| it.uid.clone()).unwrap_or_default();
         let heard = Self {
             task: part_of(&job.metadata)?,
-            seen: JobSeen::of(&job, &owner, false),
+            seen: JobState::of(&job, &owner, false),
             owner: owner.into(),
         };
         Some((ObjectKey::of(&job.metadata), heard))

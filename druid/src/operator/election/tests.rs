@@ -42,7 +42,7 @@ impl One {
         began.elapsed()
     }
 
-    async fn ended(self) -> Ended {
+    async fn ended(self) -> ElectionEnd {
         tokio::time::timeout(PATIENCE, self.election.task)
             .await
             .unwrap()
@@ -60,7 +60,7 @@ async fn one_leads_until_it_ends_and_then_another() {
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert!(a.leads() && !b.leads() && !a.election.task.is_finished());
     a.stop.send_replace(true);
-    assert_eq!(a.ended().await, Ended::Stopped);
+    assert_eq!(a.ended().await, ElectionEnd::Stopped);
     // It was given back; nobody waits for it to run out.
     assert!(b.until_it_leads().await < Duration::from_millis(2500));
 }
@@ -90,7 +90,7 @@ async fn one_whose_lease_was_taken_ends() {
     api.patch("taken", &kube::api::PatchParams::default(), &other)
         .await
         .unwrap();
-    assert_eq!(a.ended().await, Ended::Lost);
+    assert_eq!(a.ended().await, ElectionEnd::Lost);
     let spec = api.get("taken").await.unwrap().spec.unwrap();
     assert_eq!(spec.holder_identity.as_deref(), Some("x"));
 }
@@ -102,7 +102,7 @@ async fn one_that_cannot_reach_the_api_server_ends_before_its_lease_does() {
     a.until_it_leads().await;
     let began = Instant::now();
     drop(cluster);
-    assert_eq!(a.ended().await, Ended::Lost);
+    assert_eq!(a.ended().await, ElectionEnd::Lost);
     let took = began.elapsed();
     assert!(took < Duration::from_secs(8), "{took:?}");
 }

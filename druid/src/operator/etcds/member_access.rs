@@ -7,7 +7,9 @@ use druid_core::etcd::cluster::ClusterState;
 use druid_core::etcd::member::MemberName;
 use druid_core::operator::compaction;
 use druid_core::operator::etcds::effective_spec;
-use druid_core::operator::ops_task::{self, Deletion, MemberResources, Owner, Sidecar, Trouble};
+use druid_core::operator::ops_task::{
+    self, Deletion, MemberResources, Owner, Sidecar, TaskFailure,
+};
 use druid_core::operator::render::{HostPaths, Provider, Settings, Spec};
 use druid_core::sidecar::recovery::Instruction;
 use k8s_openapi::api::batch::v1::Job;
@@ -54,10 +56,10 @@ impl Cluster {
     /// If they cannot be asked, or are being restarted for an upgrade.
     pub(in crate::operator) async fn ask(
         &mut self,
-    ) -> Result<(Vec<(MemberName, Client)>, ClusterState), Trouble> {
+    ) -> Result<(Vec<(MemberName, Client)>, ClusterState), TaskFailure> {
         let etcd = self.etcd().await?;
         if ops_task::Cluster::of(&etcd).rolling {
-            return Err(Trouble::Rolling);
+            return Err(TaskFailure::Rolling);
         }
         let (spec, objects) = self.objects(&etcd).await?;
         Ok(Box::pin(self.reach(&spec, &objects)).await)
@@ -81,7 +83,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If the API server does not tell.
-    pub(in crate::operator) async fn survivors(&mut self) -> Result<Survivors, Trouble> {
+    pub(in crate::operator) async fn survivors(&mut self) -> Result<Survivors, TaskFailure> {
         let etcd = self.etcd().await?;
         let (spec, objects) = self.objects(&etcd).await?;
         let leases = self.apis.leases(&self.named).await;
@@ -117,7 +119,7 @@ impl Cluster {
         &self,
         found: &Survivors,
         all: &BTreeMap<MemberName, Option<Instruction>>,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), TaskFailure> {
         let lease = ApiResource::erase::<Lease>(&());
         let namespace = &self.named.namespace;
         for (member, told) in all {
@@ -125,7 +127,7 @@ impl Cluster {
             let version = place.and_then(|it| it.version.as_deref());
             let patch = Instruction::patch(told.as_ref(), version);
             let changed = self.apis.change(namespace, &lease, &member.0, &patch);
-            changed.await.map_err(|error| Trouble::Object {
+            changed.await.map_err(|error| TaskFailure::Object {
                 what: format!("changing Lease {member}"),
                 why: error.to_string(),
             })?;
@@ -137,7 +139,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If the API server does not.
-    pub(in crate::operator) async fn delete(&self, what: &Deletion) -> Result<(), Trouble> {
+    pub(in crate::operator) async fn delete(&self, what: &Deletion) -> Result<(), TaskFailure> {
         let etcd = self.etcd().await?;
         let (spec, objects) = self.objects(&etcd).await?;
         let (Deletion::Pod(member, uid) | Deletion::Claim(member, uid)) = what;
@@ -156,7 +158,7 @@ impl Cluster {
         let deleted = self
             .apis
             .delete_child(&self.named.namespace, &kind, &object);
-        deleted.await.map_err(|error| Trouble::Object {
+        deleted.await.map_err(|error| TaskFailure::Object {
             what: format!("deleting {} {name}", kind.kind),
             why: error.to_string(),
         })
@@ -169,7 +171,7 @@ impl Cluster {
     pub(in crate::operator) async fn result(
         &self,
         task: &Owner,
-    ) -> Result<Option<api::TaskResult>, Trouble> {
+    ) -> Result<Option<api::TaskResult>, TaskFailure> {
         let found = self.apis.task(&self.named.namespace, &task.name).await;
         let found = found.map_err(|error| failed(&error))?;
         let found = found.filter(|it| it.metadata.uid.as_ref() == Some(&task.uid));
@@ -184,11 +186,11 @@ impl Cluster {
         &self,
         settings: &Settings,
         mut paths: HostPaths,
-    ) -> Result<Job, Trouble> {
+    ) -> Result<Job, TaskFailure> {
         let etcd = self.etcd().await?;
         let (spec, objects) = self.objects(&etcd).await?;
         let set = objects.set.ok_or_else(|| {
-            Trouble::PodsUnknown(format!("Etcd {} has no StatefulSet", self.named.name))
+            TaskFailure::PodsUnknown(format!("Etcd {} has no StatefulSet", self.named.name))
         })?;
         let store = spec.pods.as_ref().ok().and_then(|it| it.store.as_ref());
         if let Some(Provider::Local { secret: Some(name) }) = store.map(|it| &it.provider) {
@@ -200,21 +202,21 @@ impl Cluster {
         compaction::job(&spec, &set, settings, &paths)
     }
 
-    async fn etcd(&self) -> Result<api::Etcd, Trouble> {
-        let missing = || Trouble::EtcdMissing {
+    async fn etcd(&self) -> Result<api::Etcd, TaskFailure> {
+        let missing = || TaskFailure::EtcdMissing {
             namespace: self.named.namespace.clone(),
             name: self.named.name.clone(),
         };
         let found = Box::pin(self.apis.etcd(&self.named)).await;
         let found = found.map_err(|error| failed(&error))?;
         let read = found.ok_or_else(missing)?.0;
-        read.map_err(|invalid| Trouble::EtcdUnreadable(invalid.error))
+        read.map_err(|invalid| TaskFailure::EtcdUnreadable(invalid.error))
     }
 
-    async fn objects(&self, etcd: &api::Etcd) -> Result<(Spec, ClusterObjects), Trouble> {
+    async fn objects(&self, etcd: &api::Etcd) -> Result<(Spec, ClusterObjects), TaskFailure> {
         // Its members are as it was followed last.
         let found = effective_spec(etcd, false);
-        let found = found.map_err(|it| Trouble::EtcdUnreadable(it.to_string()))?;
+        let found = found.map_err(|it| TaskFailure::EtcdUnreadable(it.to_string()))?;
         let objects = Box::pin(cluster_objects::cluster_objects(
             &self.apis,
             &self.named,
@@ -236,6 +238,6 @@ pub(in crate::operator) struct Survivors {
     pub(in crate::operator) etcd: ClusterState,
 }
 
-fn failed(error: &dyn std::error::Error) -> Trouble {
-    Trouble::Members(error.to_string())
+fn failed(error: &dyn std::error::Error) -> TaskFailure {
+    TaskFailure::Members(error.to_string())
 }

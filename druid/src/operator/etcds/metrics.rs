@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use druid_core::operator::status::metrics::{EtcdMetrics, Expiries, OfEtcd};
+use druid_core::operator::status::metrics::{EtcdMetrics, EtcdSeries, Expiries};
 
 use crate::operator::store::ObjectKey;
 
@@ -15,12 +15,12 @@ impl Counts {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn looked(&self, failed: bool) {
-        self.metrics().looked(failed);
+    pub(super) fn reconciled(&self, failed: bool) {
+        self.metrics().reconciled(failed);
     }
 
     /// This is so of an Etcd now. `certificates`: nothing if they were not looked at.
-    pub(super) fn tell(&self, named: &ObjectKey, told: OfEtcd, certificates: Option<Expiries>) {
+    pub(super) fn tell(&self, named: &ObjectKey, told: EtcdSeries, certificates: Option<Expiries>) {
         self.metrics()
             .tell(&named.namespace, &named.name, told, certificates);
     }

@@ -5,6 +5,7 @@
 //! not change costs no request.
 
 mod apis;
+mod cache;
 mod children;
 mod claims;
 mod cluster_objects;
@@ -12,7 +13,6 @@ mod in_sync;
 mod invalid_spec;
 mod member_access;
 mod members;
-mod memo;
 mod metrics;
 mod network;
 mod platform;
@@ -52,8 +52,8 @@ pub(crate) use metrics::Counts;
 
 use crate::operator::store::{Namespaces, ObjectKey, Store};
 use crate::operator::workqueue::{self, Urgency};
+use cache::ReconcileCache;
 use in_sync::InSync;
-use memo::Memo;
 use network::Network;
 use rollout::Rollout;
 use watches::WatchedEtcd;
@@ -97,7 +97,7 @@ struct Context {
     namespaces: Namespaces,
     host_paths: HostPaths,
     metrics: Counts,
-    memos: Mutex<HashMap<ObjectKey, Memo>>,
+    memos: Mutex<HashMap<ObjectKey, ReconcileCache>>,
     in_sync: InSync,
     network: Network,
     /// How long an upgrade may take for what it does.
@@ -159,23 +159,23 @@ impl Context {
     }
 
     /// What was remembered of an Etcd. It is with whoever looks, until it is kept again.
-    fn memo(&self, named: &ObjectKey) -> Memo {
-        let unfinished = Memo {
+    fn cache(&self, named: &ObjectKey) -> ReconcileCache {
+        let unfinished = ReconcileCache {
             unfinished: true,
-            ..Memo::default()
+            ..ReconcileCache::default()
         };
         let mut memos = self.memos.lock().unwrap_or_else(PoisonError::into_inner);
         memos.insert(named.clone(), unfinished).unwrap_or_default()
     }
 
-    fn keep(&self, named: &ObjectKey, mut memo: Memo) {
-        memo.unfinished = false;
+    fn keep(&self, named: &ObjectKey, mut cache: ReconcileCache) {
+        cache.unfinished = false;
         let mut memos = self.memos.lock().unwrap_or_else(PoisonError::into_inner);
-        memos.insert(named.clone(), memo);
+        memos.insert(named.clone(), cache);
     }
 
     /// Set if all was well with an Etcd that nobody is looking at.
-    fn idle(&self, named: &ObjectKey) -> Option<memo::Idle> {
+    fn idle(&self, named: &ObjectKey) -> Option<cache::Idle> {
         let memos = self.memos.lock().unwrap_or_else(PoisonError::into_inner);
         memos.get(named).and_then(|it| it.idle.clone())
     }

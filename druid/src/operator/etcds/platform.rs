@@ -74,7 +74,7 @@ impl Platform for Reconcile<'_> {
 
     /// What is lost before the next act is found out again; it is written before every act.
     async fn record(&mut self, record: &Record) -> Result<(), ReconcileError> {
-        self.memo.record = Some((self.stored(), record.clone()));
+        self.cache.record = Some((self.stored(), record.clone()));
         Ok(())
     }
 
@@ -86,8 +86,8 @@ impl Platform for Reconcile<'_> {
         let upgrade = self.etcd.status.as_ref().and_then(|it| it.upgrade.as_ref());
         let shown = shown(decision, seen, self.task.as_ref(), upgrade, now());
         if let Some(shown) = shown {
-            if self.memo.logged != shown.message {
-                self.memo.logged.clone_from(&shown.message);
+            if self.cache.logged != shown.message {
+                self.cache.logged.clone_from(&shown.message);
                 tracing::info!(
                     namespace = self.named.namespace,
                     name = self.named.name,
@@ -103,12 +103,12 @@ impl Platform for Reconcile<'_> {
 
     async fn act(&mut self, act: &Act) -> Result<(), ReconcileError> {
         if let Act::SetTemplate(version) = act
-            && let Err(why) = self.context.releases.can_make(*version, self.own_image())
+            && let Err(why) = self.context.releases.can_run(*version, self.own_image())
         {
             self.refuse(std::iter::once(why.to_string()));
             return Ok(());
         }
-        let record = self.memo.record.as_ref();
+        let record = self.cache.record.as_ref();
         let in_hand = record.is_some_and(|(_, it)| it.current.is_some());
         if matches!(act, Act::SetTemplate(_)) && !self.applies && !in_hand {
             self.refuse(std::iter::once(self.unapproved()));
@@ -134,7 +134,7 @@ impl Platform for Reconcile<'_> {
                     let asked = Cluster::of(&self.etcd).sidecar;
                     let client = &self.context.apis.client;
                     let told = network.verify(client, asked, snapshot);
-                    self.memo.verified = Some((name.clone(), told));
+                    self.cache.verified = Some((name.clone(), told));
                 }
             }
             Act::SetTemplate(version) => self.set_template(*version).await?,
@@ -226,7 +226,7 @@ impl Reconcile<'_> {
             object: snapshot.as_ref().map(|it| it.name.clone()),
         });
         self.snapshot = snapshot;
-        Ok(match (&work, &self.memo.verified) {
+        Ok(match (&work, &self.cache.verified) {
             (SnapshotWork::Taken, Some((of, told))) if of == name => told.borrow().clone(),
             _ => work,
         })

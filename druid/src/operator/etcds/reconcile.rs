@@ -6,24 +6,25 @@ use std::time::Duration;
 use druid_core::api::conditions::{Kind, find};
 use druid_core::api::{self, names};
 use druid_core::etcd::member_template::MemberTemplate;
-use druid_core::operator::etcds::scale_in::Obstacle;
+use druid_core::operator::etcds::scale_in::ScaleInBlocker;
 use druid_core::operator::etcds::{
-    EffectiveSpec, Pace, RevisionHistory, Writing, effective_spec, is_reconcile_requested, moves,
+    EffectiveSpec, Pace, RevisionHistory, StatusWrite, effective_spec, is_reconcile_requested,
+    moves,
 };
 use druid_core::operator::render::{HostPaths, Problem, Spec};
 use druid_core::operator::status::metrics::Expiries;
 use druid_core::operator::status::operation::{Failure, Outcome};
 use druid_core::operator::status::{ClaimWarning, Lookup, ScaleIn};
-use druid_core::upgrade::{Shown, Step};
+use druid_core::upgrade::{Step, UpgradeSummary};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
 use thiserror::Error;
 
 use super::Context;
+use super::cache::{Idle, ReconcileCache};
 use super::claims;
 use super::cluster_objects::{self, ClusterObjects};
 use super::members::{self, Certificates, ReachableMembers};
-use super::memo::{Idle, Memo};
 use super::removal::{leaves_first, remove};
 use super::watches::WatchedLease;
 use crate::clock::now;
@@ -77,16 +78,16 @@ pub(super) enum ReconcileError {
 
 /// Reconciles once. What is remembered is kept however that ends.
 pub(super) async fn reconcile(context: &Context, named: &ObjectKey) -> Next {
-    let mut memo = context.memo(named);
-    let looked = Box::pin(try_reconcile(context, named, &mut memo)).await;
-    if let Ok(None) = looked {
+    let mut cache = context.cache(named);
+    let result = Box::pin(try_reconcile(context, named, &mut cache)).await;
+    if let Ok(None) = result {
         context.forget(named);
     } else {
-        context.keep(named, memo);
+        context.keep(named, cache);
     }
-    match looked {
+    match result {
         Ok(next) => {
-            context.metrics.looked(false);
+            context.metrics.reconciled(false);
             next.unwrap_or(Next::AwaitChange)
         }
         Err(ReconcileError::Api(error)) if error.status() == Some(409) => {
@@ -95,7 +96,7 @@ pub(super) async fn reconcile(context: &Context, named: &ObjectKey) -> Next {
         }
         Err(ReconcileError::Behind) => Next::RequeueAfter(Duration::from_millis(100)),
         Err(error) => {
-            context.metrics.looked(true);
+            context.metrics.reconciled(true);
             tracing::warn!(%error, namespace = named.namespace, name = named.name, "a look failed");
             Next::Failed
         }
@@ -106,9 +107,9 @@ pub(super) async fn reconcile(context: &Context, named: &ObjectKey) -> Next {
 async fn try_reconcile(
     context: &Context,
     named: &ObjectKey,
-    memo: &mut Memo,
+    cache: &mut ReconcileCache,
 ) -> Result<Option<Next>, ReconcileError> {
-    memo.idle = None;
+    cache.idle = None;
     let Some(found) = context.apis.etcd(named).await? else {
         return Ok(None);
     };
@@ -142,7 +143,7 @@ async fn try_reconcile(
             return Ok(Some(Next::AwaitChange));
         }
     };
-    if std::mem::take(&mut memo.unfinished) {
+    if std::mem::take(&mut cache.unfinished) {
         context.in_sync.forget(named);
         let event = druid_core::upgrade::Event {
             warning: true,
@@ -162,9 +163,9 @@ async fn try_reconcile(
             Ok(Some(next?))
         }
         Ok(found) => {
-            let mut look = Box::pin(Reconcile::begin(context, named, found, memo)).await?;
-            look.unknown = unknown;
-            Box::pin(look.run()).await.map(Some)
+            let mut reconcile = Box::pin(Reconcile::begin(context, named, found, cache)).await?;
+            reconcile.unknown = unknown;
+            Box::pin(reconcile.run()).await.map(Some)
         }
     }
 }
@@ -218,7 +219,7 @@ pub(super) struct Reconcile<'a> {
     pub(super) applies: bool,
     /// Whether this is the spec of now.
     pub(super) newest: bool,
-    pub(super) memo: &'a mut Memo,
+    pub(super) cache: &'a mut ReconcileCache,
     pub(super) objects: ClusterObjects,
     /// The volumes that its pods wait for.
     pub(super) claims: Lookup<BTreeMap<String, Vec<ClaimWarning>>>,
@@ -243,7 +244,7 @@ pub(super) struct Reconcile<'a> {
     /// The task that takes the snapshot, once it was looked for.
     pub(super) task: Option<druid_core::upgrade::SnapshotTask>,
     pub(super) snapshot: Option<api::TaskSnapshot>,
-    pub(super) shown: Option<Shown>,
+    pub(super) shown: Option<UpgradeSummary>,
     pub(super) step: Option<Step>,
     pub(super) waiting_for: Option<WaitingFor>,
     /// When something is due that is not about members' leases.
@@ -259,7 +260,7 @@ impl<'a> Reconcile<'a> {
         context: &'a Context,
         named: &'a ObjectKey,
         found: EffectiveSpec,
-        memo: &'a mut Memo,
+        cache: &'a mut ReconcileCache,
     ) -> Result<Self, ReconcileError> {
         let objects = cluster_objects::cluster_objects(&context.apis, named, &found.spec).await?;
         let EffectiveSpec {
@@ -272,14 +273,14 @@ impl<'a> Reconcile<'a> {
         } = found.with_all_members(objects.wanted());
         let upgrade = etcd.status.as_ref().and_then(|it| it.upgrade.as_ref());
         let revisions = RevisionHistory::read(upgrade.and_then(|it| it.revisions.as_deref()));
-        let mut look = Self {
+        let mut reconcile = Self {
             context,
             named,
             etcd,
             spec,
             applies,
             newest,
-            memo,
+            cache,
             objects,
             claims: Lookup::Missing,
             survey: None,
@@ -302,11 +303,12 @@ impl<'a> Reconcile<'a> {
             followed: false,
             unknown: false,
         };
-        look.stay_awake().await?;
-        look.claims = claims::claims(&context.apis, &named.namespace, &look.objects).await;
-        look.ask().await;
-        look.template = look.template()?;
-        Ok(look)
+        reconcile.stay_awake().await?;
+        reconcile.claims =
+            claims::claims(&context.apis, &named.namespace, &reconcile.objects).await;
+        reconcile.ask().await;
+        reconcile.template = reconcile.template()?;
+        Ok(reconcile)
     }
 
     /// The page.
@@ -339,7 +341,7 @@ impl<'a> Reconcile<'a> {
         let namespace = &self.named.namespace;
         self.certificates = members::certificates(&self.context.apis, namespace, pods).await;
         let reached = self.members();
-        if let Some(gap) = &self.memo.write_gap {
+        if let Some(gap) = &self.cache.write_gap {
             gap.follow(reached.members.clone());
         }
         let network = &self.context.network;
@@ -347,7 +349,7 @@ impl<'a> Reconcile<'a> {
     }
 
     pub(super) fn members(&mut self) -> ReachableMembers {
-        let clients = &mut self.memo.clients;
+        let clients = &mut self.cache.clients;
         clients.of(&self.spec, &self.objects.pods, &self.certificates)
     }
 
@@ -402,7 +404,7 @@ impl<'a> Reconcile<'a> {
     }
 
     /// When to look again.
-    fn next(&mut self, (writing, until): (Writing, Option<Timestamp>)) -> Next {
+    fn next(&mut self, (writing, until): (StatusWrite, Option<Timestamp>)) -> Next {
         let mut pace = self.step.as_ref().map_or(Pace::Idle, Pace::of);
         if !self.failures.is_empty() || matches!(self.waiting_for, Some(WaitingFor::Others(_))) {
             pace = pace.or(Pace::Seldom);
@@ -411,7 +413,10 @@ impl<'a> Reconcile<'a> {
             pace = pace.or(Pace::Rarely);
         }
         if let Some(scales) = &self.scales {
-            pace = pace.or(scales.waits.as_ref().map_or(Pace::Often, Obstacle::pace));
+            pace = pace.or(scales
+                .waits
+                .as_ref()
+                .map_or(Pace::Often, ScaleInBlocker::pace));
         }
         let told = match self.outcome() {
             Outcome::Succeeded | Outcome::Approved(_) => true,
@@ -433,16 +438,16 @@ impl<'a> Reconcile<'a> {
             .as_ref()
             .map_or(pace != Pace::Often, |it| !moves(it, false))
         {
-            self.memo.write_gap = None;
+            self.cache.write_gap = None;
         }
-        let idle = pace == Pace::Idle && !matches!(writing, Writing::At(_));
-        self.memo.idle = idle.then(|| Idle {
+        let idle = pace == Pace::Idle && !matches!(writing, StatusWrite::At(_));
+        self.cache.idle = idle.then(|| Idle {
             leases: self.spec.members().collect(),
             until: self.rest,
         });
         let at = match writing {
-            Writing::At(at) => Some(until.map_or(at, |until| until.min(at))),
-            Writing::Nothing | Writing::Now => until,
+            StatusWrite::At(at) => Some(until.map_or(at, |until| until.min(at))),
+            StatusWrite::Nothing | StatusWrite::Now => until,
         };
         let timed = at.map(|at| {
             let wait = at.duration_since(now()).max(SignedDuration::from_millis(1));

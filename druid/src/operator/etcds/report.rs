@@ -8,8 +8,8 @@ use druid_core::backup::snapshotter::Schedule;
 use druid_core::certificate;
 use druid_core::etcd::cluster::Answered;
 use druid_core::etcd::member::MemberName;
-use druid_core::operator::etcds::{Process, Writing, note, process, ready};
-use druid_core::operator::status::metrics::OfEtcd;
+use druid_core::operator::etcds::{Process, StatusWrite, note, process, ready};
+use druid_core::operator::status::metrics::EtcdSeries;
 use druid_core::operator::status::operation::{Operation, OperationKind, Outcome};
 use druid_core::operator::status::{
     Backup, BackupPlan, Lookup, MemberLease, Pod, SnapshotLease, StatefulSet, StatusInputs,
@@ -31,7 +31,9 @@ const SNAPSHOT: SignedDuration = SignedDuration::from_mins(15);
 
 impl Reconcile<'_> {
     /// Writes what there is to write, if it is time to.
-    pub(super) async fn report(&mut self) -> Result<(Writing, Option<Timestamp>), ReconcileError> {
+    pub(super) async fn report(
+        &mut self,
+    ) -> Result<(StatusWrite, Option<Timestamp>), ReconcileError> {
         let facts = self.status_facts(&self.context.apis.leases(self.named).await?);
         let (status, until) = self.status(&facts)?;
         self.rest = self.without_leases(facts);
@@ -45,17 +47,17 @@ impl Reconcile<'_> {
         } else {
             0
         };
-        let told = OfEtcd::new(&status, members);
+        let told = EtcdSeries::new(&status, members);
         self.context
             .metrics
             .tell(self.named, told, self.expiries.take());
-        let since = *self.memo.unwritten.get_or_insert(at);
+        let since = *self.cache.unwritten.get_or_insert(at);
         let rolling = self.step.is_some();
-        let writing = Writing::of(self.etcd.status.as_ref(), &status, rolling, since, at);
+        let writing = StatusWrite::of(self.etcd.status.as_ref(), &status, rolling, since, at);
         match writing {
-            Writing::Nothing => self.memo.unwritten = None,
-            Writing::Now => Box::pin(self.put(&status)).await?,
-            Writing::At(_) => {}
+            StatusWrite::Nothing => self.cache.unwritten = None,
+            StatusWrite::Now => Box::pin(self.put(&status)).await?,
+            StatusWrite::At(_) => {}
         }
         Ok((writing, until))
     }
@@ -63,7 +65,7 @@ impl Reconcile<'_> {
     /// When to see whether a certificate was renewed: nothing is heard of that.
     fn renewed(&self, at: Timestamp) -> Option<Timestamp> {
         let first = self.expiries.as_ref()?.values().min()?;
-        Some(certificate::look_again(*first, at))
+        Some(certificate::recheck_at(*first, at))
     }
 
     /// Writes everything now: what follows must not be done before it is known.
@@ -91,10 +93,10 @@ impl Reconcile<'_> {
             self.context.forgets_specs.store(true, Ordering::Relaxed);
         }
         self.written(written);
-        self.memo.unwritten = None;
+        self.cache.unwritten = None;
         // The record that was written is what is gone on from.
         let stored = self.stored();
-        if let Some((base, _)) = &mut self.memo.record {
+        if let Some((base, _)) = &mut self.cache.record {
             *base = stored;
         }
         let event = self.shown.as_ref().and_then(|it| it.event(before.as_ref()));
@@ -146,7 +148,7 @@ impl Reconcile<'_> {
         }
         if let Some(upgrade) = &mut after.upgrade {
             upgrade.pending_version = self.pending_version().map(|it| it.to_string());
-            if let Some(gap) = &self.memo.write_gap {
+            if let Some(gap) = &self.cache.write_gap {
                 upgrade.longest_write_gap_milliseconds = Some(gap.milliseconds());
             }
         }

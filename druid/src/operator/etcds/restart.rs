@@ -16,8 +16,8 @@ use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 use kube::ResourceExt as _;
 use kube::api::PatchParams;
 
+use super::cache::Prepared;
 use super::cluster_objects::revision;
-use super::memo::Prepared;
 use super::reconcile::Reconcile;
 use crate::clock::now;
 use crate::operator::request::ApiError;
@@ -41,7 +41,7 @@ impl Reconcile<'_> {
             generation,
             pods,
             since,
-        } = &self.memo.prepared;
+        } = &self.cache.prepared;
         let holds = *generation == self.objects.set.as_ref()?.metadata.generation
             && now().duration_since(*since) < TRUSTED;
         pods.get(&incarnation(pod)).filter(|_| holds)
@@ -99,7 +99,7 @@ impl Reconcile<'_> {
             };
             found.insert(incarnation(pod), patchability);
         }
-        self.memo.prepared = Prepared {
+        self.cache.prepared = Prepared {
             generation: self
                 .objects
                 .set

@@ -16,7 +16,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use serde_json::json;
 
-use super::memo::{Prepared, Refused};
+use super::cache::{Prepared, Refused};
 use super::reconcile::{Reconcile, ReconcileError, WaitingFor};
 use super::write_gap::WriteGap;
 use super::{cluster_objects, warning};
@@ -70,7 +70,7 @@ impl Reconcile<'_> {
             self.current_record()
                 .is_ok_and(|it| it.direction() == Direction::Upgrade)
         };
-        if limited && self.spec.replicas > 1 && self.memo.write_gap.is_none() && goes_up() {
+        if limited && self.spec.replicas > 1 && self.cache.write_gap.is_none() && goes_up() {
             let upgrade = self.etcd.status.as_ref().and_then(|it| it.upgrade.as_ref());
             let begun = upgrade.filter(|it| {
                 it.finished_at.is_none() && it.record.as_ref().is_some_and(|it| it.touched)
@@ -78,7 +78,7 @@ impl Reconcile<'_> {
             let so_far = begun
                 .and_then(|it| it.longest_write_gap_milliseconds)
                 .unwrap_or_default();
-            self.memo.write_gap = Some(WriteGap::start(self.members().members, so_far));
+            self.cache.write_gap = Some(WriteGap::start(self.members().members, so_far));
         }
     }
 
@@ -191,23 +191,23 @@ impl Reconcile<'_> {
     /// Lets it go on for a few rounds, unless what stood against it was found out a moment ago.
     async fn rounds(&mut self, want: &Want, mut record: Record) -> Result<(), ReconcileError> {
         let repairs = self.etcd.annotations().contains_key(names::REPAIR);
-        let refused = self.memo.refused.take().filter(|_| !repairs);
+        let refused = self.cache.refused.take().filter(|_| !repairs);
         if let Some(refused) = refused.filter(|it| it.want == *want && now() < it.until) {
             if record.current.is_none() {
                 self.context.leave(self.named);
             }
             self.step = Some(refused.step.clone());
             self.shown.clone_from(&refused.shown);
-            self.memo.refused = Some(refused);
+            self.cache.refused = Some(refused);
             return Ok(());
         }
         for _ in 0..ROUNDS {
-            let needs = std::mem::take(&mut self.memo.needs);
+            let needs = std::mem::take(&mut self.cache.needs);
             let attempt = record.attempt;
             let step = engine::round(self, want, &mut record, &needs).await?;
             let again = Box::pin(self.follow_up(&step, &record, attempt)).await?;
             if let Step::Look(needs) = &step {
-                self.memo.needs.clone_from(needs);
+                self.cache.needs.clone_from(needs);
             }
             if !moves(&step, record.current.is_some()) {
                 self.context.leave(self.named);
@@ -224,7 +224,7 @@ impl Reconcile<'_> {
             }
             let seldom = Pace::of(&step) == Pace::Rarely;
             if let Some(wait) = Pace::Rarely.after().filter(|_| seldom) {
-                self.memo.refused = Some(Refused {
+                self.cache.refused = Some(Refused {
                     until: now() + wait,
                     want: want.clone(),
                     step: step.clone(),
@@ -268,7 +268,7 @@ impl Reconcile<'_> {
                 Ok(false)
             }
             Step::Done => {
-                self.memo.prepared = Prepared::default();
+                self.cache.prepared = Prepared::default();
                 Ok(false)
             }
             Step::Wait(_) | Step::Refuse(_) | Step::Halt(_) => Ok(false),
@@ -369,7 +369,7 @@ impl Reconcile<'_> {
     /// How far the engine is.
     pub(super) fn current_record(&self) -> Result<Record, String> {
         let stored = self.stored();
-        if let Some((base, record)) = &self.memo.record
+        if let Some((base, record)) = &self.cache.record
             && *base == stored
         {
             return Ok(record.clone());

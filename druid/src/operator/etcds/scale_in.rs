@@ -7,7 +7,7 @@ use druid_core::api::conditions::{Kind, find};
 use druid_core::api::{self, MOST_MEMBERS};
 use druid_core::etcd::cluster::{Answer, Answered, DeepReads, Listed, Observation};
 use druid_core::etcd::member::{MemberId, MemberName};
-use druid_core::operator::etcds::scale_in::{Facts, Obstacle, Step, decide};
+use druid_core::operator::etcds::scale_in::{ScaleInBlocker, ScaleInInputs, Step, decide};
 use druid_core::operator::etcds::{Pace, snapshot_task};
 use druid_core::operator::ops_task::at_work;
 use druid_core::operator::render::Spec;
@@ -57,7 +57,7 @@ impl Reconcile<'_> {
                 let name = self.snapshot_name();
                 let task = snapshot_task(&self.spec.identity, &name);
                 self.context.apis.make_task(&task).await?;
-                self.scales = waits(Some(Obstacle::SnapshotTaking(name)));
+                self.scales = waits(Some(ScaleInBlocker::SnapshotTaking(name)));
             }
             // From here on nobody may ask for more again; then it is looked at once more.
             Step::Compare | Step::MoveLeader { .. } | Step::Remove(_)
@@ -126,7 +126,7 @@ impl Reconcile<'_> {
             newest.is_some_and(Spec::takes_snapshot_first) && self.spec.source.is_empty();
         let suspended = newest.unwrap_or(&self.spec).suspended;
         let next = |seen: &Observation| {
-            decide(&Facts {
+            decide(&ScaleInInputs {
                 seen,
                 stay: &stay,
                 leave: &leave,
@@ -139,7 +139,7 @@ impl Reconcile<'_> {
         if next(&seen) != Step::Compare {
             return Ok((next(&seen), clients));
         }
-        if let Some((until, why)) = &self.memo.incomparable
+        if let Some((until, why)) = &self.cache.incomparable
             && now() < *until
         {
             return Ok((Step::Wait(why.clone()), clients));
@@ -153,7 +153,7 @@ impl Reconcile<'_> {
         let hashes = self.context.network.hashes(&clients, &seen.etcd).await;
         seen.looked = DeepReads::Data(hashes);
         let step = next(&seen);
-        self.memo.incomparable = if let Step::Wait(why) = &step {
+        self.cache.incomparable = if let Step::Wait(why) = &step {
             why.pace().after().map(|it| (now() + it, why.clone()))
         } else {
             None

@@ -6,7 +6,7 @@ use std::time::Duration;
 use druid_core::api::TaskSnapshot;
 use druid_core::etcd::cluster::{Answered, SnapshotWork, Verifier};
 use druid_core::etcd::member_files::MemberFiles;
-use druid_core::operator::ops_task::{Limits, Sidecar, Trouble, no_may_pass};
+use druid_core::operator::ops_task::{Limits, Sidecar, TaskFailure, no_may_pass};
 use druid_core::upgrade::refusal::Refusal;
 use futures_util::future::join_all;
 use jiff::SignedDuration;
@@ -14,7 +14,7 @@ use kube::Client;
 use serde::Deserialize;
 use tokio::time::Instant;
 
-use crate::operator::leading::{self, Leading, Sidecars, unanswered};
+use crate::operator::leading::{self, SidecarClient, Sidecars, unanswered};
 
 /// For a snapshot to be read again; the largest take minutes.
 const READ: Duration = Duration::from_mins(15);
@@ -32,7 +32,7 @@ pub(super) async fn verifier(
     sidecars: &Sidecars,
     sidecar: &Sidecar,
 ) -> Answered<Verifier> {
-    let Leading { web, base } = match leading::find(client, sidecars, sidecar).await {
+    let SidecarClient { web, base } = match leading::find(client, sidecars, sidecar).await {
         Ok(leading) => leading,
         Err(trouble) => return Answered::Unknown(trouble.to_string()),
     };
@@ -144,7 +144,7 @@ pub(super) async fn verify(
 /// Why it was not read.
 enum VerifyError {
     /// The sidecar was not reached, or does not know where it is wanted.
-    Trouble(Trouble),
+    Trouble(TaskFailure),
     /// It says no.
     Says(u16, String),
     /// It says yes, and something else.
@@ -216,7 +216,7 @@ async fn read_once(
     left: Duration,
 ) -> Result<Read, VerifyError> {
     let leading = leading::find(client, sidecars, sidecar).await;
-    let Leading { web, base } = leading.map_err(VerifyError::Trouble)?;
+    let SidecarClient { web, base } = leading.map_err(VerifyError::Trouble)?;
     let url = format!("{base}/snapshot/verify?name={name}");
     let answer = web.get(&url, left).await;
     let answer = answer.map_err(|error| VerifyError::Trouble(unanswered(&error)))?;

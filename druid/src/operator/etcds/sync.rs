@@ -390,7 +390,7 @@ impl Reconcile<'_> {
         }
         let set = self.objects.set.as_ref().and_then(ResourceExt::uid);
         let key = format!("{wanted} {} {set:?}", self.spec.replicas);
-        if self.memo.volumes.as_ref() == Some(&key) {
+        if self.cache.volumes.as_ref() == Some(&key) {
             return Ok(());
         }
         let (apis, namespace) = (&self.context.apis, &self.named.namespace);
@@ -421,7 +421,7 @@ impl Reconcile<'_> {
             complete = false;
             self.impossible.push(problem);
         }
-        self.memo.volumes = complete.then_some(key);
+        self.cache.volumes = complete.then_some(key);
         Ok(())
     }
 

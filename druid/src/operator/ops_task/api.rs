@@ -2,7 +2,7 @@
 
 use druid_core::api::{Etcd, EtcdOpsTaskStatus, names};
 use druid_core::duration::GoDuration;
-use druid_core::operator::ops_task::{Cluster, EtcdSeen, State, TaskEvent};
+use druid_core::operator::ops_task::{Cluster, EtcdLookup, State, TaskEvent};
 use druid_core::operator::render::HostPaths;
 use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions};
 use kube::core::DeserializeGuard;
@@ -54,17 +54,17 @@ impl Apis {
     }
 
     /// The Etcd as it is now: no copy of it is old.
-    pub(super) async fn etcd(&self, namespace: &str, name: &str) -> Result<EtcdSeen, ApiError> {
+    pub(super) async fn etcd(&self, namespace: &str, name: &str) -> Result<EtcdLookup, ApiError> {
         let api: Api<DeserializeGuard<Etcd>> = Api::namespaced(self.client.clone(), namespace);
         match within("get the Etcd", api.get(name)).await {
-            Ok(DeserializeGuard(Ok(etcd))) => Ok(EtcdSeen::There(Cluster::of(&etcd))),
-            Ok(DeserializeGuard(Err(invalid))) => Ok(EtcdSeen::Unreadable(invalid.error)),
+            Ok(DeserializeGuard(Ok(etcd))) => Ok(EtcdLookup::There(Cluster::of(&etcd))),
+            Ok(DeserializeGuard(Err(invalid))) => Ok(EtcdLookup::Unreadable(invalid.error)),
             Err(error) => match error.status() {
-                Some(404) => Ok(EtcdSeen::Missing {
+                Some(404) => Ok(EtcdLookup::Missing {
                     namespace: namespace.to_owned(),
                     name: name.to_owned(),
                 }),
-                Some(401 | 403) => Ok(EtcdSeen::Forbidden(error.to_string())),
+                Some(401 | 403) => Ok(EtcdLookup::Forbidden(error.to_string())),
                 Some(_) | None => Err(error),
             },
         }

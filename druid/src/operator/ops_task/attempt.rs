@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use druid_core::operator::ops_task::{Attempt, Done, Kind, Take, Trouble, latest};
+use druid_core::operator::ops_task::{
+    Attempt, Kind, SnapshotRequest, TaskFailure, TaskOutput, latest,
+};
 use tokio::time::Instant;
 
 use super::api::Apis;
@@ -18,7 +20,7 @@ pub(super) async fn attempt(
     sidecars: Sidecars,
     attempt: Attempt,
     tell: ProgressReporter,
-) -> Result<Done, Trouble> {
+) -> Result<TaskOutput, TaskFailure> {
     let left = attempt.by.duration_since(now());
     let left = Duration::try_from(left).unwrap_or_default();
     let tried = async {
@@ -38,7 +40,7 @@ pub(super) async fn attempt(
     };
     match tokio::time::timeout(left, tried).await {
         Ok(result) => result,
-        Err(_) => Err(Trouble::TooLate(attempt.limit)),
+        Err(_) => Err(TaskFailure::TooLate(attempt.limit)),
     }
 }
 
@@ -46,19 +48,19 @@ async fn snapshot(
     apis: &Apis,
     sidecars: &Sidecars,
     attempt: &Attempt,
-    take: Take,
+    take: SnapshotRequest,
     left: Duration,
-) -> Result<Done, Trouble> {
+) -> Result<TaskOutput, TaskFailure> {
     let leading = leading::find(&apis.client, sidecars, &attempt.sidecar).await?;
     if let Some(since) = attempt.newer_than {
         let answer = leading.latest(LISTING.min(left + MARGIN)).await?;
         let status = answer.status.as_u16();
         if let Some(snapshot) = latest(take, since, status, &answer.body) {
-            return Ok(Done::Taken(snapshot));
+            return Ok(TaskOutput::Taken(snapshot));
         }
     }
     if !attempt.take {
-        return Err(Trouble::TooLate(attempt.limit));
+        return Err(TaskFailure::TooLate(attempt.limit));
     }
     leading.take(take, left + MARGIN).await
 }

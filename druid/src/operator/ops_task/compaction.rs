@@ -5,7 +5,7 @@ use std::time::Duration;
 use druid_core::api::TaskResult;
 use druid_core::duration::GoDuration;
 use druid_core::operator::ops_task::{
-    Attempt, Done, JobSeen, Progress, Snapshot, Trouble, job_of_task, newest,
+    Attempt, JobState, Progress, Snapshot, TaskFailure, TaskOutput, job_of_task, newest,
 };
 use druid_core::operator::render::Settings;
 use jiff::Timestamp;
@@ -18,7 +18,7 @@ use super::running_tasks::ProgressReporter;
 use crate::clock::now;
 use crate::operator::etcds::Cluster;
 use crate::operator::jobs;
-use crate::operator::leading::{self, LISTING, Leading, Sidecars};
+use crate::operator::leading::{self, LISTING, SidecarClient, Sidecars};
 use crate::operator::request::{ApiError, within};
 
 /// How often the Job is looked at.
@@ -31,7 +31,7 @@ pub(super) async fn attempt(
     sidecars: &Sidecars,
     attempt: &Attempt,
     tell: &ProgressReporter,
-) -> Result<Done, Trouble> {
+) -> Result<TaskOutput, TaskFailure> {
     let cluster = Cluster::new(apis.client.clone(), &attempt.sidecar);
     let settings = Settings {
         compaction_deadline: GoDuration(attempt.limit.unsigned_abs()),
@@ -43,7 +43,7 @@ pub(super) async fn attempt(
     let job = job_of_task(job, &attempt.owner);
     let name = job.metadata.name.clone().unwrap_or_default();
     let api: Api<Job> = Api::namespaced(apis.client.clone(), &attempt.sidecar.namespace);
-    let unknown = |error: ApiError| Trouble::JobUnknown {
+    let unknown = |error: ApiError| TaskFailure::JobUnknown {
         job: name.clone(),
         why: error.to_string(),
     };
@@ -51,7 +51,7 @@ pub(super) async fn attempt(
         let found = within("get the Job", api.get_opt(&name)).await;
         let seen = found
             .map_err(unknown)?
-            .map(|it| JobSeen::of(&it, &attempt.owner, now()));
+            .map(|it| JobState::of(&it, &attempt.owner, now()));
         let mut step = format!("Job {name} compacts the snapshots");
         match seen {
             None => {
@@ -64,27 +64,29 @@ pub(super) async fn attempt(
                     Err(error) => return Err(unknown(error)),
                 }
             }
-            Some(JobSeen::Foreign) => return Err(Trouble::JobTaken(name)),
-            Some(JobSeen::Failed(why)) => {
-                return Err(Trouble::JobFailed {
+            Some(JobState::Foreign) => return Err(TaskFailure::JobTaken(name)),
+            Some(JobState::Failed(why)) => {
+                return Err(TaskFailure::JobFailed {
                     job: name,
                     namespace: attempt.sidecar.namespace.clone(),
                     why,
                 });
             }
-            Some(JobSeen::Complete { began }) => {
+            Some(JobState::Complete { began }) => {
                 let told = told(apis, sidecars, attempt, began).await;
-                return told.map(Done::Compacted);
+                return told.map(TaskOutput::Compacted);
             }
-            Some(JobSeen::Over { uid }) => {
+            Some(JobState::Over { uid }) => {
                 jobs::delete(&api, &name, &uid).await.map_err(unknown)?;
                 step = format!("Job {name}, which is over, makes room");
             }
-            Some(JobSeen::Before) => {
+            Some(JobState::Before) => {
                 step = format!("waits for Job {name}, which compacts the snapshots already");
             }
-            Some(JobSeen::Leaves) => step = format!("waits for Job {name}, which is being deleted"),
-            Some(JobSeen::Runs) => {}
+            Some(JobState::Leaves) => {
+                step = format!("waits for Job {name}, which is being deleted")
+            }
+            Some(JobState::Runs) => {}
         }
         tell.progress(Progress {
             step,
@@ -101,13 +103,13 @@ async fn told(
     sidecars: &Sidecars,
     attempt: &Attempt,
     began: Timestamp,
-) -> Result<Snapshot, Trouble> {
+) -> Result<Snapshot, TaskFailure> {
     let (web, bases) = leading::all(&apis.client, sidecars, &attempt.sidecar).await?;
-    let mut result = Err(Trouble::BackupsUnknown(
+    let mut result = Err(TaskFailure::BackupsUnknown(
         "no sidecar has an address".to_owned(),
     ));
     for base in bases.into_values().flatten() {
-        let answer = Leading {
+        let answer = SidecarClient {
             web: web.clone(),
             base,
         }

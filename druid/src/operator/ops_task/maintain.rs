@@ -8,7 +8,7 @@ use druid_core::api::TaskResult;
 use druid_core::etcd::cluster::ClusterState;
 use druid_core::etcd::member::MemberName;
 use druid_core::operator::ops_task::{
-    Attempt, Backups, Covered, Done, Maintenance, Next, Progress, Trouble, covered,
+    Attempt, Backups, Covered, Maintenance, Next, Progress, TaskFailure, TaskOutput, covered,
 };
 use tokio::time::{Instant, sleep};
 
@@ -31,11 +31,11 @@ const FREEING: Duration = Duration::from_mins(5);
 /// Where the members come from: asked before every step.
 pub(super) trait MemberSource {
     /// The members as they are now, and what they answer.
-    async fn look(&mut self) -> Result<(Vec<(MemberName, Client)>, ClusterState), Trouble>;
+    async fn look(&mut self) -> Result<(Vec<(MemberName, Client)>, ClusterState), TaskFailure>;
 }
 
 impl MemberSource for Cluster {
-    async fn look(&mut self) -> Result<(Vec<(MemberName, Client)>, ClusterState), Trouble> {
+    async fn look(&mut self) -> Result<(Vec<(MemberName, Client)>, ClusterState), TaskFailure> {
         self.ask().await
     }
 }
@@ -48,7 +48,7 @@ pub(super) async fn attempt(
     wanted: &Maintenance,
     by: Instant,
     tell: &ProgressReporter,
-) -> Result<Done, Trouble> {
+) -> Result<TaskOutput, TaskFailure> {
     let compacts = wanted.compact.is_some() && attempt.result.compacted_revision.is_none();
     let backups = if attempt.store && compacts {
         Backups::Reach(backups(apis, sidecars, attempt).await?)
@@ -65,14 +65,14 @@ pub(super) async fn attempt(
         tell: |progress| tell.progress(progress),
     };
     work.run().await?;
-    Ok(Done::Maintained(Box::new(work.result)))
+    Ok(TaskOutput::Maintained(Box::new(work.result)))
 }
 
 async fn backups(
     apis: &Apis,
     sidecars: &Sidecars,
     attempt: &Attempt,
-) -> Result<Vec<Covered>, Trouble> {
+) -> Result<Vec<Covered>, TaskFailure> {
     let leading = leading::find(&apis.client, sidecars, &attempt.sidecar).await?;
     let answer = leading.latest(LISTING).await?;
     covered(answer.status.as_u16(), &answer.body)
@@ -95,14 +95,14 @@ pub(super) struct Work<'a, P, T> {
 
 impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
     /// Until all is done or something fails.
-    pub(super) async fn run(&mut self) -> Result<(), Trouble> {
+    pub(super) async fn run(&mut self) -> Result<(), TaskFailure> {
         let mut since = Instant::now();
         loop {
             let (members, seen) = self.place.look().await?;
             let next = self.wanted.next(&self.result, &seen, &self.backups, now());
             let next = match next {
                 Ok(next) => next,
-                Err(Trouble::Unwell(_)) if since.elapsed() < self.patience => {
+                Err(TaskFailure::Unwell(_)) if since.elapsed() < self.patience => {
                     sleep(PAUSE).await;
                     continue;
                 }
@@ -112,18 +112,18 @@ impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
                 return Ok(());
             }
             tracing::info!("{next}");
-            self.told(&next);
+            self.report(&next);
             let done = self.step(&next, &members, &seen).await;
-            done.map_err(|error| Trouble::Step {
+            done.map_err(|error| TaskFailure::Step {
                 step: next.to_string(),
                 why: error.to_string(),
             })?;
-            self.told(&next);
+            self.report(&next);
             since = Instant::now();
         }
     }
 
-    fn told(&self, next: &Next) {
+    fn report(&self, next: &Next) {
         (self.tell)(Progress {
             step: next.to_string(),
             result: self.result.clone(),
@@ -188,7 +188,7 @@ impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
 
     /// Waits until every member has freed what was compacted: they do that each for itself, and what is
     /// freed after a defragmentation is not given back.
-    async fn freed(&self, members: &[(MemberName, Client)], before: &Ended) {
+    async fn freed(&self, members: &[(MemberName, Client)], before: &CompactionCounts) {
         let began = Instant::now();
         loop {
             let now = compactions(members).await;
@@ -213,9 +213,9 @@ impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
 }
 
 /// The compactions of each member that tells of them.
-type Ended = BTreeMap<MemberName, Compactions>;
+type CompactionCounts = BTreeMap<MemberName, Compactions>;
 
-async fn compactions(members: &[(MemberName, Client)]) -> Ended {
+async fn compactions(members: &[(MemberName, Client)]) -> CompactionCounts {
     let ask = async |(name, client): &(MemberName, Client)| {
         let count = client.http().compactions(ANSWER).await.ok().flatten();
         count.map(|count| (name.clone(), count))

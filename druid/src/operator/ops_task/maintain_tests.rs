@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use druid_core::etcd::cluster::{AlarmKind, Answered, Hashes};
-use druid_core::operator::ops_task::Reach;
+use druid_core::operator::ops_task::CompactionTarget;
 
 use super::*;
 use crate::etcd::observe;
@@ -14,7 +14,7 @@ use crate::etcd::{Keys, RangeOptions};
 
 const D: Duration = Duration::from_secs(10);
 const BOTH: Maintenance = Maintenance {
-    compact: Some(Reach::Covered),
+    compact: Some(CompactionTarget::Covered),
     defragment: true,
 };
 
@@ -34,7 +34,7 @@ impl Fixed {
 }
 
 impl MemberSource for Fixed {
-    async fn look(&mut self) -> Result<(Vec<(MemberName, Client)>, ClusterState), Trouble> {
+    async fn look(&mut self) -> Result<(Vec<(MemberName, Client)>, ClusterState), TaskFailure> {
         Ok((self.0.clone(), observe::etcd(&self.0, D).await))
     }
 }
@@ -45,7 +45,7 @@ async fn maintained(
     wanted: &Maintenance,
     result: TaskResult,
     patience: Duration,
-) -> (Result<(), Trouble>, TaskResult, Vec<String>) {
+) -> (Result<(), TaskFailure>, TaskResult, Vec<String>) {
     let told = RefCell::new(Vec::new());
     let mut work = Work {
         place,
@@ -196,7 +196,7 @@ async fn nobody_is_touched_while_a_member_is_away() {
     let (done, result, told) =
         maintained(Fixed::of(&cluster), &BOTH, TaskResult::default(), patience).await;
     assert!(
-        matches!(&done, Err(Trouble::Unwell(why)) if why.starts_with("m2")),
+        matches!(&done, Err(TaskFailure::Unwell(why)) if why.starts_with("m2")),
         "{done:?}"
     );
     assert_eq!((result, told), (TaskResult::default(), Vec::new()));

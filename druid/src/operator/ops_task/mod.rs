@@ -64,10 +64,10 @@ pub(crate) struct Settings {
 
 /// Numbers that are counted here and shown elsewhere. Cheap to clone.
 #[derive(Clone, Default)]
-pub(crate) struct Counts(Arc<Mutex<Counted>>);
+pub(crate) struct Counts(Arc<Mutex<TaskCounters>>);
 
 #[derive(Default)]
-struct Counted {
+struct TaskCounters {
     metrics: TaskMetrics,
     /// The tasks that there are, by the namespace whose controller looks after them here.
     tasks: BTreeMap<Option<String>, Store<Object>>,
@@ -80,7 +80,7 @@ impl fmt::Debug for Counts {
 }
 
 impl Counts {
-    fn lock(&self) -> MutexGuard<'_, Counted> {
+    fn lock(&self) -> MutexGuard<'_, TaskCounters> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

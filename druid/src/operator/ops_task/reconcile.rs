@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use druid_core::backup::snapshotter::Backoff;
 use druid_core::operator::ops_task::{
-    Act, Decision, EtcdSeen, State, Task, TaskEvent, TaskInputs, decide,
+    Act, Decision, EtcdLookup, State, Task, TaskEvent, TaskInputs, decide,
 };
 use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
@@ -15,7 +15,7 @@ use kube::runtime::reflector::{ObjectRef, Store};
 use super::api::Apis;
 use super::attempt::attempt;
 use super::queue::{heirs, others, parse};
-use super::running_tasks::{Ending, RunningTasks};
+use super::running_tasks::{AbortGuard, RunningTasks};
 use super::{Object, Settings, wind_up};
 use crate::clock::now;
 use crate::operator::request::ApiError;
@@ -38,7 +38,7 @@ pub(super) struct Context {
     settings: Settings,
     tasks: Store<Object>,
     running_tasks: Arc<RunningTasks>,
-    _ending: Ending,
+    _ending: AbortGuard,
 }
 
 impl Context {
@@ -52,12 +52,12 @@ impl Context {
             apis,
             settings,
             tasks,
-            _ending: Ending(Arc::clone(&running_tasks)),
+            _ending: AbortGuard(Arc::clone(&running_tasks)),
             running_tasks,
         }
     }
 
-    fn decide(&self, task: &Task, etcd: Option<&EtcdSeen>, now: Timestamp) -> Decision {
+    fn decide(&self, task: &Task, etcd: Option<&EtcdLookup>, now: Timestamp) -> Decision {
         let others: Vec<_> = others(task, &self.tasks)
             .iter()
             .map(|it| it.queued(self.running_tasks.holds(&it.uid)))

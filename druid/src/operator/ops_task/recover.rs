@@ -7,8 +7,8 @@ use std::time::Duration;
 use druid_core::etcd::cluster::Hashes;
 use druid_core::etcd::member::MemberName;
 use druid_core::operator::ops_task::{
-    Attempt, Backup, Done, NotRestorable, Phase, Progress, Recover, Recovering, Recovery, TRIAL,
-    There, Trouble, restorable,
+    Attempt, Backup, NotRestorable, Phase, Progress, Recover, Recovering, Recovery,
+    RecoveryCluster, TRIAL, TaskFailure, TaskOutput, restorable,
 };
 use futures_util::future::join_all;
 use jiff::Timestamp;
@@ -41,7 +41,7 @@ pub(super) async fn attempt(
     attempt: &Attempt,
     wanted: &Recovery,
     tell: &ProgressReporter,
-) -> Result<Done, Trouble> {
+) -> Result<TaskOutput, TaskFailure> {
     let mut work = Work {
         apis,
         sidecars,
@@ -84,17 +84,17 @@ struct Work<'a> {
 
 impl Work<'_> {
     /// Looks, decides, acts.
-    async fn step(&mut self) -> Result<Option<Done>, Trouble> {
+    async fn step(&mut self) -> Result<Option<TaskOutput>, TaskFailure> {
         let owner = &self.attempt.owner;
         let result = self.cluster.result(owner).await?;
-        let result = result.ok_or_else(|| Trouble::Object {
+        let result = result.ok_or_else(|| TaskFailure::Object {
             what: format!("reading EtcdOpsTask {}", owner.name),
             why: "it is gone".to_owned(),
         })?;
         let found = self.cluster.survivors().await?;
         let serving = serving(&found.members, self.patience).await;
         self.patience = ANSWER;
-        let there = There {
+        let there = RecoveryCluster {
             task: &owner.uid,
             result: &result,
             places: &found.places,
@@ -121,7 +121,7 @@ impl Work<'_> {
         }
         self.tell.progress(progress);
         if next == Recover::Finished {
-            return Ok(Some(Done::Recovered(Box::new(result))));
+            return Ok(Some(TaskOutput::Recovered(Box::new(result))));
         }
         if !matches!(next, Recover::Wait(_)) {
             tracing::info!(etcd = self.attempt.sidecar.etcd, "{next}");
@@ -142,7 +142,7 @@ impl Work<'_> {
         }
     }
 
-    async fn act(&mut self, next: Recover, found: &Survivors) -> Result<(), Trouble> {
+    async fn act(&mut self, next: Recover, found: &Survivors) -> Result<(), TaskFailure> {
         match next {
             Recover::VerifyBackup => {
                 let before = self.backup.take().unwrap_or(Backup::NotAsked);

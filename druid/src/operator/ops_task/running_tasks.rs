@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use druid_core::operator::ops_task::{Done, Progress, Task, Trouble, Work};
+use druid_core::operator::ops_task::{Progress, Task, TaskFailure, TaskOutput, Work};
 use jiff::Timestamp;
 use kube::runtime::reflector::ObjectRef;
 use tokio::sync::mpsc;
@@ -48,7 +48,7 @@ enum State {
     },
     Answered {
         attempt: u32,
-        result: Result<Done, Trouble>,
+        result: Result<TaskOutput, TaskFailure>,
     },
     Failed {
         attempt: u32,
@@ -122,7 +122,7 @@ impl RunningTasks {
         attempt: u32,
         work: impl FnOnce(ProgressReporter) -> F,
     ) where
-        F: Future<Output = Result<Done, Trouble>> + Send + 'static,
+        F: Future<Output = Result<TaskOutput, TaskFailure>> + Send + 'static,
     {
         let mut entries = self.lock();
         entries.numbers += 1;
@@ -266,9 +266,9 @@ impl ProgressReporter {
 }
 
 /// Whoever looks is gone: what is under way would tell nobody.
-pub(super) struct Ending(pub(super) Arc<RunningTasks>);
+pub(super) struct AbortGuard(pub(super) Arc<RunningTasks>);
 
-impl Drop for Ending {
+impl Drop for AbortGuard {
     fn drop(&mut self) {
         self.0.retain(&BTreeSet::new());
     }

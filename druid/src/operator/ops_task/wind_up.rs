@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use druid_core::operator::ops_task::{MemberResources, Task, There, Trouble, WindUp, wind_up};
+use druid_core::operator::ops_task::{
+    MemberResources, RecoveryCluster, Task, TaskFailure, WindUp, wind_up,
+};
 use druid_core::sidecar::recovery::{Instruction, Order};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
@@ -23,12 +25,12 @@ const ANSWER: Duration = Duration::from_secs(2);
 ///
 /// # Errors
 /// If the API server or the members do not let it. It is tried again.
-pub(super) async fn step(apis: &Apis, object: &Object, task: &Task) -> Result<bool, Trouble> {
+pub(super) async fn step(apis: &Apis, object: &Object, task: &Task) -> Result<bool, TaskFailure> {
     let etcd = task.etcd.as_deref().unwrap_or_default();
     let mut cluster = Cluster::named(apis.client.clone(), &task.namespace, etcd);
     let found = match cluster.survivors().await {
         Ok(found) => found,
-        Err(Trouble::EtcdMissing { .. }) => return rest(apis, object, task).await,
+        Err(TaskFailure::EtcdMissing { .. }) => return rest(apis, object, task).await,
         Err(trouble) => return Err(trouble),
     };
     if found
@@ -39,7 +41,7 @@ pub(super) async fn step(apis: &Apis, object: &Object, task: &Task) -> Result<bo
         return rest(apis, object, task).await;
     }
     let result = task.result();
-    let next = wind_up(&There {
+    let next = wind_up(&RecoveryCluster {
         task: &task.uid,
         result: &result,
         places: &found.places,
@@ -67,7 +69,7 @@ async fn say(
     object: &Object,
     task: &Task,
     waits: Option<&str>,
-) -> Result<(), Trouble> {
+) -> Result<(), TaskFailure> {
     match task.winding_up(waits, now()) {
         Some(status) => apis
             .write_status(object, &status)
@@ -78,7 +80,7 @@ async fn say(
 }
 
 /// Orders in Leases of members that the Etcd has no more: they would wait for it when it has them again.
-async fn rest(apis: &Apis, object: &Object, task: &Task) -> Result<bool, Trouble> {
+async fn rest(apis: &Apis, object: &Object, task: &Task) -> Result<bool, TaskFailure> {
     let api: Api<Lease> = Api::namespaced(apis.client.clone(), &task.namespace);
     let leases = within("list the Leases", api.list(&ListParams::default())).await;
     for lease in leases.map_err(|error| failed(&error))?.items {
@@ -96,6 +98,6 @@ async fn rest(apis: &Apis, object: &Object, task: &Task) -> Result<bool, Trouble
     Ok(true)
 }
 
-fn failed(error: &ApiError) -> Trouble {
-    Trouble::Members(error.to_string())
+fn failed(error: &ApiError) -> TaskFailure {
+    TaskFailure::Members(error.to_string())
 }

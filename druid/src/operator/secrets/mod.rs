@@ -43,7 +43,7 @@ pub(crate) async fn run(
     let look = |named: super::store::ObjectKey, _| {
         let client = client.clone();
         async move {
-            match look(&client, &named.namespace).await {
+            match reconcile_namespace(&client, &named.namespace).await {
                 Ok(()) => Next::AwaitChange,
                 Err(error) => {
                     let namespace = named.namespace;
@@ -62,7 +62,7 @@ pub(crate) async fn run(
 }
 
 /// Observe, decide, act. Of Secrets only the metadata is read.
-async fn look(client: &Client, namespace: &str) -> Result<(), ApiError> {
+async fn reconcile_namespace(client: &Client, namespace: &str) -> Result<(), ApiError> {
     let etcds: Api<DeserializeGuard<Etcd>> = Api::namespaced(client.clone(), namespace);
     let secrets: Api<Secret> = Api::namespaced(client.clone(), namespace);
     let all = ListParams::default();

@@ -67,7 +67,7 @@ async fn of_etcds(
                         listed.contains(&ObjectKey { namespace, name })
                     });
                     if etcds.len() < before {
-                        look_at(&tell, namespace);
+                        enqueue(&tell, namespace);
                     }
                 }
             }
@@ -79,7 +79,7 @@ async fn of_etcds(
                     etcds.remove(&named.name);
                 }
                 drop(known);
-                look_at(&tell, &named.namespace);
+                enqueue(&tell, &named.namespace);
             }
             Err(error) => tracing::debug!(%error, "Etcds are listened to again"),
         }
@@ -99,7 +99,7 @@ fn refers(references: &References, object: &Object, tell: &mpsc::UnboundedSender
     let before = etcds.insert(named.name, all.clone());
     drop(known);
     if before.as_ref() != Some(&all) {
-        look_at(tell, &named.namespace);
+        enqueue(tell, &named.namespace);
     }
 }
 
@@ -117,7 +117,7 @@ async fn of_secrets(
                 // What is as it should be concerns nobody, as long as it stays.
                 let leaves = secret.metadata.deletion_timestamp.is_some();
                 if held != is_needed(&references, &named) || (held && leaves) {
-                    look_at(&tell, &named.namespace);
+                    enqueue(&tell, &named.namespace);
                 }
             }
             Ok(Event::Init | Event::InitDone | Event::Delete(_)) => {}
@@ -133,7 +133,7 @@ fn is_needed(references: &References, secret: &ObjectKey) -> bool {
     all.any(|it| it.contains(&secret.name))
 }
 
-fn look_at(tell: &mpsc::UnboundedSender<ObjectKey>, namespace: &str) {
+fn enqueue(tell: &mpsc::UnboundedSender<ObjectKey>, namespace: &str) {
     // Nobody listens any more at the end of the process.
     let _ = tell.send(ObjectKey {
         namespace: namespace.to_owned(),

@@ -8,7 +8,7 @@ use druid_core::api::names;
 use druid_core::operator::config::Protection;
 use druid_core::operator::webhook::metrics::End;
 use druid_core::operator::webhook::{
-    Admission, Guarded, Item, Next, Object, PATH, Request as Asked, failure, judge, scaled,
+    Admission, Item, Next, Object, PATH, ProtectedEtcd, Request as Asked, failure, judge, scaled,
 };
 use http::header::{CONNECTION, HeaderValue};
 use http::{Method, Request, StatusCode};
@@ -154,7 +154,7 @@ impl Webhook {
         Ok(found.map(|it| Object::of(it.labels(), it.metadata.deletion_timestamp.is_some())))
     }
 
-    async fn etcd(&self, asked: &Asked, name: &str) -> Result<Option<Guarded>, AnswerError> {
+    async fn etcd(&self, asked: &Asked, name: &str) -> Result<Option<ProtectedEtcd>, AnswerError> {
         let client = self.client.clone();
         let api: Api<DynamicObject> = Api::namespaced_with(client, &asked.namespace, &self.etcds);
         let found = within("read it", api.get_opt(name)).await;
@@ -165,7 +165,7 @@ impl Webhook {
         })?;
         // What was read as JSON is JSON.
         let found = found.and_then(|it| serde_json::to_value(it).ok());
-        Ok(found.as_ref().map(Guarded::of))
+        Ok(found.as_ref().map(ProtectedEtcd::of))
     }
 
     fn malformed(&self, why: &str) -> Answer {

@@ -29,7 +29,10 @@ fn caller(config: &Value) -> Caller {
 }
 
 /// The same, trusting these.
-pub(super) fn told(mut configuration: DynamicObject, trusted: &[Authority]) -> DynamicObject {
+pub(super) fn with_ca_bundle(
+    mut configuration: DynamicObject,
+    trusted: &[Authority],
+) -> DynamicObject {
     let bundle = STANDARD.encode(pair::bundle(trusted));
     let webhooks = configuration.data["webhooks"].as_array_mut();
     for webhook in webhooks.into_iter().flatten() {

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use druid_core::api::names;
 use druid_core::operator::webhook::certificate::{
-    Authority, Caller, CertificateProblem, Change, Kept, Pair, RenewalReason, Step, change,
-    is_trusted, next,
+    Authority, Caller, CertificateProblem, CertificateSecret, Change, Pair, RenewalReason, Step,
+    change, is_trusted, next,
 };
 use futures_util::StreamExt as _;
 use jiff::Timestamp;
@@ -60,7 +60,7 @@ pub(super) async fn keep(
     let events = watcher(secrets.clone(), only(&settings.secret));
     tokio::spawn(listen(events.default_backoff(), Arc::clone(&heard)));
     let (give, mut given) = watch::channel(None);
-    let keeper = Keeper {
+    let keeper = CertificateRenewer {
         configurations,
         secrets,
         settings,
@@ -104,7 +104,7 @@ async fn listen<K>(
     }
 }
 
-struct Keeper {
+struct CertificateRenewer {
     configurations: Api<DynamicObject>,
     secrets: Api<Secret>,
     settings: Settings,
@@ -118,10 +118,10 @@ struct Keeper {
     trouble: Option<CertificateProblem>,
 }
 
-impl Keeper {
+impl CertificateRenewer {
     async fn run(mut self, heard: Arc<Notify>) {
         loop {
-            let wait = match self.look().await {
+            let wait = match self.reconcile().await {
                 Ok(wait) => wait.min(OFTEN),
                 Err(KeepError::Api(error)) if error.status() == Some(409) => {
                     tracing::debug!(%error, "another replica was faster");
@@ -140,7 +140,7 @@ impl Keeper {
     }
 
     /// Observe, decide, act. How long nothing is to be done.
-    async fn look(&mut self) -> Result<Duration, KeepError> {
+    async fn reconcile(&mut self) -> Result<Duration, KeepError> {
         let (api, name) = (&self.configurations, &self.settings.configuration);
         let call = "read the ValidatingWebhookConfiguration of the webhook";
         let configuration = within(call, api.get_opt(name)).await?;
@@ -175,13 +175,13 @@ impl Keeper {
     /// Changes to what is kept if it is time. When to see about it again.
     fn serve(
         &mut self,
-        kept: &Kept,
+        kept: &CertificateSecret,
         acceptor: Option<TlsAcceptor>,
         callers: &[Caller],
         now: Timestamp,
     ) -> Option<Timestamp> {
         let mut again = None;
-        if let (Kept::Pair(pair), Some(acceptor)) = (kept, acceptor) {
+        if let (CertificateSecret::Pair(pair), Some(acceptor)) = (kept, acceptor) {
             let since = self.trusted_since(&pair.authority, callers, now);
             let serves = self.serves.as_ref();
             let serves = serves.map(|it| (it.certificate.as_slice(), it.expires));
@@ -290,7 +290,7 @@ impl Keeper {
         trusted: &[Authority],
     ) -> Result<(), KeepError> {
         let name = &self.settings.configuration;
-        let told = callers::told(configuration, trusted);
+        let told = callers::with_ca_bundle(configuration, trusted);
         let params = PostParams::default();
         let replaced = self.configurations.replace(name, &params, &told);
         within("tell the API server which authorities to trust", replaced).await?;

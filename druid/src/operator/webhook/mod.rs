@@ -15,7 +15,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use druid_core::certificate::{Use, expiry, not_after};
+use druid_core::certificate::{CertificateUsage, expiry, not_after};
 use druid_core::operator::config::{Protection, WebhookServer};
 use druid_core::operator::webhook::certificate::{CONFIGURATION, SECRET, Terms};
 use druid_core::operator::webhook::metrics::WebhookMetrics;
@@ -160,7 +160,7 @@ async fn from_files(
             let pem = tokio::fs::read(&cert).await.unwrap_or_default();
             let each = CertificateDer::pem_slice_iter(&pem);
             let each = each.filter_map(|it| not_after(&it.ok()?).ok());
-            if let Some(expires) = expiry(Use::Own, each) {
+            if let Some(expires) = expiry(CertificateUsage::Own, each) {
                 metrics.with(|it| it.serves_until(expires));
             }
             tokio::time::sleep(LOOK).await;

@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use druid_core::api::names;
 use druid_core::certificate::not_after;
-use druid_core::operator::webhook::certificate::{Authority, Kept, Pair, Terms};
+use druid_core::operator::webhook::certificate::{Authority, CertificateSecret, Pair, Terms};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
@@ -89,19 +89,19 @@ pub(super) fn read(
     secret: Option<&Secret>,
     names: &BTreeSet<String>,
     now: Timestamp,
-) -> (Kept, Option<TlsAcceptor>) {
+) -> (CertificateSecret, Option<TlsAcceptor>) {
     let Some(secret) = secret else {
-        return (Kept::Missing, None);
+        return (CertificateSecret::Missing, None);
     };
     if !secret
         .annotations()
         .contains_key(names::WEBHOOK_CERTIFICATE)
     {
-        return (Kept::Foreign, None);
+        return (CertificateSecret::Foreign, None);
     }
     match parse(secret, names, now) {
-        Ok((pair, acceptor)) => (Kept::Pair(pair), Some(acceptor)),
-        Err(why) => (Kept::Unusable(why), None),
+        Ok((pair, acceptor)) => (CertificateSecret::Pair(pair), Some(acceptor)),
+        Err(why) => (CertificateSecret::Unusable(why), None),
     }
 }
 

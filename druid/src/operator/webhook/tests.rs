@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use druid_core::operator::config::{Listen, Protection, ServiceAccount, WebhookServer};
-use druid_core::operator::webhook::certificate::{Kept, Terms};
+use druid_core::operator::webhook::certificate::{CertificateSecret, Terms};
 use druid_core::operator::webhook::{PATH, Request};
 use jiff::SignedDuration;
 use k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration;
@@ -273,7 +273,7 @@ async fn whoever_removes_or_spoils_something_sees_it_mended_and_nothing_is_writt
         let names = BTreeSet::from(["127.0.0.1".to_owned()]);
         let (kept, acceptor) = pair::read(Some(&secret), &names, clock::now());
         assert!(acceptor.is_some(), "{kept:?}");
-        let Kept::Pair(kept) = kept else {
+        let CertificateSecret::Pair(kept) = kept else {
             panic!("{kept:?}");
         };
         assert_eq!(kept.names, names);

@@ -24,7 +24,7 @@ use copies::Copies;
 
 /// The value of `--etcd`: a release and its binary.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct EtcdAt {
+pub(crate) struct EtcdFlag {
     /// What it is.
     pub(crate) version: Version,
     /// Where it is.
@@ -42,7 +42,7 @@ pub(crate) enum ParseEtcdAtError {
     Version(#[from] ParseVersionError),
 }
 
-impl FromStr for EtcdAt {
+impl FromStr for EtcdFlag {
     type Err = ParseEtcdAtError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
@@ -199,7 +199,7 @@ fn runnable(origin: &Origin) -> &'static str {
 }
 
 /// The releases that `--etcd` and `--etcd-dir` have a binary of.
-pub(crate) fn offered(named: &[EtcdAt], dir: Option<&Path>) -> Vec<Version> {
+pub(crate) fn offered(named: &[EtcdFlag], dir: Option<&Path>) -> Vec<Version> {
     let files = dir.and_then(|dir| fs::read_dir(dir).ok());
     let names = files
         .into_iter()
@@ -211,7 +211,7 @@ pub(crate) fn offered(named: &[EtcdAt], dir: Option<&Path>) -> Vec<Version> {
 
 impl Binaries {
     /// `search` is the directories of PATH. A release named twice is the one named last.
-    pub(crate) fn new(named: Vec<EtcdAt>, dir: Option<PathBuf>, search: Vec<PathBuf>) -> Self {
+    pub(crate) fn new(named: Vec<EtcdFlag>, dir: Option<PathBuf>, search: Vec<PathBuf>) -> Self {
         Self {
             named: named.into_iter().map(|at| (at.version, at.path)).collect(),
             dir,
@@ -223,7 +223,7 @@ impl Binaries {
 
     /// As on the command line: with the PATH of this process, and with what is installed beside it.
     /// `parent` is where copies are unpacked if they are needed.
-    pub(crate) fn from_flags(named: Vec<EtcdAt>, dir: Option<PathBuf>, parent: PathBuf) -> Self {
+    pub(crate) fn from_flags(named: Vec<EtcdFlag>, dir: Option<PathBuf>, parent: PathBuf) -> Self {
         let search = env::var_os("PATH")
             .map(|path| env::split_paths(&path).collect())
             .unwrap_or_default();

@@ -21,8 +21,8 @@ use tokio::time::{Instant, sleep};
 
 use super::binaries::{Binaries, BinaryError};
 use super::config::{Config, Joins, TOKEN, Tuning};
-use super::events::{Event, Events, What};
-use super::ports::{Addresses, Held};
+use super::events::{Event, EventKind, Events};
+use super::ports::{Addresses, ReservedPorts};
 use super::seed::{Seed, SeedError, Seeded};
 use super::snapshot::Snapshots;
 use super::supervisor::{Image, MemberError, Plan, Shared, Supervisor};
@@ -182,7 +182,7 @@ struct Member {
 #[derive(Debug)]
 pub(crate) struct NewMember {
     name: MemberName,
-    held: Held,
+    held: ReservedPorts,
     addresses: Addresses,
 }
 
@@ -223,13 +223,13 @@ const DISK_PER_MEMBER: u64 = 160 << 20;
 impl Lab {
     /// Starts the members and waits until each is healthy.
     pub(crate) async fn start(spec: Spec) -> Result<Self, LabError> {
-        Self::start_on(spec, |_| Held::pick()).await
+        Self::start_on(spec, |_| ReservedPorts::pick()).await
     }
 
     /// `pick` gives the ports of one member; its argument counts the attempts.
     pub(super) async fn start_on(
         spec: Spec,
-        pick: impl Fn(u32) -> io::Result<Held>,
+        pick: impl Fn(u32) -> io::Result<ReservedPorts>,
     ) -> Result<Self, LabError> {
         let program = spec.binaries.resolve(spec.version).await?;
         let image = Image {
@@ -255,13 +255,14 @@ impl Lab {
         }
     }
 
-    async fn boot(spec: Spec, image: &Image, held: Vec<Held>) -> Result<Self, LabError> {
+    async fn boot(spec: Spec, image: &Image, held: Vec<ReservedPorts>) -> Result<Self, LabError> {
         let founders = founders(held)?;
         let mut dir = directory(&spec)?;
         let mut seeded = None;
         if let Some(seed) = spec.seed.clone() {
-            let urls =
-                |(name, (at, _)): (&MemberName, &(Addresses, Held))| (name.clone(), at.peer_url());
+            let urls = |(name, (at, _)): (&MemberName, &(Addresses, ReservedPorts))| {
+                (name.clone(), at.peer_url())
+            };
             let planted = seed
                 .plant(dir, founders.iter().map(urls).collect(), TOKEN)
                 .await;
@@ -473,7 +474,7 @@ impl Lab {
             image.make.version = version;
             image.program = program;
         }
-        self.shared.events.push(What::TemplateSet { version });
+        self.shared.events.push(EventKind::TemplateSet { version });
         Ok(())
     }
 
@@ -536,7 +537,7 @@ impl Lab {
             return Err(LabError::NameTaken { member: name });
         }
         let no_port = |source| LabError::NoPort { source };
-        let held = Held::pick().map_err(no_port)?;
+        let held = ReservedPorts::pick().map_err(no_port)?;
         let addresses = held.addresses().map_err(no_port)?;
         Ok(NewMember {
             name,
@@ -586,8 +587,10 @@ impl Drop for Lab {
 }
 
 /// The members that it begins with, and the ports that are held for them.
-fn founders(held: Vec<Held>) -> Result<BTreeMap<MemberName, (Addresses, Held)>, LabError> {
-    let founder = |(number, held): (usize, Held)| {
+fn founders(
+    held: Vec<ReservedPorts>,
+) -> Result<BTreeMap<MemberName, (Addresses, ReservedPorts)>, LabError> {
+    let founder = |(number, held): (usize, ReservedPorts)| {
         let addresses = held
             .addresses()
             .map_err(|source| LabError::NoPort { source })?;

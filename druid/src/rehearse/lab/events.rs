@@ -15,12 +15,12 @@ pub(crate) struct Event {
     /// When.
     pub(crate) at: Timestamp,
     /// What, and to whom.
-    pub(crate) what: What,
+    pub(crate) what: EventKind,
 }
 
 /// What happened.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum What {
+pub(crate) enum EventKind {
     /// A process began.
     Started {
         /// Whose.
@@ -80,7 +80,7 @@ pub(crate) struct Events(Arc<Mutex<Vec<Event>>>);
 
 impl Events {
     /// Adds one, now.
-    pub(crate) fn push(&self, what: What) {
+    pub(crate) fn push(&self, what: EventKind) {
         let at = clock::now();
         lock(&self.0).push(Event { at, what });
     }

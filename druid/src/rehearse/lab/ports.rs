@@ -12,7 +12,7 @@ use std::ops::Range;
 
 /// The two ports of a member. Dropping it lets them go.
 #[derive(Debug)]
-pub(crate) struct Held {
+pub(crate) struct ReservedPorts {
     client: TcpListener,
     peer: TcpListener,
 }
@@ -38,7 +38,7 @@ impl Addresses {
     }
 }
 
-impl Held {
+impl ReservedPorts {
     /// Two free ports.
     pub(crate) fn pick() -> io::Result<Self> {
         let range = below_ephemeral();

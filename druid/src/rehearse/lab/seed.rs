@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use druid_core::backup::listing::Listing;
-use druid_core::backup::restorable::{Begin, Loss};
+use druid_core::backup::restorable::{BaseChoice, Loss};
 use druid_core::etcd::data_dir::{Identity, IdentityError, InitialCluster};
 use druid_core::etcd::member::MemberName;
 use thiserror::Error;
@@ -30,7 +30,7 @@ pub(crate) struct Seed {
     /// What is in it.
     pub(crate) listing: Arc<Listing>,
     /// With which full snapshot to begin.
-    pub(crate) begin: Begin,
+    pub(crate) begin: BaseChoice,
     /// Whether less than all may be restored.
     pub(crate) loss: Loss,
 }

@@ -18,7 +18,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
-use super::events::{Cause, Events, What};
+use super::events::{Cause, EventKind, Events};
 use super::process::{Launch, Process, Processes, describe};
 use super::{flip, lock};
 use crate::etcd::shim::Shim;
@@ -120,12 +120,12 @@ enum SupervisorCommand {
 pub(crate) struct Supervisor {
     name: MemberName,
     wishes: mpsc::UnboundedSender<SupervisorCommand>,
-    seen: watch::Receiver<Seen>,
+    seen: watch::Receiver<ProcessStatus>,
     task: JoinHandle<()>,
 }
 
 #[derive(Clone, Debug)]
-struct Seen {
+struct ProcessStatus {
     process: cluster::Process,
     pid: Option<u32>,
 }
@@ -175,7 +175,7 @@ impl Supervisor {
     /// SIGTERM, grace, SIGKILL, then the template's release. Returns when that is under way; a
     /// second call for the same incarnation meanwhile is the same restart.
     pub(crate) async fn restart(&self, expected: u64) -> Result<(), MemberError> {
-        self.wish(|reply| SupervisorCommand::Restart { expected, reply })
+        self.request(|reply| SupervisorCommand::Restart { expected, reply })
             .await
     }
 
@@ -186,18 +186,18 @@ impl Supervisor {
 
     /// Stops it and keeps it stopped. Returns when it is down.
     pub(crate) async fn hold_down(&self) -> Result<(), MemberError> {
-        self.wish(SupervisorCommand::Hold).await
+        self.request(SupervisorCommand::Hold).await
     }
 
     /// Ends [`Supervisor::hold_down`]: the same release again.
     pub(crate) async fn release(&self) -> Result<(), MemberError> {
-        self.wish(SupervisorCommand::Release).await
+        self.request(SupervisorCommand::Release).await
     }
 
     /// Stops it, changes one byte of one value in its database, starts it again. Returns when the
     /// new process has begun.
     pub(crate) async fn flip_byte(&self) -> Result<(), MemberError> {
-        self.wish(SupervisorCommand::Flip).await
+        self.request(SupervisorCommand::Flip).await
     }
 
     /// Begins to stop it for good. What is returned is ready when it is down.
@@ -207,16 +207,19 @@ impl Supervisor {
 
     fn ask(
         &self,
-        wish: impl FnOnce(Reply) -> SupervisorCommand,
+        request: impl FnOnce(Reply) -> SupervisorCommand,
     ) -> oneshot::Receiver<Result<(), MemberError>> {
         let (reply, answer) = oneshot::channel();
         // If the task is gone, it has dropped the reply.
-        let _ = self.wishes.send(wish(reply));
+        let _ = self.wishes.send(request(reply));
         answer
     }
 
-    async fn wish(&self, wish: impl FnOnce(Reply) -> SupervisorCommand) -> Result<(), MemberError> {
-        let answer = self.ask(wish).await;
+    async fn request(
+        &self,
+        request: impl FnOnce(Reply) -> SupervisorCommand,
+    ) -> Result<(), MemberError> {
+        let answer = self.ask(request).await;
         answer.unwrap_or_else(|_| {
             Err(MemberError::Gone {
                 member: self.name.clone(),
@@ -248,7 +251,7 @@ enum Phase {
     Stopping {
         process: Arc<Process>,
         kill_at: Option<Instant>,
-        then: Then,
+        then: AfterExit,
     },
     /// It ended by itself and is started again at this time.
     Waiting { until: Instant },
@@ -258,7 +261,7 @@ enum Phase {
     Over,
 }
 
-enum Then {
+enum AfterExit {
     Restart,
     Hold(Vec<Reply>),
     Flip(Reply),
@@ -269,7 +272,7 @@ impl Member {
     async fn run(
         mut self,
         mut inbox: mpsc::UnboundedReceiver<SupervisorCommand>,
-        seen: watch::Sender<Seen>,
+        seen: watch::Sender<ProcessStatus>,
     ) {
         loop {
             seen.send_replace(self.seen());
@@ -283,8 +286,8 @@ impl Member {
             let process = self.process();
             let alarm = self.alarm();
             tokio::select! {
-                wish = inbox.recv() => match wish {
-                    Some(wish) => self.on_wish(wish),
+                request = inbox.recv() => match request {
+                    Some(request) => self.on_request(request),
                     None => return,
                 },
                 status = ended(process) => self.on_end(&describe(status)),
@@ -311,7 +314,7 @@ impl Member {
         }
     }
 
-    fn seen(&self) -> Seen {
+    fn seen(&self) -> ProcessStatus {
         let (incarnation, make) = (self.incarnation, self.image.make.clone());
         let process = match &self.phase {
             Phase::Held | Phase::Over => cluster::Process::Absent,
@@ -328,7 +331,7 @@ impl Member {
             }
         };
         let pid = self.process().map(|process| process.pid);
-        Seen { process, pid }
+        ProcessStatus { process, pid }
     }
 
     /// Starts a process of the present image.
@@ -342,7 +345,7 @@ impl Member {
         };
         match self.shared.processes.start(&launch) {
             Ok(process) => {
-                self.shared.events.push(What::Started {
+                self.shared.events.push(EventKind::Started {
                     member: self.plan.name.clone(),
                     version: self.image.make.version,
                     incarnation: self.incarnation,
@@ -358,7 +361,7 @@ impl Member {
 
     /// It ended by itself, or could not even begin.
     fn failed(&mut self, how: &str, last_words: String) {
-        self.shared.events.push(What::Exited {
+        self.shared.events.push(EventKind::Exited {
             member: self.plan.name.clone(),
             version: self.image.make.version,
             how: how.to_owned(),
@@ -388,7 +391,7 @@ impl Member {
         match std::mem::replace(&mut self.phase, Phase::Held) {
             Phase::Up { process, .. } => self.failed(how, process.last_words()),
             Phase::Stopping { then, .. } => {
-                self.shared.events.push(What::Stopped {
+                self.shared.events.push(EventKind::Stopped {
                     member: self.plan.name.clone(),
                     version: self.image.make.version,
                     how: how.to_owned(),
@@ -400,36 +403,36 @@ impl Member {
     }
 
     /// It is down as wished.
-    fn carry_on(&mut self, then: Then) {
+    fn carry_on(&mut self, then: AfterExit) {
         match then {
-            Then::Restart => {
+            AfterExit::Restart => {
                 self.image = lock(&self.shared.template).clone();
                 self.incarnation += 1;
                 self.exits = 0;
                 self.last_words.clear();
                 self.begin(Cause::Demanded);
             }
-            Then::Hold(replies) => {
+            AfterExit::Hold(replies) => {
                 self.phase = Phase::Held;
                 self.answers
                     .extend(replies.into_iter().map(|reply| (reply, Ok(()))));
             }
-            Then::Flip(reply) => {
+            AfterExit::Flip(reply) => {
                 let flipped = flip::flip_one_value(&self.plan.data);
                 self.begin(Cause::Fault);
                 let member = self.plan.name.clone();
                 let answer = flipped.map_err(|source| MemberError::Flip { member, source });
                 self.answers.push((reply, answer));
             }
-            Then::End(reply) => {
+            AfterExit::End(reply) => {
                 self.phase = Phase::Over;
                 self.answers.push((reply, Ok(())));
             }
         }
     }
 
-    fn on_wish(&mut self, wish: SupervisorCommand) {
-        match wish {
+    fn on_request(&mut self, request: SupervisorCommand) {
+        match request {
             SupervisorCommand::Restart { expected, reply } => {
                 let answer = self.restart(expected);
                 self.answers.push((reply, answer));
@@ -441,14 +444,14 @@ impl Member {
             }
             SupervisorCommand::Hold(reply) => match &mut self.phase {
                 Phase::Stopping {
-                    then: Then::Hold(replies),
+                    then: AfterExit::Hold(replies),
                     ..
                 } => replies.push(reply),
                 Phase::Up { .. }
                 | Phase::Stopping { .. }
                 | Phase::Waiting { .. }
                 | Phase::Held
-                | Phase::Over => self.stop(Then::Hold(vec![reply])),
+                | Phase::Over => self.stop(AfterExit::Hold(vec![reply])),
             },
             SupervisorCommand::Release(reply) => match self.phase {
                 Phase::Held => {
@@ -460,12 +463,12 @@ impl Member {
                 }
             },
             SupervisorCommand::Flip(reply) => match self.phase {
-                Phase::Up { .. } => self.stop(Then::Flip(reply)),
+                Phase::Up { .. } => self.stop(AfterExit::Flip(reply)),
                 Phase::Stopping { .. } | Phase::Waiting { .. } | Phase::Held | Phase::Over => {
                     self.not_running(reply);
                 }
             },
-            SupervisorCommand::End(reply) => self.stop(Then::End(reply)),
+            SupervisorCommand::End(reply) => self.stop(AfterExit::End(reply)),
         }
     }
 
@@ -485,9 +488,9 @@ impl Member {
             });
         }
         match &self.phase {
-            Phase::Up { .. } | Phase::Waiting { .. } => self.stop(Then::Restart),
+            Phase::Up { .. } | Phase::Waiting { .. } => self.stop(AfterExit::Restart),
             Phase::Stopping {
-                then: Then::Restart,
+                then: AfterExit::Restart,
                 ..
             } => {}
             Phase::Stopping { .. } | Phase::Held | Phase::Over => {
@@ -498,7 +501,7 @@ impl Member {
     }
 
     /// SIGTERM now, SIGKILL after the grace; what is being stopped gets a new aim.
-    fn stop(&mut self, then: Then) {
+    fn stop(&mut self, then: AfterExit) {
         match std::mem::replace(&mut self.phase, Phase::Held) {
             Phase::Up { process, .. } => {
                 process.signal(Signal::SIGTERM);

@@ -17,11 +17,11 @@ use druid_core::etcd::member_template::MemberTemplate;
 use druid_core::etcd::version::Version;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::binaries::{Binaries, EtcdAt};
+use super::binaries::{Binaries, EtcdFlag};
 use super::cluster::{Lab, LabError, Size, Spec};
 use super::config::Tuning;
-use super::events::{Cause, Event, What};
-use super::ports::Held;
+use super::events::{Cause, Event, EventKind};
+use super::ports::ReservedPorts;
 use super::probe;
 use super::supervisor::MemberError;
 use super::workdir::WorkDir;
@@ -60,11 +60,11 @@ pub(super) fn test_shim() -> Shim {
 
 pub(super) fn both() -> Binaries {
     let named = vec![
-        EtcdAt {
+        EtcdFlag {
             version: V34,
             path: PathBuf::from(etcd34::etcd_bin_path().unwrap()),
         },
-        EtcdAt {
+        EtcdFlag {
             version: V35,
             path: PathBuf::from(etcd35::etcd_bin_path().unwrap()),
         },
@@ -134,7 +134,7 @@ fn alive(pid: u32) -> bool {
 
 fn starts(lab: &Lab, wanted: Cause) -> usize {
     let of_cause =
-        |event: &Event| matches!(event.what, What::Started { cause, .. } if cause == wanted);
+        |event: &Event| matches!(event.what, EventKind::Started { cause, .. } if cause == wanted);
     lab.events().iter().filter(|event| of_cause(event)).count()
 }
 
@@ -208,11 +208,11 @@ async fn every_stop_on_the_way_up_and_back_is_clean() {
         .events()
         .into_iter()
         .filter_map(|event| match event.what {
-            What::Stopped { how, .. } => Some(how),
-            What::Exited {
+            EventKind::Stopped { how, .. } => Some(how),
+            EventKind::Exited {
                 how, last_words, ..
             } => Some(format!("{how}: {last_words}")),
-            What::Started { .. } | What::TemplateSet { .. } => None,
+            EventKind::Started { .. } | EventKind::TemplateSet { .. } => None,
         })
         .collect();
     assert_eq!(ends, ["SIGTERM", "SIGTERM", "SIGTERM"]);
@@ -462,13 +462,14 @@ fn taken() -> (TcpListener, u16) {
 async fn a_port_that_was_taken_meanwhile_is_replaced_and_at_last_reported() {
     let (_other, port) = taken();
     // The same socket twice stands for a program that took the port after we looked.
-    let clash = |listener: &TcpListener| Held::of(listener.try_clone().unwrap(), taken().0);
+    let clash =
+        |listener: &TcpListener| ReservedPorts::of(listener.try_clone().unwrap(), taken().0);
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let once = |attempt| {
         if attempt == 1 {
             Ok(clash(&listener))
         } else {
-            Held::pick()
+            ReservedPorts::pick()
         }
     };
     let lab = Lab::start_on(spec(Size::One, V34), once).await.unwrap();

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use druid_core::rehearse::oracle::findings::StaleRead;
-use druid_core::rehearse::oracle::ledger::Held;
+use druid_core::rehearse::oracle::ledger::KeyState;
 use druid_core::rehearse::oracle::{Key, Tag};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::Instant;
 
 use super::log::{Answer, DELETE_EVERY, Effect, Running, is_deleted_later};
-use super::roster::Seat;
+use super::roster::RosterMember;
 use super::{PATIENCE, Shared};
 use crate::etcd::{Error, Keys, Kv};
 
@@ -69,7 +69,7 @@ impl Session {
     }
 
     /// The operation failed on `seat`: the next one goes elsewhere, and soon.
-    fn failed(&mut self, seat: &Seat, error: &Error) -> Answer {
+    fn failed(&mut self, seat: &RosterMember, error: &Error) -> Answer {
         if error.is_retryable() || error.is_ambiguous() {
             seat.failed();
         }
@@ -81,7 +81,7 @@ impl Session {
         }
     }
 
-    async fn put(&mut self, seat: &Seat, key: &Key, tag: Tag) -> bool {
+    async fn put(&mut self, seat: &RosterMember, key: &Key, tag: Tag) -> bool {
         let value = tag.encode(self.shared.spec.value_size);
         let name = key.to_string();
         self.begin(key, Some(Effect::Put(tag)));
@@ -95,7 +95,7 @@ impl Session {
         done
     }
 
-    async fn delete(&mut self, seat: &Seat, key: &Key) {
+    async fn delete(&mut self, seat: &RosterMember, key: &Key) {
         let name = key.to_string();
         self.begin(key, Some(Effect::Delete));
         let answer = seat.client.delete(Keys::One(name.as_bytes()), PATIENCE);
@@ -111,7 +111,7 @@ impl Session {
     /// Returns what the register holds now, if that is known.
     async fn swap(
         &mut self,
-        seat: &Seat,
+        seat: &RosterMember,
         key: &Key,
         expect: Option<Tag>,
         new: Tag,
@@ -140,7 +140,7 @@ impl Session {
     }
 
     /// Returns what the register holds now, if that is known.
-    async fn read(&mut self, seat: &Seat, key: &Key) -> Option<Option<Tag>> {
+    async fn read(&mut self, seat: &RosterMember, key: &Key) -> Option<Option<Tag>> {
         let name = key.to_string();
         self.begin(key, None);
         let (answer, known) = match seat.client.get(name.as_bytes(), true, PATIENCE).await {
@@ -155,7 +155,7 @@ impl Session {
     }
 
     /// Reads a key that was acknowledged at `revision`.
-    async fn check(&mut self, seat: &Seat, tag: Tag, revision: i64) {
+    async fn check(&mut self, seat: &RosterMember, tag: Tag, revision: i64) {
         let key = Key::Unique(tag);
         let name = key.to_string();
         let call = self.shared.now();
@@ -163,7 +163,7 @@ impl Session {
         let answer = match seat.client.get(name.as_bytes(), true, PATIENCE).await {
             Ok((kv, _)) => {
                 let found = kv.as_ref().map(held);
-                let stale = (found != Some(Held { tag, revision })).then_some(StaleRead {
+                let stale = (found != Some(KeyState { tag, revision })).then_some(StaleRead {
                     client: self.id,
                     key,
                     revision,
@@ -179,8 +179,8 @@ impl Session {
 }
 
 /// What a stored key of the load holds.
-pub(super) fn held(kv: &Kv) -> Held {
-    Held {
+pub(super) fn held(kv: &Kv) -> KeyState {
+    KeyState {
         tag: Tag::decode(&kv.value),
         revision: kv.mod_revision,
     }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::version::Version;
-use druid_core::rehearse::demo::{Account, Ask, Said, Witnessed};
+use druid_core::rehearse::demo::{Account, ClientObservations, LoadRequest, LoadResponse};
 use druid_core::rehearse::oracle::findings::{Evidence, Findings};
 use druid_core::rehearse::oracle::gaps::Window;
 use druid_core::rehearse::oracle::linearizability;
@@ -23,14 +23,14 @@ use super::{Load, LoadSpec, evidence};
 use crate::clock;
 use crate::etcd::{self, Client, Endpoint};
 use crate::rehearse::witness::check::check;
-use crate::rehearse::witness::seen::{Looking, Seen};
+use crate::rehearse::witness::timeline::{MemberPoller, MemberTimeline};
 
 /// Put load on a cluster and say what became of it; part of `cargo xtask demo`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// Each member by its name: `main-0=http://main-0.main-peer.default.svc:2379`
     #[arg(long, value_delimiter = ',', required = true)]
-    members: Vec<Named>,
+    members: Vec<NamedEndpoint>,
     /// What the clients' choices follow from
     #[arg(long)]
     seed: u64,
@@ -43,7 +43,7 @@ pub(crate) struct Args {
 const NAMES: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Debug)]
-struct Named {
+struct NamedEndpoint {
     name: MemberName,
     endpoint: Endpoint,
 }
@@ -57,7 +57,7 @@ enum ParseNamedError {
     Endpoint(#[from] etcd::ParseEndpointError),
 }
 
-impl FromStr for Named {
+impl FromStr for NamedEndpoint {
     type Err = ParseNamedError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
@@ -99,7 +99,7 @@ pub(super) enum LoadError {
 /// The load under way, and who looks at the members meanwhile.
 struct Running {
     load: Load,
-    looking: Looking,
+    looking: MemberPoller,
     members: Vec<(MemberName, Client)>,
     origin: Timestamp,
     seed: u64,
@@ -125,13 +125,13 @@ pub(crate) async fn run(args: Args) -> ExitCode {
     match answer(args).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            say(&Said::Failed(error.to_string()));
+            say(&LoadResponse::Failed(error.to_string()));
             ExitCode::FAILURE
         }
     }
 }
 
-fn say(said: &Said) {
+fn say(said: &LoadResponse) {
     // Whoever does not read it is gone, and does not ask again.
     let _ = serde_json::to_string(said).map(|line| writeln!(std::io::stdout(), "{line}"));
 }
@@ -148,38 +148,52 @@ async fn answer(args: Args) -> Result<(), LoadError> {
         let ask = match line.as_deref() {
             Some(line) if line.trim().is_empty() => continue,
             Some(line) => serde_json::from_str(line)?,
-            None => Ask::End,
+            None => LoadRequest::End,
         };
         state = match (ask, state) {
-            (Ask::Start, State::Before) => {
+            (LoadRequest::Start, State::Before) => {
                 let started = Running::start(&args).await?;
-                say(&Said::Started);
+                say(&LoadResponse::Started);
                 State::Runs(Box::new(started))
             }
-            (Ask::Pass { from, to, runs }, State::Runs(running)) => {
+            (LoadRequest::Pass { from, to, runs }, State::Runs(running)) => {
                 let seen = running.pass(from, to, runs).await?;
-                say(&Said::Passed(Box::new(seen)));
+                say(&LoadResponse::Passed(Box::new(seen)));
                 State::Runs(running)
             }
-            (ask @ (Ask::End | Ask::Stop), State::Runs(running)) => {
+            (ask @ (LoadRequest::End | LoadRequest::Stop), State::Runs(running)) => {
                 let (account, stopped) = running.end().await?;
-                say(&Said::Ended(Box::new(account)));
-                if ask == Ask::End {
+                say(&LoadResponse::Ended(Box::new(account)));
+                if ask == LoadRequest::End {
                     return Ok(());
                 }
                 State::Stopped(Box::new(stopped))
             }
-            (Ask::Reread { url }, State::Stopped(stopped)) => {
+            (LoadRequest::Reread { url }, State::Stopped(stopped)) => {
                 let endpoint = url.parse().map_err(|why| LoadError::Url { url, why })?;
                 let (broken, stopped) = stopped.reread(&Client::new(endpoint, None)?).await?;
-                say(&Said::Reread(broken));
+                say(&LoadResponse::Reread(broken));
                 State::Stopped(Box::new(stopped))
             }
             // It was told to stop before it began, or after it had stopped.
-            (Ask::End, State::Before | State::Stopped(_)) if line.is_none() => return Ok(()),
-            (Ask::Start | Ask::Reread { .. }, State::Runs(_))
-            | (Ask::Pass { .. } | Ask::End | Ask::Stop | Ask::Reread { .. }, State::Before)
-            | (Ask::Start | Ask::Pass { .. } | Ask::End | Ask::Stop, State::Stopped(_)) => {
+            (LoadRequest::End, State::Before | State::Stopped(_)) if line.is_none() => {
+                return Ok(());
+            }
+            (LoadRequest::Start | LoadRequest::Reread { .. }, State::Runs(_))
+            | (
+                LoadRequest::Pass { .. }
+                | LoadRequest::End
+                | LoadRequest::Stop
+                | LoadRequest::Reread { .. },
+                State::Before,
+            )
+            | (
+                LoadRequest::Start
+                | LoadRequest::Pass { .. }
+                | LoadRequest::End
+                | LoadRequest::Stop,
+                State::Stopped(_),
+            ) => {
                 return Err(LoadError::Order);
             }
         };
@@ -188,7 +202,7 @@ async fn answer(args: Args) -> Result<(), LoadError> {
 
 impl Running {
     async fn start(args: &Args) -> Result<Self, LoadError> {
-        let client = |it: &Named| -> Result<_, etcd::Error> {
+        let client = |it: &NamedEndpoint| -> Result<_, etcd::Error> {
             Ok((it.name.clone(), Client::new(it.endpoint.clone(), None)?))
         };
         let members: Vec<_> = args.members.iter().map(client).collect::<Result<_, _>>()?;
@@ -197,7 +211,7 @@ impl Running {
             .ok()
             .and_then(|age| Instant::now().checked_sub(age))
             .ok_or(LoadError::Origin(args.origin))?;
-        let looking = Looking::start(members.clone(), Seen::note_all);
+        let looking = MemberPoller::start(members.clone(), MemberTimeline::note_all);
         let spec = LoadSpec::with_seed(args.seed);
         let load = Load::start(members.clone(), spec, origin).await?;
         Ok(Self {
@@ -218,7 +232,7 @@ impl Running {
         from: Timestamp,
         to: Timestamp,
         runs: Version,
-    ) -> Result<Witnessed, LoadError> {
+    ) -> Result<ClientObservations, LoadError> {
         let checked = check(&self.members, Some(runs), NAMES).await;
         let evidence = self.load.checkpoint(None).await?;
         let gaps = evidence.record.gaps(Window {
@@ -228,7 +242,7 @@ impl Running {
         let (findings, _) = judge(evidence).await?;
         let mut broken = checked.broken;
         broken.extend(findings.faults());
-        Ok(Witnessed {
+        Ok(ClientObservations {
             gaps,
             leader_changes: self.looking.seen().leader_changes(from, to),
             hash_kv: checked.hash_kv,

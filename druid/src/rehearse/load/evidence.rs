@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use druid_core::etcd::member::MemberName;
-use druid_core::rehearse::oracle::fill::{FILL_PREFIX, FillFindings, Filled, Stored};
+use druid_core::rehearse::oracle::fill::{FILL_PREFIX, FillFindings, Filled, StoredKey};
 use druid_core::rehearse::oracle::findings::Evidence;
 use druid_core::rehearse::oracle::ledger::Contents;
 use druid_core::rehearse::oracle::{Key, LOAD_PREFIX};
@@ -153,7 +153,7 @@ async fn verify(client: &Client, filled: &Filled, at: i64) -> Result<FillFinding
     let mut stored = BTreeMap::new();
     read_all(client, FILL_PREFIX, filled.spec.value_size, at, |kv| {
         let name = String::from_utf8_lossy(&kv.key).into_owned();
-        let found = Stored {
+        let found = StoredKey {
             value: kv.value,
             revision: kv.mod_revision,
             version: kv.version,

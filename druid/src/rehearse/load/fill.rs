@@ -32,7 +32,7 @@ enum Job {
 }
 
 /// A job that is done: the last revision of these keys, and how many writes it took.
-struct Done {
+struct FilledBatch {
     keys: Vec<u32>,
     revision: i64,
     writes: u64,
@@ -54,7 +54,7 @@ pub(crate) async fn fill(
     let total = (0..spec.keys).map(|number| writes(spec, number)).sum();
     let mut revisions = vec![0; spec.keys as usize];
     let mut done = 0;
-    let mut finish = |job: Done| {
+    let mut finish = |job: FilledBatch| {
         for number in job.keys {
             revisions[number as usize] = job.revision;
         }
@@ -124,7 +124,7 @@ fn batches(spec: FillSpec, write: u32) -> Vec<Job> {
         .collect()
 }
 
-async fn run(client: Client, spec: FillSpec, job: Job) -> Result<Done, Error> {
+async fn run(client: Client, spec: FillSpec, job: Job) -> Result<FilledBatch, Error> {
     let (keys, written) = match job {
         Job::Batch { write, keys } => {
             let pair = |number: &u32| (spec.key(*number).into_bytes(), spec.value(*number, write));
@@ -148,7 +148,7 @@ async fn run(client: Client, spec: FillSpec, job: Job) -> Result<Done, Error> {
         .map_or(String::new(), |number| spec.key(*number));
     let revision = written.map_err(|why| failed(&first, why))?;
     let writes = keys.len() as u64;
-    Ok(Done {
+    Ok(FilledBatch {
         keys,
         revision,
         writes,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use druid_core::rehearse::oracle::findings::{Record, StaleRead};
-use druid_core::rehearse::oracle::ledger::{Acknowledged, Doubtful};
+use druid_core::rehearse::oracle::ledger::{Acknowledged, IndeterminateWrite};
 use druid_core::rehearse::oracle::linearizability::{Action, End, Intent, Operation};
 use druid_core::rehearse::oracle::watch::{Event, Watcher};
 use druid_core::rehearse::oracle::{Change, Key, Tag};
@@ -219,7 +219,7 @@ fn unanswered(record: &mut Record, client: u16, running: &Running) {
     let Some(effect) = running.effect else {
         return;
     };
-    record.ledger.doubtful.push(Doubtful {
+    record.ledger.doubtful.push(IndeterminateWrite {
         writer: client,
         key: running.key.clone(),
         change: effect.change(),

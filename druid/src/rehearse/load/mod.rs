@@ -186,7 +186,7 @@ impl Load {
             stopping: AtomicBool::new(false),
         });
         let mut attendants = JoinSet::new();
-        attendants.spawn(roster::look_after(Arc::clone(&shared)));
+        attendants.spawn(roster::monitor(Arc::clone(&shared)));
         for index in 0..spec.watchers {
             attendants.spawn(watcher::run(Arc::clone(&shared), index, after));
         }

@@ -19,12 +19,12 @@ const PROBE_PATIENCE: Duration = Duration::from_millis(300);
 /// The members in a fixed order.
 #[derive(Debug)]
 pub(super) struct Roster {
-    seats: Vec<Seat>,
+    seats: Vec<RosterMember>,
 }
 
 /// A member.
 #[derive(Debug)]
-pub(super) struct Seat {
+pub(super) struct RosterMember {
     pub(super) name: MemberName,
     pub(super) client: Client,
     up: AtomicBool,
@@ -32,7 +32,7 @@ pub(super) struct Seat {
 
 impl Roster {
     pub(super) fn new(members: Vec<(MemberName, Client)>) -> Self {
-        let seats = members.into_iter().map(|(name, client)| Seat {
+        let seats = members.into_iter().map(|(name, client)| RosterMember {
             name,
             client,
             up: AtomicBool::new(true),
@@ -42,22 +42,22 @@ impl Roster {
         }
     }
 
-    pub(super) fn seats(&self) -> &[Seat] {
+    pub(super) fn seats(&self) -> &[RosterMember] {
         &self.seats
     }
 
     /// How many have not failed.
     pub(super) fn up(&self) -> usize {
-        let up = |seat: &&Seat| seat.up.load(Ordering::Relaxed);
+        let up = |seat: &&RosterMember| seat.up.load(Ordering::Relaxed);
         self.seats.iter().filter(up).count()
     }
 
     /// The preferred member, counted around the table, or the next one after it that is up. If
     /// none is, the preferred one.
-    pub(super) fn pick(&self, preferred: usize) -> &Seat {
+    pub(super) fn pick(&self, preferred: usize) -> &RosterMember {
         let seats = self.seats.len();
         let order = (0..seats).map(|step| &self.seats[(preferred + step) % seats]);
-        let up = |seat: &&Seat| seat.up.load(Ordering::Relaxed);
+        let up = |seat: &&RosterMember| seat.up.load(Ordering::Relaxed);
         order
             .clone()
             .find(up)
@@ -65,7 +65,7 @@ impl Roster {
     }
 }
 
-impl Seat {
+impl RosterMember {
     /// Nobody turns to it until it answers again.
     pub(super) fn failed(&self) {
         self.up.store(false, Ordering::Relaxed);
@@ -73,7 +73,7 @@ impl Seat {
 }
 
 /// Asks the members that failed until they answer a linearizable read.
-pub(super) async fn look_after(shared: Arc<Shared>) {
+pub(super) async fn monitor(shared: Arc<Shared>) {
     let key = Key::Register(0).to_string();
     loop {
         for seat in shared.roster.seats() {

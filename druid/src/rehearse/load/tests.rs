@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use druid_core::rehearse::oracle::fill::{FillSpec, Wrong};
+use druid_core::rehearse::oracle::fill::{FillSpec, KeyMismatch};
 use druid_core::rehearse::oracle::findings::Findings;
 use druid_core::rehearse::oracle::gaps::Window;
 use druid_core::rehearse::oracle::linearizability::{Action, BOUND, End, Linearizability};
@@ -264,8 +264,8 @@ async fn behind_its_back(cluster: &Cluster, load: Load, clean: &Evidence, filled
     assert_eq!(findings.watch.unwritten, 6, "both, to each watcher");
     let fill = findings.fill.unwrap();
     assert_eq!(fill.leases_gone, [filled.leases[1]]);
-    assert_eq!(fill.wrong[&fill_key], Wrong::Revision);
-    assert_eq!(fill.wrong[&filled.spec.key(15)], Wrong::Gone);
+    assert_eq!(fill.wrong[&fill_key], KeyMismatch::Revision);
+    assert_eq!(fill.wrong[&filled.spec.key(15)], KeyMismatch::Gone);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -29,7 +29,7 @@ pub(crate) enum WriteReportError {
 
 /// Where the two files are.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Written {
+pub(crate) struct ReportPaths {
     /// For programs.
     pub(crate) json: PathBuf,
     /// For people.
@@ -38,12 +38,12 @@ pub(crate) struct Written {
 
 /// Writes `report.json` and `report.html` into a directory, which is made if need be. A reader
 /// never sees half a file.
-pub(crate) fn write(report: &Report, directory: &Path) -> Result<Written, WriteReportError> {
+pub(crate) fn write(report: &Report, directory: &Path) -> Result<ReportPaths, WriteReportError> {
     std::fs::create_dir_all(directory).map_err(|source| WriteReportError::Directory {
         path: directory.to_owned(),
         source,
     })?;
-    let written = Written {
+    let written = ReportPaths {
         json: directory.join("report.json"),
         html: directory.join("report.html"),
     };

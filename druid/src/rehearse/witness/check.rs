@@ -15,7 +15,7 @@ const AGAIN: Duration = Duration::from_millis(200);
 
 /// What was found.
 #[derive(Clone, Debug)]
-pub(crate) struct Checked {
+pub(crate) struct CheckResult {
     /// The comparison of their data.
     pub(crate) hash_kv: HashKv,
     /// Everything that must not be, in words; empty if all is well.
@@ -29,7 +29,7 @@ pub(crate) async fn check(
     members: &Members,
     version: Option<Version>,
     patience: Duration,
-) -> Checked {
+) -> CheckResult {
     let etcd = answered(members, patience).await;
     let mut broken = Vec::new();
     for (name, answer) in &etcd.members {
@@ -66,7 +66,7 @@ pub(crate) async fn check(
             (None, None)
         }
     };
-    Checked {
+    CheckResult {
         hash_kv: HashKv { revision, equal },
         broken,
     }

@@ -2,4 +2,4 @@
 //! while they go on ([`seen`]), and whether all is well in between ([`check`]).
 
 pub(crate) mod check;
-pub(crate) mod seen;
+pub(crate) mod timeline;

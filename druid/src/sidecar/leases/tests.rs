@@ -162,7 +162,7 @@ async fn an_api_server_that_fails_is_named_with_the_lease() {
     let (ran, told) = leases.read(&"m".into()).await;
     assert!(matches!(
         (ran, told),
-        (Ran::Unknown(_), LeaseInstruction::Unknown(_))
+        (RunHistory::Unknown(_), LeaseInstruction::Unknown(_))
     ));
 }
 

@@ -27,12 +27,12 @@ pub(crate) struct Sidecar {
 
 /// Tells each trouble once, and again from time to time.
 #[derive(Debug, Default)]
-struct Troubles {
+struct ThrottledLog {
     last: Option<(String, Instant)>,
     row: u32,
 }
 
-impl Troubles {
+impl ThrottledLog {
     /// Returns how long to wait before it is tried again.
     fn on(&mut self, what: &'static str, why: String) -> Duration {
         let old = self
@@ -72,7 +72,7 @@ impl Sidecar {
 
     async fn initialise(&self, mode: Mode) {
         let mut handshake = Handshake::default();
-        let mut troubles = Troubles::default();
+        let mut troubles = ThrottledLog::default();
         tracing::info!(
             sidecar = self.url,
             mode = marker::word(mode),
@@ -120,7 +120,7 @@ impl Sidecar {
     }
 
     async fn config(&self) -> Bytes {
-        let mut troubles = Troubles::default();
+        let mut troubles = ThrottledLog::default();
         loop {
             match self.ok("/config", SLOW).await {
                 Ok(answer) => {

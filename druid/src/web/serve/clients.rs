@@ -45,14 +45,14 @@ impl Clients {
 
     /// Asks clients for a certificate, and takes any that is their own.
     pub(super) fn asked(&self) -> Arc<dyn ClientCertVerifier> {
-        Arc::new(Asked(Arc::clone(&self.0)))
+        Arc::new(OptionalClientAuth(Arc::clone(&self.0)))
     }
 }
 
 #[derive(Debug)]
-struct Asked(Arc<dyn ClientCertVerifier>);
+struct OptionalClientAuth(Arc<dyn ClientCertVerifier>);
 
-impl ClientCertVerifier for Asked {
+impl ClientCertVerifier for OptionalClientAuth {
     fn client_auth_mandatory(&self) -> bool {
         false
     }

@@ -18,15 +18,15 @@ const MOST: usize = 1024;
 pub(super) struct Busy(Arc<AtomicBool>);
 
 /// As long as there is one, it is.
-pub(super) struct Working(Busy);
+pub(super) struct BusyGuard(Busy);
 
 /// As long as there is one, it is not, though it will be.
 pub(super) struct Waiting(Busy);
 
 impl Busy {
-    pub(super) fn begin(&self) -> Working {
+    pub(super) fn begin(&self) -> BusyGuard {
         self.0.store(true, Ordering::Relaxed);
-        Working(self.clone())
+        BusyGuard(self.clone())
     }
 
     /// The rest of a request is waited for.
@@ -42,7 +42,7 @@ impl Drop for Waiting {
     }
 }
 
-impl Drop for Working {
+impl Drop for BusyGuard {
     fn drop(&mut self) {
         self.0.0.store(false, Ordering::Relaxed);
     }

@@ -27,13 +27,13 @@ impl Default for ResponseBudget {
 }
 
 /// An answer that has room until it is taken.
-struct Held {
+struct BudgetedBody {
     bytes: Bytes,
     _room: OwnedSemaphorePermit,
     _taken: Arc<()>,
 }
 
-impl AsRef<[u8]> for Held {
+impl AsRef<[u8]> for BudgetedBody {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
@@ -62,7 +62,7 @@ impl ResponseBudget {
                 late.notify_one();
             }
         });
-        let held = Held {
+        let held = BudgetedBody {
             bytes,
             _room: room,
             _taken: taken,

@@ -1,7 +1,7 @@
 //! What the operator does to the members of an Etcd: more of them, one of them, and a recovery, by orders in
 //! their Leases.
 
-use druid_core::sidecar::recovery::{Course, Holding, Instruction, Order, Report};
+use druid_core::sidecar::recovery::{Instruction, MemberData, Order, OrderProgress, Report};
 
 use super::world::World;
 
@@ -91,7 +91,7 @@ impl World {
         self.tell(seed, Some(order));
         self.until("the first serves", |it| {
             let course = it.course(seed);
-            let serves = course == Some(Course::Done) && it.pods.members[seed].is_ready();
+            let serves = course == Some(OrderProgress::Done) && it.pods.members[seed].is_ready();
             serves
                 .then_some(())
                 .ok_or_else(|| format!("{order}: {course:?}"))
@@ -106,16 +106,16 @@ impl World {
         self.leases.instruct(&format!("a-{member}"), told.as_ref());
     }
 
-    fn course(&self, member: usize) -> Option<Course> {
+    fn course(&self, member: usize) -> Option<OrderProgress> {
         Some(Report::of(&self.leases.of(&format!("a-{member}")))?.course)
     }
 
     /// Term, index and revision of what it has.
     fn holds(&self, member: usize) -> Result<(u64, u64, i64), String> {
         match self.course(member) {
-            Some(Course::Holds { data }) => Ok(match data {
-                Holding::Nothing | Holding::Broken { .. } => (0, 0, 0),
-                Holding::Data {
+            Some(OrderProgress::Holds { data }) => Ok(match data {
+                MemberData::Nothing | MemberData::Broken { .. } => (0, 0, 0),
+                MemberData::Data {
                     term,
                     index,
                     revision,

@@ -72,13 +72,13 @@ fn upload(id: u64, created: i64) -> Action {
     Action::Upload { id, created }
 }
 
-fn ask(id: u64, wanted: Wanted) -> Event {
+fn ask(id: u64, wanted: RequestedSnapshot) -> Event {
     let by = at(100_000);
     Event::Asked { id, wanted, by }
 }
 
-const FULL: Wanted = Wanted::Full { is_final: false };
-const FINAL: Wanted = Wanted::Full { is_final: true };
+const FULL: RequestedSnapshot = RequestedSnapshot::Full { is_final: false };
+const FINAL: RequestedSnapshot = RequestedSnapshot::Full { is_final: true };
 
 #[test]
 fn a_full_snapshot_is_due_at_the_start_when_there_is_none_to_build_on() {
@@ -308,7 +308,7 @@ fn an_etcd_without_what_was_only_seen_is_noticed_too() {
     for (revision, says) in [(r(11), None), (r(20), Some(WatchEnd::OtherHistory))] {
         let mut it = watching();
         it.on(spooled(11, 14, 10), at(1), 0);
-        let asked = it.on(ask(1, Wanted::Delta), at(2), 0);
+        let asked = it.on(ask(1, RequestedSnapshot::Delta), at(2), 0);
         assert_eq!(asked, [Action::AskRevision]);
         let event = says.map_or(Event::AtRevision(revision), Event::WatchEnded);
         let anew = [Action::Abandon, Action::Survey];
@@ -403,7 +403,7 @@ fn a_watch_that_hangs_is_opened_again() {
 fn requests_are_answered_with_what_was_taken_for_them() {
     let mut it = watching();
     assert_eq!(
-        it.on(ask(1, Wanted::Delta), at(1), 0),
+        it.on(ask(1, RequestedSnapshot::Delta), at(1), 0),
         [Action::AskRevision]
     );
     let nothing = it.on(Event::AtRevision(r(10)), at(1), 0);
@@ -468,7 +468,7 @@ fn requests_that_cannot_be_served_are_refused_at_once() {
     assert_eq!(first, []);
     // One that is asked for is taken all the same, if the store's history is etcd's.
     assert_eq!(
-        it.on(ask(3, Wanted::Delta), at(0), 0),
+        it.on(ask(3, RequestedSnapshot::Delta), at(0), 0),
         [Action::Abandon, Action::Survey]
     );
     let store = surveyed(&[full(5, at(-60), false)], 10, History::Same);
@@ -500,7 +500,7 @@ fn requests_that_cannot_be_served_are_refused_at_once() {
     it.on(Event::Led, at(0), 0);
     it.on(Event::SurveyFailed("403".to_owned()), at(0), 0);
     let by = at(5);
-    let wanted = Wanted::Delta;
+    let wanted = RequestedSnapshot::Delta;
     it.on(Event::Asked { id: 4, wanted, by }, at(1), 0);
     let denial = refused(it.on(Event::Tick, at(5), 0));
     assert!(denial.to_string().ends_with("later; 403"), "{denial}");
@@ -586,7 +586,7 @@ fn a_delta_that_is_asked_for_has_the_one_before_it_uploaded_now() {
     };
     it.on(failed("503"), at(2), 0);
     assert_eq!(it.on(Event::Tick, at(3), 0), []);
-    let asked = it.on(ask(1, Wanted::Delta), at(3), 0);
+    let asked = it.on(ask(1, RequestedSnapshot::Delta), at(3), 0);
     assert!(asked.contains(&upload(1, 1)), "{asked:?}");
     let denial = Denial::Failed("still 503".to_owned());
     let refused = it.on(failed("still 503"), at(4), 0);
@@ -626,7 +626,7 @@ fn an_end_with_an_etcd_that_is_gone_uploads_what_was_seen() {
 
 #[test]
 fn what_is_wanted_while_etcd_is_asked_is_asked_at_once_afterwards() {
-    for wanted in [ask(1, Wanted::Delta), Event::Stop { by: at(30) }] {
+    for wanted in [ask(1, RequestedSnapshot::Delta), Event::Stop { by: at(30) }] {
         let (mut it, first) = leading(&[full(5, at(-60), false), delta(6, 10, at(-30))], 10);
         assert_eq!(first[1], Action::AskRevision);
         assert_eq!(it.on(wanted.clone(), at(0), 0), []);

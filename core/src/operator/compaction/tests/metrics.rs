@@ -13,9 +13,13 @@ fn the_numbers_have_etcd_druids_names() {
     numbers.concluded("n", "a", &took(30, None));
     numbers.concluded("n", "a", &took(400, Some(Failure::EvictionByEvictionApi)));
     numbers.concluded("n", "a", &took(400, Some(Failure::TerminationByKubelet)));
-    numbers.concluded("n", "a", &Conclusion::NotMade(Trouble::Rolling));
+    numbers.concluded("n", "a", &Conclusion::NotMade(TaskFailure::Rolling));
     numbers.concluded("n", "a", &Conclusion::FullSnapshot(Ok(snapshot())));
-    numbers.concluded("n", "a", &Conclusion::FullSnapshot(Err(Trouble::Rolling)));
+    numbers.concluded(
+        "n",
+        "a",
+        &Conclusion::FullSnapshot(Err(TaskFailure::Rolling)),
+    );
     numbers.concluded("n", "b", &took(30, None));
     numbers.tell("n", "a", true, Some(7));
     numbers.tell("n", "b", true, Some(8));

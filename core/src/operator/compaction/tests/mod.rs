@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::api::Etcd;
 use crate::operator::config::{Compaction, Config};
-use crate::operator::ops_task::{Done, Snapshot};
+use crate::operator::ops_task::{Snapshot, TaskOutput};
 use crate::operator::render::Identity;
 
 fn at(second: i64) -> Timestamp {
@@ -72,7 +72,7 @@ fn backlog(events: u64) -> Backlog {
 struct Case {
     etcd: Value,
     backlog: Backlog,
-    job: JobSeen,
+    job: JobState,
     task: Option<&'static str>,
     work: Work,
     now: Timestamp,
@@ -83,7 +83,7 @@ impl Case {
         Self {
             etcd: etcd(),
             backlog: backlog(events),
-            job: JobSeen::None,
+            job: JobState::None,
             task: None,
             work: Work::None,
             now: at(0),
@@ -123,8 +123,8 @@ impl Case {
     }
 }
 
-fn runs() -> JobSeen {
-    JobSeen::Runs {
+fn runs() -> JobState {
+    JobState::Runs {
         uid: "j".to_owned(),
     }
 }
@@ -137,15 +137,15 @@ fn outcome(failure: Option<Failure>) -> Outcome {
     }
 }
 
-fn over(failure: Option<Failure>) -> JobSeen {
-    JobSeen::Ended {
+fn over(failure: Option<Failure>) -> JobState {
+    JobState::Ended {
         uid: "j".to_owned(),
         outcome: outcome(failure),
     }
 }
 
-fn left() -> JobSeen {
-    JobSeen::LeftByTask {
+fn left() -> JobState {
+    JobState::LeftByTask {
         uid: "j".to_owned(),
     }
 }
@@ -156,8 +156,8 @@ fn delete() -> Act {
     }
 }
 
-fn snapshot() -> Done {
-    Done::Taken(Snapshot {
+fn snapshot() -> TaskOutput {
+    TaskOutput::Taken(Snapshot {
         name: "Full-1".to_owned(),
         revision: 1,
         size: None,

@@ -26,7 +26,7 @@ fn told(conclusions: &[Conclusion]) -> Vec<(String, String, String, i64)> {
 
 #[test]
 fn the_condition_says_what_etcd_druid_says() {
-    let unreached = Trouble::Unreached("no route".to_owned());
+    let unreached = TaskFailure::Unreached("no route".to_owned());
     let of = |state: &str, failure| {
         Conclusion::Job(Outcome {
             state: state.to_owned(),
@@ -38,7 +38,7 @@ fn the_condition_says_what_etcd_druid_says() {
         Conclusion::FullSnapshot(Ok(snapshot())),
         of("BackoffLimitExceeded", Some(Failure::ProcessFailure)),
         Conclusion::FullSnapshot(Err(unreached.clone())),
-        Conclusion::NotMade(Trouble::JobUnmade("no Secret".to_owned())),
+        Conclusion::NotMade(TaskFailure::JobUnmade("no Secret".to_owned())),
     ]);
     let job = "Compaction job n/main-compactor";
     let expected = [
@@ -166,18 +166,18 @@ fn why_a_job_failed_is_found_in_its_pod() {
         (vec![pod("other", &exited(1))], Failure::Unknown),
         (vec![], Failure::Unknown),
     ] {
-        let seen = JobSeen::of(&job("e", &failed_with("BackoffLimitExceeded")), "e", &pods);
+        let seen = JobState::of(&job("e", &failed_with("BackoffLimitExceeded")), "e", &pods);
         let outcome = Outcome {
             state: "BackoffLimitExceeded".to_owned(),
             failure: Some(failure),
             took: Some(std::time::Duration::from_secs(90)),
         };
         let uid = "j".to_owned();
-        assert_eq!(seen, JobSeen::Ended { uid, outcome });
+        assert_eq!(seen, JobState::Ended { uid, outcome });
     }
-    let late = JobSeen::of(&job("e", &failed_with("DeadlineExceeded")), "e", &[]);
+    let late = JobState::of(&job("e", &failed_with("DeadlineExceeded")), "e", &[]);
     assert!(
-        matches!(&late, JobSeen::Ended { outcome, .. } if outcome.failure == Some(Failure::DeadlineExceeded)),
+        matches!(&late, JobState::Ended { outcome, .. } if outcome.failure == Some(Failure::DeadlineExceeded)),
         "{late:?}"
     );
 }
@@ -187,27 +187,27 @@ fn a_job_is_its_own_runs_leaves_or_is_done() {
     let complete = json!({ "conditions": [{ "type": "Complete", "status": "True", "reason": "R",
         "lastTransitionTime": at(5).to_string() }] });
     assert_eq!(
-        JobSeen::of(&job("e", &json!({ "active": 1 })), "e", &[]),
+        JobState::of(&job("e", &json!({ "active": 1 })), "e", &[]),
         runs()
     );
-    assert_eq!(JobSeen::of(&job("e", &json!({})), "e", &[]), runs());
+    assert_eq!(JobState::of(&job("e", &json!({})), "e", &[]), runs());
     assert_eq!(
-        JobSeen::of(&job("t", &complete), "e", &[]),
-        JobSeen::Foreign
+        JobState::of(&job("t", &complete), "e", &[]),
+        JobState::Foreign
     );
     let mut of_task = job("t", &complete);
     let owner = &mut of_task.metadata.owner_references.as_mut().unwrap()[0];
     owner.api_version = crate::api::names::API_VERSION.to_owned();
     owner.kind = "EtcdOpsTask".to_owned();
-    assert_eq!(JobSeen::of(&of_task, "e", &[]), left());
+    assert_eq!(JobState::of(&of_task, "e", &[]), left());
     of_task.status = None;
-    assert_eq!(JobSeen::of(&of_task, "e", &[]), JobSeen::OfTask);
-    let done = JobSeen::of(&job("e", &complete), "e", &[]);
+    assert_eq!(JobState::of(&of_task, "e", &[]), JobState::OfTask);
+    let done = JobState::of(&job("e", &complete), "e", &[]);
     assert!(
-        matches!(&done, JobSeen::Ended { outcome, .. } if outcome.failure.is_none()),
+        matches!(&done, JobState::Ended { outcome, .. } if outcome.failure.is_none()),
         "{done:?}"
     );
     let mut leaves = job("e", &complete);
     leaves.metadata.deletion_timestamp = leaves.metadata.creation_timestamp.clone();
-    assert_eq!(JobSeen::of(&leaves, "e", &[]), JobSeen::Leaves);
+    assert_eq!(JobState::of(&leaves, "e", &[]), JobState::Leaves);
 }

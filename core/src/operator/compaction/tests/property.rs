@@ -3,17 +3,17 @@ use proptest::prelude::*;
 
 use super::*;
 
-fn any_job() -> impl Strategy<Value = JobSeen> {
+fn any_job() -> impl Strategy<Value = JobState> {
     let failure = prop_oneof![
         Just(None),
         Just(Some(Failure::DeadlineExceeded)),
         Just(Some(Failure::ProcessFailure))
     ];
     prop_oneof![
-        3 => Just(JobSeen::None),
-        1 => Just(JobSeen::Foreign),
-        1 => Just(JobSeen::Leaves),
-        1 => Just(JobSeen::OfTask),
+        3 => Just(JobState::None),
+        1 => Just(JobState::Foreign),
+        1 => Just(JobState::Leaves),
+        1 => Just(JobState::OfTask),
         2 => Just(left()),
         1 => Just(runs()),
         1 => failure.prop_map(over),
@@ -51,18 +51,18 @@ proptest! {
         };
         match case.decide() {
             Decision::Act(Act::MakeJob { .. }) => {
-                prop_assert_eq!(job, JobSeen::None);
+                prop_assert_eq!(job, JobState::None);
                 prop_assert!(task.is_none() && !rolling && !asked);
             }
             Decision::Act(Act::TakeFullSnapshot) => {
-                prop_assert!(job == JobSeen::None || job == left());
+                prop_assert!(job == JobState::None || job == left());
                 prop_assert!(task.is_none() && !rolling && !asked);
             }
             Decision::Act(Act::DeleteJob { .. }) if job == left() => {
                 prop_assert!(task.is_none() && !rolling && !asked && (100..300).contains(&events));
             }
             Decision::Act(Act::DeleteJob { .. } | Act::Conclude(_) | Act::ConcludeJob { .. }) => {
-                let over = matches!(job, JobSeen::Ended { .. });
+                let over = matches!(job, JobState::Ended { .. });
                 prop_assert!(over);
             }
             Decision::Wait { until, .. } => {

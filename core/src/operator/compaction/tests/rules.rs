@@ -82,15 +82,15 @@ fn a_backlog_that_leases_do_not_tell_is_waited_for() {
 
 #[test]
 fn one_thing_is_done_at_a_time() {
-    let job = |job: JobSeen| Case {
+    let job = |job: JobState| Case {
         job,
         ..Case::new(1000)
     };
     assert_eq!(job(runs()).why(), ("the Job runs".to_owned(), None));
-    assert_eq!(job(JobSeen::Leaves).why().0, "the Job is being deleted");
+    assert_eq!(job(JobState::Leaves).why().0, "the Job is being deleted");
     let foreign = "the Job under that name is somebody else's";
-    assert_eq!(job(JobSeen::Foreign).why().0, foreign);
-    assert_eq!(job(JobSeen::OfTask).why().0, "the Job of a task runs");
+    assert_eq!(job(JobState::Foreign).why().0, foreign);
+    assert_eq!(job(JobState::OfTask).why().0, "the Job of a task runs");
     let asked = Case {
         work: Work::Asked,
         ..Case::new(1000)
@@ -159,11 +159,11 @@ fn the_job_of_an_etcd_that_goes_or_has_no_backups_is_deleted() {
         for (job, deleted) in [
             (runs(), true),
             (over(None), true),
-            (JobSeen::None, false),
-            (JobSeen::Foreign, false),
-            (JobSeen::OfTask, false),
+            (JobState::None, false),
+            (JobState::Foreign, false),
+            (JobState::OfTask, false),
             (left(), false),
-            (JobSeen::Leaves, false),
+            (JobState::Leaves, false),
         ] {
             let case = Case {
                 job,

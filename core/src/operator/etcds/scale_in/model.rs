@@ -11,9 +11,9 @@ use crate::etcd::cluster::{Answer, ClusterState, Process, Status};
 use crate::etcd::member_template::MemberTemplate;
 use crate::etcd::version::Version;
 use crate::operator::etcds::scale_in::tests::hashes;
-use crate::sidecar::history::Others;
+use crate::sidecar::history::PeerHistory;
 use crate::sidecar::initialize::{self as start, Action, Cluster, Decision, OnDemand};
-use crate::sidecar::lease::Ran;
+use crate::sidecar::lease::RunHistory;
 
 /// What is relied on. Without any of them the search has to find a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -222,7 +222,7 @@ impl World {
         }
         let (stay, leave) = (0..self.wanted, self.wanted..MEMBERS);
         let seen = self.seen(without);
-        let step = decide(&Facts {
+        let step = decide(&ScaleInInputs {
             seen: &seen,
             stay: &stay.map(name).collect(),
             leave: &leave.map(name).collect(),
@@ -282,10 +282,10 @@ impl World {
     }
 
     /// What a member finds before it starts. `api`: whether it can read its Lease.
-    fn facts(&self, at: usize, api: bool, without: Without) -> start::Facts {
+    fn inputs(&self, at: usize, api: bool, without: Without) -> start::StartInputs {
         let member = self.members[at];
         let unread = !api && without != Without::Lease;
-        start::Facts {
+        start::StartInputs {
             volume: start::Volume::Ours,
             data: match member.disk {
                 Disk::Empty => start::Data::Absent,
@@ -299,9 +299,9 @@ impl World {
             memory: None,
             held: false,
             ran: if unread {
-                Ran::Unknown(String::new())
+                RunHistory::Unknown(String::new())
             } else {
-                Ran::Before
+                RunHistory::Before
             },
             told: match (unread, api && member.told) {
                 (true, _) => start::LeaseInstruction::Unknown(String::new()),
@@ -315,7 +315,7 @@ impl World {
                 (true, Seat::None) => Cluster::NotListed,
                 (true, Seat::Learner | Seat::Voter) => Cluster::Listed,
             },
-            others: Others::Ran(name(0)),
+            others: PeerHistory::Ran(name(0)),
             several: self.followed > 1,
             origin: start::Origin::New,
             stranger: None,
@@ -325,11 +325,11 @@ impl World {
     }
 
     fn starts(self, at: usize, api: bool, without: Without) -> Self {
-        self.starts_with(at, &self.facts(at, api, without))
+        self.starts_with(at, &self.inputs(at, api, without))
     }
 
-    fn starts_with(mut self, at: usize, facts: &start::Facts) -> Self {
-        match start::decide(facts) {
+    fn starts_with(mut self, at: usize, inputs: &start::StartInputs) -> Self {
+        match start::decide(inputs) {
             Ok(Decision::Do(Action::Keep)) => self.members[at].runs = true,
             Ok(Decision::Do(Action::Join | Action::Rejoin)) => {
                 let member = &mut self.members[at];

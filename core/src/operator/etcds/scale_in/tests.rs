@@ -29,7 +29,7 @@ fn seen() -> Observation {
 /// What comes next if these stay.
 fn next(seen: &Observation, stay: &[u64]) -> Step {
     let (stay, leave): (BTreeSet<_>, _) = (1..=5).partition(|it| stay.contains(it));
-    decide(&Facts {
+    decide(&ScaleInInputs {
         seen,
         stay: &stay.into_iter().map(name).collect(),
         leave: &leave.into_iter().map(name).collect(),
@@ -122,7 +122,7 @@ fn nobody_leaves_as_long_as_anything_stands_against_it() {
     let (stay, leave) = ([name(1)].into(), [name(3)].into());
     seen.looked = hashes(true);
     seen.silent(2);
-    let mut facts = Facts {
+    let mut inputs = ScaleInInputs {
         seen: &seen,
         stay: &stay,
         leave: &leave,
@@ -131,11 +131,11 @@ fn nobody_leaves_as_long_as_anything_stands_against_it() {
         rolling: false,
         snapshot: false,
     };
-    assert_eq!(waits(decide(&facts)), "NoMajorityLeft");
-    facts.rolling = true;
-    assert_eq!(waits(decide(&facts)), "PodsChange");
-    facts.task = Some("recover");
-    assert_eq!(waits(decide(&facts)), "TaskAtWork");
-    facts.suspended = true;
-    assert_eq!(waits(decide(&facts)), "Suspended");
+    assert_eq!(waits(decide(&inputs)), "NoMajorityLeft");
+    inputs.rolling = true;
+    assert_eq!(waits(decide(&inputs)), "PodsChange");
+    inputs.task = Some("recover");
+    assert_eq!(waits(decide(&inputs)), "TaskAtWork");
+    inputs.suspended = true;
+    assert_eq!(waits(decide(&inputs)), "Suspended");
 }

@@ -6,15 +6,15 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::operator::pods::ready;
-use crate::sidecar::recovery::{Course, Holding, Instruction, Order, Report};
+use crate::sidecar::recovery::{Instruction, MemberData, Order, OrderProgress, Report};
 
 /// The pod, the volume and the Lease of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberResources {
     /// Its pod, if there is one.
-    pub pod: Option<Held>,
+    pub pod: Option<RemovableObject>,
     /// Its claim of a volume, if there is one.
-    pub claim: Option<Held>,
+    pub claim: Option<RemovableObject>,
     /// Why its volume cannot be had, if that is known: its data is lost.
     pub lost: Option<String>,
     /// What it is told.
@@ -27,7 +27,7 @@ pub struct MemberResources {
 
 /// An object that may have to go.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Held {
+pub struct RemovableObject {
     /// What it never shares with another of the same name.
     pub uid: String,
     /// Whether it is being deleted.
@@ -50,12 +50,12 @@ impl MemberResources {
         let lease = lease.unwrap_or_default();
         let phase = claim.and_then(|it| it.status.as_ref()?.phase.as_deref());
         Self {
-            pod: pod.map(|it| Held {
+            pod: pod.map(|it| RemovableObject {
                 ran: has_run(it),
                 ready: ready(it),
-                ..Held::of(&it.metadata)
+                ..RemovableObject::of(&it.metadata)
             }),
-            claim: claim.map(|it| Held::of(&it.metadata)),
+            claim: claim.map(|it| RemovableObject::of(&it.metadata)),
             lost: (phase == Some("Lost")).then(|| "its claim has lost its volume".to_owned()),
             told: Instruction::of(&lease).ok().flatten(),
             says: Report::of(&lease),
@@ -75,7 +75,7 @@ impl MemberResources {
     }
 
     /// What it answers to what it is told for this task.
-    pub fn answer(&self, task: &str) -> Option<&Course> {
+    pub fn answer(&self, task: &str) -> Option<&OrderProgress> {
         let (told, says) = (self.told_by(task)?, self.says.as_ref()?);
         let to_that =
             (&says.task, says.order, says.revokes) == (&told.task, told.order, told.revokes);
@@ -83,11 +83,11 @@ impl MemberResources {
     }
 
     /// What it has said that it holds, while it waits for this task.
-    pub fn holding(&self, task: &str) -> Option<&Holding> {
+    pub fn holding(&self, task: &str) -> Option<&MemberData> {
         let says = self.says.as_ref().filter(|it| it.task == task)?;
         match &says.course {
-            Course::Holds { data } => Some(data),
-            Course::Done | Course::Failed { .. } => None,
+            OrderProgress::Holds { data } => Some(data),
+            OrderProgress::Done | OrderProgress::Failed { .. } => None,
         }
     }
 
@@ -109,7 +109,7 @@ impl MemberResources {
     }
 }
 
-impl Held {
+impl RemovableObject {
     fn of(metadata: &ObjectMeta) -> Self {
         Self {
             uid: metadata.uid.clone().unwrap_or_default(),
@@ -132,6 +132,6 @@ fn has_run(pod: &Pod) -> bool {
     })
 }
 
-pub(super) fn uid(held: Option<&Held>) -> Option<String> {
+pub(super) fn uid(held: Option<&RemovableObject>) -> Option<String> {
     held.map(|it| it.uid.clone())
 }

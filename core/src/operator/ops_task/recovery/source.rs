@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Backup, MemberResources};
 use crate::etcd::member::MemberName;
-use crate::operator::ops_task::obstacle::Obstacle;
-use crate::sidecar::recovery::{Holding, Memory, Order};
+use crate::operator::ops_task::recovery_blocker::RecoveryBlocker;
+use crate::sidecar::recovery::{MemberData, Memory, Order};
 
 /// A member that still has its data.
 #[derive(Clone, Copy)]
@@ -24,7 +24,7 @@ pub(super) fn source(
     task: &str,
     places: &BTreeMap<MemberName, MemberResources>,
     backup: &Backup,
-) -> Result<(MemberName, Order), Obstacle> {
+) -> Result<(MemberName, Order), RecoveryBlocker> {
     let heard: Vec<_> = places
         .iter()
         .filter_map(|(name, place)| heard(name, place.holding(task)?))
@@ -38,13 +38,13 @@ pub(super) fn source(
         }
         (Some(best), _) => Ok((best.name.clone(), Order::Alone)),
         (None, Some(_)) => Ok((restorer(task, places)?, Order::Restore)),
-        (None, None) => Err(Obstacle::NothingLeft),
+        (None, None) => Err(RecoveryBlocker::NothingLeft),
     }
 }
 
-fn heard<'a>(name: &'a MemberName, holding: &'a Holding) -> Option<Survivor<'a>> {
+fn heard<'a>(name: &'a MemberName, holding: &'a MemberData) -> Option<Survivor<'a>> {
     match holding {
-        Holding::Data {
+        MemberData::Data {
             cluster,
             term,
             index,
@@ -57,13 +57,13 @@ fn heard<'a>(name: &'a MemberName, holding: &'a Holding) -> Option<Survivor<'a>>
             revision: *revision,
             made: made.as_ref(),
         }),
-        Holding::Nothing | Holding::Broken { .. } => None,
+        MemberData::Nothing | MemberData::Broken { .. } => None,
     }
 }
 
 /// Those that belong together. What an earlier recovery restored has replaced what was before it, and may
 /// have been written to since; what it had only begun to restore was never started.
-fn of_one_history<'a>(heard: &[Survivor<'a>]) -> Result<Vec<Survivor<'a>>, Obstacle> {
+fn of_one_history<'a>(heard: &[Survivor<'a>]) -> Result<Vec<Survivor<'a>>, RecoveryBlocker> {
     let of = |which: &dyn Fn(&Survivor<'a>) -> bool| -> Vec<Survivor<'a>> {
         heard.iter().copied().filter(|it| which(it)).collect()
     };
@@ -85,7 +85,7 @@ fn of_one_history<'a>(heard: &[Survivor<'a>]) -> Result<Vec<Survivor<'a>>, Obsta
         .iter()
         .find(|it| first.is_some_and(|first| first.cluster != it.cluster));
     match (first, other) {
-        (Some(first), Some(other)) => Err(Obstacle::TwoClusters(
+        (Some(first), Some(other)) => Err(RecoveryBlocker::TwoClusters(
             first.name.clone(),
             other.name.clone(),
         )),
@@ -113,15 +113,15 @@ impl<'a> Survivor<'a> {
 fn restorer(
     task: &str,
     places: &BTreeMap<MemberName, MemberResources>,
-) -> Result<MemberName, Obstacle> {
+) -> Result<MemberName, RecoveryBlocker> {
     let heard: Vec<_> = places
         .iter()
         .filter_map(|(name, place)| Some((name, place.holding(task)?)))
         .collect();
-    let empty = heard.iter().find(|(_, held)| **held == Holding::Nothing);
+    let empty = heard.iter().find(|(_, held)| **held == MemberData::Nothing);
     if let Some((name, _)) = empty.or(heard.first()) {
         return Ok((*name).clone());
     }
     let all: Vec<_> = places.keys().map(|it| it.0.as_str()).collect();
-    Err(Obstacle::Unheard(all.join(", ")))
+    Err(RecoveryBlocker::Unheard(all.join(", ")))
 }

@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::member_resources::uid;
-use super::{Deletion, MemberResources, There, deletion, result, seeded};
+use super::{Deletion, MemberResources, RecoveryCluster, deletion, result, seeded};
 use crate::api::TaskResult;
 use crate::etcd::member::MemberName;
-use crate::sidecar::recovery::{Course, Instruction, Order};
+use crate::sidecar::recovery::{Instruction, Order, OrderProgress};
 
 /// What comes next.
 #[derive(Clone, Debug, PartialEq)]
@@ -30,7 +30,7 @@ pub enum WindUp {
 }
 
 /// Decides what is next.
-pub fn wind_up(there: &There<'_>) -> WindUp {
+pub fn wind_up(there: &RecoveryCluster<'_>) -> WindUp {
     if there.result.recovered_from.is_some() {
         return joining(there);
     }
@@ -42,7 +42,7 @@ pub fn wind_up(there: &There<'_>) -> WindUp {
 
 /// The seed has served: whoever is not told yet joins it all the same. An order to join that is not
 /// carried out stays: its member needs it whenever it comes up, and nothing is lost by it.
-fn joining(there: &There<'_>) -> WindUp {
+fn joining(there: &RecoveryCluster<'_>) -> WindUp {
     if let Some(deletion) = deletion(there, |_| true) {
         return WindUp::Delete(deletion);
     }
@@ -52,7 +52,7 @@ fn joining(there: &There<'_>) -> WindUp {
         let Some(told) = place.told_by(there.task) else {
             continue;
         };
-        let done = place.answer(there.task) == Some(&Course::Done);
+        let done = place.answer(there.task) == Some(&OrderProgress::Done);
         if place.founds(there.task).is_some() || (told.order == Order::Join && done) {
             tell.insert(name.clone(), None);
         } else if told.order == Order::Hold && place.is_being_replaced(there.task) {
@@ -74,12 +74,12 @@ fn joining(there: &There<'_>) -> WindUp {
     ))
 }
 
-fn founding(there: &There<'_>, seed: &MemberName, place: &MemberResources) -> WindUp {
+fn founding(there: &RecoveryCluster<'_>, seed: &MemberName, place: &MemberResources) -> WindUp {
     if let Some(revision) = seeded(there, seed, place) {
         return WindUp::Record(Box::new(result(there, seed, place, revision, None)));
     }
     let answer = place.answer(there.task);
-    if answer == Some(&Course::Done) {
+    if answer == Some(&OrderProgress::Done) {
         return WindUp::Wait(format!("{seed} to serve"));
     }
     let Some(told) = place.told_by(there.task) else {
@@ -96,16 +96,18 @@ fn founding(there: &There<'_>, seed: &MemberName, place: &MemberResources) -> Wi
         return WindUp::Wait(format!("the pod of {seed} to stop"));
     }
     match answer {
-        Some(Course::Holds { .. }) => release(there),
-        Some(Course::Failed { why }) => WindUp::Wait(format!("{seed}, which cannot start: {why}")),
-        Some(Course::Done) | None => WindUp::Wait(format!(
+        Some(OrderProgress::Holds { .. }) => release(there),
+        Some(OrderProgress::Failed { why }) => {
+            WindUp::Wait(format!("{seed}, which cannot start: {why}"))
+        }
+        Some(OrderProgress::Done) | None => WindUp::Wait(format!(
             "{seed} to say whether it has begun the cluster anew"
         )),
     }
 }
 
 /// All start as they were.
-fn release(there: &There<'_>) -> WindUp {
+fn release(there: &RecoveryCluster<'_>) -> WindUp {
     let told = |place: &MemberResources| place.told_by(there.task).is_some();
     let all = there.places.iter().filter(|(_, place)| told(place));
     let nothing: BTreeMap<_, _> = all.map(|(name, _)| (name.clone(), None)).collect();

@@ -6,11 +6,11 @@ use std::collections::HashSet;
 
 use jiff::{SignedDuration, Timestamp};
 
-use super::super::{Backup, Held, Next, Recovery, RecoveryInputs};
+use super::super::{Backup, Next, Recovery, RecoveryInputs, RemovableObject};
 use super::*;
 use crate::etcd::cluster::{Answered, ClusterState, Listed};
 use crate::etcd::member::MemberId;
-use crate::sidecar::recovery::{Follow, Holding, Memory, Report};
+use crate::sidecar::recovery::{InstructionAction, MemberData, Memory, Report};
 
 const TASK: &str = "task";
 
@@ -99,7 +99,7 @@ impl World {
 
     fn places(&self) -> BTreeMap<MemberName, MemberResources> {
         let place = |member: &Member| MemberResources {
-            pod: Some(Held {
+            pod: Some(RemovableObject {
                 uid: format!("pod-{}", member.pod),
                 leaves: false,
                 ran: true,
@@ -142,7 +142,7 @@ impl World {
         let (places, etcd) = (self.places(), self.etcd());
         let all = (0..2).filter(|at| self.serves(*at));
         let serving = all.map(|at| (name(at), 7)).collect();
-        let there = There {
+        let there = RecoveryCluster {
             task: TASK,
             result: &self.result,
             places: &places,
@@ -229,8 +229,8 @@ impl World {
                 member.runs = Some(as_remembered(member.memory.as_ref()));
                 return;
             }
-            Some(Follow::Hold) => Course::Holds {
-                data: Holding::Data {
+            Some(InstructionAction::Hold) => OrderProgress::Holds {
+                data: MemberData::Data {
                     cluster: "c".to_owned(),
                     term: 1,
                     index: at.try_into().unwrap(),
@@ -238,27 +238,33 @@ impl World {
                     made: None,
                 },
             },
-            Some(Follow::Done) => {
+            Some(InstructionAction::Done) => {
                 member.runs = Some(as_remembered(member.memory.as_ref()));
-                Course::Done
+                OrderProgress::Done
             }
-            Some(Follow::Obey(Order::Join) | Follow::End(Order::Join)) if !serves => return,
-            Some(Follow::Obey(Order::Join) | Follow::End(Order::Join)) => {
+            Some(InstructionAction::Obey(Order::Join) | InstructionAction::End(Order::Join))
+                if !serves =>
+            {
+                return;
+            }
+            Some(InstructionAction::Obey(Order::Join) | InstructionAction::End(Order::Join)) => {
                 let told = told.clone().unwrap();
                 member.memory = Some(told.begin(Order::Join).done());
                 member.runs = Some(Runs::Joined);
-                Course::Done
+                OrderProgress::Done
             }
-            Some(Follow::Obey(order) | Follow::End(order)) if !member.midway => {
+            Some(InstructionAction::Obey(order) | InstructionAction::End(order))
+                if !member.midway =>
+            {
                 member.memory = Some(told.unwrap().begin(order));
                 member.midway = true;
                 return;
             }
-            Some(Follow::Obey(_) | Follow::End(_)) => {
+            Some(InstructionAction::Obey(_) | InstructionAction::End(_)) => {
                 member.memory = member.memory.take().map(Memory::done);
                 member.midway = false;
                 member.runs = Some(Runs::Founded);
-                Course::Done
+                OrderProgress::Done
             }
         };
         member.unheard = told.map(|it| it.report(course));
@@ -401,7 +407,7 @@ fn next(world: &World, change: impl FnOnce(&mut BTreeMap<MemberName, MemberResou
     let mut places = world.places();
     change(&mut places);
     let serving = BTreeMap::from([(name(0), 7)]);
-    wind_up(&There {
+    wind_up(&RecoveryCluster {
         task: TASK,
         result: &world.result,
         places: &places,
@@ -420,14 +426,14 @@ fn a_volume_that_goes_is_replaced_before_its_member_joins() {
         ..Instruction::new(TASK, Order::Hold)
     });
     let claim = |leaves| {
-        Some(Held {
+        Some(RemovableObject {
             uid: "claim".to_owned(),
             leaves,
             ran: false,
             ready: false,
         })
     };
-    let at = |claim: Option<Held>, pod: &str, leaves| {
+    let at = |claim: Option<RemovableObject>, pod: &str, leaves| {
         next(&world, |places| {
             let place = places.get_mut(&name(1)).unwrap();
             place.claim = claim;
@@ -467,9 +473,9 @@ fn who_has_joined_is_told_nothing_any_more_and_who_has_not_joins_when_it_can() {
     world.members[1].told = Some(join.clone());
     assert_eq!(next(&world, |_| {}), WindUp::Done);
     let why = "x".to_owned();
-    world.members[1].says = Some(join.report(Course::Failed { why }));
+    world.members[1].says = Some(join.report(OrderProgress::Failed { why }));
     assert_eq!(next(&world, |_| {}), WindUp::Done);
-    world.members[1].says = Some(join.report(Course::Done));
+    world.members[1].says = Some(join.report(OrderProgress::Done));
     let free = WindUp::Tell(BTreeMap::from([(name(1), None)]));
     assert_eq!(next(&world, |_| {}), free);
     // Another task's are none of ours.
@@ -484,13 +490,13 @@ fn what_the_seed_is_waited_for_is_told() {
     let alone = Instruction::new(TASK, Order::Alone);
     let revoking = Instruction::revoking(TASK, Order::Alone, Some("pod-0".to_owned()));
     let failed = |told: &Instruction| {
-        told.report(Course::Failed {
+        told.report(OrderProgress::Failed {
             why: "no space".to_owned(),
         })
     };
     let waits = |what: &str| WindUp::Wait(what.to_owned());
     world.members[0].told = Some(alone.clone());
-    world.members[0].says = Some(alone.report(Course::Done));
+    world.members[0].says = Some(alone.report(OrderProgress::Done));
     assert_eq!(next(&world, |_| {}), waits("m-0 to serve"));
     // Whether it is told to begin or has failed to: it is asked.
     world.members[0].says = Some(failed(&alone));

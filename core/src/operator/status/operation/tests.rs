@@ -115,7 +115,7 @@ fn words_of_others_are_not_guessed_at() {
 
 #[test]
 fn success_is_said_when_the_last_member_is_there() {
-    let shown = |phase| Shown::example(phase, "m");
+    let shown = |phase| UpgradeSummary::example(phase, "m");
     let behind = || Some("e-0 has to be updated".to_owned());
     let of = |upgrade: Option<ShownPhase>, behind| {
         let upgrade = upgrade.map(shown);

@@ -33,9 +33,9 @@ fn lease(renewed: Option<i64>) -> SnapshotLease {
 }
 
 fn backup_ready(backup: Backup, second: i64) -> (String, Option<Timestamp>) {
-    let mut facts = facts();
-    facts.backup = Some(backup);
-    let told = status(&facts, at(second));
+    let mut inputs = inputs();
+    inputs.backup = Some(backup);
+    let told = status(&inputs, at(second));
     let condition = find(&told.status, Kind::BackupReady).unwrap();
     let next = told
         .next_change
@@ -115,14 +115,17 @@ fn without_a_schedule_there_is_one_a_day() {
 
 #[test]
 fn a_store_that_is_taken_away_takes_its_condition_with_it() {
-    let mut facts = facts();
-    facts.backup = Some(Backup::new(
+    let mut inputs = inputs();
+    inputs.backup = Some(Backup::new(
         &plan(None),
         Some(lease(None)),
         Some(lease(None)),
     ));
-    facts.previous = status(&facts, at(0)).status;
-    assert!(find(&facts.previous, Kind::BackupReady).is_some());
-    facts.backup = None;
-    assert_eq!(find(&status(&facts, at(0)).status, Kind::BackupReady), None);
+    inputs.previous = status(&inputs, at(0)).status;
+    assert!(find(&inputs.previous, Kind::BackupReady).is_some());
+    inputs.backup = None;
+    assert_eq!(
+        find(&status(&inputs, at(0)).status, Kind::BackupReady),
+        None
+    );
 }

@@ -133,7 +133,7 @@ prop_compose! {
                 observed_generation: told,
                 ..EtcdStatus::default()
             },
-            ..facts()
+            ..inputs()
         }
     }
 }
@@ -167,14 +167,14 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
     #[test]
-    fn a_status_holds_until_the_moment_that_it_names(facts in any_facts(), wait in 0..1000_i64) {
-        let told = status(&facts, at(0));
-        let facts = StatusInputs { previous: told.status.clone(), ..facts };
-        let again = status(&facts, at(0));
+    fn a_status_holds_until_the_moment_that_it_names(inputs in any_facts(), wait in 0..1000_i64) {
+        let told = status(&inputs, at(0));
+        let inputs = StatusInputs { previous: told.status.clone(), ..inputs };
+        let again = status(&inputs, at(0));
         prop_assert_eq!(&again.status, &told.status);
         let later = at(wait);
         if again.next_change.is_none_or(|next| later < next) {
-            prop_assert_eq!(&status(&facts, later).status, &told.status);
+            prop_assert_eq!(&status(&inputs, later).status, &told.status);
         }
         if let Some(next) = again.next_change {
             prop_assert!(next > at(0));
@@ -182,10 +182,10 @@ proptest! {
     }
 
     #[test]
-    fn a_time_of_transition_is_that_of_another_status(facts in any_facts(), wait in 0..1000_i64) {
-        let before = status(&facts, at(0)).status;
-        let facts = StatusInputs { previous: before.clone(), ..facts };
-        let after = status(&facts, at(wait)).status;
+    fn a_time_of_transition_is_that_of_another_status(inputs in any_facts(), wait in 0..1000_i64) {
+        let before = status(&inputs, at(0)).status;
+        let inputs = StatusInputs { previous: before.clone(), ..inputs };
+        let after = status(&inputs, at(wait)).status;
         let before = statuses(&before);
         for (what, (status, time)) in statuses(&after) {
             match before.get(&what) {
@@ -197,35 +197,35 @@ proptest! {
 
     #[test]
     fn a_renewed_lease_changes_nothing_while_it_is_fresh(
-        facts in any_facts(),
+        inputs in any_facts(),
         renewals in vec(0..40_i64, 3),
     ) {
-        let mut facts = facts;
-        for lease in facts.leases.values_mut() {
+        let mut inputs = inputs;
+        for lease in inputs.leases.values_mut() {
             lease.renewed = lease.renewed.map(|_| at(0));
         }
-        facts.backup = None;
-        let told = status(&facts, at(1)).status;
-        facts.previous = told.clone();
+        inputs.backup = None;
+        let told = status(&inputs, at(1)).status;
+        inputs.previous = told.clone();
         // An election is known to last.
         let election = find(&told, Kind::Ready).is_some_and(|it| it.reason == "NoLeader");
-        for (lease, renewal) in facts.leases.values_mut().zip(renewals) {
+        for (lease, renewal) in inputs.leases.values_mut().zip(renewals) {
             lease.renewed = lease.renewed.map(|_| at(renewal));
         }
-        let again = status(&facts, at(41)).status;
+        let again = status(&inputs, at(41)).status;
         prop_assert_eq!(election || again == told, true, "{:?}", again);
     }
 
     #[test]
     fn what_was_said_before_does_not_change_what_leases_say(
-        facts in any_facts(),
+        inputs in any_facts(),
         conditions in some_conditions(),
     ) {
-        let facts = StatusInputs { live: None, ..facts };
-        prop_assume!(facts.replicas > 0);
-        let other = EtcdStatus { conditions: Some(conditions), ..facts.previous.clone() };
-        let other = StatusInputs { previous: other, ..facts.clone() };
-        let [mut one, mut two] = [&facts, &other].map(|facts| said(&status(facts, at(0)).status));
+        let inputs = StatusInputs { live: None, ..inputs };
+        prop_assume!(inputs.replicas > 0);
+        let other = EtcdStatus { conditions: Some(conditions), ..inputs.previous.clone() };
+        let other = StatusInputs { previous: other, ..inputs.clone() };
+        let [mut one, mut two] = [&inputs, &other].map(|inputs| said(&status(inputs, at(0)).status));
         for it in [&mut one, &mut two] {
             let all = it.conditions.iter_mut().flatten();
             for ready in all.filter(|it| it.kind == "Foreign" || it.reason == "QuorumNotFormed") {

@@ -27,19 +27,19 @@ fn silent() -> Answer {
 }
 
 fn was_ready() -> StatusInputs {
-    let mut facts = facts();
-    facts.previous = status(&facts, at(0)).status;
-    assert_eq!(condition(&facts.previous, Kind::Ready).0, "True");
-    facts
+    let mut inputs = inputs();
+    inputs.previous = status(&inputs, at(0)).status;
+    assert_eq!(condition(&inputs.previous, Kind::Ready).0, "True");
+    inputs
 }
 
 /// What is said of `Ready` at once, after four seconds and after five.
 fn in_time(answers: [Answer; 3]) -> [(String, String); 3] {
-    let mut facts = was_ready();
-    facts.live = Some(live(answers));
+    let mut inputs = was_ready();
+    inputs.live = Some(live(answers));
     [10, 14, 15].map(|second| {
-        facts.previous = status(&facts, at(second)).status;
-        let (status, reason) = condition(&facts.previous, Kind::Ready);
+        inputs.previous = status(&inputs, at(second)).status;
+        let (status, reason) = condition(&inputs.previous, Kind::Ready);
         (status.to_owned(), reason.to_owned())
     })
 }
@@ -78,20 +78,20 @@ fn a_lost_quorum_is_told_at_once_and_an_election_is_none() {
 
 #[test]
 fn a_lost_quorum_stays_lost_until_a_member_serves() {
-    let mut facts = was_ready();
-    facts.live = Some(live([leaderless(0), silent(), silent()]));
-    facts.previous = status(&facts, at(1)).status;
-    facts.live = Some(live([leaderless(0), leaderless(1), leaderless(2)]));
-    facts.previous = status(&facts, at(2)).status;
-    assert_eq!(condition(&facts.previous, Kind::Ready).1, "QuorumLost");
-    facts.live = Some(live([serving(0), leaderless(1), leaderless(2)]));
-    facts.previous = status(&facts, at(3)).status;
-    assert_eq!(condition(&facts.previous, Kind::Ready).1, "Quorate");
+    let mut inputs = was_ready();
+    inputs.live = Some(live([leaderless(0), silent(), silent()]));
+    inputs.previous = status(&inputs, at(1)).status;
+    inputs.live = Some(live([leaderless(0), leaderless(1), leaderless(2)]));
+    inputs.previous = status(&inputs, at(2)).status;
+    assert_eq!(condition(&inputs.previous, Kind::Ready).1, "QuorumLost");
+    inputs.live = Some(live([serving(0), leaderless(1), leaderless(2)]));
+    inputs.previous = status(&inputs, at(3)).status;
+    assert_eq!(condition(&inputs.previous, Kind::Ready).1, "Quorate");
 }
 
 #[test]
 fn a_member_is_as_it_answers() {
-    let mut facts = was_ready();
+    let mut inputs = was_ready();
     let learner = Answer::Status(Status {
         learner: true,
         ..answer(1)
@@ -104,8 +104,8 @@ fn a_member_is_as_it_answers() {
         // It belongs to another cluster.
         (serving(7), ("NotReady", "NotServing")),
     ] {
-        facts.live = Some(live([serving(0), second, serving(2)]));
-        let status = status(&facts, at(1)).status;
+        inputs.live = Some(live([serving(0), second, serving(2)]));
+        let status = status(&inputs, at(1)).status;
         assert_eq!(reasons(&status)[1], expected);
         let all = condition(&status, Kind::AllMembersReady);
         assert_eq!(all.0 == "True", expected.0 == "Ready");
@@ -115,34 +115,40 @@ fn a_member_is_as_it_answers() {
 
 #[test]
 fn the_leader_is_the_one_that_leads_now() {
-    let mut facts = was_ready();
+    let mut inputs = was_ready();
     let of_other = |ordinal| {
         Answer::Status(Status {
             leader: MemberId(0xa2),
             ..answer(ordinal)
         })
     };
-    facts.live = Some(live([of_other(0), of_other(1), of_other(2)]));
-    facts.previous = status(&facts, at(1)).status;
+    inputs.live = Some(live([of_other(0), of_other(1), of_other(2)]));
+    inputs.previous = status(&inputs, at(1)).status;
     let roles = |status: &EtcdStatus| {
         let members = status.members.iter().flatten();
         let roles = members.map(|it| it.role.clone().unwrap_or_default());
         roles.collect::<Vec<_>>().join(" ")
     };
-    assert_eq!(roles(&facts.previous), "Member Member Leader");
+    assert_eq!(roles(&inputs.previous), "Member Member Leader");
     // In an election it stays as it was, though the leases are older.
-    facts.live = Some(live([leaderless(0), leaderless(1), leaderless(2)]));
-    assert_eq!(roles(&status(&facts, at(2)).status), "Member Member Leader");
-    facts.previous.members = None;
-    assert_eq!(roles(&status(&facts, at(2)).status), "Leader Member Member");
+    inputs.live = Some(live([leaderless(0), leaderless(1), leaderless(2)]));
+    assert_eq!(
+        roles(&status(&inputs, at(2)).status),
+        "Member Member Leader"
+    );
+    inputs.previous.members = None;
+    assert_eq!(
+        roles(&status(&inputs, at(2)).status),
+        "Leader Member Member"
+    );
 }
 
 #[test]
 fn a_member_that_serves_is_one_before_it_has_a_lease() {
-    let mut facts = facts();
-    facts.leases.clear();
-    facts.live = Some(live([serving(0), serving(1), silent()]));
-    let status = status(&facts, at(1)).status;
+    let mut inputs = inputs();
+    inputs.leases.clear();
+    inputs.live = Some(live([serving(0), serving(1), silent()]));
+    let status = status(&inputs, at(1)).status;
     assert_eq!(reasons(&status), [("Ready", "Serving"); 2]);
     assert_eq!(
         status.members.as_ref().unwrap()[0].id.as_deref(),
@@ -154,24 +160,24 @@ fn a_member_that_serves_is_one_before_it_has_a_lease() {
 
 #[test]
 fn a_member_whose_sidecar_is_gone_is_not_ready_though_it_serves() {
-    let mut facts = was_ready();
-    facts.live = Some(live([serving(0), serving(1), serving(2)]));
-    let status = status(&facts, at(60)).status;
+    let mut inputs = was_ready();
+    inputs.live = Some(live([serving(0), serving(1), serving(2)]));
+    let status = status(&inputs, at(60)).status;
     assert_eq!(reasons(&status), [("Unknown", "LeaseExpired"); 3]);
     assert_eq!(condition(&status, Kind::Ready).0, "True");
 }
 
 #[test]
 fn if_nobody_answers_the_pods_tell_whether_it_is_the_network() {
-    let mut facts = was_ready();
-    facts.live = Some(live([silent(), silent(), silent()]));
-    let told = status(&facts, at(1)).status;
+    let mut inputs = was_ready();
+    inputs.live = Some(live([silent(), silent(), silent()]));
+    let told = status(&inputs, at(1)).status;
     assert_eq!(reasons(&told), [("Ready", "LeaseSucceeded"); 3]);
     assert_eq!(condition(&told, Kind::Ready).0, "True");
     for pod in ["e-0", "e-1"] {
-        facts.pods.get_mut(pod).unwrap().containers_ready = false;
+        inputs.pods.get_mut(pod).unwrap().containers_ready = false;
     }
-    let told = status(&facts, at(1)).status;
+    let told = status(&inputs, at(1)).status;
     assert_eq!(
         reasons(&told)[1..],
         [("NotReady", "NotAnswering"), ("Ready", "LeaseSucceeded")]

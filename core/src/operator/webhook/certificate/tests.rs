@@ -37,8 +37,8 @@ fn caller(trusts: &[Authority]) -> Caller {
     }
 }
 
-fn kept(pair: Pair) -> Kept {
-    Kept::Pair(pair)
+fn kept(pair: Pair) -> CertificateSecret {
+    CertificateSecret::Pair(pair)
 }
 
 fn made(step: Step) -> (RenewalReason, Vec<Authority>) {
@@ -55,9 +55,9 @@ fn made(step: Step) -> (RenewalReason, Vec<Authority>) {
 fn without_a_certificate_one_is_made_and_whom_callers_trust_stays_trusted() {
     let known = [authority(1, 500), authority(2, 100), authority(3, 5000)];
     for (kept, why) in [
-        (Kept::Missing, RenewalReason::Missing),
+        (CertificateSecret::Missing, RenewalReason::Missing),
         (
-            Kept::Unusable("no key".to_owned()),
+            CertificateSecret::Unusable("no key".to_owned()),
             RenewalReason::Unusable("no key".to_owned()),
         ),
     ] {
@@ -72,7 +72,7 @@ fn of_many_authorities_the_latest_stay() {
     let known: Vec<_> = (1..20)
         .map(|it| authority(it, 500 + i64::from(it)))
         .collect();
-    let step = next(&Kept::Missing, &[caller(&known)], at(0), TERMS);
+    let step = next(&CertificateSecret::Missing, &[caller(&known)], at(0), TERMS);
     let (_, before) = made(step);
     let numbers: Vec<_> = before.iter().map(|it| it.der[0]).collect();
     assert_eq!(numbers, [19, 18, 17, 16, 15, 14, 13]);
@@ -80,9 +80,9 @@ fn of_many_authorities_the_latest_stay() {
 
 #[test]
 fn what_is_not_ours_is_left_alone_and_what_nobody_calls_needs_nothing() {
-    let step = next(&Kept::Foreign, &[caller(&[])], at(0), TERMS);
+    let step = next(&CertificateSecret::Foreign, &[caller(&[])], at(0), TERMS);
     assert_eq!(step, Step::Stuck(CertificateProblem::Foreign));
-    let step = next(&Kept::Missing, &[], at(0), TERMS);
+    let step = next(&CertificateSecret::Missing, &[], at(0), TERMS);
     assert_eq!(step, Step::Stuck(CertificateProblem::NobodyCalls));
     assert!(
         CertificateProblem::Foreign

@@ -80,7 +80,9 @@ fn a_hole_is_refused_with_the_revisions_that_are_missing() {
         refused.contains("21 to 30") && refused.contains("--accept-loss"),
         "{refused}"
     );
-    let made = bed.restore_with(Loss::Accepted, Begin::Newest).unwrap();
+    let made = bed
+        .restore_with(Loss::Accepted, BaseChoice::Newest)
+        .unwrap();
     assert_eq!(made.revision(), 20);
     assert!(made.replayed.lost.is_some());
     assert!(made.rows(bucket::KEY) == history.rows(20));
@@ -92,7 +94,7 @@ fn deltas_without_a_base_are_refused() {
     bed.put("Incr-00000011-00000020-110.gz", &gz(&history.delta(11, 20)));
     let refused = bed.refused();
     assert!(refused.contains("no full snapshot"), "{refused}");
-    let lossy = bed.restore_with(Loss::Accepted, Begin::Newest);
+    let lossy = bed.restore_with(Loss::Accepted, BaseChoice::Newest);
     assert!(lossy.is_err());
     assert!(Bed::new().restore().is_err());
 }
@@ -127,7 +129,9 @@ fn a_newest_delta_that_is_cut_or_empty_is_refused_and_its_loss_can_be_accepted()
         let refused = bed.refused();
         let named = refused.contains("Incr-00000021-00000030-120.gz");
         assert!(named && refused.contains("--accept-loss"), "{refused}");
-        let made = bed.restore_with(Loss::Accepted, Begin::Newest).unwrap();
+        let made = bed
+            .restore_with(Loss::Accepted, BaseChoice::Newest)
+            .unwrap();
         assert_eq!(made.revision(), 20);
         assert!(made.rows(bucket::KEY) == history.rows(20));
     }
@@ -242,7 +246,7 @@ fn two_histories_are_refused_and_one_can_be_chosen() {
         refused.contains("two histories") || refused.contains("--base"),
         "{refused}"
     );
-    let chosen = Begin::At("Full-00000000-00000010-9999.gz".to_owned());
+    let chosen = BaseChoice::At("Full-00000000-00000010-9999.gz".to_owned());
     let made = bed.restore_with(Loss::Refused, chosen).unwrap();
     assert_eq!(made.revision(), 10);
 }

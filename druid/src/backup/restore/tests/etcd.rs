@@ -111,7 +111,7 @@ fn restored(root: &TempDir, cluster: &Cluster, node: &Node, options: Options) ->
             runtime: &runtime,
             location: &location,
             listing: &listing,
-            begin: Begin::Newest,
+            begin: BaseChoice::Newest,
             loss: Loss::Refused,
             spool: root.path(),
         };

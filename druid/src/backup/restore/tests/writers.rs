@@ -104,7 +104,7 @@ fn restored(root: &TempDir, cluster: &Cluster) -> ReadSoFar {
         runtime: &runtime,
         location: &location,
         listing: &listing,
-        begin: Begin::Newest,
+        begin: BaseChoice::Newest,
         loss: Loss::Refused,
         spool: root.path(),
     };

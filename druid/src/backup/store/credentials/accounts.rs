@@ -9,7 +9,7 @@ use druid_core::text::boolean;
 
 use super::endpoint::{alibaba_region, with_scheme};
 use super::oss_account::OssAccount;
-use super::{CredentialError, Env, Fields, Secret, Whose, slurp, usual};
+use super::{CredentialError, Env, Fields, Secret, StoreRole, slurp, usual};
 use crate::text;
 
 /// An account of S3, or of something that speaks as S3 does (ECS, OCS).
@@ -94,15 +94,15 @@ pub(crate) enum S3Login {
 
 impl S3Account {
     /// `AWS_APPLICATION_CREDENTIALS`.
-    pub(crate) fn s3(env: &Env, whose: Whose) -> Result<Self, CredentialError> {
+    pub(crate) fn s3(env: &Env, store_role: StoreRole) -> Result<Self, CredentialError> {
         const OWN: &str = "AWS_APPLICATION_CREDENTIALS";
-        let fields = match Fields::find(env, whose, OWN)? {
+        let fields = match Fields::find(env, store_role, OWN)? {
             Some(fields) => fields,
             None if usual::aws::are_there(env) => return Self::usual(env),
             None => {
                 return Err(CredentialError::NotSet(format!(
                     "{}{OWN}",
-                    whose.variables()
+                    store_role.variables()
                 )));
             }
         };
@@ -168,8 +168,8 @@ impl S3Account {
     }
 
     /// `OPENSHIFT_APPLICATION_CREDENTIALS`: S3 of OpenShift Container Storage.
-    pub(crate) fn ocs(env: &Env, whose: Whose) -> Result<Self, CredentialError> {
-        let fields = Fields::read(env, whose, "OPENSHIFT_APPLICATION_CREDENTIALS")?;
+    pub(crate) fn ocs(env: &Env, store_role: StoreRole) -> Result<Self, CredentialError> {
+        let fields = Fields::read(env, store_role, "OPENSHIFT_APPLICATION_CREDENTIALS")?;
         let scheme = scheme(fields.flag("disableSSL")?);
         Ok(Self {
             login: S3Login::Key {
@@ -250,10 +250,10 @@ pub(crate) enum AbsLogin {
 
 impl AbsAccount {
     /// `AZURE_APPLICATION_CREDENTIALS`, or else the usual places.
-    pub(crate) fn read(env: &Env, whose: Whose) -> Result<Self, CredentialError> {
+    pub(crate) fn read(env: &Env, store_role: StoreRole) -> Result<Self, CredentialError> {
         const OWN: &str = "AZURE_APPLICATION_CREDENTIALS";
-        let Some(fields) = Fields::find(env, whose, OWN)? else {
-            let not_set = || CredentialError::NotSet(format!("{}{OWN}", whose.variables()));
+        let Some(fields) = Fields::find(env, store_role, OWN)? else {
+            let not_set = || CredentialError::NotSet(format!("{}{OWN}", store_role.variables()));
             return Self::usual(env).ok_or_else(not_set);
         };
         let domain = fields.get("domain")?;
@@ -312,10 +312,10 @@ impl GcsAccount {
     /// emulator, which asks for none.
     pub(crate) fn read(
         env: &Env,
-        whose: Whose,
+        store_role: StoreRole,
         endpoint: Option<&str>,
     ) -> Result<Self, CredentialError> {
-        let variable = format!("{}GOOGLE_APPLICATION_CREDENTIALS", whose.variables());
+        let variable = format!("{}GOOGLE_APPLICATION_CREDENTIALS", store_role.variables());
         let path = env.get(&variable).map(PathBuf::from);
         // etcd-backup-restore has it in a file beside the credentials.
         let beside = path.as_ref().map(|it| {
@@ -424,9 +424,10 @@ pub(crate) enum IdOrName {
 
 impl SwiftAccount {
     /// `OPENSTACK_APPLICATION_CREDENTIALS`, else `OS_*`.
-    pub(crate) fn read(env: &Env, whose: Whose) -> Result<Self, CredentialError> {
-        let Some(fields) = Fields::find(env, whose, "OPENSTACK_APPLICATION_CREDENTIALS")? else {
-            return Self::of_variables(env, whose);
+    pub(crate) fn read(env: &Env, store_role: StoreRole) -> Result<Self, CredentialError> {
+        let Some(fields) = Fields::find(env, store_role, "OPENSTACK_APPLICATION_CREDENTIALS")?
+        else {
+            return Self::of_variables(env, store_role);
         };
         let login = match fields.get("applicationCredentialID")? {
             Some(id) => SwiftLogin::Application {
@@ -449,8 +450,8 @@ impl SwiftAccount {
         })
     }
 
-    fn of_variables(env: &Env, whose: Whose) -> Result<Self, CredentialError> {
-        let prefix = whose.variables();
+    fn of_variables(env: &Env, store_role: StoreRole) -> Result<Self, CredentialError> {
+        let prefix = store_role.variables();
         let cloud = usual::openstack::cloud(env, prefix)?;
         let name = |name: &str| format!("{prefix}{name}");
         let get = |it: &str| cloud.get(it).or_else(|| env.get(&name(it)));
@@ -505,10 +506,10 @@ fn keystone_address(address: &str) -> String {
 
 impl OssAccount {
     /// `ALICLOUD_APPLICATION_CREDENTIALS`, or else the usual variables.
-    pub(crate) fn read(env: &Env, whose: Whose) -> Result<Self, CredentialError> {
+    pub(crate) fn read(env: &Env, store_role: StoreRole) -> Result<Self, CredentialError> {
         const OWN: &str = "ALICLOUD_APPLICATION_CREDENTIALS";
-        let Some(fields) = Fields::find(env, whose, OWN)? else {
-            let not_set = || CredentialError::NotSet(format!("{}{OWN}", whose.variables()));
+        let Some(fields) = Fields::find(env, store_role, OWN)? else {
+            let not_set = || CredentialError::NotSet(format!("{}{OWN}", store_role.variables()));
             return usual::alibaba::find(env).ok_or_else(not_set);
         };
         let endpoint = with_scheme(&fields.need("storageEndpoint")?, "https");

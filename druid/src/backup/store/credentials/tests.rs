@@ -29,7 +29,7 @@ const FILES: [(&str, &str); 3] = [
 #[test]
 fn files_are_read_without_the_line_ends_that_editors_add() {
     let dir = directory(&FILES);
-    let account = S3Account::s3(&env(&[(AWS, dir.path())]), Whose::Main).unwrap();
+    let account = S3Account::s3(&env(&[(AWS, dir.path())]), StoreRole::Main).unwrap();
     assert_eq!(account.region, "eu-west-1");
     let key = S3Login::Key {
         id: "id".to_owned(),
@@ -49,7 +49,7 @@ fn files_are_read_however_they_were_saved_and_what_an_editor_left_is_not() {
         units.flat_map(u16::to_le_bytes).collect::<Vec<u8>>()
     };
     let dir = directory(&FILES);
-    let read = || S3Account::s3(&env(&[(AWS, dir.path())]), Whose::Main);
+    let read = || S3Account::s3(&env(&[(AWS, dir.path())]), StoreRole::Main);
     let clean = S3Account {
         path_style: true,
         ..read().unwrap()
@@ -86,7 +86,7 @@ fn files_are_read_however_they_were_saved_and_what_an_editor_left_is_not() {
 
 #[test]
 fn names_and_files_are_those_of_other_programs_too() {
-    let read = |path: &Path| S3Account::s3(&env(&[(AWS, path)]), Whose::Main);
+    let read = |path: &Path| S3Account::s3(&env(&[(AWS, path)]), StoreRole::Main);
     let clean = directory(&FILES);
     let clean = read(clean.path()).unwrap();
     for files in [
@@ -119,7 +119,7 @@ fn names_and_files_are_those_of_other_programs_too() {
     // A directory where a file is expected.
     let directory = directory(&FILES);
     let named = env(&[("AWS_APPLICATION_CREDENTIALS_JSON", directory.path())]);
-    assert_eq!(S3Account::s3(&named, Whose::Main), Ok(clean));
+    assert_eq!(S3Account::s3(&named, StoreRole::Main), Ok(clean));
 }
 
 #[test]
@@ -130,7 +130,8 @@ fn a_json_file_goes_before_the_files_beside_it_and_the_variable_of_one_before_bo
         )
     };
     let dir = directory(&FILES);
-    let read = |variables: &[(&str, &Path)]| S3Account::s3(&env(variables), Whose::Main).unwrap();
+    let read =
+        |variables: &[(&str, &Path)]| S3Account::s3(&env(variables), StoreRole::Main).unwrap();
     assert_eq!(read(&[(AWS, dir.path())]).region, "eu-west-1");
     fs::write(dir.path().join("any.json"), json("inside")).unwrap();
     assert_eq!(read(&[(AWS, dir.path())]).region, "inside");
@@ -148,8 +149,8 @@ fn a_json_file_goes_before_the_files_beside_it_and_the_variable_of_one_before_bo
 fn the_source_has_variables_of_its_own() {
     let dir = directory(&FILES);
     let variable = "SOURCE_AWS_APPLICATION_CREDENTIALS";
-    S3Account::s3(&env(&[(variable, dir.path())]), Whose::Source).unwrap();
-    let error = S3Account::s3(&env(&[(AWS, dir.path())]), Whose::Source).unwrap_err();
+    S3Account::s3(&env(&[(variable, dir.path())]), StoreRole::Source).unwrap();
+    let error = S3Account::s3(&env(&[(AWS, dir.path())]), StoreRole::Source).unwrap_err();
     assert_eq!(error, CredentialError::NotSet(variable.to_owned()));
     assert!(error.to_string().contains(&format!("{variable}_JSON")));
 }
@@ -159,7 +160,7 @@ fn what_is_missing_is_named_with_its_file() {
     for (missing, _) in FILES {
         let dir = directory(&FILES);
         fs::remove_file(dir.path().join(missing)).unwrap();
-        let error = S3Account::s3(&env(&[(AWS, dir.path())]), Whose::Main).unwrap_err();
+        let error = S3Account::s3(&env(&[(AWS, dir.path())]), StoreRole::Main).unwrap_err();
         let text = error.to_string();
         assert!(
             text.contains(missing) && text.contains(dir.path().to_str().unwrap()),
@@ -167,17 +168,17 @@ fn what_is_missing_is_named_with_its_file() {
         );
         // An empty one is as good as none.
         fs::write(dir.path().join(missing), "\n").unwrap();
-        let again = S3Account::s3(&env(&[(AWS, dir.path())]), Whose::Main).unwrap_err();
+        let again = S3Account::s3(&env(&[(AWS, dir.path())]), StoreRole::Main).unwrap_err();
         assert_eq!(again, error);
     }
     let nowhere = Path::new("/nowhere/at/all");
-    let error = S3Account::s3(&env(&[(AWS, nowhere)]), Whose::Main).unwrap_err();
+    let error = S3Account::s3(&env(&[(AWS, nowhere)]), StoreRole::Main).unwrap_err();
     assert!(
         matches!(error, CredentialError::Unreadable { .. }),
         "{error}"
     );
     let dir = directory(&[("x.json", "[1]")]);
-    let error = S3Account::s3(&env(&[(AWS, dir.path())]), Whose::Main).unwrap_err();
+    let error = S3Account::s3(&env(&[(AWS, dir.path())]), StoreRole::Main).unwrap_err();
     assert!(matches!(&error, CredentialError::NotJson { path, .. } if path.ends_with("x.json")));
 }
 
@@ -192,7 +193,7 @@ fn a_field_that_makes_no_sense_is_named_and_its_value_is_not_shown() {
     for (field, remedy) in bad {
         // People paste a value into the wrong file.
         let dir = directory(&[FILES[0], FILES[1], FILES[2], (field, "hunter2")]);
-        let error = S3Account::s3(&env(&[(AWS, dir.path())]), Whose::Main).unwrap_err();
+        let error = S3Account::s3(&env(&[(AWS, dir.path())]), StoreRole::Main).unwrap_err();
         let said = error.to_string();
         assert!(said.contains(field) && said.contains(remedy), "{said}");
         assert!(!said.contains("hunter2"), "{said}");
@@ -205,11 +206,11 @@ fn a_field_that_makes_no_sense_is_named_and_its_value_is_not_shown() {
         sse,
         ("sseCustomerKey", "hunter2"),
     ]);
-    let error = S3Account::s3(&env(&[(AWS, dir.path())]), Whose::Main).unwrap_err();
+    let error = S3Account::s3(&env(&[(AWS, dir.path())]), StoreRole::Main).unwrap_err();
     assert!(error.to_string().contains("sseCustomerKey"), "{error}");
     assert!(!error.to_string().contains("hunter2"), "{error}");
     let dir = directory(&[FILES[0], FILES[1], FILES[2], sse]);
-    assert!(S3Account::s3(&env(&[(AWS, dir.path())]), Whose::Main).is_err());
+    assert!(S3Account::s3(&env(&[(AWS, dir.path())]), StoreRole::Main).is_err());
 }
 
 #[test]
@@ -219,7 +220,7 @@ fn a_key_for_encryption_is_taken_plain_or_in_base64() {
     for key in [plain, base64] {
         let sse = [("sseCustomerAlgorithm", "AES256"), ("sseCustomerKey", key)];
         let dir = directory(&[FILES[0], FILES[1], FILES[2], sse[0], sse[1]]);
-        let account = S3Account::s3(&env(&[(AWS, dir.path())]), Whose::Main).unwrap();
+        let account = S3Account::s3(&env(&[(AWS, dir.path())]), StoreRole::Main).unwrap();
         assert_eq!(account.sse.unwrap().bytes(), plain.as_bytes());
     }
 }
@@ -231,7 +232,7 @@ fn a_role_needs_no_key_and_its_token_is_beside_it() {
         ("roleARN", "arn:aws:iam::1:role/x"),
         ("token", "t"),
     ]);
-    let account = S3Account::s3(&env(&[(AWS, dir.path())]), Whose::Main).unwrap();
+    let account = S3Account::s3(&env(&[(AWS, dir.path())]), StoreRole::Main).unwrap();
     let identity = S3Login::WebIdentity {
         role: "arn:aws:iam::1:role/x".to_owned(),
         token_file: dir.path().join("token"),
@@ -242,7 +243,7 @@ fn a_role_needs_no_key_and_its_token_is_beside_it() {
         ("mine", dir.path().join("mine")),
     ] {
         fs::write(dir.path().join("tokenPath"), path).unwrap();
-        let account = S3Account::s3(&env(&[(AWS, dir.path())]), Whose::Main).unwrap();
+        let account = S3Account::s3(&env(&[(AWS, dir.path())]), StoreRole::Main).unwrap();
         let S3Login::WebIdentity {
             token_file: found, ..
         } = account.login
@@ -255,7 +256,7 @@ fn a_role_needs_no_key_and_its_token_is_beside_it() {
     for (name, value) in FILES {
         fs::write(dir.path().join(name), value).unwrap();
     }
-    let account = S3Account::s3(&env(&[(AWS, dir.path())]), Whose::Main).unwrap();
+    let account = S3Account::s3(&env(&[(AWS, dir.path())]), StoreRole::Main).unwrap();
     assert!(matches!(account.login, S3Login::Key { .. }), "{account:?}");
 }
 
@@ -270,7 +271,7 @@ fn the_other_providers_have_their_own_fields() {
         "AZURE_APPLICATION_CREDENTIALS",
     );
     assert_eq!(
-        AbsAccount::read(&abs, Whose::Main).unwrap().endpoint,
+        AbsAccount::read(&abs, StoreRole::Main).unwrap().endpoint,
         "https://a.blob.core.windows.net"
     );
     let oss = |endpoint: &str| {
@@ -280,7 +281,7 @@ fn the_other_providers_have_their_own_fields() {
             ("accessKeySecret", "s"),
         ];
         let (oss, _dir) = read(&fields, "ALICLOUD_APPLICATION_CREDENTIALS");
-        OssAccount::read(&oss, Whose::Main).map(|it| it.endpoint)
+        OssAccount::read(&oss, StoreRole::Main).map(|it| it.endpoint)
     };
     assert_eq!(oss("e").unwrap(), "https://e");
     // The bucket would have no name to stand before.
@@ -302,7 +303,10 @@ fn the_other_providers_have_their_own_fields() {
         "OPENSHIFT_APPLICATION_CREDENTIALS",
     );
     assert_eq!(
-        S3Account::ocs(&ocs, Whose::Main).unwrap().endpoint.unwrap(),
+        S3Account::ocs(&ocs, StoreRole::Main)
+            .unwrap()
+            .endpoint
+            .unwrap(),
         "http://e:1"
     );
     let ecs: Env = [
@@ -345,16 +349,16 @@ fn swift_is_found_in_files_or_in_variables() {
         .map(|(name, value)| (format!("{prefix}{name}"), value))
         .collect()
     };
-    let account = SwiftAccount::read(&with_files, Whose::Main).unwrap();
+    let account = SwiftAccount::read(&with_files, StoreRole::Main).unwrap();
     assert_eq!(
         account,
-        SwiftAccount::read(&variables(""), Whose::Main).unwrap()
+        SwiftAccount::read(&variables(""), StoreRole::Main).unwrap()
     );
     assert_eq!(
         account,
-        SwiftAccount::read(&variables("SOURCE_"), Whose::Source).unwrap()
+        SwiftAccount::read(&variables("SOURCE_"), StoreRole::Source).unwrap()
     );
-    let error = SwiftAccount::read(&variables(""), Whose::Source).unwrap_err();
+    let error = SwiftAccount::read(&variables(""), StoreRole::Source).unwrap_err();
     assert!(error.to_string().contains("SOURCE_OS_"), "{error}");
 }
 
@@ -362,7 +366,7 @@ fn swift_is_found_in_files_or_in_variables() {
 fn swift_takes_what_the_dashboard_gives() {
     let read = |all: &[(&str, &str)]| {
         let env: Env = all.iter().copied().collect();
-        SwiftAccount::read(&env, Whose::Main)
+        SwiftAccount::read(&env, StoreRole::Main)
     };
     let name = |text: &str| IdOrName::Name(text.to_owned());
     let id = |text: &str| IdOrName::Id(text.to_owned());
@@ -421,7 +425,7 @@ fn swift_takes_what_the_dashboard_gives() {
 fn alibabas_own_variables_count_too() {
     let read = |all: &[(&str, &str)]| {
         let env: Env = all.iter().copied().collect();
-        OssAccount::read(&env, Whose::Main)
+        OssAccount::read(&env, StoreRole::Main)
     };
     let key = [
         ("ALIBABA_CLOUD_ACCESS_KEY_ID", "i"),
@@ -449,19 +453,19 @@ fn google_takes_a_service_account_or_an_identity_from_elsewhere() {
     ] {
         let dir = directory(&[("a", &format!(r#"{{"type":"{kind}"}}"#))]);
         let file = dir.path().join("a");
-        let account = GcsAccount::read(&env(&[(variable, &file)]), Whose::Main, None);
+        let account = GcsAccount::read(&env(&[(variable, &file)]), StoreRole::Main, None);
         assert_eq!(account.is_ok(), good, "{account:?}");
     }
-    let emulator = GcsAccount::read(&Env::default(), Whose::Main, Some("http://127.0.0.1:1"));
+    let emulator = GcsAccount::read(&Env::default(), StoreRole::Main, Some("http://127.0.0.1:1"));
     assert_eq!(emulator.unwrap().login, GcsLogin::None);
-    let none = GcsAccount::read(&Env::default(), Whose::Main, Some("https://x")).unwrap_err();
+    let none = GcsAccount::read(&Env::default(), StoreRole::Main, Some("https://x")).unwrap_err();
     assert_eq!(none, CredentialError::Variable(variable.to_owned()));
 }
 
 #[test]
 fn without_files_of_ours_the_usual_places_of_aws_count() {
     let variables = |all: &[(&str, &str)]| all.iter().copied().collect::<Env>();
-    let read = |all: &[(&str, &str)]| S3Account::s3(&variables(all), Whose::Main);
+    let read = |all: &[(&str, &str)]| S3Account::s3(&variables(all), StoreRole::Main);
     let key = ("AWS_ACCESS_KEY_ID", "id");
     let account = read(&[key, ("AWS_REGION", "eu-west-1")]).unwrap();
     assert_eq!(account.region, "eu-west-1");
@@ -495,7 +499,7 @@ fn without_files_of_ours_the_usual_places_of_aws_count() {
 #[test]
 fn the_usual_places_of_azure_and_google_count_too() {
     let variables = |all: &[(&str, &str)]| all.iter().copied().collect::<Env>();
-    let azure = |all: &[(&str, &str)]| AbsAccount::read(&variables(all), Whose::Main);
+    let azure = |all: &[(&str, &str)]| AbsAccount::read(&variables(all), StoreRole::Main);
     let key = |name: &str, endpoint: &str| AbsAccount {
         name: name.to_owned(),
         login: AbsLogin::Key(Secret::new("a2V5==".to_owned())),
@@ -528,7 +532,7 @@ fn the_usual_places_of_azure_and_google_count_too() {
     let gcloud = home.path().join(".config/gcloud");
     fs::create_dir_all(&gcloud).unwrap();
     let home = ("HOME", home.path().to_str().unwrap());
-    let google = |all: &[(&str, &str)]| GcsAccount::read(&variables(all), Whose::Main, None);
+    let google = |all: &[(&str, &str)]| GcsAccount::read(&variables(all), StoreRole::Main, None);
     assert!(google(&[home]).is_err());
     let emulator = google(&[("STORAGE_EMULATOR_HOST", "127.0.0.1:1")]).unwrap();
     assert_eq!(emulator.login, GcsLogin::None);
@@ -547,7 +551,9 @@ fn google_is_reached_where_its_own_clients_are_told_to() {
         let dir = directory(&[("a.json", file), ("storageAPIEndpoint", beside)]);
         let env = env(&[("GOOGLE_APPLICATION_CREDENTIALS", &dir.path().join("a.json"))]);
         let given = Some(endpoint).filter(|it| !it.is_empty());
-        GcsAccount::read(&env, Whose::Main, given).unwrap().endpoint
+        GcsAccount::read(&env, StoreRole::Main, given)
+            .unwrap()
+            .endpoint
     };
     let account = r#"{"type":"service_account"}"#;
     let elsewhere = r#"{"type":"service_account","universe_domain":"example.cloud"}"#;
@@ -584,7 +590,7 @@ fn the_region_of_alibaba_is_in_its_address() {
         ];
         let dir = directory(&fields);
         let env = env(&[("ALICLOUD_APPLICATION_CREDENTIALS", dir.path())]);
-        OssAccount::read(&env, Whose::Main).unwrap().region
+        OssAccount::read(&env, StoreRole::Main).unwrap().region
     };
     for (endpoint, region) in [
         ("oss-cn-hangzhou.aliyuncs.com", Some("cn-hangzhou")),
@@ -612,7 +618,7 @@ fn keystone_is_named_with_its_version_or_without() {
         let dir = directory(&fields);
         SwiftAccount::read(
             &env(&[("OPENSTACK_APPLICATION_CREDENTIALS", dir.path())]),
-            Whose::Main,
+            StoreRole::Main,
         )
     };
     for address in [

@@ -32,7 +32,7 @@ fn the_flags_are_those_of_etcd_backup_restore_twice() {
          --source-min-chunk-size=7000000 --source-snapstore-temp-directory=/y",
     );
     let main = StoreFlags {
-        whose: Whose::Main,
+        store_role: StoreRole::Main,
         provider: Some(Provider::S3),
         container: "c".to_owned(),
         prefix: "p".to_owned(),
@@ -43,8 +43,8 @@ fn the_flags_are_those_of_etcd_backup_restore_twice() {
     assert_eq!(cli.store.flags(), main);
     let source = cli.source.flags();
     assert_eq!(
-        (source.whose, source.provider),
-        (Whose::Source, Some(Provider::Local))
+        (source.store_role, source.provider),
+        (StoreRole::Source, Some(Provider::Local))
     );
     assert_eq!((&*source.container, &*source.prefix), ("/c", "q"));
     assert_eq!((source.parallel, source.min_chunk), (1, 7_000_000));
@@ -70,18 +70,18 @@ fn nothing_given_is_no_store_and_the_source_follows_the_destination() {
         (source.provider, &*source.prefix),
         (Some(Provider::Gcs), "p")
     );
-    assert_eq!(source.whose, Whose::Source);
+    assert_eq!(source.store_role, StoreRole::Source);
 }
 
 #[test]
 fn every_provider_is_known_by_its_name_and_no_other() {
     for provider in Provider::ALL {
-        let chosen: Chosen = provider.to_string().parse().unwrap();
-        assert_eq!(chosen, Chosen(Some(provider)));
+        let chosen: ProviderFlag = provider.to_string().parse().unwrap();
+        assert_eq!(chosen, ProviderFlag(Some(provider)));
     }
-    assert_eq!("".parse::<Chosen>().unwrap(), Chosen(None));
+    assert_eq!("".parse::<ProviderFlag>().unwrap(), ProviderFlag(None));
     for name in ["s3", "Azure", "FAILED"] {
-        assert!(name.parse::<Chosen>().is_err(), "{name}");
+        assert!(name.parse::<ProviderFlag>().is_err(), "{name}");
     }
 }
 

@@ -12,14 +12,14 @@ use crate::backup::store::ErrorKind;
 
 /// Somebody without credentials.
 #[derive(Clone, Debug)]
-pub(crate) struct Stranger {
+pub(crate) struct AnonymousClient {
     /// Adds no credentials to what is asked.
     pub(crate) transport: Transport,
     /// Whether it is Google's, where an object has another address.
     pub(crate) google: bool,
 }
 
-impl Stranger {
+impl AnonymousClient {
     async fn reads(&self, bucket: &str, key: &str) -> Option<bool> {
         let key = percent_encode_path(key);
         let object = if self.google {
@@ -45,12 +45,12 @@ fn allowed(answer: &Result<bool, ErrorKind>) -> Option<bool> {
 
 /// `bucket`: its address. `key`: an object in it.
 pub(super) async fn find(
-    (stranger, signed): (Option<&Stranger>, Option<&Tags>),
+    (anonymous, signed): (Option<&AnonymousClient>, Option<&Tags>),
     (bucket, container): (&str, &str),
     key: &str,
 ) -> Access {
-    let anybody_reads = match stranger {
-        Some(stranger) => stranger.reads(bucket, key).await,
+    let anybody_reads = match anonymous {
+        Some(anonymous) => anonymous.reads(bucket, key).await,
         None => None,
     };
     let sees_other_buckets = match signed.zip(account(bucket, container)) {

@@ -43,7 +43,7 @@ pub(crate) struct Transport {
 }
 
 /// One try's end.
-enum Tried {
+enum AttemptOutcome {
     Answer(StatusCode, http::HeaderMap, Bytes),
     Again(String),
 }
@@ -84,10 +84,10 @@ impl Transport {
             let tried = tokio::time::timeout(deadline, self.once(request)).await;
             failed += 1;
             let why = match tried {
-                Ok(Ok(Tried::Answer(status, headers, body))) => {
+                Ok(Ok(AttemptOutcome::Answer(status, headers, body))) => {
                     return answer(request.method(), status, headers, body, &self.container);
                 }
-                Ok(Ok(Tried::Again(why))) => Some(why),
+                Ok(Ok(AttemptOutcome::Again(why))) => Some(why),
                 Ok(Err(kind)) => return Err(kind),
                 Err(_) => None,
             };
@@ -116,7 +116,7 @@ impl Transport {
         }
     }
 
-    async fn once(&self, request: &Request<Buffer>) -> Result<Tried, ErrorKind> {
+    async fn once(&self, request: &Request<Buffer>) -> Result<AttemptOutcome, ErrorKind> {
         let mut url = request.uri().to_string();
         let mut headers = match &self.signer {
             Some(signer) => signer.headers(request).await?,
@@ -128,7 +128,7 @@ impl Transport {
                     token.apply(&mut url, &mut headers);
                     Some(token)
                 }
-                Err(ErrorKind::Unavailable { why, .. }) => return Ok(Tried::Again(why)),
+                Err(ErrorKind::Unavailable { why, .. }) => return Ok(AttemptOutcome::Again(why)),
                 Err(kind) => return Err(kind),
             },
             None => None,
@@ -140,11 +140,11 @@ impl Transport {
         let credentials = redact::credentials(request.uri(), &headers);
         let body = request.body();
         if !body.is_empty() {
-            sent = sent.body(reqwest::Body::wrap(Whole(body.clone())));
+            sent = sent.body(reqwest::Body::wrap(BufferBody(body.clone())));
         }
         let mut got = match sent.send().await {
             Ok(got) => got,
-            Err(error) => return Ok(Tried::Again(causes(error))),
+            Err(error) => return Ok(AttemptOutcome::Again(causes(error))),
         };
         let (status, headers) = (got.status(), got.headers().clone());
         let longest = asked_for(request).unwrap_or(0).max(LONGEST);
@@ -162,17 +162,17 @@ impl Transport {
                 }
                 Ok(Some(piece)) => body.extend_from_slice(&piece),
                 Ok(None) => break,
-                Err(error) => return Ok(Tried::Again(causes(error))),
+                Err(error) => return Ok(AttemptOutcome::Again(causes(error))),
             }
         }
         if length.is_some_and(|length| length != body.len() as u64) {
-            return Ok(Tried::Again("its answer ended early".to_owned()));
+            return Ok(AttemptOutcome::Again("its answer ended early".to_owned()));
         }
         if let (StatusCode::UNAUTHORIZED, Some(keystone), Some(token)) =
             (status, &self.keystone, &token)
             && keystone.forget(token).await
         {
-            return Ok(Tried::Again("the token has expired".to_owned()));
+            return Ok(AttemptOutcome::Again("the token has expired".to_owned()));
         }
         let body = if status.is_success() {
             body.freeze()
@@ -182,8 +182,8 @@ impl Transport {
         let (method, uri) = (request.method(), request.uri());
         let late = || refused::late(method, uri, status, &headers, &body);
         match refused::temporary(status, &headers, &body).or_else(late) {
-            Some(why) => Ok(Tried::Again(why)),
-            None => Ok(Tried::Answer(status, headers, body)),
+            Some(why) => Ok(AttemptOutcome::Again(why)),
+            None => Ok(AttemptOutcome::Answer(status, headers, body)),
         }
     }
 }
@@ -248,9 +248,9 @@ fn allowance(request: &Request<Buffer>) -> Duration {
 }
 
 /// The body of a request, its pieces sent as they are.
-struct Whole(Buffer);
+struct BufferBody(Buffer);
 
-impl Body for Whole {
+impl Body for BufferBody {
     type Data = Bytes;
     type Error = std::convert::Infallible;
 

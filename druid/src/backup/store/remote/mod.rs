@@ -44,8 +44,8 @@ use opendal::options::{DeleteOptions, ListOptions, ReadOptions, StatOptions};
 use opendal::{Buffer, Operator, Writer};
 use tokio::sync::{mpsc, oneshot};
 
-use self::access::Stranger;
-use self::providers::Connected;
+use self::access::AnonymousClient;
+use self::providers::ProviderClients;
 use self::swift::Deletes;
 use self::tags::Tags;
 use self::versions::Versions;
@@ -78,14 +78,14 @@ struct Remote {
     lists_sizes: bool,
     versions: Option<Arc<Versions>>,
     tags: Option<Tags>,
-    stranger: Option<Stranger>,
+    anonymous: Option<AnonymousClient>,
     /// Where it was listed last.
     listed: Arc<Mutex<String>>,
 }
 
 impl Remote {
     /// A bucket of a site, through a client of it.
-    fn new(site: &Site, client: Connected, limits: Limits) -> Self {
+    fn new(site: &Site, client: ProviderClients, limits: Limits) -> Self {
         Self {
             operator: client.operator,
             deletes: client.deletes,
@@ -95,7 +95,7 @@ impl Remote {
             lists_sizes: site.lists_sizes(),
             versions: site.may_keep_versions().then(Arc::default),
             tags: client.tags,
-            stranger: client.stranger,
+            anonymous: client.anonymous,
             listed: Arc::default(),
         }
     }
@@ -274,7 +274,7 @@ impl Store for Remote {
         Box::pin(async move {
             let bucket = self.listed.lock();
             let bucket = bucket.unwrap_or_else(PoisonError::into_inner).clone();
-            let who = (self.stranger.as_ref(), self.tags.as_ref());
+            let who = (self.anonymous.as_ref(), self.tags.as_ref());
             Ok(access::find(who, (&bucket, &self.container), key).await)
         })
     }

@@ -13,7 +13,7 @@ use reqsign_aws_v4::AssumeRoleWithWebIdentityCredentialProvider;
 use reqsign_core::ProvideCredentialChain;
 use rustls_platform_verifier::Verifier;
 
-use super::access::Stranger;
+use super::access::AnonymousClient;
 use super::alibaba::Signer;
 use super::http::Transport;
 use super::keystone::{self, Keystone};
@@ -28,7 +28,7 @@ use crate::web::certificates::{self, certificates};
 
 /// A client.
 #[derive(Clone, Debug)]
-pub(crate) struct Connected {
+pub(crate) struct ProviderClients {
     /// The library's.
     pub(crate) operator: Operator,
     /// What deletes instead of the library, where that would leave something.
@@ -36,7 +36,7 @@ pub(crate) struct Connected {
     /// What asks for tags, where objects have some.
     pub(crate) tags: Option<Tags>,
     /// What asks as anybody may, where that can be told from the answer.
-    pub(crate) stranger: Option<Stranger>,
+    pub(crate) anonymous: Option<AnonymousClient>,
 }
 
 /// Who asks Amazon's service.
@@ -118,11 +118,11 @@ fn trusting(pem: &str) -> Result<rustls::ClientConfig, SiteError> {
 
 impl Site {
     /// A client. Nothing is sent yet.
-    pub(crate) fn connect(&self, patience: Patience) -> Result<Connected, SiteError> {
+    pub(crate) fn connect(&self, patience: Patience) -> Result<ProviderClients, SiteError> {
         let refused = |error: opendal::Error| SiteError::Refused(error.to_string());
         let client = self.client()?;
         let mut transport = Transport::new(client, self.container.clone(), patience);
-        let stranger = (!matches!(&self.account, Account::Swift(_))).then(|| Stranger {
+        let anonymous = (!matches!(&self.account, Account::Swift(_))).then(|| AnonymousClient {
             transport: transport.clone(),
             google: matches!(&self.account, Account::Gcs(_)),
         });
@@ -166,11 +166,11 @@ impl Site {
         let transporter = HttpTransporter::new(transport);
         let context = OperationContext::new().with_http_transport(transporter);
         let operator = operator.map_err(refused)?.with_context(context);
-        Ok(Connected {
+        Ok(ProviderClients {
             operator,
             deletes,
             tags,
-            stranger,
+            anonymous,
         })
     }
 

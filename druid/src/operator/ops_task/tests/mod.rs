@@ -3,6 +3,7 @@
 
 pub(in crate::operator) mod bed;
 mod compaction;
+mod failures;
 mod kinds;
 mod queueing;
 mod recovery;
@@ -11,6 +12,5 @@ pub(in crate::operator) mod scripted;
 mod sidecar;
 mod snapshots;
 mod tls;
-mod trouble;
 
 pub(crate) use bed::Ports;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use druid_core::api::{Etcd, EtcdOpsTask};
 use druid_core::etcd::member::MemberName;
-use druid_core::operator::ops_task::Trouble;
+use druid_core::operator::ops_task::TaskFailure;
 use druid_core::operator::render::owner_labels;
 use druid_core::sidecar::recovery::{Instruction, Order};
 use k8s_openapi::api::coordination::v1::Lease;
@@ -79,7 +79,7 @@ async fn of_two_operators_that_saw_the_same_one_tells_a_member_and_one_is_refuse
     let hold = tell("first", Order::Hold);
     first.tell(&seen, &hold).await.unwrap();
     let alone = second.tell(&stale, &tell("second", Order::Alone)).await;
-    let Err(Trouble::Object { what, why }) = alone else {
+    let Err(TaskFailure::Object { what, why }) = alone else {
         panic!("{alone:?}");
     };
     assert_eq!(what, "changing Lease main-0");

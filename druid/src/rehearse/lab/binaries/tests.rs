@@ -13,7 +13,7 @@ fn says(version: &str) -> String {
 }
 
 fn named(path: &Path) -> Binaries {
-    let at = EtcdAt {
+    let at = EtcdFlag {
         version: V35,
         path: path.to_owned(),
     };
@@ -33,7 +33,7 @@ async fn the_flag_wins_then_the_directory_then_the_search_path() {
     let flag = script(dir.path(), "mine", &says("3.5.27"), 0o755);
     let in_dir = script(dir.path(), "etcd-3.5.27", &says("3.5.27"), 0o755);
     let on_path = script(search.path(), "etcd", &says("3.5.27"), 0o755);
-    let at = EtcdAt {
+    let at = EtcdFlag {
         version: V35,
         path: flag.clone(),
     };
@@ -112,10 +112,10 @@ async fn every_unfit_binary_is_named_with_a_remedy() {
 
 #[test]
 fn the_flag_is_version_and_path() {
-    let at: EtcdAt = "3.5.27=/a=b".parse().unwrap();
+    let at: EtcdFlag = "3.5.27=/a=b".parse().unwrap();
     assert_eq!((at.version, at.path), (V35, PathBuf::from("/a=b")));
     for bad in ["", "3.5.27", "3.5.27=", "=/a", "3.5=/a"] {
-        assert!(bad.parse::<EtcdAt>().is_err(), "{bad}");
+        assert!(bad.parse::<EtcdFlag>().is_err(), "{bad}");
     }
 }
 

@@ -45,25 +45,25 @@ impl Move {
 
     /// `reached`: whether the member gets an answer from a cluster that serves.
     fn starts(mut self, at: usize, reached: bool, without: Without) -> Result<Self, Fault> {
-        let mut facts = self.world.facts(at, true, without);
+        let mut inputs = self.world.inputs(at, true, without);
         if at < self.own {
             // The worst that it can find: nothing says that anybody ever ran.
-            (facts.ran, facts.others) = (Ran::Never, Others::NeverRan);
+            (inputs.ran, inputs.others) = (RunHistory::Never, PeerHistory::NeverRan);
             if without != Without::Origin {
-                facts.origin = start::Origin::Existing;
+                inputs.origin = start::Origin::Existing;
             }
         } else if without != Without::Strangers {
-            facts.stranger = (0..self.own)
+            inputs.stranger = (0..self.own)
                 .find(|it| self.world.members[*it].seat != Seat::None)
                 .map(name);
         }
         if !reached {
-            facts.cluster = Cluster::Silent;
+            inputs.cluster = Cluster::Silent;
         }
-        if let Ok(Decision::Do(Action::Begin | Action::Restore)) = start::decide(&facts) {
+        if let Ok(Decision::Do(Action::Begin | Action::Restore)) = start::decide(&inputs) {
             return Err("a second cluster begins");
         }
-        self.world = self.world.starts_with(at, &facts);
+        self.world = self.world.starts_with(at, &inputs);
         Ok(self)
     }
 
@@ -74,7 +74,7 @@ impl Move {
                 .map(name)
                 .collect()
         };
-        let step = decide(&Facts {
+        let step = decide(&ScaleInInputs {
             seen: &self.world.seen(without),
             stay: &named(false),
             leave: &named(true),

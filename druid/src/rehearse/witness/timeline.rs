@@ -20,7 +20,7 @@ const DEADLINE: Duration = Duration::from_millis(400);
 
 /// What has been seen so far.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct MemberTimeline {
     /// The changes of each member, in order of names.
     members: Vec<(MemberName, Vec<Change>)>,
     /// Who led from when on.
@@ -35,24 +35,24 @@ struct Change {
 }
 
 /// The task that looks. Ends when dropped.
-pub(crate) struct Looking {
-    seen: Arc<Mutex<Seen>>,
+pub(crate) struct MemberPoller {
+    seen: Arc<Mutex<MemberTimeline>>,
     task: JoinHandle<()>,
 }
 
-impl Drop for Looking {
+impl Drop for MemberPoller {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
-impl Looking {
+impl MemberPoller {
     /// Asks until it is dropped, and has written down what was answered.
     pub(crate) fn start(
         clients: Vec<(MemberName, Client)>,
-        mut note: impl FnMut(&mut Seen, Timestamp, &Answers) + Send + 'static,
+        mut note: impl FnMut(&mut MemberTimeline, Timestamp, &Answers) + Send + 'static,
     ) -> Self {
-        let seen = Arc::new(Mutex::new(Seen::default()));
+        let seen = Arc::new(Mutex::new(MemberTimeline::default()));
         let written = Arc::clone(&seen);
         let task = tokio::spawn(async move {
             let mut ticks = tokio::time::interval(PERIOD);
@@ -68,7 +68,7 @@ impl Looking {
     }
 
     /// A copy of what has been seen so far.
-    pub(crate) fn seen(&self) -> Seen {
+    pub(crate) fn seen(&self) -> MemberTimeline {
         self.seen
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -115,7 +115,7 @@ pub(crate) fn leader(answers: &Answers) -> Option<&MemberName> {
     Some(name)
 }
 
-impl Seen {
+impl MemberTimeline {
     /// What they answered, where nothing else is known of their processes: one that does not answer
     /// is taken for the release that it ran last.
     pub(crate) fn note_all(&mut self, at: Timestamp, answers: &Answers) {

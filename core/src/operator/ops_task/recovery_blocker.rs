@@ -6,7 +6,7 @@ use crate::etcd::member::MemberName;
 
 /// Why a recovery does not go on, and what can be done.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum Obstacle {
+pub enum RecoveryBlocker {
     /// There is nothing to recover from.
     #[error(
         "{0} answers with a quorum behind it: nothing was changed; a member that is down comes back or \
@@ -81,7 +81,7 @@ pub enum Obstacle {
     Differ(i64),
 }
 
-impl Obstacle {
+impl RecoveryBlocker {
     /// The code in `status.lastErrors`.
     pub fn code(&self) -> &'static str {
         match self {

@@ -5,7 +5,7 @@ use std::fmt;
 
 use jiff::{SignedDuration, Timestamp};
 
-use super::scale_in_obstacle::Obstacle;
+use super::scale_in_blocker::ScaleInBlocker;
 use crate::api::{EtcdStatus, JoinedMember};
 use crate::backup::snapshotter::Schedule;
 use crate::duration::later;
@@ -20,7 +20,7 @@ pub struct ScaleIn {
     /// Whether members of the cluster that was joined are among those that leave.
     pub of_source: bool,
     /// Why none leaves now, if that is so.
-    pub waits: Option<Obstacle>,
+    pub waits: Option<ScaleInBlocker>,
 }
 
 impl ScaleIn {
@@ -31,7 +31,7 @@ impl ScaleIn {
         } else {
             "ScalingIn"
         };
-        self.waits.as_ref().map_or(leaving, Obstacle::code)
+        self.waits.as_ref().map_or(leaving, ScaleInBlocker::code)
     }
 }
 

@@ -36,7 +36,7 @@ pub struct SnapshotTask {
 
 /// What people are told of an upgrade.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Shown {
+pub struct UpgradeSummary {
     /// How far it is.
     pub phase: ShownPhase,
     /// Why it is not further, as a word.
@@ -58,7 +58,7 @@ pub fn shown(
     task: Option<&SnapshotTask>,
     before: Option<&UpgradeStatus>,
     now: Timestamp,
-) -> Option<Shown> {
+) -> Option<UpgradeSummary> {
     let Decision { record, step } = decision;
     if record.attempt == 0 {
         return None;
@@ -117,7 +117,7 @@ pub fn shown(
         record: Some(stored(record, step)),
         ..UpgradeStatus::default()
     };
-    Some(Shown {
+    Some(UpgradeSummary {
         phase: line.phase,
         reason: line.reason,
         message: line.message,
@@ -127,7 +127,7 @@ pub fn shown(
     })
 }
 
-impl Shown {
+impl UpgradeSummary {
     /// One for tests of what is made from it.
     #[cfg(test)]
     pub(crate) fn example(phase: ShownPhase, message: &str) -> Self {

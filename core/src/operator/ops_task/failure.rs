@@ -4,14 +4,14 @@
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 
-use super::obstacle::Obstacle;
+use super::recovery_blocker::RecoveryBlocker;
 use super::unsupported::Unsupported;
 use crate::backup::Hole;
 use crate::operator::render::Problem;
 
 /// Why a task was not done. What it displays is the `cause` in the status.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum Trouble {
+pub enum TaskFailure {
     /// There is no such Etcd.
     #[error("there is no Etcd {namespace}/{name}; make a task that names one of its namespace")]
     EtcdMissing {
@@ -55,7 +55,7 @@ pub enum Trouble {
     Unsupported(#[from] Unsupported),
     /// The cluster cannot be recovered.
     #[error(transparent)]
-    Recovery(#[from] Obstacle),
+    Recovery(#[from] RecoveryBlocker),
     /// It is not for such an Etcd.
     #[error("{0}; {remedy}", remedy = .0.remedy())]
     Spec(Problem),
@@ -277,7 +277,7 @@ pub enum Trouble {
     },
 }
 
-impl Trouble {
+impl TaskFailure {
     /// The code in `status.lastErrors`.
     pub fn code(&self) -> &'static str {
         match self {
@@ -288,7 +288,7 @@ impl Trouble {
             Self::NoStore(_) => "ERR_BACKUP_NOT_ENABLED",
             Self::NotReady { .. } | Self::Hibernated(_) => "ERR_ETCD_NOT_READY",
             Self::Unsupported(_) | Self::Spec(_) | Self::OneMember(_) => "ERR_UNSUPPORTED_CONFIG",
-            Self::Recovery(obstacle) => obstacle.code(),
+            Self::Recovery(blocker) => blocker.code(),
             Self::Object { .. } => "ERR_API_SERVER",
             Self::CaUnnamed(_) | Self::CaUnknown(_) | Self::CaSecret { .. } => "ERR_GET_CA_SECRET",
             Self::CaKey { .. } => "ERR_CA_DATA_KEY_NOT_FOUND",
@@ -330,7 +330,7 @@ impl Trouble {
             Self::Unsupported(_) | Self::Spec(_) | Self::OneMember(_) => {
                 "operation is not supported"
             }
-            Self::Recovery(obstacle) => obstacle.message(),
+            Self::Recovery(blocker) => blocker.message(),
             Self::Object { .. } => "the API server failed",
             Self::CaUnnamed(_) | Self::CaUnknown(_) | Self::CaSecret { .. } => {
                 "failed to get CA secret"
@@ -364,7 +364,7 @@ impl Trouble {
 
     /// Whether an attempt found out that the task is not to be begun as things are.
     pub fn rejects(&self) -> bool {
-        matches!(self, Self::Recovery(obstacle) if obstacle.rejects())
+        matches!(self, Self::Recovery(blocker) if blocker.rejects())
     }
 
     /// Whether it may pass by itself within seconds.

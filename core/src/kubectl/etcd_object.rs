@@ -9,7 +9,7 @@ use crate::api::{Etcd, EtcdStatus, names};
 /// An Etcd as the API server has it. One that a later release has written may not be readable, and
 /// hides no other.
 #[derive(Clone, Debug)]
-pub struct Found {
+pub struct EtcdObject {
     /// Its namespace.
     pub namespace: String,
     /// Its name.
@@ -20,7 +20,7 @@ pub struct Found {
     pub etcd: Result<Box<Etcd>, String>,
 }
 
-impl Found {
+impl EtcdObject {
     /// Takes what came.
     pub fn of(object: DeserializeGuard<Etcd>) -> Self {
         let metadata = object.meta();
@@ -46,7 +46,7 @@ impl Found {
     }
 }
 
-impl From<Value> for Found {
+impl From<Value> for EtcdObject {
     /// For JSON that has at least metadata; anything else is an Etcd without a name.
     fn from(object: Value) -> Self {
         match serde_json::from_value::<DeserializeGuard<Etcd>>(object) {

@@ -1,6 +1,6 @@
 //! Events about an upgrade. There are few: each one is a write.
 
-use super::{Shown, ShownPhase};
+use super::{ShownPhase, UpgradeSummary};
 use crate::api::UpgradeStatus;
 
 /// An Event about an Etcd.
@@ -14,7 +14,7 @@ pub struct Event {
     pub message: String,
 }
 
-impl Shown {
+impl UpgradeSummary {
     /// The Event that there is about it, compared with what was told last.
     pub fn event(&self, before: Option<&UpgradeStatus>) -> Option<Event> {
         let number = |status: &UpgradeStatus| status.record.as_ref().map(|it| it.attempt);

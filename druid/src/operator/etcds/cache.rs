@@ -2,8 +2,8 @@
 
 use druid_core::api;
 use druid_core::operator::etcds::in_place::Patchability;
-use druid_core::operator::etcds::scale_in::Obstacle;
-use druid_core::upgrade::{Needs, Record, Shown, Step, Want};
+use druid_core::operator::etcds::scale_in::ScaleInBlocker;
+use druid_core::upgrade::{Needs, Record, Step, UpgradeSummary, Want};
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use super::write_gap::WriteGap;
 
 /// What is remembered of an Etcd between two reconciles. All of it can be lost.
 #[derive(Debug, Default)]
-pub(super) struct Memo {
+pub(super) struct ReconcileCache {
     /// Set during a reconcile. If it is set at the beginning of one, the last one ended in the
     /// middle.
     pub(super) unfinished: bool,
@@ -34,7 +34,7 @@ pub(super) struct Memo {
     /// The volumes that have the size which is asked for: which size, and whose.
     pub(super) volumes: Option<String>,
     /// Why no member could leave when all data were compared last, and until when they are not compared again.
-    pub(super) incomparable: Option<(Timestamp, Obstacle)>,
+    pub(super) incomparable: Option<(Timestamp, ScaleInBlocker)>,
     /// Why members could not be restarted when all data were read last.
     pub(super) refused: Option<Refused>,
 }
@@ -47,7 +47,7 @@ pub(super) struct Refused {
     /// What was wanted.
     pub(super) want: Want,
     pub(super) step: Step,
-    pub(super) shown: Option<Shown>,
+    pub(super) shown: Option<UpgradeSummary>,
 }
 
 /// How far the verification of a snapshot is, which runs in the background.

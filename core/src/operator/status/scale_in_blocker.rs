@@ -9,7 +9,7 @@ use crate::upgrade::MemberProblem;
 
 /// Why no member leaves now. It is looked at again by itself.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum Obstacle {
+pub enum ScaleInBlocker {
     /// The Etcd is left as it is.
     #[error("reconciliation of its spec is suspended")]
     Suspended,
@@ -65,7 +65,7 @@ pub enum Obstacle {
     },
 }
 
-impl Obstacle {
+impl ScaleInBlocker {
     /// A stable name for programs.
     pub fn code(&self) -> &'static str {
         match self {

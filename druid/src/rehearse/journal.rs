@@ -10,7 +10,7 @@ use crate::clock;
 use crate::rehearse::report::terminal::Ui;
 
 /// The story of a rehearsal.
-pub(super) struct Story {
+pub(super) struct Journal {
     pub(super) started: Timestamp,
     /// The same moment, for what is measured and not shown.
     pub(super) origin: Instant,
@@ -22,7 +22,7 @@ pub(super) struct Story {
     detail: String,
 }
 
-impl Story {
+impl Journal {
     pub(super) fn new(ui: Arc<Ui>) -> Self {
         let (steps, log, marks) = (Vec::new(), Vec::new(), Vec::new());
         Self {
