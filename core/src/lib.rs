@@ -24,7 +24,8 @@ pub mod kubectl;
 
 pub mod rehearse;
 
-// What is known everywhere: how values are written.
+// What is known everywhere.
+pub mod backoff;
 pub mod certificate;
 pub mod duration;
 mod exposition;

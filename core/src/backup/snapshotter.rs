@@ -27,7 +27,7 @@
 //!   for that: what it needs is tried now, once.
 //! * A request is always answered: with the snapshot, with nothing new, or with the reason.
 
-mod backoff;
+mod failing;
 mod health;
 mod machine;
 mod running;
@@ -42,7 +42,8 @@ use std::fmt;
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 
-pub use backoff::Backoff;
+use crate::backoff::Backoff;
+
 pub use health::{Health, State};
 pub use machine::Snapshotter;
 pub use view::StoreView;

@@ -14,6 +14,8 @@ use thiserror::Error;
 
 use crate::lines::excerpt;
 
+use crate::backoff::Backoff;
+
 /// What `/initialization/status` says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
@@ -115,7 +117,7 @@ pub fn pause(looks: u32) -> Duration {
 
 /// After so many failures in a row: 1, 2, 4 ... 30 s.
 pub fn backoff(failures: u32) -> Duration {
-    Duration::from_secs(1 << failures.saturating_sub(1).min(5)).min(Duration::from_secs(30))
+    Backoff::from_millis(1_000, 30_000).delay(failures)
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use druid_core::api::{
     Etcd, EtcdOpsTask, EtcdOpsTaskConfig, EtcdOpsTaskSpec, EtcdOpsTaskStatus, Int32,
     OnDemandSnapshot,
 };
-use druid_core::backup::snapshotter::Backoff;
+use druid_core::backoff::Backoff;
 use druid_core::operator::ops_task::{
     Act, Attempt, Cluster, Decision, EtcdLookup, Kind, Limits, Progress, Queue, Queued, Snapshot,
     State, Task, TaskFailure, TaskInputs, TaskOutput, Work, decide, latest,

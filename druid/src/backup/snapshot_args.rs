@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use clap::ArgAction::Set;
 use clap::ValueEnum;
+use druid_core::backoff::Backoff;
 use druid_core::backup::leftovers::Parts;
 use druid_core::backup::names::Prefix;
 use druid_core::backup::retention::{self, Fulls};
-use druid_core::backup::snapshotter::{Backoff, Config};
+use druid_core::backup::snapshotter::Config;
 use druid_core::duration::GoDuration;
 use druid_core::quantity::{SizeError, bytes};
 use jiff::{SignedDuration, Timestamp};

@@ -10,13 +10,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use druid_core::backoff::Backoff;
 use druid_core::backup::codec::Codec;
 use druid_core::backup::delta::{Change, Decoder};
 use druid_core::backup::leftovers::Parts;
 use druid_core::backup::listing::Listing;
 use druid_core::backup::names::{Key, Kind, Prefix};
 use druid_core::backup::retention::{Fulls, Policy};
-use druid_core::backup::snapshotter::{Answer, Backoff, Config, Denial, Health};
+use druid_core::backup::snapshotter::{Answer, Config, Denial, Health};
 use druid_core::etcd::Revision;
 use druid_core::etcd::snapshot_file;
 use jiff::SignedDuration;

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use druid_core::backoff::Backoff;
 use druid_core::operator::definitions::{DefinitionProblem, NEEDED, NEEDED_FOR_COPIES};
 use kube::api::{Api, ApiResource, DynamicObject};
 use kube::core::GroupVersionKind;
@@ -11,8 +12,7 @@ use thiserror::Error;
 
 /// For one answer.
 const ANSWER: Duration = Duration::from_secs(10);
-/// Between two looks, at first and at most.
-const WAIT: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(5)];
+const BACKOFF: Backoff = Backoff::from_millis(200, 5_000);
 
 /// Why they are not.
 #[derive(Debug, Error)]
@@ -31,15 +31,15 @@ enum DefinitionsNotReady {
 /// Until they are, or it is certain that they will not be by themselves. An API server that is away
 /// is waited for. `copies`: whether backups are copied, too.
 pub(super) async fn until_defined(client: &Client, copies: bool) -> Result<(), DefinitionProblem> {
-    let [mut wait, most] = WAIT;
+    let mut failures = 0;
     loop {
         match check(client, copies).await {
             Ok(()) => return Ok(()),
             Err(DefinitionsNotReady::Problem(problem)) if !problem.passes() => return Err(problem),
             Err(why) => tracing::warn!(%why, "waiting for the custom resources"),
         }
-        tokio::time::sleep(wait).await;
-        wait = (wait * 2).min(most);
+        failures += 1;
+        tokio::time::sleep(BACKOFF.delay(failures)).await;
     }
 }
 

@@ -15,7 +15,7 @@ use super::api_server::{ApiError, ApiServer};
 use super::clients::Clients;
 use super::leadership::Leadership;
 use super::mounted::Source;
-use crate::backup::store::backoff::{Backoff, chances};
+use crate::backup::store::patience::Patience;
 use crate::clock;
 
 /// For one answer of the API server, or of etcd.
@@ -118,7 +118,6 @@ impl Leases {
         last: Revision,
         created: Timestamp,
     ) -> Result<bool, ApiError> {
-        let mut chances = chances();
         let mut failed = 0;
         loop {
             let error = match self.full(name, last, created).await {
@@ -126,7 +125,7 @@ impl Leases {
                 Err(error) => error,
             };
             failed += 1;
-            let pause = Backoff::REQUEST.pause(failed, &mut chances);
+            let pause = Patience::default().pause(failed);
             match pause.filter(|_| error.may_pass()) {
                 Some(pause) => tokio::time::sleep(pause).await,
                 None => return Err(error),

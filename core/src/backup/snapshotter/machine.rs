@@ -3,7 +3,7 @@
 use jiff::{SignedDuration, Timestamp};
 
 use super::super::history::History;
-use super::backoff::{FailingOps, Moment, Op};
+use super::failing::{FailingOps, Moment, Op};
 use super::health::{Health, State};
 use super::running::{RevisionRegressed, Running};
 use super::shared::{Role, Shared, Waiting};
@@ -128,7 +128,7 @@ impl<S: Schedule> Snapshotter<S> {
             Phase::Surveying { .. } => (None, now),
             Phase::Running(running) => (running.as_of, running.started),
         };
-        let failing = |it: &&super::backoff::FailingOp| it.failures >= FAILING;
+        let failing = |it: &&super::failing::FailingOp| it.failures >= FAILING;
         if let Some(trouble) = self.shared.troubles.0.values().find(failing) {
             let why = trouble.why.clone();
             return Health::Failing { why };

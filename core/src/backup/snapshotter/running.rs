@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use jiff::{SignedDuration, Timestamp};
 
 use super::super::listing::Object;
-use super::backoff::{Moment, Op};
+use super::failing::{Moment, Op};
 use super::shared::{Role, Shared, Waiting, created};
 use super::view::StoreView;
 use super::{

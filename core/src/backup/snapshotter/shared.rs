@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 
 use super::super::listing::Object;
-use super::backoff::{FailingOps, Moment, Op};
+use super::failing::{FailingOps, Moment, Op};
 use super::{Action, Answer, Config, Denial, RequestedSnapshot};
 
 /// What does not depend on the phase.

@@ -32,7 +32,7 @@ pub use metrics::CompactionMetrics;
 pub use outcome::{Conclusion, Failure, Notice, Outcome, put};
 pub use skip_reason::SkipReason;
 
-use crate::backup::snapshotter::Backoff;
+use crate::backoff::Backoff;
 use crate::operator::ops_task::{TaskFailure, TaskOutput};
 use outcome::LastCompaction;
 

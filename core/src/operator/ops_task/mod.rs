@@ -49,7 +49,7 @@ pub use task::{Kind, Operation, Owner, Stage, State, Task};
 pub use unsupported::Unsupported;
 
 use crate::api::{EtcdOpsTaskStatus, TaskResult};
-use crate::backup::snapshotter::Backoff;
+use crate::backoff::Backoff;
 use crate::duration::later;
 use status::Change;
 

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use nix::fcntl::OFlag;
 use tokio::sync::mpsc;
 
-use super::backoff;
+use super::patience;
 use super::{Answer, Body, ErrorKind, Listed, Piece, Store, StoreError};
 use crate::clock;
 
@@ -275,7 +275,7 @@ fn write(
     let _ = remove_dead_uploads(directory, clock::now().into());
     let beside = directory.join(format!(
         "{UPLOAD}{:0width$x}",
-        backoff::random_number(),
+        patience::random_number(),
         width = UPLOAD_DIGITS
     ));
     let written = write_to(&beside, pieces, given_up).and_then(|bytes| {

@@ -7,7 +7,6 @@ use druid_core::backup::listing::Listing;
 use druid_core::backup::names::{Name, NameError, Prefix};
 use thiserror::Error;
 
-use super::backoff::Patience;
 use super::credentials::{
     AbsAccount, CredentialError, Env, GcsAccount, OssAccount, S3Account, SwiftAccount,
 };
@@ -15,6 +14,7 @@ use super::flags::{Provider, StoreFlags};
 use super::local::Local;
 use super::one_file::OneFile;
 use super::parts::{Limits, SMALLEST_PART};
+use super::patience::Patience;
 #[cfg(feature = "full")]
 use super::remote::connect;
 use super::site::{Account, Site, SiteError};

@@ -8,7 +8,6 @@
 //! the ways in and out for code that blocks.
 
 pub(crate) mod at;
-pub(crate) mod backoff;
 pub(crate) mod credentials;
 pub(crate) mod digests;
 pub(crate) mod flags;
@@ -16,6 +15,7 @@ pub(crate) mod local;
 pub(crate) mod location;
 pub(crate) mod one_file;
 mod parts;
+pub(crate) mod patience;
 pub(crate) mod read;
 #[cfg(feature = "full")]
 mod remote;

@@ -9,11 +9,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
 use super::ErrorKind;
-use super::backoff::{Backoff, Patience};
 use super::credentials::Env;
 use super::flags::{Provider, StoreFlags};
 use super::location::Location;
+use super::patience::Patience;
 use super::tests::{body, flags, noise};
+use druid_core::backoff::Backoff;
 
 /// What is answered: the status, more headers, and the body.
 type Said = (&'static str, String, String);
@@ -56,11 +57,8 @@ impl Scripted {
             .collect();
         let patience = Patience {
             deadline: Duration::from_secs(10),
-            backoff: Backoff {
-                tries: 2,
-                first: Duration::from_millis(1),
-                longest: Duration::from_millis(1),
-            },
+            tries: 2,
+            backoff: Backoff::from_millis(1, 1),
         };
         let flags = StoreFlags {
             endpoint: self.url.clone(),

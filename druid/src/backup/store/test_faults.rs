@@ -13,13 +13,14 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use super::backoff::{Backoff, Patience};
 use super::flags::Provider;
 use super::location::Location;
+use super::patience::Patience;
 use super::read::{ObjectReader, store_error};
 use super::test_servers::{S3_SECRET, S3Server};
 use super::tests::{body, flags, noise, s3};
 use super::{Body, ErrorKind, Piece};
+use druid_core::backoff::Backoff;
 
 /// What happens to a request.
 #[derive(Clone, Copy, Debug)]
@@ -90,11 +91,8 @@ impl Proxy {
         let env = server.variables_for(&url, S3_SECRET).into_iter().collect();
         let patience = Patience {
             deadline,
-            backoff: Backoff {
-                tries: 3,
-                first: Duration::from_millis(10),
-                longest: Duration::from_millis(20),
-            },
+            tries: 3,
+            backoff: Backoff::from_millis(10, 20),
         };
         flags(Provider::S3, "p").open_with(&env, patience).unwrap()
     }

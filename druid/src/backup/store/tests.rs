@@ -12,10 +12,10 @@ use tempfile::TempDir;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
-use super::backoff::Patience;
 use super::credentials::{Env, StoreRole};
 use super::flags::{Provider, StoreFlags};
 use super::location::Location;
+use super::patience::Patience;
 use super::read::{ObjectReader, store_error};
 use super::test_servers::{S3_SECRET, S3Server};
 use super::upload::Upload;
@@ -410,10 +410,7 @@ async fn nobody_who_listens_is_a_store_that_is_not_available() {
     let url = format!("http://{}", super::test_servers::free_address());
     let env = server.variables_for(&url, S3_SECRET).into_iter().collect();
     let patience = Patience {
-        backoff: super::backoff::Backoff {
-            first: Duration::from_millis(1),
-            ..Patience::default().backoff
-        },
+        backoff: druid_core::backoff::Backoff::from_millis(1, 8_000),
         ..Patience::default()
     };
     let location = flags(Provider::S3, "p").open_with(&env, patience).unwrap();

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use druid_core::backoff::Backoff;
 use druid_core::etcd::cluster;
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_template::MemberTemplate;
@@ -29,8 +30,7 @@ use crate::etcd::shim::Shim;
 pub(crate) const GRACE: Duration = Duration::from_secs(8);
 /// A process that stays up for this long has recovered.
 pub(crate) const SETTLED: Duration = Duration::from_secs(5);
-const FIRST_BACKOFF: Duration = Duration::from_millis(200);
-const LAST_BACKOFF: Duration = Duration::from_secs(2);
+const BACKOFF: Backoff = Backoff::from_millis(200, 2_000);
 
 /// What a member is made from, and the binary of its release.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -369,7 +369,7 @@ impl Member {
         });
         self.exits += 1;
         self.last_words = last_words;
-        let until = Instant::now() + backoff(self.exits);
+        let until = Instant::now() + BACKOFF.delay(self.exits);
         self.phase = Phase::Waiting { until };
     }
 
@@ -539,10 +539,4 @@ async fn ring(alarm: Option<Instant>) {
         Some(at) => sleep_until(at).await,
         None => std::future::pending().await,
     }
-}
-
-fn backoff(exits: u32) -> Duration {
-    FIRST_BACKOFF
-        .saturating_mul(1 << exits.saturating_sub(1).min(10))
-        .min(LAST_BACKOFF)
 }

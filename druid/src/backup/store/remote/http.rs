@@ -22,7 +22,7 @@ use super::causes::causes;
 use super::keystone::Keystone;
 use super::{pages, redact, refused, response_metadata};
 use crate::backup::store::ErrorKind;
-use crate::backup::store::backoff::{Patience, chances};
+use crate::backup::store::patience::Patience;
 use crate::clock;
 
 /// A link that carries fewer bytes a second than this has failed.
@@ -78,7 +78,6 @@ impl Transport {
         request: &Request<Buffer>,
     ) -> Result<Response<Bytes>, ErrorKind> {
         let deadline = self.patience.deadline + allowance(request);
-        let mut random = chances();
         let mut failed = 0;
         loop {
             let tried = tokio::time::timeout(deadline, self.once(request)).await;
@@ -91,7 +90,7 @@ impl Transport {
                 Ok(Err(kind)) => return Err(kind),
                 Err(_) => None,
             };
-            match self.patience.backoff.pause(failed, &mut random) {
+            match self.patience.pause(failed) {
                 Some(pause) => {
                     tracing::debug!(
                         method = %request.method(),

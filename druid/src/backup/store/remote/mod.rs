@@ -49,8 +49,8 @@ use self::providers::ProviderClients;
 use self::swift::Deletes;
 use self::tags::Tags;
 use self::versions::Versions;
-use super::backoff::Patience;
 use super::parts::{Limits, Plan};
+use super::patience::Patience;
 use super::site::{Site, SiteError};
 use super::{Answer, Body, ErrorKind, Listed, Piece, Store, StoreError};
 

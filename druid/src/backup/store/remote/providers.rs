@@ -19,10 +19,10 @@ use super::http::Transport;
 use super::keystone::{self, Keystone};
 use super::swift::Deletes;
 use super::tags::Tags;
-use crate::backup::store::backoff::Patience;
 use crate::backup::store::credentials::{
     AbsAccount, AbsLogin, GcsAccount, GcsLogin, S3Account, S3Login, SseKey, is_ip,
 };
+use crate::backup::store::patience::Patience;
 use crate::backup::store::site::{Account, Site, SiteError};
 use crate::web::certificates::{self, certificates};
 

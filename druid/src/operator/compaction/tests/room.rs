@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use druid_core::backup::snapshotter::Backoff;
+use druid_core::backoff::Backoff;
 use druid_core::operator::Config;
 use druid_core::operator::compaction::Limits;
 use druid_core::operator::config::Compaction;

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use druid_core::api::{Etcd, EtcdOpsTask, Kind};
-use druid_core::backup::snapshotter::Backoff;
+use druid_core::backoff::Backoff;
 use druid_core::duration::GoDuration;
 use druid_core::operator::ops_task::Limits;
 use jiff::SignedDuration;

@@ -1,38 +1,10 @@
-//! One policy for whatever fails.
+//! What fails at present, and when it is tried again.
 
 use std::collections::BTreeMap;
 
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 
-/// How long to wait before another try: `first`, and twice as long each time up to `limit`, less
-/// up to half of it by chance.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Backoff {
-    /// After the first failure.
-    pub first: SignedDuration,
-    /// At most.
-    pub limit: SignedDuration,
-}
-
-impl Default for Backoff {
-    /// As etcd-backup-restore has it: 2 s to 128 s.
-    fn default() -> Self {
-        Self {
-            first: SignedDuration::from_secs(2),
-            limit: SignedDuration::from_secs(128),
-        }
-    }
-}
-
-impl Backoff {
-    /// The wait after so many failures in a row. `chance` is from 0 to 999.
-    pub fn wait(&self, failures: u32, chance: u16) -> SignedDuration {
-        let doublings = failures.saturating_sub(1).min(20);
-        let wait = self.first.saturating_mul(1 << doublings).min(self.limit);
-        let chance = i32::from(chance.min(999));
-        wait.saturating_sub(wait.saturating_mul(chance) / 2000)
-    }
-}
+use crate::backoff::Backoff;
 
 /// What can fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
