@@ -4,6 +4,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
+use druid_core::backoff::Backoff;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -11,9 +12,8 @@ use tokio::time::Instant;
 use super::request::ApiError;
 use super::store::ObjectKey;
 
-/// How long to wait after a failure, the first time and at most.
-const FIRST: Duration = Duration::from_millis(250);
-const LONGEST: Duration = Duration::from_secs(30);
+/// How long to wait after failures.
+pub(super) const BACKOFF: Backoff = Backoff::from_millis(250, 30_000);
 /// Changes within this time lead to one reconcile.
 const TOGETHER: Duration = Duration::from_millis(20);
 
@@ -26,17 +26,19 @@ pub(super) enum Next {
     RequeueAfter(Duration),
     /// It failed.
     Failed,
+    /// There is no such object any more.
+    Gone,
 }
 
 impl Next {
     /// What follows a reconcile. A write by somebody else in between is no failure. `failed`: what
     /// to log of one.
     pub(super) fn of(
-        looked: Result<Self, ApiError>,
+        result: Result<Self, ApiError>,
         named: &ObjectKey,
         failed: &'static str,
     ) -> Self {
-        match looked {
+        match result {
             Ok(next) => next,
             Err(error) if error.status() == Some(409) => {
                 tracing::debug!(%error, name = named.name, "it has changed meanwhile");
@@ -74,7 +76,7 @@ struct Queue {
     from_backlog: Option<ObjectKey>,
     running: HashSet<ObjectKey>,
     /// Those that have changed since their last reconcile began.
-    heard: HashSet<ObjectKey>,
+    changed: HashSet<ObjectKey>,
     failures: HashMap<ObjectKey, u32>,
 }
 
@@ -88,7 +90,7 @@ impl Queue {
             backlog: BTreeSet::new(),
             from_backlog: None,
             running: HashSet::new(),
-            heard: HashSet::new(),
+            changed: HashSet::new(),
             failures: HashMap::new(),
         }
     }
@@ -151,8 +153,8 @@ impl Queue {
         match next {
             Next::Failed => {
                 let failures = self.failures.entry(named.clone()).or_default();
-                let wait = FIRST.saturating_mul(1 << (*failures).min(10)).min(LONGEST);
-                *failures += 1;
+                *failures = failures.saturating_add(1);
+                let wait = BACKOFF.delay(*failures);
                 self.put(named, now + wait, Urgency::Routine);
             }
             Next::RequeueAfter(wait) => {
@@ -162,53 +164,57 @@ impl Queue {
             Next::AwaitChange => {
                 self.failures.remove(&named);
             }
+            Next::Gone => {
+                self.failures.remove(&named);
+                self.known.remove(&named);
+            }
         }
     }
 }
 
-/// Reconciles whatever changes, so many at once, until the watches end. `look` is told whether
+/// Reconciles whatever changes, so many at once, until the watches end. `reconcile` is told whether
 /// there was a change, or time alone is the reason. A panic counts as a failure.
 pub(super) async fn run<F>(
-    mut told: mpsc::UnboundedReceiver<ObjectKey>,
+    mut changes: mpsc::UnboundedReceiver<ObjectKey>,
     most: usize,
     urgency: impl Fn(&ObjectKey) -> Urgency,
-    look: impl Fn(ObjectKey, bool) -> F,
+    reconcile: impl Fn(ObjectKey, bool) -> F,
 ) where
     F: Future<Output = Next> + Send + 'static,
 {
     let mut queue = Queue::new(Instant::now());
-    let mut looks: JoinSet<Next> = JoinSet::new();
+    let mut workers: JoinSet<Next> = JoinSet::new();
     let mut of: HashMap<tokio::task::Id, ObjectKey> = HashMap::new();
     loop {
-        while looks.len() < most
+        while workers.len() < most
             && let Some(named) = queue.take(Instant::now())
         {
-            let heard = queue.heard.remove(&named);
-            let looking = looks.spawn(look(named.clone(), heard));
-            of.insert(looking.id(), named);
+            let changed = queue.changed.remove(&named);
+            let worker = workers.spawn(reconcile(named.clone(), changed));
+            of.insert(worker.id(), named);
         }
-        let next = queue.next().filter(|_| looks.len() < most);
+        let next = queue.next().filter(|_| workers.len() < most);
         tokio::select! {
-            heard = told.recv() => match heard {
+            change = changes.recv() => match change {
                 Some(first) => {
-                    // Whatever is heard by now, so that the most urgent is the first.
-                    let rest = std::iter::from_fn(|| told.try_recv().ok());
+                    // All changes so far, so that the most urgent is the first.
+                    let rest = std::iter::from_fn(|| changes.try_recv().ok());
                     for named in std::iter::once(first).chain(rest) {
                         let urgency = urgency(&named);
-                        queue.heard.insert(named.clone());
+                        queue.changed.insert(named.clone());
                         queue.put(named, Instant::now() + TOGETHER, urgency);
                     }
                 }
                 None => return,
             },
-            Some(done) = looks.join_next_with_id() => {
+            Some(done) = workers.join_next_with_id() => {
                 let (id, next) = match done {
                     Ok(done) => done,
                     Err(error) => {
                         let (namespace, name) = of.get(&error.id()).map_or(("", ""), |it| {
                             (it.namespace.as_str(), it.name.as_str())
                         });
-                        tracing::error!(%error, namespace, name, "a look ended in the middle");
+                        tracing::error!(%error, namespace, name, "a reconcile ended in the middle");
                         (error.id(), Next::Failed)
                     }
                 };
@@ -231,6 +237,9 @@ async fn until(at: Option<Instant>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const FIRST: Duration = Duration::from_millis(250);
+    const LONGEST: Duration = Duration::from_secs(30);
 
     fn named(name: &str) -> ObjectKey {
         ObjectKey {
@@ -308,11 +317,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_look_that_panics_is_tried_again() {
+    async fn a_reconcile_that_panics_is_tried_again() {
         let (tell, told) = mpsc::unbounded_channel();
         let (count, mut counted) = mpsc::unbounded_channel();
         tell.send(named("a")).unwrap();
-        let look = move |_, _| {
+        let reconcile = move |_, _| {
             let count = count.clone();
             async move {
                 count.send(()).unwrap();
@@ -320,7 +329,7 @@ mod tests {
             }
         };
         tokio::select! {
-            () = run(told, 1, |_| Urgency::Routine, look) => panic!("nobody tells any more"),
+            () = run(told, 1, |_| Urgency::Routine, reconcile) => panic!("nobody tells any more"),
             () = async {
                 for _ in 0..2 {
                     counted.recv().await.unwrap();
@@ -328,6 +337,18 @@ mod tests {
             } => {}
         }
         drop(tell);
+    }
+
+    #[test]
+    fn nothing_is_kept_of_an_object_that_is_gone() {
+        let now = Instant::now();
+        let mut queue = Queue::new(now);
+        queue.put(named("a"), now, Urgency::Awaited);
+        for next in [Next::Failed, Next::Gone] {
+            assert_eq!(queue.take(now + LONGEST), Some(named("a")));
+            queue.done(named("a"), next, now);
+        }
+        assert!(queue.known.is_empty() && queue.failures.is_empty() && queue.due.is_empty());
     }
 
     #[test]

@@ -51,7 +51,7 @@ async fn try_reconcile(context: &Context, named: &ObjectKey) -> Result<Next, Api
     // The controller of Etcds says why one cannot be read.
     let Some(etcd) = found.and_then(|it| it.0.ok()) else {
         context.forget(named);
-        return Ok(Next::AwaitChange);
+        return Ok(Next::Gone);
     };
     let of = Identity {
         name: named.name.clone(),

@@ -39,7 +39,7 @@ pub(super) async fn reconcile(context: &Context, named: &ObjectKey) -> Next {
 async fn try_reconcile(context: &Context, named: &ObjectKey) -> Result<Next, ApiError> {
     let found = within("get the task", context.tasks(named).get_opt(&named.name)).await?;
     let task = match found {
-        None => return Ok(Next::AwaitChange),
+        None => return Ok(Next::Gone),
         Some(DeserializeGuard(Ok(task))) => task,
         // Its Job goes with it.
         Some(DeserializeGuard(Err(invalid))) if invalid.metadata.deletion_timestamp.is_some() => {

@@ -88,7 +88,7 @@ pub(super) async fn reconcile(context: &Context, named: &ObjectKey) -> Next {
     match result {
         Ok(next) => {
             context.metrics.reconciled(false);
-            next.unwrap_or(Next::AwaitChange)
+            next.unwrap_or(Next::Gone)
         }
         Err(ReconcileError::Api(error)) if error.status() == Some(409) => {
             tracing::debug!(%error, name = named.name, "it has changed meanwhile");

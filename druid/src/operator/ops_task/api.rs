@@ -10,7 +10,7 @@ use kube::runtime::events::{Event, EventType};
 use kube::{Client, Resource as _};
 use serde_json::{Value, json};
 
-use super::queue::parse;
+use super::watches::parse;
 use super::{Counts, Object, Settings};
 use crate::clock::now;
 use crate::operator::events::EventRecorder;

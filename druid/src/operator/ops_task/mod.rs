@@ -8,12 +8,12 @@ mod api;
 mod attempt;
 mod compaction;
 mod maintain;
-mod queue;
 mod reconcile;
 mod recover;
 mod running_tasks;
 #[cfg(test)]
 pub(super) mod tests;
+mod watches;
 mod wind_up;
 
 use std::collections::BTreeMap;
@@ -25,16 +25,15 @@ use druid_core::api::EtcdOpsTask;
 use druid_core::duration::GoDuration;
 use druid_core::operator::ops_task::{Limits, TaskMetrics};
 use druid_core::operator::render::HostPaths;
-use futures_util::StreamExt as _;
 use kube::Client;
 use kube::core::DeserializeGuard;
-use kube::runtime::controller::{self, applier};
 use kube::runtime::reflector::{self, Store};
 use tokio::sync::mpsc;
 
 use crate::operator::leading::Sidecars;
+use crate::operator::workqueue::{self, Urgency};
 use api::Apis;
-use reconcile::{Context, reconcile, retry};
+use reconcile::{Context, reconcile};
 use running_tasks::RunningTasks;
 
 /// A task, or what cannot be read as one: it must not hide the others.
@@ -88,7 +87,7 @@ impl Counts {
     pub(crate) fn text(&self) -> String {
         let counted = self.lock();
         let tasks = counted.tasks.values().flat_map(Store::state);
-        let tasks: Vec<_> = tasks.map(|it| queue::parse(&it)).collect();
+        let tasks: Vec<_> = tasks.map(|it| watches::parse(&it)).collect();
         counted.metrics.text(&tasks)
     }
 
@@ -100,38 +99,26 @@ impl Counts {
 /// Runs until `shutdown` is. What is under way then is taken up by whoever runs next.
 pub(crate) async fn run(client: Client, settings: Settings, shutdown: impl Future<Output = ()>) {
     let (store, writer) = reflector::store();
-    let (wake, woken) = mpsc::unbounded_channel();
+    let (wake, changes) = mpsc::unbounded_channel();
     let running_tasks = Arc::new(RunningTasks::new(wake));
-    let workers = controller::Config::default().concurrency(settings.concurrent_syncs.get());
+    let workers = usize::from(settings.concurrent_syncs.get());
     let of = settings.namespace.clone();
     settings.metrics.lock().tasks.insert(of, store.clone());
     let apis = Apis::new(client, &settings);
-    let queue = queue::queue(
-        apis.tasks(settings.namespace.as_deref()),
-        writer,
+    let tasks = apis.tasks(settings.namespace.as_deref());
+    let context = Arc::new(Context::new(
+        apis,
+        settings,
         store.clone(),
         Arc::clone(&running_tasks),
-        woken,
-    );
-    let context = Arc::new(Context::new(apis, settings, store.clone(), running_tasks));
-    let reconciling = applier(
-        |object, context| Box::pin(reconcile(object, context)),
-        |object, error, context| retry(&object, error, &context),
-        context,
-        store,
-        queue.map(Ok::<_, std::convert::Infallible>),
-        workers,
-    );
-    let reconciling = reconciling.for_each(|outcome| {
-        match outcome {
-            // One that is not found went meanwhile.
-            Ok(_) | Err(controller::Error::ObjectNotFound(_)) => {}
-            Err(error) => tracing::debug!(%error, "a task is looked at again"),
-        }
-        std::future::ready(())
-    });
+    ));
+    let reconcile = |key, _| {
+        let context = Arc::clone(&context);
+        async move { Box::pin(reconcile(&context, &key)).await }
+    };
     tokio::select! {
-        () = reconciling => {}
+        () = watches::watch(tasks, writer, &store, &running_tasks) => {}
+        () = workqueue::run(changes, workers, |_| Urgency::Awaited, reconcile) => {}
         () = shutdown => {}
     }
 }

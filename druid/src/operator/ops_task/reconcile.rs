@@ -1,30 +1,24 @@
-//! Observe, decide, write, act, tell: one look at one task.
+//! Observe, decide, write, act, tell: one reconcile of one task.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use druid_core::backup::snapshotter::Backoff;
 use druid_core::operator::ops_task::{
     Act, Decision, EtcdLookup, State, Task, TaskEvent, TaskInputs, decide,
 };
 use jiff::{SignedDuration, Timestamp};
-use kube::ResourceExt as _;
-use kube::runtime::controller::Action;
 use kube::runtime::reflector::{ObjectRef, Store};
 
 use super::api::Apis;
 use super::attempt::attempt;
-use super::queue::{heirs, others, parse};
-use super::running_tasks::{AbortGuard, RunningTasks};
+use super::running_tasks::{AbortGuard, RunningTasks, key};
+use super::watches::{heirs, others, parse};
 use super::{Object, Settings, wind_up};
 use crate::clock::now;
 use crate::operator::request::ApiError;
+use crate::operator::store::ObjectKey;
+use crate::operator::workqueue::Next;
 
-/// How long to wait after the API server failed.
-const BACKOFF: Backoff = Backoff {
-    first: SignedDuration::from_millis(500),
-    limit: SignedDuration::from_secs(30),
-};
 /// When to look again if another task has just got the turn.
 const TAKEN: Duration = Duration::from_secs(1);
 /// Between two steps of winding a recovery up.
@@ -32,7 +26,7 @@ const STEP: Duration = Duration::from_secs(1);
 /// The same after one that failed.
 const AGAIN: Duration = Duration::from_secs(5);
 
-/// What every look has in common.
+/// What every reconcile has in common.
 pub(super) struct Context {
     apis: Apis,
     settings: Settings,
@@ -74,21 +68,30 @@ impl Context {
     }
 }
 
-/// Looks at a task once.
-pub(super) async fn reconcile(
-    object: Arc<Object>,
-    context: Arc<Context>,
-) -> Result<Action, ApiError> {
-    let task = parse(&object);
+/// Reconciles a task once, as the watch has last reported it.
+pub(super) async fn reconcile(context: &Context, key: &ObjectKey) -> Next {
+    let Some(object) = context
+        .tasks
+        .get(&ObjectRef::new(&key.name).within(&key.namespace))
+    else {
+        return Next::Gone;
+    };
+    match try_reconcile(&object, context).await {
+        // Another try at once would be made with the same old copy. The watch tells of the new one.
+        Err(error) if error.status() == Some(409) => Next::Failed,
+        result => Next::of(result, key, "the API server failed"),
+    }
+}
+
+async fn try_reconcile(object: &Object, context: &Context) -> Result<Next, ApiError> {
+    let task = parse(object);
     let mut decision = context.decide(&task, None, now());
     if decision.act == Some(Act::AskEtcd) {
         let name = task.etcd.as_deref().unwrap_or_default();
         let etcd = context.apis.etcd(&task.namespace, name).await?;
         decision = context.decide(&task, Some(&etcd), now());
     }
-    let action = Box::pin(carry_out(&object, &task, decision, &context)).await?;
-    context.running_tasks.looked_at(&task.uid);
-    Ok(action)
+    Box::pin(carry_out(object, &task, decision, context)).await
 }
 
 async fn carry_out(
@@ -96,16 +99,16 @@ async fn carry_out(
     task: &Task,
     decision: Decision,
     context: &Context,
-) -> Result<Action, ApiError> {
+) -> Result<Next, ApiError> {
     if matches!(decision.act, Some(Act::Start(_))) && !context.running_tasks.hold(task) {
-        return Ok(Action::requeue(TAKEN));
+        return Ok(Next::RequeueAfter(TAKEN));
     }
     if let Some(status) = &decision.status {
         context.apis.write_status(object, status).await?;
     }
     match decision.act {
         None => {}
-        Some(Act::AskEtcd) => return Ok(Action::requeue(TAKEN)),
+        Some(Act::AskEtcd) => return Ok(Next::RequeueAfter(TAKEN)),
         Some(Act::AddFinalizer) => context.apis.add_finalizer(object).await?,
         Some(Act::RemoveFinalizer) => context.apis.remove_finalizer(object).await?,
         Some(Act::WindUp) => return Ok(Box::pin(wind_up(object, task, context)).await),
@@ -120,13 +123,13 @@ async fn carry_out(
             context.running_tasks.note(&task.uid, now());
             if decision.again.is_none() {
                 // It was written before, and nothing changes in the task any more.
-                context.running_tasks.wake([ObjectRef::from_obj(object)]);
+                context.running_tasks.wake([key(task)]);
             }
         }
         Some(Act::Forget) => {
             context.running_tasks.forget(&task.uid);
             // What it waits for may be here already: nothing changes in the task any more.
-            context.running_tasks.wake([ObjectRef::from_obj(object)]);
+            context.running_tasks.wake([key(task)]);
             context.running_tasks.wake(heirs(task, &context.tasks));
         }
     }
@@ -134,23 +137,23 @@ async fn carry_out(
         tell(object, task, told, context).await;
     }
     Ok(match decision.again {
-        Some(at) => Action::requeue(until(at)),
-        None => Action::await_change(),
+        Some(at) => Next::RequeueAfter(until(at)),
+        None => Next::AwaitChange,
     })
 }
 
-async fn wind_up(object: &Object, task: &Task, context: &Context) -> Action {
+async fn wind_up(object: &Object, task: &Task, context: &Context) -> Next {
     match Box::pin(wind_up::step(&context.apis, object, task)).await {
         Ok(true) => {
             context.running_tasks.wound_up(task);
-            context.running_tasks.wake([ObjectRef::from_obj(object)]);
-            Action::await_change()
+            context.running_tasks.wake([key(task)]);
+            Next::AwaitChange
         }
-        Ok(false) => Action::requeue(STEP),
+        Ok(false) => Next::RequeueAfter(STEP),
         Err(trouble) => {
             let name = &task.name;
             tracing::warn!(name, %trouble, "what members were told is yet to be taken back");
-            Action::requeue(AGAIN)
+            Next::RequeueAfter(AGAIN)
         }
     }
 }
@@ -178,17 +181,4 @@ fn until(at: Timestamp) -> Duration {
     // Not a moment too early: time is compared again then.
     let wait = at.duration_since(now()).max(SignedDuration::ZERO);
     wait.unsigned_abs() + Duration::from_millis(1)
-}
-
-/// When to look again after the API server failed. Another's write in between is no failure of it:
-/// the watch tells of that.
-pub(super) fn retry(object: &Object, error: &ApiError, context: &Context) -> Action {
-    let uid = object.uid().unwrap_or_default();
-    let count = context.running_tasks.failed(&uid);
-    if error.status() == Some(409) {
-        tracing::debug!(%error, name = object.name_any(), "it has changed meanwhile");
-    } else {
-        tracing::warn!(%error, name = object.name_any(), count, "the API server failed");
-    }
-    Action::requeue(BACKOFF.wait(count, 0).unsigned_abs())
 }

@@ -6,17 +6,23 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use druid_core::operator::ops_task::{Progress, Task, TaskFailure, TaskOutput, Work};
 use jiff::Timestamp;
-use kube::runtime::reflector::ObjectRef;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
-use super::Object;
+use crate::operator::store::ObjectKey;
+
+pub(super) fn key(task: &Task) -> ObjectKey {
+    ObjectKey {
+        namespace: task.namespace.clone(),
+        name: task.name.clone(),
+    }
+}
 
 /// They, by the uid of the task.
 #[derive(Debug)]
 pub(super) struct RunningTasks {
     entries: Mutex<Entries>,
-    wake: mpsc::UnboundedSender<ObjectRef<Object>>,
+    wake: mpsc::UnboundedSender<ObjectKey>,
 }
 
 #[derive(Debug, Default)]
@@ -24,8 +30,6 @@ struct Entries {
     by_uid: BTreeMap<String, Entry>,
     /// What is under way has a number: what an older one says does not count.
     numbers: u64,
-    /// How often in a row a task could not be looked at.
-    failures: BTreeMap<String, u32>,
     /// Those of which nothing is left with members, and whether they were being deleted then: whoever
     /// deletes one has it looked at once more.
     wound_up: BTreeSet<(String, bool)>,
@@ -58,7 +62,7 @@ enum State {
 
 impl RunningTasks {
     /// `wake`: told which task to look at.
-    pub(super) fn new(wake: mpsc::UnboundedSender<ObjectRef<Object>>) -> Self {
+    pub(super) fn new(wake: mpsc::UnboundedSender<ObjectKey>) -> Self {
         Self {
             entries: Mutex::default(),
             wake,
@@ -131,7 +135,7 @@ impl RunningTasks {
             return;
         };
         let (running_tasks, uid) = (Arc::clone(self), task.uid.clone());
-        let object = ObjectRef::new(&task.name).within(&task.namespace);
+        let object = key(task);
         let work = work(ProgressReporter {
             running_tasks: Arc::clone(self),
             uid: uid.clone(),
@@ -174,19 +178,6 @@ impl RunningTasks {
         }
     }
 
-    /// A task could not be looked at. Returns how often in a row.
-    pub(super) fn failed(&self, uid: &str) -> u32 {
-        let mut entries = self.lock();
-        let count = entries.failures.entry(uid.to_owned()).or_default();
-        *count = count.saturating_add(1);
-        *count
-    }
-
-    /// It was looked at.
-    pub(super) fn looked_at(&self, uid: &str) {
-        self.lock().failures.remove(uid);
-    }
-
     /// Nothing that it has told members is left.
     pub(super) fn wound_up(&self, task: &Task) {
         let entry = (task.uid.clone(), task.deleting);
@@ -202,7 +193,6 @@ impl RunningTasks {
     /// The task is gone.
     pub(super) fn gone(&self, uid: &str) {
         self.lock().wound_up.retain(|(it, _)| it != uid);
-        self.looked_at(uid);
         self.forget(uid);
     }
 
@@ -216,7 +206,6 @@ impl RunningTasks {
     /// Every task but these is gone.
     pub(super) fn retain(&self, uids: &BTreeSet<String>) {
         let mut entries = self.lock();
-        entries.failures.retain(|uid, _| uids.contains(uid));
         entries.wound_up.retain(|(uid, _)| uids.contains(uid));
         entries.by_uid.retain(|uid, entry| {
             let stays = uids.contains(uid);
@@ -228,7 +217,7 @@ impl RunningTasks {
     }
 
     /// Lets tasks be looked at.
-    pub(super) fn wake(&self, objects: impl IntoIterator<Item = ObjectRef<Object>>) {
+    pub(super) fn wake(&self, objects: impl IntoIterator<Item = ObjectKey>) {
         for object in objects {
             // Nobody looks any more when all of it ends.
             let _ = self.wake.send(object);
@@ -250,7 +239,7 @@ pub(super) struct ProgressReporter {
     running_tasks: Arc<RunningTasks>,
     uid: String,
     number: u64,
-    object: ObjectRef<Object>,
+    object: ObjectKey,
 }
 
 impl ProgressReporter {

@@ -34,7 +34,7 @@ use super::network::Network;
 use super::{Context, Settings, reconcile};
 use crate::clock::SIMULATED;
 use crate::operator::store::ObjectKey;
-use crate::operator::workqueue::Next;
+use crate::operator::workqueue::{BACKOFF, Next};
 
 /// The Etcds, with their members. Of upgrades one may be under way at once.
 const ETCDS: [(&str, u16); 2] = [("a", 3), ("b", 1)];
@@ -479,14 +479,14 @@ impl Simulation {
             }
         };
         let wait = match next {
-            Next::AwaitChange => return,
+            Next::AwaitChange | Next::Gone => return,
             Next::RequeueAfter(wait) => {
                 self.operator.failures = 0;
                 wait
             }
             Next::Failed => {
                 self.operator.failures += 1;
-                Duration::from_millis(250 << self.operator.failures.min(7))
+                BACKOFF.delay(self.operator.failures)
             }
         };
         let at = self.now + SignedDuration::try_from(wait).unwrap();

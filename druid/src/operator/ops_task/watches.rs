@@ -1,21 +1,19 @@
-//! Which tasks are looked at: those that have changed, those of which work says something, and those
+//! Which tasks are reconciled: those that have changed, those of which work says something, and those
 //! whose turn may have come.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::task::Poll;
 
 use druid_core::operator::ops_task::{Queue, Task, next_in_line};
-use futures_util::{Stream, StreamExt as _, stream};
+use futures_util::StreamExt as _;
 use kube::api::Api;
 use kube::runtime::WatchStreamExt as _;
-use kube::runtime::reflector::{self, ObjectRef, Store};
+use kube::runtime::reflector::{self, Store};
 use kube::runtime::watcher::{self, Event, watcher};
 use kube::{Resource as _, ResourceExt as _};
-use tokio::sync::mpsc;
 
 use super::Object;
-use super::running_tasks::RunningTasks;
+use super::running_tasks::{RunningTasks, key};
+use crate::operator::store::ObjectKey;
 
 /// Parses what a watch gives.
 pub(super) fn parse(object: &Object) -> Task {
@@ -25,53 +23,44 @@ pub(super) fn parse(object: &Object) -> Task {
     }
 }
 
-/// Keeps the copy up to date, and says what to look at.
-pub(super) fn queue(
+/// Keeps the copy up to date, and wakes the tasks that a change concerns, for ever.
+pub(super) async fn watch(
     api: Api<Object>,
     writer: reflector::store::Writer<Object>,
-    store: Store<Object>,
-    running_tasks: Arc<RunningTasks>,
-    mut woken: mpsc::UnboundedReceiver<ObjectRef<Object>>,
-) -> impl Stream<Item = ObjectRef<Object>> {
+    store: &Store<Object>,
+    running_tasks: &RunningTasks,
+) {
     let watched = watcher(api, watcher::Config::default())
         .default_backoff()
         // Nobody reads it, and it is half of an object.
         .modify(|object| object.meta_mut().managed_fields = None);
-    let changed = reflector::reflector(writer, watched).flat_map(move |event| {
-        let refs = match event {
-            Ok(event) => touched(&event, &store, &running_tasks),
-            Err(error) => {
-                tracing::warn!(%error, "the watch of EtcdOpsTasks is begun again");
-                Vec::new()
-            }
-        };
-        stream::iter(refs)
-    });
-    let woken = stream::poll_fn(move |context| match woken.poll_recv(context) {
-        // Its sender lives as long as whoever looks.
-        Poll::Ready(None) => Poll::Pending,
-        heard @ (Poll::Ready(Some(_)) | Poll::Pending) => heard,
-    });
-    stream::select(changed, woken)
+    let mut events = std::pin::pin!(reflector::reflector(writer, watched));
+    while let Some(event) = events.next().await {
+        match event {
+            Ok(event) => running_tasks.wake(touched(&event, store, running_tasks)),
+            Err(error) => tracing::warn!(%error, "the watch of EtcdOpsTasks is begun again"),
+        }
+    }
 }
 
 fn touched(
     event: &Event<Object>,
     store: &Store<Object>,
     running_tasks: &RunningTasks,
-) -> Vec<ObjectRef<Object>> {
+) -> Vec<ObjectKey> {
     match event {
         Event::Apply(object) => {
             let task = parse(object);
-            let mut refs = vec![ObjectRef::from_obj(object)];
+            let mut keys = vec![ObjectKey::of(object.meta())];
             if task.queued(false).queue == Queue::Out {
-                refs.extend(heirs(&task, store));
+                keys.extend(heirs(&task, store));
             }
-            refs
+            keys
         }
         Event::Delete(object) => {
             running_tasks.gone(object.meta().uid.as_deref().unwrap_or_default());
-            heirs(&parse(object), store)
+            let task = parse(object);
+            [vec![key(&task)], heirs(&task, store)].concat()
         }
         Event::Init | Event::InitApply(_) => Vec::new(),
         // The copy is whole now, and what was missed is not in it.
@@ -82,21 +71,17 @@ fn touched(
                     .filter_map(|it| it.uid())
                     .collect::<BTreeSet<_>>(),
             );
-            all.iter()
-                .map(|it| ObjectRef::from_obj(it.as_ref()))
-                .collect()
+            all.iter().map(|it| ObjectKey::of(it.meta())).collect()
         }
     }
 }
 
 /// Whose turn may have come, or who waits behind another now, because of this one.
-pub(super) fn heirs(task: &Task, store: &Store<Object>) -> Vec<ObjectRef<Object>> {
+pub(super) fn heirs(task: &Task, store: &Store<Object>) -> Vec<ObjectKey> {
     let others = others(task, store);
     let queued: Vec<_> = others.iter().map(|it| it.queued(false)).collect();
     let heirs = next_in_line(task, &queued).into_iter();
-    heirs
-        .map(|it| ObjectRef::new(&it.name).within(&task.namespace))
-        .collect()
+    heirs.map(|it| key(task).sibling(&it.name)).collect()
 }
 
 /// The other tasks of the same Etcd.
