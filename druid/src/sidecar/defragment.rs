@@ -235,21 +235,24 @@ mod tests {
         }
     }
 
+    /// Writes 20 MB of history, and compacts it.
+    async fn fragment(client: &crate::etcd::Client) {
+        let value = vec![b'x'; 100 << 10];
+        let mut last = 0;
+        for i in 0..200 {
+            let key = format!("k{}", i % 4);
+            last = client.put(key.as_bytes(), &value, None, D).await.unwrap();
+        }
+        client.compact(last, true, D).await.unwrap();
+    }
+
     #[tokio::test]
     async fn every_member_gives_its_free_pages_back_once_and_only_if_all_answer() {
         let mut cluster = Cluster::start(&[Release::V3_5_27; 3]);
         let clients = clients(&cluster);
         let local = clients.local();
         lead(&clients).await;
-        let value = vec![b'x'; 100 << 10];
-        let mut last = 0;
-        for i in 0..200 {
-            last = local
-                .put(format!("k{}", i % 4).as_bytes(), &value, None, D)
-                .await
-                .unwrap();
-        }
-        local.compact(last, true, D).await.unwrap();
+        fragment(local).await;
         let sizes = async || {
             let mut sizes = Vec::new();
             for client in clients.service() {

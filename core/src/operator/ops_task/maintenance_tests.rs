@@ -204,20 +204,22 @@ fn the_alarm_for_space_is_cleared_once_all_have_given_back_and_have_room() {
     assert_eq!(next(&COMPACT, &result, &full(1)), Ok(Next::Finished));
 }
 
+/// Three snapshots, up to revision 80.
+fn chain() -> Backups {
+    let made = |revision, time: &str| Covered {
+        revision,
+        at: at(time),
+    };
+    Backups::Reach(vec![
+        made(40, "2026-11-24T09:00:00Z"),
+        made(60, "2026-11-24T09:30:00Z"),
+        made(80, "2026-11-24T09:45:00Z"),
+    ])
+}
+
 #[test]
 fn no_history_is_forgotten_that_the_next_backup_is_made_of() {
     let minutes = SignedDuration::from_mins;
-    let chain = || {
-        let made = |revision, time: &str| Covered {
-            revision,
-            at: at(time),
-        };
-        Backups::Reach(vec![
-            made(40, "2026-11-24T09:00:00Z"),
-            made(60, "2026-11-24T09:30:00Z"),
-            made(80, "2026-11-24T09:45:00Z"),
-        ])
-    };
     let empty = || Backups::Reach(Vec::new());
     for (reach, backups, wanted) in [
         (CompactionTarget::Covered, Backups::None, Ok(100)),

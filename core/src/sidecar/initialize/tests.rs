@@ -318,21 +318,28 @@ fn a_damaged_log_costs_no_database_unless_the_backup_is_newer() {
     }
 }
 
+fn one_of_three(
+    data: Data,
+    store: Store,
+    cluster: Cluster,
+    ran: RunHistory,
+) -> Result<Decision, Probe> {
+    decide(&StartInputs {
+        data,
+        store,
+        cluster,
+        ran,
+        several: true,
+        mode: Mode::Sanity,
+        ..inputs()
+    })
+}
+
 #[test]
 fn one_of_three_members() {
     let old = || readable(OnDemand::NotYet, OnDemand::NotYet);
     let holds = || Store::Holds(revision(60));
-    let of = |data, store, cluster, ran| {
-        decide(&StartInputs {
-            data,
-            store,
-            cluster,
-            ran,
-            several: true,
-            mode: Mode::Sanity,
-            ..inputs()
-        })
-    };
+    let of = one_of_three;
     let silent = Cluster::Silent;
     for (data, store, cluster, ran, expected) in [
         (
@@ -389,8 +396,13 @@ fn one_of_three_members() {
         let next = of(data, store, cluster, ran);
         assert_eq!(next, Ok(Decision::Do(expected)));
     }
+}
+
+#[test]
+fn one_of_three_members_without_data_or_a_quorum_does_not_begin_anew() {
+    let (of, silent) = (one_of_three, Cluster::Silent);
     for (data, store, ran) in [
-        (Data::Absent, holds(), RunHistory::Never),
+        (Data::Absent, Store::Holds(revision(60)), RunHistory::Never),
         (Data::Absent, Store::None, RunHistory::Before),
         (Data::Broken(broken()), Store::Empty, RunHistory::Never),
     ] {

@@ -84,7 +84,7 @@ pub(super) async fn attempt(
                 step = format!("waits for Job {name}, which compacts the snapshots already");
             }
             Some(JobState::Leaves) => {
-                step = format!("waits for Job {name}, which is being deleted")
+                step = format!("waits for Job {name}, which is being deleted");
             }
             Some(JobState::Runs) => {}
         }
