@@ -9,5 +9,7 @@ pub mod mvcc;
 mod revision;
 pub mod snapshot_file;
 
-pub use druid_upgrade::etcd::{cluster, hashkv, member, member_files, member_template, version};
+pub use druid_upgrade::etcd::{
+    cluster, hashkv, health, member, member_files, member_template, version,
+};
 pub use revision::Revision;

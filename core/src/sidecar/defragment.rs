@@ -10,7 +10,8 @@ use std::collections::BTreeSet;
 
 use thiserror::Error;
 
-use crate::etcd::cluster::{self, AlarmKind, Answer, ClusterState, MAX_RAFT_LAG, Status};
+use crate::etcd::cluster::{self, AlarmKind, Answer, ClusterState, Status};
+use crate::etcd::health::Unhealthy;
 use crate::etcd::member::MemberId;
 
 /// Less than this is not worth it, bytes.
@@ -153,19 +154,14 @@ pub fn well(seen: &ClusterState) -> Result<(), DefragmentBlocker> {
             Answer::Silent(why) => return unwell(format!("{name}: {why}")),
             Answer::Status(status) => status,
         };
-        if status.learner {
-            return unwell(format!("{name} is a learner"));
-        }
-        if status.leader != leader.id {
-            return unwell(format!("{name} does not know the leader"));
-        }
-        if let Err(why) = &status.ready {
-            return unwell(format!("{name}: {why}"));
-        }
-        let behind = seen.committed().saturating_sub(status.raft_applied_index);
-        if behind > MAX_RAFT_LAG {
-            return unwell(format!("{name} is {behind} raft entries behind"));
-        }
+        return unwell(match seen.unhealthy(status) {
+            None if status.leader == leader.id => continue,
+            None | Some(Unhealthy::NoLeader) => format!("{name} does not know the leader"),
+            Some(Unhealthy::NotListed) => format!("{name} is not in the member list"),
+            Some(Unhealthy::Learner) => format!("{name} is a learner"),
+            Some(Unhealthy::NotReady(why)) => format!("{name}: {why}"),
+            Some(Unhealthy::Behind(entries)) => format!("{name} is {entries} raft entries behind"),
+        });
     }
     Ok(())
 }

@@ -11,7 +11,6 @@ use crate::api::conditions::{self, Kind};
 use crate::api::{Condition, EtcdStatus};
 use crate::etcd::cluster::{Answer, Answered, ClusterState};
 use crate::etcd::version::lists_from_cache;
-use crate::operator::status::serves;
 
 /// What the members are together.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -79,7 +78,7 @@ pub(super) fn cluster(observed: &DoctorInputs, status: &EtcdStatus, members: &[M
 /// operator, which looks all the time, says so, or if too few can answer: one that could not be asked may.
 fn by_answers(live: &ClusterState, all: usize, ready: Option<&Condition>) -> Answered<bool> {
     let read = matches!(live.membership, Answered::Known(_));
-    if read || live.answers().any(|(_, status)| serves(status)) {
+    if read || live.answers().any(|(_, status)| status.serves()) {
         return Answered::Known(true);
     }
     let all = all.max(live.members.len());

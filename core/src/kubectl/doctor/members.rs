@@ -8,11 +8,12 @@ use super::DoctorInputs;
 use super::pod::{self, PodState};
 use crate::api::{Etcd, EtcdMember, EtcdStatus};
 use crate::etcd::cluster::{Answer, Answered, ClusterState, Status};
+use crate::etcd::health::Unhealthy;
 use crate::etcd::member::MemberName;
 use crate::etcd::version::Version;
 use crate::kubectl::age::age;
 use crate::kubectl::image;
-use crate::operator::status::{Lookup, Thresholds, serves};
+use crate::operator::status::{Lookup, Thresholds};
 
 /// What a member is to the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -188,18 +189,14 @@ impl Sources<'_> {
 
     /// What one says of itself.
     fn answers(&self, status: &Status) -> (Answered<bool>, Option<String>) {
-        let listed = match self.live.map(|it| &it.membership) {
-            Some(Answered::Known(list)) => list.iter().any(|it| it.id == status.id),
-            Some(Answered::Unknown(_)) | None => true,
-        };
-        if serves(status) && listed {
-            return (Answered::Known(true), None);
-        }
-        let why = match &status.ready {
-            _ if !listed => "it is not in the list of members any more".to_owned(),
-            _ if status.learner => "it does not vote yet".to_owned(),
-            Err(why) => format!("it is not ready: {why}"),
-            Ok(()) => "it knows of no leader".to_owned(),
+        let why = match (self.live.and_then(|it| it.unhealthy(status)), &status.ready) {
+            (None | Some(Unhealthy::Behind(_)), _) => return (Answered::Known(true), None),
+            (Some(Unhealthy::NotListed), _) => {
+                "it is not in the list of members any more".to_owned()
+            }
+            (Some(Unhealthy::Learner), _) => "it does not vote yet".to_owned(),
+            (Some(_), Err(why)) => format!("it is not ready: {why}"),
+            (Some(_), Ok(())) => "it knows of no leader".to_owned(),
         };
         (Answered::Known(false), Some(why))
     }

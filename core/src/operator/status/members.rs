@@ -5,8 +5,9 @@ use super::inputs::{MemberLease, StatusInputs};
 use super::timing::Timing;
 use crate::api::{EtcdMember, Time};
 use crate::duration::later;
-use crate::etcd::cluster::{Answer, Answered, ClusterState, Status};
-use crate::etcd::member::{MemberId, MemberName};
+use crate::etcd::cluster::{Answer, ClusterState, Status};
+use crate::etcd::health::Unhealthy;
+use crate::etcd::member::MemberName;
 
 /// A member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -155,16 +156,14 @@ fn answering(
         // An election is no reason to say of two members that they are another thing now.
         None => before.or(registered.and_then(|(identity, _)| identity.role)),
     };
-    let listed = match &live.membership {
-        Answered::Known(list) => list.iter().any(|it| it.id == status.id),
-        Answered::Unknown(_) => true,
-    };
-    let why = if status.learner {
-        MemberReason::Learner
-    } else if !listed || !serves(status) {
-        MemberReason::NotServing
-    } else {
-        registered.map_or(MemberReason::Serving, |(_, why)| why)
+    let why = match live.unhealthy(status) {
+        None | Some(Unhealthy::Behind(_)) => {
+            registered.map_or(MemberReason::Serving, |(_, why)| why)
+        }
+        Some(Unhealthy::Learner) => MemberReason::Learner,
+        Some(Unhealthy::NotListed | Unhealthy::NoLeader | Unhealthy::NotReady(_)) => {
+            MemberReason::NotServing
+        }
     };
     Member {
         id: status.id.to_string(),
@@ -172,11 +171,6 @@ fn answering(
         name,
         why,
     }
-}
-
-/// Whether a member says that it serves clients.
-pub(crate) fn serves(status: &Status) -> bool {
-    !status.learner && status.leader != MemberId::NOBODY && status.ready.is_ok()
 }
 
 /// One that did not answer, or was not asked. Nothing is known of one that has no lease.

@@ -50,8 +50,6 @@ pub use inputs::{
     StatefulSet, StatusInputs, Thresholds,
 };
 
-pub(crate) use self::members::serves;
-
 use self::members::{Member, State};
 use self::timing::Timing;
 use crate::api::EtcdStatus;

@@ -3,7 +3,7 @@
 use jiff::SignedDuration;
 
 use super::inputs::StatusInputs;
-use super::members::{Member, State, live_state, serves};
+use super::members::{Member, State, live_state};
 use super::timing::Timing;
 use crate::api::conditions::{Finding, Kind, Truth, find};
 use crate::duration::later;
@@ -81,7 +81,7 @@ fn by_leases(inputs: &StatusInputs, members: &[Member]) -> Finding {
 /// A member that serves has read from a quorum. If none does, it may be an election.
 fn by_answers(inputs: &StatusInputs, live: &ClusterState, timing: &mut Timing) -> Finding {
     let read = matches!(live.membership, Answered::Known(_));
-    if read || live.answers().any(|(_, status)| serves(status)) {
+    if read || live.answers().any(|(_, status)| status.serves()) {
         return quorate();
     }
     let before = find(&inputs.previous, Kind::Ready);

@@ -2,6 +2,7 @@
 
 pub mod cluster;
 pub mod hashkv;
+pub mod health;
 pub mod member;
 pub mod member_files;
 pub mod member_template;

@@ -1,8 +1,9 @@
 //! Which members are well, and which run what.
 
 use super::MemberProblem;
-use crate::etcd::cluster::{Answer, Answered, MAX_RAFT_LAG, Observation, Process};
-use crate::etcd::member::{MemberId, MemberName};
+use crate::etcd::cluster::{Answer, Observation, Process};
+use crate::etcd::health::Unhealthy;
+use crate::etcd::member::MemberName;
 use crate::etcd::member_template::MemberTemplate;
 use crate::etcd::version::Version;
 
@@ -58,26 +59,12 @@ impl Observation {
             Some(Answer::Silent(why)) => return Some(MemberProblem::Silent(why.clone())),
             Some(Answer::Status(status)) => status,
         };
-        if let Answered::Known(list) = &self.etcd.membership {
-            match list.iter().find(|listed| listed.id == status.id) {
-                None => return Some(MemberProblem::NotListed),
-                Some(listed) if listed.learner => return Some(MemberProblem::Learner),
-                Some(_) => {}
-            }
-        }
-        if status.learner {
-            return Some(MemberProblem::Learner);
-        }
-        if status.leader == MemberId::NOBODY {
-            return Some(MemberProblem::NoLeader);
-        }
-        if let Err(why) = &status.ready {
-            return Some(MemberProblem::NotReady(why.clone()));
-        }
-        let behind = self
-            .etcd
-            .committed()
-            .saturating_sub(status.raft_applied_index);
-        (behind > MAX_RAFT_LAG).then_some(MemberProblem::Behind(behind))
+        Some(match self.etcd.unhealthy(status)? {
+            Unhealthy::NotListed => MemberProblem::NotListed,
+            Unhealthy::Learner => MemberProblem::Learner,
+            Unhealthy::NoLeader => MemberProblem::NoLeader,
+            Unhealthy::NotReady(why) => MemberProblem::NotReady(why),
+            Unhealthy::Behind(entries) => MemberProblem::Behind(entries),
+        })
     }
 }

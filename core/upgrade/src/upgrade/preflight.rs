@@ -306,10 +306,8 @@ fn leader(etcd: &ClusterState, deep: &PreflightReads, found: &mut Preflight) {
 }
 
 fn raft_lag(etcd: &ClusterState, found: &mut Preflight) {
-    let committed = etcd.committed();
     for (name, status) in etcd.answers() {
-        let behind = committed.saturating_sub(status.raft_applied_index);
-        if behind > MAX_RAFT_LAG {
+        if let Some(behind) = etcd.lag(status) {
             found.refusals.push(Refusal::RaftLag {
                 member: name.clone(),
                 behind,
