@@ -87,6 +87,14 @@ impl Pace {
         }
     }
 
+    /// The same while a pod is not ready. No wait is over before it is, and a watch tells of that.
+    pub fn with_a_pod_away(step: &Step) -> Self {
+        match (step, Self::of(step)) {
+            (Step::Wait(_), Self::Soon) => Self::Often,
+            (_, pace) => pace,
+        }
+    }
+
     fn of_wait(wait: &Wait) -> Self {
         match (&wait.why, wait.overdue) {
             (
@@ -98,7 +106,13 @@ impl Pace {
                 _,
             ) => Self::Seldom,
             (WaitReason::PreflightUnknown(_) | WaitReason::NotComparable(_), true) => Self::Rarely,
-            (WaitReason::PreflightUnknown(_) | WaitReason::NotComparable(_), false)
+            // A watch tells when the task of a snapshot is over.
+            (
+                WaitReason::PreflightUnknown(_)
+                | WaitReason::NotComparable(_)
+                | WaitReason::SnapshotTaking(_),
+                false,
+            )
             | (
                 WaitReason::SnapshotTaking(_)
                 | WaitReason::SnapshotVerifying(_)
@@ -229,6 +243,31 @@ mod tests {
         assert_eq!(
             StatusWrite::of(None, &before, true, at(0), at(0)),
             StatusWrite::Now
+        );
+    }
+
+    #[test]
+    fn what_a_watch_tells_of_is_not_asked_for_five_times_a_second() {
+        let wait = |why| {
+            Step::Wait(Wait {
+                why,
+                since: at(0),
+                deadline: None,
+                overdue: false,
+            })
+        };
+        let no_leader = wait(WaitReason::NoLeader);
+        assert_eq!(Pace::of(&no_leader), Pace::Soon);
+        assert_eq!(Pace::with_a_pod_away(&no_leader), Pace::Often);
+        assert_eq!(
+            Pace::with_a_pod_away(&wait(WaitReason::Paused)),
+            Pace::Seldom
+        );
+        let look = Step::Look(crate::upgrade::Needs::Data);
+        assert_eq!(Pace::with_a_pod_away(&look), Pace::Soon);
+        assert_eq!(
+            Pace::of(&wait(WaitReason::SnapshotTaking("s".to_owned()))),
+            Pace::Often
         );
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use druid_core::api::names;
-use druid_core::etcd::cluster::{Answer, Answered, ClusterState, Process};
+use druid_core::etcd::cluster::{Answer, ClusterState, Process};
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_template::{MemberTemplate, TemplateHash};
 use druid_core::etcd::version::Version;
@@ -189,17 +189,5 @@ impl ClusterObjects {
         } else {
             Err("its pod is not behind the Service for clients yet".to_owned())
         }
-    }
-}
-
-/// What nobody was asked.
-pub(super) fn nobody(why: &str) -> Survey {
-    Survey {
-        etcd: ClusterState {
-            members: BTreeMap::new(),
-            membership: Answered::Unknown(why.to_owned()),
-            alarms: Answered::Unknown(why.to_owned()),
-        },
-        listed: Vec::new(),
     }
 }

@@ -29,8 +29,10 @@ pub(super) async fn unusable(
     Ok(Next::AwaitChange)
 }
 
-pub(super) fn failures(problems: &[Problem]) -> impl Iterator<Item = Failure> {
-    problems.iter().map(|problem| Failure {
+pub(super) fn failures<'a>(
+    problems: impl IntoIterator<Item = &'a Problem>,
+) -> impl Iterator<Item = Failure> {
+    problems.into_iter().map(|problem| Failure {
         code: Code::Sync(Component::StatefulSet),
         message: problem.field().to_owned(),
         cause: format!("{problem}: {}", problem.remedy()),

@@ -9,16 +9,21 @@ mod cache;
 mod children;
 mod claims;
 mod cluster_objects;
+mod hibernation;
 mod in_sync;
 mod invalid_spec;
 mod member_access;
 mod members;
 mod metrics;
 mod network;
+mod observed;
 mod platform;
+mod progress;
 mod reconcile;
+mod release;
 mod removal;
 mod report;
+mod requeue;
 mod restart;
 mod roll;
 mod rollout;
@@ -249,7 +254,7 @@ async fn reconcile_all(context: Arc<Context>, told: mpsc::UnboundedReceiver<Obje
     let look = |named: ObjectKey, heard: bool| {
         let (context, leases) = (Arc::clone(&context), Arc::clone(&leases));
         async move {
-            match reconcile::stay_idle(&context, &leases, &named).filter(|_| !heard) {
+            match requeue::stay_idle(&context, &leases, &named).filter(|_| !heard) {
                 Some(next) => next,
                 None => Box::pin(reconcile::reconcile(&context, &named)).await,
             }

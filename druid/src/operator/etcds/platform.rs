@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use druid_core::etcd::cluster::{Answered, DeepReads, Observation, SnapshotWork, Verifier};
+use druid_core::etcd::cluster::{Answer, Answered, DeepReads, Observation, SnapshotWork, Verifier};
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_files::MemberFiles;
 use druid_core::etcd::version::Version;
@@ -12,13 +12,19 @@ use druid_core::operator::status::operation::Component;
 use druid_core::upgrade::{Act, Decision, Needs, Record, SnapshotTask, member_files, shown};
 
 use super::children;
-use super::cluster_objects;
+use super::progress::Progress;
 use super::reconcile::{Reconcile, ReconcileError};
 use crate::clock::now;
 use crate::etcd::observe::Members;
 use crate::upgrade::engine::Platform;
 
-impl Platform for Reconcile<'_> {
+/// A reconcile while the engine drives it.
+pub(super) struct Pods<'a, 'b> {
+    pub(super) reconcile: &'a mut Reconcile<'b>,
+    pub(super) progress: &'a mut Progress,
+}
+
+impl Platform for Pods<'_, '_> {
     type Error = ReconcileError;
 
     async fn observe(
@@ -26,22 +32,73 @@ impl Platform for Reconcile<'_> {
         snapshot: &str,
         needs: &Needs,
     ) -> Result<Observation, ReconcileError> {
-        if !std::mem::take(&mut self.fresh) {
-            self.objects =
-                cluster_objects::cluster_objects(&self.context.apis, self.named, &self.spec)
-                    .await?;
-            self.ask().await;
+        self.reconcile.observation(snapshot, needs).await
+    }
+
+    /// What is lost before the next act is found out again; it is written before every act.
+    async fn record(&mut self, record: &Record) -> Result<(), ReconcileError> {
+        self.reconcile.cache.record = Some((self.reconcile.stored(), record.clone()));
+        Ok(())
+    }
+
+    async fn report(
+        &mut self,
+        decision: &Decision,
+        seen: &Observation,
+    ) -> Result<(), ReconcileError> {
+        let upgrade = self
+            .reconcile
+            .desired
+            .etcd
+            .status
+            .as_ref()
+            .and_then(|it| it.upgrade.as_ref());
+        let shown = shown(
+            decision,
+            seen,
+            self.reconcile.observed.snapshot_task.as_ref(),
+            upgrade,
+            now(),
+        );
+        if let Some(shown) = shown {
+            if self.reconcile.cache.logged != shown.message {
+                self.reconcile.cache.logged.clone_from(&shown.message);
+                tracing::info!(
+                    namespace = self.reconcile.named.namespace,
+                    name = self.reconcile.named.name,
+                    phase = shown.phase.word(),
+                    "{}",
+                    shown.message
+                );
+            }
+            self.progress.shown = Some(shown);
         }
-        if self.objects.newest().is_none() {
+        Ok(())
+    }
+
+    async fn act(&mut self, act: &Act) -> Result<(), ReconcileError> {
+        self.reconcile.act(act, self.progress).await
+    }
+}
+
+impl Reconcile<'_> {
+    /// What the engine decides by. Each observation serves one decision.
+    pub(super) async fn observation(
+        &mut self,
+        snapshot: &str,
+        needs: &Needs,
+    ) -> Result<Observation, ReconcileError> {
+        if !self.observed.fresh {
+            self.observe_again().await?;
+        }
+        self.observed.fresh = false;
+        if self.observed.objects.newest().is_none() {
             return Err(ReconcileError::Behind);
         }
-        self.note();
+        self.note_revision();
         let members = self.members().members;
         let network = &self.context.network;
-        let survey = self
-            .survey
-            .clone()
-            .unwrap_or_else(|| cluster_objects::nobody("nobody was asked"));
+        let survey = self.observed.survey.clone();
         let looked = match needs {
             Needs::Nothing => DeepReads::Nothing,
             Needs::Preflight => {
@@ -57,8 +114,8 @@ impl Platform for Reconcile<'_> {
         let work = self.snapshot_work(snapshot).await?;
         Ok(Observation {
             template: self.template.clone(),
-            processes: self.objects.processes(
-                &self.spec,
+            processes: self.observed.objects.processes(
+                &self.desired.spec,
                 &survey.etcd,
                 &self.revisions,
                 &self.template,
@@ -72,52 +129,23 @@ impl Platform for Reconcile<'_> {
         })
     }
 
-    /// What is lost before the next act is found out again; it is written before every act.
-    async fn record(&mut self, record: &Record) -> Result<(), ReconcileError> {
-        self.cache.record = Some((self.stored(), record.clone()));
-        Ok(())
-    }
-
-    async fn report(
-        &mut self,
-        decision: &Decision,
-        seen: &Observation,
-    ) -> Result<(), ReconcileError> {
-        let upgrade = self.etcd.status.as_ref().and_then(|it| it.upgrade.as_ref());
-        let shown = shown(decision, seen, self.task.as_ref(), upgrade, now());
-        if let Some(shown) = shown {
-            if self.cache.logged != shown.message {
-                self.cache.logged.clone_from(&shown.message);
-                tracing::info!(
-                    namespace = self.named.namespace,
-                    name = self.named.name,
-                    phase = shown.phase.word(),
-                    "{}",
-                    shown.message
-                );
-            }
-            self.shown = Some(shown);
-        }
-        Ok(())
-    }
-
-    async fn act(&mut self, act: &Act) -> Result<(), ReconcileError> {
+    async fn act(&mut self, act: &Act, progress: &mut Progress) -> Result<(), ReconcileError> {
         if let Act::SetTemplate(version) = act
             && let Err(why) = self.context.releases.can_run(*version, self.own_image())
         {
-            self.refuse(std::iter::once(why.to_string()));
+            progress.refuse(self.named, [why.to_string()]);
             return Ok(());
         }
         let record = self.cache.record.as_ref();
         let in_hand = record.is_some_and(|(_, it)| it.current.is_some());
-        if matches!(act, Act::SetTemplate(_)) && !self.applies && !in_hand {
-            self.refuse(std::iter::once(self.unapproved()));
+        if matches!(act, Act::SetTemplate(_)) && !self.desired.applies && !in_hand {
+            progress.refuse(self.named, [self.unapproved()]);
             return Ok(());
         }
         if matches!(act, Act::Restart { .. } | Act::MoveLeader { .. }) {
             self.measure_write_gap();
         }
-        self.write().await?;
+        self.write_status(progress).await?;
         tracing::info!(
             namespace = self.named.namespace,
             name = self.named.name,
@@ -126,18 +154,18 @@ impl Platform for Reconcile<'_> {
         let network = &self.context.network;
         match act {
             Act::TakeSnapshot(name) => {
-                let task = snapshot_task(&self.spec.identity, name);
+                let task = snapshot_task(&self.desired.spec.identity, name);
                 self.context.apis.make_task(&task).await?;
             }
             Act::VerifySnapshot(name) => {
-                if let Some(snapshot) = self.snapshot.clone() {
-                    let asked = Cluster::of(&self.etcd).sidecar;
+                if let Some(snapshot) = self.observed.snapshot.clone() {
+                    let asked = Cluster::of(&self.desired.etcd).sidecar;
                     let client = &self.context.apis.client;
                     let told = network.verify(client, asked, snapshot);
                     self.cache.verified = Some((name.clone(), told));
                 }
             }
-            Act::SetTemplate(version) => self.set_template(*version).await?,
+            Act::SetTemplate(version) => self.set_template(*version, progress).await?,
             Act::StartDowngradeJob(to) => {
                 network
                     .set_downgrade_job(&self.members().members, Some(*to))
@@ -151,8 +179,8 @@ impl Platform for Reconcile<'_> {
             Act::MoveLeader { from, to } => {
                 let members = self.members().members;
                 self.move_leader(&members, from, to).await;
-                let pods: Vec<_> = self.objects.pods.keys().cloned().collect();
-                let sidecar = Cluster::of(&self.etcd).sidecar;
+                let pods: Vec<_> = self.observed.objects.pods.keys().cloned().collect();
+                let sidecar = Cluster::of(&self.desired.etcd).sidecar;
                 Box::pin(network.refresh_leadership(&self.context.apis.client, &sidecar, &pods))
                     .await;
             }
@@ -163,21 +191,13 @@ impl Platform for Reconcile<'_> {
         }
         Ok(())
     }
-}
 
-impl Reconcile<'_> {
-    /// Whether it was done is seen in the next look.
+    /// Whether it was done is seen in the next observation.
     pub(super) async fn move_leader(&self, members: &Members, from: &MemberName, to: &MemberName) {
         let client = members.iter().find(|(name, _)| name == from);
-        let successor = self
-            .survey
-            .iter()
-            .flat_map(|it| &it.listed)
-            .find(|it| it.name == *to);
-        let answered = self
-            .survey
-            .as_ref()
-            .and_then(|it| it.etcd.members.get(to)?.status());
+        let survey = &self.observed.survey;
+        let successor = survey.listed.iter().find(|it| it.name == *to);
+        let answered = survey.etcd.members.get(to).and_then(Answer::status);
         if let (Some((_, client)), Some(id)) = (
             client,
             answered.map(|it| it.id).or(successor.map(|it| it.id)),
@@ -189,10 +209,10 @@ impl Reconcile<'_> {
 
     /// Whether the snapshot of an upgrade could be verified; nothing if none would be taken.
     async fn verifier(&self) -> Option<Answered<Verifier>> {
-        if !self.spec.takes_snapshot_first() {
+        if !self.desired.spec.takes_snapshot_first() {
             return None;
         }
-        let asked = Cluster::of(&self.etcd).sidecar;
+        let asked = Cluster::of(&self.desired.etcd).sidecar;
         let client = &self.context.apis.client;
         Some(self.context.network.verifier(client, &asked).await)
     }
@@ -205,27 +225,32 @@ impl Reconcile<'_> {
         {
             return BTreeMap::new();
         }
-        let asked = Cluster::of(&self.etcd).sidecar;
-        let pods: Vec<_> = (0..self.spec.replicas)
-            .map(|it| self.spec.pod(it))
+        let asked = Cluster::of(&self.desired.etcd).sidecar;
+        let pods: Vec<_> = (0..self.desired.spec.replicas)
+            .map(|it| self.desired.spec.pod(it))
             .collect();
         let files = self
             .context
             .network
             .member_files(&self.context.apis.client, &asked, &pods)
             .await;
-        self.spec.members().map(MemberName).zip(files).collect()
+        self.desired
+            .spec
+            .members()
+            .map(MemberName)
+            .zip(files)
+            .collect()
     }
 
     async fn snapshot_work(&mut self, name: &str) -> Result<SnapshotWork, ReconcileError> {
-        let task = task_name(&self.spec.identity.name, name);
+        let task = task_name(&self.desired.spec.identity.name, name);
         let found = self.context.apis.task(&self.named.namespace, &task).await?;
-        let (work, snapshot) = snapshot_work(found.as_ref(), &self.spec.identity.uid);
-        self.task = Some(SnapshotTask {
+        let (work, snapshot) = snapshot_work(found.as_ref(), &self.desired.spec.identity.uid);
+        self.observed.snapshot_task = Some(SnapshotTask {
             name: task,
             object: snapshot.as_ref().map(|it| it.name.clone()),
         });
-        self.snapshot = snapshot;
+        self.observed.snapshot = snapshot;
         Ok(match (&work, &self.cache.verified) {
             (SnapshotWork::Taken, Some((of, told))) if of == name => told.borrow().clone(),
             _ => work,
@@ -235,18 +260,22 @@ impl Reconcile<'_> {
     /// Makes the template one of another release: the pods, then the configuration. Which release the
     /// template is of is known by the pods', so whoever finds only half of it done does the other
     /// half. Each release takes the configuration of the other.
-    async fn set_template(&mut self, version: Version) -> Result<(), ReconcileError> {
+    async fn set_template(
+        &mut self,
+        version: Version,
+        progress: &mut Progress,
+    ) -> Result<(), ReconcileError> {
         let releases = &self.context.releases;
         let release = releases.with(version).unwrap_or_else(|| self.wanted());
         let all = self.rendered(release)?;
         let apis = &self.context.apis;
         for component in [Component::StatefulSet, Component::ConfigMap] {
             for child in all.iter().filter(|it| it.component == component) {
-                let failed = children::one(apis, &self.spec.identity, child).await;
-                self.failures.extend(failed);
+                let failed = children::one(apis, &self.desired.spec.identity, child).await;
+                progress.failures.extend(failed);
             }
         }
-        if self.failures.is_empty() {
+        if progress.failures.is_empty() {
             self.template.version = self.version(release);
         }
         Ok(())

@@ -9,11 +9,12 @@ use druid_core::certificate;
 use druid_core::etcd::cluster::Answered;
 use druid_core::etcd::member::MemberName;
 use druid_core::operator::etcds::{Process, StatusWrite, note, process, ready};
+use druid_core::operator::render::Problem;
 use druid_core::operator::status::metrics::EtcdSeries;
 use druid_core::operator::status::operation::{Operation, OperationKind, Outcome};
 use druid_core::operator::status::{
     Backup, BackupPlan, Lookup, MemberLease, Pod, SnapshotLease, StatefulSet, StatusInputs,
-    not_started, status,
+    next_change, not_started, status,
 };
 use druid_core::sidecar::lease::START;
 use jiff::{SignedDuration, Timestamp};
@@ -22,69 +23,92 @@ use kube::ResourceExt as _;
 
 use super::cluster_objects;
 use super::invalid_spec::{failures, run_id};
-use super::reconcile::{Reconcile, ReconcileError, WaitingFor};
+use super::progress::{Progress, WaitingFor};
+use super::reconcile::{Reconcile, ReconcileError};
 use crate::backup::schedule::CronSchedule;
 use crate::clock::now;
 
 /// The sidecar's own `--etcd-snapshot-timeout`.
 const SNAPSHOT: SignedDuration = SignedDuration::from_mins(15);
 
+/// What came of a report, and for how long it holds.
+#[derive(Clone, Copy)]
+pub(super) struct Reported {
+    pub(super) writing: StatusWrite,
+    /// When time alone changes the status.
+    pub(super) until: Option<Timestamp>,
+    /// The same if members go on renewing their Leases.
+    pub(super) idle_until: Option<Timestamp>,
+}
+
 impl Reconcile<'_> {
     /// Writes what there is to write, if it is time to.
-    pub(super) async fn report(
-        &mut self,
-    ) -> Result<(StatusWrite, Option<Timestamp>), ReconcileError> {
-        let facts = self.status_facts(&self.context.apis.leases(self.named).await?);
-        let (status, until) = self.status(&facts)?;
-        self.rest = self.without_leases(facts);
-        let shown_until = self.shown.as_ref().and_then(|it| it.next_change);
+    pub(super) async fn report(&mut self, progress: &Progress) -> Result<Reported, ReconcileError> {
+        let inputs = self.status_inputs(&self.context.apis.leases(self.named).await?, progress);
+        let (status, until) = self.status(&inputs, progress)?;
+        let shown_until = progress.shown.as_ref().and_then(|it| it.next_change);
         let at = now();
-        let renewed = self.renewed(at);
-        let until = until.into_iter().chain(shown_until).chain(renewed).min();
-        self.rest = self.rest.into_iter().chain(renewed).min();
-        let members = if self.spec.runtime_components {
-            self.spec.replicas
+        // Nothing tells of a certificate that was renewed.
+        let first_expiry = progress.expiries.iter().flat_map(|it| it.values()).min();
+        let renewed = first_expiry.map(|it| certificate::recheck_at(*it, at));
+        let first =
+            |until: Option<Timestamp>| until.into_iter().chain(shown_until).chain(renewed).min();
+        let (until, idle_until) = (first(until), first(next_change_if_renewed(inputs)));
+        let members = if self.desired.spec.runtime_components {
+            self.desired.spec.replicas
         } else {
             0
         };
         let told = EtcdSeries::new(&status, members);
         self.context
             .metrics
-            .tell(self.named, told, self.expiries.take());
+            .tell(self.named, told, progress.expiries.clone());
         let since = *self.cache.unwritten.get_or_insert(at);
-        let rolling = self.step.is_some();
-        let writing = StatusWrite::of(self.etcd.status.as_ref(), &status, rolling, since, at);
+        let rolling = progress.step.is_some();
+        let writing = StatusWrite::of(
+            self.desired.etcd.status.as_ref(),
+            &status,
+            rolling,
+            since,
+            at,
+        );
         match writing {
             StatusWrite::Nothing => self.cache.unwritten = None,
-            StatusWrite::Now => Box::pin(self.put(&status)).await?,
+            StatusWrite::Now => Box::pin(self.put(&status, progress)).await?,
             StatusWrite::At(_) => {}
         }
-        Ok((writing, until))
-    }
-
-    /// When to see whether a certificate was renewed: nothing is heard of that.
-    fn renewed(&self, at: Timestamp) -> Option<Timestamp> {
-        let first = self.expiries.as_ref()?.values().min()?;
-        Some(certificate::recheck_at(*first, at))
+        Ok(Reported {
+            writing,
+            until,
+            idle_until,
+        })
     }
 
     /// Writes everything now: what follows must not be done before it is known.
-    pub(super) async fn write(&mut self) -> Result<(), ReconcileError> {
-        let facts = self.status_facts(&self.context.apis.leases(self.named).await?);
-        let (status, _) = self.status(&facts)?;
-        if self.etcd.status.as_ref() != Some(&status) {
-            Box::pin(self.put(&status)).await?;
+    pub(super) async fn write_status(&mut self, progress: &Progress) -> Result<(), ReconcileError> {
+        let inputs = self.status_inputs(&self.context.apis.leases(self.named).await?, progress);
+        let (status, _) = self.status(&inputs, progress)?;
+        if self.desired.etcd.status.as_ref() != Some(&status) {
+            Box::pin(self.put(&status, progress)).await?;
         }
         Ok(())
     }
 
-    async fn put(&mut self, status: &EtcdStatus) -> Result<(), ReconcileError> {
-        let before = self.etcd.status.as_ref();
+    async fn put(
+        &mut self,
+        status: &EtcdStatus,
+        progress: &Progress,
+    ) -> Result<(), ReconcileError> {
+        let before = self.desired.etcd.status.as_ref();
         let kept_back = before.and_then(not_started).map(str::to_owned);
         let before = before.and_then(|it| it.upgrade.clone());
         let observed = |it: Option<&EtcdStatus>| it.and_then(|it| it.observed_generation);
-        let is_new = observed(self.etcd.status.as_ref()) != observed(Some(status));
-        let written = self.context.apis.write_status(&self.etcd, status).await?;
+        let is_new = observed(self.desired.etcd.status.as_ref()) != observed(Some(status));
+        let written = self
+            .context
+            .apis
+            .write_status(&self.desired.etcd, status)
+            .await?;
         let keeps = written
             .status
             .as_ref()
@@ -99,23 +123,26 @@ impl Reconcile<'_> {
         if let Some((base, _)) = &mut self.cache.record {
             *base = stored;
         }
-        let event = self.shown.as_ref().and_then(|it| it.event(before.as_ref()));
+        let event = progress
+            .shown
+            .as_ref()
+            .and_then(|it| it.event(before.as_ref()));
         if let Some(event) = event {
-            self.context.apis.tell(&self.etcd, &event).await;
+            self.context.apis.tell(&self.desired.etcd, &event).await;
         }
         if let Some(why) = not_started(status).filter(|it| kept_back.as_deref() != Some(it)) {
             let (apis, kind) = (&self.context.apis, super::warning(true));
-            apis.report(&self.etcd, "Start", kind, "MemberNotStarted", why)
+            apis.report(&self.desired.etcd, "Start", kind, "MemberNotStarted", why)
                 .await;
         }
         // Once of each spec: what is hardly meant.
-        for notice in self.spec.notices.iter().filter(|_| is_new) {
+        for notice in self.desired.spec.notices.iter().filter(|_| is_new) {
             let event = druid_core::upgrade::Event {
                 warning: true,
                 reason: "SpecHardlyMeant".to_owned(),
                 message: notice.to_string(),
             };
-            self.context.apis.tell(&self.etcd, &event).await;
+            self.context.apis.tell(&self.desired.etcd, &event).await;
         }
         Ok(())
     }
@@ -123,21 +150,26 @@ impl Reconcile<'_> {
     /// The status of now, and until when it holds.
     fn status(
         &self,
-        facts: &StatusInputs,
+        inputs: &StatusInputs,
+        progress: &Progress,
     ) -> Result<(EtcdStatus, Option<Timestamp>), ReconcileError> {
         let at = now();
-        let told = status(facts, at);
+        let told = status(inputs, at);
         let mut after = told.status;
-        if let Some(shown) = &self.shown {
+        if let Some(shown) = &progress.shown {
             shown.apply(&mut after, at);
         }
         let operation = Operation {
             kind: OperationKind::Reconcile,
-            outcome: self.outcome(),
+            outcome: self.outcome(progress),
         };
-        operation.apply(&mut after, &run_id(&self.etcd), at);
-        if self.followed {
-            note(&mut after, &self.etcd.spec, self.etcd.metadata.generation)?;
+        operation.apply(&mut after, &run_id(&self.desired.etcd), at);
+        if progress.followed {
+            note(
+                &mut after,
+                &self.desired.etcd.spec,
+                self.desired.etcd.metadata.generation,
+            )?;
         }
         if self.context.forgets_specs.load(Ordering::Relaxed) {
             after.observed_spec = None;
@@ -155,29 +187,29 @@ impl Reconcile<'_> {
         Ok((after, told.next_change))
     }
 
-    /// When something is due, if members go on renewing their leases.
-    fn without_leases(&self, mut facts: StatusInputs) -> Option<Timestamp> {
-        for lease in facts.leases.values_mut() {
-            lease.renewed = Some(Timestamp::MAX);
-        }
-        let shown = self.shown.as_ref().and_then(|it| it.next_change);
-        let next = druid_core::operator::status::next_change(&facts, now());
-        shown.into_iter().chain(next).min()
+    /// What of the spec cannot be.
+    pub(super) fn impossible<'a>(
+        &'a self,
+        progress: &'a Progress,
+    ) -> impl Iterator<Item = &'a Problem> {
+        self.desired.problems.iter().chain(&progress.impossible)
     }
 
     /// How it is going.
-    pub(super) fn outcome(&self) -> Outcome {
-        let mut impossible = failures(&self.impossible).peekable();
-        let going = match &self.waiting_for {
-            Some(WaitingFor::Turn(why) | WaitingFor::Others(why)) if self.failures.is_empty() => {
+    pub(super) fn outcome(&self, progress: &Progress) -> Outcome {
+        let mut impossible = failures(self.impossible(progress)).peekable();
+        let going = match &progress.waiting_for {
+            Some(WaitingFor::Turn(why) | WaitingFor::Others(why))
+                if progress.failures.is_empty() =>
+            {
                 Outcome::Waiting(why.clone())
             }
             Some(_) | None => {
-                let failures = self.failures.clone();
-                Outcome::reconciled(failures, self.shown.as_ref(), self.behind())
+                let failures = progress.failures.clone();
+                Outcome::reconciled(failures, progress.shown.as_ref(), self.behind(progress))
             }
         };
-        let approved = self.spec.suspended || self.newest && self.applies;
+        let approved = self.desired.spec.suspended || self.desired.newest && self.desired.applies;
         match going {
             Outcome::Failed(mut all) => {
                 all.extend(impossible);
@@ -201,7 +233,7 @@ impl Reconcile<'_> {
 
     /// What nobody has approved, and how that is done.
     pub(super) fn unapproved(&self) -> String {
-        let generation = self.etcd.metadata.generation.unwrap_or_default();
+        let generation = self.desired.etcd.metadata.generation.unwrap_or_default();
         let (name, value) = (names::OPERATION, names::OPERATION_RECONCILE);
         format!(
             "generation {generation} of its spec is not approved: annotate it with {name}={value}"
@@ -209,44 +241,58 @@ impl Reconcile<'_> {
     }
 
     /// What pods are not yet as they are wanted.
-    fn behind(&self) -> Option<String> {
-        if let Some(scales) = &self.scales {
+    fn behind(&self, progress: &Progress) -> Option<String> {
+        if let Some(scales) = &progress.scales {
             return Some(scales.to_string());
         }
-        let wanted = usize::from(self.spec.replicas);
-        if !self.spec.has_pods() || wanted == 0 {
+        let wanted = usize::from(self.desired.spec.replicas);
+        if !self.desired.spec.has_pods() || wanted == 0 {
             return None;
         }
-        let ready = self.objects.pods.values().filter(|it| ready(it)).count();
+        let ready = self
+            .observed
+            .objects
+            .pods
+            .values()
+            .filter(|it| ready(it))
+            .count();
         if ready < wanted {
             return Some(format!("{ready} of {wanted} members are ready"));
         }
         // Whether members have to go is known once the StatefulSet's controller has seen the template.
-        if self.objects.newest().is_none() {
+        if self.observed.objects.newest().is_none() {
             return Some("the template of its pods has just changed".to_owned());
         }
         let old = self.templates_of_pods().filter(|it| *it != self.template);
-        let old = if self.spec.suspended { 0 } else { old.count() };
+        let old = if self.desired.spec.suspended {
+            0
+        } else {
+            old.count()
+        };
         (old > 0).then(|| format!("{old} of {wanted} members are not yet as the spec asks for"))
     }
 
     /// The number of members, without those that have left already.
     fn present(&self) -> u16 {
-        let all = self.spec.replicas;
-        let membership = self.survey.as_ref().map(|it| &it.etcd.membership);
-        let (Some(newest), Some(Answered::Known(listed))) = (&self.fewer, membership) else {
+        let all = self.desired.spec.replicas;
+        let membership = &self.observed.survey.etcd.membership;
+        let (Some(newest), Answered::Known(listed)) = (&self.desired.fewer, membership) else {
             return all;
         };
         let stays = newest.spec.replicas;
-        let is_listed = |it: &u16| listed.iter().any(|at| at.name.0 == self.spec.member(*it));
+        let is_listed = |it: &u16| {
+            listed
+                .iter()
+                .any(|at| at.name.0 == self.desired.spec.member(*it))
+        };
         (stays..all)
             .rev()
             .find(is_listed)
             .map_or(stays, |it| it + 1)
     }
 
-    fn status_facts(&self, leases: &[Lease]) -> StatusInputs {
-        let (spec, replicas) = (&self.spec, self.present());
+    fn status_inputs(&self, leases: &[Lease], progress: &Progress) -> StatusInputs {
+        let (spec, replicas) = (&self.desired.spec, self.present());
         let find = |name: &str| leases.iter().find(|it| it.name_any() == name);
         let members = (0..replicas).filter_map(|ordinal| {
             let name = spec.member(ordinal);
@@ -288,46 +334,43 @@ impl Reconcile<'_> {
             let full = snapshot(spec.identity.full_snapshot_lease());
             Backup::new(&plan, full, snapshot(spec.identity.delta_snapshot_lease()))
         });
-        let live = self
-            .survey
-            .as_ref()
-            .filter(|_| !self.objects.pods.is_empty());
+        let has_pods = !self.observed.objects.pods.is_empty();
         StatusInputs {
             namespace: self.named.namespace.clone(),
             name: self.named.name.clone(),
-            generation: self.etcd.metadata.generation.unwrap_or_default(),
+            generation: self.desired.etcd.metadata.generation.unwrap_or_default(),
             replicas,
-            scale_in: self.scales.clone(),
+            scale_in: progress.scales.clone(),
             member_prefix: spec.member_prefix.clone(),
             addresses: spec.addresses.clone(),
             source: spec.source.kept.clone(),
-            held: self.held(),
+            held: self.held(progress),
             runtime_components: spec.runtime_components,
             backup,
             leases: members.collect(),
             stateful_set: self.set_facts(),
             pods: self.pod_facts(),
-            claims: self.claims.clone(),
-            live: live.map(|it| it.etcd.clone()),
+            claims: self.observed.claims.clone(),
+            live: has_pods.then(|| self.observed.survey.etcd.clone()),
             thresholds: self.context.config.thresholds,
-            previous: self.etcd.status.clone().unwrap_or_default(),
+            previous: self.desired.etcd.status.clone().unwrap_or_default(),
         }
     }
 
     /// What keeps members from joining another cluster.
-    fn held(&self) -> Option<String> {
+    fn held(&self, progress: &Progress) -> Option<String> {
         let ends = |(name, pod)| match process(Some(pod), self.template.clone(), 1) {
             Process::Failing { last_words, .. } => Some(format!(
                 "{name} ends ({last_words}); see that the peers of both sides reach and trust each other"
             )),
             Process::Absent | Process::NotStarted { .. } | Process::Running { .. } => None,
         };
-        let refused = self.failures.first().map(|it| it.cause.clone());
-        refused.or_else(|| self.objects.pods.iter().find_map(ends))
+        let refused = progress.failures.first().map(|it| it.cause.clone());
+        refused.or_else(|| self.observed.objects.pods.iter().find_map(ends))
     }
 
     fn set_facts(&self) -> Lookup<StatefulSet> {
-        let Some(set) = &self.objects.set else {
+        let Some(set) = &self.observed.objects.set else {
             return Lookup::Missing;
         };
         let status = set.status.clone().unwrap_or_default();
@@ -338,7 +381,7 @@ impl Reconcile<'_> {
         Lookup::Found(StatefulSet {
             generation: set.metadata.generation.unwrap_or_default(),
             observed_generation: status.observed_generation.unwrap_or_default(),
-            wanted: self.objects.wanted(),
+            wanted: self.observed.objects.wanted(),
             existing: count(Some(status.replicas)),
             ready: count(status.ready_replicas),
             update_revision: status.update_revision.unwrap_or_default(),
@@ -347,7 +390,7 @@ impl Reconcile<'_> {
     }
 
     fn pod_facts(&self) -> BTreeMap<String, Pod> {
-        let all = self.objects.pods.iter().map(|(name, pod)| {
+        let all = self.observed.objects.pods.iter().map(|(name, pod)| {
             let conditions = pod.status.as_ref().and_then(|it| it.conditions.as_ref());
             let mut conditions = conditions.into_iter().flatten();
             let known = Pod {
@@ -359,4 +402,12 @@ impl Reconcile<'_> {
         });
         all.collect()
     }
+}
+
+/// When time alone changes the status, if members go on renewing their Leases.
+fn next_change_if_renewed(mut inputs: StatusInputs) -> Option<Timestamp> {
+    for lease in inputs.leases.values_mut() {
+        lease.renewed = Some(Timestamp::MAX);
+    }
+    next_change(&inputs, now())
 }

@@ -28,11 +28,14 @@ const TRUSTED: SignedDuration = SignedDuration::from_mins(5);
 impl Reconcile<'_> {
     /// The pods that serve, and are of another release than the template.
     fn patchable(&self) -> impl Iterator<Item = &Pod> {
-        self.objects.pods.values().filter(|pod| {
+        self.observed.objects.pods.values().filter(|pod| {
             let made = self
+                .observed
                 .objects
                 .made(pod, &self.revisions, &self.template, None);
-            !self.spec.upgrade.replace_pods && ready(pod) && made.version != self.template.version
+            !self.desired.spec.upgrade.replace_pods
+                && ready(pod)
+                && made.version != self.template.version
         })
     }
 
@@ -42,7 +45,7 @@ impl Reconcile<'_> {
             pods,
             since,
         } = &self.cache.prepared;
-        let holds = *generation == self.objects.set.as_ref()?.metadata.generation
+        let holds = *generation == self.observed.objects.set.as_ref()?.metadata.generation
             && now().duration_since(*since) < TRUSTED;
         pods.get(&incarnation(pod)).filter(|_| holds)
     }
@@ -60,18 +63,20 @@ impl Reconcile<'_> {
     /// Lets the nodes pull the images while the preflight and the snapshot run. What fails is met again by
     /// [`Self::prepare`].
     pub(super) async fn pull_ahead(&self, record: &Record) {
-        let wanted = record.from.version != record.to.version && !self.spec.upgrade.replace_pods;
+        let wanted =
+            record.from.version != record.to.version && !self.desired.spec.upgrade.replace_pods;
         let release = self
             .context
             .releases
             .with(record.to.version)
             .filter(|_| wanted);
-        let set = release.and_then(|it| render::stateful_set(&self.spec, &self.facts(it)).ok());
+        let set = release
+            .and_then(|it| render::stateful_set(&self.desired.spec, &self.render_inputs(it)).ok());
         let Some(template) = set.as_ref().and_then(template_of) else {
             return;
         };
-        for pod in self.objects.pods.values() {
-            let job = image_check_job(&self.spec.identity, record.attempt, pod, template);
+        for pod in self.observed.objects.pods.values() {
+            let job = image_check_job(&self.desired.spec.identity, record.attempt, pod, template);
             if ready(pod) && self.context.apis.run_job(&job).await.is_err() {
                 return;
             }
@@ -82,7 +87,7 @@ impl Reconcile<'_> {
     pub(super) async fn prepare(&mut self, attempt: u32) -> Result<(), ApiError> {
         let pods: Vec<_> = self.patchable().collect();
         let names: Vec<_> = pods.iter().map(|it| it.name_any()).collect();
-        let sidecar = Cluster::of(&self.etcd).sidecar;
+        let sidecar = Cluster::of(&self.desired.etcd).sidecar;
         let files = self
             .context
             .network
@@ -101,6 +106,7 @@ impl Reconcile<'_> {
         }
         self.cache.prepared = Prepared {
             generation: self
+                .observed
                 .objects
                 .set
                 .as_ref()
@@ -117,7 +123,8 @@ impl Reconcile<'_> {
         mounted: &Answered<String>,
         attempt: u32,
     ) -> Result<Patchability, ApiError> {
-        let Some((set, template)) = self.objects.set.as_ref().zip(self.pod_template()) else {
+        let Some((set, template)) = self.observed.objects.set.as_ref().zip(self.pod_template())
+        else {
             return Ok(Patchability::Never(Fallback::TemplateDiffers));
         };
         let apis = &self.context.apis;
@@ -136,7 +143,7 @@ impl Reconcile<'_> {
         }
         let (job, its) = apis
             .run_job(&image_check_job(
-                &self.spec.identity,
+                &self.desired.spec.identity,
                 attempt,
                 pod,
                 template,
@@ -151,12 +158,16 @@ impl Reconcile<'_> {
     }
 
     fn pod_template(&self) -> Option<&PodTemplateSpec> {
-        template_of(self.objects.set.as_ref()?)
+        template_of(self.observed.objects.set.as_ref()?)
     }
 
     fn pod_of(&self, member: &MemberName) -> Option<&Pod> {
-        let ordinal = (0..self.spec.replicas).find(|it| self.spec.member(*it) == member.0)?;
-        self.objects.pods.get(&self.spec.pod(ordinal))
+        let ordinal =
+            (0..self.desired.spec.replicas).find(|it| self.desired.spec.member(*it) == member.0)?;
+        self.observed
+            .objects
+            .pods
+            .get(&self.desired.spec.pod(ordinal))
     }
 
     /// Restarts a member, if its process is the one that was seen.
@@ -166,7 +177,7 @@ impl Reconcile<'_> {
         };
         let fallback = match self
             .patchability(pod)
-            .filter(|_| ready(pod) && !self.spec.upgrade.replace_pods)
+            .filter(|_| ready(pod) && !self.desired.spec.upgrade.replace_pods)
         {
             Some(Patchability::Ready) => {
                 self.patch(pod).await.or_else(|it| refusal(it).map(Some))?
@@ -184,7 +195,8 @@ impl Reconcile<'_> {
 
     /// Patches its images, or says why not.
     async fn patch(&self, pod: &Pod) -> Result<Option<Fallback>, ApiError> {
-        let Some((template, newest)) = self.pod_template().zip(self.objects.newest()) else {
+        let Some((template, newest)) = self.pod_template().zip(self.observed.objects.newest())
+        else {
             return Ok(Some(Fallback::TemplateDiffers));
         };
         let (apis, patch) = (
@@ -227,7 +239,7 @@ impl Reconcile<'_> {
                 reason: "PodReplaced".to_owned(),
                 message,
             };
-            self.context.apis.tell(&self.etcd, &event).await;
+            self.context.apis.tell(&self.desired.etcd, &event).await;
         }
         Ok(())
     }

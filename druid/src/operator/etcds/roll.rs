@@ -1,6 +1,6 @@
 //! Which member of an Etcd may go: the engine goes on, if there is anything to do and it is its turn.
 
-use druid_core::api::names;
+use druid_core::api::{self, names};
 use druid_core::etcd::cluster::Answer;
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_template::MemberTemplate;
@@ -17,13 +17,15 @@ use kube::ResourceExt as _;
 use serde_json::json;
 
 use super::cache::{Prepared, Refused};
-use super::reconcile::{Reconcile, ReconcileError, WaitingFor};
+use super::platform::Pods;
+use super::progress::{Progress, WaitingFor};
+use super::reconcile::{Reconcile, ReconcileError};
 use super::write_gap::WriteGap;
 use super::{cluster_objects, warning};
 use crate::clock::now;
 use crate::upgrade::engine;
 
-/// So many rounds of the engine in one look at most: what people are told must not wait for long.
+/// So many rounds of the engine in one reconcile at most: what people are told must not wait for long.
 const ROUNDS: usize = 6;
 
 impl Reconcile<'_> {
@@ -42,7 +44,7 @@ impl Reconcile<'_> {
             .context
             .rollout
             .as_ref()
-            .filter(|it| it.governs(&self.etcd));
+            .filter(|it| it.governs(&self.desired.etcd));
         rollout.map_or(Permit::Roll, |it| {
             it.turn(self.named).permit(
                 record,
@@ -70,8 +72,14 @@ impl Reconcile<'_> {
             self.current_record()
                 .is_ok_and(|it| it.direction() == Direction::Upgrade)
         };
-        if limited && self.spec.replicas > 1 && self.cache.write_gap.is_none() && goes_up() {
-            let upgrade = self.etcd.status.as_ref().and_then(|it| it.upgrade.as_ref());
+        if limited && self.desired.spec.replicas > 1 && self.cache.write_gap.is_none() && goes_up()
+        {
+            let upgrade = self
+                .desired
+                .etcd
+                .status
+                .as_ref()
+                .and_then(|it| it.upgrade.as_ref());
             let begun = upgrade.filter(|it| {
                 it.finished_at.is_none() && it.record.as_ref().is_some_and(|it| it.touched)
             });
@@ -88,18 +96,18 @@ impl Reconcile<'_> {
             Permit::KeepRelease => self.version(self.release()),
             Permit::Roll | Permit::Snapshot | Permit::Nothing => self.next_version(record),
         };
-        let annotations = self.etcd.metadata.annotations.as_ref();
+        let annotations = self.desired.etcd.metadata.annotations.as_ref();
         let acknowledged = annotations.and_then(|it| it.get(names::ACKNOWLEDGE_HALT));
         Want {
             target: MemberTemplate {
                 version,
                 template: self.template.template.clone(),
             },
-            snapshot: self.spec.takes_snapshot_first(),
+            snapshot: self.desired.spec.takes_snapshot_first(),
             policy: Policy {
-                paused: self.spec.upgrade.paused,
+                paused: self.desired.spec.upgrade.paused,
                 pause_after: (permit == Permit::Snapshot).then_some(0),
-                hold_last: self.spec.upgrade.hold_last,
+                hold_last: self.desired.spec.upgrade.hold_last,
             },
             acknowledged: acknowledged
                 .and_then(|it| it.parse().ok())
@@ -109,19 +117,27 @@ impl Reconcile<'_> {
     }
 
     /// Lets the engine go on, if there is anything to do.
-    pub(super) async fn roll(&mut self) -> Result<(), ReconcileError> {
-        Box::pin(self.roll_to_next_release()).await?;
+    pub(super) async fn roll(
+        &mut self,
+        mut progress: Progress,
+    ) -> Result<Progress, ReconcileError> {
+        Box::pin(self.roll_to_next_release(&mut progress)).await?;
         // The next roll of a longer way begins at once, so that nobody is told that the cluster has arrived.
-        if self.step == Some(Step::Done) && self.release() != self.wanted() {
-            Box::pin(self.roll_to_next_release()).await?;
+        if progress.step == Some(Step::Done) && self.release() != self.wanted() {
+            Box::pin(self.roll_to_next_release(&mut progress)).await?;
         }
-        Ok(())
+        Ok(progress)
     }
 
-    async fn roll_to_next_release(&mut self) -> Result<(), ReconcileError> {
-        let newest = self.objects.newest().map(str::to_owned);
-        let scales = self.objects.wanted() != self.spec.replicas;
-        let held = self.spec.replicas == 0 || self.spec.suspended || !self.failures.is_empty();
+    async fn roll_to_next_release(
+        &mut self,
+        progress: &mut Progress,
+    ) -> Result<(), ReconcileError> {
+        let newest = self.observed.objects.newest().map(str::to_owned);
+        let scales = self.observed.objects.wanted() != self.desired.spec.replicas;
+        let held = self.desired.spec.replicas == 0
+            || self.desired.spec.suspended
+            || !progress.failures.is_empty();
         let Some(newest) = newest.filter(|_| !scales && !held) else {
             self.context.leave(self.named);
             return Ok(());
@@ -129,7 +145,7 @@ impl Reconcile<'_> {
         let record = match self.current_record() {
             Ok(record) => record,
             Err(cause) => {
-                self.refuse(std::iter::once(cause));
+                progress.refuse(self.named, [cause]);
                 return Ok(());
             }
         };
@@ -139,34 +155,34 @@ impl Reconcile<'_> {
             record.phase == Phase::Done && record.current.is_none() && record.to == want.target;
         let there =
             self.template == want.target && self.templates_of_pods().all(|it| it == want.target);
-        let complete = self.objects.pods.len() == usize::from(self.spec.replicas);
+        let complete = self.observed.objects.pods.len() == usize::from(self.desired.spec.replicas);
         // A cluster that is yet to come up is no roll.
         if there && (settled || record.attempt == 0) || !complete && record.attempt == 0 {
             self.context.leave(self.named);
             if there {
-                self.replace_stranded(&newest).await?;
+                self.replace_stranded(&newest, progress).await?;
             }
             return Ok(());
         }
-        if !self.spec.source.is_empty() && record.current.is_none() {
+        if !self.desired.spec.source.is_empty() && record.current.is_none() {
             let why = "members are restarted once those of the cluster that was joined have left";
-            self.waiting_for = Some(WaitingFor::Others(why.to_owned()));
+            progress.waiting_for = Some(WaitingFor::Others(why.to_owned()));
             return Ok(());
         }
         if let Err(why) = self.take_turn(&want, &record, permit) {
-            self.waiting_for = Some(WaitingFor::Turn(why));
+            progress.waiting_for = Some(WaitingFor::Turn(why));
             return Ok(());
         }
         // A member that is in hand comes first, unless all of them are held; the next one waits.
         let in_hand = record.current.is_some();
-        if self.others_work(in_hand).await? {
+        if self.others_work(in_hand, progress).await? {
             if !in_hand {
                 self.context.leave(self.named);
             }
             return Ok(());
         }
         tracing::debug!(name = self.named.name, newest, "a roll");
-        Box::pin(self.rounds(&want, record)).await
+        Box::pin(self.rounds(&want, record, progress)).await
     }
 
     /// Takes a slot for a change of the release, or says what is waited for. A snapshot ahead of its roll needs none.
@@ -189,22 +205,36 @@ impl Reconcile<'_> {
     }
 
     /// Lets it go on for a few rounds, unless what stood against it was found out a moment ago.
-    async fn rounds(&mut self, want: &Want, mut record: Record) -> Result<(), ReconcileError> {
-        let repairs = self.etcd.annotations().contains_key(names::REPAIR);
+    async fn rounds(
+        &mut self,
+        want: &Want,
+        mut record: Record,
+        progress: &mut Progress,
+    ) -> Result<(), ReconcileError> {
+        let repairs = self.desired.etcd.annotations().contains_key(names::REPAIR);
         let refused = self.cache.refused.take().filter(|_| !repairs);
         if let Some(refused) = refused.filter(|it| it.want == *want && now() < it.until) {
             if record.current.is_none() {
                 self.context.leave(self.named);
             }
-            self.step = Some(refused.step.clone());
-            self.shown.clone_from(&refused.shown);
+            progress.step = Some(refused.step.clone());
+            progress.shown.clone_from(&refused.shown);
             self.cache.refused = Some(refused);
             return Ok(());
         }
         for _ in 0..ROUNDS {
             let needs = std::mem::take(&mut self.cache.needs);
             let attempt = record.attempt;
-            let step = engine::round(self, want, &mut record, &needs).await?;
+            let step = engine::round(
+                &mut Pods {
+                    reconcile: self,
+                    progress,
+                },
+                want,
+                &mut record,
+                &needs,
+            )
+            .await?;
             let again = Box::pin(self.follow_up(&step, &record, attempt)).await?;
             if let Step::Look(needs) = &step {
                 self.cache.needs.clone_from(needs);
@@ -213,13 +243,13 @@ impl Reconcile<'_> {
                 self.context.leave(self.named);
             }
             // What stands against it does not pass in a moment.
-            if !self.failures.is_empty() {
+            if !progress.failures.is_empty() {
                 break;
             }
             if let Step::Refuse(refusals) = &step
                 && repairs
             {
-                self.step = Some(Step::Look(Needs::Nothing));
+                progress.step = Some(Step::Look(Needs::Nothing));
                 return Box::pin(self.repair(refusals)).await;
             }
             let seldom = Pace::of(&step) == Pace::Rarely;
@@ -228,10 +258,10 @@ impl Reconcile<'_> {
                     until: now() + wait,
                     want: want.clone(),
                     step: step.clone(),
-                    shown: self.shown.clone(),
+                    shown: progress.shown.clone(),
                 });
             }
-            self.step = Some(step);
+            progress.step = Some(step);
             if !again {
                 break;
             }
@@ -279,10 +309,10 @@ impl Reconcile<'_> {
     async fn repair(&mut self, refusals: &[Refusal]) -> Result<(), ReconcileError> {
         let apis = &self.context.apis;
         let done = json!({ "annotations": { names::REPAIR: null } });
-        let written = apis.write_metadata(&self.etcd, done).await?;
+        let written = apis.write_metadata(&self.desired.etcd, done).await?;
         self.written(written);
         let members = self.members().members;
-        let etcd = &self.etcd;
+        let etcd = &self.desired.etcd;
         let all = member_files::repairs(refusals);
         if all.is_empty() {
             let why = "what refuses the upgrade is nothing that druid repairs";
@@ -309,16 +339,24 @@ impl Reconcile<'_> {
 
     /// What each pod is made from.
     pub(super) fn templates_of_pods(&self) -> impl Iterator<Item = MemberTemplate> {
-        (0..self.spec.replicas).filter_map(|ordinal| {
-            let pod = self.objects.pods.get(&self.spec.pod(ordinal))?;
-            let name = MemberName(self.spec.member(ordinal));
-            let members = self.survey.as_ref().map(|it| &it.etcd.members);
-            let says = members
-                .and_then(|it| it.get(&name))
+        (0..self.desired.spec.replicas).filter_map(|ordinal| {
+            let pod = self
+                .observed
+                .objects
+                .pods
+                .get(&self.desired.spec.pod(ordinal))?;
+            let name = MemberName(self.desired.spec.member(ordinal));
+            let says = self
+                .observed
+                .survey
+                .etcd
+                .members
+                .get(&name)
                 .and_then(Answer::status);
             let says = says.map(|it| it.version);
             Some(
-                self.objects
+                self.observed
+                    .objects
                     .make(pod, &self.revisions, &self.template, says),
             )
         })
@@ -326,7 +364,11 @@ impl Reconcile<'_> {
 
     /// Whether a task works on the members: no member is restarted meanwhile. With one in hand, whether
     /// that task is a recovery.
-    async fn others_work(&mut self, in_hand: bool) -> Result<bool, ReconcileError> {
+    async fn others_work(
+        &self,
+        in_hand: bool,
+        progress: &mut Progress,
+    ) -> Result<bool, ReconcileError> {
         let tasks = self.context.apis.tasks(&self.named.namespace).await?;
         let task = if in_hand {
             recovering(&self.named.name, &tasks)
@@ -335,17 +377,21 @@ impl Reconcile<'_> {
         };
         let Some(task) = task else { return Ok(false) };
         let why = format!("EtcdOpsTask {task} is at work on the members");
-        self.waiting_for = Some(WaitingFor::Others(why));
+        progress.waiting_for = Some(WaitingFor::Others(why));
         Ok(true)
     }
 
     /// Lets pods be made anew that wait for an image which the newest template names no more: where only
     /// images differ there is no roll, and nobody else would ever replace them.
-    async fn replace_stranded(&mut self, newest: &str) -> Result<(), ReconcileError> {
-        let pods = self.objects.pods.values();
+    async fn replace_stranded(
+        &self,
+        newest: &str,
+        progress: &mut Progress,
+    ) -> Result<(), ReconcileError> {
+        let pods = self.observed.objects.pods.values();
         let old = pods.filter(|it| cluster_objects::revision(it) != Some(newest));
         let all: Vec<_> = old.filter(|it| stranded(it)).cloned().collect();
-        if all.is_empty() || self.others_work(true).await? {
+        if all.is_empty() || self.others_work(true, progress).await? {
             return Ok(());
         }
         for pod in &all {
@@ -366,6 +412,16 @@ impl Reconcile<'_> {
         })
     }
 
+    pub(super) fn stored(&self) -> Option<api::UpgradeRecord> {
+        let upgrade = self
+            .desired
+            .etcd
+            .status
+            .as_ref()
+            .and_then(|it| it.upgrade.as_ref());
+        upgrade.and_then(|it| it.record.clone())
+    }
+
     /// How far the engine is.
     pub(super) fn current_record(&self) -> Result<Record, String> {
         let stored = self.stored();
@@ -384,9 +440,10 @@ impl Reconcile<'_> {
 
     /// What the members were made from before the first roll of their life.
     fn begun_from(&self) -> MemberTemplate {
-        let mut pods = self.objects.pods.values();
+        let mut pods = self.observed.objects.pods.values();
         let of = |pod: &Pod| {
-            self.objects
+            self.observed
+                .objects
                 .made(pod, &self.revisions, &self.template, None)
         };
         pods.next().map_or_else(|| self.template.clone(), of)

@@ -2,6 +2,7 @@
 //! last. `druid_core::operator::etcds::scale_in` decides.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow::{self, Break, Continue};
 
 use druid_core::api::conditions::{Kind, find};
 use druid_core::api::{self, MOST_MEMBERS};
@@ -18,27 +19,45 @@ use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
 use kube::api::ApiResource;
 
+use super::progress::Progress;
 use super::reconcile::{Reconcile, ReconcileError};
 use crate::clock::now;
 use crate::etcd::Client;
 use crate::etcd::observe::Members;
-use crate::upgrade::engine::Platform as _;
+use crate::operator::workqueue::Next;
 
 impl Reconcile<'_> {
-    /// Lets members leave that are asked for no more. While one is on its way nothing else is done: then it says when
-    /// to look again.
-    pub(super) async fn scale_in(&mut self) -> Result<Option<Pace>, ReconcileError> {
-        let begun = scaling(&self.etcd).is_some_and(|it| it != "ScalingOut");
-        let newest = self.fewer.as_deref();
-        let (members, applies) = newest.map_or((self.spec.replicas, self.applies), |it| {
-            (it.spec.replicas, it.applies)
-        });
-        let source = &newest.map_or(&self.spec, |it| &it.spec).source;
+    /// Lets members leave that are asked for no more. While one is on its way nothing else is done.
+    pub(super) async fn scale_in(
+        &mut self,
+        mut progress: Progress,
+    ) -> Result<ControlFlow<Next, Progress>, ReconcileError> {
+        let Some(pace) = self.let_one_leave(&mut progress).await? else {
+            return Ok(Continue(progress));
+        };
+        self.report(&progress).await?;
+        let wait = pace.after().unwrap_or_default();
+        Ok(Break(Next::RequeueAfter(wait.unsigned_abs())))
+    }
+
+    /// When to go on with it, if one is on its way.
+    async fn let_one_leave(
+        &mut self,
+        progress: &mut Progress,
+    ) -> Result<Option<Pace>, ReconcileError> {
+        let begun = scaling(&self.desired.etcd).is_some_and(|it| it != "ScalingOut");
+        let newest = self.desired.fewer.as_deref();
+        let (members, applies) = newest
+            .map_or((self.desired.spec.replicas, self.desired.applies), |it| {
+                (it.spec.replicas, it.applies)
+            });
+        let source = &newest.map_or(&self.desired.spec, |it| &it.spec).source;
         let sleeps = members == 0 && source.kept.is_empty();
         let of_source = members > 0 && !source.dropped.is_empty();
-        let asked = (newest.is_some() || begun || of_source) && applies && self.spec.has_pods();
+        let asked =
+            (newest.is_some() || begun || of_source) && applies && self.desired.spec.has_pods();
         // A StatefulSet that is not there is made first.
-        if !asked || sleeps || self.objects.set.is_none() {
+        if !asked || sleeps || self.observed.objects.set.is_none() {
             return Ok(None);
         }
         let (step, clients) = self.departure(members).await?;
@@ -49,21 +68,21 @@ impl Reconcile<'_> {
                 waits,
             })
         };
-        self.scales = waits(None);
+        progress.scales = waits(None);
         match step {
-            Step::Done => return self.have_left(members).await,
-            Step::Wait(why) => self.scales = waits(Some(why)),
+            Step::Done => return self.have_left(members, progress).await,
+            Step::Wait(why) => progress.scales = waits(Some(why)),
             Step::TakeSnapshot => {
                 let name = self.snapshot_name();
-                let task = snapshot_task(&self.spec.identity, &name);
+                let task = snapshot_task(&self.desired.spec.identity, &name);
                 self.context.apis.make_task(&task).await?;
-                self.scales = waits(Some(ScaleInBlocker::SnapshotTaking(name)));
+                progress.scales = waits(Some(ScaleInBlocker::SnapshotTaking(name)));
             }
             // From here on nobody may ask for more again; then it is looked at once more.
             Step::Compare | Step::MoveLeader { .. } | Step::Remove(_)
-                if scaling(&self.etcd) != self.scales.as_ref().map(ScaleIn::reason) =>
+                if scaling(&self.desired.etcd) != progress.scales.as_ref().map(ScaleIn::reason) =>
             {
-                self.write().await?;
+                self.write_status(progress).await?;
                 return Ok(Some(Pace::Soon));
             }
             Step::Compare => return Ok(Some(Pace::Soon)),
@@ -79,18 +98,20 @@ impl Reconcile<'_> {
     fn snapshot_name(&self) -> String {
         format!(
             "scale-in-{}",
-            self.etcd.metadata.generation.unwrap_or_default()
+            self.desired.etcd.metadata.generation.unwrap_or_default()
         )
     }
 
     /// Who stays and who leaves. An Etcd that keeps no member leaves the cluster to those that it has joined.
     fn sides(&self, members: u16) -> (BTreeSet<MemberName>, BTreeSet<MemberName>) {
         let source = &self
+            .desired
             .fewer
             .as_deref()
-            .map_or(&self.spec, |it| &it.spec)
+            .map_or(&self.desired.spec, |it| &it.spec)
             .source;
-        let own = |all: std::ops::Range<u16>| all.map(|it| MemberName(self.spec.member(it)));
+        let own =
+            |all: std::ops::Range<u16>| all.map(|it| MemberName(self.desired.spec.member(it)));
         let name = |it: &api::JoinedMember| MemberName(it.name.clone());
         if members == 0 {
             return (
@@ -114,17 +135,17 @@ impl Reconcile<'_> {
         let tasks = self.context.apis.tasks(&self.named.namespace).await?;
         let task = at_work(&self.named.name, &tasks).map(str::to_owned);
         let name = self.snapshot_name();
-        let mut seen = self.observe(&name, &Needs::Nothing).await?;
+        let mut seen = self.observation(&name, &Needs::Nothing).await?;
         let mut clients = Box::pin(self.with_source(&mut seen)).await;
         self.name_members(&mut seen);
         let (stay, leave) = self.sides(members);
         clients.sort_by_key(|(name, _)| !stay.contains(name));
         let rolling = self.is_halfway();
-        let newest = self.fewer.as_deref().map(|it| &it.spec);
+        let newest = self.desired.fewer.as_deref().map(|it| &it.spec);
         // In a shared cluster the sidecar that could take it may be the source's.
         let snapshot =
-            newest.is_some_and(Spec::takes_snapshot_first) && self.spec.source.is_empty();
-        let suspended = newest.unwrap_or(&self.spec).suspended;
+            newest.is_some_and(Spec::takes_snapshot_first) && self.desired.spec.source.is_empty();
+        let suspended = newest.unwrap_or(&self.desired.spec).suspended;
         let next = |seen: &Observation| {
             decide(&ScaleInInputs {
                 seen,
@@ -166,12 +187,17 @@ impl Reconcile<'_> {
         let Answered::Known(listed) = &mut seen.etcd.membership else {
             return;
         };
-        let peers = self.spec.identity.peer_service();
-        let urls = self.survey.iter().flat_map(|it| &it.listed);
+        let peers = self.desired.spec.identity.peer_service();
+        let urls = self.observed.survey.listed.iter();
         for member in urls.filter(|it| it.name.0.is_empty()) {
             let is_at = |ordinal: &u16| {
-                let host = format!("://{}.{peers}.", self.spec.pod(*ordinal));
-                let advertised = self.spec.config.peer_urls.get(&self.spec.member(*ordinal));
+                let host = format!("://{}.{peers}.", self.desired.spec.pod(*ordinal));
+                let advertised = self
+                    .desired
+                    .spec
+                    .config
+                    .peer_urls
+                    .get(&self.desired.spec.member(*ordinal));
                 member.peer_urls.iter().any(|it| {
                     it.contains(&host) || advertised.is_some_and(|more| more.urls.contains(it))
                 })
@@ -179,7 +205,7 @@ impl Reconcile<'_> {
             let ordinal = (0..MOST_MEMBERS).find(is_at);
             let line = listed.iter_mut().find(|it| it.id == member.id);
             if let (Some(ordinal), Some(line)) = (ordinal, line) {
-                line.name = MemberName(self.spec.member(ordinal));
+                line.name = MemberName(self.desired.spec.member(ordinal));
             }
         }
     }
@@ -195,7 +221,9 @@ impl Reconcile<'_> {
             Some(lease) if leaves(lease) => {}
             Some(lease) => self.tell(lease, true).await?,
             // Somebody has deleted it: it is made first.
-            None if self.fewer.is_some() && self.spec.members().any(|it| it == member.name.0) => {
+            None if self.desired.fewer.is_some()
+                && self.desired.spec.members().any(|it| it == member.name.0) =>
+            {
                 return Ok(None);
             }
             None => {}
@@ -211,7 +239,7 @@ impl Reconcile<'_> {
             %through,
             "it leaves the cluster"
         );
-        // Whether it was done is seen in the next look. etcd refuses while members have just found each other.
+        // Whether it was done is seen in the next reconcile. etcd refuses while members have just found each other.
         let removed = self.context.network.remove(client, member.id).await;
         Ok(Some(match removed {
             Ok(()) => Pace::Soon,
@@ -234,35 +262,37 @@ impl Reconcile<'_> {
 
     /// Follows what is asked for now, once no member is left that it does not have. Then their pods go, and what
     /// was theirs.
-    async fn have_left(&mut self, members: u16) -> Result<Option<Pace>, ReconcileError> {
+    async fn have_left(
+        &mut self,
+        members: u16,
+        progress: &mut Progress,
+    ) -> Result<Option<Pace>, ReconcileError> {
         let leases = self.member_leases().await?;
         let gone = leases.range(members..).map(|(_, it)| it);
         // One that was wanted back for a moment may be about to join.
         let untold: Vec<_> = gone.filter(|it| !leaves(it)).collect();
-        if self.fewer.is_some() && !untold.is_empty() {
+        if self.desired.fewer.is_some() && !untold.is_empty() {
             for lease in untold {
                 self.tell(lease, true).await?;
             }
             return Ok(Some(Pace::Soon));
         }
-        if let Some(newest) = self.fewer.take() {
-            self.etcd.spec = newest.etcd.spec;
-            self.spec = newest.spec;
-            (self.applies, self.newest) = (newest.applies, newest.newest);
-            self.impossible = newest.problems;
+        if let Some(newest) = self.desired.fewer.take() {
+            let written = std::mem::replace(&mut self.desired, *newest).etcd;
+            self.written(written);
+            self.observe_again().await?;
             self.template = self.template()?;
-            self.ask().await;
             return Ok(None);
         }
         let told: Vec<_> = leases.iter().filter(|(_, it)| leaves(it)).collect();
         if told.is_empty() {
-            self.scales = None;
+            progress.scales = None;
         }
         for (ordinal, lease) in told {
             if *ordinal < members {
                 self.tell(lease, false).await?;
-            } else if *ordinal >= self.objects.wanted() {
-                self.clear(lease, &self.spec.pod(*ordinal)).await?;
+            } else if *ordinal >= self.observed.objects.wanted() {
+                self.clear(lease, &self.desired.spec.pod(*ordinal)).await?;
             }
         }
         Ok(None)
@@ -273,7 +303,7 @@ impl Reconcile<'_> {
         let mut all = BTreeMap::new();
         for lease in self.context.apis.leases(self.named).await? {
             let name = lease.name_any();
-            let ordinal = (0..MOST_MEMBERS).find(|it| self.spec.member(*it) == name);
+            let ordinal = (0..MOST_MEMBERS).find(|it| self.desired.spec.member(*it) == name);
             all.extend(ordinal.map(|it| (it, lease)));
         }
         Ok(all)
@@ -281,14 +311,15 @@ impl Reconcile<'_> {
 
     /// Deletes what was a member's, once its pod is gone.
     async fn clear(&self, lease: &Lease, pod: &str) -> Result<(), ReconcileError> {
-        if self.objects.pods.contains_key(pod) {
+        if self.observed.objects.pods.contains_key(pod) {
             return Ok(());
         }
         let (apis, namespace) = (&self.context.apis, &self.named.namespace);
         if let Some(name) = self
+            .observed
             .objects
             .claim_of(pod)
-            .filter(|_| self.spec.deletes_volumes)
+            .filter(|_| self.desired.spec.deletes_volumes)
             && let Some(claim) = apis.claim(namespace, &name).await?
         {
             tracing::info!(

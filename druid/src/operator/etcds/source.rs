@@ -6,8 +6,10 @@ use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_template::MemberTemplate;
 use druid_core::etcd::version::Version;
 use druid_core::operator::etcds::join;
+use futures_util::future::join_all;
 
 use super::members::client_tls;
+use super::progress::Progress;
 use super::reconcile::{Reconcile, ReconcileError};
 use crate::etcd::observe::Survey;
 use crate::etcd::{Client, Endpoint};
@@ -17,16 +19,20 @@ const MOST_URLS: usize = 10;
 
 impl Reconcile<'_> {
     /// Holds the first pods back until the source is as the spec says. They get the series that it runs.
-    pub(super) async fn check_source(&mut self) -> Result<(), ReconcileError> {
-        let source = &self.spec.source;
+    pub(super) async fn check_source(
+        &mut self,
+        progress: &mut Progress,
+    ) -> Result<(), ReconcileError> {
+        let source = &self.desired.spec.source;
         let joined = self
+            .desired
             .etcd
             .status
             .as_ref()
             .is_some_and(|it| it.bootstrap_with_existing_cluster.is_some());
         if source.kept.is_empty()
             || joined
-            || self.objects.set.is_some()
+            || self.observed.objects.set.is_some()
             || !self.revisions.is_empty()
         {
             return Ok(());
@@ -53,9 +59,9 @@ impl Reconcile<'_> {
                 self.revisions
                     .note("source", MemberTemplate::plain(version), std::iter::empty());
                 // The condition has to be there before a pod is: it keeps the source in the spec.
-                self.write().await?;
+                self.write_status(progress).await?;
             }
-            Err(why) => self.refuse(std::iter::once(why.to_string())),
+            Err(why) => progress.refuse(self.named, [why.to_string()]),
         }
         Ok(())
     }
@@ -66,26 +72,24 @@ impl Reconcile<'_> {
         seen: &mut Observation,
     ) -> Vec<(MemberName, Client)> {
         let mut members = self.members().members;
-        if self.spec.source.is_empty() {
+        if self.desired.spec.source.is_empty() {
             return members;
         }
-        let mut listed = self
-            .survey
-            .as_ref()
-            .map(|it| it.listed.clone())
-            .unwrap_or_default();
+        let mut listed = self.observed.survey.listed.clone();
         if listed.is_empty() {
             listed = self
-                .ask_at(&self.spec.source.client_endpoints)
+                .ask_at(&self.desired.spec.source.client_endpoints)
                 .await
                 .1
                 .listed;
         }
-        for source in self.spec.source.members() {
-            let Some(member) = listed.iter().find(|it| it.name.0 == source.name) else {
-                continue;
-            };
-            let (clients, survey) = self.ask_at(&member.client_urls).await;
+        let source = self.desired.spec.source.members();
+        let of_source: Vec<_> = source
+            .filter_map(|source| listed.iter().find(|it| it.name.0 == source.name))
+            .collect();
+        // All at once: each one that hangs would add its own deadline.
+        let answers = join_all(of_source.iter().map(|it| self.ask_at(&it.client_urls))).await;
+        for (member, (clients, survey)) in of_source.into_iter().zip(answers) {
             // The same name may lead to somebody else here.
             let answers = survey.etcd.answers().find(|(_, it)| it.id == member.id);
             let found = clients
@@ -103,15 +107,13 @@ impl Reconcile<'_> {
         }
         let survey = self.context.network.survey(&members).await;
         seen.etcd = survey.etcd;
-        if let Some(own) = &mut self.survey {
-            own.listed = survey.listed;
-        }
+        self.observed.survey.listed = survey.listed;
         members
     }
 
     /// What answers at each of these URLs, by the URL.
     async fn ask_at(&self, urls: &[String]) -> (Vec<(MemberName, Client)>, Survey) {
-        let tls = client_tls(&self.context.apis, &self.spec).await;
+        let tls = client_tls(&self.context.apis, &self.desired.spec).await;
         let client = |url: &str| {
             let endpoint = url.parse::<Endpoint>().map_err(|it| it.to_string())?;
             Client::new(endpoint, tls.as_ref()?.as_ref()).map_err(|it| it.to_string())

@@ -1,0 +1,168 @@
+//! Which release an Etcd runs and is to run, and what its pods are made from.
+
+use druid_core::etcd::member_template::{MemberTemplate, TemplateHash};
+use druid_core::etcd::version::Version;
+use druid_core::operator::etcds::{NoImage, release_of, template_hash};
+use druid_core::operator::render::{Problem, Release};
+
+use super::Context;
+use super::cluster_objects;
+use super::progress::Progress;
+use super::reconcile::{Reconcile, ReconcileError};
+
+impl Reconcile<'_> {
+    /// The release that somebody asks for.
+    fn asked(&self) -> Result<Option<Release>, Problem> {
+        let Context {
+            releases,
+            config,
+            gates,
+            ..
+        } = self.context;
+        releases.asked(
+            self.desired.spec.upgrade,
+            config.etcd_version,
+            *gates,
+            self.made().unwrap_or_default(),
+        )
+    }
+
+    /// The release that it is to run in the end: if nobody asks for one, that which it has.
+    pub(super) fn wanted(&self) -> Release {
+        let asked = self.asked().unwrap_or_default();
+        asked.or_else(|| self.made().ok()?).unwrap_or(Release::Base)
+    }
+
+    /// The release that its template is of. Only the engine changes it: of members that sleep, or whose
+    /// StatefulSet somebody has deleted, it is the one that they ran.
+    pub(super) fn release(&self) -> Release {
+        // Whoever runs the members restarts them, too: for him the template follows the feature gate at once.
+        if let Ok(Some(asked @ (Release::Base | Release::Next))) = self.asked()
+            && !self.desired.spec.addresses.is_empty()
+            && !matches!(self.made(), Ok(Some(Release::Later(_))))
+        {
+            return asked;
+        }
+        self.made()
+            .unwrap_or_default()
+            .unwrap_or_else(|| self.wanted())
+    }
+
+    /// The same, if that is known.
+    fn made(&self) -> Result<Option<Release>, NoImage> {
+        let (set, own) = (
+            self.observed.objects.set.as_ref(),
+            self.own_image().is_some(),
+        );
+        release_of(
+            set,
+            &self.context.releases,
+            &self.revisions,
+            self.runs(),
+            own,
+        )
+    }
+
+    /// No pod is made of a release that is a guess.
+    pub(super) fn check_release(&self, progress: &mut Progress) {
+        let why = match (self.made(), self.asked(), &self.observed.objects.set) {
+            _ if self.own_image().is_some() => return,
+            (Err(why), ..) => why.to_string(),
+            (Ok(Some(_)), Err(problem), _) => return progress.impossible.push(problem),
+            (Ok(None), Err(problem), _) => format!("{problem}: {}", problem.remedy()),
+            (Ok(None), Ok(None | Some(Release::Later(_))), Some(set)) => {
+                self.context.releases.unknown(set).to_string()
+            }
+            (Ok(_), Ok(_), _) => return,
+        };
+        progress.refuse(self.named, [why]);
+    }
+
+    /// The latest release that a member runs.
+    fn runs(&self) -> Option<Version> {
+        let answers = self.observed.survey.etcd.answers();
+        answers.map(|(_, status)| status.version).max()
+    }
+
+    /// The version of etcd that pods of a release run. Somebody may have chosen an image himself: it
+    /// is the same whatever the release.
+    pub(super) fn version(&self, release: Release) -> Version {
+        let releases = &self.context.releases;
+        let Some(image) = self.own_image() else {
+            return releases.of(release).0;
+        };
+        let mut answers = self.observed.survey.etcd.answers();
+        let runs = answers.next().map(|(_, status)| status.version);
+        releases
+            .version_in(image)
+            .or(runs)
+            .unwrap_or(releases.of(release).0)
+    }
+
+    /// The image of etcd, if somebody has chosen it himself.
+    pub(super) fn own_image(&self) -> Option<&str> {
+        self.desired.spec.pods.as_ref().ok()?.etcd_image.as_deref()
+    }
+
+    /// What the newest revision makes, as far as that is known before the spec is followed.
+    pub(super) fn template(&self) -> Result<MemberTemplate, ReconcileError> {
+        let known = self
+            .observed
+            .objects
+            .newest()
+            .and_then(|it| self.revisions.0.get(it));
+        let observed = self
+            .desired
+            .etcd
+            .status
+            .as_ref()
+            .and_then(|it| it.observed_generation);
+        let template = match known {
+            Some(make) => make.template.clone(),
+            // Taken over: what was there followed the spec, or nobody knows.
+            None if observed == self.desired.etcd.metadata.generation => {
+                template_hash(&self.desired.etcd.spec)?
+            }
+            None => TemplateHash("unknown".to_owned()),
+        };
+        Ok(MemberTemplate {
+            version: self.version(self.release()),
+            template,
+        })
+    }
+
+    /// Remembers what pods were made from before their template changes.
+    pub(super) async fn adopt(&mut self, progress: &Progress) -> Result<(), ReconcileError> {
+        let Some(newest) = self.observed.objects.newest().map(str::to_owned) else {
+            return Ok(());
+        };
+        if !self.revisions.is_empty() || self.observed.objects.pods.is_empty() {
+            return Ok(());
+        }
+        let mut make = self.template.clone();
+        if let Some(runs) = self.runs() {
+            make.version = runs;
+        }
+        let pods = self
+            .observed
+            .objects
+            .pods
+            .values()
+            .filter_map(cluster_objects::revision);
+        self.revisions.note(&newest, make, pods);
+        self.write_status(progress).await
+    }
+
+    /// Notes what the newest revision makes.
+    pub(super) fn note_revision(&mut self) {
+        if let Some(newest) = self.observed.objects.newest().map(str::to_owned) {
+            let pods = self
+                .observed
+                .objects
+                .pods
+                .values()
+                .filter_map(cluster_objects::revision);
+            self.revisions.note(&newest, self.template.clone(), pods);
+        }
+    }
+}
