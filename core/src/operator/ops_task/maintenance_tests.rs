@@ -35,9 +35,14 @@ fn seen(change: impl FnOnce(&mut [Status; 3])) -> ClusterState {
         let name = MemberName(format!("e-{index}"));
         (name, Answer::Status(status))
     };
+    let listed = [1, 2, 3].map(|id| Listed {
+        id: MemberId(id),
+        name: MemberName(format!("e-{}", id - 1)),
+        learner: false,
+    });
     ClusterState {
         members: all.into_iter().enumerate().map(named).collect(),
-        membership: Answered::Known(Vec::<Listed>::new()),
+        membership: Answered::Known(listed.into()),
         alarms: Answered::Known(Vec::new()),
     }
 }
@@ -117,7 +122,11 @@ fn after_a_compaction_all_are_defragmented_otherwise_those_that_gain() {
 #[test]
 fn nothing_is_done_unless_all_members_are_well() {
     type Change = fn(&mut [Status; 3]);
-    let unwell: [(Change, &str); 6] = [
+    let unwell: [(Change, &str); 7] = [
+        (
+            |all| all[1].id = MemberId(9),
+            "e-1 is not in the member list",
+        ),
         (|all| all[2].ready = Err("r".to_owned()), "e-2: r"),
         (|all| all[1].learner = true, "e-1 is a learner"),
         (

@@ -100,7 +100,10 @@ fn answer(ordinal: u64) -> Status {
 
 /// What they answer: how each one is.
 fn live(answers: [Answer; 3]) -> ClusterState {
-    let serves = answers.iter().filter_map(Answer::status).any(serves);
+    let serves = answers
+        .iter()
+        .filter_map(Answer::status)
+        .any(Status::serves);
     let listed = |ordinal: u64| Listed {
         id: MemberId(0xa0 + ordinal),
         name: MemberName(format!("e-{ordinal}")),
