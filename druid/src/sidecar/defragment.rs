@@ -236,7 +236,7 @@ mod tests {
     }
 
     /// Writes 20 MB of history, and compacts it.
-    async fn fragment(client: &crate::etcd::Client) {
+    async fn fragment(client: &Client) {
         let value = vec![b'x'; 100 << 10];
         let mut last = 0;
         for i in 0..200 {
@@ -252,7 +252,7 @@ mod tests {
         let clients = clients(&cluster);
         let local = clients.local();
         lead(&clients).await;
-        fragment(local).await;
+        fragment(&local).await;
         let sizes = async || {
             let mut sizes = Vec::new();
             for client in clients.service() {

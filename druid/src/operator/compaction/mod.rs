@@ -62,7 +62,7 @@ impl Counts {
     }
 }
 
-/// What every look has in common.
+/// What every reconcile has in common.
 struct Context {
     apis: Apis,
     settings: Settings,
@@ -87,12 +87,12 @@ pub(crate) async fn run(
         _ending: AbortGuard(Arc::clone(&snapshot_requests)),
         snapshot_requests,
     });
-    let look = |named, _| {
+    let reconcile = |named, _| {
         let context = Arc::clone(&context);
         async move { Box::pin(reconcile::reconcile(&context, &named)).await }
     };
     tokio::select! {
-        () = workqueue::run(told, most, |_| workqueue::Urgency::Routine, look) => {}
+        () = workqueue::run(told, most, |_| workqueue::Urgency::Routine, reconcile) => {}
         () = shutdown => {}
     }
 }

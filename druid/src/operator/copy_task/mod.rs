@@ -40,7 +40,7 @@ pub(crate) struct Settings {
     pub(crate) instance: Option<String>,
 }
 
-/// What every look has in common.
+/// What every reconcile has in common.
 struct Context {
     client: Client,
     reports: EventRecorder,
@@ -63,13 +63,13 @@ pub(crate) async fn run(
         host_paths: settings.host_paths,
         client,
     });
-    let look = |named, _| {
+    let reconcile = |named, _| {
         let context = Arc::clone(&context);
         async move { Box::pin(reconcile::reconcile(&context, &named)).await }
     };
     // Whoever tells may be gone only at the end.
     tokio::select! {
-        () = workqueue::run(told, most, |_| workqueue::Urgency::Routine, look) => {}
+        () = workqueue::run(told, most, |_| workqueue::Urgency::Routine, reconcile) => {}
         () = shutdown => {}
     }
     drop(tell);

@@ -92,7 +92,7 @@ pub(crate) struct Settings {
     pub(crate) metrics: Counts,
 }
 
-/// What every look has in common.
+/// What every reconcile has in common.
 struct Context {
     apis: Apis,
     config: EtcdController,
@@ -102,7 +102,7 @@ struct Context {
     namespaces: Namespaces,
     host_paths: HostPaths,
     metrics: Counts,
-    memos: Mutex<HashMap<ObjectKey, ReconcileCache>>,
+    caches: Mutex<HashMap<ObjectKey, ReconcileCache>>,
     in_sync: InSync,
     network: Network,
     /// How long an upgrade may take for what it does.
@@ -153,7 +153,7 @@ impl Context {
             namespaces: settings.namespaces,
             host_paths: settings.host_paths,
             metrics: settings.metrics,
-            memos: Mutex::default(),
+            caches: Mutex::default(),
             in_sync: InSync::default(),
             network,
             limits: Limits::default(),
@@ -169,26 +169,26 @@ impl Context {
             unfinished: true,
             ..ReconcileCache::default()
         };
-        let mut memos = self.memos.lock().unwrap_or_else(PoisonError::into_inner);
-        memos.insert(named.clone(), unfinished).unwrap_or_default()
+        let mut caches = self.caches.lock().unwrap_or_else(PoisonError::into_inner);
+        caches.insert(named.clone(), unfinished).unwrap_or_default()
     }
 
     fn keep(&self, named: &ObjectKey, mut cache: ReconcileCache) {
         cache.unfinished = false;
-        let mut memos = self.memos.lock().unwrap_or_else(PoisonError::into_inner);
-        memos.insert(named.clone(), cache);
+        let mut caches = self.caches.lock().unwrap_or_else(PoisonError::into_inner);
+        caches.insert(named.clone(), cache);
     }
 
     /// Set if all was well with an Etcd that nobody is looking at.
     fn idle(&self, named: &ObjectKey) -> Option<cache::Idle> {
-        let memos = self.memos.lock().unwrap_or_else(PoisonError::into_inner);
-        memos.get(named).and_then(|it| it.idle.clone())
+        let caches = self.caches.lock().unwrap_or_else(PoisonError::into_inner);
+        caches.get(named).and_then(|it| it.idle.clone())
     }
 
     fn forget(&self, named: &ObjectKey) {
-        let mut memos = self.memos.lock().unwrap_or_else(PoisonError::into_inner);
-        memos.remove(named);
-        drop(memos);
+        let mut caches = self.caches.lock().unwrap_or_else(PoisonError::into_inner);
+        caches.remove(named);
+        drop(caches);
         self.in_sync.forget(named);
         self.metrics.forget(named);
         self.leave(named);
@@ -251,17 +251,17 @@ async fn reconcile_all(context: Arc<Context>, told: mpsc::UnboundedReceiver<Obje
             urgency
         }
     };
-    let look = |named: ObjectKey, heard: bool| {
+    let reconcile = |named: ObjectKey, changed: bool| {
         let (context, leases) = (Arc::clone(&context), Arc::clone(&leases));
         async move {
-            match requeue::stay_idle(&context, &leases, &named).filter(|_| !heard) {
+            match requeue::stay_idle(&context, &leases, &named).filter(|_| !changed) {
                 Some(next) => next,
                 None => Box::pin(reconcile::reconcile(&context, &named)).await,
             }
         }
     };
     tokio::select! {
-        () = workqueue::run(told, most.max(AT_ONCE), urgency, look) => {}
+        () = workqueue::run(told, most.max(AT_ONCE), urgency, reconcile) => {}
         () = roll_out(&context, &etcds) => {}
     }
 }

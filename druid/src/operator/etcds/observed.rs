@@ -15,7 +15,7 @@ use super::members::{Certificates, certificates};
 use crate::etcd::observe::Survey;
 
 /// All of it was read live: watches only say that there is something to see.
-pub(super) struct Observed {
+pub(super) struct ObservedCluster {
     pub(super) objects: ClusterObjects,
     /// The volumes that its pods wait for.
     pub(super) claims: Lookup<BTreeMap<String, Vec<ClaimWarning>>>,
@@ -29,7 +29,7 @@ pub(super) struct Observed {
     pub(super) snapshot: Option<TaskSnapshot>,
 }
 
-impl Observed {
+impl ObservedCluster {
     /// Asks the members in these objects, if there are any.
     pub(super) async fn of(
         context: &Context,

@@ -15,7 +15,7 @@ use thiserror::Error;
 use super::cache::ReconcileCache;
 use super::cluster_objects::cluster_objects;
 use super::members::ReachableMembers;
-use super::observed::Observed;
+use super::observed::ObservedCluster;
 use super::progress::{Progress, WaitingFor};
 use super::removal::{leaves_first, remove};
 use super::{Context, hibernation};
@@ -154,7 +154,7 @@ pub(super) struct Reconcile<'a> {
     pub(super) cache: &'a mut ReconcileCache,
     /// The Etcd as it was last read or written, with the spec that is followed.
     pub(super) desired: EffectiveSpec,
-    pub(super) observed: Observed,
+    pub(super) observed: ObservedCluster,
     /// Where on nodes its Local store is, once its Secrets were read.
     pub(super) host_paths: HostPaths,
     pub(super) revisions: RevisionHistory,
@@ -184,7 +184,7 @@ impl<'a> Reconcile<'a> {
         let mut reconcile = Self {
             context,
             named,
-            observed: Observed::of(context, &desired.spec, objects, cache).await,
+            observed: ObservedCluster::of(context, &desired.spec, objects, cache).await,
             cache,
             host_paths: context.host_paths.clone(),
             revisions: RevisionHistory::read(upgrade.and_then(|it| it.revisions.as_deref())),
@@ -219,12 +219,12 @@ impl<'a> Reconcile<'a> {
     pub(super) async fn observe_again(&mut self) -> Result<(), ReconcileError> {
         let spec = &self.desired.spec;
         let objects = cluster_objects(&self.context.apis, self.named, spec).await?;
-        self.observed = Observed::of(self.context, spec, objects, self.cache).await;
+        self.observed = ObservedCluster::of(self.context, spec, objects, self.cache).await;
         Ok(())
     }
 
     pub(super) fn members(&mut self) -> ReachableMembers {
-        let Observed {
+        let ObservedCluster {
             objects,
             certificates,
             ..

@@ -348,8 +348,8 @@ impl Reconcile<'_> {
             runtime_components: spec.runtime_components,
             backup,
             leases: members.collect(),
-            stateful_set: self.set_facts(),
-            pods: self.pod_facts(),
+            stateful_set: self.stateful_set_inputs(),
+            pods: self.pod_inputs(),
             claims: self.observed.claims.clone(),
             live: has_pods.then(|| self.observed.survey.etcd.clone()),
             thresholds: self.context.config.thresholds,
@@ -369,7 +369,7 @@ impl Reconcile<'_> {
         refused.or_else(|| self.observed.objects.pods.iter().find_map(ends))
     }
 
-    fn set_facts(&self) -> Lookup<StatefulSet> {
+    fn stateful_set_inputs(&self) -> Lookup<StatefulSet> {
         let Some(set) = &self.observed.objects.set else {
             return Lookup::Missing;
         };
@@ -389,7 +389,7 @@ impl Reconcile<'_> {
         })
     }
 
-    fn pod_facts(&self) -> BTreeMap<String, Pod> {
+    fn pod_inputs(&self) -> BTreeMap<String, Pod> {
         let all = self.observed.objects.pods.iter().map(|(name, pod)| {
             let conditions = pod.status.as_ref().and_then(|it| it.conditions.as_ref());
             let mut conditions = conditions.into_iter().flatten();

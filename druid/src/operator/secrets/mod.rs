@@ -40,7 +40,7 @@ pub(crate) async fn run(
         watches::start_watches(&client, namespace, &tell);
     }
     let most = usize::try_from(settings.workers.get()).unwrap_or(usize::MAX);
-    let look = |named: super::store::ObjectKey, _| {
+    let reconcile = |named: super::store::ObjectKey, _| {
         let client = client.clone();
         async move {
             match reconcile_namespace(&client, &named.namespace).await {
@@ -55,7 +55,7 @@ pub(crate) async fn run(
     };
     // Whoever tells may be gone only at the end.
     tokio::select! {
-        () = workqueue::run(told, most, |_| workqueue::Urgency::Routine, look) => {}
+        () = workqueue::run(told, most, |_| workqueue::Urgency::Routine, reconcile) => {}
         () = shutdown => {}
     }
     drop(tell);

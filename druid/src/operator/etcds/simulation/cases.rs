@@ -513,10 +513,10 @@ fn one_that_waits_for_its_turn_costs_next_to_nothing() {
         it.wait(30).await;
         it.happens(What::Upgrade(1, true));
         it.wait(30).await;
-        let before = it.looks_at("b");
+        let before = it.reconciles_of("b");
         it.wait(600).await;
-        let looks = it.looks_at("b") - before;
-        assert!(looks <= 15, "{looks}");
+        let reconciles = it.reconciles_of("b") - before;
+        assert!(reconciles <= 15, "{reconciles}");
         it.wait(120).await;
         assert_eq!(it.versions("b"), [NEXT]);
     });
