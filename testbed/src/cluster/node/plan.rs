@@ -214,6 +214,9 @@ state = "/run/containerd"
             "clusterDNS": [self.network.node()],
             "clusterDomain": DOMAIN,
             "containerRuntimeEndpoint": format!("unix://{}", seen().containerd_socket().display()),
+            // After a few ends of a container it would stay away for minutes, in which nothing is put to the test.
+            "featureGates": { "KubeletCrashLoopBackOffMax": true },
+            "crashLoopBackOff": { "maxContainerRestartPeriod": "10s" },
             // A full disk or a busy machine is not what is tested.
             "enforceNodeAllocatable": [],
             "evictionHard": {},
