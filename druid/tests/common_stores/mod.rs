@@ -1,4 +1,4 @@
-//! Real object stores on loopback, for tests: built or installed once below `target/tools`, started
+//! Real object stores on loopback, for tests: built or installed once, started
 //! by hand, killed when dropped.
 
 #![allow(dead_code, reason = "each test file uses its part")]

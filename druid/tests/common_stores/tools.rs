@@ -1,93 +1,86 @@
-//! Servers as programs: made once from what `druid/tests/stores` pins, and kept below `target/tools`.
+//! Servers as programs: made once from what `druid/tests/stores` pins, and kept in the cache for the next clone.
 
-use std::fs::{self, File};
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use nix::fcntl::{Flock, FlockArg};
+use sha2::{Digest as _, Sha256};
+use testbed::cache::{Cache, CacheError};
 use testbed::debian::{self, NoProgram};
-
-fn repository() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
-}
 
 /// A folder of `druid/tests/stores`.
 fn pinned(folder: &str) -> PathBuf {
-    repository().join("druid/tests/stores").join(folder)
-}
-
-fn tools() -> PathBuf {
-    let tools = repository().join("target/tools");
-    fs::create_dir_all(&tools).unwrap();
-    tools
-}
-
-/// Of two that want a tool at once, one makes it.
-fn locked<T>(name: &str, make: impl FnOnce() -> T) -> T {
-    let lock = File::create(tools().join(format!("{name}.lock"))).unwrap();
-    let _held = Flock::lock(lock, FlockArg::LockExclusive).unwrap();
-    make()
+    testbed::root().join("druid/tests/stores").join(folder)
 }
 
 /// The folder with `node_modules` of what the `package-lock.json` in a folder says. `None`, with the
 /// reason printed, where there is no npm and none can be had.
 pub(super) fn npm(folder: &str) -> Option<PathBuf> {
     let lock = fs::read_to_string(pinned(folder).join("package-lock.json")).unwrap();
-    locked(folder, || {
-        if !has("npm --version", "npm") {
-            return None;
+    if !has("npm --version", "npm") {
+        return None;
+    }
+    let made = made_from(folder, &lock, |place| {
+        for file in ["package.json", "package-lock.json"] {
+            fs::copy(pinned(folder).join(file), place.join(file)).unwrap();
         }
-        let made = made_from(folder, &lock, |place| {
-            for file in ["package.json", "package-lock.json"] {
-                fs::copy(pinned(folder).join(file), place.join(file)).unwrap();
-            }
-            let mut install = Command::new("npm");
-            install
-                .args(["ci", "--omit=dev", "--ignore-scripts"])
-                .args(["--no-audit", "--no-fund", "--silent"])
-                .current_dir(place);
-            run(install, "is the registry of npm reached?");
-        });
-        Some(made)
-    })
+        let mut install = Command::new("npm");
+        install
+            .args(["ci", "--omit=dev", "--ignore-scripts"])
+            .args(["--no-audit", "--no-fund", "--silent"])
+            .current_dir(place);
+        run(install, "is the registry of npm reached?");
+    });
+    Some(made)
 }
 
 /// The virtual environment with what the `requirements.txt` in a folder says; `finish` adds to it what
 /// takes long. `None`, with the reason printed, where there is no Python and none can be had.
 pub(super) fn python(folder: &str, finish: impl FnOnce(&Path)) -> Option<PathBuf> {
     let requirements = fs::read_to_string(pinned(folder).join("requirements.txt")).unwrap();
-    locked(folder, || {
-        if !has("python3 -c 'import venv, ensurepip'", "python3-venv") {
-            return None;
-        }
-        let made = made_from(folder, &requirements, |place| {
-            let mut create = Command::new("python3");
-            create.args(["-m", "venv"]).arg(place);
-            run(create, "can this Python make virtual environments?");
-            let mut install = Command::new(place.join("bin/pip"));
-            install
-                .args(["install", "--quiet", "--no-deps", "--only-binary=:all:"])
-                .args(["--disable-pip-version-check", "--requirement"])
-                .arg(pinned(folder).join("requirements.txt"));
-            run(install, "is the package index of Python reached?");
-            finish(place);
-        });
-        Some(made)
-    })
+    if !has("python3 -c 'import venv, ensurepip'", "python3-venv") {
+        return None;
+    }
+    // A virtual environment is of one interpreter, and of one release of it.
+    let python = Command::new("python3")
+        .args(["-c", "import sys; print(sys.executable, sys.version)"])
+        .output()
+        .unwrap();
+    let source = requirements + &String::from_utf8_lossy(&python.stdout);
+    let made = made_from(folder, &source, |place| {
+        let mut create = Command::new("python3");
+        create.args(["-m", "venv"]).arg(place);
+        run(create, "can this Python make virtual environments?");
+        let mut install = Command::new(place.join("bin/pip"));
+        install
+            .args(["install", "--quiet", "--no-deps", "--only-binary=:all:"])
+            .args(["--disable-pip-version-check", "--requirement"])
+            .arg(pinned(folder).join("requirements.txt"));
+        run(install, "is the package index of Python reached?");
+        finish(place);
+    });
+    Some(made)
 }
 
-/// A folder that is whole when its mark says what it was made from.
+/// A folder that is whole once it has its mark. It is made in its place: a virtual environment cannot be moved.
 fn made_from(name: &str, source: &str, make: impl FnOnce(&Path)) -> PathBuf {
-    let place = tools().join(format!("store-{name}"));
-    let mark = place.join("made-from");
-    if fs::read_to_string(&mark).is_ok_and(|it| it == source) {
-        return place;
-    }
-    let _ = fs::remove_dir_all(&place);
-    fs::create_dir_all(&place).unwrap();
-    make(&place);
-    fs::write(mark, source).unwrap();
-    place
+    let key = testbed::hex(&Sha256::digest(source)[..8]);
+    let is_whole = |mark: &&str, place: &Path| place.join(mark).exists();
+    let cache = Cache::find().unwrap();
+    let made = cache.filled(
+        &format!("store-{name}"),
+        &key,
+        &["whole"],
+        is_whole,
+        |marks, place| {
+            let _ = fs::remove_dir_all(place);
+            fs::create_dir_all(place).unwrap();
+            make(place);
+            fs::write(place.join(marks[0]), "").unwrap();
+            Ok::<_, CacheError>(())
+        },
+    );
+    made.unwrap()
 }
 
 /// Whether a program is there, or can be had from Debian's packages.
