@@ -12,6 +12,12 @@ use crate::common_cluster::eventually;
 const PREFIX: &str = "written/";
 /// Three members write each of them to their disks, and others need the machine too.
 const PAUSE: Duration = Duration::from_millis(20);
+/// Beside other tests. A write costs three members 8 ms of a processor.
+const PAUSE_IF_CROWDED: Duration = Duration::from_millis(50);
+/// The variable that says how many milliseconds a gap may have. It is for a machine that does nothing else.
+const MAX_GAP: &str = "DRUID_MAX_GAP_MS";
+/// A longer gap is told of.
+const NOTABLE: Duration = Duration::from_millis(100);
 /// They take turns. A write that a change of the leader drops keeps its client waiting, and is no gap of the cluster.
 const CLIENTS: usize = 4;
 
@@ -84,6 +90,15 @@ impl Writer {
         longest
     }
 
+    /// Prints that gap, and holds it against the bound, if one is given.
+    pub(crate) fn check_gap(&self, during: &str) {
+        let gap = self.gap().as_millis();
+        eprintln!("{during}: the longest gap was {gap} ms");
+        if let Ok(bound) = std::env::var(MAX_GAP) {
+            assert!(gap <= bound.parse().unwrap(), "{during}: {gap} ms");
+        }
+    }
+
     /// Ends, and sees that all that was acknowledged is there.
     pub(crate) fn finish(self) {
         self.finish_but(None);
@@ -141,7 +156,16 @@ impl Gap {
         self.longest.max(self.last.elapsed())
     }
 
+    #[expect(clippy::disallowed_methods, reason = "the time of this machine")]
     fn note(&mut self) {
+        // The time is for finding it in the members' logs.
+        if self.last.elapsed() > self.longest.max(NOTABLE) {
+            eprintln!(
+                "no write for {:.0?} until {}",
+                self.last.elapsed(),
+                jiff::Timestamp::now()
+            );
+        }
         self.longest = self.longest();
         self.last = Instant::now();
     }
@@ -157,11 +181,11 @@ async fn write(
     (count, tried): (&AtomicUsize, &AtomicUsize),
     gap: &Mutex<Gap>,
 ) -> BTreeMap<String, (String, i64)> {
-    let mut turns = tokio::time::interval(PAUSE);
-    turns.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let turns = tokio::sync::Mutex::new(turns);
     // Beside other tests nobody measures, and one client that pauses after each answer writes less when others need more.
     let crowded = std::env::var_os(testbed::CROWDED).is_some();
+    let mut turns = tokio::time::interval(if crowded { PAUSE_IF_CROWDED } else { PAUSE });
+    turns.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let turns = tokio::sync::Mutex::new(turns);
     let clients = (0..if crowded { 1 } else { CLIENTS }).map(|_| async {
         let mut written = Vec::new();
         let mut channel = address.channel();

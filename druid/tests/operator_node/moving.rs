@@ -56,13 +56,10 @@ fn three_members_move_to_another_etcd_after_a_way_back_and_no_write_is_lost() {
         "True"
     );
     assert_eq!(space.pods("main"), before);
-    println!(
-        "while members joined and left, the longest gap was {:?}",
-        old.gap()
-    );
+    old.check_gap("members join, leave and join again");
     let new = old.move_to(address("next"));
     shell.follow(guide);
-    println!("while the source left, the longest gap was {:?}", new.gap());
+    new.check_gap("the source leaves");
     assert_eq!(
         space.etcd("next")["status"]["bootstrapWithExistingCluster"],
         Value::Null

@@ -58,6 +58,6 @@ fn five_members_become_three_then_one_and_three_again_and_no_write_is_lost() {
     assert_eq!(volumes(&space), ["0", "3", "4"]);
     took.push(scale(&space, 3));
     writer.await_more();
-    println!("{took:?}, and the longest gap was {:?}", writer.gap());
+    writer.check_gap(&format!("5, 3, 1 and 3 members in {took:.1?}"));
     writer.finish();
 }

@@ -36,7 +36,7 @@ fn a_cluster_goes_to_3_6_and_back_and_no_write_is_lost() {
         let tasks: Vec<_> = space.tasks().into_keys().collect();
         assert_eq!(tasks, ["main-upgrade-1-try-1"]);
         writer.await_more();
-        println!("to {release}: the longest gap was {:?}", writer.gap());
+        writer.check_gap(&format!("to {release}"));
     }
     writer.finish();
     space.operator.install(false);
