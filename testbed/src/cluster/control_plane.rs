@@ -277,7 +277,7 @@ pub(crate) fn kubectl(tools: &Tools, layout: &Layout) -> Command {
     let mut command = Command::new(tools.kubectl());
     command
         .env("KUBECONFIG", layout.kubeconfig())
-        .envs(crate::go::LESS_COLLECTION)
+        .envs(crate::go::environment())
         .env("KUBECACHEDIR", layout.kubectl_cache())
         .env("KUBERC", "off");
     command

@@ -71,6 +71,8 @@ impl Recipe {
             .env("CGO_ENABLED", "0")
             .env("GOWORK", "off")
             .envs(MEMORY)
+            // It is meant for the programs that tests run.
+            .env_remove(super::PROCESSORS)
             .stdin(Stdio::null());
         go
     }

@@ -77,17 +77,27 @@ pub(crate) fn tag(release: &str) -> String {
 /// Writes an archive with an image for each of the releases: this druid, and the etcd that tests use.
 pub fn druid(program: &Path, releases: &[&str], archive: &Path) -> Result<(), ImageError> {
     let etcds = releases.iter().map(|it| Ok((*it, of_tests(it)?)));
-    druid_with(
-        program,
-        &etcds.collect::<Result<Vec<_>, EtcdError>>()?,
-        archive,
-    )
+    let etcds = etcds.collect::<Result<Vec<_>, EtcdError>>()?;
+    let mut config = config();
+    if let Some(variables) = config["Env"].as_array_mut() {
+        variables.extend(crate::go::environment().map(|(name, it)| json!(format!("{name}={it}"))));
+    }
+    write_images(program, &etcds, &config, archive)
 }
 
 /// The same with these programs. The images share all but etcd.
 pub fn druid_with(
     program: &Path,
     etcds: &[(&str, PathBuf)],
+    archive: &Path,
+) -> Result<(), ImageError> {
+    write_images(program, etcds, &config(), archive)
+}
+
+fn write_images(
+    program: &Path,
+    etcds: &[(&str, PathBuf)],
+    config: &serde_json::Value,
     archive: &Path,
 ) -> Result<(), ImageError> {
     let base = base(program)?;
@@ -99,7 +109,7 @@ pub fn druid_with(
         .map(|((release, _), etcd)| Image {
             name: name(release),
             layers: vec![&base, etcd],
-            config: config(),
+            config: config.clone(),
         })
         .collect();
     write(&images, archive)

@@ -4,15 +4,16 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use rustix::fs::StatVfsMountFlags;
 use xtask::command::{cargo, line};
 
 use super::programs::TestProgram;
 
-/// Files that are in memory. Unit tests make thousands of small ones, and would wait minutes for the disk.
+/// Files that are in memory. Tests sync thousands of small ones, and would wait minutes for the disk.
 const MEMORY: &str = "/dev/shm";
 
 /// More than they ever have at once.
-const ROOM: u64 = 4 << 30;
+const ROOM: u64 = 8 << 30;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Job {
@@ -41,7 +42,7 @@ impl Job {
     /// Whether it waits for nobody and has no deadlines, and so can yield to what has.
     pub(crate) fn only_computes(&self) -> bool {
         match self {
-            Self::Tests(program) => program.is_of_core(),
+            Self::Tests(program) => program.only_computes(),
             Self::Lints | Self::Documentation => true,
         }
     }
@@ -76,12 +77,14 @@ impl Job {
 
 fn command(program: &TestProgram, tests: Option<&[String]>) -> Command {
     let mut command = Command::new(&program.executable);
-    if program.is_unit_tests() && has_room(Path::new(MEMORY)) {
+    if !program.needs_a_disk() && has_room(Path::new(MEMORY)) {
         command.env("TMPDIR", MEMORY);
     }
     // A change is judged by the same cases as the one before. Whoever runs a test by hand searches others.
     command.env("PROPTEST_RNG_SEED", "1");
     command.env(xtask::CROWDED, "1");
+    // Dozens of Go programs share the processors, and each would spin on all of them in search of work.
+    command.env("GOMAXPROCS", "1");
     match tests {
         None => command.args(program.arguments()),
         Some(tests) => command.args(["--test-threads=1", "--exact"]).args(tests),
@@ -91,7 +94,10 @@ fn command(program: &TestProgram, tests: Option<&[String]>) -> Command {
 }
 
 fn has_room(directory: &Path) -> bool {
-    rustix::fs::statvfs(directory).is_ok_and(|it| it.f_bavail * it.f_frsize > ROOM)
+    // Tests run programs that they have put there.
+    rustix::fs::statvfs(directory).is_ok_and(|it| {
+        it.f_bavail * it.f_frsize > ROOM && !it.f_flag.contains(StatVfsMountFlags::NOEXEC)
+    })
 }
 
 /// The same command, run so that it yields.

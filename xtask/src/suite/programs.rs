@@ -17,17 +17,17 @@ pub(crate) struct TestProgram {
     pub(crate) executable: PathBuf,
 }
 
-/// The tests on a node are two parts, each with a node of its own.
+/// Two programs are run in two parts each: the tests of one module, and the rest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Part {
-    /// Those that need the operator for themselves, one after the other.
-    Alone,
-    /// The others, which share one.
-    Shared,
+    Only(&'static str),
+    Without(&'static str),
 }
 
-/// What the names of tests have that need the operator for themselves.
-const ALONE: &str = "alone::";
+/// The tests on a node that need the operator for themselves. They get a node of their own.
+const ALONE: &str = "alone";
+/// The unit tests that have no clock, and so can yield to those that have.
+const SIMULATION: &str = "simulation";
 
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
 struct Target {
@@ -76,10 +76,12 @@ impl TestProgram {
     }
 
     fn parts(self) -> Vec<Self> {
-        if self.target.name != "operator_node" {
-            return vec![self];
-        }
-        let parts = [Part::Alone, Part::Shared].map(Some);
+        let module = match (self.kind(), self.target.name.as_str()) {
+            ("test", "operator_node") => ALONE,
+            ("bin", "druid") => SIMULATION,
+            _ => return vec![self],
+        };
+        let parts = [Part::Only(module), Part::Without(module)].map(Some);
         parts
             .map(|part| Self {
                 part,
@@ -91,13 +93,21 @@ impl TestProgram {
     /// Which tests, and how many at once: with more of them, three members of etcd each, pods miss their
     /// deadlines.
     pub(crate) fn arguments(&self) -> Vec<String> {
-        let words: &[&str] = match self.part {
-            None => &["--test-threads=2"],
-            // The second one waits for the operator, and keeps the node from being made anew for each.
-            Some(Part::Alone) => &["--test-threads=2", ALONE],
-            Some(Part::Shared) => &["--test-threads=3", "--skip", ALONE],
+        // Of those that are alone, the second one waits for the operator, and keeps the node from being made anew.
+        let threads = if self.part == Some(Part::Without(ALONE)) {
+            3
+        } else {
+            2
         };
-        words.iter().map(|it| (*it).to_owned()).collect()
+        let filter = match self.part {
+            None => None,
+            Some(Part::Only(module)) => Some(format!("{module}::")),
+            Some(Part::Without(module)) => Some(format!("--skip={module}::")),
+        };
+        [format!("--test-threads={threads}")]
+            .into_iter()
+            .chain(filter)
+            .collect()
     }
 
     fn read(line: &str) -> Option<Self> {
@@ -122,45 +132,45 @@ impl TestProgram {
 
     /// `druid rehearse`, or `druid` for its unit tests.
     pub(crate) fn name(&self) -> String {
-        match self.kind() {
-            "test" if self.part == Some(Part::Alone) => {
-                format!("{} {} alone", self.package, self.target.name)
+        let package = &self.package;
+        match (self.kind(), self.part) {
+            ("test", Some(Part::Only(module))) => {
+                format!("{package} {} {module}", self.target.name)
             }
-            "test" => format!("{} {}", self.package, self.target.name),
-            "bin" => format!("{} (program)", self.package),
-            _ => self.package.clone(),
+            (_, Some(Part::Only(module))) => format!("{package} {module}"),
+            ("test", _) => format!("{package} {}", self.target.name),
+            ("bin", _) => format!("{package} (program)"),
+            _ => package.clone(),
         }
     }
 
     /// What repeats it.
     pub(crate) fn again(&self) -> String {
-        let package = &self.package;
-        match self.kind() {
-            "test" if self.part == Some(Part::Alone) => {
-                format!(
-                    "cargo test -p {package} --test {} {ALONE}",
-                    self.target.name
-                )
-            }
-            "test" => format!("cargo test -p {package} --test {}", self.target.name),
-            "bin" => format!("cargo test -p {package} --bin {}", self.target.name),
-            _ => format!("cargo test -p {package} --lib"),
+        let target = match self.kind() {
+            kind @ ("test" | "bin") => format!("--{kind} {}", self.target.name),
+            _ => "--lib".to_owned(),
+        };
+        let command = format!("cargo test -p {} {target}", self.package);
+        match self.part {
+            Some(Part::Only(module)) => format!("{command} {module}::"),
+            Some(Part::Without(_)) | None => command,
         }
     }
 
-    /// Not those of a file below `tests/`, which may start a whole Kubernetes.
-    pub(crate) fn is_unit_tests(&self) -> bool {
-        self.kind() != "test"
+    /// Whether it is about what a kill leaves on a file system. Nodes have their volumes on a disk in any case.
+    pub(crate) fn needs_a_disk(&self) -> bool {
+        self.target.name == "kill"
     }
 
     /// Whether it begins with a node, and needs nothing of what it will need later.
     pub(crate) fn has_a_node(&self) -> bool {
-        self.part.is_some()
+        matches!(self.part, Some(Part::Only(ALONE) | Part::Without(ALONE)))
     }
 
     /// Decisions are made without a clock, and so are their tests.
-    pub(crate) fn is_of_core(&self) -> bool {
+    pub(crate) fn only_computes(&self) -> bool {
         ["druid-core", "druid-upgrade"].contains(&self.package.as_str())
+            || self.part == Some(Part::Only(SIMULATION))
     }
 
     fn kind(&self) -> &str {
@@ -221,9 +231,23 @@ mod tests {
         let parts = TestProgram::read(&built).unwrap().parts();
         let [alone, shared] = parts.try_into().unwrap();
         assert_eq!(alone.name(), "druid operator_node alone");
-        assert_eq!(alone.arguments().last().unwrap(), ALONE);
-        assert_eq!(shared.arguments()[1..], ["--skip", ALONE]);
+        assert_eq!(alone.arguments().last().unwrap(), "alone::");
+        assert_eq!(shared.arguments()[1..], ["--skip=alone::"]);
         assert!(alone.again().ends_with("--test operator_node alone::"));
+    }
+
+    #[test]
+    fn the_simulation_yields_and_the_other_unit_tests_do_not() {
+        let built = line("path+file:///a/druid#0.1.0", "bin", "druid", true);
+        let parts = TestProgram::read(&built).unwrap().parts();
+        let [simulation, rest] = parts.try_into().unwrap();
+        assert_eq!(simulation.name(), "druid simulation");
+        assert_eq!(
+            simulation.again(),
+            "cargo test -p druid --bin druid simulation::"
+        );
+        assert!(simulation.only_computes() && !rest.only_computes() && !rest.has_a_node());
+        assert_eq!(rest.arguments()[1..], ["--skip=simulation::"]);
     }
 
     #[test]

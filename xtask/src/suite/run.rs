@@ -15,13 +15,14 @@ use super::processors::{Ticks, used_by};
 use super::table::{Counts, Table, Took};
 
 /// Those that take the longest: whatever begins last should be short.
-const LONGEST: [&str; 7] = [
+const LONGEST: [&str; 8] = [
     "druid operator_node",
     "druid operator_node alone",
     "druid (program)",
     "druid rehearse",
     "testbed demo",
     "druid-upgrade exhaustive",
+    "druid simulation",
     "druid-core ops_task",
 ];
 

@@ -12,7 +12,6 @@ mod world;
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::Duration;
 
 use druid_core::operator::config::EtcdController;
 use druid_core::operator::etcds::Releases;
@@ -142,7 +141,7 @@ fn events(seed: u64) -> Vec<Event> {
     all
 }
 
-type Looking = Pin<Box<dyn Future<Output = Next>>>;
+type Reconciling = Pin<Box<dyn Future<Output = Next>>>;
 
 /// One run of the operator.
 struct Operator {
@@ -200,7 +199,7 @@ impl Operator {
         }
     }
 
-    fn look(&self, etcd: &str) -> Looking {
+    fn reconcile(&self, etcd: &str) -> Reconciling {
         let (context, named) = (Arc::clone(&self.context), named(etcd));
         Box::pin(async move { reconcile::reconcile(&context, &named).await })
     }
@@ -221,14 +220,14 @@ struct Simulation {
     world: Arc<Mutex<World>>,
     now: Timestamp,
     operator: Operator,
-    /// One that hangs in the middle of a look, until when.
-    ghost: Option<(Looking, Arc<Line>, Timestamp, u8)>,
+    /// One that hangs in the middle of a reconcile, until when.
+    ghost: Option<(Reconciling, Arc<Line>, Timestamp, u8)>,
     approved: bool,
     /// Until when no watch tells anything.
     deaf: Timestamp,
     /// Since when each Etcd has a quorum, or has none, and the operator could have told.
     quorum: BTreeMap<&'static str, (bool, Timestamp)>,
-    looks: BTreeMap<String, u32>,
+    reconciles: BTreeMap<String, u32>,
 }
 
 impl Simulation {
@@ -266,7 +265,7 @@ impl Simulation {
             approved,
             deaf: now,
             quorum: BTreeMap::new(),
-            looks: BTreeMap::new(),
+            reconciles: BTreeMap::new(),
         }
     }
 
@@ -418,7 +417,7 @@ impl Simulation {
         let due = self.operator.due.iter().filter(|(_, at)| **at <= self.now);
         let due: Vec<String> = due.map(|(etcd, _)| etcd.clone()).collect();
         for etcd in due {
-            self.look(&etcd).await;
+            self.reconcile(&etcd).await;
         }
         self.check()
     }
@@ -451,8 +450,8 @@ impl Simulation {
         }
     }
 
-    fn looks_at(&self, etcd: &str) -> u32 {
-        self.looks.get(etcd).copied().unwrap_or_default()
+    fn reconciles_of(&self, etcd: &str) -> u32 {
+        self.reconciles.get(etcd).copied().unwrap_or_default()
     }
 
     /// Another operator takes over, and knows nothing.
@@ -460,20 +459,20 @@ impl Simulation {
         self.operator = Operator::start(&self.world, self.approved);
     }
 
-    async fn look(&mut self, etcd: &str) {
+    async fn reconcile(&mut self, etcd: &str) {
         self.operator.due.remove(etcd);
-        *self.looks.entry(etcd.to_owned()).or_default() += 1;
-        let mut looking = self.operator.look(etcd);
+        *self.reconciles.entry(etcd.to_owned()).or_default() += 1;
+        let mut reconciling = self.operator.reconcile(etcd);
         let line = Arc::clone(&self.operator.line);
         let next = tokio::select! {
             biased;
-            next = &mut looking => next,
+            next = &mut reconciling => next,
             hangs = line.stops() => {
                 let more = line.more();
                 self.restart();
                 if hangs {
                     let until = self.now + SignedDuration::from_secs(15);
-                    self.ghost = Some((looking, line, until, more));
+                    self.ghost = Some((reconciling, line, until, more));
                 }
                 return;
             }
@@ -495,11 +494,11 @@ impl Simulation {
 
     /// The one that hung wakes up, and does a little before it knows that others have taken over.
     async fn ghost_acts(&mut self) {
-        if let Some((looking, line, _, more)) = self.ghost.take_if(|it| it.2 <= self.now) {
+        if let Some((reconciling, line, _, more)) = self.ghost.take_if(|it| it.2 <= self.now) {
             line.wake(more);
             tokio::select! {
                 biased;
-                _ = looking => {}
+                _ = reconciling => {}
                 _ = line.stops() => {}
             }
         }
@@ -589,7 +588,7 @@ impl Simulation {
     }
 }
 
-/// How many looks it took, or what was broken.
+/// How many reconciles it took, or what was broken.
 async fn play(seed: u64, events: &[Event]) -> Result<u32, String> {
     let mut it = Simulation::new(seed, !seed.is_multiple_of(3));
     let mut at = it.now + seconds(5);
@@ -646,7 +645,7 @@ async fn play(seed: u64, events: &[Event]) -> Result<u32, String> {
     if let Some((snapshot, _)) = reads.into_iter().find(|(_, times)| *times > most) {
         return Err(format!("{snapshot} is verified again and again"));
     }
-    Ok(it.looks.values().sum())
+    Ok(it.reconciles.values().sum())
 }
 
 fn runtime() -> tokio::runtime::Runtime {
@@ -690,7 +689,7 @@ fn search(seeds: std::ops::Range<u64>) {
     rustls_provider();
     let began = std::time::Instant::now();
     let next = std::sync::atomic::AtomicU64::new(seeds.start);
-    let looks = std::sync::atomic::AtomicU64::new(0);
+    let reconciles = std::sync::atomic::AtomicU64::new(0);
     let order = std::sync::atomic::Ordering::Relaxed;
     std::thread::scope(|scope| {
         for _ in 0..2 {
@@ -702,7 +701,7 @@ fn search(seeds: std::ops::Range<u64>) {
                     }
                     let events = events(seed);
                     match run(seed, &events) {
-                        Ok(took) => drop(looks.fetch_add(took.into(), order)),
+                        Ok(took) => drop(reconciles.fetch_add(took.into(), order)),
                         Err(why) => {
                             next.store(seeds.end, order);
                             panic!("{}", shortest(seed, events, why));
@@ -712,16 +711,15 @@ fn search(seeds: std::ops::Range<u64>) {
             });
         }
     });
-    let (looks, took) = (looks.into_inner(), began.elapsed().as_secs_f32());
+    let (reconciles, took) = (reconciles.into_inner(), began.elapsed().as_secs_f32());
     println!(
-        "{} seeds, {looks} looks, {took:.1} s",
+        "{} seeds, {reconciles} reconciles, {took:.1} s",
         seeds.end - seeds.start
     );
 }
 
 /// `DRUID_SEEDS=FIRST..END` searches others; with `--release` a seed takes a fraction of the time.
 #[test]
-#[ignore = "members beside it miss their deadlines: cargo test --release -p druid --bin druid whatever_happens -- --ignored --nocapture"]
 fn whatever_happens_the_operator_keeps_its_promises() {
     let asked = std::env::var("DRUID_SEEDS").ok();
     let asked = asked.as_deref().and_then(|it| it.split_once(".."));
