@@ -72,8 +72,8 @@ fn installed_druid_rehearses_where_there_is_no_etcd() {
     install_and_rehearse(&["--path", "druid"]);
 }
 
+/// The checkout has the same sources as the tree, so cargo takes what it has compiled of that.
 #[test]
-#[ignore = "compiles druid once more"]
 fn druid_can_be_installed_from_a_git_repository() {
     let repository = Repository::of_the_tree();
     let url = format!("file://{}", repository.path.display());
