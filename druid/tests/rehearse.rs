@@ -267,7 +267,7 @@ fn refused(fault: &str, code: &str, runs: Version) {
         .iter()
         .map(|refusal| refusal.code.as_str())
         .collect();
-    assert!(codes.contains(&code), "{codes:?}");
+    assert!(codes.contains(&code), "{codes:?}: {}", held.text);
     for refusal in &report.refusals {
         assert!(held.text.contains(&refusal.remedy), "{}", held.text);
     }
