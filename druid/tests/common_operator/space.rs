@@ -91,13 +91,19 @@ impl Space {
         self.await_ready(etcd);
     }
 
-    /// All members are ready, and it is so told, of this generation of the Etcd.
+    /// Waits until the status of this generation says that all members are ready. It may be a few seconds behind, so
+    /// their pods have to say so, too.
     pub(crate) fn await_ready(&self, etcd: &str) {
         self.until(etcd, "is ready", |it| {
             let status = &it["status"];
             let seen = status["observedGeneration"] == it["metadata"]["generation"];
             let well = condition(it, "AllMembersReady") == "True";
-            (seen && well && status["ready"] == true).then_some(())
+            let agrees = |pod: Value| {
+                !pod["metadata"]["deletionTimestamp"].is_null()
+                    || condition(&pod, "Ready") == "True"
+            };
+            (seen && well && status["ready"] == true && self.pod_objects(etcd).all(agrees))
+                .then_some(())
         });
     }
 
@@ -169,27 +175,30 @@ impl Space {
         });
     }
 
-    /// The pods of an Etcd by name.
-    pub(crate) fn pods(&self, etcd: &str) -> BTreeMap<String, Pod> {
-        let all = self.list("pods").into_iter();
-        let its = all.filter(|it| {
+    fn pod_objects(&self, etcd: &str) -> impl Iterator<Item = Value> {
+        self.list("pods").into_iter().filter(move |it| {
             let labels = &it["metadata"]["labels"];
             labels["app.kubernetes.io/part-of"] == etcd
                 && labels["app.kubernetes.io/component"] == "etcd-statefulset"
-        });
-        its.map(|it| {
-            let containers = it["spec"]["containers"].as_array().unwrap();
-            let image = containers.iter().find(|it| it["name"] == "etcd");
-            let statuses = it["status"]["containerStatuses"].as_array();
-            let restarts = statuses.into_iter().flatten();
-            let pod = Pod {
-                uid: text(&it["metadata"]["uid"]),
-                restarts: restarts.filter_map(|it| it["restartCount"].as_u64()).sum(),
-                image: text(&image.unwrap()["image"]),
-            };
-            (text(&it["metadata"]["name"]), pod)
         })
-        .collect()
+    }
+
+    /// The pods of an Etcd by name.
+    pub(crate) fn pods(&self, etcd: &str) -> BTreeMap<String, Pod> {
+        self.pod_objects(etcd)
+            .map(|it| {
+                let containers = it["spec"]["containers"].as_array().unwrap();
+                let image = containers.iter().find(|it| it["name"] == "etcd");
+                let statuses = it["status"]["containerStatuses"].as_array();
+                let restarts = statuses.into_iter().flatten();
+                let pod = Pod {
+                    uid: text(&it["metadata"]["uid"]),
+                    restarts: restarts.filter_map(|it| it["restartCount"].as_u64()).sum(),
+                    image: text(&image.unwrap()["image"]),
+                };
+                (text(&it["metadata"]["name"]), pod)
+            })
+            .collect()
     }
 
     /// The releases that all members say that they run.

@@ -29,6 +29,8 @@ pub(super) struct ClusterObjects {
     pub(super) set: Option<StatefulSet>,
     /// Its pods.
     pub(super) pods: BTreeMap<String, Pod>,
+    /// Whether pods with its labels run that are not of that StatefulSet, such as those that are yet to be adopted.
+    pub(super) has_orphans: bool,
     /// The addresses behind the Service for clients.
     pub(super) behind: Vec<String>,
 }
@@ -50,12 +52,14 @@ pub(super) async fn cluster_objects(
         .as_ref()
         .and_then(kube::ResourceExt::uid)
         .unwrap_or_default();
-    let pods = pods
+    let (pods, others): (Vec<_>, Vec<_>) = pods
         .into_iter()
-        .filter(|it| it.owner_references().iter().any(|it| it.uid == uid));
+        .partition(|it| it.owner_references().iter().any(|it| it.uid == uid));
+    let is_orphan = |it: &Pod| revision(it).is_some() && it.metadata.deletion_timestamp.is_none();
     Ok(ClusterObjects {
         set,
-        pods: pods.map(|it| (it.name_any(), it)).collect(),
+        pods: pods.into_iter().map(|it| (it.name_any(), it)).collect(),
+        has_orphans: others.iter().any(is_orphan),
         behind,
     })
 }

@@ -334,7 +334,9 @@ impl Reconcile<'_> {
             let full = snapshot(spec.identity.full_snapshot_lease());
             Backup::new(&plan, full, snapshot(spec.identity.delta_snapshot_lease()))
         });
-        let has_pods = !self.observed.objects.pods.is_empty();
+        // A Lease outlives its pod by a minute. Leases alone count only for members that run where we do not ask.
+        let objects = &self.observed.objects;
+        let is_surveyed = !objects.pods.is_empty() || spec.has_pods() && !objects.has_orphans;
         StatusInputs {
             namespace: self.named.namespace.clone(),
             name: self.named.name.clone(),
@@ -351,7 +353,7 @@ impl Reconcile<'_> {
             stateful_set: self.stateful_set_inputs(),
             pods: self.pod_inputs(),
             claims: self.observed.claims.clone(),
-            live: has_pods.then(|| self.observed.survey.etcd.clone()),
+            live: is_surveyed.then(|| self.observed.survey.etcd.clone()),
             thresholds: self.context.config.thresholds,
             previous: self.desired.etcd.status.clone().unwrap_or_default(),
         }

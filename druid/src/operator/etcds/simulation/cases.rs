@@ -1,5 +1,6 @@
 //! What went wrong once, step by step. Each case fails if what mends it is taken out.
 
+use druid_core::api::names;
 use druid_core::etcd::version::Version;
 use druid_core::operator::etcds::{BASE, NEXT};
 use serde_json::{Value, json};
@@ -134,6 +135,21 @@ fn members_that_wake_up_run_what_they_ran_until_the_upgrade_may_go_on() {
         it.happens(What::Pause(0, false));
         it.wait(60).await;
         assert_eq!(it.versions("a"), [NEXT; 3]);
+    });
+}
+
+#[test]
+fn members_without_pods_are_not_ready_however_fresh_their_leases() {
+    case(true, async |it| {
+        it.edit(0, |it| {
+            it["metadata"]["annotations"][names::SUSPEND_RECONCILE] = json!("");
+        });
+        it.wait(1).await;
+        assert_eq!(it.condition("a", "AllMembersReady")["status"], "True");
+        it.happens(What::DeleteSet(0));
+        it.wait(1).await;
+        assert_eq!(it.condition("a", "Ready")["status"], "False");
+        assert_eq!(it.condition("a", "AllMembersReady")["status"], "False");
     });
 }
 
