@@ -61,8 +61,8 @@ pub(crate) fn run(words: &[String]) -> Result<ExitCode, Box<dyn std::error::Erro
     let failed = run::all(jobs, &mut table)?;
     println!("{table}");
     println!("All of it took {:.0} s.", began.elapsed().as_secs_f64());
-    for job in &failed {
-        println!("failed: {}; again: {}", job.name(), job.again());
+    for (job, panics) in &failed {
+        print!("failed: {}; again: {}\n{panics}", job.name(), job.again());
     }
     println!("\n{}", table.tests());
     Ok(if failed.is_empty() {

@@ -47,6 +47,16 @@ impl Job {
         }
     }
 
+    /// What it takes of the machine once it is busy. A node runs several clusters, and looks idle between them.
+    pub(crate) fn weight(&self) -> usize {
+        match self {
+            Self::Tests(program) if program.has_a_node() => 2,
+            Self::Tests(_) | Self::Lints | Self::Documentation => {
+                usize::from(!self.only_computes())
+            }
+        }
+    }
+
     /// How much longer than others it is given to show how much it needs, before another one is started.
     pub(crate) fn time_to_settle(&self) -> Duration {
         match self {

@@ -26,8 +26,8 @@ const LONGEST: [&str; 8] = [
     "druid-core ops_task",
 ];
 
-/// More tests with deadlines at once have no room: each may have a Kubernetes of its own.
-const MOST_AT_ONCE: usize = 4;
+/// With a greater [`Job::weight`] at once, tests miss their deadlines.
+const MAX_WEIGHT: usize = 4;
 
 /// One more is started when at least this part of the processors' time was not needed.
 const IDLE: f64 = 0.3;
@@ -48,12 +48,12 @@ struct Running {
     busy: Duration,
 }
 
-/// Runs them all and says who failed.
-pub(crate) fn all(jobs: Vec<Job>, table: &mut Table) -> io::Result<Vec<Job>> {
+/// Runs them all. Returns those that failed, each with the panics of its tests.
+pub(crate) fn all(jobs: Vec<Job>, table: &mut Table) -> io::Result<Vec<(Job, String)>> {
     let mut failed = Vec::new();
     for (job, tests) in together(jobs, table)? {
         if !matches!(job, Job::Tests(_)) {
-            failed.push(job);
+            failed.push((job, String::new()));
             continue;
         }
         // What tests allow for a leader, a pod or a write is meant for a machine that does nothing else.
@@ -65,7 +65,7 @@ pub(crate) fn all(jobs: Vec<Job>, table: &mut Table) -> io::Result<Vec<Job>> {
         let (job, said) = alone.end(table)?;
         if !passed {
             println!("{}", why(&said));
-            failed.push(job);
+            failed.push((job, panics(&said)));
         }
     }
     Ok(failed)
@@ -115,7 +115,8 @@ fn together(jobs: Vec<Job>, table: &mut Table) -> io::Result<Vec<(Job, Vec<Strin
             _ => 0.0,
         };
         let seen = looked.elapsed() >= LOOK && Instant::now() >= settled;
-        let fits = may_start(tests, seen, idle);
+        let weight = running.iter().map(|it| it.job.weight()).sum();
+        let fits = may_start(weight, seen, idle);
         if fits && let Some(job) = waiting.tests.pop_front() {
             settled = Instant::now() + job.time_to_settle();
             running.push(start(job, None)?);
@@ -154,8 +155,8 @@ fn together(jobs: Vec<Job>, table: &mut Table) -> io::Result<Vec<(Job, Vec<Strin
 }
 
 /// `seen`: whether those that run have shown how much they need.
-fn may_start(running: usize, seen: bool, idle: f64) -> bool {
-    running == 0 || running < MOST_AT_ONCE && seen && idle >= IDLE
+fn may_start(weight: usize, seen: bool, idle: f64) -> bool {
+    weight == 0 || weight < MAX_WEIGHT && seen && idle >= IDLE
 }
 
 /// `tests`: these alone, one after the other.
@@ -222,6 +223,19 @@ fn why(said: &str) -> &str {
     said.find("\nfailures:\n").map_or(said, |at| &said[at..])
 }
 
+/// Where each test panicked, and the first line of why.
+fn panics(output: &str) -> String {
+    let lines: Vec<_> = output.lines().collect();
+    let panics = lines
+        .windows(2)
+        .filter(|it| it[0].contains(" panicked at "));
+    panics
+        .flatten()
+        .map(|it| format!("  {it:.300}\n"))
+        .collect::<Vec<_>>()
+        .concat()
+}
+
 /// The tests that failed.
 fn failures(said: &str) -> Vec<String> {
     let list = said.rsplit("\nfailures:\n").next().unwrap_or_default();
@@ -239,7 +253,16 @@ mod tests {
         assert!(may_start(1, true, IDLE));
         assert!(!may_start(1, true, 0.1), "the processors are busy");
         assert!(!may_start(1, false, 0.9), "it has only begun");
-        assert!(!may_start(MOST_AT_ONCE, true, 1.0));
+        assert!(!may_start(MAX_WEIGHT, true, 1.0));
+    }
+
+    #[test]
+    fn a_panic_is_repeated_without_what_was_printed_around_it() {
+        let output = "pods\nthread 'a' panicked at a.rs:1:2:\nnot ready\nstack backtrace:\n";
+        assert_eq!(
+            panics(output),
+            "  thread 'a' panicked at a.rs:1:2:\n  not ready\n"
+        );
     }
 
     #[test]
