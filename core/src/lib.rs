@@ -30,6 +30,7 @@ pub mod certificate;
 pub mod duration;
 mod exposition;
 pub mod lines;
+pub use druid_upgrade::problem;
 pub mod quantity;
 pub mod text;
 

@@ -8,10 +8,11 @@ use druid_core::backup::access::Access;
 use druid_core::etcd::cluster::{Alarm, AlarmKind, Answer, Answered, ClusterState, Listed, Status};
 use druid_core::etcd::member::{MemberId, MemberName};
 use druid_core::kubectl::doctor::{
-    Certificate, DoctorInputs, Finding, OverallHealth, Report, Severity, diagnose,
+    Certificate, DoctorInputs, Finding, OverallHealth, Report, diagnose,
 };
 use druid_core::kubectl::{Colours, EtcdObject};
 use druid_core::operator::status::Lookup;
+use druid_core::problem::Severity;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 

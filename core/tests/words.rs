@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use druid_core::etcd::cluster::AlarmKind;
 use druid_core::etcd::member::{MemberId, MemberName};
 use druid_core::etcd::version::{Direction, KNOWN_BAD, Minor, StepRefusal, Version};
+use druid_core::problem::Diagnostic as _;
 use druid_core::upgrade::refusal::Refusal;
 use druid_core::upgrade::{Act, Halt, MemberProblem, Needs, Step, Wait, WaitReason};
 use jiff::Timestamp;
@@ -286,7 +287,7 @@ fn every_sentence_is_the_agreed_one() {
     let mut text = String::new();
     let mut line = |words: String| text.push_str(&(words + "\n"));
     for refusal in refusals() {
-        let report = refusal.report();
+        let report = refusal.problem();
         let member = report.member.clone().unwrap_or_default();
         line(format!("refusal {} [{member}] {}", report, report.remedy));
         assert_eq!(report.code, refusal.code());

@@ -312,7 +312,11 @@ fn codes_of(source: &str, of: &str) -> Vec<(String, String)> {
             remarks.insert(name.to_owned(), std::mem::take(&mut remark));
         }
     }
-    let (_, own) = text.split_once(&format!("impl {of} {{\n")).unwrap();
+    let heads = [
+        format!("impl Diagnostic for {of} {{\n"),
+        format!("impl {of} {{\n"),
+    ];
+    let (_, own) = heads.iter().find_map(|it| text.split_once(it)).unwrap();
     let arms = after(own, "fn code(&self) ->", "\n    }\n");
     let arms = arms.lines().filter_map(|it| {
         let (variant, code) = it.trim().strip_prefix("Self::")?.split_once(" => \"")?;
@@ -331,7 +335,7 @@ fn people(text: &mut String) {
         (
             "Why a spec cannot be rendered, also in `kubectl druid preflight` and `doctor` as `SpecProblem`",
             "operator/render/problem.rs",
-            "Problem",
+            "SpecError",
         ),
         (
             "Why no member leaves, as the reason of `ScaleOperationComplete`",

@@ -7,6 +7,7 @@ use thiserror::Error;
 use crate::api::conditions::{Kind, find};
 use crate::api::{Etcd, ExistingCluster, ExistingMember, names};
 use crate::operator::render::{Source, Spec, client_urls, peer_urls};
+use crate::problem::Diagnostic as _;
 
 /// How far it is to go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -190,7 +191,7 @@ fn parse(etcd: &Etcd) -> Result<Spec, Refusal> {
     let invalid = |problems: Vec<_>| {
         let all = problems
             .iter()
-            .map(|it: &crate::operator::render::Problem| format!("{it}: {}", it.remedy()));
+            .map(|it: &crate::operator::render::SpecError| it.with_remedy());
         Refusal::InvalidSpec(all.collect::<Vec<_>>().join("; "))
     };
     let spec = Spec::parse(etcd).map_err(|it| invalid(it.0))?;

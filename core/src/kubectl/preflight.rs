@@ -17,6 +17,7 @@ use crate::api::{Condition, Etcd, EtcdStatus, UpgradeStatus, names};
 use crate::lines::Lines;
 use crate::operator::render::Spec;
 use crate::operator::status::Lookup;
+use crate::problem::Diagnostic as _;
 use crate::upgrade::ShownPhase;
 
 /// The objects that it is judged by.

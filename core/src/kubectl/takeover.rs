@@ -8,6 +8,7 @@ use super::etcd_object::EtcdObject;
 use super::move_cluster::busy;
 use crate::lines::Lines;
 use crate::operator::render::{Spec, deviations};
+use crate::problem::Diagnostic as _;
 
 /// What is found of one Etcd.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -40,11 +41,8 @@ impl Takeover {
             Err(why) => it.against.push(format!("it cannot be read: {why}")),
             Ok(etcd) if etcd.metadata.deletion_timestamp.is_some() => return it,
             Ok(etcd) => {
-                it.against.extend(
-                    Spec::problems(etcd)
-                        .iter()
-                        .map(|it| format!("{it}: {}", it.remedy())),
-                );
+                it.against
+                    .extend(Spec::problems(etcd).iter().map(|it| it.with_remedy()));
                 if etcd.status.as_ref().and_then(|it| it.observed_generation)
                     == etcd.metadata.generation
                 {

@@ -8,10 +8,10 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::etcd::version::Version;
+use crate::problem::Problem;
 use crate::rehearse::oracle::findings::Findings;
 use crate::rehearse::oracle::gaps::Bucket;
 use crate::rehearse::oracle::linearizability::Linearizability;
-use crate::upgrade::refusal::RefusalReport;
 
 /// `report.json`. Times called `..._ms` count from `started`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,7 +52,7 @@ pub struct Report {
     /// The members, by name.
     pub members: Vec<Member>,
     /// Why it was refused.
-    pub refusals: Vec<RefusalReport>,
+    pub refusals: Vec<Problem>,
     /// The snapshot that was taken before the first roll, once it was verified.
     #[serde(default)]
     pub snapshot: Option<Snapshot>,
@@ -61,7 +61,7 @@ pub struct Report {
     pub source: Option<Source>,
     /// What does not forbid the upgrade, and should be looked after all the same.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<Warning>,
+    pub warnings: Vec<Problem>,
     /// Each pass over the members.
     pub rolls: Vec<Roll>,
     /// Under what load.
@@ -234,17 +234,6 @@ pub struct Survived {
     pub checks: u64,
     /// Whether they were the same each time; `None` if they were never compared.
     pub same: Option<bool>,
-}
-
-/// Something to look after.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Warning {
-    /// A stable name.
-    pub code: String,
-    /// What was found.
-    pub message: String,
-    /// What to do about it.
-    pub remedy: String,
 }
 
 /// One pass over the members.
@@ -643,6 +632,7 @@ impl Report {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::problem::Diagnostic as _;
 
     const SMALL: &str = include_str!("../../tests/golden/report.json");
 
@@ -662,7 +652,7 @@ mod tests {
     fn a_backup_that_survived_breaks_no_promise_and_keeps_its_names() {
         let mut report = small();
         report.source = Some(source());
-        report.warnings = vec![crate::rehearse::warnings::Warning::MetricsRemoved.report()];
+        report.warnings = vec![crate::rehearse::warnings::Warning::MetricsRemoved.problem()];
         assert_eq!(report.broken_promises(), Vec::<String>::new());
         let written = serde_json::to_string(&report).unwrap();
         assert_eq!(serde_json::from_str::<Report>(&written).unwrap(), report);

@@ -4,7 +4,7 @@
 use std::fmt;
 
 use crate::etcd::version::{Minor, Version};
-use crate::rehearse::report;
+use crate::problem::Diagnostic;
 
 /// A database as the member had it that its snapshot was taken from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,9 +80,8 @@ pub fn of(database: Database, quota: u64, from: Version, to: Version) -> Vec<War
 const V3_4: Minor = Minor::new(3, 4);
 const V3_5: Minor = Minor::new(3, 5);
 
-impl Warning {
-    /// Its name for programs.
-    pub fn code(&self) -> &'static str {
+impl Diagnostic for Warning {
+    fn code(&self) -> &'static str {
         match self {
             Self::NearQuota { .. } => "NearQuota",
             Self::Fragmented(_) => "Fragmented",
@@ -94,8 +93,7 @@ impl Warning {
         }
     }
 
-    /// What to do about it.
-    pub fn remedy(&self) -> &'static str {
+    fn remedy(&self) -> String {
         match self {
             Self::NearQuota { .. } => {
                 "defragment each member, compact if that does not suffice, or raise \
@@ -120,15 +118,7 @@ impl Warning {
             }
             Self::Lost { .. } => "take a new full snapshot and rehearse on that",
         }
-    }
-
-    /// As it stands in `report.json`.
-    pub fn report(&self) -> report::Warning {
-        report::Warning {
-            code: self.code().to_owned(),
-            message: self.to_string(),
-            remedy: self.remedy().to_owned(),
-        }
+        .to_owned()
     }
 }
 
@@ -219,7 +209,7 @@ mod tests {
             quota: 1000 * MIB,
         };
         assert_eq!(
-            near.report().message,
+            near.problem().message,
             "the database has 900 MiB, and its quota is 1000 MiB: at the quota etcd refuses writes"
         );
         let damaged = Warning::DamagedObject {

@@ -10,6 +10,7 @@ use crate::api;
 use crate::etcd::member::MemberName;
 use crate::etcd::member_template::{MemberTemplate, TemplateHash};
 use crate::etcd::version::Version;
+use crate::problem::Diagnostic as _;
 
 /// A stored record that cannot be gone on from.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use druid_core::backup::Hole;
 use druid_core::operator::ops_task::{RecoveryBlocker, TaskFailure, Unsupported};
-use druid_core::operator::render::Problem;
+use druid_core::operator::render::SpecError;
 use jiff::SignedDuration;
 
 /// What is wrong with the task, its Etcd, or the way to its sidecars.
@@ -37,7 +37,7 @@ fn before() -> Vec<TaskFailure> {
             field: "podReadyTimeout",
             text: text("soon"),
         }),
-        TaskFailure::Spec(Problem::ExternalMembers),
+        TaskFailure::Spec(SpecError::ExternalMembers),
         TaskFailure::OneMember(text("main")),
         TaskFailure::Unsupported(Unsupported::NoMaintenance),
         TaskFailure::Unsupported(Unsupported::NoCompaction("compactionAge")),

@@ -7,4 +7,5 @@
 pub mod etcd;
 #[cfg(test)]
 mod examples;
+pub mod problem;
 pub mod upgrade;

@@ -8,6 +8,7 @@ use druid_core::kubectl::move_cluster::{self, Goal, Refusal, Step};
 use druid_core::lines::Line;
 use druid_core::operator::render::{TLS_CERTIFICATE, missing_secrets, secret_references};
 use druid_core::operator::status::Lookup;
+use druid_core::problem::Diagnostic as _;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use serde_json::{Value, json};
@@ -159,7 +160,7 @@ impl Side {
             }
         }
         if let Some(missing) = missing_secrets(&target, &there).first() {
-            return Err(Refusal::InvalidSpec(format!("{missing}: {}", missing.remedy())).into());
+            return Err(Refusal::InvalidSpec(missing.with_remedy()).into());
         }
         let params = PostParams {
             dry_run: args.dry_run,

@@ -18,7 +18,7 @@ const BACKOFF: Backoff = Backoff::from_millis(200, 5_000);
 #[derive(Debug, Error)]
 enum DefinitionsNotReady {
     #[error(transparent)]
-    Problem(#[from] DefinitionProblem),
+    SpecError(#[from] DefinitionProblem),
     #[error("the API server does not tell how custom resource {name} is defined: {source}")]
     Api { name: &'static str, source: Error },
     #[error(
@@ -35,7 +35,9 @@ pub(super) async fn until_defined(client: &Client, copies: bool) -> Result<(), D
     loop {
         match check(client, copies).await {
             Ok(()) => return Ok(()),
-            Err(DefinitionsNotReady::Problem(problem)) if !problem.passes() => return Err(problem),
+            Err(DefinitionsNotReady::SpecError(problem)) if !problem.passes() => {
+                return Err(problem);
+            }
             Err(why) => tracing::warn!(%why, "waiting for the custom resources"),
         }
         failures += 1;

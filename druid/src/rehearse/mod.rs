@@ -28,10 +28,11 @@ use std::time::Duration;
 use druid_core::etcd::cluster::Switch;
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::version::Version;
+use druid_core::problem::Problem;
 use druid_core::rehearse::oracle::fill::{FillSpec, Filled};
 use druid_core::rehearse::oracle::findings::{Evidence, Findings};
 use druid_core::rehearse::oracle::linearizability;
-use druid_core::rehearse::report::{HashKv, Pass, Report, Snapshot, Source, StepResult, Warning};
+use druid_core::rehearse::report::{HashKv, Pass, Report, Snapshot, Source, StepResult};
 use druid_core::upgrade::{Limits, Record, SnapshotState};
 use jiff::SignedDuration;
 use tokio::signal::unix::{SignalKind, signal};
@@ -93,7 +94,7 @@ pub(super) struct Rehearsal {
     filled: Option<Filled>,
     /// The backup that it is held on, if it is.
     source: Option<Source>,
-    warnings: Vec<Warning>,
+    warnings: Vec<Problem>,
     /// What the cluster runs now.
     runs: Version,
     /// Each with the releases that it went from and to.
@@ -293,7 +294,7 @@ async fn inspect_source(
     args: &Args,
     host: &Host,
     journal: &mut Journal,
-) -> Result<(Option<Source>, Vec<Warning>), RehearseError> {
+) -> Result<(Option<Source>, Vec<Problem>), RehearseError> {
     let (Some(seeded), Some(store)) = (host.lab.seeded(), &args.from_store) else {
         return Ok((None, Vec::new()));
     };

@@ -7,6 +7,7 @@ use druid_core::backup::restorable::{BaseChoice, Loss};
 use druid_core::etcd::cluster::Switch;
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::version::Version;
+use druid_core::problem::{Diagnostic as _, Problem};
 use druid_core::rehearse::oracle::OWN_PREFIX;
 use druid_core::rehearse::oracle::foreign::{ExistingKey, KeyDigest, KeyDigester};
 use druid_core::rehearse::report::{self, Survived};
@@ -133,12 +134,7 @@ pub(super) async fn look(
 }
 
 /// What the backup and the two releases call for.
-pub(super) fn warn(
-    seeded: &Seeded,
-    quota: u64,
-    from: Version,
-    to: Version,
-) -> Vec<report::Warning> {
+pub(super) fn warn(seeded: &Seeded, quota: u64, from: Version, to: Version) -> Vec<Problem> {
     let replayed = &seeded.replayed;
     let database = Database {
         bytes: replayed.base.bytes,
@@ -156,7 +152,7 @@ pub(super) fn warn(
     });
     let general = warnings::of(database, quota, from, to);
     let all = lost.chain(damaged).chain(general);
-    all.map(|it| it.report()).collect()
+    all.map(|it| it.problem()).collect()
 }
 
 /// Compares the keys with those at the start; what differs, in words.

@@ -6,13 +6,14 @@ use druid_core::etcd::cluster::Process;
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_template::MemberTemplate;
 use druid_core::etcd::version::Version;
+use druid_core::problem::Diagnostic as _;
+use druid_core::problem::Problem;
 use druid_core::rehearse::oracle::findings::{Findings, Record};
 use druid_core::rehearse::oracle::gaps::{Gaps, Window};
 use druid_core::rehearse::report::{
     self, LeaderChanges, Outcome, Pass, Report, Roll, Timeline, WriteBucket,
 };
 use druid_core::upgrade::Halt;
-use druid_core::upgrade::refusal::RefusalReport;
 use jiff::Timestamp;
 
 use super::pass::{PassEnd, demanded};
@@ -205,18 +206,13 @@ impl Rehearsal {
         self.host.clients.iter().map(|(name, _)| of(name)).collect()
     }
 
-    fn refusals(&self) -> Vec<RefusalReport> {
+    fn refusals(&self) -> Vec<Problem> {
         let refusals = self
             .passes
             .iter()
             .filter_map(|(_, _, end)| match &end.kind {
                 Kind::Refuses(refusals) => Some(refusals.clone()),
-                Kind::Halts(halt) => Some(vec![RefusalReport {
-                    code: halt.code().to_owned(),
-                    message: halt.to_string(),
-                    remedy: halt.remedy(),
-                    member: None,
-                }]),
+                Kind::Halts(halt) => Some(vec![halt.problem()]),
                 Kind::Done | Kind::Looks | Kind::Acts(_) | Kind::Waits { .. } => None,
             });
         refusals.flatten().collect()

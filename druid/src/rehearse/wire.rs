@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use druid_core::etcd::cluster::{Process, SnapshotWork};
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_template::MemberTemplate;
-use druid_core::upgrade::refusal::RefusalReport;
+use druid_core::problem::Diagnostic as _;
+use druid_core::problem::Problem;
 use druid_core::upgrade::{Act, Halt, Record, Step, Want};
 use serde::{Deserialize, Serialize};
 
@@ -93,7 +94,7 @@ pub(super) enum Kind {
         for_a_person: bool,
     },
     /// It must not begin.
-    Refuses(Vec<RefusalReport>),
+    Refuses(Vec<Problem>),
     /// A person has to look.
     Halts(Halt),
 }
@@ -121,7 +122,7 @@ impl From<&Step> for Kind {
             Step::Refuse(refusals) => Self::Refuses(
                 refusals
                     .iter()
-                    .map(druid_core::upgrade::refusal::Refusal::report)
+                    .map(druid_core::upgrade::refusal::Refusal::problem)
                     .collect(),
             ),
             Step::Halt(halt) => Self::Halts(halt.clone()),

@@ -6,8 +6,8 @@ use std::path::Path;
 use druid_core::api::{Etcd, EtcdCopyBackupsTask};
 use druid_core::operator::images::ImageVector;
 use druid_core::operator::render::{
-    self, CopySpec, Difference, HostPaths, Problems, Provider, Release, RenderInputs, Settings,
-    Spec, deviations,
+    self, CopySpec, Difference, HostPaths, Provider, Release, RenderInputs, Settings, Spec,
+    SpecErrors, deviations,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -255,7 +255,7 @@ fn of_task(case: &mut Case, task: Value, release: Release) -> Result<(), Goldens
 }
 
 /// Whatever cannot be rendered is not there.
-fn add<T: Serialize>(objects: &mut Objects, object: Result<Option<T>, Problems>) {
+fn add<T: Serialize>(objects: &mut Objects, object: Result<Option<T>, SpecErrors>) {
     if let Ok(Some(object)) = object {
         insert(objects, &object);
     }

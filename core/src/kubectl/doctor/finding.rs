@@ -1,7 +1,6 @@
 //! Everything that can be wrong with an Etcd.
 
 use jiff::{SignedDuration, Timestamp};
-use serde::Serialize;
 use thiserror::Error;
 
 use crate::api::conditions::Kind;
@@ -9,31 +8,9 @@ use crate::api::{Condition, Time};
 use crate::etcd::member::MemberName;
 use crate::etcd::version::{KnownBad, Version};
 use crate::kubectl::age::{age, length};
-use crate::operator::render::Problem;
+use crate::operator::render::SpecError;
+use crate::problem::Severity;
 use crate::sidecar::recovery::Order;
-
-/// How urgent something is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub enum Severity {
-    /// The cluster does not serve, or is about to stop, or data may be lost, or is open to anybody.
-    Critical,
-    /// It serves, and somebody has to look.
-    Warning,
-    /// Good to know; it makes nobody ill.
-    Note,
-}
-
-impl Severity {
-    /// As it is written.
-    pub fn word(self) -> &'static str {
-        match self {
-            Self::Critical => "critical",
-            Self::Warning => "warning",
-            Self::Note => "note",
-        }
-    }
-}
 
 /// How something is known.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -216,7 +193,7 @@ pub enum Finding {
     OperatorSilent(String),
     /// The spec cannot work.
     #[error("{0}")]
-    Spec(Problem),
+    Spec(SpecError),
     /// The database is nearly full.
     #[error("the database has nearly reached its quota, after which no write works: {}", members.join(", "))]
     NearQuota {

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 
 use super::backups::backups;
 use super::cluster::cluster;
-use super::finding::{EvidenceSource, Finding, Severity};
+use super::finding::{EvidenceSource, Finding};
 use super::members::{Member, live_state, members};
 use super::remedy::Target;
 use super::{
@@ -20,6 +20,7 @@ use crate::kubectl::Progress;
 use crate::kubectl::etcd_object::annotation;
 use crate::operator::render::Spec;
 use crate::operator::status::Lookup;
+use crate::problem::Severity;
 
 /// What was found so far.
 #[derive(Default)]

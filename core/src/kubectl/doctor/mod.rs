@@ -31,7 +31,7 @@ pub use self::certificates::{Certificate, Expiry};
 pub use self::cluster::Cluster;
 pub use self::databases::Database;
 pub use self::events::WarningEvent;
-pub use self::finding::{EvidenceSource, Finding, OrderingTask, Severity};
+pub use self::finding::{EvidenceSource, Finding, OrderingTask};
 pub use self::members::{Member, Role};
 pub use self::remedy::Act;
 use crate::api::{EtcdOpsTask, Time};
@@ -40,6 +40,7 @@ use crate::etcd::cluster::{Answered, ClusterState};
 use crate::etcd::member::MemberName;
 use crate::kubectl::{EtcdObject, Progress, TaskRow};
 use crate::operator::status::Lookup;
+use crate::problem::Severity;
 
 /// The objects and answers that it is judged by.
 #[derive(Clone, Debug)]

@@ -6,6 +6,7 @@ use super::finding::{Finding, OrderingTask};
 use crate::api::names;
 use crate::etcd::cluster::AlarmKind;
 use crate::etcd::member::MemberId;
+use crate::problem::Diagnostic as _;
 use crate::sidecar::recovery::{INSTRUCTION, Order, REPORT};
 use crate::upgrade::refusal::Refusal;
 

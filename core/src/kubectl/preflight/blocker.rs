@@ -4,7 +4,8 @@ use serde::{Serialize, Serializer};
 use thiserror::Error;
 
 use crate::api::{Condition, names};
-use crate::operator::render::Problem;
+use crate::operator::render::SpecError;
+use crate::problem::Diagnostic;
 
 /// A reason against an upgrade.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -26,7 +27,7 @@ pub enum UpgradeBlocker {
     Paused,
     /// The spec cannot work.
     #[error("{0}")]
-    Spec(Problem),
+    Spec(SpecError),
     /// Nobody looks at it.
     #[error("the Etcd has no status")]
     NoStatus,
@@ -132,9 +133,10 @@ impl UpgradeBlocker {
             message: condition.message.clone(),
         }
     }
+}
 
-    /// A stable name of it.
-    pub fn code(&self) -> &str {
+impl Diagnostic for UpgradeBlocker {
+    fn code(&self) -> &'static str {
         match self {
             Self::Unreadable(_) => "Unreadable",
             Self::Deleting => "Deleting",
@@ -157,8 +159,7 @@ impl UpgradeBlocker {
         }
     }
 
-    /// What can be done about it.
-    pub fn remedy(&self) -> String {
+    fn remedy(&self) -> String {
         match self {
             Self::Unreadable(_) => "update kubectl-druid, or correct the Etcd".to_owned(),
             Self::Deleting => "leave it alone, or make another Etcd when it is gone".to_owned(),

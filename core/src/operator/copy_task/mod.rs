@@ -26,7 +26,8 @@ pub use status::Notice;
 
 use crate::api::{EtcdCopyBackupsTask, EtcdCopyBackupsTaskStatus, names};
 use crate::operator::jobs::{self, JobOutcome};
-use crate::operator::render::{CopySpec, Problem, Problems, copy_accepts_loss, copy_job_name};
+use crate::operator::render::{CopySpec, SpecError, SpecErrors, copy_accepts_loss, copy_job_name};
+use crate::problem::Diagnostic as _;
 use status::{mirrored, succeeded};
 
 /// Why a task is not begun. What it displays is `lastError`.
@@ -34,7 +35,7 @@ use status::{mirrored, succeeded};
 pub enum CopyBlocker {
     /// Nothing can be made from it, or Secrets are missing.
     #[error("the Job cannot be made: {}", told(.0))]
-    Problems(Problems),
+    SpecErrors(SpecErrors),
     /// Another Job has its name.
     #[error("Job {0} is there, and is none of this task; delete it, or give the task another name")]
     JobTaken(String),
@@ -43,9 +44,9 @@ pub enum CopyBlocker {
     Refused(String),
 }
 
-fn told(problems: &Problems) -> String {
+fn told(problems: &SpecErrors) -> String {
     let all = problems.0.iter();
-    let all: Vec<_> = all.map(|it| format!("{it}: {}", it.remedy())).collect();
+    let all: Vec<_> = all.map(|it| it.with_remedy()).collect();
     all.join("; ")
 }
 
@@ -103,7 +104,7 @@ pub struct CopyTaskInputs<'a> {
     /// The task.
     pub task: &'a EtcdCopyBackupsTask,
     /// What it asks for.
-    pub wanted: &'a Result<CopySpec, Problems>,
+    pub wanted: &'a Result<CopySpec, SpecErrors>,
     /// Which Secrets of those that it names are there.
     pub secrets: &'a BTreeSet<String>,
     /// Its Job.
@@ -184,25 +185,25 @@ fn next<'a>(seen: &CopyTaskInputs<'a>) -> (Option<Act<'a>>, Option<CopyBlocker>)
     }
     let spec = match seen.wanted {
         // Another spec is heard of.
-        Err(problems) => return (None, Some(CopyBlocker::Problems(problems.clone()))),
+        Err(problems) => return (None, Some(CopyBlocker::SpecErrors(problems.clone()))),
         Ok(spec) => spec,
     };
     if let Err(two) = spec.ecs_secret() {
-        return (None, Some(CopyBlocker::Problems(Problems(vec![two]))));
+        return (None, Some(CopyBlocker::SpecErrors(SpecErrors(vec![two]))));
     }
     let missing = missing(spec, seen.secrets);
     if missing.is_empty() {
         (Some(Act::MakeJob(spec)), None)
     } else {
-        let trouble = CopyBlocker::Problems(Problems(missing));
+        let trouble = CopyBlocker::SpecErrors(SpecErrors(missing));
         (Some(Act::LookAgain), Some(trouble))
     }
 }
 
-fn missing(spec: &CopySpec, there: &BTreeSet<String>) -> Vec<Problem> {
+fn missing(spec: &CopySpec, there: &BTreeSet<String>) -> Vec<SpecError> {
     let all = spec.secrets().into_iter();
     all.filter(|it| !there.contains(&it.name))
-        .map(|it| Problem::SecretMissing {
+        .map(|it| SpecError::SecretMissing {
             field: it.field,
             name: it.name,
         })

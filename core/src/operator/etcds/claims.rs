@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::{Event, PersistentVolumeClaim, Pod};
 use serde_json::{Value, json};
 
-use crate::operator::render::Problem;
+use crate::operator::render::SpecError;
 use crate::operator::status::ClaimWarning;
 use crate::quantity::Quantity;
 
@@ -35,7 +35,7 @@ pub enum Growth {
     /// It is to be changed by this merge patch.
     Grows(Value),
     /// It has more.
-    Not(Problem),
+    Not(SpecError),
 }
 
 /// Whether the volume of a claim is to grow.
@@ -52,7 +52,7 @@ pub fn growth(claim: &PersistentVolumeClaim, wanted: Quantity) -> Growth {
             "metadata": { "resourceVersion": claim.metadata.resource_version },
             "spec": { "resources": { "requests": { "storage": wanted.to_string() } } },
         })),
-        std::cmp::Ordering::Greater => Growth::Not(Problem::VolumeSmaller {
+        std::cmp::Ordering::Greater => Growth::Not(SpecError::VolumeSmaller {
             claim: claim.metadata.name.clone().unwrap_or_default(),
             has: has.to_string(),
             wanted: wanted.to_string(),
@@ -81,6 +81,7 @@ pub fn claim_warning(event: &Event) -> Option<ClaimWarning> {
 
 #[cfg(test)]
 mod tests {
+    use crate::problem::Diagnostic as _;
     use serde_json::json;
 
     use super::*;

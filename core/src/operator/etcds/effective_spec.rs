@@ -4,7 +4,7 @@
 use serde_json::Value;
 
 use crate::api::{Etcd, EtcdSpec, EtcdStatus, names};
-use crate::operator::render::{Problem, Problems, Spec};
+use crate::operator::render::{Spec, SpecError, SpecErrors};
 
 /// The spec that is reconciled.
 #[derive(Clone, Debug, PartialEq)]
@@ -21,14 +21,14 @@ pub struct EffectiveSpec {
     /// What is followed once the members have left that it does not have.
     pub fewer: Option<Box<Self>>,
     /// Why what is asked for now cannot be.
-    pub problems: Vec<Problem>,
+    pub problems: Vec<SpecError>,
 }
 
 /// Chooses it. `approved`: whether changes need nobody's approval.
 ///
 /// # Errors
 /// If neither what is asked for now nor anything before can be worked on.
-pub fn effective_spec(etcd: &Etcd, approved: bool) -> Result<EffectiveSpec, Problems> {
+pub fn effective_spec(etcd: &Etcd, approved: bool) -> Result<EffectiveSpec, SpecErrors> {
     let status = etcd.status.as_ref();
     let observed = status.and_then(|it| it.observed_generation);
     let asked = approved

@@ -3,7 +3,7 @@
 use super::releases::Releases;
 use crate::etcd::version::{self, Minor};
 use crate::operator::gates::Gates;
-use crate::operator::render::{Problem, Release, UpgradeSpec};
+use crate::operator::render::{Release, SpecError, UpgradeSpec};
 use crate::upgrade::{Phase, Record};
 
 impl Releases {
@@ -15,14 +15,14 @@ impl Releases {
         series: Option<Minor>,
         gates: Gates,
         has: Option<Release>,
-    ) -> Result<Option<Release>, Problem> {
+    ) -> Result<Option<Release>, SpecError> {
         let next = self.next.0.minor;
         let follows = |series: &Minor| wish.enabled.is_none_or(|on| on && *series >= next);
         if let Some(series) = wish.version.or(series.filter(follows)) {
             return self
                 .latest(series)
                 .map(Some)
-                .ok_or(Problem::NoImage { series });
+                .ok_or(SpecError::NoImage { series });
         }
         // The gate is about the step between its two series, and takes nobody back who has gone further.
         Ok(gates.release(wish.enabled).filter(|asked| match has {

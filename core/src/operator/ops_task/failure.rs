@@ -7,7 +7,8 @@ use thiserror::Error;
 use super::recovery_blocker::RecoveryBlocker;
 use super::unsupported::Unsupported;
 use crate::backup::Hole;
-use crate::operator::render::Problem;
+use crate::operator::render::SpecError;
+use crate::problem::Diagnostic as _;
 
 /// Why a task was not done. What it displays is the `cause` in the status.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -58,7 +59,7 @@ pub enum TaskFailure {
     Recovery(#[from] RecoveryBlocker),
     /// It is not for such an Etcd.
     #[error("{0}; {remedy}", remedy = .0.remedy())]
-    Spec(Problem),
+    Spec(SpecError),
     /// It needs no recovery.
     #[error(
         "Etcd {0} has one member, which keeps its data or restores its backup by itself as it starts"

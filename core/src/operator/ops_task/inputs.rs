@@ -7,7 +7,7 @@ use super::failure::TaskFailure;
 use super::task::{Kind, Operation, Stage, Task};
 use crate::api::conditions::{self, find};
 use crate::api::{Condition, Etcd, EtcdStatus, UpgradeStatus};
-use crate::operator::render::{Problem, Source};
+use crate::operator::render::{Source, SpecError};
 
 /// The volume of the StatefulSet that has the CA of the sidecars' certificates.
 pub const CA_VOLUME: &str = "backup-restore-ca";
@@ -216,10 +216,10 @@ impl EtcdLookup {
         };
         let recovers = matches!(operation.kind, Kind::Recovery(_));
         if !store && !cluster.sidecar.addresses.is_empty() {
-            return Err(TaskFailure::Spec(Problem::ExternalMembers));
+            return Err(TaskFailure::Spec(SpecError::ExternalMembers));
         }
         if recovers && cluster.shared {
-            return Err(TaskFailure::Spec(Problem::ExistingCluster));
+            return Err(TaskFailure::Spec(SpecError::ExistingCluster));
         }
         if recovers && cluster.replicas == 1 {
             return Err(TaskFailure::OneMember(name));

@@ -3,7 +3,7 @@
 
 use k8s_openapi::api::core::v1::Volume;
 
-use super::problem::Problem;
+use super::problem::SpecError;
 use super::reader::Reader;
 use super::security::HOMES;
 use super::spec::Pods;
@@ -52,7 +52,7 @@ pub(super) fn check(pods: &Pods, reader: &mut Reader) {
 
 fn taken<'a>(reader: &mut Reader, field: &'static str, names: impl Iterator<Item = &'a String>) {
     for name in names {
-        reader.add(Problem::Taken {
+        reader.add(SpecError::Taken {
             field,
             name: name.clone(),
         });

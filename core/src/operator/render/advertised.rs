@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::problem::{Notice, Problem};
+use super::problem::{Notice, SpecError};
 use super::reader::Reader;
 use super::spec::{AdvertisedUrls, Spec};
 use crate::api;
@@ -92,7 +92,7 @@ pub(super) fn check(etcd: &api::EtcdConfig, spec: &Spec, reader: &mut Reader) {
         let wrong = entry.urls.iter().filter(|it| !is_taken(it));
         if spec.members().any(|it| it == entry.member) {
             wrong.for_each(|url| {
-                reader.add(Problem::Url {
+                reader.add(SpecError::Url {
                     field: entry.field,
                     found: url.clone(),
                 });

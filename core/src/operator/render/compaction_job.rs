@@ -10,7 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::inputs::RenderInputs;
 use super::meta;
-use super::problem::Problems;
+use super::problem::SpecErrors;
 use super::security;
 use super::sidecar::{self, Arguments, CREDENTIALS};
 use super::spec::{Pods, Spec};
@@ -24,7 +24,7 @@ const BUCKETS: &str = "host-storage";
 ///
 /// # Errors
 /// If the store cannot be reached as it is configured.
-pub fn compaction_job(spec: &Spec, inputs: &RenderInputs<'_>) -> Result<Option<Job>, Problems> {
+pub fn compaction_job(spec: &Spec, inputs: &RenderInputs<'_>) -> Result<Option<Job>, SpecErrors> {
     let pods = spec.pods.as_ref().map_err(Clone::clone)?;
     let Some(store) = &pods.store else {
         return Ok(None);
@@ -141,7 +141,7 @@ fn store_mount(store: &Store, pods: &Pods) -> Option<VolumeMount> {
     }
 }
 
-fn volumes(store: &Store, inputs: &RenderInputs<'_>) -> Result<Vec<Volume>, Problems> {
+fn volumes(store: &Store, inputs: &RenderInputs<'_>) -> Result<Vec<Volume>, SpecErrors> {
     let mut volumes = vec![Volume {
         name: WORKSPACE.to_owned(),
         empty_dir: Some(EmptyDirVolumeSource::default()),
@@ -152,7 +152,7 @@ fn volumes(store: &Store, inputs: &RenderInputs<'_>) -> Result<Vec<Volume>, Prob
         Provider::Local { secret } => {
             let (secret, bucket) = (secret.as_deref(), store.container.as_deref());
             let path = inputs.host_paths.bucket(secret, bucket, store::ETCD.secret);
-            volumes.push(host_volume(BUCKETS, path.map_err(Problems::one)?));
+            volumes.push(host_volume(BUCKETS, path.map_err(SpecErrors::one)?));
         }
         // As it is made by default: everybody in the pod may read it.
         Provider::Cloud { secret, .. } => {

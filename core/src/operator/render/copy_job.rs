@@ -10,7 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::inputs::{HostPaths, Images};
 use super::meta::{self, Owner};
-use super::problem::{Problem, Problems};
+use super::problem::{SpecError, SpecErrors};
 use super::reader::Reader;
 use super::secrets::SecretReference;
 use super::security;
@@ -67,7 +67,7 @@ impl CopySpec {
     ///
     /// # Errors
     /// Everything that makes it impossible.
-    pub fn parse(task: &api::EtcdCopyBackupsTask) -> Result<Self, Problems> {
+    pub fn parse(task: &api::EtcdCopyBackupsTask) -> Result<Self, SpecErrors> {
         let mut reader = Reader::default();
         let (metadata, wanted) = (&task.metadata, &task.spec);
         let source = reader.or_none(bucket(&wanted.source_store, store::SOURCE));
@@ -90,7 +90,7 @@ impl CopySpec {
         let problems = reader
             .done(())
             .err()
-            .unwrap_or_else(|| Problems(Vec::new()));
+            .unwrap_or_else(|| SpecErrors(Vec::new()));
         match (source, target) {
             (Some(source), Some(target)) if problems.0.is_empty() => Ok(Self {
                 identity,
@@ -125,7 +125,7 @@ impl CopySpec {
     ///
     /// # Errors
     /// If the two stores name different ones.
-    pub fn ecs_secret(&self) -> Result<Option<&str>, Problem> {
+    pub fn ecs_secret(&self) -> Result<Option<&str>, SpecError> {
         let mut named =
             both(self)
                 .into_iter()
@@ -134,7 +134,7 @@ impl CopySpec {
                     Provider::Unset | Provider::Local { .. } | Provider::Cloud { .. } => None,
                 });
         match (named.next(), named.next()) {
-            (Some(one), Some(other)) if one != other => Err(Problem::TwoCredentials {
+            (Some(one), Some(other)) if one != other => Err(SpecError::TwoCredentials {
                 one: store::SOURCE.secret,
                 other: store::TARGET.secret,
                 provider: "ECS",
@@ -177,9 +177,9 @@ pub fn copy_job_name(task: &str) -> String {
     format!("{task}-worker")
 }
 
-fn bucket(store: &api::Store, fields: Fields) -> Result<Bucket, Problem> {
+fn bucket(store: &api::Store, fields: Fields) -> Result<Bucket, SpecError> {
     let store = Store::parse(store, fields)?;
-    let name = store.container.clone().ok_or(Problem::NoContainer {
+    let name = store.container.clone().ok_or(SpecError::NoContainer {
         field: fields.container,
     })?;
     Ok(Bucket { name, store })
@@ -189,7 +189,11 @@ fn bucket(store: &api::Store, fields: Fields) -> Result<Bucket, Problem> {
 ///
 /// # Errors
 /// If the Secret of a Local store is missing.
-pub fn copy_job(spec: &CopySpec, images: &Images, host_paths: &HostPaths) -> Result<Job, Problems> {
+pub fn copy_job(
+    spec: &CopySpec,
+    images: &Images,
+    host_paths: &HostPaths,
+) -> Result<Job, SpecErrors> {
     let metadata = meta::metadata(Owner::CopyTask, &spec.identity, spec.job(), COPY_JOB);
     let mut labels = metadata.labels.clone().unwrap_or_default();
     labels.extend(spec.pod_labels.clone());
@@ -313,7 +317,7 @@ fn mounts(spec: &CopySpec) -> Vec<VolumeMount> {
     all.collect()
 }
 
-fn volumes(spec: &CopySpec, host_paths: &HostPaths) -> Result<Vec<Volume>, Problems> {
+fn volumes(spec: &CopySpec, host_paths: &HostPaths) -> Result<Vec<Volume>, SpecErrors> {
     let mut volumes = Vec::new();
     for (bucket, role) in both(spec) {
         match &bucket.store.provider {
@@ -323,7 +327,7 @@ fn volumes(spec: &CopySpec, host_paths: &HostPaths) -> Result<Vec<Volume>, Probl
                 let path = host_paths.bucket(secret, name, secret_field(role));
                 volumes.push(host_volume(
                     &buckets_volume(role),
-                    path.map_err(Problems::one)?,
+                    path.map_err(SpecErrors::one)?,
                 ));
             }
             Provider::Cloud { secret, .. } => {

@@ -1,6 +1,6 @@
 //! Members that are not in the Etcd's pods: those of a cluster that it joins, and those that somebody else runs.
 
-use super::problem::Problem;
+use super::problem::SpecError;
 use super::reader::Reader;
 use crate::api::conditions::{Kind, Truth, find};
 use crate::api::{Etcd, JoinedMember};
@@ -63,7 +63,7 @@ pub(super) fn source(etcd: &Etcd, reader: &mut Reader) -> Source {
         .and_then(|it| find(it, Kind::BootstrappedWithExistingCluster));
     // Members without data would begin a cluster of their own, and nobody would know whom to remove.
     if source.kept.is_empty() && joined.is_some_and(|it| it.status == Truth::False.word()) {
-        reader.add(Problem::JoinUnfinished);
+        reader.add(SpecError::JoinUnfinished);
     }
     source
 }
@@ -81,10 +81,10 @@ pub(super) fn addresses(etcd: &Etcd, reader: &mut Reader) -> Vec<String> {
                 .all(|it| matches!(it, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'-'))
     };
     if addresses.is_empty() || !addresses.iter().all(fits) {
-        reader.add(Problem::Addresses);
+        reader.add(SpecError::Addresses);
     }
     if etcd.spec.etcd.bootstrap_with_existing_cluster.is_some() {
-        reader.add(Problem::ExternalMembers);
+        reader.add(SpecError::ExternalMembers);
     }
     addresses.clone()
 }

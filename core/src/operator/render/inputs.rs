@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Secret;
 
 use crate::duration::GoDuration;
 use crate::etcd::version::Version;
-use crate::operator::render::problem::Problem;
+use crate::operator::render::problem::SpecError;
 
 /// Which of the releases of etcd that the operator knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -84,19 +84,19 @@ impl HostPaths {
         secret: Option<&str>,
         container: Option<&str>,
         field: &'static str,
-    ) -> Result<String, Problem> {
+    ) -> Result<String, SpecError> {
         let said = match secret.map(|name| (name, self.said.get(name))) {
             None => None,
             Some((name, None)) => {
                 let name = name.to_owned();
-                return Err(Problem::SecretMissing { field, name });
+                return Err(SpecError::SecretMissing { field, name });
             }
             Some((_, Some(said))) => said.as_deref().filter(|it| !it.is_empty()),
         };
         let (buckets, container) = (said.unwrap_or(BUCKETS), container.unwrap_or_default());
         let path = format!("{buckets}/{container}");
         match &self.allowed {
-            Some(allowed) if !is_within(allowed, buckets, container) => Err(Problem::HostPath {
+            Some(allowed) if !is_within(allowed, buckets, container) => Err(SpecError::HostPath {
                 field,
                 path,
                 allowed: allowed.clone(),

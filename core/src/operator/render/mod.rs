@@ -59,7 +59,7 @@ pub use lease::{member_leases, snapshot_leases};
 pub use meta::owner_labels;
 pub use objects::{Objects, Runtime, Services, objects};
 pub use ownership::{NotOwned, is_its_own};
-pub use problem::{Notice, Problem, ProblemReport, Problems};
+pub use problem::{Notice, SpecError, SpecErrors};
 pub use secrets::{
     CertificateReference, SecretReference, TLS_CERTIFICATE, certificates, missing_secrets,
     secret_references,

@@ -11,7 +11,7 @@ use super::config_map::config_map;
 use super::disruption_budget::disruption_budget;
 use super::inputs::RenderInputs;
 use super::lease::{member_leases, snapshot_leases};
-use super::problem::Problems;
+use super::problem::SpecErrors;
 use super::service::{client_service, peer_service};
 use super::spec::Spec;
 use super::stateful_set::stateful_set;
@@ -24,7 +24,7 @@ pub struct Objects {
     /// The configuration.
     pub config_map: ConfigMap,
     /// The pods, or why there can be none as they are asked for.
-    pub stateful_set: Result<StatefulSet, Problems>,
+    pub stateful_set: Result<StatefulSet, SpecErrors>,
 }
 
 /// What pods need to run.

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Written;
 
 use super::additions;
-use super::problem::{Notice, Problem, Problems};
+use super::problem::{Notice, SpecError, SpecErrors};
 use super::reader::Reader;
 use super::spec::{
     Additions, Ca, ClientService, Compaction, Config, GarbageCollection, Identity, PeerCa, PeerTls,
@@ -30,7 +30,7 @@ impl Spec {
     /// # Errors
     /// Every problem that leaves nothing to be rendered. Those of the pods alone are in
     /// [`Spec::pods`].
-    pub fn parse(etcd: &api::Etcd) -> Result<Self, Problems> {
+    pub fn parse(etcd: &api::Etcd) -> Result<Self, SpecErrors> {
         let mut reader = Reader::default();
         let identity = identity(etcd, &mut reader);
         let wanted = &etcd.spec;
@@ -60,7 +60,7 @@ impl Spec {
             identity,
         };
         if let Some(member) = spec.members().find(|it| it.len() > LABEL) {
-            reader.add(Problem::MemberNameTooLong {
+            reader.add(SpecError::MemberNameTooLong {
                 member,
                 most: LABEL,
             });
@@ -71,7 +71,7 @@ impl Spec {
     }
 
     /// Everything for which an Etcd, or its pods, are not made what it asks for.
-    pub fn problems(etcd: &api::Etcd) -> Vec<Problem> {
+    pub fn problems(etcd: &api::Etcd) -> Vec<SpecError> {
         match Self::parse(etcd) {
             Ok(spec) => spec.pods.err().map(|it| it.0).unwrap_or_default(),
             Err(problems) => problems.0,
@@ -101,11 +101,11 @@ fn identity(etcd: &api::Etcd, reader: &mut Reader) -> Identity {
         || name.ends_with('-')
         || !name.bytes().all(inside)
     {
-        reader.add(Problem::Name { name: name.clone() });
+        reader.add(SpecError::Name { name: name.clone() });
     }
     let most = LABEL - BESIDE_NAME;
     if name.len() > most {
-        reader.add(Problem::NameTooLong {
+        reader.add(SpecError::NameTooLong {
             name: name.clone(),
             most,
         });
@@ -126,7 +126,7 @@ fn ports(wanted: &api::EtcdSpec, reader: &mut Reader) -> Ports {
     });
     for (at, (one, port)) in ports.iter().enumerate() {
         for (other, _) in ports[at + 1..].iter().filter(|(_, it)| it == port) {
-            reader.add(Problem::SamePort {
+            reader.add(SpecError::SamePort {
                 one,
                 other,
                 port: *port,
@@ -216,7 +216,7 @@ fn upgrade(wanted: &api::Upgrade) -> UpgradeSpec {
     }
 }
 
-fn pods(wanted: &api::EtcdSpec, name: &str) -> Result<Pods, Problems> {
+fn pods(wanted: &api::EtcdSpec, name: &str) -> Result<Pods, SpecErrors> {
     let mut reader = Reader::default();
     let (etcd, backup) = (&wanted.etcd, &wanted.backup);
     let store = backup.store.as_ref();

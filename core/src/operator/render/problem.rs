@@ -2,14 +2,14 @@
 
 use std::fmt;
 
-use serde::Serialize;
 use thiserror::Error;
 
 use crate::etcd::version::Minor;
+use crate::problem::Diagnostic;
 
 /// Something in an object that the API server admits and that cannot work.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Error)]
-pub enum Problem {
+pub enum SpecError {
     /// The object was never stored: it has no uid or no namespace.
     #[error("{field} is missing")]
     NotStored {
@@ -215,9 +215,40 @@ pub enum Problem {
     },
 }
 
-impl Problem {
-    /// A stable name for programs.
-    pub fn code(&self) -> &'static str {
+impl SpecError {
+    /// The field that it is about.
+    pub fn field(&self) -> &'static str {
+        match self {
+            Self::Name { .. } | Self::NameTooLong { .. } => "metadata.name",
+            Self::MemberNameTooLong { .. } => "spec.memberNamePrefix",
+            Self::NotStored { field }
+            | Self::Number { field, .. }
+            | Self::SamePort { one: field, .. }
+            | Self::TwoCredentials { one: field, .. }
+            | Self::Quantity { field, .. }
+            | Self::Duration { field, .. }
+            | Self::Word { field, .. }
+            | Self::Provider { field, .. }
+            | Self::NoSecret { field }
+            | Self::NoCredentials { field, .. }
+            | Self::NoContainer { field }
+            | Self::Taken { field, .. }
+            | Self::Url { field, .. }
+            | Self::SecretMissing { field, .. }
+            | Self::HostPath { field, .. } => field,
+            Self::ExternalMembers | Self::Addresses => "spec.externallyManagedMemberAddresses",
+            Self::ExistingCluster | Self::JoinUnfinished => {
+                "spec.etcd.bootstrapWithExistingCluster"
+            }
+            Self::FewerThanMembers { .. } => "spec.replicas",
+            Self::VolumeSmaller { .. } | Self::VolumeStays { .. } => "spec.storageCapacity",
+            Self::NoImage { .. } => "spec.upgrade.version",
+        }
+    }
+}
+
+impl Diagnostic for SpecError {
+    fn code(&self) -> &'static str {
         match self {
             Self::NotStored { .. } => "NotStored",
             Self::Name { .. } => "Name",
@@ -248,38 +279,7 @@ impl Problem {
         }
     }
 
-    /// The field that it is about.
-    pub fn field(&self) -> &'static str {
-        match self {
-            Self::Name { .. } | Self::NameTooLong { .. } => "metadata.name",
-            Self::MemberNameTooLong { .. } => "spec.memberNamePrefix",
-            Self::NotStored { field }
-            | Self::Number { field, .. }
-            | Self::SamePort { one: field, .. }
-            | Self::TwoCredentials { one: field, .. }
-            | Self::Quantity { field, .. }
-            | Self::Duration { field, .. }
-            | Self::Word { field, .. }
-            | Self::Provider { field, .. }
-            | Self::NoSecret { field }
-            | Self::NoCredentials { field, .. }
-            | Self::NoContainer { field }
-            | Self::Taken { field, .. }
-            | Self::Url { field, .. }
-            | Self::SecretMissing { field, .. }
-            | Self::HostPath { field, .. } => field,
-            Self::ExternalMembers | Self::Addresses => "spec.externallyManagedMemberAddresses",
-            Self::ExistingCluster | Self::JoinUnfinished => {
-                "spec.etcd.bootstrapWithExistingCluster"
-            }
-            Self::FewerThanMembers { .. } => "spec.replicas",
-            Self::VolumeSmaller { .. } | Self::VolumeStays { .. } => "spec.storageCapacity",
-            Self::NoImage { .. } => "spec.upgrade.version",
-        }
-    }
-
-    /// What the user can do about it, as an instruction.
-    pub fn remedy(&self) -> String {
+    fn remedy(&self) -> String {
         match self {
             Self::NotStored { .. } => "take the object from the API server".to_owned(),
             Self::Name { .. } => {
@@ -401,42 +401,18 @@ pub enum Notice {
     },
 }
 
-/// What is reported of a problem, the same everywhere.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct ProblemReport {
-    /// [`Problem::code`].
-    pub code: &'static str,
-    /// [`Problem::field`].
-    pub field: &'static str,
-    /// The sentence.
-    pub message: String,
-    /// [`Problem::remedy`].
-    pub remedy: String,
-}
-
-impl From<&Problem> for ProblemReport {
-    fn from(problem: &Problem) -> Self {
-        Self {
-            code: problem.code(),
-            field: problem.field(),
-            message: problem.to_string(),
-            remedy: problem.remedy(),
-        }
-    }
-}
-
 /// One or more problems, in one sentence each with its remedy.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub struct Problems(pub Vec<Problem>);
+pub struct SpecErrors(pub Vec<SpecError>);
 
-impl Problems {
+impl SpecErrors {
     /// The one.
-    pub(super) fn one(problem: Problem) -> Self {
+    pub(super) fn one(problem: SpecError) -> Self {
         Self(vec![problem])
     }
 }
 
-impl fmt::Display for Problems {
+impl fmt::Display for SpecErrors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (at, problem) in self.0.iter().enumerate() {
             let separator = if at == 0 { "" } else { "; " };

@@ -2,7 +2,7 @@
 
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Written;
 
-use super::problem::{Problem, Problems};
+use super::problem::{SpecError, SpecErrors};
 use crate::api::Int32;
 use crate::duration::GoDuration;
 use crate::quantity::Quantity;
@@ -10,38 +10,38 @@ use crate::quantity::Quantity;
 /// The problems so far. After one, reading goes on with any value: nobody gets to see it.
 #[derive(Debug, Default)]
 pub(super) struct Reader {
-    problems: Vec<Problem>,
+    problems: Vec<SpecError>,
 }
 
 impl Reader {
-    pub(super) fn add(&mut self, problem: Problem) {
+    pub(super) fn add(&mut self, problem: SpecError) {
         self.problems.push(problem);
     }
 
     /// What was read, if there was no problem.
-    pub(super) fn done<T>(self, value: T) -> Result<T, Problems> {
+    pub(super) fn done<T>(self, value: T) -> Result<T, SpecErrors> {
         if self.problems.is_empty() {
             Ok(value)
         } else {
-            Err(Problems(self.problems))
+            Err(SpecErrors(self.problems))
         }
     }
 
-    pub(super) fn or_default<T: Default>(&mut self, value: Result<T, Problem>) -> T {
+    pub(super) fn or_default<T: Default>(&mut self, value: Result<T, SpecError>) -> T {
         value.unwrap_or_else(|problem| {
             self.add(problem);
             T::default()
         })
     }
 
-    pub(super) fn or_none<T>(&mut self, value: Result<T, Problem>) -> Option<T> {
+    pub(super) fn or_none<T>(&mut self, value: Result<T, SpecError>) -> Option<T> {
         value.map_err(|problem| self.add(problem)).ok()
     }
 
     /// What every stored object has.
     pub(super) fn stored(&mut self, field: &'static str, value: Option<&String>) -> String {
         value.cloned().unwrap_or_else(|| {
-            self.add(Problem::NotStored { field });
+            self.add(SpecError::NotStored { field });
             String::new()
         })
     }
@@ -51,7 +51,7 @@ impl Reader {
         if let Some(name) = name.filter(|it| !it.is_empty()) {
             return name.clone();
         }
-        self.add(Problem::NoSecret { field });
+        self.add(SpecError::NoSecret { field });
         String::new()
     }
 
@@ -71,7 +71,7 @@ impl Reader {
         match T::try_from(found) {
             Ok(number) if within => number,
             Ok(_) | Err(_) => {
-                self.add(Problem::Number {
+                self.add(SpecError::Number {
                     field,
                     found,
                     least,
@@ -94,7 +94,7 @@ impl Reader {
             None => first.to_owned(),
             Some(word) if allowed.contains(&word.as_str()) => word.clone(),
             Some(found) => {
-                self.add(Problem::Word {
+                self.add(SpecError::Word {
                     field,
                     found: found.clone(),
                     allowed,
@@ -108,7 +108,7 @@ impl Reader {
     pub(super) fn quantity(&mut self, field: &'static str, text: &Written) -> Quantity {
         text.0.parse().unwrap_or_else(|_| {
             let found = text.0.clone();
-            self.add(Problem::Quantity { field, found });
+            self.add(SpecError::Quantity { field, found });
             Quantity::whole(0)
         })
     }
@@ -125,7 +125,7 @@ impl Reader {
             Ok(quantity) if quantity.value() > 0 => quantity,
             Ok(_) | Err(_) => {
                 let found = text.0.clone();
-                self.add(Problem::Quantity { field, found });
+                self.add(SpecError::Quantity { field, found });
                 default
             }
         }
@@ -140,7 +140,7 @@ impl Reader {
         let text = text?;
         let found = text.clone();
         text.parse()
-            .map_err(|_| self.add(Problem::Duration { field, found }))
+            .map_err(|_| self.add(SpecError::Duration { field, found }))
             .ok()
     }
 }

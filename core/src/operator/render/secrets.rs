@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::parse::{BACKUP_TLS, CLIENT_TLS, PEER_TLS};
-use super::problem::Problem;
+use super::problem::SpecError;
 use super::spec::{Ca, Pods};
 use super::store;
 use crate::api;
@@ -53,11 +53,11 @@ pub fn secret_references(etcd: &api::Etcd) -> Vec<SecretReference> {
 }
 
 /// A problem for each reference to a Secret that is not among those that are there.
-pub fn missing_secrets(etcd: &api::Etcd, there: &BTreeSet<String>) -> Vec<Problem> {
+pub fn missing_secrets(etcd: &api::Etcd, there: &BTreeSet<String>) -> Vec<SpecError> {
     secret_references(etcd)
         .into_iter()
         .filter(|it| !there.contains(&it.name))
-        .map(|it| Problem::SecretMissing {
+        .map(|it| SpecError::SecretMissing {
             field: it.field,
             name: it.name,
         })

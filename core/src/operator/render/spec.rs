@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::api::core::v1::{Container, EnvVar, VolumeMount};
 
 use super::external_members::Source;
-use super::problem::{Notice, Problems};
+use super::problem::{Notice, SpecErrors};
 use super::store::Store;
 use crate::duration::GoDuration;
 use crate::etcd::version::Minor;
@@ -52,7 +52,7 @@ pub struct Spec {
     pub snapshot_first: bool,
     /// The pods. An Etcd whose pods cannot be has its other objects all the same, so that what
     /// runs already goes on.
-    pub pods: Result<Pods, Problems>,
+    pub pods: Result<Pods, SpecErrors>,
     /// How it takes part in upgrades.
     pub upgrade: UpgradeSpec,
     /// What is hardly meant.

@@ -13,7 +13,7 @@ use super::config_map::{self, FILE};
 use super::deviations;
 use super::inputs::{Images, RenderInputs};
 use super::meta;
-use super::problem::Problems;
+use super::problem::SpecErrors;
 use super::security::HOMES;
 use super::sidecar::{CREDENTIALS, LOCAL, store_mount};
 use super::spec::{Pods, Spec, User};
@@ -30,7 +30,7 @@ pub(super) const PRIVATE: i32 = 0o640;
 ///
 /// # Errors
 /// If the pods cannot be, or the Secret of a Local store is missing.
-pub fn stateful_set(spec: &Spec, inputs: &RenderInputs<'_>) -> Result<StatefulSet, Problems> {
+pub fn stateful_set(spec: &Spec, inputs: &RenderInputs<'_>) -> Result<StatefulSet, SpecErrors> {
     let pods = spec.pods.as_ref().map_err(Clone::clone)?;
     let identity = &spec.identity;
     let service = spec.has_pods().then(|| identity.peer_service());
@@ -60,7 +60,7 @@ fn template(
     spec: &Spec,
     pods: &Pods,
     inputs: &RenderInputs<'_>,
-) -> Result<PodTemplateSpec, Problems> {
+) -> Result<PodTemplateSpec, SpecErrors> {
     let identity = &spec.identity;
     let mut labels = pods.labels.clone();
     labels.extend(meta::labels(&identity.name, &identity.name, COMPONENT));
@@ -126,7 +126,7 @@ pub(super) fn give_away(paths: &[String], mounts: Vec<VolumeMount>, images: &Ima
     }
 }
 
-fn volumes(spec: &Spec, pods: &Pods, inputs: &RenderInputs<'_>) -> Result<Vec<Volume>, Problems> {
+fn volumes(spec: &Spec, pods: &Pods, inputs: &RenderInputs<'_>) -> Result<Vec<Volume>, SpecErrors> {
     let mut volumes = vec![Volume {
         name: "etcd-config-file".to_owned(),
         config_map: Some(ConfigMapVolumeSource {
@@ -162,7 +162,7 @@ fn volumes(spec: &Spec, pods: &Pods, inputs: &RenderInputs<'_>) -> Result<Vec<Vo
             Provider::Local { secret } => {
                 let (secret, bucket) = (secret.as_deref(), store.container.as_deref());
                 let path = inputs.host_paths.bucket(secret, bucket, store::ETCD.secret);
-                volumes.push(host_volume(LOCAL, path.map_err(Problems::one)?));
+                volumes.push(host_volume(LOCAL, path.map_err(SpecErrors::one)?));
             }
             Provider::Cloud { secret: name, .. } => {
                 if let Some(name) = name {

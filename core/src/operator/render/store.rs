@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::{
     VolumeMount,
 };
 
-use super::problem::Problem;
+use super::problem::SpecError;
 use crate::api;
 
 /// A store.
@@ -112,13 +112,13 @@ pub(super) const TARGET: Fields = Fields {
 
 impl Store {
     /// Reads a store.
-    pub(super) fn parse(store: &api::Store, fields: Fields) -> Result<Self, Problem> {
+    pub(super) fn parse(store: &api::Store, fields: Fields) -> Result<Self, SpecError> {
         let secret = store.secret_ref.as_ref();
         let secret = secret
             .and_then(|it| it.name.clone())
             .filter(|it| !it.is_empty());
         let credentials = |provider| {
-            secret.clone().ok_or(Problem::NoCredentials {
+            secret.clone().ok_or(SpecError::NoCredentials {
                 field: fields.secret,
                 provider,
             })
@@ -127,7 +127,7 @@ impl Store {
             None | Some("") => Provider::Unset,
             Some(name) => match named(name) {
                 None => {
-                    return Err(Problem::Provider {
+                    return Err(SpecError::Provider {
                         field: fields.provider,
                         found: name.to_owned(),
                     });

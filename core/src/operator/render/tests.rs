@@ -7,6 +7,7 @@ use super::*;
 use crate::api::{self, names};
 use crate::certificate::CertificateUsage;
 use crate::operator::images::ImageVector;
+use crate::problem::Diagnostic as _;
 
 fn etcd() -> Value {
     json!({
@@ -54,7 +55,7 @@ fn render<T>(
 }
 
 /// Code and field of every problem.
-fn told(problems: &Problems) -> Vec<(&'static str, &'static str)> {
+fn told(problems: &SpecErrors) -> Vec<(&'static str, &'static str)> {
     let all = problems.0.iter();
     all.map(|it| (it.code(), it.field())).collect()
 }
@@ -213,7 +214,7 @@ fn a_local_store_is_where_its_secret_says() {
         let rendered = render(&spec, paths, stateful_set)?;
         let rendered = serde_json::to_value(rendered).unwrap();
         let volume = &rendered["spec"]["template"]["spec"]["volumes"][1];
-        Ok::<_, Problems>(volume["hostPath"]["path"].clone())
+        Ok::<_, SpecErrors>(volume["hostPath"]["path"].clone())
     };
     let says = |it: Option<&str>| HostPaths {
         said: [("s".to_owned(), it.map(str::to_owned))].into(),
@@ -632,7 +633,7 @@ fn members_that_somebody_else_runs_get_leases_a_configuration_and_a_template() {
     for wrong in [json!([]), json!(["fd00::1"])] {
         assert_eq!(
             Spec::problems(&with(&[(FIELD, wrong)])),
-            [Problem::Addresses]
+            [SpecError::Addresses]
         );
     }
 }
@@ -666,7 +667,7 @@ fn members_of_a_cluster_that_is_joined_are_in_the_configuration_until_they_have_
         asked,
         ("/spec/externallyManagedMemberAddresses", json!(["b"])),
     ];
-    assert_eq!(Spec::problems(&with(&both)), [Problem::ExternalMembers]);
+    assert_eq!(Spec::problems(&with(&both)), [SpecError::ExternalMembers]);
 }
 
 #[test]
@@ -789,7 +790,7 @@ fn every_secret_is_found_that_an_etcd_refers_to() {
     ];
     assert_eq!(names, expected);
     let there = expected.map(str::to_owned).into_iter().skip(1).collect();
-    let missing = Problems(missing_secrets(&etcd, &there));
+    let missing = SpecErrors(missing_secrets(&etcd, &there));
     let field = "spec.etcd.clientUrlTls.tlsCASecretRef.name";
     assert_eq!(told(&missing), [("SecretMissing", field)]);
 }

@@ -11,6 +11,7 @@ use crate::backup::snapshotter::Schedule;
 use crate::duration::later;
 use crate::etcd::cluster::ClusterState;
 use crate::etcd::member::MemberName;
+use crate::problem::Diagnostic as _;
 
 /// Members that are leaving for good, or have to.
 #[derive(Clone, Debug, PartialEq, Eq)]

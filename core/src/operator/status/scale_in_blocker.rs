@@ -5,6 +5,7 @@ use thiserror::Error;
 use crate::api::names;
 use crate::etcd::cluster::AlarmKind;
 use crate::etcd::member::{MemberId, MemberName};
+use crate::problem::Diagnostic;
 use crate::upgrade::MemberProblem;
 
 /// Why no member leaves now. It is looked at again by itself.
@@ -65,9 +66,8 @@ pub enum ScaleInBlocker {
     },
 }
 
-impl ScaleInBlocker {
-    /// A stable name for programs.
-    pub fn code(&self) -> &'static str {
+impl Diagnostic for ScaleInBlocker {
+    fn code(&self) -> &'static str {
         match self {
             Self::Suspended => "Suspended",
             Self::Task(_) => "TaskAtWork",
@@ -84,8 +84,7 @@ impl ScaleInBlocker {
         }
     }
 
-    /// What the user can do about it, as an instruction.
-    pub fn remedy(&self) -> String {
+    fn remedy(&self) -> String {
         match self {
             Self::Suspended => format!("remove the annotation {}", names::SUSPEND_RECONCILE),
             Self::Task(_) => "wait until it is done, or delete it".to_owned(),

@@ -7,6 +7,7 @@ use crate::api::UpgradeStatus;
 use crate::api::names::ACKNOWLEDGE_HALT;
 use crate::etcd::cluster::Observation;
 use crate::etcd::version::Direction;
+use crate::problem::Diagnostic as _;
 use crate::upgrade::{Phase, Record, Step, Wait, WaitReason};
 
 /// From when on it is told what a member is missing that comes up.

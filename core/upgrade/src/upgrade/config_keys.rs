@@ -420,6 +420,7 @@ fn v2(config: &Config, to: Version) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::problem::Diagnostic as _;
 
     const OLD: Version = Version::new(3, 4, 34);
     const NEW: Version = Version::new(3, 5, 27);

@@ -68,6 +68,7 @@ fn has(series: Minor, flag: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::problem::Diagnostic as _;
 
     #[test]
     fn a_flag_that_is_gone_refuses_whatever_its_value() {

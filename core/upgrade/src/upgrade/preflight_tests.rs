@@ -1,6 +1,7 @@
 use super::*;
 use crate::etcd::cluster::Alarm;
 use crate::etcd::member_files::{ConfState, MemberFiles};
+use crate::problem::Diagnostic as _;
 
 const OLD: Version = Version::new(3, 4, 34);
 const NEW: Version = Version::new(3, 5, 27);

@@ -1,14 +1,11 @@
-//! Every "no": why a cluster may not be upgraded or taken back, and what to do about it. The same
-//! value feeds the log, the Event, the condition, the metric, the command line and the report.
+//! Why a cluster may not be upgraded or taken back, and what to do about it.
 
-use std::fmt;
-
-use serde::Serialize;
 use thiserror::Error;
 
 use crate::etcd::cluster::AlarmKind;
 use crate::etcd::member::{MemberId, MemberName};
 use crate::etcd::version::{Minor, StepRefusal, Version};
+use crate::problem::{Diagnostic, Severity};
 
 /// A reason not to begin.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Error)]
@@ -215,32 +212,6 @@ fn found_or_none(found: Option<Minor>) -> String {
 }
 
 impl Refusal {
-    /// A stable name for programs.
-    pub fn code(&self) -> &'static str {
-        match self {
-            Self::VersionStepUnsupported(_) => "VersionStepUnsupported",
-            Self::VersionSkew { .. } => "VersionSkew",
-            Self::MemberUnreachable { .. } | Self::MemberNotReady { .. } => "MemberUnreachable",
-            Self::MemberCountMismatch { .. } => "MemberCountMismatch",
-            Self::LearnerPresent { .. } => "LearnerPresent",
-            Self::NoStableLeader { .. } => "NoStableLeader",
-            Self::RaftLag { .. } => "RaftLag",
-            Self::AlarmActive { .. } => "AlarmActive",
-            Self::HashMismatch { .. } => "HashMismatch",
-            Self::QuotaHeadroom { .. } => "QuotaHeadroom",
-            Self::AuthEnabled => "AuthEnabled",
-            Self::DowngradeInProgress { .. } => "DowngradeInProgress",
-            Self::ConfigKeyUnsupported { .. } => "ConfigKeyUnsupported",
-            Self::ClusterVersionUnexpected { .. } => "ClusterVersionUnexpected",
-            Self::SidecarCannotVerify => "SidecarCannotVerify",
-            Self::ZombieMember { .. } => "ZombieMember",
-            Self::PromotionLost { .. } => "PromotionLost",
-            Self::LearnerFlagLost { .. } => "LearnerFlagLost",
-            Self::RaftMembersDiffer { .. } => "RaftMembersDiffer",
-            Self::V2Data { .. } => "V2Data",
-        }
-    }
-
     /// Whether only the reads that a preflight makes on demand can tell that it is gone.
     pub fn needs_deep_reads(&self) -> bool {
         match self {
@@ -267,13 +238,39 @@ impl Refusal {
             | Self::ClusterVersionUnexpected { .. } => false,
         }
     }
+}
 
-    /// What the user can do about it, as an instruction.
+impl Diagnostic for Refusal {
+    fn code(&self) -> &'static str {
+        match self {
+            Self::VersionStepUnsupported(_) => "VersionStepUnsupported",
+            Self::VersionSkew { .. } => "VersionSkew",
+            Self::MemberUnreachable { .. } | Self::MemberNotReady { .. } => "MemberUnreachable",
+            Self::MemberCountMismatch { .. } => "MemberCountMismatch",
+            Self::LearnerPresent { .. } => "LearnerPresent",
+            Self::NoStableLeader { .. } => "NoStableLeader",
+            Self::RaftLag { .. } => "RaftLag",
+            Self::AlarmActive { .. } => "AlarmActive",
+            Self::HashMismatch { .. } => "HashMismatch",
+            Self::QuotaHeadroom { .. } => "QuotaHeadroom",
+            Self::AuthEnabled => "AuthEnabled",
+            Self::DowngradeInProgress { .. } => "DowngradeInProgress",
+            Self::ConfigKeyUnsupported { .. } => "ConfigKeyUnsupported",
+            Self::ClusterVersionUnexpected { .. } => "ClusterVersionUnexpected",
+            Self::SidecarCannotVerify => "SidecarCannotVerify",
+            Self::ZombieMember { .. } => "ZombieMember",
+            Self::PromotionLost { .. } => "PromotionLost",
+            Self::LearnerFlagLost { .. } => "LearnerFlagLost",
+            Self::RaftMembersDiffer { .. } => "RaftMembersDiffer",
+            Self::V2Data { .. } => "V2Data",
+        }
+    }
+
     #[expect(
         clippy::too_many_lines,
         reason = "a table, with one entry for each refusal"
     )]
-    pub fn remedy(&self) -> String {
+    fn remedy(&self) -> String {
         match self {
             Self::VersionStepUnsupported(step) => step.remedy(),
             Self::VersionSkew { member, expected, .. } => {
@@ -354,8 +351,7 @@ impl Refusal {
         }
     }
 
-    /// The member that it is about, if it is about one.
-    pub fn member(&self) -> Option<&MemberName> {
+    fn member(&self) -> Option<&MemberName> {
         match self {
             Self::VersionSkew { member, .. }
             | Self::MemberUnreachable { member, .. }
@@ -381,33 +377,11 @@ impl Refusal {
         }
     }
 
-    /// The refusal as programs read it.
-    pub fn report(&self) -> RefusalReport {
-        RefusalReport {
-            code: self.code().to_owned(),
-            message: self.to_string(),
-            remedy: self.remedy(),
-            member: self.member().map(ToString::to_string),
+    fn severity(&self) -> Severity {
+        if matches!(self, Self::AlarmActive { .. } | Self::HashMismatch { .. }) {
+            Severity::Critical
+        } else {
+            Severity::Warning
         }
-    }
-}
-
-/// A refusal in JSON.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, serde::Deserialize)]
-pub struct RefusalReport {
-    /// [`Refusal::code`].
-    pub code: String,
-    /// What was found.
-    pub message: String,
-    /// [`Refusal::remedy`].
-    pub remedy: String,
-    /// The member, if it is about one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub member: Option<String>,
-}
-
-impl fmt::Display for RefusalReport {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.code, self.message)
     }
 }

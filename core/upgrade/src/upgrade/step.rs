@@ -9,6 +9,7 @@ use thiserror::Error;
 use crate::etcd::cluster::AlarmKind;
 use crate::etcd::member::MemberName;
 use crate::etcd::version::{Minor, Version};
+use crate::problem::{Diagnostic, Severity};
 use crate::upgrade::refusal::Refusal;
 
 /// The one thing to do now.
@@ -391,18 +392,6 @@ pub enum Halt {
 }
 
 impl Halt {
-    /// A stable name for programs.
-    pub fn code(&self) -> &'static str {
-        match self {
-            Self::SnapshotFailed { .. } => "SnapshotFailed",
-            Self::PutBack { .. } => "PutBack",
-            Self::StaysDown { .. } => "StaysDown",
-            Self::PutBackFailed { .. } => "PutBackFailed",
-            Self::HashMismatch { .. } => "HashMismatch",
-            Self::Corrupt => "Corrupt",
-        }
-    }
-
     /// Whether another template ends it: one member is down, and may come up if it is made from
     /// something else. Every other halt is about more than that.
     pub(super) fn ends_with_the_template(&self) -> bool {
@@ -414,9 +403,21 @@ impl Halt {
             | Self::Corrupt => false,
         }
     }
+}
 
-    /// What the user can do about it, as an instruction.
-    pub fn remedy(&self) -> String {
+impl Diagnostic for Halt {
+    fn code(&self) -> &'static str {
+        match self {
+            Self::SnapshotFailed { .. } => "SnapshotFailed",
+            Self::PutBack { .. } => "PutBack",
+            Self::StaysDown { .. } => "StaysDown",
+            Self::PutBackFailed { .. } => "PutBackFailed",
+            Self::HashMismatch { .. } => "HashMismatch",
+            Self::Corrupt => "Corrupt",
+        }
+    }
+
+    fn remedy(&self) -> String {
         match self {
             Self::SnapshotFailed { .. } => {
                 "repair the backup store, then acknowledge the halt to try again".to_owned()
@@ -441,6 +442,16 @@ impl Halt {
                  its data directory, add it again), then acknowledge the halt"
                     .to_owned()
             }
+        }
+    }
+
+    fn severity(&self) -> Severity {
+        match self {
+            Self::HashMismatch { .. } | Self::Corrupt => Severity::Critical,
+            Self::SnapshotFailed { .. }
+            | Self::PutBack { .. }
+            | Self::StaysDown { .. }
+            | Self::PutBackFailed { .. } => Severity::Warning,
         }
     }
 }

@@ -16,6 +16,7 @@ use super::*;
 use crate::etcd::cluster::{Hashes, Listed, Process, SnapshotWork, Verifier};
 use crate::etcd::member::MemberId;
 pub(super) use crate::examples::*;
+use crate::problem::Diagnostic as _;
 
 pub(super) fn step(want: &Want, record: &Record, seen: &Observation) -> Step {
     decide(want, record, seen, NOW).step

@@ -1,10 +1,11 @@
 //! What people are told of a spec that cannot be followed.
 
 use druid_core::api;
-use druid_core::operator::render::{Problem, Problems};
+use druid_core::operator::render::{SpecError, SpecErrors};
 use druid_core::operator::status::operation::{
     Code, Component, Failure, Operation, OperationKind, Outcome,
 };
+use druid_core::problem::Diagnostic as _;
 
 use super::Context;
 use crate::clock::now;
@@ -15,7 +16,7 @@ use crate::operator::workqueue::Next;
 pub(super) async fn unusable(
     context: &Context,
     etcd: &api::Etcd,
-    problems: &Problems,
+    problems: &SpecErrors,
 ) -> Result<Next, ApiError> {
     let operation = Operation {
         kind: OperationKind::Reconcile,
@@ -30,12 +31,12 @@ pub(super) async fn unusable(
 }
 
 pub(super) fn failures<'a>(
-    problems: impl IntoIterator<Item = &'a Problem>,
+    problems: impl IntoIterator<Item = &'a SpecError>,
 ) -> impl Iterator<Item = Failure> {
     problems.into_iter().map(|problem| Failure {
         code: Code::Sync(Component::StatefulSet),
         message: problem.field().to_owned(),
-        cause: format!("{problem}: {}", problem.remedy()),
+        cause: problem.with_remedy(),
     })
 }
 

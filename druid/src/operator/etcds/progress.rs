@@ -1,6 +1,6 @@
 //! How far a reconcile has come. Each step takes it and returns the next; the status is made of the last one.
 
-use druid_core::operator::render::Problem;
+use druid_core::operator::render::SpecError;
 use druid_core::operator::status::ScaleIn;
 use druid_core::operator::status::metrics::Expiries;
 use druid_core::operator::status::operation::{Code, Component, Failure};
@@ -20,7 +20,7 @@ pub(super) struct Progress {
     /// What keeps pods from being touched.
     pub(super) failures: Vec<Failure>,
     /// What of the spec cannot be. All else goes on.
-    pub(super) impossible: Vec<Problem>,
+    pub(super) impossible: Vec<SpecError>,
     /// The last step of a roll.
     pub(super) step: Option<Step>,
     /// What the status says of that roll.

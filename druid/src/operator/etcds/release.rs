@@ -3,7 +3,8 @@
 use druid_core::etcd::member_template::{MemberTemplate, TemplateHash};
 use druid_core::etcd::version::Version;
 use druid_core::operator::etcds::{NoImage, release_of, template_hash};
-use druid_core::operator::render::{Problem, Release};
+use druid_core::operator::render::{Release, SpecError};
+use druid_core::problem::Diagnostic as _;
 
 use super::Context;
 use super::cluster_objects;
@@ -12,7 +13,7 @@ use super::reconcile::{Reconcile, ReconcileError};
 
 impl Reconcile<'_> {
     /// The release that somebody asks for.
-    fn asked(&self) -> Result<Option<Release>, Problem> {
+    fn asked(&self) -> Result<Option<Release>, SpecError> {
         let Context {
             releases,
             config,
@@ -69,7 +70,7 @@ impl Reconcile<'_> {
             _ if self.own_image().is_some() => return,
             (Err(why), ..) => why.to_string(),
             (Ok(Some(_)), Err(problem), _) => return progress.impossible.push(problem),
-            (Ok(None), Err(problem), _) => format!("{problem}: {}", problem.remedy()),
+            (Ok(None), Err(problem), _) => problem.with_remedy(),
             (Ok(None), Ok(None | Some(Release::Later(_))), Some(set)) => {
                 self.context.releases.unknown(set).to_string()
             }

@@ -9,7 +9,7 @@ use druid_core::certificate;
 use druid_core::etcd::cluster::Answered;
 use druid_core::etcd::member::MemberName;
 use druid_core::operator::etcds::{Process, StatusWrite, note, process, ready};
-use druid_core::operator::render::Problem;
+use druid_core::operator::render::SpecError;
 use druid_core::operator::status::metrics::EtcdSeries;
 use druid_core::operator::status::operation::{Operation, OperationKind, Outcome};
 use druid_core::operator::status::{
@@ -191,7 +191,7 @@ impl Reconcile<'_> {
     pub(super) fn impossible<'a>(
         &'a self,
         progress: &'a Progress,
-    ) -> impl Iterator<Item = &'a Problem> {
+    ) -> impl Iterator<Item = &'a SpecError> {
         self.desired.problems.iter().chain(&progress.impossible)
     }
 

@@ -10,6 +10,7 @@ use druid_core::operator::etcds::in_place::{
 use druid_core::operator::etcds::{incarnation, ready};
 use druid_core::operator::ops_task::Cluster;
 use druid_core::operator::render::{self, image_check_job};
+use druid_core::problem::Diagnostic as _;
 use druid_core::upgrade::{Event, Record};
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use druid_core::etcd::member_template::MemberTemplate;
 use druid_core::operator::etcds::{Growth, growth, registered_members, template_hash};
-use druid_core::operator::render::{self, Problem, Provider, Release, RenderInputs};
+use druid_core::operator::render::{self, Provider, Release, RenderInputs, SpecError};
 use druid_core::operator::status::metrics::Expiries;
 use druid_core::operator::status::operation::Component;
+use druid_core::problem::Diagnostic as _;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 use kube::api::ApiResource;
@@ -227,10 +228,7 @@ impl Reconcile<'_> {
         }
         progress.expiries = Some(expiries);
         let missing = render::missing_secrets(&self.desired.etcd, &there);
-        progress.refuse(
-            self.named,
-            missing.iter().map(|it| format!("{it}: {}", it.remedy())),
-        );
+        progress.refuse(self.named, missing.iter().map(|it| it.with_remedy()));
         Ok(())
     }
 
@@ -253,15 +251,15 @@ impl Reconcile<'_> {
             registered_members(&self.desired.spec, &leases),
         );
         if replicas < members {
-            let problem = Problem::FewerThanMembers { replicas, members };
-            progress.refuse(self.named, [format!("{problem}: {}", problem.remedy())]);
+            let problem = SpecError::FewerThanMembers { replicas, members };
+            progress.refuse(self.named, [problem.with_remedy()]);
         }
         Ok(())
     }
 
     /// Lets volumes grow to what is asked for. A StatefulSet keeps what it once said of them. Returns why some
     /// stay as they are.
-    async fn grow(&mut self) -> Result<Vec<Problem>, ReconcileError> {
+    async fn grow(&mut self) -> Result<Vec<SpecError>, ReconcileError> {
         let Ok(pods) = &self.desired.spec.pods else {
             return Ok(Vec::new());
         };
@@ -300,7 +298,7 @@ impl Reconcile<'_> {
                 Growth::Grows(patch) => match apis.change(namespace, &kind, &name, &patch).await {
                     Ok(()) => continue,
                     Err(error) if error.status().is_some_and(|it| it != 409 && it < 500) => {
-                        Problem::VolumeStays {
+                        SpecError::VolumeStays {
                             claim: name,
                             wanted: wanted.to_string(),
                             why: error.to_string(),

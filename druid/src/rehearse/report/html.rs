@@ -387,6 +387,7 @@ fn footer(report: &Report) -> String {
 
 #[cfg(test)]
 mod tests {
+    use druid_core::problem::Diagnostic as _;
     use proptest::prelude::*;
 
     use super::*;
@@ -412,7 +413,7 @@ mod tests {
     fn a_refusal_is_shown_with_its_remedy() {
         let mut report = small();
         report.outcome = Outcome::Refused;
-        report.refusals = vec![druid_core::upgrade::refusal::Refusal::AuthEnabled.report()];
+        report.refusals = vec![druid_core::upgrade::refusal::Refusal::AuthEnabled.problem()];
         let page = render(&report);
         for text in ["AuthEnabled", "etcdctl auth disable", "verdict odd"] {
             assert!(page.contains(text), "{text}");
@@ -443,7 +444,7 @@ mod tests {
     fn a_backup_is_shown_with_what_became_of_it() {
         let mut report = small();
         report.source = Some(source());
-        report.warnings = vec![druid_core::rehearse::warnings::Warning::FlagsRemoved.report()];
+        report.warnings = vec![druid_core::rehearse::warnings::Warning::FlagsRemoved.problem()];
         let page = render(&report);
         for text in [
             "/backups",
@@ -461,49 +462,51 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn no_text_can_become_markup(text in ".{0,40}") {
-            let mut report = small();
-            let evil = format!("<script>\"'&{text}</script>");
-            report.reason.clone_from(&evil);
-            report.command.clone_from(&evil);
-            report.druid.clone_from(&evil);
-            report.faults = vec![evil.clone()];
-            report.steps[0].name.clone_from(&evil);
-            report.steps[0].detail.clone_from(&evil);
-            report.members[0].name.clone_from(&evil);
-            report.timeline.members[0].name.clone_from(&evil);
-            report.timeline.leaders[0].member = Some(evil.clone());
-            report.timeline.marks[0].label.clone_from(&evil);
-            report.log[0].text.clone_from(&evil);
-            report.warnings = vec![druid_core::rehearse::report::Warning {
-                code: evil.clone(),
-                message: evil.clone(),
-                remedy: evil.clone(),
-            }];
-            report.source = Some(druid_core::rehearse::report::Source {
-                store: evil.clone(),
-                base: evil.clone(),
-                ..source()
-            });
-            let page = render(&report);
-            prop_assert!(!page.contains("<script"));
-            // The same number of elements as the same page with harmless text.
-            let signs = |page: &str| page.matches('<').count();
-            let mut tame = report;
-            tame.reason = "x".repeat(evil.len());
-            let tame = serde_json::to_string(&tame).unwrap();
-            let tame: Report = serde_json::from_str(
-                &tame.replace(&serde_json::to_string(&evil).unwrap(), "\"x\"")
-            ).unwrap();
-            prop_assert_eq!(signs(&page), signs(&render(&tame)));
-        }
+           #[test]
+           fn no_text_can_become_markup(text in ".{0,40}") {
+               let mut report = small();
+               let evil = format!("<script>\"'&{text}</script>");
+               report.reason.clone_from(&evil);
+               report.command.clone_from(&evil);
+               report.druid.clone_from(&evil);
+               report.faults = vec![evil.clone()];
+               report.steps[0].name.clone_from(&evil);
+               report.steps[0].detail.clone_from(&evil);
+               report.members[0].name.clone_from(&evil);
+               report.timeline.members[0].name.clone_from(&evil);
+               report.timeline.leaders[0].member = Some(evil.clone());
+               report.timeline.marks[0].label.clone_from(&evil);
+               report.log[0].text.clone_from(&evil);
+               report.warnings = vec![druid_core::problem::Problem {
+                   code: evil.clone(),
+    severity: <_>::default(),
+    member: Some(evil.clone()),
+                   message: evil.clone(),
+                   remedy: evil.clone(),
+               }];
+               report.source = Some(druid_core::rehearse::report::Source {
+                   store: evil.clone(),
+                   base: evil.clone(),
+                   ..source()
+               });
+               let page = render(&report);
+               prop_assert!(!page.contains("<script"));
+               // The same number of elements as the same page with harmless text.
+               let signs = |page: &str| page.matches('<').count();
+               let mut tame = report;
+               tame.reason = "x".repeat(evil.len());
+               let tame = serde_json::to_string(&tame).unwrap();
+               let tame: Report = serde_json::from_str(
+                   &tame.replace(&serde_json::to_string(&evil).unwrap(), "\"x\"")
+               ).unwrap();
+               prop_assert_eq!(signs(&page), signs(&render(&tame)));
+           }
 
-        #[test]
-        fn escaped_text_holds_nothing_that_html_reads(text in any::<String>()) {
-            let escaped = escape(&text);
-            let markup = escaped.contains(['<', '>', '"', '\'', '\0', '\u{1b}', '\u{202e}']);
-            prop_assert!(!markup, "{escaped:?}");
-        }
-    }
+           #[test]
+           fn escaped_text_holds_nothing_that_html_reads(text in any::<String>()) {
+               let escaped = escape(&text);
+               let markup = escaped.contains(['<', '>', '"', '\'', '\0', '\u{1b}', '\u{202e}']);
+               prop_assert!(!markup, "{escaped:?}");
+           }
+       }
 }

@@ -514,6 +514,7 @@ fn figures(report: &Report) -> Vec<(&'static str, String)> {
 
 #[cfg(test)]
 mod tests {
+    use druid_core::problem::Diagnostic as _;
     use std::sync::Arc;
 
     use super::*;
@@ -617,7 +618,7 @@ mod tests {
         assert!(summary(&report, None).starts_with("Passed: a cluster of 3 members"));
         report.outcome = Outcome::Failed;
         report.writes.lost = 3;
-        let refusal = druid_core::upgrade::refusal::Refusal::AuthEnabled.report();
+        let refusal = druid_core::upgrade::refusal::Refusal::AuthEnabled.problem();
         report.refusals = vec![refusal.clone()];
         let words = summary(&report, Some(Path::new("/x")));
         for text in [

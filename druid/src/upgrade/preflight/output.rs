@@ -4,9 +4,11 @@ use comfy_table::{Table, presets};
 use druid_core::etcd::cluster::{Answer, ClusterState};
 use druid_core::etcd::version::Version;
 use druid_core::lines::{Line, Lines};
+use druid_core::problem::Diagnostic as _;
+use druid_core::problem::Problem;
 use druid_core::upgrade::member_files::repairs;
 use druid_core::upgrade::preflight::{Preflight, PreflightVerdict};
-use druid_core::upgrade::refusal::{Refusal, RefusalReport};
+use druid_core::upgrade::refusal::Refusal;
 use serde::Serialize;
 
 /// What is printed.
@@ -16,7 +18,7 @@ pub(super) struct Report {
     from: Option<Version>,
     to: Version,
     members: Vec<MemberReport>,
-    refusals: Vec<RefusalReport>,
+    refusals: Vec<Problem>,
     /// What `--repair` would do.
     repairs: Vec<String>,
     unknowns: Vec<String>,
@@ -61,7 +63,7 @@ impl Report {
             from: found.from,
             to,
             members: members.collect(),
-            refusals: found.refusals.iter().map(Refusal::report).collect(),
+            refusals: found.refusals.iter().map(Refusal::problem).collect(),
             repairs: repairs(&found.refusals)
                 .iter()
                 .map(ToString::to_string)

@@ -2,6 +2,8 @@
 
 use thiserror::Error;
 
+use crate::problem::Diagnostic;
+
 /// Whether a pod can be patched.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Patchability {
@@ -42,9 +44,8 @@ pub enum Fallback {
     Refused(String),
 }
 
-impl Fallback {
-    /// As a word.
-    pub fn code(&self) -> &'static str {
+impl Diagnostic for Fallback {
+    fn code(&self) -> &'static str {
         match self {
             Self::UpdateStrategy => "UpdateStrategy",
             Self::TemplateDiffers => "TemplateDiffers",
@@ -57,8 +58,7 @@ impl Fallback {
         }
     }
 
-    /// What lets the next upgrade go in place.
-    pub fn remedy(&self) -> &'static str {
+    fn remedy(&self) -> String {
         match self {
             Self::UpdateStrategy => "leave the strategy to the operator",
             Self::TemplateDiffers => "change the spec and the release one after the other",
@@ -73,5 +73,6 @@ impl Fallback {
                 "let the operator read ControllerRevisions, create Jobs and patch pods"
             }
         }
+        .to_owned()
     }
 }

@@ -8,6 +8,7 @@ use crate::api::names;
 use crate::etcd::cluster::Answered;
 use crate::operator::etcds::{MemberTemplate, NEXT, Process, incarnation, process};
 use crate::operator::render::file_checksum;
+use crate::problem::Diagnostic as _;
 
 fn at(seconds: i64) -> Timestamp {
     Timestamp::UNIX_EPOCH + SignedDuration::from_secs(seconds)
