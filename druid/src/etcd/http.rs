@@ -1,25 +1,15 @@
 //! What etcd answers to plain HTTP, on client and peer addresses.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use druid_core::etcd::version::{Minor, Version};
-use http::{Request, StatusCode, Uri};
-use http_body_util::Empty;
+use http::StatusCode;
 use hyper::body::Bytes;
-use hyper_rustls::{FixedServerNameResolver, HttpsConnector};
-use hyper_util::client::legacy::Client as Pool;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
-use rustls::pki_types::ServerName;
 use serde::Deserialize;
 
 use super::error::{Error, Kind, of_transport};
 use super::{Endpoint, TlsConfig};
-use crate::body_budget;
-
-/// The largest answer that is read, bytes; `/metrics` of a busy member has some 100 KiB.
-const MAX_BODY: usize = 16 << 20;
+use crate::web::{Web, WebError};
 
 const NO_CA: &str = "https takes the CA of the members: give --cacert";
 
@@ -30,7 +20,7 @@ const DEFAULT_QUOTA: u64 = 2 << 30;
 #[derive(Clone, Debug)]
 pub(crate) struct Http {
     endpoint: Endpoint,
-    pool: Pool<HttpsConnector<HttpConnector>, Empty<Bytes>>,
+    client: Web,
 }
 
 /// The answer of `/version`.
@@ -60,33 +50,17 @@ impl Http {
             endpoint: endpoint.clone(),
             kind,
         };
-        let config = match tls {
-            Some(tls) => tls.http.as_ref().clone(),
-            None if endpoint.is_tls() => return Err(failed(Kind::Tls(NO_CA.to_owned()))),
-            None => no_roots().map_err(|error| failed(Kind::Tls(error.to_string())))?,
-        };
-        let mut tcp = HttpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
-        let builder = hyper_rustls::HttpsConnectorBuilder::new()
-            .with_tls_config(config)
-            .https_or_http();
-        let builder = match tls.and_then(|tls| tls.server_name.as_ref()) {
-            Some(name) => {
-                let name = ServerName::try_from(name.clone())
-                    .map_err(|error| failed(Kind::Tls(error.to_string())))?;
-                builder.with_server_name_resolver(FixedServerNameResolver::new(name))
+        let client = match tls {
+            // Requests at once open connections that may not be needed any more when they are there. etcd
+            // without TLS does not stop before each has said something or is closed, so only these are kept.
+            Some(tls) if endpoint.is_tls() => {
+                Web::with_tls(tls.http.as_ref().clone(), tls.server_name.as_deref(), 2)
             }
-            None => builder,
+            None if endpoint.is_tls() => return Err(failed(Kind::Tls(NO_CA.to_owned()))),
+            Some(_) | None => Web::plain(),
         };
-        let connector = builder.enable_http1().wrap_connector(tcp);
-        // Requests at once open connections that may not be needed any more when they are there, and
-        // those were kept. etcd without TLS does not stop before each has said something or is closed.
-        let kept = if endpoint.is_tls() { 2 } else { 0 };
-        let pool = Pool::builder(TokioExecutor::new())
-            .pool_max_idle_per_host(kept)
-            .build(connector);
-        Ok(Self { endpoint, pool })
+        let client = client.map_err(|error| failed(Kind::Tls(error.to_string())))?;
+        Ok(Self { endpoint, client })
     }
 
     /// Where.
@@ -179,26 +153,16 @@ impl Http {
         path: &'static str,
         deadline: Duration,
     ) -> Result<(StatusCode, Bytes), Error> {
-        let uri: Uri = format!("{}{path}", self.endpoint)
-            .parse()
-            .map_err(|_| self.error(call, Kind::BadAnswer("not a URL".to_owned())))?;
-        let mut request = Request::new(Empty::new());
-        *request.uri_mut() = uri;
-        let exchange = async {
-            let response = self
-                .pool
-                .request(request)
-                .await
-                .map_err(|error| of_transport(&error))?;
-            let status = response.status();
-            let body = body_budget::collect(response.into_body(), MAX_BODY).await;
-            let body = body.map_err(|error| of_transport(error.as_ref()))?;
-            Ok((status, body))
+        let url = format!("{}{path}", self.endpoint);
+        let kind = match self.client.get(&url, deadline).await {
+            Ok(answer) => return Ok((answer.status, answer.body)),
+            Err(WebError::Deadline { .. }) => Kind::DeadlineExceeded(deadline),
+            Err(WebError::Untrusted { cause, .. } | WebError::Failed { cause, .. }) => {
+                of_transport(cause.as_ref())
+            }
+            Err(error) => Kind::BadAnswer(error.to_string()),
         };
-        match tokio::time::timeout(deadline, exchange).await {
-            Ok(answer) => answer.map_err(|kind| self.error(call, kind)),
-            Err(_) => Err(self.error(call, Kind::DeadlineExceeded(deadline))),
-        }
+        Err(self.error(call, kind))
     }
 
     fn error(&self, call: &'static str, kind: Kind) -> Error {
@@ -208,16 +172,6 @@ impl Http {
             kind,
         }
     }
-}
-
-/// For plain `http`: trusts nobody.
-fn no_roots() -> Result<rustls::ClientConfig, rustls::Error> {
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let config = rustls::ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()?
-        .with_root_certificates(rustls::RootCertStore::empty())
-        .with_no_client_auth();
-    Ok(config)
 }
 
 /// A quota below zero is none.

@@ -1,4 +1,6 @@
-//! A small HTTP client: one request, one answer of a limited size, one deadline for all of it.
+//! The HTTP client for members, sidecars and a sidecar's API server: one request, one answer of a limited size, one
+//! deadline for all of it. Remote stores go through reqwest, which their library takes; it is on the same hyper, and
+//! a rehearsal is built without it.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -8,7 +10,6 @@ use druid_core::lines::excerpt;
 use http::{Request, StatusCode};
 use http_body_util::Full;
 use hyper::body::Bytes;
-use hyper_rustls::builderstates::WantsProtocols1;
 use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client as Pool;
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -20,7 +21,7 @@ use thiserror::Error;
 use crate::body_budget;
 use crate::web::certificates::{self, Unreadable, certificates};
 
-/// The largest answer that is read, bytes.
+/// The largest answer that is read, bytes; `/metrics` of a busy member has some 100 KiB.
 const MAX_BODY: usize = 16 << 20;
 /// For one address to take a connection.
 const CONNECT: Duration = Duration::from_secs(10);
@@ -29,6 +30,8 @@ const CONNECT: Duration = Duration::from_secs(10);
 const SILENT: Duration = Duration::from_secs(15);
 /// How many of them may stay without an answer.
 const UNANSWERED: u32 = 4;
+
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Whom to trust, and as whom to come. PEM.
 #[derive(Clone, Default)]
@@ -98,20 +101,18 @@ pub(crate) enum WebError {
         deadline: Duration,
     },
     /// Its certificate is not trusted.
-    #[error("{url}: {why}")]
+    #[error("{url}: {}", innermost(cause.as_ref()))]
     Untrusted {
         /// What was asked for.
         url: String,
-        /// Why.
-        why: String,
+        cause: BoxError,
     },
     /// The connection failed.
-    #[error("{url}: {why}")]
+    #[error("{url}: {}", innermost(cause.as_ref()))]
     Failed {
         /// What was asked for.
         url: String,
-        /// Why.
-        why: String,
+        cause: BoxError,
     },
 }
 
@@ -164,23 +165,36 @@ impl Trust {
 impl Web {
     /// For `http`, and for `https` servers that `trust` covers.
     pub(crate) fn new(trust: &Trust) -> Result<Self, WebError> {
-        let builder = builder(trust)?;
-        Ok(Self::with(builder))
+        Self::with_tls(trust.config()?, None, 1)
     }
 
     /// For servers that are asked by address: their certificate is for `name`.
     pub(crate) fn for_server(trust: &Trust, name: &str) -> Result<Self, WebError> {
-        let unfit = |error: InvalidDnsNameError| WebError::Name {
-            name: name.to_owned(),
-            why: error.to_string(),
-        };
-        let name = ServerName::try_from(name.to_owned()).map_err(unfit)?;
-        let resolver = FixedServerNameResolver::new(name);
-        let builder = builder(trust)?.with_server_name_resolver(resolver);
-        Ok(Self::with(builder))
+        Self::with_tls(trust.config()?, Some(name), 1)
     }
 
-    fn with(builder: HttpsConnectorBuilder<WantsProtocols1>) -> Self {
+    /// For `http` alone, and without keeping a connection.
+    pub(crate) fn plain() -> Result<Self, WebError> {
+        Self::with_tls(Trust::default().config()?, None, 0)
+    }
+
+    /// Keeps up to `max_idle` connections to each server.
+    pub(crate) fn with_tls(
+        tls: rustls::ClientConfig,
+        server_name: Option<&str>,
+        max_idle: usize,
+    ) -> Result<Self, WebError> {
+        let mut builder = HttpsConnectorBuilder::new()
+            .with_tls_config(tls)
+            .https_or_http();
+        if let Some(name) = server_name {
+            let invalid = |error: InvalidDnsNameError| WebError::Name {
+                name: name.to_owned(),
+                why: error.to_string(),
+            };
+            let name = ServerName::try_from(name.to_owned()).map_err(invalid)?;
+            builder = builder.with_server_name_resolver(FixedServerNameResolver::new(name));
+        }
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
@@ -191,9 +205,9 @@ impl Web {
         let connector = builder.enable_http1().wrap_connector(tcp);
         let pool = Pool::builder(TokioExecutor::new())
             .pool_idle_timeout(Duration::from_secs(20))
-            .pool_max_idle_per_host(1)
+            .pool_max_idle_per_host(max_idle)
             .build(connector);
-        Self { pool }
+        Ok(Self { pool })
     }
 
     /// `GET`.
@@ -209,33 +223,23 @@ impl Web {
         deadline: Duration,
     ) -> Result<Answer, WebError> {
         let url = request.uri().to_string();
-        let failed = |why: String| WebError::Failed {
-            url: url.clone(),
-            why,
-        };
-        let exchange = async {
-            let response = self.pool.request(request).await.map_err(|error| {
-                match (innermost(&error), is_untrusted(&error)) {
-                    (why, true) => WebError::Untrusted {
-                        url: url.clone(),
-                        why,
-                    },
-                    (why, false) => failed(why),
-                }
-            })?;
-            let (head, body) = response.into_parts();
-            let body = body_budget::collect(body, MAX_BODY).await;
-            let body = body.map_err(|error| failed(innermost(error.as_ref())))?;
-            Ok(Answer {
-                status: head.status,
-                content_type: head.headers.get(http::header::CONTENT_TYPE).cloned(),
-                body,
-            })
-        };
-        match tokio::time::timeout(deadline, exchange).await {
-            Ok(answer) => answer,
+        match tokio::time::timeout(deadline, self.exchange(request)).await {
+            Ok(Ok(answer)) => Ok(answer),
+            Ok(Err(cause)) if is_untrusted(cause.as_ref()) => {
+                Err(WebError::Untrusted { url, cause })
+            }
+            Ok(Err(cause)) => Err(WebError::Failed { url, cause }),
             Err(_) => Err(WebError::Deadline { url, deadline }),
         }
+    }
+
+    async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<Answer, BoxError> {
+        let (head, body) = self.pool.request(request).await?.into_parts();
+        Ok(Answer {
+            status: head.status,
+            content_type: head.headers.get(http::header::CONTENT_TYPE).cloned(),
+            body: body_budget::collect(body, MAX_BODY).await?,
+        })
     }
 }
 
@@ -245,11 +249,6 @@ impl Answer {
         let text = String::from_utf8_lossy(&self.body);
         excerpt(text.trim(), 300)
     }
-}
-
-fn builder(trust: &Trust) -> Result<HttpsConnectorBuilder<WantsProtocols1>, WebError> {
-    let builder = HttpsConnectorBuilder::new().with_tls_config(trust.config()?);
-    Ok(builder.https_or_http())
 }
 
 /// Whether a certificate was refused. That is told below errors of the system, which hide it as their source.

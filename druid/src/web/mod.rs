@@ -1,10 +1,8 @@
 //! HTTP: [`client`] asks, [`serve`] answers, both with the certificates that files have now.
 
 pub(crate) mod certificates;
-#[cfg(feature = "full")]
 mod client;
 #[cfg(feature = "full")]
 pub(crate) mod serve;
 
-#[cfg(feature = "full")]
 pub(crate) use client::{Answer, Trust, Web, WebError};

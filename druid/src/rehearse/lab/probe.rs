@@ -4,30 +4,21 @@ use std::io;
 use std::net::SocketAddrV4;
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use crate::web::Web;
 
 const DEADLINE: Duration = Duration::from_secs(1);
 
 /// The body of a 200 answer.
 pub(crate) async fn get(address: SocketAddrV4, path: &str) -> io::Result<String> {
-    let answer = tokio::time::timeout(DEADLINE, exchange(address, path)).await??;
-    match answer.split_once("\r\n\r\n") {
-        Some((head, body)) if head.contains(" 200 ") => Ok(body.to_owned()),
-        Some((head, _)) => Err(io::Error::other(
-            head.lines().next().unwrap_or_default().to_owned(),
-        )),
-        None => Err(io::ErrorKind::UnexpectedEof.into()),
+    let client = Web::plain().map_err(io::Error::other)?;
+    let answer = client
+        .get(&format!("http://{address}{path}"), DEADLINE)
+        .await;
+    let answer = answer.map_err(io::Error::other)?;
+    if !answer.status.is_success() {
+        return Err(io::Error::other(answer.status.to_string()));
     }
-}
-
-async fn exchange(address: SocketAddrV4, path: &str) -> io::Result<String> {
-    let mut stream = TcpStream::connect(address).await?;
-    let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n");
-    stream.write_all(request.as_bytes()).await?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await?;
-    Ok(answer)
+    Ok(String::from_utf8_lossy(&answer.body).into_owned())
 }
 
 /// Whether a member can commit.
