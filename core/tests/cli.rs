@@ -13,8 +13,8 @@ use druid_core::duration::GoDuration;
 use druid_core::kubectl::{
     Build, ChangeRequest, Changes, Colours, CompactTo, EtcdObject, InvalidChange, NotHalted,
     OwnedObjects, PlannedChange, PreflightInputs, Progress, Reconciliation, ReconciliationState,
-    Resource, Row, SnapshotKind, TaskChanges, TaskRow, TaskSummary, UpgradeBlocker, bars,
-    belongings, judge, list, maintenance_task, reconciliations, snapshot_task, tasks,
+    Resource, Row, SnapshotKind, TaskChanges, TaskRow, TaskSummary, UpgradeBlocker, bars, judge,
+    list, maintenance_task, owned_objects, reconciliations, snapshot_task, tasks,
 };
 use druid_core::lines::{Line, Lines};
 use druid_core::operator::status::Lookup;
@@ -251,7 +251,7 @@ fn pods() -> Vec<Pod> {
     pods
 }
 
-fn looked(etcd: Value) -> PreflightInputs {
+fn observed(etcd: Value) -> PreflightInputs {
     PreflightInputs {
         etcd: EtcdObject::from(etcd),
         stateful_set: Lookup::Found(stateful_set("main", "x/etcd-wrapper:v0.6.2")),
@@ -315,12 +315,12 @@ fn lines_say_what_is_new_and_nothing_twice() {
 #[test]
 fn a_preflight_names_what_stands_against_an_upgrade() {
     let mut text = String::new();
-    let mut say = |what: &str, looked: &PreflightInputs| {
-        let judged = judge(looked);
+    let mut say = |what: &str, deep_reads: &PreflightInputs| {
+        let judged = judge(deep_reads);
         write!(text, "# {what}\n{}\n", judged.text(Colours::Off)).unwrap();
         judged
     };
-    assert!(say("well", &looked(etcd("main", &well()))).is_clear());
+    assert!(say("well", &observed(etcd("main", &well()))).is_clear());
 
     let mut bad = etcd("main", &well());
     bad["status"]["conditions"][0] = condition(
@@ -337,14 +337,14 @@ fn a_preflight_names_what_stands_against_an_upgrade() {
     );
     bad["status"]["members"][2]["status"] = json!("NotReady");
     bad["metadata"]["generation"] = json!(2);
-    let mut bad = looked(bad);
+    let mut bad = observed(bad);
     if let Lookup::Found(pods) = &mut bad.pods {
         pods.remove(0);
         pods[1].status = None;
     }
     assert_eq!(
         say("a pod is missing, one is not ready", &bad)
-            .against()
+            .blockers()
             .len(),
         3
     );
@@ -355,40 +355,40 @@ fn a_preflight_names_what_stands_against_an_upgrade() {
         REFUSED,
         ["old", "old", "old"],
     );
-    assert!(!say("refused", &looked(with("main", refused))).is_clear());
+    assert!(!say("refused", &observed(with("main", refused))).is_clear());
     let halted = upgrade(
         "Blocked",
         Some("SnapshotFailed"),
         HALTED,
         ["old", "old", "old"],
     );
-    assert!(!say("halted", &looked(with("main", halted))).is_clear());
+    assert!(!say("halted", &observed(with("main", halted))).is_clear());
     let rolling = upgrade("Rolling", None, ROLLING, ["done", "now", "old"]);
-    assert!(say("under way", &looked(with("main", rolling))).is_clear());
+    assert!(say("under way", &observed(with("main", rolling))).is_clear());
     let differ = upgrade("Succeeded", None, "all", ["done", "old", "done"]);
-    assert!(!say("members differ", &looked(with("main", differ))).is_clear());
+    assert!(!say("members differ", &observed(with("main", differ))).is_clear());
 
-    let mut wishes = etcd("main", &well());
-    wishes["metadata"]["deletionTimestamp"] = json!("2026-11-24T10:00:00Z");
-    wishes["metadata"]["annotations"] =
+    let mut commands = etcd("main", &well());
+    commands["metadata"]["deletionTimestamp"] = json!("2026-11-24T10:00:00Z");
+    commands["metadata"]["annotations"] =
         json!({ "druid.gardener.cloud/suspend-etcd-spec-reconcile": "" });
-    wishes["spec"]["upgrade"] = json!({ "enabled": false, "paused": true });
-    wishes["spec"]["backup"] = json!({ "store": { "prefix": "p", "provider": "Floppy" } });
-    say("what people want", &looked(wishes));
+    commands["spec"]["upgrade"] = json!({ "enabled": false, "paused": true });
+    commands["spec"]["backup"] = json!({ "store": { "prefix": "p", "provider": "Floppy" } });
+    say("what people want", &observed(commands));
 
-    let mut nothing = looked(etcd("main", &Value::Null));
+    let mut nothing = observed(etcd("main", &Value::Null));
     nothing.stateful_set = Lookup::Missing;
     nothing.pods = Lookup::Unknown("forbidden".to_owned());
     say("nothing is known", &nothing);
     let mut asleep = etcd("main", &well());
     asleep["spec"]["replicas"] = json!(0);
     asleep["spec"]["backup"] = json!({});
-    let mut asleep = looked(asleep);
+    let mut asleep = observed(asleep);
     asleep.pods = Lookup::Found(Vec::new());
     assert!(say("asleep", &asleep).is_clear());
     let odd = json!({ "metadata": { "name": "main", "namespace": "shoot" }, "spec": 1 });
-    let odd = say("unreadable", &looked(odd));
-    assert!(matches!(odd.against(), [UpgradeBlocker::Unreadable(_)]));
+    let odd = say("unreadable", &observed(odd));
+    assert!(matches!(odd.blockers(), [UpgradeBlocker::Unreadable(_)]));
     golden("kubectl-preflight.txt", &text);
     let json = serde_json::to_string_pretty(&judge(&bad)).unwrap() + "\n";
     golden("kubectl-preflight.json", &json);
@@ -560,19 +560,19 @@ fn read(object: &Value) -> Box<Etcd> {
     EtcdObject::from(object.clone()).etcd.unwrap()
 }
 
-fn decided(wish: ChangeRequest, object: &Value) -> Result<PlannedChange, InvalidChange> {
-    wish.decide(&read(object))
+fn decided(request: ChangeRequest, object: &Value) -> Result<PlannedChange, InvalidChange> {
+    request.decide(&read(object))
 }
 
-fn patch(wish: ChangeRequest, object: &Value) -> Value {
-    match decided(wish, object) {
+fn patch(request: ChangeRequest, object: &Value) -> Value {
+    match decided(request, object) {
         Ok(PlannedChange::Write { patch, .. }) => patch,
-        other => panic!("{wish:?}: {other:?}"),
+        other => panic!("{request:?}: {other:?}"),
     }
 }
 
-fn is_already(wish: ChangeRequest, object: &Value) -> bool {
-    matches!(decided(wish, object), Ok(PlannedChange::Already(_)))
+fn is_already(request: ChangeRequest, object: &Value) -> bool {
+    matches!(decided(request, object), Ok(PlannedChange::Already(_)))
 }
 
 #[test]
@@ -711,10 +711,10 @@ fn a_reconciliation_is_over_when_all_is_as_it_is_wanted_or_nothing_more_can_come
     let asked = triggered();
     assert!(!asked.is_over() && !asked.is_failed());
     let mut waits = triggered();
-    waits.looked(&ReconciliationState::Starting("one is\nnot".to_owned()), 7);
+    waits.observed(&ReconciliationState::Starting("one is\nnot".to_owned()), 7);
     assert!(!waits.is_over() && waits.is_failed(), "if the time is over");
     let mut done = triggered();
-    done.looked(&ReconciliationState::Done, 12);
+    done.observed(&ReconciliationState::Done, 12);
     assert!(done.is_over() && !done.is_failed());
     let mut gone = triggered();
     gone.unseen("it is gone".to_owned(), false, 3);
@@ -751,7 +751,7 @@ fn what_belongs_to_an_etcd_is_a_table_and_what_could_not_be_listed_is_said() {
     main.lack(Resource::Secrets, "forbidden\u{1b}[2J".to_owned());
     let bare = OwnedObjects::new(&("shoot".to_owned(), "other".to_owned()));
     let all = [main, bare];
-    let mut text = belongings(&all, now(), Colours::Off).to_string();
+    let mut text = owned_objects(&all, now(), Colours::Off).to_string();
     assert!(!text.contains('\u{1b}'));
     text += &serde_json::to_string_pretty(&all[..1]).unwrap();
     golden("kubectl-resources.txt", &(text + "\n"));

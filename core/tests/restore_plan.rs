@@ -48,7 +48,7 @@ fn snapshot(kind: &str, first: i64, last: i64, at: &str, size: Option<u64>) -> V
 }
 
 /// What a sidecar answers.
-fn told(deltas: &[(i64, i64)], size: Option<u64>) -> Value {
+fn reported(deltas: &[(i64, i64)], size: Option<u64>) -> Value {
     let full = snapshot("Full", 0, 104_000, "2026-11-23T21:00:30Z", size);
     let delta = |(first, last): &(i64, i64)| {
         snapshot("Incr", *first, *last, "2026-11-24T02:59:49Z", Some(300_000))
@@ -124,7 +124,7 @@ fn tried() -> StoreReport {
     }
 }
 
-fn told_whole(what: &str, plan: &Plan) -> String {
+fn reported_whole(what: &str, plan: &Plan) -> String {
     let json = serde_json::to_string_pretty(plan).unwrap();
     format!("# {what}\n{}\n{json}\n\n", plan.text(now()))
 }
@@ -132,33 +132,33 @@ fn told_whole(what: &str, plan: &Plan) -> String {
 #[test]
 fn a_plan_tells_what_is_read_how_long_it_takes_and_what_is_lost() {
     let mut text = String::new();
-    let mut whole = seen(StoreReport::Listed(read(&told(&DELTAS, SIZE))));
+    let mut whole = seen(StoreReport::Listed(read(&reported(&DELTAS, SIZE))));
     whole.live = Some(live(105_000));
-    let made = plan(&whole, now());
+    let created = plan(&whole, now());
     assert_eq!(
-        (made.verdict, made.source),
+        (created.verdict, created.source),
         (Restorability::Restorable, Source::Sidecar)
     );
-    assert_eq!(made.revision, Answered::Known(Some(104_988)));
-    assert_eq!(made.revisions_lost, Answered::Known(12));
-    assert_eq!(made.size, Answered::Known(912_900_000));
-    text += &told_whole("the sidecar tells, and so do the members", &made);
+    assert_eq!(created.revision, Answered::Known(Some(104_988)));
+    assert_eq!(created.revisions_lost, Answered::Known(12));
+    assert_eq!(created.size, Answered::Known(912_900_000));
+    text += &reported_whole("the sidecar tells, and so do the members", &created);
 
     let silent = "no member's sidecar says that it leads: main-0: refused".to_owned();
-    let made = plan(&seen(StoreReport::Silent(silent)), now());
+    let created = plan(&seen(StoreReport::Silent(silent)), now());
     assert_eq!(
-        (made.verdict, made.source),
+        (created.verdict, created.source),
         (Restorability::Unknown, Source::Leases)
     );
-    assert_eq!(made.revision, Answered::Known(Some(104_988)));
-    text += &told_whole("no sidecar was heard", &made);
+    assert_eq!(created.revision, Answered::Known(Some(104_988)));
+    text += &reported_whole("no sidecar was heard", &created);
 
-    let made = plan(&seen(tried()), now());
+    let created = plan(&seen(tried()), now());
     assert_eq!(
-        (made.verdict, made.source),
+        (created.verdict, created.source),
         (Restorability::Restorable, Source::Trial)
     );
-    text += &told_whole("no leader, and another sidecar has tried", &made);
+    text += &reported_whole("no leader, and another sidecar has tried", &created);
     golden("restore-plan.txt", &text);
 }
 
@@ -171,12 +171,12 @@ fn the_estimate_is_the_rate_that_was_measured() {
         "the rate in core/src/kubectl/restore_plan is from this row"
     );
     let of = |size: u64| {
-        let made = plan(
-            &seen(StoreReport::Listed(read(&told(&[], Some(size))))),
+        let created = plan(
+            &seen(StoreReport::Listed(read(&reported(&[], Some(size))))),
             now(),
         );
-        let Answered::Known(estimate) = made.estimate else {
-            panic!("{made:?}");
+        let Answered::Known(estimate) = created.estimate else {
+            panic!("{created:?}");
         };
         assert!(estimate.basis.contains("estimate"), "{}", estimate.basis);
         estimate.seconds
@@ -185,58 +185,67 @@ fn the_estimate_is_the_rate_that_was_measured() {
         [0, 188_000_000, 188_000_001, 1_880_000_000].map(of),
         [1, 1, 2, 10]
     );
-    let made = plan(
-        &seen(StoreReport::Listed(read(&told(&DELTAS, None)))),
+    let created = plan(
+        &seen(StoreReport::Listed(read(&reported(&DELTAS, None)))),
         now(),
     );
     assert!(
-        matches!(made.estimate, Answered::Unknown(_)),
+        matches!(created.estimate, Answered::Unknown(_)),
         "etcd-backup-restore tells no sizes"
     );
-    assert_eq!(made.verdict, Restorability::Restorable);
+    assert_eq!(created.verdict, Restorability::Restorable);
 }
 
 #[test]
 fn deltas_after_a_hole_are_not_counted() {
     let holed = [(104_001, 104_500), (104_601, 104_988)];
-    let made = plan(&seen(StoreReport::Listed(read(&told(&holed, SIZE)))), now());
-    assert_eq!(made.verdict, Restorability::Action);
-    assert_eq!(made.revision, Answered::Known(Some(104_500)));
-    let hole = made.hole.as_ref().unwrap();
+    let created = plan(
+        &seen(StoreReport::Listed(read(&reported(&holed, SIZE)))),
+        now(),
+    );
+    assert_eq!(created.verdict, Restorability::Action);
+    assert_eq!(created.revision, Answered::Known(Some(104_500)));
+    let hole = created.hole.as_ref().unwrap();
     assert_eq!((hole.from, hole.to), (104_501, 104_600));
-    let text = made.text(now());
+    let text = created.text(now());
     assert!(
         text.contains("revisions 104501 to 104600 are in no object"),
         "{text}"
     );
     // Deltas may overlap.
     let over = [(104_001, 104_500), (104_400, 104_988)];
-    let made = plan(&seen(StoreReport::Listed(read(&told(&over, SIZE)))), now());
-    assert_eq!((made.verdict, made.hole), (Restorability::Restorable, None));
+    let created = plan(
+        &seen(StoreReport::Listed(read(&reported(&over, SIZE)))),
+        now(),
+    );
+    assert_eq!(
+        (created.verdict, created.hole),
+        (Restorability::Restorable, None)
+    );
 }
 
 #[test]
 fn what_was_restored_on_trial_counts_more_than_what_the_leases_say() {
     let mut seen = seen(tried());
     seen.live = Some(live(105_000));
-    let made = plan(&seen, now());
-    assert_eq!(made.revision, Answered::Known(Some(104_990)));
-    assert_eq!(made.revisions_lost, Answered::Known(10));
+    let created = plan(&seen, now());
+    assert_eq!(created.revision, Answered::Known(Some(104_990)));
+    assert_eq!(created.revisions_lost, Answered::Known(10));
     seen.leases = Lookup::Unknown("forbidden".to_owned());
-    let made = plan(&seen, now());
-    assert_eq!(made.verdict, Restorability::Restorable);
-    assert_eq!(made.revision, Answered::Known(Some(104_990)));
+    let created = plan(&seen, now());
+    assert_eq!(created.verdict, Restorability::Restorable);
+    assert_eq!(created.revision, Answered::Known(Some(104_990)));
 }
 
 #[test]
 fn without_a_backup_there_is_nothing_to_restore() {
     let nothing = json!({ "fullSnapshot": null, "deltaSnapshots": null });
-    let made = plan(&seen(StoreReport::Listed(read(&nothing))), now());
-    assert_eq!(made.verdict, Restorability::Action);
+    let created = plan(&seen(StoreReport::Listed(read(&nothing))), now());
+    assert_eq!(created.verdict, Restorability::Action);
     assert!(
-        made.text(now()).contains("cannot be restored"),
+        created.text(now()).contains("cannot be restored"),
         "{}",
-        made.text(now())
+        created.text(now())
     );
 
     let mut bare = seen(StoreReport::Silent("no store is configured".to_owned()));
@@ -247,15 +256,15 @@ fn without_a_backup_there_is_nothing_to_restore() {
 
     let mut unknown = seen(StoreReport::Silent("refused".to_owned()));
     unknown.leases = Lookup::Unknown("forbidden".to_owned());
-    let made = plan(&unknown, now());
+    let created = plan(&unknown, now());
     assert_eq!(
-        (made.verdict, made.source),
+        (created.verdict, created.source),
         (Restorability::Unknown, Source::Nothing)
     );
     assert!(
-        made.text(now()).contains("forbidden"),
+        created.text(now()).contains("forbidden"),
         "{}",
-        made.text(now())
+        created.text(now())
     );
 }
 
@@ -263,7 +272,7 @@ fn without_a_backup_there_is_nothing_to_restore() {
 fn the_commands_fit_the_cluster_and_its_store() {
     let mut said = String::new();
     for replicas in [1, 3] {
-        let mut seen = seen(StoreReport::Listed(read(&told(&DELTAS, SIZE))));
+        let mut seen = seen(StoreReport::Listed(read(&reported(&DELTAS, SIZE))));
         seen.etcd = etcd(replicas);
         for act in plan(&seen, now()).commands {
             writeln!(said, "{replicas} {}", act.command.unwrap_or_default()).unwrap();

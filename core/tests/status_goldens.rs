@@ -183,7 +183,7 @@ fn pods(name: &str, count: u16) -> BTreeMap<String, Pod> {
 }
 
 /// What etcd-druid knew when it wrote the status.
-fn facts(case: &str, folder: &Path, etcd: &Etcd) -> StatusInputs {
+fn inputs_of(case: &str, folder: &Path, etcd: &Etcd) -> StatusInputs {
     let name = etcd.metadata.name.clone().unwrap();
     let leases = leases(case, folder, &name);
     let replicas = u16::try_from(etcd.spec.replicas.0).unwrap();
@@ -312,20 +312,20 @@ fn every_status_that_etcd_druid_wrote_is_ours_for_the_same_facts() {
                 let etcd: Etcd = read(&path);
                 let golden = etcd.status.clone().unwrap_or_default();
                 let disabled = case.contains("runtime-components-disabled");
-                let mut facts = facts(&case, &folder, &etcd);
+                let mut inputs = inputs_of(&case, &folder, &etcd);
                 if case.starts_with("scenarios/scaled") {
-                    facts = awake_before(facts);
+                    inputs = awake_before(inputs);
                 }
                 if disabled {
-                    facts.runtime_components = false;
-                    facts.previous = golden.clone();
+                    inputs.runtime_components = false;
+                    inputs.previous = golden.clone();
                 }
-                let ours = status(&facts, now()).status;
+                let ours = status(&inputs, now()).status;
                 compare(&case, &golden, &ours);
-                facts.previous = ours.clone();
+                inputs.previous = ours.clone();
                 let later = now() + SignedDuration::from_secs(15);
                 assert_eq!(
-                    status(&facts, later).status,
+                    status(&inputs, later).status,
                     ours,
                     "{case} is written again"
                 );
@@ -337,15 +337,15 @@ fn every_status_that_etcd_druid_wrote_is_ours_for_the_same_facts() {
 }
 
 /// What was written before the cluster was hibernated.
-fn awake_before(facts: StatusInputs) -> StatusInputs {
+fn awake_before(inputs: StatusInputs) -> StatusInputs {
     let awake = StatusInputs {
         replicas: 3,
         leases: BTreeMap::new(),
-        pods: pods(&facts.name, 3),
-        ..facts.clone()
+        pods: pods(&inputs.name, 3),
+        ..inputs.clone()
     };
     StatusInputs {
         previous: status(&awake, now()).status,
-        ..facts
+        ..inputs
     }
 }

@@ -255,10 +255,10 @@ fn steps() -> Vec<Step> {
     };
     vec![
         Step::Done,
-        Step::Look(Needs::Nothing),
-        Step::Look(Needs::Preflight),
-        Step::Look(Needs::Member(m1())),
-        Step::Look(Needs::Data),
+        Step::Observe(Needs::Nothing),
+        Step::Observe(Needs::Preflight),
+        Step::Observe(Needs::Member(m1())),
+        Step::Observe(Needs::Data),
         act(Act::TakeSnapshot("s1".to_owned())),
         act(Act::VerifySnapshot("s1".to_owned())),
         act(Act::SetTemplate(NEW)),

@@ -33,14 +33,14 @@ where
 {
     let mut body = pin!(Limited::new(body, longest));
     let mut whole = BytesMut::new();
-    let mut room = None;
+    let mut capacity = None;
     while let Some(frame) = body.frame().await {
         let Ok(data) = frame?.into_data() else {
             continue;
         };
-        if room.is_none() && whole.len() + data.len() > SMALL {
+        if capacity.is_none() && whole.len() + data.len() > SMALL {
             // At once for all that may come: two that have half of what they need would wait for ever.
-            room = Some(ROOM.acquire_many(kib(longest)).await?);
+            capacity = Some(ROOM.acquire_many(kib(longest)).await?);
         }
         whole.extend_from_slice(&data);
     }

@@ -16,7 +16,11 @@ const LEFTOVERS: std::time::Duration = std::time::Duration::from_secs(2);
 pub(crate) fn misread(error: &clap::Error) -> ExitCode {
     if error.use_stderr() {
         // What was given is repeated, which may be an address with a password.
-        error.render().to_string().lines().for_each(output::tell);
+        error
+            .render()
+            .to_string()
+            .lines()
+            .for_each(output::eprint_line);
         return USAGE.into();
     }
     // Nobody reads it: the exit code still tells.
@@ -40,6 +44,6 @@ pub(crate) fn on(command: impl Future<Output = ExitCode>) -> ExitCode {
 
 /// Says why a command cannot be carried out.
 pub(crate) fn fail(why: impl std::fmt::Display) -> ExitCode {
-    output::tell(format_args!("druid: {why}"));
+    output::eprint_line(format_args!("druid: {why}"));
     ExitCode::FAILURE
 }

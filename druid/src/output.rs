@@ -13,7 +13,7 @@ pub(crate) fn say(text: impl Into<Lines>) -> io::Result<()> {
 }
 
 /// Says a line beside it, on standard error.
-pub(crate) fn tell(line: impl Display) {
+pub(crate) fn eprint_line(line: impl Display) {
     // Nobody reads it: the exit code still tells.
     let _ = writeln!(io::stderr(), "{}", Line::new(line));
 }

@@ -9,9 +9,9 @@
 
 mod common_gateway;
 mod common_live;
-mod common_place;
 mod common_preflight;
 mod common_trace;
+mod common_workdir;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -20,9 +20,9 @@ use std::process::Command;
 use std::time::SystemTime;
 
 use common_live::Live;
-use common_place::{Place, druid, files, json, large, run, succeed, tree};
 use common_preflight::{Release, until};
-use common_trace::{Call, Step, Then, Traced, assert_synced, each_step, trace};
+use common_trace::{Call, Continuation, Step, Traced, assert_synced, each_step, trace};
+use common_workdir::{Workdir, druid, files, json, large, run, succeed, tree};
 
 /// The objects of a store by their names, without uploads that did not end.
 type Objects = BTreeMap<PathBuf, Vec<u8>>;
@@ -98,19 +98,19 @@ fn count(steps: &[Step], call: Call) -> usize {
 
 #[test]
 fn restore_leaves_the_old_or_the_new_directory_whole() {
-    let place = Place::genuine();
+    let workdir = Workdir::genuine();
     let (volume, data, kept) = (
-        place.path("volume"),
-        place.path("volume/data"),
-        place.path("kept"),
+        workdir.path("volume"),
+        workdir.path("volume/data"),
+        workdir.path("kept"),
     );
-    succeed(&mut place.restore_command(&[]));
+    succeed(&mut workdir.restore_command(&[]));
     let old = tree(&data);
     fs::rename(&data, &kept).unwrap();
-    put_back(&place.path("store"), &Objects::new());
-    fs::create_dir_all(place.path("store/v2")).unwrap();
-    large(&place, 900);
-    succeed(&mut place.restore_command(&[]));
+    put_back(&workdir.path("store"), &Objects::new());
+    fs::create_dir_all(workdir.path("store/v2")).unwrap();
+    large(&workdir, 900);
+    succeed(&mut workdir.restore_command(&[]));
     let new = tree(&data);
     assert!(old != new && new.len() == 3);
 
@@ -124,13 +124,13 @@ fn restore_leaves_the_old_or_the_new_directory_whole() {
                 let copy = Command::new("cp").arg("-a").args([&kept, &data]).status();
                 assert!(copy.unwrap().success());
             }
-            let traced = trace(&place.restore_command(&[]), &volume, question);
+            let traced = trace(&workdir.restore_command(&[]), &volume, question);
             let found = tree(&data);
             assert!(found == *before || found == new, "{}", last(&traced));
             seen.insert(found == new);
-            succeed(&mut place.restore_command(&[]));
+            succeed(&mut workdir.restore_command(&[]));
             assert!(tree(&data) == new, "{}", last(&traced));
-            let names = place.volume();
+            let names = workdir.volume();
             let part = names.iter().any(|it| it.contains(".part-"));
             assert!(!part, "{}: {names:?}", last(&traced));
             let aside = names.iter().filter(|it| it.contains(".before-"));
@@ -147,9 +147,9 @@ fn restore_leaves_the_old_or_the_new_directory_whole() {
 
 #[test]
 fn compact_leaves_the_store_whole() {
-    let place = Place::new();
-    large(&place, 700);
-    let store = place.path("store");
+    let workdir = Workdir::new();
+    large(&workdir, 700);
+    let store = workdir.path("store");
     let before = objects(&store);
     let command = || druid(&["compact", store.to_str().unwrap()]);
     let mut seen = BTreeSet::new();
@@ -185,9 +185,9 @@ fn finish(store: &Path, command: &mut Command, traced: &Traced) {
 
 #[test]
 fn copy_leaves_both_stores_whole() {
-    let place = Place::genuine();
-    large(&place, 400);
-    let (from, to) = (place.path("store"), place.path("copy/below"));
+    let workdir = Workdir::genuine();
+    large(&workdir, 400);
+    let (from, to) = (workdir.path("store"), workdir.path("copy/below"));
     let source = objects(&from);
     assert_eq!(source.len(), 4);
     let command = |at_once: usize| {
@@ -198,9 +198,9 @@ fn copy_leaves_both_stores_whole() {
     let mut seen = BTreeSet::new();
     for at_once in [1, 2] {
         let steps = each_step(|question| {
-            put_back(&place.path("copy"), &Objects::new());
-            fs::create_dir(place.path("copy")).unwrap();
-            let traced = trace(&command(at_once), &place.path("copy"), question);
+            put_back(&workdir.path("copy"), &Objects::new());
+            fs::create_dir(workdir.path("copy")).unwrap();
+            let traced = trace(&command(at_once), &workdir.path("copy"), question);
             let copied = objects(&to);
             for (name, bytes) in &copied {
                 assert!(
@@ -347,8 +347,8 @@ fn garbage_collection_leaves_the_newest_chain_whole() {
         let traced = trace(&live.snapshot(&flags), &store, |step| {
             match question(step) {
                 // Only what goes to the disk is left.
-                Then::Go if step.call == Call::Sync && done() => Then::Terminate,
-                then @ (Then::Go | Then::Kill | Then::Terminate) => then,
+                Continuation::Go if step.call == Call::Sync && done() => Continuation::Terminate,
+                then @ (Continuation::Go | Continuation::Kill | Continuation::Terminate) => then,
             }
         });
         let there = objects(&store);

@@ -429,8 +429,8 @@ async fn an_upgrade_is_shown_paused_resumed_and_acknowledged() {
     let rows: Value = serde_json::from_str(&ask(&["status", "-o", "json"])).unwrap();
     assert_eq!(rows[0]["membersDone"], 1);
 
-    let told = ask(&["acknowledge", "main"]);
-    assert!(told.contains("three failed"), "{told}");
+    let reported = ask(&["acknowledge", "main"]);
+    assert!(reported.contains("three failed"), "{reported}");
     let annotations = stored(&client, "upgrade", "main").await["metadata"]["annotations"].clone();
     assert_eq!(
         annotations["druid.gardener.cloud/acknowledge-upgrade-halt"],
@@ -654,9 +654,9 @@ async fn followed(
     let child = piped.spawn().unwrap();
     let name = task(client, namespace).await;
     let tasks = resources(client, namespace, "EtcdOpsTask");
-    let made = tasks.get(&name).await.unwrap().data;
-    assert_eq!(made["spec"]["etcdName"], "main");
-    let asked = &made["spec"]["config"]["onDemandSnapshot"];
+    let created = tasks.get(&name).await.unwrap().data;
+    assert_eq!(created["spec"]["etcdName"], "main");
+    let asked = &created["spec"]["config"]["onDemandSnapshot"];
     let kind = flags[0].trim_start_matches('-');
     assert_eq!(asked["type"], kind);
     assert_eq!(asked["isFinal"] == true, flags.len() == 2, "{asked}");
@@ -1026,11 +1026,11 @@ async fn without_a_sidecar_a_restore_plan_says_so_and_tells_what_the_leases_do()
     let page = ends(ask(&[]), 1);
     assert!(page.contains("backups reach revision 120"), "{page}");
     let printed = ends(ask(&["-o", "json"]), 1);
-    let made: Value = serde_json::from_str(&printed).unwrap();
-    assert_eq!(made["source"], "leases");
-    assert_eq!(made["full"]["known"]["revision"], 101);
+    let created: Value = serde_json::from_str(&printed).unwrap();
+    assert_eq!(created["source"], "leases");
+    assert_eq!(created["full"]["known"]["revision"], 101);
     assert_eq!(
-        made["deltas"],
+        created["deltas"],
         json!({ "unknown": "the store was not listed" })
     );
     let yaml: Value = serde_saphyr::from_str(&ends(ask(&["-o", "yaml"]), 1)).unwrap();
@@ -1097,18 +1097,18 @@ async fn what_is_done_to_many_takes_a_yes_and_one_that_fails_stops_no_other() {
         "{error}"
     );
     let rows: Value = serde_json::from_str(&out).unwrap();
-    let told = |it: &Value| {
+    let reported = |it: &Value| {
         let words = ["namespace", "name", "outcome"].map(|word| it[word].as_str().unwrap());
         words.join(" ")
     };
-    let told: Vec<_> = rows.as_array().unwrap().iter().map(told).collect();
+    let reported: Vec<_> = rows.as_array().unwrap().iter().map(reported).collect();
     let expected = [
         "many-a absent failed",
         "many-a main changed",
         "many-a other unchanged",
         "many-b main changed",
     ];
-    assert_eq!(told, expected, "in order");
+    assert_eq!(reported, expected, "in order");
     assert!(is("many-b", "main").await);
 
     let resumed = succeeds(ask(&["reconciliation", "resume", "-A", "--yes"]));

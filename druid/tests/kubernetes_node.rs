@@ -243,8 +243,8 @@ fn nothing_is_left_of_a_node_whose_test_was_killed_or_dropped_it() {
         .spawn()
         .unwrap();
     let lines = BufReader::new(held.stdout.take().unwrap()).lines();
-    let mut told = lines.map_while(Result::ok).filter(|it| it.starts_with('{'));
-    let killed = told.next();
+    let mut reported = lines.map_while(Result::ok).filter(|it| it.starts_with('{'));
+    let killed = reported.next();
     held.kill().unwrap();
     held.wait().unwrap();
     let Some(killed) = killed else {

@@ -105,7 +105,7 @@ fn helm_installs_the_operator_switches_its_gate_and_removes_it() {
     assert!(starts.contains("UpgradeEtcdVersion=true"), "{starts}");
     let gate = "kubernetes_feature_enabled{name=\"UpgradeEtcdVersion\",stage=\"ALPHA\"} 1";
     eventually("it knows the gate", || {
-        operator.numbers().filter(|text| text.contains(gate))
+        operator.metrics().filter(|text| text.contains(gate))
     });
 
     helm(&cluster, &["uninstall", NAME]);

@@ -585,10 +585,10 @@ fn with_the_roles_of_the_chart_it_works_in_their_namespaces_and_leaves_others_al
     let set = "namespaces={roles-a,roles-b},serviceAccount.name=limited";
     helm.args(["template", "limited", testbed::deploy::CHART, "--set", set]);
     helm.args(["--namespace", "roles-a"]);
-    let made = helm.current_dir(testbed::root()).output().unwrap();
-    let made = String::from_utf8(made.stdout).unwrap();
-    let made: Vec<Value> = serde_saphyr::from_multiple(&made).unwrap();
-    objects.extend(made.into_iter().filter(|it| it["kind"] != "Deployment"));
+    let created = helm.current_dir(testbed::root()).output().unwrap();
+    let created = String::from_utf8(created.stdout).unwrap();
+    let created: Vec<Value> = serde_saphyr::from_multiple(&created).unwrap();
+    objects.extend(created.into_iter().filter(|it| it["kind"] != "Deployment"));
     cluster.apply(&objects);
 
     let kubeconfig = kubeconfig_as(&cluster, &dir, "roles-a", "limited");

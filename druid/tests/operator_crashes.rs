@@ -16,7 +16,7 @@ const OPERATOR: &str = "system:serviceaccount:druid-system:druid";
 
 /// When it dies.
 #[derive(Clone, Copy, Debug)]
-enum Dies {
+enum CrashPoint {
     Never,
     /// After every so many writes.
     Every(u32),
@@ -24,15 +24,15 @@ enum Dies {
     Once(u32),
 }
 
-fn install(cluster: &Cluster, gate: bool, dies: Dies) {
+fn install(cluster: &Cluster, gate: bool, dies: CrashPoint) {
     let build = Build::loaded("of-the-test".to_owned());
     let mut objects = deploy::objects(gate, Some(&build)).unwrap();
     let deployment = objects.iter_mut().find(|it| it["kind"] == "Deployment");
     let pod = &mut deployment.unwrap()["spec"]["template"]["spec"];
     let variable = match dies {
-        Dies::Never => None,
-        Dies::Every(count) => Some(("DRUID_TEST_DIES_EVERY_WRITES", count)),
-        Dies::Once(count) => Some(("DRUID_TEST_DIES_AFTER_WRITES", count)),
+        CrashPoint::Never => None,
+        CrashPoint::Every(count) => Some(("DRUID_TEST_DIES_EVERY_WRITES", count)),
+        CrashPoint::Once(count) => Some(("DRUID_TEST_DIES_AFTER_WRITES", count)),
     };
     if let Some((name, count)) = variable {
         let env = pod["containers"][0]["env"].as_array_mut().unwrap();
@@ -100,7 +100,7 @@ fn acts(cluster: &Cluster) -> (BTreeMap<String, u32>, u32) {
 
 /// Switches the gate while the operator dies, until all members are there. Returns how often each was
 /// restarted, and how many snapshots were asked for.
-fn switched(cluster: &Cluster, gate: bool, dies: Dies) -> (Vec<u32>, u32) {
+fn switched(cluster: &Cluster, gate: bool, dies: CrashPoint) -> (Vec<u32>, u32) {
     let before = acts(cluster);
     install(cluster, gate, dies);
     let target = if gate { "3.5.27" } else { "3.4.34" };
@@ -117,11 +117,11 @@ fn switched(cluster: &Cluster, gate: bool, dies: Dies) -> (Vec<u32>, u32) {
 }
 
 fn with_members(cluster: &Cluster) {
-    install(cluster, false, Dies::Never);
-    let space = json!({
+    install(cluster, false, CrashPoint::Never);
+    let ns = json!({
         "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": SPACE },
     });
-    cluster.apply(&[space, etcd()]);
+    cluster.apply(&[ns, etcd()]);
     eventually("all members are ready", || {
         let ready = "{.status.conditions[?(@.type==\"AllMembersReady\")].status}";
         (get(cluster, "etcd/main", ready) == "True").then_some(())
@@ -132,7 +132,7 @@ fn with_members(cluster: &Cluster) {
     });
 }
 
-fn both_ways(cluster: &Cluster, dies: Dies) {
+fn both_ways(cluster: &Cluster, dies: CrashPoint) {
     let up = switched(cluster, true, dies);
     assert_eq!(up, (vec![1, 1, 1], 1), "up, {dies:?}");
     let down = switched(cluster, false, dies);
@@ -146,7 +146,7 @@ fn an_operator_that_dies_again_and_again_restarts_each_member_once() {
     };
     with_members(&cluster);
     for every in [2, 3] {
-        both_ways(&cluster, Dies::Every(every));
+        both_ways(&cluster, CrashPoint::Every(every));
     }
 }
 
@@ -159,6 +159,6 @@ fn an_operator_that_dies_after_any_one_write_restarts_each_member_once() {
     };
     with_members(&cluster);
     for after in 1..=24 {
-        both_ways(&cluster, Dies::Once(after));
+        both_ways(&cluster, CrashPoint::Once(after));
     }
 }

@@ -154,7 +154,7 @@ impl Drop for Replica {
 }
 
 /// An API server that asks two replicas.
-struct Bed {
+struct Fixture {
     replicas: Mutex<[Replica; 2]>,
     cluster: Cluster,
     dir: TempDir,
@@ -192,7 +192,7 @@ fn webhook(port: u16, change: impl Fn(&mut Value)) -> Vec<Value> {
     objects
 }
 
-impl Bed {
+impl Fixture {
     fn new() -> Self {
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let cluster = Cluster::start();
@@ -224,7 +224,7 @@ impl Bed {
     }
 
     fn shared() -> Arc<Self> {
-        static SHARED: Mutex<Weak<Bed>> = Mutex::new(Weak::new());
+        static SHARED: Mutex<Weak<Fixture>> = Mutex::new(Weak::new());
         let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
         shared.upgrade().unwrap_or_else(|| {
             let fresh = Arc::new(Self::new());
@@ -312,44 +312,45 @@ const CHANGE: [&str; 2] = ["changed=yes", DRY];
 
 #[test]
 fn the_operator_makes_changes_and_deletes_what_nobody_else_may() {
-    let bed = Bed::shared();
-    bed.etcd("operated", "a");
-    let made = eventually("all is made", || {
+    let fixture = Fixture::shared();
+    fixture.etcd("operated", "a");
+    let created = eventually("all is made", || {
         let of = ["--namespace", "operated", "get"];
         let its = "--selector=app.kubernetes.io/part-of=a";
         let kinds = "serviceaccounts,services,configmaps,roles,rolebindings,statefulsets,\
                      poddisruptionbudgets,leases";
-        let text = bed
+        let text = fixture
             .cluster
             .kubectl(&[&of[..], &[kinds, its, "--output=name"]].concat());
         let kinds: BTreeSet<_> = text.lines().map(|it| it.split('/').next()).collect();
         (kinds.len() == 8).then(|| text.lines().map(str::to_owned).collect::<Vec<_>>())
     });
     let why = "belongs to Etcd operated/a and somebody may not";
-    for object in &made {
+    for object in &created {
         let change = [&["annotate", object][..], &CHANGE].concat();
-        bed.denies(PERSON, "operated", &change, &format!("{why} change it"));
+        fixture.denies(PERSON, "operated", &change, &format!("{why} change it"));
         let delete = ["delete", object, DRY];
-        bed.denies(PERSON, "operated", &delete, &format!("{why} delete it"));
+        fixture.denies(PERSON, "operated", &delete, &format!("{why} delete it"));
     }
     // A member renews its leases and changes nothing else; another one does not.
-    let lease = made.iter().find(|it| it.starts_with("lease")).unwrap();
+    let lease = created.iter().find(|it| it.starts_with("lease")).unwrap();
     let change = [&["annotate", lease][..], &CHANGE].concat();
-    bed.allows("system:serviceaccount:operated:a", "operated", &change);
+    fixture.allows("system:serviceaccount:operated:a", "operated", &change);
     let other = "system:serviceaccount:operated:b";
-    bed.denies(other, "operated", &change, "belongs to Etcd operated/a");
+    fixture.denies(other, "operated", &change, "belongs to Etcd operated/a");
 
     // The operator follows a change of the spec, and mends nothing that was not broken.
     let patch = r#"{ "spec": { "replicas": 5 } }"#;
     let etcd = "etcds.druid.gardener.cloud";
     let patch = ["patch", etcd, "a", "--type=merge", "--patch", patch];
-    bed.allows(PERSON, "operated", &patch);
+    fixture.allows(PERSON, "operated", &patch);
     eventually("the fifth member has a lease", || {
-        bed.asked(PERSON, "operated", &["get", "lease", "a-4"])
+        fixture
+            .asked(PERSON, "operated", &["get", "lease", "a-4"])
             .0
             .then_some(())
     });
-    bed.allows(PERSON, "operated", &["delete", etcd, "a", "--timeout=20s"]);
+    fixture.allows(PERSON, "operated", &["delete", etcd, "a", "--timeout=20s"]);
     eventually("all is gone", || {
         let get = ["get", "lease,configmap,statefulset", "--output=name"];
         let its = [
@@ -357,18 +358,18 @@ fn the_operator_makes_changes_and_deletes_what_nobody_else_may() {
             "operated",
             "--selector=app.kubernetes.io/part-of=a",
         ];
-        let left = bed.cluster.kubectl(&[&get[..], &its].concat());
+        let left = fixture.cluster.kubectl(&[&get[..], &its].concat());
         left.is_empty().then_some(())
     });
-    let replicas = bed.replicas.lock().unwrap();
+    let replicas = fixture.replicas.lock().unwrap();
     let denied: Vec<_> = replicas.iter().map(|it| it.requests("denied")).collect();
     assert!(denied.iter().sum::<u64>() >= 16, "{denied:?}");
 }
 
 #[test]
 fn labels_scales_and_claims_are_no_way_around_it() {
-    let bed = Bed::shared();
-    bed.etcd("apart", "b");
+    let fixture = Fixture::shared();
+    fixture.etcd("apart", "b");
     let mut set = labelled("apps/v1", "StatefulSet", "b", "b");
     let labels = json!({ "app": "b" });
     set["spec"] = json!({
@@ -378,7 +379,7 @@ fn labels_scales_and_claims_are_no_way_around_it() {
     });
     let mut foreign = set.clone();
     foreign["metadata"] = json!({ "name": "foreign" });
-    bed.apply(
+    fixture.apply(
         "apart",
         vec![map("b", "b"), set, foreign, claim("b-b-0", "b")],
     );
@@ -390,42 +391,42 @@ fn labels_scales_and_claims_are_no_way_around_it() {
     ] {
         for object in ["configmap/b", "statefulset/b"] {
             let args = ["label", object, label, "--overwrite", DRY];
-            bed.denies(PERSON, "apart", &args, why);
+            fixture.denies(PERSON, "apart", &args, why);
         }
     }
     let scale = ["scale", "statefulset/b", "--replicas=0"];
-    bed.denies(PERSON, "apart", &scale, why);
-    bed.allows(EXEMPT, "apart", &scale);
-    bed.allows(
+    fixture.denies(PERSON, "apart", &scale, why);
+    fixture.allows(EXEMPT, "apart", &scale);
+    fixture.allows(
         PERSON,
         "apart",
         &["scale", "statefulset/foreign", "--replicas=0"],
     );
-    bed.allows(PERSON, "apart", &["annotate", "statefulset/foreign", "a=b"]);
-    bed.denies(PERSON, "apart", &["delete", "pvc", "b-b-0"], why);
-    bed.allows(PERSON, "apart", &["annotate", "pvc", "b-b-0", "a=b"]);
+    fixture.allows(PERSON, "apart", &["annotate", "statefulset/foreign", "a=b"]);
+    fixture.denies(PERSON, "apart", &["delete", "pvc", "b-b-0"], why);
+    fixture.allows(PERSON, "apart", &["annotate", "pvc", "b-b-0", "a=b"]);
     // Each object of a collection.
     let all = [
         "delete",
         "configmap",
         "--selector=app.kubernetes.io/part-of=b",
     ];
-    bed.denies(PERSON, "apart", &all, "ConfigMap apart/b belongs to");
+    fixture.denies(PERSON, "apart", &all, "ConfigMap apart/b belongs to");
     // A Secret and a pod are nobody's.
-    bed.apply("apart", vec![labelled("v1", "Secret", "b", "b")]);
-    bed.allows(PERSON, "apart", &["delete", "secret", "b"]);
+    fixture.apply("apart", vec![labelled("v1", "Secret", "b", "b")]);
+    fixture.allows(PERSON, "apart", &["delete", "secret", "b"]);
 }
 
 #[test]
 fn the_etcd_says_who_else_may() {
-    let bed = Bed::shared();
-    bed.etcd("apart", "c");
+    let fixture = Fixture::shared();
+    fixture.etcd("apart", "c");
     let service = |name| {
         let mut service = labelled("v1", "Service", name, "c");
         service["spec"] = json!({ "ports": [{ "port": 1 }] });
         service
     };
-    bed.apply(
+    fixture.apply(
         "apart",
         vec![map("c", "c"), map("lost", "nobody"), service("c")],
     );
@@ -433,53 +434,53 @@ fn the_etcd_says_who_else_may() {
     let serve = ["annotate", "service/c", "changed=yes", DRY];
     let delete = ["delete", "configmap/c", DRY];
     let why = "belongs to Etcd apart/c";
-    bed.denies(PERSON, "apart", &change, why);
+    fixture.denies(PERSON, "apart", &change, why);
 
     let lift = "druid.gardener.cloud/disable-etcd-component-protection";
-    bed.annotate_etcd("c", &format!("{lift}=true"));
+    fixture.annotate_etcd("c", &format!("{lift}=true"));
     for args in [&change[..], &delete] {
-        bed.allows(PERSON, "apart", args);
+        fixture.allows(PERSON, "apart", args);
     }
-    bed.annotate_etcd("c", &format!("{lift}-"));
-    bed.denies(PERSON, "apart", &delete, why);
+    fixture.annotate_etcd("c", &format!("{lift}-"));
+    fixture.denies(PERSON, "apart", &delete, why);
 
     let without = "druid.gardener.cloud/disable-etcd-runtime-component-creation";
-    bed.annotate_etcd("c", &format!("{without}="));
-    bed.allows(PERSON, "apart", &serve);
-    bed.denies(PERSON, "apart", &change, why);
-    bed.annotate_etcd("c", &format!("{without}-"));
-    bed.denies(PERSON, "apart", &serve, why);
+    fixture.annotate_etcd("c", &format!("{without}="));
+    fixture.allows(PERSON, "apart", &serve);
+    fixture.denies(PERSON, "apart", &change, why);
+    fixture.annotate_etcd("c", &format!("{without}-"));
+    fixture.denies(PERSON, "apart", &serve, why);
 
-    the_exempt_wait(&bed, &change, &delete);
+    the_exempt_wait(&fixture, &change, &delete);
 
     // What belongs to nobody may be changed by everybody, who are told.
-    let said = bed.allows(PERSON, "apart", &["annotate", "configmap/lost", "a=b"]);
-    let told = "Warning: ConfigMap apart/lost belongs to Etcd apart/nobody, which there is not";
-    assert!(said.contains(told), "{said}");
+    let said = fixture.allows(PERSON, "apart", &["annotate", "configmap/lost", "a=b"]);
+    let reported = "Warning: ConfigMap apart/lost belongs to Etcd apart/nobody, which there is not";
+    assert!(said.contains(reported), "{said}");
 
     // An Etcd that leaves takes all with it in its turn.
     let hold = r#"{ "metadata": { "finalizers": ["a.test/hold"] } }"#;
     let etcd = ["etcds.druid.gardener.cloud", "c"];
     let patch = [&["patch"], &etcd[..], &["--type=merge", "--patch", hold]].concat();
-    bed.allows(PERSON, "apart", &patch);
-    bed.allows(
+    fixture.allows(PERSON, "apart", &patch);
+    fixture.allows(
         PERSON,
         "apart",
         &[&["delete", "--wait=false"], &etcd[..]].concat(),
     );
-    bed.denies(
+    fixture.denies(
         PERSON,
         "apart",
         &delete,
         "goes with Etcd apart/c, which is being deleted",
     );
-    bed.denies(PERSON, "apart", &change, why);
-    bed.allows(EXEMPT, "apart", &delete);
-    bed.allows("system:serviceaccount:druid-system:druid", "apart", &delete);
+    fixture.denies(PERSON, "apart", &change, why);
+    fixture.allows(EXEMPT, "apart", &delete);
+    fixture.allows("system:serviceaccount:druid-system:druid", "apart", &delete);
 }
 
 /// For the operator.
-fn the_exempt_wait(bed: &Bed, change: &[&str], delete: &[&str]) {
+fn the_exempt_wait(fixture: &Fixture, change: &[&str], delete: &[&str]) {
     let last = |state: &str| {
         let last = json!({ "status": { "lastOperation": {
             "type": "Reconcile", "state": state, "description": "d", "runID": "r",
@@ -493,44 +494,44 @@ fn the_exempt_wait(bed: &Bed, change: &[&str], delete: &[&str]) {
             "--subresource=status",
         ];
         let how = ["--type=merge", "--patch", &patch];
-        bed.allows(PERSON, "apart", &[&etcd[..], &how].concat());
+        fixture.allows(PERSON, "apart", &[&etcd[..], &how].concat());
     };
-    bed.allows(EXEMPT, "apart", change);
+    fixture.allows(EXEMPT, "apart", change);
     last("Processing");
     let busy = format!("reconciling (Processing): {EXEMPT} is exempt only when that is over");
-    bed.denies(EXEMPT, "apart", change, &busy);
+    fixture.denies(EXEMPT, "apart", change, &busy);
     last("Succeeded");
-    bed.allows(EXEMPT, "apart", delete);
+    fixture.allows(EXEMPT, "apart", delete);
 }
 
 #[test]
 fn a_replica_that_ends_leaves_the_other_to_answer_and_files_are_read_again() {
-    let bed = Bed::new();
-    bed.etcd("apart", "d");
-    bed.apply("apart", vec![map("d", "d")]);
+    let fixture = Fixture::new();
+    fixture.etcd("apart", "d");
+    fixture.apply("apart", vec![map("d", "d")]);
     let change = ["annotate", "configmap/d", "changed=yes", DRY];
     let why = "belongs to Etcd apart/d";
-    bed.denies(PERSON, "apart", &change, why);
-    let mut replicas = bed.replicas.lock().unwrap();
+    fixture.denies(PERSON, "apart", &change, why);
+    let mut replicas = fixture.replicas.lock().unwrap();
     let [first, second] = &mut *replicas;
     std::thread::scope(|scope| {
         let ending = scope.spawn(|| assert!(first.ends()));
         while !ending.is_finished() {
-            bed.denies(PERSON, "apart", &change, why);
+            fixture.denies(PERSON, "apart", &change, why);
         }
     });
-    bed.denies(PERSON, "apart", &change, why);
+    fixture.denies(PERSON, "apart", &change, why);
     assert!(second.requests("denied") > 0);
 
     // Killed, it answers nothing, and what it cannot answer for is not done.
     second.child.kill().unwrap();
     second.child.wait().unwrap();
     let delete = ["delete", "configmap/d", "--wait=false"];
-    let (done, said) = bed.asked(PERSON, "apart", &delete);
+    let (done, said) = fixture.asked(PERSON, "apart", &delete);
     assert!(!done && said.contains("failed calling webhook"), "{said}");
 
     // With a certificate of somebody else's, as etcd-druid has one.
-    let files = bed.dir.path().join("files");
+    let files = fixture.dir.path().join("files");
     std::fs::create_dir(&files).unwrap();
     let issue = |authority: &Authority| {
         let (certificate, key) = authority.issue(&["127.0.0.1".to_owned()]);
@@ -539,8 +540,8 @@ fn a_replica_that_ends_leaves_the_other_to_answer_and_files_are_read_again() {
     };
     let ports = free_ports(2);
     let port = ports[0];
-    let kubeconfig = bed.dir.path().join("kubeconfig");
-    let third = Replica::start(bed.dir.path(), &kubeconfig, [port, ports[1]], &files);
+    let kubeconfig = fixture.dir.path().join("kubeconfig");
+    let third = Replica::start(fixture.dir.path(), &kubeconfig, [port, ports[1]], &files);
     // Nothing is there yet.
     eventually("it says what it lacks", || {
         let log = std::fs::read_to_string(&third.log).unwrap();
@@ -550,10 +551,11 @@ fn a_replica_that_ends_leaves_the_other_to_answer_and_files_are_read_again() {
         let authority = Authority::new();
         issue(&authority);
         let bundle = base64(&authority.pem);
-        bed.cluster
+        fixture
+            .cluster
             .apply(&webhook(port, |it| it["caBundle"] = bundle.clone().into()));
         eventually("it is asked", || {
-            let (_, said) = bed.asked(PERSON, "apart", &change);
+            let (_, said) = fixture.asked(PERSON, "apart", &change);
             said.contains(why).then_some(())
         });
         eventually("it is ready", || third.is_ready());
@@ -583,16 +585,16 @@ fn flood() -> (u16, Arc<AtomicU64>) {
 }
 
 /// Members of somebody's Etcd that answer at this port of this machine.
-fn members(bed: &Bed, name: &str, port: u16) {
+fn members(fixture: &Fixture, name: &str, port: u16) {
     let get = ["--namespace", "operated", "get", "statefulset", name];
     let uid = eventually("its StatefulSet is made", || {
         let uid = [&get[..], &["--output=jsonpath={.metadata.uid}"]].concat();
-        let output = bed.cluster.try_kubectl(&uid);
+        let output = fixture.cluster.try_kubectl(&uid);
         let uid = String::from_utf8(output.stdout).unwrap();
         output.status.success().then_some(uid)
     });
     let account = [&get[..2], &["create", "serviceaccount", "default"]].concat();
-    bed.cluster.kubectl(&account);
+    fixture.cluster.kubectl(&account);
     for at in 0..3 {
         let pod = format!("{name}-{at}");
         let owner = json!({
@@ -609,7 +611,7 @@ fn members(bed: &Bed, name: &str, port: u16) {
         });
         let object =
             json!({ "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec });
-        bed.apply("operated", vec![object]);
+        fixture.apply("operated", vec![object]);
         let status = json!({ "status": {
             "podIP": "127.0.0.1", "podIPs": [{ "ip": "127.0.0.1" }],
             "conditions": [{ "type": "Ready", "status": "True" }],
@@ -624,7 +626,7 @@ fn members(bed: &Bed, name: &str, port: u16) {
             "-p",
             &status,
         ];
-        bed.cluster.kubectl(&[&get[..2], &patch[..]].concat());
+        fixture.cluster.kubectl(&[&get[..2], &patch[..]].concat());
     }
 }
 
@@ -632,8 +634,8 @@ fn members(bed: &Bed, name: &str, port: u16) {
 /// Etcd answer without end.
 #[test]
 fn a_thousand_connections_that_are_held_silence_nobody() {
-    let bed = Bed::shared();
-    bed.etcd("operated", "held");
+    let fixture = Fixture::shared();
+    fixture.etcd("operated", "held");
     let of = [
         "--namespace",
         "operated",
@@ -643,16 +645,16 @@ fn a_thousand_connections_that_are_held_silence_nobody() {
     ];
     let its = "--selector=app.kubernetes.io/part-of=held";
     let map = eventually("its configuration is made", || {
-        let found = bed.cluster.kubectl(&[&of[..], &[its]].concat());
+        let found = fixture.cluster.kubectl(&[&of[..], &[its]].concat());
         found.lines().next().map(str::to_owned)
     });
     let (port, taken) = flood();
-    members(&bed, "held", port);
+    members(&fixture, "held", port);
     eventually("its members are asked, and say more than is taken", || {
         (taken.load(Ordering::Relaxed) > 64 << 20).then_some(())
     });
     let ports: Vec<_> = {
-        let replicas = bed.replicas.lock().unwrap();
+        let replicas = fixture.replicas.lock().unwrap();
         replicas
             .iter()
             .flat_map(|it| [it.webhook, it.metrics])
@@ -670,14 +672,14 @@ fn a_thousand_connections_that_are_held_silence_nobody() {
         held
     };
     let held: Vec<_> = (0..1000).map(hold).collect();
-    for replica in &*bed.replicas.lock().unwrap() {
+    for replica in &*fixture.replicas.lock().unwrap() {
         let began = Instant::now();
         assert!(replica.get("/healthz").unwrap().contains(" 200 "));
         assert!(began.elapsed() < Duration::from_secs(1));
         assert!(replica.memory() < 100 << 10, "{} KiB", replica.memory());
     }
     let change = [&["annotate", &map][..], &CHANGE].concat();
-    bed.denies(PERSON, "operated", &change, "belongs to Etcd operated/held");
+    fixture.denies(PERSON, "operated", &change, "belongs to Etcd operated/held");
     drop(held);
 }
 

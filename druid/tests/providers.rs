@@ -8,10 +8,10 @@
 
 mod common_gateway;
 mod common_live;
-mod common_place;
 mod common_preflight;
 mod common_relay;
 mod common_stores;
+mod common_workdir;
 
 use std::fs::File;
 use std::path::Path;
@@ -19,17 +19,17 @@ use std::process::{Child, Command, Stdio};
 
 use common_gateway as gateway;
 use common_live::{assert_same, restored_by};
-use common_place::{druid, json, refused, stderr, succeed, value};
 use common_preflight::Release::{V3_4_34, V3_5_27};
 use common_preflight::{Cluster, Release, until};
 use common_relay::{Mode, Relay, relay};
 use common_stores::{
     AlibabaServer, AzureServer, BUCKET, GoogleServer, OpenStack, S3_KEY, S3_SECRET, S3Server,
 };
+use common_workdir::{druid, json, refused, stderr, succeed, value};
 use serde_json::Value;
 
 /// How a store is reached at a server, or at what stands before it.
-struct Reached {
+struct StoreAccess {
     scheme: &'static str,
     flags: Vec<String>,
     variables: Vec<(String, String)>,
@@ -42,7 +42,7 @@ trait Server {
     /// `host:port`.
     fn address(&self) -> String;
     /// At this address.
-    fn at(&self, address: &str) -> Reached;
+    fn at(&self, address: &str) -> StoreAccess;
     /// What must not be there besides the snapshots of the store, as they are listed.
     fn left(&self, _listed: &[String]) -> Vec<String> {
         Vec::new()
@@ -65,8 +65,8 @@ impl Server for Azure {
         self.0.address().to_string()
     }
 
-    fn at(&self, address: &str) -> Reached {
-        Reached {
+    fn at(&self, address: &str) -> StoreAccess {
+        StoreAccess {
             scheme: "abs",
             flags: endpoint(&AzureServer::endpoint(address)),
             variables: self.0.variables(true),
@@ -82,11 +82,11 @@ impl Server for Google {
         self.0.address().to_string()
     }
 
-    fn at(&self, address: &str) -> Reached {
+    fn at(&self, address: &str) -> StoreAccess {
         let mut flags = endpoint(&format!("http://{address}"));
         // It does not know uploads in parts.
         flags.push("--min-chunk-size=67108864".to_owned());
-        Reached {
+        StoreAccess {
             scheme: "gcs",
             flags,
             variables: Vec::new(),
@@ -102,9 +102,9 @@ impl Server for Swift {
         self.0.address().to_string()
     }
 
-    fn at(&self, address: &str) -> Reached {
+    fn at(&self, address: &str) -> StoreAccess {
         self.0.offer(&format!("http://{address}"));
-        Reached {
+        StoreAccess {
             scheme: "swift",
             flags: Vec::new(),
             variables: self.0.variables(true),
@@ -138,8 +138,8 @@ impl Server for Alibaba {
         self.0.address().to_string()
     }
 
-    fn at(&self, address: &str) -> Reached {
-        Reached {
+    fn at(&self, address: &str) -> StoreAccess {
+        StoreAccess {
             scheme: "oss",
             flags: Vec::new(),
             variables: self.variables(address, true),
@@ -191,9 +191,9 @@ impl Server for S3 {
         self.0.address().to_string()
     }
 
-    fn at(&self, address: &str) -> Reached {
+    fn at(&self, address: &str) -> StoreAccess {
         let denied = self.variables(address, "wrong");
-        Reached {
+        StoreAccess {
             scheme: match self.1 {
                 S3Dialect::Amazon => "s3",
                 S3Dialect::OpenShift => "ocs",
@@ -215,7 +215,7 @@ fn open_uploads(server: &S3Server) -> Vec<String> {
     open.map(|it| it.display().to_string()).collect()
 }
 
-impl Reached {
+impl StoreAccess {
     /// `druid VERB STORE`, reaching it so.
     fn druid(&self, verb: &[&str]) -> Command {
         self.druid_below("etcd-main", verb)
@@ -310,7 +310,7 @@ fn goes_there_and_back(server: &dyn Server, release: Release) {
 }
 
 /// A store that is busy, and then says nothing, before it answers.
-fn is_patient(store: &Reached, relay: &Relay) {
+fn is_patient(store: &StoreAccess, relay: &Relay) {
     relay.become_so(Mode::Busy);
     let verify = begin(store.druid(&["verify"]));
     until("it was asked", || relay.refused() > 0);
@@ -322,7 +322,7 @@ fn is_patient(store: &Reached, relay: &Relay) {
 }
 
 /// A full snapshot more than are to be kept, and the rest goes. Returns the revision of the one.
-fn collects(store: &Reached, url: &str, log: &Path) -> i64 {
+fn collects(store: &StoreAccess, url: &str, log: &Path) -> i64 {
     let last = gateway::put(url, "d", b"last");
     let mut snapshot = store.druid(&["snapshot", "--endpoints", url]);
     snapshot
@@ -330,7 +330,7 @@ fn collects(store: &Reached, url: &str, log: &Path) -> i64 {
         .arg("--garbage-collection-policy=LimitBased")
         .stderr(File::create(log).unwrap());
     store.once("full", url);
-    let mut running = Killed(snapshot.spawn().unwrap());
+    let mut running = KillOnDrop(snapshot.spawn().unwrap());
     until("what is too much is gone", || store.listed().len() == 1);
     assert_eq!(running.0.try_wait().unwrap(), None);
     last
@@ -342,9 +342,9 @@ fn begin(mut command: Command) -> Child {
 }
 
 /// Killed when dropped.
-struct Killed(Child);
+struct KillOnDrop(Child);
 
-impl Drop for Killed {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -375,7 +375,7 @@ fn swift_takes_an_application_as_it_takes_a_user() {
     let Some(server) = OpenStack::start() else {
         return;
     };
-    let reached = Reached {
+    let reached = StoreAccess {
         scheme: "swift",
         flags: Vec::new(),
         variables: server.application(),

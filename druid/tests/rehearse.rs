@@ -3,7 +3,7 @@
 
 mod common_rehearse;
 
-use common_rehearse::{Held, no_orphans, rehearse, rehearse_in};
+use common_rehearse::{RehearsalRun, no_orphans, rehearse, rehearse_in};
 use druid_core::etcd::version::Version;
 use druid_core::rehearse::report::{Outcome, Pass, Report};
 
@@ -21,13 +21,13 @@ fn nothing_was_lost(report: &Report) {
 }
 
 /// A run that went up, back and, if asked, up again; every member once each way.
-fn passed(held: &Held, passes: &[Pass]) -> Report {
-    let report = held.report();
+fn passed(rehearsal: &RehearsalRun, passes: &[Pass]) -> Report {
+    let report = rehearsal.report();
     assert_eq!(
-        (report.outcome, held.code),
+        (report.outcome, rehearsal.code),
         (Outcome::Passed, 0),
         "{}",
-        held.text
+        rehearsal.text
     );
     nothing_was_lost(&report);
     assert_eq!(report.hash_kv.equal, Some(true));
@@ -49,14 +49,14 @@ const ALL: &[Pass] = &[Pass::Upgrade, Pass::Rollback, Pass::UpgradeAgain];
 
 #[test]
 fn three_members_go_up_back_and_up_again() {
-    let held = rehearse(&["--keys", "2000", "--seed", "7"]);
-    let report = passed(&held, ALL);
+    let rehearsal = rehearse(&["--keys", "2000", "--seed", "7"]);
+    let report = passed(&rehearsal, ALL);
     assert_eq!(report.seed, 7);
     for roll in &report.rolls {
         assert_eq!(roll.leader_changes, 1, "{roll:?}");
     }
-    assert_eq!(held.transcript(), include_str!("golden/rehearsal.txt"));
-    let html = held.file("report.html");
+    assert_eq!(rehearsal.transcript(), include_str!("golden/rehearsal.txt"));
+    let html = rehearsal.file("report.html");
     assert!(html.contains("no acknowledged write was lost"), "{html}");
     for reference in ["src=", "href=", "url(http", "@import", "<script"] {
         assert!(
@@ -87,9 +87,9 @@ fn there_and_back(way: &[Version], words: &[&str]) {
         .map(String::as_str)
         .chain(words.iter().copied())
         .collect();
-    let held = rehearse(&words);
-    let report = held.report();
-    assert_eq!(held.code, 0, "{}", held.text);
+    let rehearsal = rehearse(&words);
+    let report = rehearsal.report();
+    assert_eq!(rehearsal.code, 0, "{}", rehearsal.text);
     nothing_was_lost(&report);
     assert_eq!(report.hash_kv.equal, Some(true));
     let back = way.iter().rev().skip(1);
@@ -138,14 +138,14 @@ fn the_leader_is_killed() {
         "--stop-after",
         "rollback",
     ];
-    let held = rehearse(&run);
-    let report = passed(&held, &ALL[..2]);
+    let rehearsal = rehearse(&run);
+    let report = passed(&rehearsal, &ALL[..2]);
     let recovered: u64 = report.members.iter().map(|member| member.restarts).sum();
     assert_eq!(recovered, 3 * 2 + 2, "two kills and six demanded restarts");
     assert!(
-        held.text.contains("fault: the leader is killed"),
+        rehearsal.text.contains("fault: the leader is killed"),
         "{}",
-        held.text
+        rehearsal.text
     );
 }
 
@@ -159,8 +159,8 @@ fn the_engine_is_killed_at_every_boundary() {
         "--stop-after",
         "rollback",
     ];
-    let held = rehearse(&run);
-    let report = passed(&held, &ALL[..2]);
+    let rehearsal = rehearse(&run);
+    let report = passed(&rehearsal, &ALL[..2]);
     for member in &report.members {
         assert_eq!(
             member.restarts, 2,
@@ -168,15 +168,23 @@ fn the_engine_is_killed_at_every_boundary() {
             member.name
         );
     }
-    let acts = held.acts();
+    let acts = rehearsal.acts();
     assert!(acts.len() >= 9, "{acts:?}");
     for act in acts {
         for side in ["before", "after"] {
             let killed = format!("fault: the engine is killed at {act}: {side}");
-            assert!(held.count(&killed) > 0, "not `{killed}`: {}", held.text);
+            assert!(
+                rehearsal.count(&killed) > 0,
+                "not `{killed}`: {}",
+                rehearsal.text
+            );
         }
     }
-    assert!(held.count(": before recording") >= 10, "{}", held.text);
+    assert!(
+        rehearsal.count(": before recording") >= 10,
+        "{}",
+        rehearsal.text
+    );
 }
 
 #[test]
@@ -196,8 +204,8 @@ const STORE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/store");
 
 #[test]
 fn a_backup_goes_up_back_and_up_again_and_its_keys_survive() {
-    let held = rehearse(&["--from-store", STORE]);
-    let report = passed(&held, ALL);
+    let rehearsal = rehearse(&["--from-store", STORE]);
+    let report = passed(&rehearsal, ALL);
     let source = report.source.expect("a source");
     assert_eq!(source.base, "v2/Full-00000000-00000101-1795355041.gz");
     assert_eq!((source.deltas, source.revision, source.keys), (1, 102, 101));
@@ -212,8 +220,13 @@ fn a_backup_goes_up_back_and_up_again_and_its_keys_survive() {
     );
     let codes: Vec<_> = report.warnings.iter().map(|it| it.code.as_str()).collect();
     assert_eq!(codes, ["FreelistType", "MetricsRemoved", "FlagsRemoved"]);
-    assert_eq!(held.count("the same in 3 checks"), 1, "{}", held.text);
-    let html = held.file("report.html");
+    assert_eq!(
+        rehearsal.count("the same in 3 checks"),
+        1,
+        "{}",
+        rehearsal.text
+    );
+    let html = rehearsal.file("report.html");
     for words in ["The data of the backup is as it was", "MetricsRemoved"] {
         assert!(html.contains(words), "{words}: {html}");
     }
@@ -222,8 +235,8 @@ fn a_backup_goes_up_back_and_up_again_and_its_keys_survive() {
 #[test]
 fn a_backup_is_rehearsed_with_as_many_keys_more_as_asked_for() {
     let run = ["--from-store", STORE, "--keys", "200", "--members", "1"];
-    let held = rehearse(&[&run[..], &["--stop-after", "upgrade"]].concat());
-    let report = passed(&held, &ALL[..1]);
+    let rehearsal = rehearse(&[&run[..], &["--stop-after", "upgrade"]].concat());
+    let report = passed(&rehearsal, &ALL[..1]);
     assert_eq!(report.source.unwrap().survived.same, Some(true));
     assert!(report.steps.iter().any(|step| step.name == "fill"));
 }
@@ -245,21 +258,25 @@ fn a_damaged_backup_is_refused_by_the_name_of_the_object() {
             }
             std::fs::write(copy.path().join("v2").join(entry.file_name()), bytes).unwrap();
         }
-        let held = rehearse(&["--from-store", &copy.path().display().to_string()]);
-        assert_eq!(held.code, 1, "{}", held.text);
-        assert!(held.text.contains(&format!("v2/{name}")), "{}", held.text);
+        let rehearsal = rehearse(&["--from-store", &copy.path().display().to_string()]);
+        assert_eq!(rehearsal.code, 1, "{}", rehearsal.text);
+        assert!(
+            rehearsal.text.contains(&format!("v2/{name}")),
+            "{}",
+            rehearsal.text
+        );
     }
 }
 
 /// A run that must not begin.
 fn refused(fault: &str, code: &str, runs: Version) {
-    let held = rehearse(&["--keys", "500", "--fault", fault]);
-    let report = held.report();
+    let rehearsal = rehearse(&["--keys", "500", "--fault", fault]);
+    let report = rehearsal.report();
     assert_eq!(
-        (report.outcome, held.code),
+        (report.outcome, rehearsal.code),
         (Outcome::Refused, 3),
         "{}",
-        held.text
+        rehearsal.text
     );
     nothing_was_lost(&report);
     let codes: Vec<_> = report
@@ -267,9 +284,13 @@ fn refused(fault: &str, code: &str, runs: Version) {
         .iter()
         .map(|refusal| refusal.code.as_str())
         .collect();
-    assert!(codes.contains(&code), "{codes:?}: {}", held.text);
+    assert!(codes.contains(&code), "{codes:?}: {}", rehearsal.text);
     for refusal in &report.refusals {
-        assert!(held.text.contains(&refusal.remedy), "{}", held.text);
+        assert!(
+            rehearsal.text.contains(&refusal.remedy),
+            "{}",
+            rehearsal.text
+        );
     }
     assert_eq!(
         report.rolls.iter().map(|roll| roll.restarts).sum::<u64>(),
@@ -322,23 +343,23 @@ fn a_downgrade_of_etcds_own_refuses() {
 
 /// A run that stops before the first member.
 fn halted(fault: &str) {
-    let held = rehearse(&["--keys", "500", "--fault", fault]);
-    let report = held.report();
+    let rehearsal = rehearse(&["--keys", "500", "--fault", fault]);
+    let report = rehearsal.report();
     assert_eq!(
-        (report.outcome, held.code),
+        (report.outcome, rehearsal.code),
         (Outcome::Halted, 4),
         "{}",
-        held.text
+        rehearsal.text
     );
     nothing_was_lost(&report);
     assert_eq!(report.refusals[0].code, "SnapshotFailed");
     assert_eq!(
-        held.count("take full snapshot upgrade-1-try-3"),
+        rehearsal.count("take full snapshot upgrade-1-try-3"),
         1,
         "{}",
-        held.text
+        rehearsal.text
     );
-    assert_eq!(held.count("try-4"), 0, "{}", held.text);
+    assert_eq!(rehearsal.count("try-4"), 0, "{}", rehearsal.text);
     for member in &report.members {
         assert_eq!(
             (&member.versions[..], member.restarts),
@@ -361,13 +382,13 @@ fn snapshots_that_are_damaged_halt() {
 
 #[test]
 fn a_release_that_does_not_start_is_put_back() {
-    let held = rehearse(&["--keys", "500", "--fault", "bad-image"]);
-    let report = held.report();
+    let rehearsal = rehearse(&["--keys", "500", "--fault", "bad-image"]);
+    let report = rehearsal.report();
     assert_eq!(
-        (report.outcome, held.code),
+        (report.outcome, rehearsal.code),
         (Outcome::PutBack, 4),
         "{}",
-        held.text
+        rehearsal.text
     );
     nothing_was_lost(&report);
     assert_eq!(report.refusals[0].code, "PutBack");
@@ -383,13 +404,13 @@ fn a_release_that_does_not_start_is_put_back() {
 #[test]
 fn the_last_one_is_held_and_the_way_back_is_open() {
     let run = ["--keys", "500", "--hold-last", "--stop-after", "rollback"];
-    let held = rehearse(&run);
-    let report = held.report();
+    let rehearsal = rehearse(&run);
+    let report = rehearsal.report();
     assert_eq!(
-        (report.outcome, held.code),
+        (report.outcome, rehearsal.code),
         (Outcome::Passed, 0),
         "{}",
-        held.text
+        rehearsal.text
     );
     nothing_was_lost(&report);
     let restarts: Vec<_> = report
@@ -399,9 +420,9 @@ fn the_last_one_is_held_and_the_way_back_is_open() {
         .collect();
     assert_eq!(restarts, [(2, true), (2, false)]);
     assert!(
-        held.text.contains("is the last one and is held"),
+        rehearsal.text.contains("is the last one and is held"),
         "{}",
-        held.text
+        rehearsal.text
     );
 }
 
@@ -456,10 +477,14 @@ fn bad_input_is_named_and_leaves_nothing_behind() {
         (&["--base", "Full-1"], 64, "--from-store <STORE>"),
     ];
     for (words, code, message) in table {
-        let held = rehearse(words);
-        assert_eq!(held.code, *code, "{words:?}: {}", held.text);
-        assert!(held.text.contains(message), "{words:?}: {}", held.text);
-        assert!(!held.text.contains("panicked"), "{}", held.text);
+        let rehearsal = rehearse(words);
+        assert_eq!(rehearsal.code, *code, "{words:?}: {}", rehearsal.text);
+        assert!(
+            rehearsal.text.contains(message),
+            "{words:?}: {}",
+            rehearsal.text
+        );
+        assert!(!rehearsal.text.contains("panicked"), "{}", rehearsal.text);
     }
     let swapped = rehearse_in(
         None,

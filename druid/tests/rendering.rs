@@ -96,14 +96,14 @@ fn odd_etcd() -> Value {
 fn of(etcd: &Value) -> Objects {
     let etcd: Etcd = serde_json::from_value(etcd.clone()).unwrap();
     let images = ImageVector::default().images(Release::Base).unwrap();
-    let facts = RenderInputs {
+    let inputs = RenderInputs {
         release: Release::Base,
         images: &images,
         live_images: &images,
         settings: &Settings::default(),
         host_paths: &HostPaths::default(),
     };
-    rendered(&Spec::parse(&etcd).unwrap(), &facts)
+    rendered(&Spec::parse(&etcd).unwrap(), &inputs)
 }
 
 /// Who applies.

@@ -8,8 +8,8 @@
 )]
 
 mod common_gateway;
-mod common_place;
 mod common_preflight;
+mod common_workdir;
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -18,60 +18,60 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
-use common_place::{
-    DELTA, FULL, Place, druid, files, genuine, json, large, run, stderr, stdout, tree,
-};
 use common_preflight::{Cluster, Node, Release, free_ports, keeps};
+use common_workdir::{
+    DELTA, FULL, Workdir, druid, files, genuine, json, large, run, stderr, stdout, tree,
+};
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 
 #[test]
 fn a_whole_store_is_verified_inspected_and_restored() {
-    let place = Place::genuine();
-    let verified = place.verify(&[]);
+    let workdir = Workdir::genuine();
+    let verified = workdir.verify(&[]);
     assert_eq!(verified.status.code(), Some(0), "{verified:?}");
     let text = stdout(&verified);
     assert!(text.contains("Restorable up to revision 102"), "{text}");
-    let verified = json(&place.verify(&["--output", "json"]));
+    let verified = json(&workdir.verify(&["--output", "json"]));
     assert_eq!(verified["restore"]["possible"], "yes");
     assert_eq!(verified["restore"]["revision"], 102);
     assert_eq!(verified["snapshots"][1]["state"], "whole");
-    let store = place.text("store");
+    let store = workdir.text("store");
     let inspected = run(&["inspect", &store, "--output=json"]);
     assert_eq!(inspected.status.code(), Some(0));
     assert_eq!(json(&inspected)["snapshots"][0]["state"], "unread");
     // As etcd-backup-restore names it.
     let (container, root) = (
-        format!("--store-container={}", place.text("")),
+        format!("--store-container={}", workdir.text("")),
         "--store-prefix=store",
     );
     let flags = ["--storage-provider=Local", container.as_str(), root];
     let verified = run(&[&["verify"], &flags[..]].concat());
     assert_eq!(verified.status.code(), Some(0), "{verified:?}");
 
-    let restored = place.restore(&["--output", "json"]);
+    let restored = workdir.restore(&["--output", "json"]);
     assert_eq!(restored.status.code(), Some(0), "{restored:?}");
     assert_eq!(json(&restored)["revision"], 102);
     assert_eq!(json(&restored)["deltas"], 1);
     assert_eq!(stderr(&restored), "");
-    let again = place.restore(&[]);
+    let again = workdir.restore(&[]);
     let text = stdout(&again);
     assert!(
         text.contains("Restored revision 102") && text.contains(".before-"),
         "{text}"
     );
-    let names = place.volume();
+    let names = workdir.volume();
     assert_eq!(names.len(), 2, "{names:?}");
     // The store is read only.
-    let v2 = place.path("store/v2");
+    let v2 = workdir.path("store/v2");
     assert_eq!(fs::read(v2.join(FULL)).unwrap(), genuine(FULL));
     assert_eq!(fs::read_dir(v2).unwrap().count(), 2);
 }
 
 #[test]
 fn a_changed_byte_is_named_by_both_commands_and_nothing_is_left() {
-    let place = Place::genuine();
+    let workdir = Workdir::genuine();
     for (name, step) in [(FULL, 331), (DELTA, 19)] {
         let original = genuine(name);
         for at in (10..original.len())
@@ -80,20 +80,20 @@ fn a_changed_byte_is_named_by_both_commands_and_nothing_is_left() {
         {
             let mut changed = original.clone();
             changed[at] = !changed[at];
-            place.put(name, &changed);
-            let verified = place.verify(&[]);
+            workdir.put(name, &changed);
+            let verified = workdir.verify(&[]);
             assert_eq!(verified.status.code(), Some(2), "{name} {at}: {verified:?}");
             assert!(
                 stdout(&verified).contains(&format!("damaged: v2/{name}")),
                 "{verified:?}"
             );
-            let restored = place.restore(&[]);
+            let restored = workdir.restore(&[]);
             assert_eq!(restored.status.code(), Some(1), "{name} {at}: {restored:?}");
             let said = stderr(&restored);
             assert!(said.lines().last().unwrap().contains(name), "{said}");
-            assert_eq!(place.volume(), Vec::<String>::new());
+            assert_eq!(workdir.volume(), Vec::<String>::new());
         }
-        place.put(name, &original);
+        workdir.put(name, &original);
     }
 }
 
@@ -103,8 +103,8 @@ fn what_programs_read_of_the_store_tools_stays() {
         snapshots/0/created snapshots/0/bytes snapshots/0/codec snapshots/0/final snapshots/0/state \
         snapshots/0/restored foreign parts warnings restore/possible restore/revision restore/base \
         restore/deltas restore/written";
-    let place = Place::genuine();
-    let [store, copy, data] = ["store", "copy", "volume/data"].map(|it| place.text(it));
+    let workdir = Workdir::genuine();
+    let [store, copy, data] = ["store", "copy", "volume/data"].map(|it| workdir.text(it));
     let from = format!("--source-store-container={store}");
     let to = format!("--store-container={copy}");
     let local = [
@@ -131,32 +131,32 @@ fn what_programs_read_of_the_store_tools_stays() {
     ] {
         keeps(&json(&run(&[command, &["--output=json"]].concat())), fields);
     }
-    place.put(DELTA, b"");
-    let damaged = json(&place.verify(&["--output=json"]));
+    workdir.put(DELTA, b"");
+    let damaged = json(&workdir.verify(&["--output=json"]));
     keeps(&damaged, "snapshots/1/damage restore/possible");
 }
 
 #[test]
 fn a_base_is_named_by_whatever_our_own_output_prints() {
-    let place = Place::genuine();
-    let store = place.text("store");
+    let workdir = Workdir::genuine();
+    let store = workdir.text("store");
     let inspected = json(&run(&["inspect", &store, "--output=json"]));
     let key = inspected["restore"]["base"].as_str().unwrap().to_owned();
     for base in [FULL.to_owned(), format!("{store}/{key}"), key] {
-        let restored = place.restore(&["--base", &base]);
+        let restored = workdir.restore(&["--base", &base]);
         assert_eq!(restored.status.code(), Some(0), "{base}: {restored:?}");
     }
     for other in ["", "v2/", DELTA] {
-        let restored = place.restore(&["--base", other]);
+        let restored = workdir.restore(&["--base", other]);
         assert_eq!(restored.status.code(), Some(1), "{other}: {restored:?}");
     }
 }
 
 #[test]
 fn a_store_may_be_named_by_its_v2() {
-    let place = Place::genuine();
-    let (store, v2) = (place.text("store"), place.text("store/v2"));
-    let before = files(&place.path("store"));
+    let workdir = Workdir::genuine();
+    let (store, v2) = (workdir.text("store"), workdir.text("store/v2"));
+    let before = files(&workdir.path("store"));
     let read = |store: &str| json(&run(&["verify", store, "--output=json"]));
     assert_eq!(read(&v2), read(&store));
     let flags = [
@@ -167,28 +167,34 @@ fn a_store_may_be_named_by_its_v2() {
     let to = format!("--store-container={v2}");
     let copied = run(&["copy", flags[0], flags[1], &from, &to]);
     assert_eq!(copied.status.code(), Some(0), "{copied:?}");
-    assert_eq!(files(&place.path("store")), before);
+    assert_eq!(files(&workdir.path("store")), before);
 }
 
 /// With its digest at the end, and packed, as people keep it.
 #[test]
 fn the_file_of_etcdctl_snapshot_save_is_restored() {
-    let place = Place::new();
+    let workdir = Workdir::new();
     let mut snapshot = Vec::new();
     let packed = genuine(FULL);
     GzDecoder::new(&packed[..])
         .read_to_end(&mut snapshot)
         .unwrap();
-    let data = place.text("volume/data");
+    let data = workdir.text("volume/data");
     for (name, bytes) in [("snapshot.db", &snapshot), ("my backup.gz", &packed)] {
-        fs::write(place.path(name), bytes).unwrap();
-        let command = ["restore", &place.text(name), "--data-dir", &data, "-o=json"];
+        fs::write(workdir.path(name), bytes).unwrap();
+        let command = [
+            "restore",
+            &workdir.text(name),
+            "--data-dir",
+            &data,
+            "-o=json",
+        ];
         let restored = run(&command);
         assert_eq!(restored.status.code(), Some(0), "{name}: {restored:?}");
         assert_eq!(json(&restored)["revision"], 101);
     }
     // A copy of a stopped member's database has no digest, and is taken if that is said.
-    let copied = place.text("db");
+    let copied = workdir.text("db");
     fs::write(&copied, &snapshot[..snapshot.len() - 32]).unwrap();
     let restore = ["restore", &copied, "--data-dir", &data, "-o=json"];
     let refused = run(&restore);
@@ -200,15 +206,15 @@ fn the_file_of_etcdctl_snapshot_save_is_restored() {
     let restored = run(&[&restore[..], &["--skip-hash-check"]].concat());
     assert_eq!(json(&restored)["revision"], 101, "{restored:?}");
     // As k3s packs one.
-    fs::write(place.path("snapshot.zip"), b"PK\x03\x04").unwrap();
-    let packed = run(&["inspect", &place.text("snapshot.zip")]);
+    fs::write(workdir.path("snapshot.zip"), b"PK\x03\x04").unwrap();
+    let packed = run(&["inspect", &workdir.text("snapshot.zip")]);
     assert!(stderr(&packed).contains("`unzip`"), "{packed:?}");
     let mut damaged = snapshot.clone();
     damaged[snapshot.len() / 2] ^= 1;
     let (cut, cut_at_a_page) = (&snapshot[..snapshot.len() / 2], &snapshot[..16 << 10]);
     for bytes in [&b"text"[..], &damaged, cut, cut_at_a_page, b""] {
-        fs::write(place.path("snapshot.db"), bytes).unwrap();
-        let snapshot = place.text("snapshot.db");
+        fs::write(workdir.path("snapshot.db"), bytes).unwrap();
+        let snapshot = workdir.text("snapshot.db");
         let restored = run(&[
             "restore",
             &snapshot,
@@ -223,10 +229,10 @@ fn the_file_of_etcdctl_snapshot_save_is_restored() {
 /// As etcdbrctl does it before etcd starts, with its flags.
 #[test]
 fn initialize_restores_a_member_without_data_and_leaves_one_that_has_it() {
-    let place = Place::genuine();
-    let container = format!("--store-container={}", place.text("store"));
-    let data = format!("--data-dir={}", place.text("volume/data"));
-    let spool = format!("--restoration-temp-snapshots-dir={}", place.text("spool"));
+    let workdir = Workdir::genuine();
+    let container = format!("--store-container={}", workdir.text("store"));
+    let data = format!("--data-dir={}", workdir.text("volume/data"));
+    let spool = format!("--restoration-temp-snapshots-dir={}", workdir.text("spool"));
     // Nobody is there, as before a start.
     let ports = free_ports(2);
     let endpoints = format!("--endpoints=http://127.0.0.1:{}", ports[0]);
@@ -255,18 +261,18 @@ fn initialize_restores_a_member_without_data_and_leaves_one_that_has_it() {
     let output = initialize();
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     assert!(stderr(&output).contains("--max-fetchers"), "{output:?}");
-    let restored = tree(&place.path("volume/data"));
+    let restored = tree(&workdir.path("volume/data"));
     assert!(restored.contains_key(Path::new("member/snap/db")));
     let output = initialize();
     assert_eq!(output.status.code(), Some(0), "{output:?}");
-    assert!(tree(&place.path("volume/data")) == restored);
+    assert!(tree(&workdir.path("volume/data")) == restored);
 }
 
 #[test]
 fn the_name_of_an_object_moves_no_cursor_and_forges_no_line() {
-    let place = Place::genuine();
-    place.put("Full-1\u{1b}[2J\nNOT RESTORABLE: forged", b"");
-    let said = stdout(&run(&["inspect", &place.text("store")]));
+    let workdir = Workdir::genuine();
+    workdir.put("Full-1\u{1b}[2J\nNOT RESTORABLE: forged", b"");
+    let said = stdout(&run(&["inspect", &workdir.text("store")]));
     assert!(
         said.contains("forged") && !said.contains('\u{1b}'),
         "{said}"
@@ -279,13 +285,13 @@ fn the_name_of_an_object_moves_no_cursor_and_forges_no_line() {
 
 #[test]
 fn loss_is_accepted_only_when_asked_for() {
-    let place = Place::genuine();
-    place.put(DELTA, b"");
-    assert_eq!(place.verify(&[]).status.code(), Some(2));
-    let refused = place.restore(&[]);
+    let workdir = Workdir::genuine();
+    workdir.put(DELTA, b"");
+    assert_eq!(workdir.verify(&[]).status.code(), Some(2));
+    let refused = workdir.restore(&[]);
     assert_eq!(refused.status.code(), Some(1));
     assert!(stderr(&refused).contains("--accept-loss"), "{refused:?}");
-    let accepted = place.restore(&["--accept-loss", "--output=json"]);
+    let accepted = workdir.restore(&["--accept-loss", "--output=json"]);
     assert_eq!(accepted.status.code(), Some(0), "{accepted:?}");
     assert_eq!(json(&accepted)["revision"], 101);
     assert!(json(&accepted)["lost"].as_str().unwrap().contains(DELTA));
@@ -293,10 +299,10 @@ fn loss_is_accepted_only_when_asked_for() {
 
 #[test]
 fn what_cannot_be_found_out_is_exit_code_1_and_one_line() {
-    let place = Place::genuine();
-    let store = place.text("store");
-    let missing = place.text("nothing");
-    let file = place.text("notes.txt");
+    let workdir = Workdir::genuine();
+    let store = workdir.text("store");
+    let missing = workdir.text("nothing");
+    let file = workdir.text("notes.txt");
     fs::write(&file, "no snapshot").unwrap();
     for (args, expected) in [
         (vec!["verify", "ftp://x/y"], "ftp:// is no store"),
@@ -345,51 +351,51 @@ fn what_cannot_be_found_out_is_exit_code_1_and_one_line() {
         assert_eq!(run(&args).status.code(), Some(64), "{args:?}");
     }
     assert!(!Path::new(&missing).exists());
-    assert_eq!(place.volume(), Vec::<String>::new());
+    assert_eq!(workdir.volume(), Vec::<String>::new());
 }
 
 #[test]
 fn an_empty_store_is_not_whole_and_not_restored() {
-    let place = Place::new();
-    let verified = place.verify(&[]);
+    let workdir = Workdir::new();
+    let verified = workdir.verify(&[]);
     assert_eq!(verified.status.code(), Some(2), "{verified:?}");
-    assert_eq!(place.restore(&["--accept-loss"]).status.code(), Some(1));
-    assert_eq!(place.volume(), Vec::<String>::new());
+    assert_eq!(workdir.restore(&["--accept-loss"]).status.code(), Some(1));
+    assert_eq!(workdir.volume(), Vec::<String>::new());
 }
 
 #[test]
 fn what_may_not_be_read_is_not_damage() {
-    let place = Place::genuine();
+    let workdir = Workdir::genuine();
     let closed = fs::Permissions::from_mode(0o000);
-    fs::set_permissions(place.path("store/v2").join(FULL), closed).unwrap();
-    if fs::read(place.path("store/v2").join(FULL)).is_ok() {
+    fs::set_permissions(workdir.path("store/v2").join(FULL), closed).unwrap();
+    if fs::read(workdir.path("store/v2").join(FULL)).is_ok() {
         // Root reads everything.
         return;
     }
-    let verified = place.verify(&[]);
+    let verified = workdir.verify(&[]);
     assert_eq!(verified.status.code(), Some(1), "{verified:?}");
     assert!(stderr(&verified).contains(FULL));
-    assert_eq!(place.restore(&["--accept-loss"]).status.code(), Some(1));
+    assert_eq!(workdir.restore(&["--accept-loss"]).status.code(), Some(1));
 }
 
 /// One clear line, and the data directory is the old one.
-fn nothing_was_replaced(place: &Place, output: &Output, expected: &[&str]) {
+fn nothing_was_replaced(workdir: &Workdir, output: &Output, expected: &[&str]) {
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     let said = stderr(output);
     assert!(expected.iter().any(|it| said.contains(it)), "{said}");
     assert_eq!(said.trim_end().lines().count(), 1, "{said}");
-    assert_eq!(place.volume(), ["data"]);
+    assert_eq!(workdir.volume(), ["data"]);
 }
 
 #[test]
 fn a_file_that_may_not_grow_replaces_nothing() {
-    let place = Place::genuine();
-    assert!(place.restore(&[]).status.success());
-    let old = tree(&place.path("volume/data"));
-    large(&place, 3000);
+    let workdir = Workdir::genuine();
+    assert!(workdir.restore(&[]).status.success());
+    let old = tree(&workdir.path("volume/data"));
+    large(&workdir, 3000);
     // Of 512 bytes each. The base does not fit, then the database does not, then the log does not.
     for blocks in [100, 8000, 100_000] {
-        let restore = place.restore_command(&[]);
+        let restore = workdir.restore_command(&[]);
         let mut limited = Command::new("sh");
         limited.arg("-c");
         limited.arg(format!(
@@ -397,25 +403,25 @@ fn a_file_that_may_not_grow_replaces_nothing() {
         ));
         limited.arg(restore.get_program()).args(restore.get_args());
         let output = limited.output().unwrap();
-        nothing_was_replaced(&place, &output, &["too large", "free some space"]);
-        assert_eq!(tree(&place.path("volume/data")), old);
+        nothing_was_replaced(&workdir, &output, &["too large", "free some space"]);
+        assert_eq!(tree(&workdir.path("volume/data")), old);
     }
 }
 
 #[test]
 fn a_full_disk_replaces_nothing() {
-    let place = Place::genuine();
-    large(&place, 3000);
+    let workdir = Workdir::genuine();
+    large(&workdir, 3000);
     let mount = "mount -t tmpfs -o size=\"$SIZE\" none \"$VOLUME\"";
     let isolated = |size: &str, script: &str| {
         let mut command = Command::new("unshare");
         command.args(["-rm", "sh", "-c", &format!("{mount} && {script}")]);
         command
             .env("SIZE", size)
-            .env("VOLUME", place.path("volume"));
+            .env("VOLUME", workdir.path("volume"));
         command
             .arg(env!("CARGO_BIN_EXE_druid"))
-            .arg(place.path("store"));
+            .arg(workdir.path("store"));
         command.output()
     };
     if !isolated("1m", "true").is_ok_and(|it| it.status.success()) {
@@ -437,15 +443,15 @@ fn a_full_disk_replaces_nothing() {
 
 #[test]
 fn a_decompression_bomb_is_refused_at_once() {
-    let place = Place::new();
+    let workdir = Workdir::new();
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     for _ in 0..1024 {
         encoder.write_all(&vec![0; 1 << 20]).unwrap();
     }
     let name = "Full-00000000-00000009-1795360000.gz";
-    place.put(name, &encoder.finish().unwrap());
+    workdir.put(name, &encoder.finish().unwrap());
     let began = Instant::now();
-    let refused = place.restore(&[]);
+    let refused = workdir.restore(&[]);
     assert!(
         began.elapsed() < Duration::from_secs(2),
         "{:?}",
@@ -453,17 +459,17 @@ fn a_decompression_bomb_is_refused_at_once() {
     );
     assert_eq!(refused.status.code(), Some(1), "{refused:?}");
     assert!(stderr(&refused).contains(name), "{refused:?}");
-    assert_eq!(place.verify(&[]).status.code(), Some(2));
-    assert_eq!(place.volume(), Vec::<String>::new());
+    assert_eq!(workdir.verify(&[]).status.code(), Some(2));
+    assert_eq!(workdir.volume(), Vec::<String>::new());
 }
 
 #[test]
 fn three_members_restored_apart_by_the_command_form_a_cluster() {
-    let place = Place::genuine();
+    let workdir = Workdir::genuine();
     let mut cluster = Cluster::prepare(&[Release::V3_5_27; 3], "http", &[]);
     let (initial, token) = (cluster.initial(), cluster.token().to_owned());
     for node in &cluster.nodes {
-        let output = druid(&["restore", &place.text("store"), "--output=json", "--name"])
+        let output = druid(&["restore", &workdir.text("store"), "--output=json", "--name"])
             .args([&node.name, "--initial-cluster", &initial])
             .args(["--initial-advertise-peer-urls", &node.peer_url])
             .args(["--initial-cluster-token", &token])
@@ -492,22 +498,22 @@ fn revision(node: &Node) -> i64 {
 #[test]
 fn an_etcd_that_was_never_written_to_is_backed_up_and_restored() {
     for release in [Release::V3_4_34, Release::V3_5_27, Release::V3_6_15] {
-        let place = Place::new();
-        let store = place.text("store");
+        let workdir = Workdir::new();
+        let store = workdir.text("store");
         let live = Cluster::start(&[release]);
         let url = &live.nodes[0].client_url;
         let taken = run(&["snapshot", &store, "--once=full", "--endpoints", url]);
         let name = stdout(&taken);
         assert!(name.contains("Full-00000000-00000001-"), "{taken:?}");
-        let verified = place.verify(&[]);
+        let verified = workdir.verify(&[]);
         assert_eq!(verified.status.code(), Some(0), "{verified:?}");
         let text = stdout(&verified);
         assert!(text.contains("Restorable up to revision 1"), "{text}");
         // It is of the same second, and takes nothing away.
         let compacted = run(&["compact", &store, "--output=json"]);
         assert_eq!(json(&compacted)["revision"], 1, "{compacted:?}");
-        assert_eq!(fs::read_dir(place.path("store/v2")).unwrap().count(), 2);
-        assert_eq!(place.verify(&[]).status.code(), Some(0));
+        assert_eq!(fs::read_dir(workdir.path("store/v2")).unwrap().count(), 2);
+        assert_eq!(workdir.verify(&[]).status.code(), Some(0));
 
         let mut again = Cluster::prepare(&[release], "http", &[]);
         let node = &again.nodes[0];
@@ -527,15 +533,15 @@ fn an_etcd_that_was_never_written_to_is_backed_up_and_restored() {
 
 #[test]
 fn an_etcd_that_is_behind_the_store_is_not_backed_up_into_it() {
-    let place = Place::genuine();
+    let workdir = Workdir::genuine();
     let live = Cluster::start(&[Release::V3_5_27]);
     let url = &live.nodes[0].client_url;
-    let before = tree(&place.path("store"));
+    let before = tree(&workdir.path("store"));
     for once in ["--once=full", "--once=delta"] {
-        let refused = run(&["snapshot", &place.text("store"), once, "--endpoints", url]);
+        let refused = run(&["snapshot", &workdir.text("store"), once, "--endpoints", url]);
         assert_eq!(refused.status.code(), Some(1), "{once}: {refused:?}");
         let says = "etcd is at revision 1 and the store has 102";
         assert!(stderr(&refused).contains(says), "{refused:?}");
     }
-    assert!(tree(&place.path("store")) == before);
+    assert!(tree(&workdir.path("store")) == before);
 }

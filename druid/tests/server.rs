@@ -55,8 +55,8 @@ fn three_members_without_data_are_given_their_configuration_within_three_seconds
         let mut pods = Pods::new(release, 3);
         let began = Instant::now();
         pods.members.iter_mut().for_each(Pod::start);
-        let told = |it: &Pod| it.log("etcd").contains("the configuration is here");
-        let given = time("all have it", || pods.members.iter().all(told));
+        let reported = |it: &Pod| it.log("etcd").contains("the configuration is here");
+        let given = time("all have it", || pods.members.iter().all(reported));
         pods.members.iter().for_each(Pod::await_ready);
         let ready = began.elapsed();
         println!("{release:?}: initialisation and configuration {given:?}, all ready {ready:?}");
@@ -149,8 +149,8 @@ fn the_paths_answer_as_etcd_backup_restore_does() {
 /// What the sidecar says of its member.
 fn said_of(member: &Pod) -> ClusterState {
     let said = member.ask("/member");
-    let told = parse_answer(said.status, said.body.as_bytes()).unwrap();
-    joined([("main-0".into(), told)].into()).unwrap()
+    let reported = parse_answer(said.status, said.body.as_bytes()).unwrap();
+    joined([("main-0".into(), reported)].into()).unwrap()
 }
 
 fn is_silent(member: &Pod) {
@@ -414,11 +414,11 @@ fn the_operator_s_command_line_is_accepted() {
     server.kill().unwrap();
     server.wait().unwrap();
     let log = fs::read_to_string(dir.path().join("log")).unwrap();
-    for told in [
+    for reported in [
         "--auto-compaction-mode has no effect",
         "no leases are kept: POD_NAME",
     ] {
-        assert!(log.contains(told), "{log}");
+        assert!(log.contains(reported), "{log}");
     }
     assert!(up < Duration::from_secs(5));
 }

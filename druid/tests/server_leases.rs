@@ -319,8 +319,8 @@ fn a_lease_that_is_forbidden_or_missing_is_named_and_told_once_it_may_be() {
     namespace.await_holder("a-full-snap", &full.to_string());
     namespace.await_holder("a-0", &format!("{}:Leader", identity(member)));
     let log = member.log("server");
-    let told = log.matches("the member lease is not renewed").count();
-    assert!(told <= 6, "each reason is told once: {log}");
+    let reported = log.matches("the member lease is not renewed").count();
+    assert!(reported <= 6, "each reason is told once: {log}");
     assert!(!log.contains("panicked"), "{log}");
 }
 
@@ -343,8 +343,8 @@ fn an_api_server_that_is_away_is_waited_for_and_holds_up_nothing() {
     member.start();
     member.await_ready();
     await_based(member);
-    let told = |member: &Pod| member.log("server").matches("lease is not renewed").count();
-    until("it says so", || told(member) > 0);
+    let reported = |member: &Pod| member.log("server").matches("lease is not renewed").count();
+    until("it says so", || reported(member) > 0);
     assert!(member.log("server").contains("Connection refused"));
     put(member, "a", "1");
     ask(member, "/snapshot/delta");
@@ -359,8 +359,8 @@ fn an_api_server_that_is_away_is_waited_for_and_holds_up_nothing() {
 
     // It goes away with its connections, and comes back.
     relay.become_so(Mode::Down);
-    let before = told(member);
-    until("it says so again", || told(member) > before);
+    let before = reported(member);
+    until("it says so again", || reported(member) > before);
     relay.become_so(Mode::Up);
     let last = put(member, "a", "3");
     ask(member, "/snapshot/delta");

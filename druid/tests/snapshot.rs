@@ -9,8 +9,8 @@
 
 mod common_gateway;
 mod common_live;
-mod common_place;
 mod common_preflight;
+mod common_workdir;
 
 use std::fs;
 use std::path::Path;
@@ -21,8 +21,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use common_gateway as gateway;
 use common_live::{Live, assert_same, restored};
-use common_place::{druid, files, json, misused, refused, stderr, stdout, succeed, verified};
 use common_preflight::{Release, until};
+use common_workdir::{druid, files, json, misused, refused, stderr, stdout, succeed, verified};
 use serde_json::{Value, json};
 
 #[test]
@@ -135,7 +135,7 @@ fn snapshots_are_taken_until_it_is_asked_to_end() {
 #[test]
 fn the_flags_of_etcdbrctl_are_taken_and_those_without_an_effect_named() {
     let live = Live::start(Release::V3_4_34);
-    let container = format!("--store-container={}", live.place.text("store"));
+    let container = format!("--store-container={}", live.workdir.text("store"));
     let endpoints = format!("--endpoints={0},{0}", live.url());
     let output = succeed(&mut druid(&[
         "snapshot",
@@ -166,7 +166,7 @@ fn a_backlog_of_large_values_is_never_held_whole() {
     const MOST: u64 = 32 << 10;
     let live = Live::start(Release::V3_5_27);
     live.once("full");
-    let value = STANDARD.encode(common_place::value(1).repeat(700));
+    let value = STANDARD.encode(common_workdir::value(1).repeat(700));
     for _ in 0..100 {
         gateway::put(live.url(), "large", value.as_bytes());
     }
@@ -227,7 +227,7 @@ fn a_user_of_etcd_is_logged_in() {
 #[test]
 fn a_snapshot_that_cannot_be_taken_is_said_in_one_line() {
     let live = Live::start(Release::V3_5_27);
-    let store = live.place.text("store");
+    let store = live.workdir.text("store");
     for (more, expected) in [
         (&["--schedule=x"][..], "--schedule"),
         (
@@ -251,8 +251,8 @@ fn a_snapshot_that_cannot_be_taken_is_said_in_one_line() {
     // Nobody listens; a store that cannot be made. It is tried again as long as it may take.
     let port = common_preflight::free_ports(1)[0];
     let nobody = format!("http://127.0.0.1:{port}");
-    fs::write(live.place.path("file"), "").unwrap();
-    let file = live.place.text("file");
+    fs::write(live.workdir.path("file"), "").unwrap();
+    let file = live.workdir.text("file");
     let blocked = "/file/v2 cannot be made";
     for (kind, url, store, expected) in [
         ("full", nobody.as_str(), &store, "cannot connect"),

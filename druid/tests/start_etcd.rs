@@ -202,11 +202,11 @@ fn a_sidecar_that_comes_late_is_waited_for_and_why_is_told() {
         member.log("etcd")
     );
     std::thread::sleep(Duration::from_secs(1));
-    let told = member
+    let reported = member
         .log("etcd")
         .matches("the sidecar does not answer")
         .count();
-    assert_eq!(told, 1, "the same trouble is told once");
+    assert_eq!(reported, 1, "the same trouble is told once");
     member.start_server();
     member.await_ready();
 }

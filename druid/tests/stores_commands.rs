@@ -9,9 +9,9 @@
 
 mod common_gateway;
 mod common_live;
-mod common_place;
 mod common_preflight;
 mod common_stores;
+mod common_workdir;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -22,16 +22,16 @@ use std::time::{Duration, Instant};
 
 use common_gateway as gateway;
 use common_live::{Live, assert_same, restored};
-use common_place::{
-    DELTA, FULL, Place, druid, files, genuine, json, large, misused, refused, stderr, stdout,
-    succeed, verified,
-};
 use common_preflight::Release;
 use common_stores::{BUCKET, S3Server};
+use common_workdir::{
+    DELTA, FULL, Workdir, druid, files, genuine, json, large, misused, refused, stderr, stdout,
+    succeed, verified,
+};
 use serde_json::{Value, json};
 
-fn compact(place: &Place) -> Command {
-    druid(&["compact", &place.text("store")])
+fn compact(workdir: &Workdir) -> Command {
+    druid(&["compact", &workdir.text("store")])
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn what_is_compacted_restores_to_what_a_compacted_cluster_has() {
         let before = files(&live.store());
         let whole = restored(&live.store(), release);
 
-        let report = json(&succeed(compact(&live.place).arg("--output=json")));
+        let report = json(&succeed(compact(&live.workdir).arg("--output=json")));
         let object = report["object"].as_str().unwrap();
         assert_eq!(
             (&report["revision"], &report["deltas"]),
@@ -89,10 +89,10 @@ fn what_is_compacted_restores_to_what_a_compacted_cluster_has() {
 
 #[test]
 fn compact_says_what_it_made_and_writes_over_nothing() {
-    let place = Place::genuine();
-    let store = place.path("store");
+    let workdir = Workdir::genuine();
+    let store = workdir.path("store");
     let mut before = files(&store);
-    let said = stdout(&succeed(&mut compact(&place)));
+    let said = stdout(&succeed(&mut compact(&workdir)));
     let expected = format!("Compacted {FULL} and 1 delta into v2/Full-00000000-00000102-");
     assert!(said.starts_with(&expected), "{said}");
     assert!(
@@ -107,74 +107,74 @@ fn compact_says_what_it_made_and_writes_over_nothing() {
         .trim_end_matches(':')
         .to_owned();
     for _ in 0..3 {
-        let report = json(&succeed(compact(&place).args(["-o", "json"])));
+        let report = json(&succeed(compact(&workdir).args(["-o", "json"])));
         assert_eq!(
             (&report["base"], &report["deltas"]),
             (&json!(base), &json!(0))
         );
         report["object"].as_str().unwrap().clone_into(&mut base);
         let mut after = files(&store);
-        let made = after.remove(Path::new(&base)).unwrap();
+        let created = after.remove(Path::new(&base)).unwrap();
         assert!(before.iter().all(|it| after.get(it.0) == Some(it.1)));
         before = after;
-        before.insert(base.clone().into(), made);
+        before.insert(base.clone().into(), created);
     }
     assert_eq!(verified(&store)["snapshots"].as_array().unwrap().len(), 6);
 }
 
 #[test]
 fn a_final_snapshot_is_still_final_when_it_is_compacted() {
-    let place = Place::new();
-    place.put(&format!("{FULL}.final"), &genuine(FULL));
-    let report = json(&succeed(compact(&place).arg("--output=json")));
+    let workdir = Workdir::new();
+    workdir.put(&format!("{FULL}.final"), &genuine(FULL));
+    let report = json(&succeed(compact(&workdir).arg("--output=json")));
     let object = report["object"].as_str().unwrap();
     assert!(object.ends_with(".gz.final"), "{object}");
-    assert_eq!(verified(&place.path("store"))["restore"]["base"], object);
+    assert_eq!(verified(&workdir.path("store"))["restore"]["base"], object);
 }
 
 #[test]
 fn what_cannot_be_compacted_is_left_as_it_is() {
-    let place = Place::new();
-    refused(&mut compact(&place), "no snapshot is listed");
-    place.put(FULL, &genuine(FULL));
+    let workdir = Workdir::new();
+    refused(&mut compact(&workdir), "no snapshot is listed");
+    workdir.put(FULL, &genuine(FULL));
     let mut damaged = genuine(DELTA);
     damaged[60] ^= 1;
-    place.put(DELTA, &damaged);
-    let before = files(&place.path("store"));
-    let output = compact(&place).output().unwrap();
+    workdir.put(DELTA, &damaged);
+    let before = files(&workdir.path("store"));
+    let output = compact(&workdir).output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     let said = stderr(&output);
     let last = said.lines().last().unwrap();
     assert!(last.contains(DELTA) && last.contains("only 101"), "{said}");
     assert!(last.ends_with("restore with --accept-loss"), "{said}");
-    place.put(DELTA, &genuine(DELTA));
+    workdir.put(DELTA, &genuine(DELTA));
     for (args, expected) in [
-        (vec!["compact", &place.text("nothing")], "is no directory"),
+        (vec!["compact", &workdir.text("nothing")], "is no directory"),
         (vec!["compact", "ftp://x/y"], "ftp:// is no store"),
         (vec!["compact"], "no store is given"),
         (
-            vec!["compact", &place.text("store"), "--temp-dir=/proc/x"],
+            vec!["compact", &workdir.text("store"), "--temp-dir=/proc/x"],
             "--temp-dir",
         ),
     ] {
         refused(&mut druid(&args), expected);
     }
-    misused(&["compact", &place.text("store"), "--accept-loss"]);
-    misused(&["compact", &place.text("store"), "--output=xml"]);
-    place.put(DELTA, &damaged);
-    assert!(files(&place.path("store")) == before);
+    misused(&["compact", &workdir.text("store"), "--accept-loss"]);
+    misused(&["compact", &workdir.text("store"), "--output=xml"]);
+    workdir.put(DELTA, &damaged);
+    assert!(files(&workdir.path("store")) == before);
 }
 
 #[test]
 fn a_store_that_may_not_be_written_is_named() {
-    let place = Place::genuine();
-    let before = files(&place.path("store"));
+    let workdir = Workdir::genuine();
+    let before = files(&workdir.path("store"));
     let sealed = |script: &str| {
         let mut command = Command::new("unshare");
         let seal = "mount --bind \"$1\" \"$1\" && mount -o remount,bind,ro \"$1\"";
         command.args(["-rm", "sh", "-c", &format!("{seal} && {script}")]);
         command.arg(env!("CARGO_BIN_EXE_druid"));
-        command.arg(place.path("store"));
+        command.arg(workdir.path("store"));
         command
     };
     if !sealed("true").output().is_ok_and(|it| it.status.success()) {
@@ -187,7 +187,7 @@ fn a_store_that_may_not_be_written_is_named() {
         &mut sealed("\"$0\" compact \"$1\""),
         "access denied (Read-only",
     );
-    assert!(files(&place.path("store")) == before);
+    assert!(files(&workdir.path("store")) == before);
 }
 
 /// `druid copy` from one directory into another.
@@ -226,8 +226,8 @@ fn inodes(root: &Path) -> BTreeMap<PathBuf, u64> {
 
 #[test]
 fn a_store_is_copied_as_it_is_and_nothing_twice() {
-    let place = Place::genuine();
-    let (from, to) = (place.path("store"), place.path("to/here"));
+    let workdir = Workdir::genuine();
+    let (from, to) = (workdir.path("store"), workdir.path("to/here"));
     let said = stdout(&succeed(&mut copy(&from, &to, &[])));
     assert_eq!(
         said,
@@ -236,7 +236,7 @@ fn a_store_is_copied_as_it_is_and_nothing_twice() {
     assert!(objects(&to) == files(&from));
     let first = inodes(&to);
 
-    large(&place, 150);
+    large(&workdir, 150);
     let report = json(&succeed(&mut copy(&from, &to, &["--output=json"])));
     let all = copied(&report);
     assert!(all[0].starts_with("v2/Full-00000000-00000150-"), "{all:?}");
@@ -258,14 +258,14 @@ fn a_store_is_copied_as_it_is_and_nothing_twice() {
 
 #[test]
 fn a_store_that_a_cluster_uses_is_no_destination() {
-    let place = Place::genuine();
-    let (from, to) = (place.path("store"), place.path("to"));
+    let workdir = Workdir::genuine();
+    let (from, to) = (workdir.path("store"), workdir.path("to"));
     succeed(&mut copy(&from, &to, &[]));
     // It went on from the copy, and the source did, too.
     let copied_last = verified(&to)["restore"]["revision"].as_i64().unwrap();
     let own = format!("v2/Full-00000000-{:08}-1900000000.gz", copied_last + 1);
     fs::copy(to.join("v2").join(FULL), to.join(&own)).unwrap();
-    large(&place, 150);
+    large(&workdir, 150);
     let before = files(&to);
     refused(&mut copy(&from, &to, &[]), "DestinationInUse: ");
     let output = copy(&from, &to, &["--output=json"]).output().unwrap();
@@ -276,11 +276,11 @@ fn a_store_that_a_cluster_uses_is_no_destination() {
     assert!(files(&to) == before, "nothing was written or deleted");
     // It may be lost, and is not asked for again.
     succeed(&mut copy(&from, &to, &["--accept-loss"]));
-    large(&place, 300);
+    large(&workdir, 300);
     succeed(&mut copy(&from, &to, &[]));
 
     // A store of others, whatever its revisions are.
-    let other = place.path("other");
+    let other = workdir.path("other");
     fs::create_dir_all(other.join("v2")).unwrap();
     let name = "v2/Full-00000000-00000002-1000000000.gz";
     fs::write(other.join(name), "x").unwrap();
@@ -290,12 +290,12 @@ fn a_store_that_a_cluster_uses_is_no_destination() {
 
 #[test]
 fn a_copy_goes_on_after_the_source_has_deleted_what_was_copied() {
-    let place = Place::genuine();
-    let (from, to) = (place.path("store"), place.path("to"));
+    let workdir = Workdir::genuine();
+    let (from, to) = (workdir.path("store"), workdir.path("to"));
     succeed(&mut copy(&from, &to, &[]));
     let old = files(&from).into_keys();
     let old: Vec<PathBuf> = old.map(|it| from.join(it)).collect();
-    large(&place, 150);
+    large(&workdir, 150);
     for path in &old {
         fs::remove_file(path).unwrap();
     }
@@ -309,12 +309,12 @@ fn a_copy_goes_on_after_the_source_has_deleted_what_was_copied() {
 
 #[test]
 fn what_is_damaged_is_not_copied_and_all_else_is() {
-    let place = Place::genuine();
-    large(&place, 150);
-    let (from, to) = (place.path("store"), place.path("to"));
+    let workdir = Workdir::genuine();
+    large(&workdir, 150);
+    let (from, to) = (workdir.path("store"), workdir.path("to"));
     let mut damaged = genuine(FULL);
     damaged[2000] ^= 1;
-    place.put(FULL, &damaged);
+    workdir.put(FULL, &damaged);
     let output = copy(&from, &to, &[]).output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     let said = stdout(&output);
@@ -339,7 +339,7 @@ fn what_is_damaged_is_not_copied_and_all_else_is() {
         "{report}"
     );
 
-    place.put(FULL, &genuine(FULL));
+    workdir.put(FULL, &genuine(FULL));
     let report = json(&succeed(&mut copy(&from, &to, &["--output=json"])));
     assert_eq!(copied(&report), [format!("v2/{FULL}")]);
     assert!(objects(&to) == files(&from));
@@ -347,15 +347,15 @@ fn what_is_damaged_is_not_copied_and_all_else_is() {
 
 #[test]
 fn limits_and_the_wait_for_a_final_snapshot_are_kept() {
-    let place = Place::genuine();
-    large(&place, 150);
-    let (from, to) = (place.path("store"), place.path("to"));
+    let workdir = Workdir::genuine();
+    large(&workdir, 150);
+    let (from, to) = (workdir.path("store"), workdir.path("to"));
     let newest = ["--max-backups-to-copy=1", "--output=json"];
     let report = json(&succeed(&mut copy(&from, &to, &newest)));
     assert_eq!((copied(&report).len(), &report["left_out"]), (2, &json!(2)));
     assert_eq!(verified(&to)["restore"]["revision"], 225);
     let young = ["--max-backup-age=0", "--output=json"];
-    let report = json(&succeed(&mut copy(&from, &place.path("young"), &young)));
+    let report = json(&succeed(&mut copy(&from, &workdir.path("young"), &young)));
     assert_eq!(report["left_out"], 4);
 
     let wait = [
@@ -363,7 +363,7 @@ fn limits_and_the_wait_for_a_final_snapshot_are_kept() {
         "--wait-for-final-snapshot-timeout=500ms",
     ];
     let began = Instant::now();
-    let there = place.path("there");
+    let there = workdir.path("there");
     let said = stdout(&succeed(&mut copy(&from, &there, &wait)));
     assert!(
         said.contains("no final full snapshot after 500ms"),
@@ -403,10 +403,10 @@ fn limits_and_the_wait_for_a_final_snapshot_are_kept() {
 
 #[test]
 fn what_cannot_be_copied_is_said_with_a_remedy() {
-    let place = Place::genuine();
-    let (from, to) = (place.path("store"), place.path("to"));
-    fs::write(place.path("file"), "").unwrap();
-    let none = place.path("nothing");
+    let workdir = Workdir::genuine();
+    let (from, to) = (workdir.path("store"), workdir.path("to"));
+    fs::write(workdir.path("file"), "").unwrap();
+    let none = workdir.path("nothing");
     refused(&mut copy(&none, &to, &[]), "nothing is no directory");
     refused(
         &mut copy(&from, &to, &["--max-parallel-copy-operations=0"]),
@@ -421,7 +421,7 @@ fn what_cannot_be_copied_is_said_with_a_remedy() {
     misused(&["copy", "--max-backup-age=old"]);
     misused(&["copy", "--wait-for-final-snapshot-timeout=5"]);
 
-    for blocked in [place.path("file"), PathBuf::from("/proc/x")] {
+    for blocked in [workdir.path("file"), PathBuf::from("/proc/x")] {
         let output = copy(&from, &blocked, &[]).output().unwrap();
         assert_eq!(output.status.code(), Some(1), "{output:?}");
         let said = stdout(&output);
@@ -435,7 +435,7 @@ fn what_cannot_be_copied_is_said_with_a_remedy() {
     }
 
     // An empty source is copied, but hardly meant.
-    let empty = place.path("volume");
+    let empty = workdir.path("volume");
     let said = stdout(&succeed(&mut copy(&empty, &to, &[])));
     assert!(
         said.contains("warning: the source has no snapshots"),
@@ -449,9 +449,9 @@ fn what_cannot_be_copied_is_said_with_a_remedy() {
 #[test]
 fn a_store_goes_to_s3_and_comes_back() {
     let server = S3Server::start();
-    let place = Place::genuine();
-    large(&place, 600);
-    let (from, back) = (place.path("store"), place.path("back"));
+    let workdir = Workdir::genuine();
+    large(&workdir, 600);
+    let (from, back) = (workdir.path("store"), workdir.path("back"));
     let variables = server.variables();
     let s3 = |words: &[&str]| {
         let mut command = druid(words);

@@ -65,19 +65,19 @@ pub(crate) struct Installed {
     /// The images.
     pub(crate) build: Build,
     /// By what.
-    pub(crate) by: By,
+    pub(crate) by: Installer,
 }
 
 /// What installs the operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum By {
+pub(crate) enum Installer {
     /// kubectl, the manifests of `deploy/`.
     Manifests,
     /// Helm, the chart of `charts/druid`.
     Chart,
 }
 
-impl By {
+impl Installer {
     /// The one of them.
     pub(crate) fn chart(chart: bool) -> Self {
         if chart { Self::Chart } else { Self::Manifests }
@@ -93,7 +93,7 @@ pub(crate) fn run(options: &Deploy) -> Result<ExitCode, Box<dyn Error>> {
     let gate = options.gate.map(|gate| gate == Gate::On);
     let mut installed = None;
     let archive = || archive(options.debug);
-    let by = By::chart(options.chart);
+    let by = Installer::chart(options.chart);
     if !install(cluster, by, archive, gate, &mut installed)? {
         return Ok(ExitCode::FAILURE);
     }
@@ -121,7 +121,7 @@ pub(crate) fn archive(debug: bool) -> Result<PathBuf, Box<dyn Error>> {
 /// False if it does not become ready, for reasons that are printed.
 pub(crate) fn install(
     cluster: &Target,
-    by: By,
+    by: Installer,
     archive: impl FnOnce() -> Result<PathBuf, Box<dyn Error>>,
     gate: Option<bool>,
     done: &mut Option<Installed>,
@@ -144,8 +144,8 @@ pub(crate) fn install(
         by,
     });
     match by {
-        By::Manifests => apply(cluster, &deploy::objects(gate, Some(&installed.build))?)?,
-        By::Chart => upgrade(cluster, gate, &installed.build)?,
+        Installer::Manifests => apply(cluster, &deploy::objects(gate, Some(&installed.build))?)?,
+        Installer::Chart => upgrade(cluster, gate, &installed.build)?,
     }
     rolled_out(cluster)
 }
@@ -157,8 +157,8 @@ pub(crate) fn switch(
     installed: &Installed,
 ) -> Result<(), Box<dyn Error>> {
     match installed.by {
-        By::Chart => upgrade(cluster, gate, &installed.build),
-        By::Manifests => {
+        Installer::Chart => upgrade(cluster, gate, &installed.build),
+        Installer::Manifests => {
             let mut objects = deploy::objects(gate, Some(&installed.build))?;
             objects.retain(|it| it["kind"] == "Deployment" || it["metadata"]["name"] == CONFIG_MAP);
             apply(cluster, &objects)
@@ -178,8 +178,8 @@ fn upgrade(cluster: &Target, gate: Option<bool>, build: &Build) -> Result<(), Bo
 }
 
 /// Removes the operator, with all that [`install`] makes.
-pub(crate) fn uninstall(cluster: &Target, by: By) -> Result<(), Box<dyn Error>> {
-    if by == By::Chart {
+pub(crate) fn uninstall(cluster: &Target, by: Installer) -> Result<(), Box<dyn Error>> {
+    if by == Installer::Chart {
         let mut helm = cluster.helm()?;
         helm.args(["uninstall", NAME, "--namespace", NAMESPACE]);
         xtask::command::output(helm.args(["--ignore-not-found", "--wait"]))?;
@@ -220,11 +220,11 @@ fn get(cluster: &Target, kind: &str, name: &str) -> Result<Option<Value>, Box<dy
 }
 
 /// What installed the operator that is there.
-fn installed_by(cluster: &Target) -> Result<Option<By>, Box<dyn Error>> {
+fn installed_by(cluster: &Target) -> Result<Option<Installer>, Box<dyn Error>> {
     let deployment = get(cluster, "deployment", NAME)?;
     Ok(deployment.map(|it| {
         let by = &it["metadata"]["labels"]["app.kubernetes.io/managed-by"];
-        By::chart(by == "Helm")
+        Installer::chart(by == "Helm")
     }))
 }
 

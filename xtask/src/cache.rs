@@ -48,15 +48,15 @@ impl Cache {
     /// The one that the environment says, or else one in the home directory, or in the clone.
     pub fn find() -> Result<Self, CacheError> {
         let in_clone = crate::root().join("target/tools/cache");
-        Self::first_of(places(|name| std::env::var_os(name), in_clone))
+        Self::first_of(roots(|name| std::env::var_os(name), in_clone))
     }
 
     /// The first that can be written to.
     fn first_of(places: Vec<PathBuf>) -> Result<Self, CacheError> {
         let mut failed = None;
         for directory in places {
-            let made = fs::create_dir_all(&directory);
-            match made.and_then(|()| tempfile::tempfile_in(&directory)) {
+            let created = fs::create_dir_all(&directory);
+            match created.and_then(|()| tempfile::tempfile_in(&directory)) {
                 Ok(_) => return Ok(Self { directory }),
                 Err(error) => failed = Some(file(&directory)(error)),
             }
@@ -71,7 +71,7 @@ impl Cache {
     }
 
     /// The directory of what was made by one recipe: `key` is another one for any other.
-    pub fn place(&self, name: &str, key: &str) -> PathBuf {
+    pub fn directory(&self, name: &str, key: &str) -> PathBuf {
         self.directory.join(format!("{name}-{key}"))
     }
 
@@ -88,20 +88,20 @@ impl Cache {
         is_in: impl Fn(&T, &Path) -> bool,
         make: impl FnOnce(&[&T], &Path) -> Result<(), E>,
     ) -> Result<PathBuf, E> {
-        let place = self.place(name, key);
-        let missing = || -> Vec<_> { wanted.iter().filter(|it| !is_in(it, &place)).collect() };
+        let directory = self.directory(name, key);
+        let missing = || -> Vec<_> { wanted.iter().filter(|it| !is_in(it, &directory)).collect() };
         if missing().is_empty() {
-            mark_used(&place);
-            return Ok(place);
+            mark_used(&directory);
+            return Ok(directory);
         }
         let _alone = self.lock()?;
         let missing = missing();
         if !missing.is_empty() {
-            make(&missing, &place)?;
+            make(&missing, &directory)?;
         }
-        mark_used(&place);
+        mark_used(&directory);
         self.remove_old(name);
-        Ok(place)
+        Ok(directory)
     }
 
     /// One at a time fills it, here and in other clones. What others left unfinished is removed.
@@ -158,12 +158,12 @@ impl Cache {
 }
 
 /// Says that programs are in use, for whoever removes old ones.
-fn mark_used(place: &Path) {
-    let _ = fs::write(place.join(USED), "");
+fn mark_used(directory: &Path) {
+    let _ = fs::write(directory.join(USED), "");
 }
 
 /// In the order in which they are tried. Somebody who names one means that one.
-fn places(variable: impl Fn(&str) -> Option<OsString>, in_clone: PathBuf) -> Vec<PathBuf> {
+fn roots(variable: impl Fn(&str) -> Option<OsString>, in_clone: PathBuf) -> Vec<PathBuf> {
     let path = |name| {
         variable(name)
             .filter(|it| !it.is_empty())
@@ -203,7 +203,7 @@ mod tests {
             let found = variables.iter().find(|(it, _)| *it == name);
             found.map(|(_, value)| OsString::from(value))
         };
-        places(variable, "/clone".into())
+        roots(variable, "/clone".into())
     }
 
     #[test]
@@ -267,7 +267,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let cache = Cache::in_directory(directory.path());
         let left = cache.unfinished().unwrap().keep();
-        let built = cache.place("one", "key");
+        let built = cache.directory("one", "key");
         fs::create_dir(&built).unwrap();
         let _lock = cache.lock().unwrap();
         assert!(!left.exists());

@@ -12,7 +12,7 @@ use crate::debian::search_path;
 use crate::hex;
 
 /// How often people hear how far a download is.
-const SAID_EVERY: Duration = Duration::from_secs(10);
+const PRINT_INTERVAL: Duration = Duration::from_secs(10);
 const POLL_EVERY: Duration = Duration::from_millis(50);
 /// A server that sends nothing for so many seconds sends nothing more.
 const STALLED: &str = "60";
@@ -35,13 +35,13 @@ fn download_within(url: &str, to: &Path, megabytes: u64, stalled: &str) -> Resul
         .stderr(Stdio::piped())
         .spawn()
         .map_err(said)?;
-    let mut next = Instant::now() + SAID_EVERY;
+    let mut next = Instant::now() + PRINT_INTERVAL;
     while curl.try_wait().map_err(said)?.is_none() {
         std::thread::sleep(POLL_EVERY);
         if Instant::now() > next {
             let has = fs::metadata(to).map_or(0, |it| it.len()) / 1_000_000;
             eprintln!("  {has} of {megabytes} MB");
-            next += SAID_EVERY;
+            next += PRINT_INTERVAL;
         }
     }
     let output = curl.wait_with_output().map_err(said)?;

@@ -99,12 +99,12 @@ impl Packages {
 
     fn fetched(&self, channel: &str, cache: &Cache) -> Result<PathBuf, PackageError> {
         let (name, key, all) = (self.name, self.key(), self.packages);
-        cache.filled(name, &key, all, Package::is_in, |missing, place| {
+        cache.filled(name, &key, all, Package::is_in, |missing, dir| {
             self.has_machine()?;
-            fs::create_dir_all(place).map_err(file(place))?;
+            fs::create_dir_all(dir).map_err(file(dir))?;
             missing
                 .iter()
-                .try_for_each(|it| self.fetch(it, channel, cache, place))
+                .try_for_each(|it| self.fetch(it, channel, cache, dir))
         })
     }
 
@@ -133,7 +133,7 @@ impl Packages {
         package: &Package,
         channel: &str,
         cache: &Cache,
-        place: &Path,
+        dir: &Path,
     ) -> Result<(), PackageError> {
         for tool in ["curl", "tar", "unzip", "zstd", "bzip2"] {
             debian::need(&format!("command -v {tool}"), tool)?;
@@ -157,7 +157,7 @@ impl Packages {
         }
         package.unpack(&archive, fresh.path())?;
         for name in package.programs {
-            let path = place.join(name);
+            let path = dir.join(name);
             fs::rename(fresh.path().join("bin").join(name), &path).map_err(file(&path))?;
         }
         Ok(())
@@ -165,8 +165,8 @@ impl Packages {
 }
 
 impl Package {
-    fn is_in(&self, place: &Path) -> bool {
-        self.programs.iter().all(|it| place.join(it).is_file())
+    fn is_in(&self, dir: &Path) -> bool {
+        self.programs.iter().all(|it| dir.join(it).is_file())
     }
 
     fn unpack(&self, archive: &Path, to: &Path) -> Result<(), PackageError> {
@@ -228,10 +228,10 @@ mod tests {
         let cache = Cache::in_directory(directory.path());
         let url = format!("file://{}", source.path().display());
         let packages = packages(package);
-        let place = packages.fetched(&url, &cache).unwrap();
-        assert!(run(place.join("one").to_str().unwrap(), &[]).is_ok());
+        let dir = packages.fetched(&url, &cache).unwrap();
+        assert!(run(dir.join("one").to_str().unwrap(), &[]).is_ok());
         drop(source);
-        assert_eq!(packages.fetched(&url, &cache).unwrap(), place);
+        assert_eq!(packages.fetched(&url, &cache).unwrap(), dir);
     }
 
     #[test]
@@ -248,7 +248,7 @@ mod tests {
         drop(source);
         let error = packages.fetched(&url, &cache).unwrap_err();
         assert!(matches!(error, PackageError::Fetch { .. }), "{error}");
-        let place = cache.place("some", &packages.key());
-        assert_eq!(fs::read_dir(place).unwrap().count(), 0);
+        let dir = cache.directory("some", &packages.key());
+        assert_eq!(fs::read_dir(dir).unwrap().count(), 0);
     }
 }

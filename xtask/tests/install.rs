@@ -31,14 +31,14 @@ fn target() -> &'static Path {
 
 /// `cargo install`, and then the first rehearsal.
 fn install_and_rehearse(source: &[&str]) {
-    let made = tempfile::tempdir().unwrap();
+    let created = tempfile::tempdir().unwrap();
     let make = |name: &str| {
-        let path = made.path().join(name);
+        let path = created.path().join(name);
         fs::create_dir(&path).unwrap();
         path
     };
     let mut install = cargo(["install", "--offline", "--debug", "--locked", "--root"]);
-    install.arg(made.path()).args(source);
+    install.arg(created.path()).args(source);
     // Cargo moves what it installs out of the target directory, where other tests run it.
     install
         .env("CARGO_TARGET_DIR", make("target"))
@@ -47,7 +47,7 @@ fn install_and_rehearse(source: &[&str]) {
 
     let [home, here, temporary] = ["home", "here", "temporary"].map(make);
     let link = here.join("druid");
-    std::os::unix::fs::symlink(made.path().join("bin/druid"), &link).unwrap();
+    std::os::unix::fs::symlink(created.path().join("bin/druid"), &link).unwrap();
     let mut rehearse = Command::new(link);
     rehearse
         .args(["rehearse", "--members=1", "--keys=200"])

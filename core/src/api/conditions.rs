@@ -160,14 +160,9 @@ pub fn find(status: &EtcdStatus, kind: Kind) -> Option<&Condition> {
     all.iter().find(|condition| condition.kind == kind.word())
 }
 
-/// Puts findings into the list. Of the kinds that are `looked_at`, those without a finding go; all
+/// Puts findings into the list. Of the kinds that are `owned`, those without a finding go; all
 /// others stay, whoever has written them.
-pub(crate) fn put(
-    status: &mut EtcdStatus,
-    looked_at: &[Kind],
-    found: Vec<Finding>,
-    now: Timestamp,
-) {
+pub(crate) fn put(status: &mut EtcdStatus, owned: &[Kind], found: Vec<Finding>, now: Timestamp) {
     let mut written: Vec<_> = found
         .into_iter()
         .map(|finding| {
@@ -178,7 +173,7 @@ pub(crate) fn put(
     let all = status.conditions.take().unwrap_or_default();
     let others = all
         .into_iter()
-        .filter(|it| !looked_at.iter().any(|kind| kind.word() == it.kind));
+        .filter(|it| !owned.iter().any(|kind| kind.word() == it.kind));
     written.extend(others);
     written.sort_by(|a, b| a.kind.cmp(&b.kind));
     status.conditions = (!written.is_empty()).then_some(written);

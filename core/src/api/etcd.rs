@@ -5,7 +5,7 @@
 )]
 
 mod backup;
-mod elsewhere;
+mod external;
 mod member;
 mod record;
 mod rules;
@@ -23,7 +23,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::backup::{Backup, Compression, LeaderElection, SnapshotCompaction};
-pub use self::elsewhere::{
+pub use self::external::{
     AdvertisedUrls, ExistingCluster, ExistingMember, JoinedCluster, JoinedMember, MemberUrls,
     UrlsOfMembers,
 };

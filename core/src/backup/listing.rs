@@ -205,7 +205,11 @@ impl Listing {
                 None => Refusal::Empty {
                     foreign: self.foreign.len(),
                     parts: self.parts.len(),
-                    elsewhere: self.foreign.iter().find_map(elsewhere).map(str::to_owned),
+                    other_directory: self
+                        .foreign
+                        .iter()
+                        .find_map(other_directory)
+                        .map(str::to_owned),
                 },
                 Some(first) => Refusal::NoFull {
                     deltas: self.snapshots.len(),
@@ -260,7 +264,7 @@ impl Listing {
 }
 
 /// The directory of a snapshot that is not where snapshots of this store are, with a slash at its end.
-fn elsewhere(passed_over: &NameError) -> Option<&str> {
+fn other_directory(passed_over: &NameError) -> Option<&str> {
     let NameError::Layout { key } = passed_over else {
         return None;
     };
@@ -270,8 +274,8 @@ fn elsewhere(passed_over: &NameError) -> Option<&str> {
 }
 
 /// What to do about a store without snapshots, and with so many objects that are none by their names.
-fn remedy(foreign: usize, elsewhere: Option<&str>) -> String {
-    match elsewhere.map(|it| (it, it.strip_suffix("/v2/"))) {
+fn remedy(foreign: usize, other_directory: Option<&str>) -> String {
+    match other_directory.map(|it| (it, it.strip_suffix("/v2/"))) {
         None if foreign == 0 => "check --store-container and --store-prefix".to_owned(),
         None => {
             "check --store-container and --store-prefix, or name one of the files itself, if it \
@@ -356,7 +360,7 @@ pub enum Refusal {
     /// No snapshot at all. Not a proof that there never was one.
     #[error(
         "no snapshot is listed ({foreign} other objects, {parts} parts of uploads): {}",
-        remedy(*foreign, elsewhere.as_deref())
+        remedy(*foreign, other_directory.as_deref())
     )]
     Empty {
         /// Keys that name no snapshot.
@@ -364,7 +368,7 @@ pub enum Refusal {
         /// Parts of uploads.
         parts: usize,
         /// Where else there are snapshots.
-        elsewhere: Option<String>,
+        other_directory: Option<String>,
     },
     /// Deltas and nothing to apply them to.
     #[error(

@@ -99,11 +99,11 @@ const PIECE: u64 = 1 << 18;
 /// Checks everything that can be checked without starting an etcd.
 pub fn verify<S: ReadAt>(source: S) -> Result<SnapshotSummary, VerifyError<S::Error>> {
     let digested = digest(&source)?;
-    facts(source, digested)
+    summarize(source, digested)
 }
 
 /// The same of a snapshot whose digest was checked as it arrived; it is not computed again.
-pub fn facts<S: ReadAt>(
+pub fn summarize<S: ReadAt>(
     source: S,
     digested: Digested,
 ) -> Result<SnapshotSummary, VerifyError<S::Error>> {

@@ -111,19 +111,19 @@ mod tests {
         let mut documents = Documents::default();
         let mut next = |rows: &[Reconciliation]| documents.next(rows);
         assert_eq!(next(&[a.clone(), b.clone()]).len(), 2);
-        a.looked(&ReconciliationState::Asked, 1);
+        a.observed(&ReconciliationState::Asked, 1);
         assert_eq!(next(&[a.clone(), b.clone()]), [Document::Now(a.clone())]);
-        a.looked(&ReconciliationState::Asked, 2);
+        a.observed(&ReconciliationState::Asked, 2);
         assert_eq!(next(&[a.clone(), b]), [], "time alone is no news");
-        a.looked(&ReconciliationState::Done, 3);
+        a.observed(&ReconciliationState::Done, 3);
         let gone = Document::Gone {
             namespace: "shoot".to_owned(),
             name: "b".to_owned(),
             deleted: true,
         };
-        let told = next(&[a.clone()]);
-        assert_eq!(told, [Document::Now(a), gone]);
-        let json = serde_json::to_string(&told[1]).unwrap();
+        let reported = next(&[a.clone()]);
+        assert_eq!(reported, [Document::Now(a), gone]);
+        let json = serde_json::to_string(&reported[1]).unwrap();
         assert_eq!(json, r#"{"namespace":"shoot","name":"b","deleted":true}"#);
     }
 }

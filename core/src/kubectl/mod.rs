@@ -40,7 +40,7 @@ pub use progress::{Changes, Progress, bars};
 pub use reconciliation::{Reconciliation, ReconciliationState, reconciliations};
 pub use recovery::{Recover, recovery_task};
 pub use resources::{
-    Filter, NoFilter, OwnedObject, OwnedObjects, Resource, Unlisted, belongings, part_of, raw,
+    Filter, NoFilter, OwnedObject, OwnedObjects, Resource, Unlisted, owned_objects, part_of, raw,
 };
 pub use snapshot::{SnapshotKind, snapshot_task};
 pub use target::{

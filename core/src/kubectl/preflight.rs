@@ -40,31 +40,33 @@ pub struct PreflightReport {
     hibernated: bool,
     members: Vec<Member>,
     under_way: Option<String>,
-    #[serde(serialize_with = "blocker::serialize")]
-    against: Vec<UpgradeBlocker>,
+    #[serde(rename = "against", serialize_with = "blocker::serialize")]
+    blockers: Vec<UpgradeBlocker>,
     warnings: Vec<String>,
 }
 
 /// Looks at everything that the API server has.
-pub fn judge(looked: &PreflightInputs) -> PreflightReport {
+pub fn judge(inputs: &PreflightInputs) -> PreflightReport {
     let EtcdObject {
         namespace,
         name,
         created: _,
         etcd,
-    } = &looked.etcd;
+    } = &inputs.etcd;
     let mut judged = PreflightReport {
         namespace: namespace.clone(),
         name: name.clone(),
         hibernated: false,
         members: Vec::new(),
         under_way: None,
-        against: Vec::new(),
+        blockers: Vec::new(),
         warnings: Vec::new(),
     };
     match etcd {
-        Ok(etcd) => judged.look(etcd, looked),
-        Err(why) => judged.against.push(UpgradeBlocker::Unreadable(why.clone())),
+        Ok(etcd) => judged.check_all(etcd, inputs),
+        Err(why) => judged
+            .blockers
+            .push(UpgradeBlocker::Unreadable(why.clone())),
     }
     judged
 }
@@ -72,38 +74,38 @@ pub fn judge(looked: &PreflightInputs) -> PreflightReport {
 impl PreflightReport {
     /// Whether nothing stands against it.
     pub fn is_clear(&self) -> bool {
-        self.against.is_empty()
+        self.blockers.is_empty()
     }
 
     /// What stands against it.
-    pub fn against(&self) -> &[UpgradeBlocker] {
-        &self.against
+    pub fn blockers(&self) -> &[UpgradeBlocker] {
+        &self.blockers
     }
 
-    fn look(&mut self, etcd: &Etcd, looked: &PreflightInputs) {
+    fn check_all(&mut self, etcd: &Etcd, inputs: &PreflightInputs) {
         let nothing = EtcdStatus::default();
         let status = etcd.status.as_ref().unwrap_or(&nothing);
         self.hibernated = etcd.spec.replicas.0 == 0;
-        self.wishes(etcd);
+        self.check_requests(etcd);
         self.specification(etcd);
         if let Some(upgrade) = &status.upgrade {
             self.upgrade(etcd, upgrade);
         }
         if etcd.status.is_none() {
-            self.against.push(UpgradeBlocker::NoStatus);
+            self.blockers.push(UpgradeBlocker::NoStatus);
         } else if !self.hibernated {
             self.conditions(status);
         }
-        self.members = members::members(etcd, status, &looked.pods);
+        self.members = members::members(etcd, status, &inputs.pods);
         if !self.hibernated {
-            let found = members::against(etcd, looked, &self.members);
-            self.against.extend(found);
+            let found = members::blockers(etcd, inputs, &self.members);
+            self.blockers.extend(found);
         }
         self.doubts(etcd, status);
     }
 
     /// What a person has said.
-    fn wishes(&mut self, etcd: &Etcd) {
+    fn check_requests(&mut self, etcd: &Etcd) {
         let upgrade = etcd.spec.upgrade.as_ref();
         let found = [
             (
@@ -121,12 +123,12 @@ impl PreflightReport {
             (is_paused(etcd), UpgradeBlocker::Paused),
         ];
         let found = found.into_iter().filter(|(is, _)| *is);
-        self.against.extend(found.map(|(_, against)| against));
+        self.blockers.extend(found.map(|(_, blockers)| blockers));
     }
 
     fn specification(&mut self, etcd: &Etcd) {
         let problems = Spec::problems(etcd);
-        self.against
+        self.blockers
             .extend(problems.into_iter().map(UpgradeBlocker::Spec));
     }
 
@@ -137,7 +139,7 @@ impl PreflightReport {
         };
         let text = |it: &Option<String>| it.clone().unwrap_or_default();
         let (reason, message) = (text(&upgrade.reason), text(&upgrade.message));
-        let against = match ShownPhase::read(&word) {
+        let blockers = match ShownPhase::read(&word) {
             Some(ShownPhase::Refused) => UpgradeBlocker::Refused { reason, message },
             Some(ShownPhase::RolledBack | ShownPhase::Blocked) => {
                 let attempt = upgrade.record.as_ref().map(|it| it.attempt);
@@ -166,7 +168,7 @@ impl PreflightReport {
             }
             Some(ShownPhase::Succeeded) => return,
         };
-        self.against.push(against);
+        self.blockers.push(blockers);
     }
 
     /// What must be so, and is not.
@@ -178,10 +180,10 @@ impl PreflightReport {
         ] {
             match conditions::find(status, kind) {
                 Some(it) if it.status == wanted => {}
-                Some(it) => self.against.push(UpgradeBlocker::condition(it)),
+                Some(it) => self.blockers.push(UpgradeBlocker::condition(it)),
                 // etcd-druid makes it only where there are several members.
                 None if kind == Kind::ClusterIdMismatch => {}
-                None => self.against.push(UpgradeBlocker::NoCondition(kind.word())),
+                None => self.blockers.push(UpgradeBlocker::NoCondition(kind.word())),
             }
         }
     }
@@ -206,7 +208,7 @@ impl PreflightReport {
         }
         for kind in [Kind::BackupReady, Kind::DataVolumesReady] {
             let found = conditions::find(status, kind).filter(|it| it.status == "False");
-            self.warnings.extend(found.map(told));
+            self.warnings.extend(found.map(reported));
         }
     }
 
@@ -214,7 +216,7 @@ impl PreflightReport {
     pub fn text(&self, colours: Colours) -> Lines {
         let (namespace, name) = (&self.namespace, &self.name);
         let mut text = Lines::default();
-        text.add(match self.against.len() {
+        text.add(match self.blockers.len() {
             0 => format!("{namespace}/{name}: nothing stands against an upgrade"),
             1 => format!("{namespace}/{name}: 1 reason stands against an upgrade"),
             all => format!("{namespace}/{name}: {all} reasons stand against an upgrade"),
@@ -233,12 +235,12 @@ impl PreflightReport {
                 text.push(&line);
             }
         }
-        if !self.against.is_empty() || !self.warnings.is_empty() {
+        if !self.blockers.is_empty() || !self.warnings.is_empty() {
             text.add("");
         }
-        for against in &self.against {
-            text.add(format_args!("{}: {against}", against.code()));
-            text.add(format_args!("  remedy: {}", against.remedy()));
+        for blockers in &self.blockers {
+            text.add(format_args!("{}: {blockers}", blockers.code()));
+            text.add(format_args!("  remedy: {}", blockers.remedy()));
         }
         for warning in &self.warnings {
             text.add(format_args!("warning: {warning}"));
@@ -250,7 +252,7 @@ impl PreflightReport {
     }
 }
 
-fn told(condition: &Condition) -> String {
+fn reported(condition: &Condition) -> String {
     let Condition {
         kind,
         status,

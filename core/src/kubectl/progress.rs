@@ -205,7 +205,7 @@ impl Progress {
         ]
     }
 
-    /// Members that are done, one that is in hand, and the others.
+    /// Members that are done, one that is being replaced, and the others.
     pub fn bar(&self) -> String {
         bar(
             self.members_done,

@@ -122,7 +122,7 @@ impl Reconciliation {
     }
 
     /// The Etcd was looked at after so many seconds.
-    pub fn looked(&mut self, standing: &ReconciliationState, seconds: u64) {
+    pub fn observed(&mut self, standing: &ReconciliationState, seconds: u64) {
         self.seconds = Some(seconds);
         self.completed = Some(*standing == ReconciliationState::Done);
         self.pods_up_to_date = Some(match standing {

@@ -241,7 +241,7 @@ impl OwnedObjects {
 }
 
 /// A table for each Etcd.
-pub fn belongings(all: &[OwnedObjects], now: Timestamp, colours: Colours) -> Lines {
+pub fn owned_objects(all: &[OwnedObjects], now: Timestamp, colours: Colours) -> Lines {
     let mut text = Lines::default();
     for one in all {
         if !text.is_empty() {

@@ -8,7 +8,7 @@ use super::etcd_object::EtcdObject;
 use super::move_cluster::busy;
 use crate::lines::Lines;
 use crate::operator::render::{Spec, deviations};
-use crate::problem::Diagnostic as _;
+use crate::problem::Diagnostic;
 
 /// What is found of one Etcd.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -18,7 +18,8 @@ pub struct Takeover {
     changes: Vec<&'static str>,
     warnings: Vec<String>,
     /// What has to be put right first.
-    pub against: Vec<String>,
+    #[serde(rename = "against")]
+    pub blockers: Vec<String>,
 }
 
 impl Takeover {
@@ -35,20 +36,20 @@ impl Takeover {
             name,
             changes: Vec::new(),
             warnings: Vec::new(),
-            against: Vec::new(),
+            blockers: Vec::new(),
         };
         match &found.etcd {
-            Err(why) => it.against.push(format!("it cannot be read: {why}")),
+            Err(why) => it.blockers.push(format!("it cannot be read: {why}")),
             Ok(etcd) if etcd.metadata.deletion_timestamp.is_some() => return it,
             Ok(etcd) => {
-                it.against
-                    .extend(Spec::problems(etcd).iter().map(|it| it.with_remedy()));
+                it.blockers
+                    .extend(Spec::problems(etcd).iter().map(Diagnostic::with_remedy));
                 if etcd.status.as_ref().and_then(|it| it.observed_generation)
                     == etcd.metadata.generation
                 {
                     it.warnings.extend(busy(etcd));
                 } else {
-                    it.against.push("the last change of its spec is not reconciled, and would restart its members: let etcd-druid do that first".to_owned());
+                    it.blockers.push("the last change of its spec is not reconciled, and would restart its members: let etcd-druid do that first".to_owned());
                 }
             }
         }
@@ -59,7 +60,7 @@ impl Takeover {
                 .as_ref()
                 .is_some_and(|it| it.replicas > it.updated_replicas.unwrap_or_default())
             {
-                it.against
+                it.blockers
                     .push("its members are being restarted: wait until all are".to_owned());
             }
         }
@@ -99,11 +100,11 @@ pub fn text(all: &[Takeover]) -> Lines {
         namespace,
         name,
         warnings,
-        against,
+        blockers,
         ..
     } in all
     {
-        for why in against {
+        for why in blockers {
             text.add(format_args!("{namespace}/{name}: against: {why}"));
         }
         for why in warnings {

@@ -159,13 +159,13 @@ pub enum Consent {
 #[error("{0} No terminal is there to answer: --yes does")]
 pub struct Unanswered(pub String);
 
-/// Whether what was found rather than named may be changed. `wish`: what is to be done to them. `yes`:
+/// Whether what was found rather than named may be changed. `request`: what is to be done to them. `yes`:
 /// whether `--yes` was given. `terminal`: whether a person can answer.
 ///
 /// # Errors
 /// If nobody can be asked.
 pub fn consent(
-    wish: &str,
+    request: &str,
     targets: &Targets,
     keys: &[Key],
     yes: bool,
@@ -184,8 +184,8 @@ pub fn consent(
     }
     let names = names.join(", ");
     let question = match keys.len() {
-        1 => format!("{wish} of 1 Etcd: {names}?"),
-        all => format!("{wish} of {all} Etcds: {names}?"),
+        1 => format!("{request} of 1 Etcd: {names}?"),
+        all => format!("{request} of {all} Etcds: {names}?"),
     };
     if terminal {
         Ok(Consent::Ask(question))
@@ -262,13 +262,14 @@ mod tests {
 
     #[test]
     fn what_was_named_is_wanted_and_what_was_found_takes_a_yes() {
-        let (wish, keys) = ("Pause the upgrade", [key("a", "x"), key("b", "y")]);
+        let (request, keys) = ("Pause the upgrade", [key("a", "x"), key("b", "y")]);
         let named = Targets::Named(keys.to_vec());
         let found = Targets::Found(Scope {
             namespace: None,
             selector: None,
         });
-        let of = |targets, keys: &[Key], yes, terminal| consent(wish, targets, keys, yes, terminal);
+        let of =
+            |targets, keys: &[Key], yes, terminal| consent(request, targets, keys, yes, terminal);
         assert_eq!(of(&named, &keys, false, false), Ok(Consent::Given));
         assert_eq!(of(&found, &keys, true, false), Ok(Consent::Given));
         assert_eq!(of(&found, &[], false, false), Ok(Consent::Given));

@@ -135,8 +135,8 @@ impl Gates {
     /// The release that somebody asks for, for an Etcd that may have a wish of its own. Nobody does
     /// where neither the Etcd nor the configuration names it: etcd-druid v0.39 has the gate on by
     /// default, so a cluster that comes from there runs the next release, and no configuration says so.
-    pub fn release(self, wish: Option<bool>) -> Option<Release> {
-        let next = wish.or(self.upgrade_etcd_version)?;
+    pub fn release(self, requested: Option<bool>) -> Option<Release> {
+        let next = requested.or(self.upgrade_etcd_version)?;
         Some(if next { Release::Next } else { Release::Base })
     }
 }
@@ -183,8 +183,8 @@ mod tests {
     use super::*;
 
     fn gates(text: &str) -> Result<Gates, Vec<String>> {
-        let told = |errors: Vec<GateError>| errors.iter().map(ToString::to_string).collect();
-        Gates::new(&pairs(text).map_err(told)?).map_err(told)
+        let reported = |errors: Vec<GateError>| errors.iter().map(ToString::to_string).collect();
+        Gates::new(&pairs(text).map_err(reported)?).map_err(reported)
     }
 
     #[test]
@@ -198,10 +198,10 @@ mod tests {
             " UseEtcdWrapper = true , UpgradeEtcdVersion = true"
         ));
         assert!(!upgrade("UpgradeEtcdVersion=false"));
-        let asked = |text, wish| gates(text).unwrap().release(wish);
+        let asked = |text, requested| gates(text).unwrap().release(requested);
         let (on, off) = ("UpgradeEtcdVersion=true", "UpgradeEtcdVersion=false");
         assert_eq!(asked("", None), None);
-        for (text, wish, release) in [
+        for (text, requested, release) in [
             ("", Some(true), Release::Next),
             ("", Some(false), Release::Base),
             (on, None, Release::Next),
@@ -209,7 +209,11 @@ mod tests {
             (on, Some(false), Release::Base),
             (off, Some(true), Release::Next),
         ] {
-            assert_eq!(asked(text, wish), Some(release), "{text:?} {wish:?}");
+            assert_eq!(
+                asked(text, requested),
+                Some(release),
+                "{text:?} {requested:?}"
+            );
         }
         let all = gates(on).unwrap();
         assert!(all.is_on(Gate::UseEtcdWrapper));

@@ -38,8 +38,8 @@ pub fn ended(job: &Job) -> Option<JobOutcome> {
 /// When it began, as far as it says so.
 pub fn began(job: &Job) -> Option<Timestamp> {
     let started = job.status.as_ref().and_then(|it| it.start_time.as_ref());
-    let made = job.metadata.creation_timestamp.as_ref();
-    started.or(made).map(|it| it.0)
+    let created = job.metadata.creation_timestamp.as_ref();
+    started.or(created).map(|it| it.0)
 }
 
 /// The condition of a kind, if it is so.
@@ -61,7 +61,7 @@ pub enum JobPurpose {
 }
 
 /// What it was made for, by the kinds of its owners.
-pub fn made_for(job: &Job) -> JobPurpose {
+pub fn purpose(job: &Job) -> JobPurpose {
     let owners = job.metadata.owner_references.as_deref();
     let ours = |it: &&OwnerReference| it.api_version == names::API_VERSION;
     let mut kinds = owners.unwrap_or_default().iter().filter(ours);

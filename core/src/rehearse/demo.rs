@@ -146,9 +146,9 @@ pub struct DemoObservations {
 
 /// Everything that must not be, in words; empty if every promise was kept. What an operator writes
 /// is told, and no promise.
-pub fn broken(facts: &DemoObservations) -> Vec<String> {
+pub fn broken(observations: &DemoObservations) -> Vec<String> {
     let mut broken = Vec::new();
-    for passed in &facts.passes {
+    for passed in &observations.passes {
         let ObservedPass {
             pass,
             seen,
@@ -178,16 +178,16 @@ pub fn broken(facts: &DemoObservations) -> Vec<String> {
             ));
         }
     }
-    broken.extend(facts.account.broken.iter().cloned());
-    if facts.account.hash_kv.equal != Some(true) {
+    broken.extend(observations.account.broken.iter().cloned());
+    if observations.account.hash_kv.equal != Some(true) {
         broken.push("the members' data was not found equal in the end".to_owned());
     }
     broken
 }
 
 /// The report.
-pub fn report(facts: DemoObservations) -> Report {
-    let broken = broken(&facts);
+pub fn report(observations: DemoObservations) -> Report {
+    let broken = broken(&observations);
     let (outcome, reason) = match broken.first() {
         None => {
             let reason = "every promise that was checked was kept".to_owned();
@@ -195,70 +195,74 @@ pub fn report(facts: DemoObservations) -> Report {
         }
         Some(first) => (Outcome::Failed, first.clone()),
     };
-    let since = |moment: Timestamp| milliseconds(facts.started, moment);
-    let rolls: Vec<Roll> = facts.passes.iter().map(|it| roll(it, &since)).collect();
-    let of = |pass| facts.passes.iter().find(move |it| it.pass == pass);
+    let since = |moment: Timestamp| milliseconds(observations.started, moment);
+    let rolls: Vec<Roll> = observations
+        .passes
+        .iter()
+        .map(|it| roll(it, &since))
+        .collect();
+    let of = |pass| observations.passes.iter().find(move |it| it.pass == pass);
     let took = |pass| of(pass).map_or(0, |it| milliseconds(it.switched, it.done));
     let wrote =
         |pass| of(pass).map_or_else(|| Some(BTreeMap::new()), |it| it.operator_writes.clone());
     let wrote = wrote(Pass::Upgrade).zip(wrote(Pass::Rollback));
     let changes = |pass| of(pass).map_or(0, |it| it.seen.leader_changes);
-    let (first, last) = (facts.passes.first(), of(Pass::Upgrade));
+    let (first, last) = (observations.passes.first(), of(Pass::Upgrade));
     let unknown = Version::new(0, 0, 0);
     Report {
-        druid: facts.druid.clone(),
+        druid: observations.druid.clone(),
         outcome,
         reason,
-        started: facts.started,
-        ended: facts.ended,
+        started: observations.started,
+        ended: observations.ended,
         from: first.map_or(unknown, |it| it.from),
         to: last.map_or(unknown, |it| it.to),
         faults: Vec::new(),
-        seed: facts.account.seed,
-        command: facts.command.clone(),
-        steps: facts.steps.clone(),
+        seed: observations.account.seed,
+        command: observations.command.clone(),
+        steps: observations.steps.clone(),
         writes: Writes {
             longest_gap_ms: rolls.iter().map(|it| it.longest_gap_ms).max().unwrap_or(0),
             gaps_over_100ms: rolls.iter().map(|it| it.gaps_over_100ms).sum(),
-            ..facts.account.writes.clone()
+            ..observations.account.writes.clone()
         },
-        watch: facts.account.watch.clone(),
-        hash_kv: facts.account.hash_kv.clone(),
-        linearizable: facts.account.linearizable,
+        watch: observations.account.watch.clone(),
+        hash_kv: observations.account.hash_kv.clone(),
+        linearizable: observations.account.linearizable,
         leader_changes: LeaderChanges {
             upgrade: changes(Pass::Upgrade),
             rollback: changes(Pass::Rollback),
             upgrade_again: 0,
         },
-        members: members(&facts),
+        members: members(&observations),
         refusals: Vec::new(),
-        snapshot: facts.snapshot.clone(),
+        snapshot: observations.snapshot.clone(),
         source: None,
         warnings: Vec::new(),
-        load: facts.account.load.clone(),
+        load: observations.account.load.clone(),
         durations: Some(Durations {
-            create: seconds(facts.create_ms),
+            create: seconds(observations.create_ms),
             upgrade: seconds(took(Pass::Upgrade)),
             rollback: seconds(took(Pass::Rollback)),
         }),
-        snapshots_taken: Some(facts.passes.iter().map(|it| it.snapshots).sum()),
+        snapshots_taken: Some(observations.passes.iter().map(|it| it.snapshots).sum()),
         operator_writes: wrote.map(|(upgrade, rollback)| OperatorWrites { upgrade, rollback }),
         rolls,
         timeline: Timeline {
-            members: facts.account.members.clone(),
-            leaders: facts.account.leaders.clone(),
-            writes: facts.account.series.clone(),
-            marks: facts.marks,
+            members: observations.account.members.clone(),
+            leaders: observations.account.leaders.clone(),
+            writes: observations.account.series.clone(),
+            marks: observations.marks,
         },
-        log: facts.log,
+        log: observations.log,
     }
 }
 
-fn members(facts: &DemoObservations) -> Vec<Member> {
+fn members(observations: &DemoObservations) -> Vec<Member> {
     let member = |lane: &Lane| {
         let mut versions: Vec<_> = lane.spans.iter().map(|span| span.version).collect();
         versions.dedup();
-        let restarts = facts
+        let restarts = observations
             .passes
             .iter()
             .filter_map(|it| it.restarts.get(&lane.name));
@@ -268,7 +272,7 @@ fn members(facts: &DemoObservations) -> Vec<Member> {
             restarts: restarts.sum(),
         }
     };
-    facts.account.members.iter().map(member).collect()
+    observations.account.members.iter().map(member).collect()
 }
 
 fn roll(passed: &ObservedPass, since: &impl Fn(Timestamp) -> u64) -> Roll {
@@ -335,7 +339,7 @@ mod tests {
         }
     }
 
-    fn facts() -> DemoObservations {
+    fn observations() -> DemoObservations {
         let span = |version, from_ms| Span {
             version,
             state: UpDown::Up,
@@ -373,7 +377,7 @@ mod tests {
 
     #[test]
     fn a_demo_that_kept_all_promises_has_passed() {
-        let report = report(facts());
+        let report = report(observations());
         assert_eq!(report.outcome, Outcome::Passed, "{}", report.reason);
         assert_eq!(report.broken_promises(), [""; 0]);
         assert_eq!(report.members[0].versions, [OLD, NEW, OLD]);
@@ -426,10 +430,10 @@ mod tests {
             ),
         ];
         for (damage, expected) in table {
-            let mut facts = facts();
-            damage(&mut facts);
-            assert_eq!(broken(&facts), [*expected]);
-            assert_eq!(report(facts).outcome, Outcome::Failed);
+            let mut observations = observations();
+            damage(&mut observations);
+            assert_eq!(broken(&observations), [*expected]);
+            assert_eq!(report(observations).outcome, Outcome::Failed);
         }
     }
 }

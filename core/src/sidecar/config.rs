@@ -54,7 +54,7 @@ pub enum ConfigError {
         "{key} of the etcd configuration has no entry for member {member}: add one, or correct \
          POD_NAME or member-name-prefix"
     )]
-    Stranger {
+    UnknownMember {
         /// Which.
         key: &'static str,
         /// Who.
@@ -122,7 +122,7 @@ impl MountedConfig {
     }
 
     /// A member that the cluster has and this file has not.
-    pub fn stranger(&self, seen: &PeerState) -> Option<MemberName> {
+    pub fn unknown_member(&self, seen: &PeerState) -> Option<MemberName> {
         let PeerState::List(listed) = seen else {
             return None;
         };
@@ -251,7 +251,7 @@ impl MountedConfig {
             Some(Value::Object(members)) => {
                 let of = members
                     .get(&member.0)
-                    .ok_or_else(|| ConfigError::Stranger {
+                    .ok_or_else(|| ConfigError::UnknownMember {
                         key,
                         member: member.clone(),
                     })?;

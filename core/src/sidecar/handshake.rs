@@ -79,7 +79,7 @@ pub enum Next {
 pub struct Handshake {
     /// Whether a run was asked for or seen, whose result is to come.
     under_way: bool,
-    looks: u32,
+    polls: u32,
     failures: u32,
 }
 
@@ -90,8 +90,8 @@ impl Handshake {
             (Status::New, _) | (Status::Successful | Status::Failed, false) => Next::Begin,
             (Status::Progress, _) => {
                 self.under_way = true;
-                self.looks = self.looks.saturating_add(1);
-                Next::Wait(pause(self.looks))
+                self.polls = self.polls.saturating_add(1);
+                Next::Wait(pause(self.polls))
             }
             (Status::Successful, true) => Next::Done,
             (Status::Failed, true) => {
@@ -105,14 +105,14 @@ impl Handshake {
     /// The sidecar was asked to begin, and said yes.
     pub fn begun(&mut self) -> Duration {
         self.under_way = true;
-        self.looks = 0;
+        self.polls = 0;
         pause(0)
     }
 }
 
-/// Between two looks at a run: short at first, as most take milliseconds; at most 1 s.
-pub fn pause(looks: u32) -> Duration {
-    Duration::from_millis(50 << (looks.min(8) / 2)).min(Duration::from_secs(1))
+/// Between two checks of a run: short at first, as most take milliseconds; at most 1 s.
+pub fn pause(polls: u32) -> Duration {
+    Duration::from_millis(50 << (polls.min(8) / 2)).min(Duration::from_secs(1))
 }
 
 /// After so many failures in a row: 1, 2, 4 ... 30 s.

@@ -60,12 +60,12 @@ pub enum PeerHistory {
 
 /// Judges all others. `founded`: the cluster that this member would begin.
 pub fn others(
-    heard: &BTreeMap<MemberName, (PeerAnswer, RunHistory)>,
+    answered: &BTreeMap<MemberName, (PeerAnswer, RunHistory)>,
     founded: ClusterId,
 ) -> PeerHistory {
     let mut unknown = None;
-    for (member, (heard, lease)) in heard {
-        match ran(member, heard, lease, founded) {
+    for (member, (answered, lease)) in answered {
+        match ran(member, answered, lease, founded) {
             Ok(false) => {}
             Ok(true) => return PeerHistory::Ran(member.clone()),
             Err(why) => unknown = Some(PeerHistory::Unknown(member.clone(), why)),
@@ -77,7 +77,7 @@ pub fn others(
 /// Whether one of them ever ran; `Err`: why that is not known.
 fn ran(
     member: &MemberName,
-    heard: &PeerAnswer,
+    answered: &PeerAnswer,
     lease: &RunHistory,
     founded: ClusterId,
 ) -> Result<bool, String> {
@@ -87,7 +87,7 @@ fn ran(
         RunHistory::Unknown(why) => return Err(why.clone()),
         RunHistory::Never | RunHistory::NotKept => {}
     }
-    match heard {
+    match answered {
         PeerAnswer::History(it) if it.member == *member && it.ran => Ok(true),
         PeerAnswer::History(it) if it.member == *member && it.cluster != founded.to_string() => {
             Err("its configuration names other members than ours".to_owned())
@@ -111,8 +111,8 @@ mod tests {
         })
     }
 
-    fn one(heard: PeerAnswer, lease: RunHistory) -> PeerHistory {
-        others(&[("b".into(), (heard, lease))].into(), OURS)
+    fn one(answered: PeerAnswer, lease: RunHistory) -> PeerHistory {
+        others(&[("b".into(), (answered, lease))].into(), OURS)
     }
 
     #[test]
@@ -121,7 +121,7 @@ mod tests {
         let unread = || RunHistory::Unknown("503".to_owned());
         let unknown = |why: &str| PeerHistory::Unknown("b".into(), why.to_owned());
         let ran = || PeerHistory::Ran("b".into());
-        for (heard, lease, expected) in [
+        for (answered, lease, expected) in [
             (
                 says("b", "ab", false),
                 RunHistory::Never,
@@ -159,8 +159,8 @@ mod tests {
             (silent(), RunHistory::NotKept, unknown("refused")),
             (silent(), unread(), unknown("503")),
         ] {
-            let found = one(heard.clone(), lease.clone());
-            assert_eq!(found, expected, "{heard:?} {lease:?}");
+            let found = one(answered.clone(), lease.clone());
+            assert_eq!(found, expected, "{answered:?} {lease:?}");
         }
     }
 

@@ -38,7 +38,7 @@ pub struct StartInputs {
     /// Whether this member ever ran, by its Lease.
     pub ran: RunHistory,
     /// What its Lease tells it to do.
-    pub told: LeaseInstruction,
+    pub instruction: LeaseInstruction,
     /// The store.
     pub store: Store,
     /// Whether the store, where it reaches further than the data, has the same history.
@@ -52,7 +52,7 @@ pub struct StartInputs {
     /// Where its cluster comes from, by `initial-cluster-state`.
     pub origin: Origin,
     /// A member of the cluster that answers, which `initial-cluster` does not name.
-    pub stranger: Option<MemberName>,
+    pub unknown_member: Option<MemberName>,
     /// Whether every page and the whole log are to be checked.
     pub mode: Mode,
     /// `--accept-empty-store`: a person wants a member that lost its data to begin anew.
@@ -136,7 +136,7 @@ impl LeaseInstruction {
         match Instruction::of(lease) {
             Ok(None) if lease::leaves(lease) => Self::Leave,
             Ok(None) => Self::Nothing,
-            Ok(Some(told)) => Self::Order(told),
+            Ok(Some(instruction)) => Self::Order(instruction),
             Err(error) => Self::Malformed {
                 why: error.to_string(),
                 leaves: lease::leaves(lease),
@@ -276,7 +276,7 @@ pub enum Wait {
         "the cluster has the member {member}, which the configuration of this one does not name: the cluster has \
          moved, or is moving, and this member does not join it"
     )]
-    Stranger {
+    UnknownMember {
         /// Who.
         member: MemberName,
     },
@@ -408,7 +408,7 @@ impl Wait {
             Self::Held { .. } | Self::HeldBefore { .. } | Self::Left => Duration::from_secs(1),
             Self::Lease { .. }
             | Self::Source
-            | Self::Stranger { .. }
+            | Self::UnknownMember { .. }
             | Self::Unlisted { .. }
             | Self::Member { .. }
             | Self::Unheard { .. } => {
@@ -454,25 +454,25 @@ fn foreign(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
 /// A member that has data, and was never told to wait, does not wait for an API server that does not answer:
 /// it may be what that is waiting for.
 fn ordered(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
-    let told = match &inputs.told {
+    let instruction = match &inputs.instruction {
         // Until it has left, it is needed as every other.
         LeaseInstruction::Nothing | LeaseInstruction::Leave => return Ok(None),
-        LeaseInstruction::Order(told) => told,
+        LeaseInstruction::Order(instruction) => instruction,
         LeaseInstruction::Unknown(why) | LeaseInstruction::Malformed { why, .. } => {
             let begun = inputs.memory.as_ref().is_some_and(|it| it.begun);
             let why = why.clone();
             return Ok((inputs.held || begun).then_some(Decision::Wait(Wait::HeldBefore { why })));
         }
     };
-    let (order, ends) = match told.follow(inputs.memory.as_ref()) {
+    let (order, ends) = match instruction.follow(inputs.memory.as_ref()) {
         InstructionAction::Done => return Ok(None),
-        InstructionAction::Hold => return Ok(Some(hold(told))),
+        InstructionAction::Hold => return Ok(Some(hold(instruction))),
         InstructionAction::Obey(order) => (order, false),
         InstructionAction::End(order) => (order, true),
     };
     let obey = |action| Some(Decision::Obey(order, action));
     Ok(match (order, inputs.cluster) {
-        (Order::Hold, _) => Some(hold(told)),
+        (Order::Hold, _) => Some(hold(instruction)),
         (_, Cluster::NotYet) => return Err(Probe::Cluster),
         (Order::Alone, Cluster::Silent) => obey(Action::Alone),
         (Order::Restore, Cluster::Silent) => obey(Action::Restore),
@@ -489,8 +489,8 @@ fn ordered(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
     })
 }
 
-fn hold(told: &Instruction) -> Decision {
-    let task = told.task.clone();
+fn hold(instruction: &Instruction) -> Decision {
+    let task = instruction.task.clone();
     Decision::Wait(Wait::Held { task })
 }
 
@@ -510,7 +510,7 @@ fn listed(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
         (Cluster::Taken, _) => ask(Refusal::NameTaken),
         (Cluster::OtherData, _) => ask(Refusal::OtherData),
         // It may have been removed. The cluster serves, so nobody waits for this member.
-        (Cluster::NotListed, _) => match &inputs.told {
+        (Cluster::NotListed, _) => match &inputs.instruction {
             LeaseInstruction::Unknown(why) => {
                 let why = why.clone();
                 Some(Decision::Wait(Wait::Unlisted { why }))
@@ -548,8 +548,8 @@ fn rejoined(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
 /// etcd does not start in a cluster of which it is not told every member, and would stay a learner that is in the
 /// way. That also keeps a member out that the Etcd which its cluster has moved to has removed.
 fn join(inputs: &StartInputs, how: Action) -> Decision {
-    match inputs.stranger.clone() {
-        Some(member) => Decision::Wait(Wait::Stranger { member }),
+    match inputs.unknown_member.clone() {
+        Some(member) => Decision::Wait(Wait::UnknownMember { member }),
         None => Decision::Do(how),
     }
 }
@@ -722,14 +722,14 @@ impl StartInputs {
     /// What the operator is told of an order that is not carried out: it was done before, or must not be
     /// done any more. Of a member that waits it wants to know what that holds.
     pub fn course(&self, decision: &Decision) -> Option<OrderProgress> {
-        let LeaseInstruction::Order(told) = &self.told else {
+        let LeaseInstruction::Order(instruction) = &self.instruction else {
             return None;
         };
         if let Decision::Ask(why @ (Refusal::Halfway | Refusal::NobodyToJoin)) = decision {
             let why = why.to_string();
             return Some(OrderProgress::Failed { why });
         }
-        match (told.follow(self.memory.as_ref()), decision) {
+        match (instruction.follow(self.memory.as_ref()), decision) {
             (InstructionAction::Done, _) => Some(OrderProgress::Done),
             (InstructionAction::Obey(_), Decision::Do(_)) => {
                 let why = "its cluster answers, so it goes on as a member of that".to_owned();

@@ -64,7 +64,7 @@ pub struct ExitRecord {
 const IN_ORDER: [i32; 2] = [2, 15];
 
 /// Judges an end. `asked`: how it was asked to stop; `ready`: whether it ever served.
-pub fn farewell(end: End, asked: Option<Signal>, ready: bool) -> ExitRecord {
+pub fn exit_record(end: End, asked: Option<Signal>, ready: bool) -> ExitRecord {
     let in_order = match end {
         End::Code(code) => code == 0,
         End::Signal(signal) => IN_ORDER.contains(&signal),
@@ -125,7 +125,7 @@ mod tests {
         ] {
             let expected = ExitRecord { marker, code };
             assert_eq!(
-                farewell(end, asked, ready),
+                exit_record(end, asked, ready),
                 expected,
                 "{end:?} {asked:?} {ready}"
             );

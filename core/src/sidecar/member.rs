@@ -59,12 +59,12 @@ pub fn joined(said: BTreeMap<MemberName, MemberAnswer>) -> Option<ClusterState> 
         membership: first.membership,
         alarms: first.alarms,
     };
-    for (name, told) in all {
-        joined.members.insert(name, told.member);
-        joined.membership = match (joined.membership, told.membership) {
+    for (name, instruction) in all {
+        joined.members.insert(name, instruction.member);
+        joined.membership = match (joined.membership, instruction.membership) {
             (it @ Answered::Known(_), _) | (Answered::Unknown(_), it) => it,
         };
-        joined.alarms = match (joined.alarms, told.alarms) {
+        joined.alarms = match (joined.alarms, instruction.alarms) {
             (Answered::Known(some), Answered::Known(more)) => {
                 let all: BTreeSet<_> = some.into_iter().chain(more).collect();
                 Answered::Known(all.into_iter().collect())

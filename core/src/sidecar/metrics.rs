@@ -518,12 +518,13 @@ mod tests {
     #[test]
     fn how_the_backup_stands_is_left_out_where_nobody_knows() {
         let mut metrics = Metrics::new([]);
-        let told = |metrics: &Metrics| metrics.text(Process::default()).contains("druid_backup");
-        assert!(!told(&metrics));
+        let reported =
+            |metrics: &Metrics| metrics.text(Process::default()).contains("druid_backup");
+        assert!(!reported(&metrics));
         metrics.set(Gauge::CoveredAge, 1.0);
-        assert!(told(&metrics));
+        assert!(reported(&metrics));
         metrics.leave_out(Gauge::CoveredAge);
-        assert!(!told(&metrics));
+        assert!(!reported(&metrics));
     }
 
     #[test]

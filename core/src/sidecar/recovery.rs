@@ -114,8 +114,8 @@ pub enum MemberData {
         /// The newest revision that it may reach, counting what is in the log alone.
         revision: i64,
         /// The recovery that made it what it is, if one did.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        made: Option<Memory>,
+        #[serde(rename = "made", default, skip_serializing_if = "Option::is_none")]
+        recovered_by: Option<Memory>,
     },
 }
 
@@ -196,10 +196,10 @@ impl Instruction {
     /// The merge patch of a lease: what its member is told, or that it is told nothing any more. What it
     /// has reported goes. `version`: the resource version at which the lease was looked at; the patch is
     /// refused if it has changed since, as somebody may have told it something else.
-    pub fn patch(told: Option<&Self>, version: Option<&str>) -> Value {
+    pub fn patch(instruction: Option<&Self>, version: Option<&str>) -> Value {
         json!({"metadata": {
             "resourceVersion": version,
-            "annotations": { INSTRUCTION: told.map(Self::to_text), REPORT: null },
+            "annotations": { INSTRUCTION: instruction.map(Self::to_text), REPORT: null },
         }})
     }
 
@@ -309,17 +309,17 @@ impl Report {
 
 impl MemberData {
     /// Of a log, the newest revision that it may lead to, and what its volume remembers.
-    pub fn data(standing: &RaftState, revision: i64, made: Option<Memory>) -> Self {
-        if !standing.votes {
-            let why = format!("member {} is a learner", standing.member);
+    pub fn data(raft_state: &RaftState, revision: i64, recovered_by: Option<Memory>) -> Self {
+        if !raft_state.votes {
+            let why = format!("member {} is a learner", raft_state.member);
             return Self::Broken { why };
         }
         Self::Data {
-            cluster: standing.cluster.to_string(),
-            term: standing.last.term,
-            index: standing.last.index,
+            cluster: raft_state.cluster.to_string(),
+            term: raft_state.last.term,
+            index: raft_state.last.index,
             revision,
-            made: made.filter(|it| it.order.founds()),
+            recovered_by: recovered_by.filter(|it| it.order.founds()),
         }
     }
 }
@@ -338,14 +338,14 @@ mod tests {
 
     #[test]
     fn an_instruction_is_read_from_a_lease_as_it_was_written() {
-        let told = Instruction {
+        let instruction = Instruction {
             pod: Some("p".to_owned()),
             ..Instruction::new("t", Order::Join)
         };
-        let text = told.to_text();
+        let text = instruction.to_text();
         assert_eq!(text, r#"{"task":"t","order":"Join","pod":"p"}"#);
         let lease = json!({"metadata": {"annotations": {INSTRUCTION: text}}});
-        assert_eq!(Instruction::of(&lease).unwrap(), Some(told));
+        assert_eq!(Instruction::of(&lease).unwrap(), Some(instruction));
         for none in [json!({}), json!({"metadata": {"annotations": {"a": "b"}}})] {
             assert_eq!(Instruction::of(&none).unwrap(), None);
         }
@@ -354,19 +354,19 @@ mod tests {
             assert!(Instruction::of(&lease).is_err(), "{bad}");
         }
         let of_a_newer_operator = r#"{"task":"t","order":"Hold","since":{"a":1}}"#;
-        let told = Instruction::parse(of_a_newer_operator).unwrap();
-        assert_eq!(told, Instruction::new("t", Order::Hold));
+        let instruction = Instruction::parse(of_a_newer_operator).unwrap();
+        assert_eq!(instruction, Instruction::new("t", Order::Hold));
     }
 
     #[test]
     fn a_report_is_read_as_it_was_written() {
-        let told = Instruction::new("t", Order::Hold);
+        let instruction = Instruction::new("t", Order::Hold);
         let data = MemberData::Data {
             cluster: "1f".to_owned(),
             term: 2,
             index: 9,
             revision: 7,
-            made: Some(told.begin(Order::Alone).done()),
+            recovered_by: Some(instruction.begin(Order::Alone).done()),
         };
         let why = "w".to_owned();
         for course in [
@@ -380,7 +380,7 @@ mod tests {
             OrderProgress::Done,
             OrderProgress::Failed { why },
         ] {
-            let report = told.report(course);
+            let report = instruction.report(course);
             assert_eq!(Report::of(&report.patch()), Some(report));
         }
         assert_eq!(Report::of(&json!({})), None);
@@ -391,15 +391,21 @@ mod tests {
         let of = |task: &str, order| Instruction::new(task, order);
         let done = |order| of("t", order).begin(order).done();
         for order in [Order::Alone, Order::Restore, Order::Join] {
-            let told = of("t", order);
-            assert_eq!(told.follow(None), InstructionAction::Obey(order));
+            let instruction = of("t", order);
+            assert_eq!(instruction.follow(None), InstructionAction::Obey(order));
             let before = of("before", order).begin(order).done();
-            assert_eq!(told.follow(Some(&before)), InstructionAction::Obey(order));
             assert_eq!(
-                told.follow(Some(&told.begin(order))),
+                instruction.follow(Some(&before)),
+                InstructionAction::Obey(order)
+            );
+            assert_eq!(
+                instruction.follow(Some(&instruction.begin(order))),
                 InstructionAction::End(order)
             );
-            assert_eq!(told.follow(Some(&done(order))), InstructionAction::Done);
+            assert_eq!(
+                instruction.follow(Some(&done(order))),
+                InstructionAction::Done
+            );
             // Who has done anything for it does not wait.
             assert_eq!(
                 of("t", Order::Hold).follow(Some(&done(order))),
@@ -434,8 +440,8 @@ mod tests {
                 InstructionAction::Done
             );
             // An answer to what was asked before says nothing of it.
-            let holds = |told: &Instruction| {
-                told.report(OrderProgress::Holds {
+            let holds = |instruction: &Instruction| {
+                instruction.report(OrderProgress::Holds {
                     data: MemberData::Nothing,
                 })
             };

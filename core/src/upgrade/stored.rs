@@ -96,8 +96,8 @@ impl api::UpgradeRecord {
         let current = self.current.as_ref();
         Ok(Record {
             attempt: number(self.attempt, "attempt")?,
-            from: make(&self.from, self.from_template.as_ref(), present, "from")?,
-            to: make(&self.to, self.to_template.as_ref(), present, "to")?,
+            from: member_template(&self.from, self.from_template.as_ref(), present, "from")?,
+            to: member_template(&self.to, self.to_template.as_ref(), present, "to")?,
             phase: word(&self.phase, "phase", &PHASES, phase_word)?,
             started: moment(&self.started, "started")?,
             mixed: mixed(&self.mixed)?,
@@ -196,8 +196,8 @@ impl api::ReplacementRecord {
         let (from, to) = (self.from_template.as_ref(), self.to_template.as_ref());
         Ok(Replacement {
             member: MemberName(self.member.clone()),
-            from: make(&self.from, from, present, "current.from")?,
-            to: make(&self.to, to, present, "current.to")?,
+            from: member_template(&self.from, from, present, "current.from")?,
+            to: member_template(&self.to, to, present, "current.to")?,
             since: moment(&self.since, "current.since")?,
             failed: self.failed.as_ref().map(TryInto::try_into).transpose()?,
         })
@@ -434,7 +434,7 @@ fn mixed(stored: &[String]) -> Result<Option<(Version, Version)>, StoredError> {
     }
 }
 
-fn make(
+fn member_template(
     release: &str,
     template: Option<&String>,
     present: &TemplateHash,

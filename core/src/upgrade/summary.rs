@@ -67,9 +67,9 @@ pub fn shown(
         let attempt = before.record.as_ref().map(|record| record.attempt);
         attempt == Some(record.attempt.into())
     });
-    let is_look = matches!(step, Step::Look(_));
-    let told = before.filter(|_| is_look).and_then(Line::told);
-    let line = told.unwrap_or_else(|| Line::of(record, step, seen, now));
+    let is_look = matches!(step, Step::Observe(_));
+    let reported = before.filter(|_| is_look).and_then(Line::from_status);
+    let line = reported.unwrap_or_else(|| Line::of(record, step, seen, now));
     let same = before.filter(|before| before.phase.as_deref() == Some(line.phase.word()));
     let since = |at: fn(&UpgradeStatus) -> Option<&Time>| {
         let known = same.and_then(at).cloned();
@@ -81,14 +81,14 @@ pub fn shown(
             let until = wait.deadline.map(Time::seconds);
             (Some(Time::seconds(wait.since)), until)
         }
-        Step::Look(_) => before
+        Step::Observe(_) => before
             .map(|it| (it.waiting_since.clone(), it.waiting_until.clone()))
             .unwrap_or_default(),
         Step::Wait(_) | Step::Done | Step::Act(_) | Step::Refuse(_) | Step::Halt(_) => (None, None),
     };
     let (next_change, overdue) = match step {
         Step::Wait(wait) => (moments(wait, now), wait.overdue),
-        Step::Done | Step::Look(_) | Step::Act(_) | Step::Refuse(_) | Step::Halt(_) => {
+        Step::Done | Step::Observe(_) | Step::Act(_) | Step::Refuse(_) | Step::Halt(_) => {
             (None, false)
         }
     };

@@ -25,7 +25,7 @@ fn yaml(path: &Path) -> Value {
 
 /// What an attempt meets.
 #[derive(Clone)]
-enum Met {
+enum AttemptCase {
     Says(u16, &'static str),
     Nobody,
     /// Nobody, and the Etcd is not ready any more.
@@ -63,7 +63,7 @@ fn answered(attempt: &Attempt, status: u16, body: &str) -> Result<TaskOutput, Ta
 }
 
 /// Decides until the task is over, or waits for something that does not come.
-fn play(object: &mut Value, mut cluster: EtcdLookup, others: &[Queued], meets: &[Met]) {
+fn play(object: &mut Value, mut cluster: EtcdLookup, others: &[Queued], meets: &[AttemptCase]) {
     let mut now: Timestamp = "2026-11-24T10:20:30.5Z".parse().unwrap();
     let mut meets = meets.iter();
     let (mut work, mut asked) = (Work::None, false);
@@ -96,13 +96,13 @@ fn play(object: &mut Value, mut cluster: EtcdLookup, others: &[Queued], meets: &
             }
             Some(Act::Start(attempt)) => {
                 let result = match meets.next().unwrap() {
-                    Met::Says(status, body) => answered(&attempt, *status, body),
-                    Met::Nobody => Err(trouble()),
-                    Met::Outage => {
+                    AttemptCase::Says(status, body) => answered(&attempt, *status, body),
+                    AttemptCase::Nobody => Err(trouble()),
+                    AttemptCase::Outage => {
                         cluster = etcd("any", "False", true);
                         Err(trouble())
                     }
-                    Met::Silence => return,
+                    AttemptCase::Silence => return,
                 };
                 work = Work::Answered {
                     attempt: attempt.number,
@@ -162,7 +162,7 @@ fn missing() -> EtcdLookup {
 }
 
 /// Plays the task of a file under `specs-ops`, and compares it with one that was stored.
-fn is_as(spec: &str, stored: &str, cluster: EtcdLookup, meets: &[Met]) {
+fn is_as(spec: &str, stored: &str, cluster: EtcdLookup, meets: &[AttemptCase]) {
     let mut object = yaml(&goldens().join("specs-ops").join(spec));
     // The definition fills these in.
     object["spec"]["ttlSecondsAfterFinished"] = json!(3600);
@@ -184,7 +184,7 @@ fn is_as(spec: &str, stored: &str, cluster: EtcdLookup, meets: &[Met]) {
     let failed = more.remove("failedAttempts");
     let several = meets
         .iter()
-        .filter(|it| matches!(it, Met::Nobody | Met::Outage));
+        .filter(|it| matches!(it, AttemptCase::Nobody | AttemptCase::Outage));
     let failures =
         several.count() + usize::from(golden["status"]["state"] == "Failed" && meets.len() == 1);
     assert_eq!(failed, (failures > 0).then(|| json!(failures)), "{stored}");
@@ -209,30 +209,34 @@ fn every_status_is_the_one_of_etcd_druid() {
             is_as(&format!("{spec}.yaml"), &stored, cluster.clone(), &[]);
         }
     }
-    let outage = [Met::Nobody, Met::Outage];
+    let outage = [AttemptCase::Nobody, AttemptCase::Outage];
     for (spec, file, meets) in [
         (
             "05-ops-full-ok",
             "ops-full-ok",
-            &[Met::Says(200, SNAPSHOT)][..],
+            &[AttemptCase::Says(200, SNAPSHOT)][..],
         ),
         (
             "06-ops-delta-null",
             "ops-delta-null",
-            &[Met::Says(200, "null")],
+            &[AttemptCase::Says(200, "null")],
         ),
         (
             "07-ops-full-http-500",
             "ops-full-http-500",
-            &[Met::Says(500, "")],
+            &[AttemptCase::Says(500, "")],
         ),
         ("08-ops-unreachable", "ops-unreachable", &outage),
         (
             "09-ops-slow-running",
             "ops-slow-running.in-progress",
-            &[Met::Silence],
+            &[AttemptCase::Silence],
         ),
-        ("11-ops-delta-ok", "ops-delta-ok", &[Met::Says(200, DELTA)]),
+        (
+            "11-ops-delta-ok",
+            "ops-delta-ok",
+            &[AttemptCase::Says(200, DELTA)],
+        ),
     ] {
         let stored = format!("gate-on-ops/{spec}/EtcdOpsTask-{file}.yaml");
         is_as(&format!("{spec}.yaml"), &stored, ready(), meets);
@@ -243,7 +247,7 @@ fn every_status_is_the_one_of_etcd_druid() {
         "09-ops-slow-running.yaml",
         stored,
         ready(),
-        &[Met::Says(200, last)],
+        &[AttemptCase::Says(200, last)],
     );
 }
 

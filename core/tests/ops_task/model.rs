@@ -57,11 +57,11 @@ fn cluster(ready: bool) -> &'static EtcdLookup {
 
 /// Everything.
 #[derive(Clone, Debug)]
-pub(crate) struct World {
+pub(crate) struct ModelState {
     /// Milliseconds since the start.
     pub(crate) now: i64,
     pub(crate) objects: Vec<Object>,
-    pub(crate) works: Vec<Doing>,
+    pub(crate) works: Vec<Activity>,
     pub(crate) ready: bool,
     /// Full snapshots in the store: when each was made.
     pub(crate) snapshots: Vec<i64>,
@@ -86,14 +86,14 @@ pub(crate) struct Object {
 
 /// What the process does for it.
 #[derive(Clone, Debug)]
-pub(crate) enum Doing {
+pub(crate) enum Activity {
     Nothing,
     Tries(Box<Attempt>),
     Has(u32, Result<TaskOutput, TaskFailure>),
     HasFailed(u32, i64),
 }
 
-impl Doing {
+impl Activity {
     /// When it must be over, milliseconds.
     pub(crate) fn deadline(&self) -> Option<i64> {
         match self {
@@ -105,7 +105,7 @@ impl Doing {
 
 /// How a reconciliation goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum How {
+pub(crate) enum ReconcileFault {
     Well,
     /// The process dies after the write.
     DiesWritten,
@@ -115,7 +115,7 @@ pub(crate) enum How {
 
 /// What an attempt meets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Meets {
+pub(crate) enum AttemptFault {
     /// It does it and says so.
     Does,
     /// It does it, and the answer is lost.
@@ -130,7 +130,7 @@ pub(crate) fn at(milliseconds: i64) -> Timestamp {
     Timestamp::from_millisecond(START * 1000 + milliseconds).unwrap()
 }
 
-impl World {
+impl ModelState {
     pub(crate) fn new(tasks: usize, faults: u32, waits: u32) -> Self {
         let object = Object {
             there: true,
@@ -141,7 +141,7 @@ impl World {
         Self {
             now: 300,
             objects: vec![object; tasks],
-            works: vec![Doing::Nothing; tasks],
+            works: vec![Activity::Nothing; tasks],
             ready: true,
             snapshots: Vec::new(),
             faults,
@@ -167,10 +167,10 @@ impl World {
             etcd_name: Some("e".to_owned()),
         };
         let mut read = EtcdOpsTask::new(&format!("t{index}"), spec);
-        let made = MetaTime(at(0));
+        let result = MetaTime(at(0));
         read.metadata.uid = Some(format!("u{index}"));
-        read.metadata.creation_timestamp = Some(made.clone());
-        read.metadata.deletion_timestamp = object.deleting.then_some(made);
+        read.metadata.creation_timestamp = Some(result.clone());
+        read.metadata.deletion_timestamp = object.deleting.then_some(result);
         let ours = "druid.gardener.cloud/etcd-ops-task".to_owned();
         read.metadata.finalizers = object.finalizer.then(|| vec![ours]);
         read.status.clone_from(&object.status);
@@ -187,13 +187,13 @@ impl World {
 
     fn work(&self, index: usize) -> Work {
         match &self.works[index] {
-            Doing::Nothing => Work::None,
-            Doing::Tries(_) => Work::Running,
-            Doing::HasFailed(attempt, when) => Work::Failed {
+            Activity::Nothing => Work::None,
+            Activity::Tries(_) => Work::Running,
+            Activity::HasFailed(attempt, when) => Work::Failed {
                 attempt: *attempt,
                 at: at(*when),
             },
-            Doing::Has(attempt, result) => Work::Answered {
+            Activity::Has(attempt, result) => Work::Answered {
                 attempt: *attempt,
                 result: result.clone(),
             },
@@ -204,7 +204,7 @@ impl World {
         (0..self.objects.len())
             .filter(|other| *other != index && self.objects[*other].there)
             .map(|other| {
-                let held = !matches!(self.works[other], Doing::Nothing);
+                let held = !matches!(self.works[other], Activity::Nothing);
                 self.task(other).queued(held)
             })
             .collect()
@@ -212,9 +212,9 @@ impl World {
 
     /// What the future depends on if nothing more goes wrong.
     pub(crate) fn without_allowances(&self) -> String {
-        let mut world = self.clone();
-        (world.faults, world.waits) = (0, 0);
-        format!("{world:?}")
+        let mut model = self.clone();
+        (model.faults, model.waits) = (0, 0);
+        format!("{model:?}")
     }
 
     /// What is decided now.
@@ -239,7 +239,7 @@ impl World {
     }
 
     /// Decides, writes, acts. Returns when to come back.
-    pub(crate) fn reconcile(&mut self, index: usize, how: How) -> Option<Timestamp> {
+    pub(crate) fn reconcile(&mut self, index: usize, how: ReconcileFault) -> Option<Timestamp> {
         let decision = self.decided(index);
         if let Some(mut status) = decision.status {
             if self.prunes {
@@ -253,7 +253,7 @@ impl World {
                 assert_eq!(settled, None, "it writes twice: {self:?}");
             }
         }
-        if how == How::DiesWritten {
+        if how == ReconcileFault::DiesWritten {
             self.die(false);
             return None;
         }
@@ -272,18 +272,18 @@ impl World {
                 let others = self.others(index);
                 let busy = others.iter().find(|it| it.queue == Queue::Runs);
                 assert_eq!(busy, None, "two at once: {self:?}");
-                self.works[index] = Doing::Tries(attempt);
+                self.works[index] = Activity::Tries(attempt);
             }
             Some(Act::Note) => {
-                let Doing::Has(attempt, Err(_)) = self.works[index] else {
+                let Activity::Has(attempt, Err(_)) = self.works[index] else {
                     panic!("nothing has failed: {self:?}");
                 };
                 // Whole seconds, as in the status: more would be more states, and nothing new.
-                self.works[index] = Doing::HasFailed(attempt, self.now / 1000 * 1000);
+                self.works[index] = Activity::HasFailed(attempt, self.now / 1000 * 1000);
             }
-            Some(Act::Forget) => self.works[index] = Doing::Nothing,
+            Some(Act::Forget) => self.works[index] = Activity::Nothing,
         }
-        if how == How::DiesActed {
+        if how == ReconcileFault::DiesActed {
             self.die(false);
         }
         decision.again
@@ -296,24 +296,27 @@ impl World {
         if !object.finalizer {
             object.there = false;
             // The watch tells.
-            self.works[index] = Doing::Nothing;
+            self.works[index] = Activity::Nothing;
         }
     }
 
     /// The process dies. `served`: whether the sidecar does what it was asked for all the same.
     pub(crate) fn die(&mut self, served: bool) {
         for index in 0..self.works.len() {
-            let work = std::mem::replace(&mut self.works[index], Doing::Nothing);
+            let work = std::mem::replace(&mut self.works[index], Activity::Nothing);
             match work {
-                Doing::Tries(attempt)
+                Activity::Tries(attempt)
                     if served && attempt.take && self.found(&attempt).is_none() =>
                 {
                     self.serve();
                     self.unheard(index);
                 }
                 // Heard, and forgotten.
-                Doing::Has(_, Ok(TaskOutput::Taken(_))) => self.unheard(index),
-                Doing::Nothing | Doing::Tries(_) | Doing::Has(..) | Doing::HasFailed(..) => {}
+                Activity::Has(_, Ok(TaskOutput::Taken(_))) => self.unheard(index),
+                Activity::Nothing
+                | Activity::Tries(_)
+                | Activity::Has(..)
+                | Activity::HasFailed(..) => {}
             }
         }
     }
@@ -326,16 +329,16 @@ impl World {
     /// Names have whole seconds.
     fn unheard(&mut self, index: usize) {
         let started = self.task(index).started().unwrap();
-        let made = self.snapshots.last().unwrap();
-        if at(*made).as_second() <= started.as_second() {
+        let result = self.snapshots.last().unwrap();
+        if at(*result).as_second() <= started.as_second() {
             self.too_early_to_tell += 1;
         }
     }
 
     fn newest(&self) -> Option<Snapshot> {
-        let made = self.snapshots.last()?;
+        let result = self.snapshots.last()?;
         Some(Snapshot {
-            name: format!("Full-{made}"),
+            name: format!("Full-{result}"),
             revision: self.snapshots.len().try_into().unwrap(),
             size: None,
             sha256: None,
@@ -343,12 +346,12 @@ impl World {
     }
 
     /// An attempt comes to its end.
-    pub(crate) fn meet(&mut self, index: usize, meets: Meets) {
-        let Doing::Tries(attempt) = self.works[index].clone() else {
+    pub(crate) fn meet(&mut self, index: usize, meets: AttemptFault) {
+        let Activity::Tries(attempt) = self.works[index].clone() else {
             panic!("nothing is tried");
         };
         let lost = || TaskFailure::Unreached("lost".to_owned());
-        let result = if meets == Meets::Nobody {
+        let result = if meets == AttemptFault::Nobody {
             Err(lost())
         } else if let Some(found) = self.found(&attempt) {
             Ok(TaskOutput::Taken(found))
@@ -356,27 +359,27 @@ impl World {
             Err(TaskFailure::TooLate(attempt.limit))
         } else {
             match meets {
-                Meets::Does => Ok(TaskOutput::Taken(self.serve())),
-                Meets::DoesUnheard => {
+                AttemptFault::Does => Ok(TaskOutput::Taken(self.serve())),
+                AttemptFault::DoesUnheard => {
                     self.serve();
                     self.unheard(index);
                     Err(lost())
                 }
-                Meets::SaysNo => Err(TaskFailure::NotTaken {
+                AttemptFault::SaysNo => Err(TaskFailure::NotTaken {
                     status: 500,
                     text: String::new(),
                 }),
-                Meets::Nobody => Err(lost()),
+                AttemptFault::Nobody => Err(lost()),
             }
         };
-        self.works[index] = Doing::Has(attempt.number, result);
+        self.works[index] = Activity::Has(attempt.number, result);
     }
 
     /// What the sidecar says of its newest snapshot.
     fn found(&self, attempt: &Attempt) -> Option<Snapshot> {
         let since = attempt.newer_than?;
-        let (made, newest) = (self.snapshots.last()?, self.newest()?);
-        let created = Timestamp::from_second(at(*made).as_second()).unwrap();
+        let (result, newest) = (self.snapshots.last()?, self.newest()?);
+        let created = Timestamp::from_second(at(*result).as_second()).unwrap();
         let body = json!({
             "fullSnapshot": {
                 "kind": "Full", "snapName": newest.name, "lastRevision": newest.revision,

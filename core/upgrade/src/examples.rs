@@ -12,7 +12,7 @@ use crate::etcd::member::{MemberId, MemberName};
 use crate::etcd::member_template::MemberTemplate;
 use crate::etcd::version::Version;
 use crate::upgrade::{
-    Limits, MemberPhase, Phase, Policy, Record, Replacement, Snapshot, SnapshotState, Want,
+    DesiredState, Limits, MemberPhase, Phase, Policy, Record, Replacement, Snapshot, SnapshotState,
 };
 
 pub(crate) const OLD: Version = Version::new(3, 4, 34);
@@ -53,7 +53,7 @@ pub(crate) fn seen(version: Version) -> Observation {
     let members = 1..=3;
     let process = Process::Running {
         incarnation: 1,
-        make: MemberTemplate::plain(version),
+        member_template: MemberTemplate::plain(version),
     };
     let listed = |number| Listed {
         id: MemberId(number),
@@ -77,7 +77,7 @@ pub(crate) fn seen(version: Version) -> Observation {
         },
         snapshot_name: String::new(),
         snapshot: SnapshotWork::Absent,
-        looked: DeepReads::Nothing,
+        deep_reads: DeepReads::Nothing,
     }
 }
 
@@ -88,7 +88,7 @@ pub(crate) trait Changed {
     fn silent(&mut self, number: u64);
     fn alarm(&mut self, kind: AlarmKind);
     fn with_preflight(self) -> Self;
-    fn with_look_at(self, number: u64, write: Answered<()>, hashes: Hashes) -> Self;
+    fn with_deep_reads_of(self, number: u64, write: Answered<()>, hashes: Hashes) -> Self;
 }
 
 impl Changed for Observation {
@@ -104,7 +104,7 @@ impl Changed for Observation {
             name(number),
             Process::Running {
                 incarnation,
-                make: MemberTemplate::plain(version),
+                member_template: MemberTemplate::plain(version),
             },
         );
         if self.etcd.members[&name(number)].status().is_some() {
@@ -126,7 +126,7 @@ impl Changed for Observation {
     }
 
     fn with_preflight(mut self) -> Self {
-        self.looked = DeepReads::Preflight(PreflightReads {
+        self.deep_reads = DeepReads::Preflight(PreflightReads {
             hashes: Hashes::Equal {
                 revision: 50,
                 hash: 1,
@@ -143,8 +143,8 @@ impl Changed for Observation {
         self
     }
 
-    fn with_look_at(mut self, number: u64, write: Answered<()>, hashes: Hashes) -> Self {
-        self.looked = DeepReads::Member {
+    fn with_deep_reads_of(mut self, number: u64, write: Answered<()>, hashes: Hashes) -> Self {
+        self.deep_reads = DeepReads::Member {
             name: name(number),
             write,
             hashes,
@@ -158,8 +158,8 @@ pub(crate) const EQUAL: Hashes = Hashes::Equal {
     hash: 1,
 };
 
-pub(crate) fn want(target: Version) -> Want {
-    Want {
+pub(crate) fn want(target: Version) -> DesiredState {
+    DesiredState {
         target: MemberTemplate::plain(target),
         snapshot: true,
         policy: Policy::default(),

@@ -80,14 +80,14 @@ impl Capture {
         options: Options,
         etcd: Etcd,
         number: u64,
-        told: mpsc::Sender<(u64, CaptureEvent)>,
+        event_sender: mpsc::Sender<(u64, CaptureEvent)>,
     ) -> Self {
         let (commands, received) = mpsc::unbounded_channel();
         let work = Work {
             options,
             etcd,
             number,
-            told,
+            event_sender,
             watch: None,
             paused: false,
             held: false,
@@ -123,7 +123,7 @@ struct Work {
     options: Options,
     etcd: Etcd,
     number: u64,
-    told: mpsc::Sender<(u64, CaptureEvent)>,
+    event_sender: mpsc::Sender<(u64, CaptureEvent)>,
     watch: Option<Watch>,
     paused: bool,
     held: bool,
@@ -195,9 +195,9 @@ impl Work {
             Command::Release => self.held = false,
             Command::Seal(start) => {
                 if self.bench.spool.as_ref().map(|it| it.has.start) != start {
-                    self.tell(CaptureEvent::Sealed(None)).await;
+                    self.send_event(CaptureEvent::Sealed(None)).await;
                 } else if let Some(sealed) = self.seal().await {
-                    self.tell(CaptureEvent::Sealed(sealed)).await;
+                    self.send_event(CaptureEvent::Sealed(sealed)).await;
                 }
             }
         }
@@ -215,7 +215,7 @@ impl Work {
             Err(error) => return self.ended(&error).await,
         };
         if let Some(end) = end {
-            return self.tell(CaptureEvent::Ended(end)).await;
+            return self.send_event(CaptureEvent::Ended(end)).await;
         }
         match client.watch(b"", from.get(), OPEN).await {
             Ok(watch) => self.watch = Some(watch),
@@ -263,12 +263,12 @@ impl Work {
             | Kind::BadAnswer(_)
             | Kind::Other { .. } => WatchEnd::Failed(error.to_string()),
         };
-        self.tell(CaptureEvent::Ended(end)).await;
+        self.send_event(CaptureEvent::Ended(end)).await;
     }
 
-    async fn tell(&mut self, told: CaptureEvent) {
+    async fn send_event(&mut self, event_sender: CaptureEvent) {
         // Nobody listens any more when all of it is dropped.
-        let _ = self.told.send((self.number, told)).await;
+        let _ = self.event_sender.send((self.number, event_sender)).await;
     }
 
     /// Takes events in, cutting after the revision that may not be spanned.
@@ -301,7 +301,7 @@ impl Work {
         }
         self.split = None;
         match self.seal().await {
-            Some(Some(sealed)) => self.tell(CaptureEvent::Split(sealed)).await,
+            Some(Some(sealed)) => self.send_event(CaptureEvent::Split(sealed)).await,
             Some(None) => {}
             None => return false,
         }
@@ -321,7 +321,7 @@ impl Work {
                 self.bench = bench;
                 self.next = next;
                 if let Some(has) = self.bench.spool.as_ref().map(|it| it.has) {
-                    self.tell(CaptureEvent::Spooled(has)).await;
+                    self.send_event(CaptureEvent::Spooled(has)).await;
                 }
                 true
             }
@@ -329,9 +329,9 @@ impl Work {
                 self.bench = bench;
                 self.watch = None;
                 if let Some(has) = self.bench.spool.as_ref().map(|it| it.has) {
-                    self.tell(CaptureEvent::Spooled(has)).await;
+                    self.send_event(CaptureEvent::Spooled(has)).await;
                 }
-                self.tell(CaptureEvent::Ended(WatchEnd::Gap { after, found }))
+                self.send_event(CaptureEvent::Ended(WatchEnd::Gap { after, found }))
                     .await;
                 false
             }
@@ -343,7 +343,7 @@ impl Work {
     async fn lost(&mut self, why: String) -> bool {
         self.watch = None;
         self.bench = SpoolState::default();
-        self.tell(CaptureEvent::SpoolFailed(why)).await;
+        self.send_event(CaptureEvent::SpoolFailed(why)).await;
         false
     }
 

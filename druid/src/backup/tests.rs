@@ -35,9 +35,9 @@ use crate::etcd::{Client, Keys, Login};
 use store::Failing;
 
 const D: Duration = Duration::from_secs(10);
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-struct Bed {
+struct Fixture {
     cluster: Cluster,
     etcd: Client,
     failing: Failing,
@@ -76,7 +76,7 @@ fn always(etcd: &Client) -> Etcd {
     Arc::new(move || etcd.clone())
 }
 
-impl Bed {
+impl Fixture {
     async fn new(release: Release, change: impl FnOnce(&mut Options)) -> Self {
         let cluster = Cluster::start(&[release]);
         Self::on(cluster, tempfile::tempdir().unwrap(), change).await
@@ -117,15 +117,12 @@ impl Bed {
     async fn based(&self) {
         let mut state = self.handle.state();
         let based = state.wait_for(|it| it.base.is_some());
-        tokio::time::timeout(PATIENCE, based)
-            .await
-            .unwrap()
-            .unwrap();
+        tokio::time::timeout(TIMEOUT, based).await.unwrap().unwrap();
     }
 
     async fn stop(self) -> (Cluster, TempDir, Listing) {
-        self.handle.stop(PATIENCE).await;
-        tokio::time::timeout(PATIENCE, self.task)
+        self.handle.stop(TIMEOUT).await;
+        tokio::time::timeout(TIMEOUT, self.task)
             .await
             .unwrap()
             .unwrap();
@@ -141,8 +138,8 @@ fn replay(root: &TempDir, listing: &Listing) -> BTreeMap<Vec<u8>, Option<Vec<u8>
     let chain = listing.newest().unwrap();
     let mut keys = BTreeMap::new();
     let base = content(root, &chain.base.key);
-    let facts = snapshot_file::verify(base.as_slice()).unwrap();
-    assert!(facts.revision >= chain.base.key.name.last().get());
+    let summary = snapshot_file::verify(base.as_slice()).unwrap();
+    assert!(summary.revision >= chain.base.key.name.last().get());
     for delta in &chain.deltas {
         let bytes = content(root, &delta.object.key);
         let mut decoder = Decoder::new(Decoder::LIMIT);
@@ -189,26 +186,27 @@ async fn put(etcd: &Client, key: &str, value: &str) -> i64 {
 }
 
 async fn everything_acknowledged_is_in_the_chain(release: Release) {
-    let bed = Bed::new(release, |_| {}).await;
-    put(&bed.etcd, "before", "1").await;
-    bed.based().await;
-    let lease = bed.etcd.lease_grant(60, D).await.unwrap();
+    let fixture = Fixture::new(release, |_| {}).await;
+    put(&fixture.etcd, "before", "1").await;
+    fixture.based().await;
+    let lease = fixture.etcd.lease_grant(60, D).await.unwrap();
     for i in 0..50 {
         let key = format!("k{}", i % 20);
-        bed.etcd
+        fixture
+            .etcd
             .put(key.as_bytes(), b"v", Some(lease), D)
             .await
             .unwrap();
     }
-    let first = taken(bed.handle.delta(PATIENCE).await);
-    assert_eq!(bed.handle.delta(PATIENCE).await, Answer::Nothing);
-    bed.etcd.delete(Keys::Prefix(b"k1"), D).await.unwrap();
+    let first = taken(fixture.handle.delta(TIMEOUT).await);
+    assert_eq!(fixture.handle.delta(TIMEOUT).await, Answer::Nothing);
+    fixture.etcd.delete(Keys::Prefix(b"k1"), D).await.unwrap();
     let pairs = [
         (b"t1".to_vec(), b"x".to_vec()),
         (b"t2".to_vec(), b"y".to_vec()),
     ];
-    let last = bed.etcd.txn_put(&pairs, D).await.unwrap();
-    let second = taken(bed.handle.delta(PATIENCE).await);
+    let last = fixture.etcd.txn_put(&pairs, D).await.unwrap();
+    let second = taken(fixture.handle.delta(TIMEOUT).await);
     assert_eq!(second.name.last().get(), last);
     assert_eq!(
         second.name.kind(),
@@ -218,14 +216,14 @@ async fn everything_acknowledged_is_in_the_chain(release: Release) {
     );
 
     // A full one while writes go on; the chain goes on from it.
-    let (full, ()) = tokio::join!(bed.handle.full(false, PATIENCE), async {
+    let (full, ()) = tokio::join!(fixture.handle.full(false, TIMEOUT), async {
         for i in 0..40 {
-            put(&bed.etcd, "during", &i.to_string()).await;
+            put(&fixture.etcd, "during", &i.to_string()).await;
         }
     });
     let full = taken(full);
-    let last = put(&bed.etcd, "after", "2").await;
-    let (_cluster, root, listing) = bed.stop().await;
+    let last = put(&fixture.etcd, "after", "2").await;
+    let (_cluster, root, listing) = fixture.stop().await;
     let chain = listing.newest().unwrap();
     assert_eq!((chain.base.key, chain.to.get()), (full, last));
     let keys = replay(&root, &listing);
@@ -248,128 +246,125 @@ async fn everything_acknowledged_is_in_the_chain_on_3_5() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_was_written_last_is_uploaded_at_the_end() {
-    let bed = Bed::new(Release::V3_5_27, |_| {}).await;
-    bed.based().await;
+    let fixture = Fixture::new(Release::V3_5_27, |_| {}).await;
+    fixture.based().await;
     let mut last = 0;
     for i in 0..200 {
-        last = put(&bed.etcd, &format!("k{i}"), "x").await;
+        last = put(&fixture.etcd, &format!("k{i}"), "x").await;
     }
-    let (_cluster, root, listing) = bed.stop().await;
+    let (_cluster, root, listing) = fixture.stop().await;
     assert_eq!(listing.newest().unwrap().to.get(), last);
     assert_eq!(replay(&root, &listing).len(), 200);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_store_that_fails_loses_nothing_and_is_not_hammered() {
-    let bed = Bed::new(Release::V3_5_27, |options| {
+    let fixture = Fixture::new(Release::V3_5_27, |options| {
         options.config.delta_limit = 4000;
     })
     .await;
-    bed.based().await;
-    bed.failing.writes.store(-1, Ordering::SeqCst);
-    let before = bed.failing.attempts.load(Ordering::SeqCst);
+    fixture.based().await;
+    fixture.failing.writes.store(-1, Ordering::SeqCst);
+    let before = fixture.failing.attempts.load(Ordering::SeqCst);
     let began = std::time::Instant::now();
     let mut last = 0;
     for i in 0..300 {
-        last = put(&bed.etcd, &format!("k{i}"), &"x".repeat(100)).await;
+        last = put(&fixture.etcd, &format!("k{i}"), &"x".repeat(100)).await;
     }
-    match bed.handle.delta(PATIENCE).await {
+    match fixture.handle.delta(TIMEOUT).await {
         Answer::Refused(Denial::Failed(why)) => assert!(why.contains("503"), "{why}"),
         other @ (Answer::Taken(_) | Answer::Nothing | Answer::Refused(_)) => panic!("{other:?}"),
     }
     tokio::time::sleep(Duration::from_secs(2)).await;
-    let tries = bed.failing.attempts.load(Ordering::SeqCst) - before;
+    let tries = fixture.failing.attempts.load(Ordering::SeqCst) - before;
     // The first pauses are shorter than the half second that they grow to at least.
     let most = 6 + 2 * began.elapsed().as_secs();
     assert!((2..=most.try_into().unwrap()).contains(&tries), "{tries}");
-    let state = bed.handle.state().borrow().clone();
+    let state = fixture.handle.state().borrow().clone();
     assert!(
         matches!(&state.health, Health::Failing { why } if why.contains("503")),
         "{state:?}"
     );
-    bed.failing.writes.store(0, Ordering::SeqCst);
-    let (_cluster, root, listing) = bed.stop().await;
+    fixture.failing.writes.store(0, Ordering::SeqCst);
+    let (_cluster, root, listing) = fixture.stop().await;
     assert_eq!(listing.newest().unwrap().to.get(), last);
     assert_eq!(replay(&root, &listing).len(), 300);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_snapshot_that_fails_is_tried_again_later_and_leaves_nothing() {
-    let bed = Bed::new(Release::V3_5_27, |_| {}).await;
-    bed.based().await;
-    put(&bed.etcd, "a", "1").await;
+    let fixture = Fixture::new(Release::V3_5_27, |_| {}).await;
+    fixture.based().await;
+    put(&fixture.etcd, "a", "1").await;
     // That of the delta that is cut for it, too.
-    bed.failing.writes.store(-1, Ordering::SeqCst);
-    match bed.handle.full(false, PATIENCE).await {
+    fixture.failing.writes.store(-1, Ordering::SeqCst);
+    match fixture.handle.full(false, TIMEOUT).await {
         Answer::Refused(Denial::Failed(why)) => assert!(why.contains("503"), "{why}"),
         other @ (Answer::Taken(_) | Answer::Nothing | Answer::Refused(_)) => panic!("{other:?}"),
     }
-    assert_eq!(bed.listing().await.bases().count(), 1);
-    bed.failing.writes.store(0, Ordering::SeqCst);
-    let full = taken(bed.handle.full(false, PATIENCE).await);
+    assert_eq!(fixture.listing().await.bases().count(), 1);
+    fixture.failing.writes.store(0, Ordering::SeqCst);
+    let full = taken(fixture.handle.full(false, TIMEOUT).await);
     assert_eq!(full.name.last().get(), 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_final_snapshot_is_not_repeated_at_the_same_revision() {
-    let bed = Bed::new(Release::V3_5_27, |_| {}).await;
-    bed.based().await;
-    put(&bed.etcd, "a", "1").await;
-    let first = taken(bed.handle.full(true, PATIENCE).await);
+    let fixture = Fixture::new(Release::V3_5_27, |_| {}).await;
+    fixture.based().await;
+    put(&fixture.etcd, "a", "1").await;
+    let first = taken(fixture.handle.full(true, TIMEOUT).await);
     assert!(first.name.is_final());
-    assert_eq!(taken(bed.handle.full(true, PATIENCE).await), first);
+    assert_eq!(taken(fixture.handle.full(true, TIMEOUT).await), first);
     // The watch goes on after one that was not needed.
-    put(&bed.etcd, "a", "2").await;
-    let delta = taken(bed.handle.delta(PATIENCE).await);
+    put(&fixture.etcd, "a", "2").await;
+    let delta = taken(fixture.handle.delta(TIMEOUT).await);
     assert_eq!(delta.name.last().get(), 3);
-    put(&bed.etcd, "a", "3").await;
-    let second = taken(bed.handle.full(true, PATIENCE).await);
+    put(&fixture.etcd, "a", "3").await;
+    let second = taken(fixture.handle.full(true, TIMEOUT).await);
     assert_eq!(second.name.last().get(), 4);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_that_was_compacted_away_is_followed_by_a_full_snapshot() {
-    let bed = Bed::new(Release::V3_5_27, |_| {}).await;
-    bed.based().await;
-    put(&bed.etcd, "a", "1").await;
-    let (cluster, root, _) = bed.stop().await;
+    let fixture = Fixture::new(Release::V3_5_27, |_| {}).await;
+    fixture.based().await;
+    put(&fixture.etcd, "a", "1").await;
+    let (cluster, root, _) = fixture.stop().await;
     let etcd = Client::new(cluster.nodes[0].client_url.parse().unwrap(), None).unwrap();
     for i in 0..10 {
         put(&etcd, "b", &i.to_string()).await;
     }
     let last = put(&etcd, "c", "1").await;
     etcd.compact(last, true, D).await.unwrap();
-    let bed = Bed::on(cluster, root, |_| {}).await;
-    let mut state = bed.handle.state();
+    let fixture = Fixture::on(cluster, root, |_| {}).await;
+    let mut state = fixture.handle.state();
     let again = state.wait_for(|it| it.covered.is_some_and(|it| it.get() >= last));
-    tokio::time::timeout(PATIENCE, again)
-        .await
-        .unwrap()
-        .unwrap();
-    assert_eq!(bed.listing().await.bases().count(), 2);
-    let last = put(&bed.etcd, "d", "1").await;
-    let (_cluster, _root, listing) = bed.stop().await;
+    tokio::time::timeout(TIMEOUT, again).await.unwrap().unwrap();
+    assert_eq!(fixture.listing().await.bases().count(), 2);
+    let last = put(&fixture.etcd, "d", "1").await;
+    let (_cluster, _root, listing) = fixture.stop().await;
     let chain = listing.newest().unwrap();
     assert_eq!((chain.to.get(), chain.deltas.len()), (last, 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn etcd_that_restarts_is_watched_on_without_a_hole() {
-    let mut bed = Bed::new(Release::V3_5_27, |_| {}).await;
-    bed.based().await;
-    put(&bed.etcd, "a", "1").await;
-    taken(bed.handle.delta(PATIENCE).await);
-    put(&bed.etcd, "a", "2").await;
-    bed.cluster.nodes[0].kill();
-    match bed.handle.delta(Duration::from_secs(2)).await {
+    let mut fixture = Fixture::new(Release::V3_5_27, |_| {}).await;
+    fixture.based().await;
+    put(&fixture.etcd, "a", "1").await;
+    taken(fixture.handle.delta(TIMEOUT).await);
+    put(&fixture.etcd, "a", "2").await;
+    fixture.cluster.nodes[0].kill();
+    match fixture.handle.delta(Duration::from_secs(2)).await {
         Answer::Refused(Denial::TimedOut { .. } | Denial::Failed(_)) => {}
         other @ (Answer::Taken(_) | Answer::Nothing | Answer::Refused(_)) => panic!("{other:?}"),
     }
-    bed.cluster.restart(0, Release::V3_5_27);
-    let last = put(&bed.etcd, "a", "3").await;
-    let delta = taken(bed.handle.delta(PATIENCE).await);
+    fixture.cluster.restart(0, Release::V3_5_27);
+    let last = put(&fixture.etcd, "a", "3").await;
+    let delta = taken(fixture.handle.delta(TIMEOUT).await);
     assert_eq!(delta.name.last().get(), last);
-    let (_cluster, root, listing) = bed.stop().await;
+    let (_cluster, root, listing) = fixture.stop().await;
     assert_eq!(listing.bases().count(), 1);
     assert_eq!(
         replay(&root, &listing)[b"a".as_slice()].as_deref(),
@@ -379,22 +374,22 @@ async fn etcd_that_restarts_is_watched_on_without_a_hole() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_etcd_that_is_behind_the_store_writes_nothing_and_says_why() {
-    let bed = Bed::new(Release::V3_5_27, |_| {}).await;
-    bed.based().await;
+    let fixture = Fixture::new(Release::V3_5_27, |_| {}).await;
+    fixture.based().await;
     for _ in 0..5 {
-        put(&bed.etcd, "a", "1").await;
+        put(&fixture.etcd, "a", "1").await;
     }
-    let (_, root, before) = bed.stop().await;
-    let bed = Bed::on(Cluster::start(&[Release::V3_5_27]), root, |_| {}).await;
-    let mut state = bed.handle.state();
+    let (_, root, before) = fixture.stop().await;
+    let fixture = Fixture::on(Cluster::start(&[Release::V3_5_27]), root, |_| {}).await;
+    let mut state = fixture.handle.state();
     let diverged = state.wait_for(|it| matches!(it.health, Health::Diverged(_)));
-    tokio::time::timeout(PATIENCE, diverged)
+    tokio::time::timeout(TIMEOUT, diverged)
         .await
         .unwrap()
         .unwrap();
     for answer in [
-        bed.handle.full(false, PATIENCE).await,
-        bed.handle.delta(PATIENCE).await,
+        fixture.handle.full(false, TIMEOUT).await,
+        fixture.handle.delta(TIMEOUT).await,
     ] {
         match answer {
             Answer::Refused(denial @ Denial::Diverged(_)) => {
@@ -409,17 +404,17 @@ async fn an_etcd_that_is_behind_the_store_writes_nothing_and_says_why() {
             }
         }
     }
-    assert_eq!(bed.listing().await, before);
+    assert_eq!(fixture.listing().await, before);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_takes_nothing() {
-    let bed = Bed::new(Release::V3_5_27, |_| {}).await;
-    bed.based().await;
-    bed.handle.lead(Leadership::Deposed).await;
-    let answer = bed.handle.full(false, PATIENCE).await;
+    let fixture = Fixture::new(Release::V3_5_27, |_| {}).await;
+    fixture.based().await;
+    fixture.handle.lead(Leadership::Deposed).await;
+    let answer = fixture.handle.full(false, TIMEOUT).await;
     assert_eq!(answer, Answer::Refused(Denial::NotLeading));
-    let (_cluster, _root, listing) = bed.stop().await;
+    let (_cluster, _root, listing) = fixture.stop().await;
     assert_eq!(listing.snapshots().len(), 1);
 }
 
@@ -431,26 +426,26 @@ async fn etcd_with_users_is_backed_up_with_name_and_password() {
     etcd.auth_enable("secret", D).await.unwrap();
     let login = Login::new("root".to_owned(), "secret".to_owned());
     let etcd = etcd.with_login(Some(&login));
-    let bed = Bed::through(cluster, etcd, tempfile::tempdir().unwrap(), |_| {}).await;
-    bed.based().await;
+    let fixture = Fixture::through(cluster, etcd, tempfile::tempdir().unwrap(), |_| {}).await;
+    fixture.based().await;
     // The driver's client and this one share what they were given.
-    put(&bed.etcd, "a", "2").await;
-    let delta = taken(bed.handle.delta(PATIENCE).await);
+    put(&fixture.etcd, "a", "2").await;
+    let delta = taken(fixture.handle.delta(TIMEOUT).await);
     assert_eq!(delta.name.last().get(), 3);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_waits_is_cut_where_a_full_snapshot_begins() {
-    let bed = Bed::new(Release::V3_5_27, |_| {}).await;
-    bed.based().await;
-    put(&bed.etcd, "a", "1").await;
-    let last = put(&bed.etcd, "a", "2").await;
+    let fixture = Fixture::new(Release::V3_5_27, |_| {}).await;
+    fixture.based().await;
+    put(&fixture.etcd, "a", "1").await;
+    let last = put(&fixture.etcd, "a", "2").await;
     // Nothing more is written, and nobody asks for a delta.
-    let full = taken(bed.handle.full(false, PATIENCE).await);
-    let mut state = bed.handle.state();
+    let full = taken(fixture.handle.full(false, TIMEOUT).await);
+    let mut state = fixture.handle.state();
     let cut = state.wait_for(|it| it.newest_delta.is_some());
-    tokio::time::timeout(PATIENCE, cut).await.unwrap().unwrap();
-    let listing = bed.listing().await;
+    tokio::time::timeout(TIMEOUT, cut).await.unwrap().unwrap();
+    let listing = fixture.listing().await;
     let delta = listing.snapshots().iter().map(|it| &it.key.name);
     let mut delta = delta.filter(|it| it.kind() != Kind::Full);
     let delta = delta.next().unwrap();
@@ -460,16 +455,16 @@ async fn what_waits_is_cut_where_a_full_snapshot_begins() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_chain_is_continued_by_the_etcd_that_it_is_of_and_by_no_other() {
-    let bed = Bed::new(Release::V3_5_27, |_| {}).await;
-    bed.based().await;
+    let fixture = Fixture::new(Release::V3_5_27, |_| {}).await;
+    fixture.based().await;
     for i in 0..5 {
-        put(&bed.etcd, "a", &i.to_string()).await;
+        put(&fixture.etcd, "a", &i.to_string()).await;
     }
-    let (cluster, root, _) = bed.stop().await;
-    let bed = Bed::on(cluster, root, |_| {}).await;
-    bed.based().await;
-    put(&bed.etcd, "a", "more").await;
-    let (_, root, before) = bed.stop().await;
+    let (cluster, root, _) = fixture.stop().await;
+    let fixture = Fixture::on(cluster, root, |_| {}).await;
+    fixture.based().await;
+    put(&fixture.etcd, "a", "more").await;
+    let (_, root, before) = fixture.stop().await;
     assert_eq!(before.bases().count(), 1);
 
     // As many revisions and some more, of other writes.
@@ -478,12 +473,12 @@ async fn a_chain_is_continued_by_the_etcd_that_it_is_of_and_by_no_other() {
     for i in 0..10 {
         put(&etcd, "b", &i.to_string()).await;
     }
-    let bed = Bed::on(cluster, root, |_| {}).await;
-    let last = put(&bed.etcd, "b", "last").await;
-    let mut state = bed.handle.state();
+    let fixture = Fixture::on(cluster, root, |_| {}).await;
+    let last = put(&fixture.etcd, "b", "last").await;
+    let mut state = fixture.handle.state();
     let all = state.wait_for(|it| it.covered.is_some_and(|it| it.get() >= last - 1));
-    tokio::time::timeout(PATIENCE, all).await.unwrap().unwrap();
-    let (_cluster, _root, listing) = bed.stop().await;
+    tokio::time::timeout(TIMEOUT, all).await.unwrap().unwrap();
+    let (_cluster, _root, listing) = fixture.stop().await;
     let chain = listing.newest().unwrap();
     assert_eq!(chain.to.get(), last);
     assert!(chain.base.key.name.last().get() >= last - 1, "{chain:?}");

@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 use super::error::{Error, Kind, of_transport};
 use super::{Endpoint, TlsConfig};
-use crate::web::{Web, WebError};
+use crate::web::{HttpClient, HttpError};
 
 const NO_CA: &str = "https takes the CA of the members: give --cacert";
 
@@ -20,7 +20,7 @@ const DEFAULT_QUOTA: u64 = 2 << 30;
 #[derive(Clone, Debug)]
 pub(crate) struct Http {
     endpoint: Endpoint,
-    client: Web,
+    client: HttpClient,
 }
 
 /// The answer of `/version`.
@@ -54,10 +54,10 @@ impl Http {
             // Requests at once open connections that may not be needed any more when they are there. etcd
             // without TLS does not stop before each has said something or is closed, so only these are kept.
             Some(tls) if endpoint.is_tls() => {
-                Web::with_tls(tls.http.as_ref().clone(), tls.server_name.as_deref(), 2)
+                HttpClient::with_tls(tls.http.as_ref().clone(), tls.server_name.as_deref(), 2)
             }
             None if endpoint.is_tls() => return Err(failed(Kind::Tls(NO_CA.to_owned()))),
-            Some(_) | None => Web::plain(),
+            Some(_) | None => HttpClient::plain(),
         };
         let client = client.map_err(|error| failed(Kind::Tls(error.to_string())))?;
         Ok(Self { endpoint, client })
@@ -156,8 +156,8 @@ impl Http {
         let url = format!("{}{path}", self.endpoint);
         let kind = match self.client.get(&url, deadline).await {
             Ok(answer) => return Ok((answer.status, answer.body)),
-            Err(WebError::Deadline { .. }) => Kind::DeadlineExceeded(deadline),
-            Err(WebError::Untrusted { cause, .. } | WebError::Failed { cause, .. }) => {
+            Err(HttpError::Deadline { .. }) => Kind::DeadlineExceeded(deadline),
+            Err(HttpError::Untrusted { cause, .. } | HttpError::Failed { cause, .. }) => {
                 of_transport(cause.as_ref())
             }
             Err(error) => Kind::BadAnswer(error.to_string()),

@@ -249,7 +249,7 @@ async fn status(client: Client, deadline: Duration) -> Answer {
     );
     let (status, versions) = match (status, versions) {
         (Ok(status), Ok(versions)) => (status, versions),
-        (Ok(_), Err(error)) => return Answer::Silent(format!("{error}{}", elsewhere(&error))),
+        (Ok(_), Err(error)) => return Answer::Silent(format!("{error}{}", http_hint(&error))),
         (Err(error), _) => return Answer::Silent(error.to_string()),
     };
     let version: Version = match status.version.parse() {
@@ -277,7 +277,7 @@ async fn status(client: Client, deadline: Duration) -> Answer {
 }
 
 /// What to do about a member that speaks gRPC, and no HTTP on the same address.
-fn elsewhere(error: &Error) -> &'static str {
+fn http_hint(error: &Error) -> &'static str {
     let answered = matches!(
         error.kind,
         Kind::Unavailable(_) | Kind::BadAnswer(_) | Kind::Other { .. }

@@ -41,14 +41,14 @@ async fn the_same_data_is_never_called_different_across_releases_and_compactions
     );
 
     for (name, _) in &members {
-        let looked = member(name, &members, D).await;
+        let deep_reads = member(name, &members, D).await;
         let DeepReads::Member {
             name: looked_at,
             write,
             hashes,
-        } = looked
+        } = deep_reads
         else {
-            panic!("{looked:?}");
+            panic!("{deep_reads:?}");
         };
         assert_eq!((&looked_at, write), (name, Answered::Known(())));
         assert!(

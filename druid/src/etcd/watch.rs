@@ -71,7 +71,7 @@ impl Watch {
         deadline: Duration,
     ) -> Result<Self, Error> {
         let error = match Self::create(client, prefix, start_revision, deadline).await {
-            Err(error) if of_a_stranger(&error) => error,
+            Err(error) if of_unknown_watch(&error) => error,
             opened => return opened,
         };
         if !client.log_in(deadline).await? {
@@ -205,7 +205,7 @@ const DENIED: [&str; 4] = [
 ];
 
 /// Whether a login might help.
-fn of_a_stranger(error: &Error) -> bool {
+fn of_unknown_watch(error: &Error) -> bool {
     matches!(
         error.kind,
         Kind::Unauthenticated(_) | Kind::PermissionDenied(_)

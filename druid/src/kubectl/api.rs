@@ -20,7 +20,7 @@ use serde_json::Value;
 
 use super::connect::{Cluster, DEADLINE};
 use super::error::KubectlError;
-use super::output::tell;
+use super::output::eprint_line;
 
 /// How many objects one answer has.
 const PAGE: u32 = 500;
@@ -224,7 +224,7 @@ impl Cluster {
             Ok(task) => Some(task),
             Err(invalid) => {
                 let name = invalid.metadata.name.unwrap_or_default();
-                tell(format_args!(
+                eprint_line(format_args!(
                     "warning: EtcdOpsTask {name} cannot be read: {}",
                     invalid.error
                 ));
@@ -261,7 +261,7 @@ impl Cluster {
         of: Kind,
         etcd: &str,
     ) -> Result<Vec<(String, Option<Timestamp>)>, KubectlError> {
-        let (api, params) = self.belongings(of, etcd);
+        let (api, params) = self.owned_objects(of, etcd);
         let all = self
             .pages(params, async |params| {
                 self.within("list it", api.list_metadata(params)).await
@@ -280,11 +280,11 @@ impl Cluster {
         of: Kind,
         etcd: &str,
     ) -> Result<Vec<DynamicObject>, KubectlError> {
-        let (api, params) = self.belongings(of, etcd);
+        let (api, params) = self.owned_objects(of, etcd);
         self.listed("list it", &api, params).await
     }
 
-    fn belongings(&self, of: Kind, etcd: &str) -> (Api<DynamicObject>, ListParams) {
+    fn owned_objects(&self, of: Kind, etcd: &str) -> (Api<DynamicObject>, ListParams) {
         let kind = GroupVersionKind::gvk(of.group(), "v1", of.kind());
         let kind = ApiResource::from_gvk_with_plural(&kind, of.plural());
         let api = Api::namespaced_with(self.client.clone(), &self.namespace, &kind);

@@ -12,18 +12,18 @@ use super::api::AT_ONCE;
 use super::args::{ChangeArgs, Format};
 use super::connect::Cluster;
 use super::error::KubectlError;
-use super::output::{ask, is_answered, say, show, tell};
+use super::output::{ask, eprint_line, is_answered, say, show};
 use super::several::keys;
 
 pub(super) async fn run(
     cluster: &Cluster,
     args: &ChangeArgs,
-    wish: ChangeRequest,
+    request: ChangeRequest,
 ) -> Result<ExitCode, KubectlError> {
-    let outcomes = all(cluster, args, wish).await?;
+    let outcomes = all(cluster, args, request).await?;
     let failed = |it: &&Outcome| it.outcome == ChangeResult::Failed;
     for outcome in outcomes.iter().filter(failed) {
-        tell(format_args!("error: {}", outcome.says));
+        eprint_line(format_args!("error: {}", outcome.says));
     }
     match args.output {
         Format::Text => {
@@ -45,11 +45,11 @@ pub(super) async fn run(
 pub(super) async fn all(
     cluster: &Cluster,
     args: &ChangeArgs,
-    wish: ChangeRequest,
+    request: ChangeRequest,
 ) -> Result<Vec<Outcome>, KubectlError> {
     let targets = args.etcds.given().chosen(&cluster.namespace)?;
     let keys = keys(cluster, &targets).await?;
-    match consent(wish.asks(), &targets, &keys, args.yes, is_answered())? {
+    match consent(request.asks(), &targets, &keys, args.yes, is_answered())? {
         Consent::Given => {}
         Consent::Ask(question) => {
             if !is_yes(&ask(question).await) {
@@ -59,7 +59,7 @@ pub(super) async fn all(
     }
     let each = keys
         .iter()
-        .map(async |key| match one(cluster, key, wish).await {
+        .map(async |key| match one(cluster, key, request).await {
             Ok(decided) => Outcome::done(key, decided),
             Err(error) => Outcome::failed(key, error.to_string()),
         });
@@ -69,11 +69,11 @@ pub(super) async fn all(
 async fn one(
     cluster: &Cluster,
     (namespace, name): &Key,
-    wish: ChangeRequest,
+    request: ChangeRequest,
 ) -> Result<PlannedChange, KubectlError> {
     let cluster = cluster.at(namespace);
     let etcd = cluster.readable(name).await?;
-    let decided = wish
+    let decided = request
         .decide(&etcd)
         .map_err(|why| KubectlError::InvalidChange {
             name: format!("{namespace}/{name}"),
@@ -81,7 +81,7 @@ async fn one(
         })?;
     if let PlannedChange::Write { patch, .. } = &decided {
         let answered = cluster.patch(name, patch).await?.etcd;
-        if !answered.is_ok_and(|it| wish.is_kept(&it)) {
+        if !answered.is_ok_and(|it| request.is_kept(&it)) {
             return Err(KubectlError::Dropped(format!("{namespace}/{name}")));
         }
     }

@@ -123,9 +123,9 @@ impl Connection {
         let read = read.await.map_err(|_| KubectlError::LoginDeadline(LOGIN))?;
         let mut kubeconfig = match read? {
             Read::Kubeconfig(kubeconfig) => *kubeconfig,
-            Read::Nothing(looked) => {
+            Read::Nothing(searched) => {
                 if std::env::var_os("KUBERNETES_SERVICE_HOST").is_none() {
-                    return Err(KubectlError::NoKubeconfig { looked });
+                    return Err(KubectlError::NoKubeconfig { searched });
                 }
                 return Config::incluster().map_err(KubectlError::InCluster);
             }

@@ -16,11 +16,11 @@ pub(super) enum KubectlError {
     /// Nobody says where the API server is.
     #[error(
         "there is no kubeconfig ({}); name one with --kubeconfig or in KUBECONFIG",
-        looked.iter().map(|it| it.display().to_string()).collect::<Vec<_>>().join(", ")
+        searched.iter().map(|it| it.display().to_string()).collect::<Vec<_>>().join(", ")
     )]
     NoKubeconfig {
         /// Where one was looked for.
-        looked: Vec<PathBuf>,
+        searched: Vec<PathBuf>,
     },
     /// It cannot be read, or does not name an API server.
     #[error("the kubeconfig cannot be used: {}; correct it, or name another with --kubeconfig", why(.0))]

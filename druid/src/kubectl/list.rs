@@ -7,7 +7,7 @@ use druid_core::kubectl::{Row, list};
 use super::args::ListArgs;
 use super::connect::Cluster;
 use super::error::KubectlError;
-use super::output::{colours, show, tell};
+use super::output::{colours, eprint_line, show};
 use super::several::print_errors;
 use crate::clock;
 
@@ -18,7 +18,7 @@ pub(super) async fn run(cluster: &Cluster, args: &ListArgs) -> Result<ExitCode, 
     for namespace in targets.namespaces() {
         match cluster.stateful_sets(namespace.as_deref()).await {
             Ok(found) => sets.extend(found),
-            Err(error) => tell(format_args!(
+            Err(error) => eprint_line(format_args!(
                 "warning: some versions are not known: {error}"
             )),
         }
@@ -29,7 +29,7 @@ pub(super) async fn run(cluster: &Cluster, args: &ListArgs) -> Result<ExitCode, 
         return Ok(ExitCode::FAILURE);
     }
     if rows.is_empty() {
-        tell(targets.nothing());
+        eprint_line(targets.nothing());
     }
     Ok(ExitCode::SUCCESS)
 }

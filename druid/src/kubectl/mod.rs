@@ -115,7 +115,7 @@ pub(crate) async fn run(args: Args) -> ExitCode {
     match Box::pin(done(args)).await {
         Ok(code) => code,
         Err(error) => {
-            output::tell(format_args!("error: {error}"));
+            output::eprint_line(format_args!("error: {error}"));
             ExitCode::FAILURE
         }
     }
@@ -127,7 +127,7 @@ async fn done(args: Args) -> Result<ExitCode, KubectlError> {
         return Ok(ExitCode::SUCCESS);
     }
     let cluster = args.connection.open().await?;
-    let changed = |args, wish| Box::pin(change::run(&cluster, args, wish));
+    let changed = |args, request| Box::pin(change::run(&cluster, args, request));
     match &args.command {
         Command::List(list) => return list::run(&cluster, list).await,
         Command::Preflight { etcd, output } => {

@@ -16,9 +16,9 @@ use serde_json::{Value, json};
 use super::args::{Format, MoveArgs};
 use super::connect::{Cluster, Connection};
 use super::error::KubectlError;
-use super::output::{show, tell};
+use super::output::{eprint_line, show};
 
-/// Between two looks at both Etcds.
+/// Between two checks of both Etcds.
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// An Etcd, and where it is.
@@ -64,12 +64,12 @@ async fn drive(from: &Side, to: &Side, args: &MoveArgs) -> Result<(), KubectlErr
             .await?;
         let says = match move_cluster::next(goal, &source, target.as_ref())? {
             Step::Create => {
-                let made = to
+                let created = to
                     .create(&source, from.cluster.server != to.cluster.server, args)
                     .await?;
                 if args.dry_run {
                     show(
-                        &made,
+                        &created,
                         if matches!(args.output, Format::Json) {
                             Format::Json
                         } else {
@@ -102,7 +102,7 @@ async fn drive(from: &Side, to: &Side, args: &MoveArgs) -> Result<(), KubectlErr
             }
         };
         if says != said {
-            tell(format_args!("{:4} s  {says}", began.elapsed().as_secs()));
+            eprint_line(format_args!("{:4} s  {says}", began.elapsed().as_secs()));
             said = says;
         }
         tokio::time::sleep(PAUSE).await;

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::args::Format;
 use crate::output;
-pub(super) use crate::output::{say, tell};
+pub(super) use crate::output::{eprint_line, say};
 
 /// The exit code of a program that was interrupted.
 pub(super) const INTERRUPTED: u8 = 130;

@@ -16,10 +16,10 @@ use super::args::{Format, TriggerArgs};
 use super::change;
 use super::connect::Cluster;
 use super::error::KubectlError;
-use super::output::{INTERRUPTED, colours, document, say, show, tell};
+use super::output::{INTERRUPTED, colours, document, eprint_line, say, show};
 
 /// How often Etcds are looked at.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn trigger(
     cluster: &Cluster,
@@ -42,15 +42,15 @@ pub(super) async fn trigger(
         }
     }
     // Each change was told already.
-    let told = args.watch && args.change.output != Format::Text;
-    if !told && !rows.is_empty() {
+    let reported = args.watch && args.change.output != Format::Text;
+    if !reported && !rows.is_empty() {
         show(&rows, args.change.output, || {
             reconciliations(&rows, colours())
         });
     }
     let mut code = ExitCode::SUCCESS;
     for failed in rows.iter().filter(|it| it.is_failed()) {
-        tell(format_args!("error: {}", failed.line()));
+        eprint_line(format_args!("error: {}", failed.line()));
         code = ExitCode::FAILURE;
     }
     Ok(code)
@@ -70,7 +70,7 @@ async fn follow(
             let found = cluster.at(&row.namespace).readable(&row.name).await;
             let seconds = began.elapsed().as_secs();
             match found {
-                Ok(etcd) => row.looked(&ReconciliationState::of(&etcd), seconds),
+                Ok(etcd) => row.observed(&ReconciliationState::of(&etcd), seconds),
                 Err(error) => row.unseen(error.to_string(), error.may_pass(), seconds),
             }
         });
@@ -79,17 +79,17 @@ async fn follow(
             .collect()
             .await;
         if args.watch {
-            tell_news(&mut said, rows, args.change.output)?;
+            print_changes(&mut said, rows, args.change.output)?;
         }
         if rows.iter().all(Reconciliation::is_over) || began.elapsed() >= args.timeout.0 {
             return Ok(());
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// A line or a document for each that stands otherwise than before.
-fn tell_news(
+fn print_changes(
     said: &mut Documents<Reconciliation>,
     rows: &[Reconciliation],
     format: Format,

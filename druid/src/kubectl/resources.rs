@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use druid_core::kubectl::{Key, OwnedObjects, Resource, belongings, raw};
+use druid_core::kubectl::{Key, OwnedObjects, Resource, owned_objects, raw};
 use druid_core::lines::Lines;
 use futures_util::{StreamExt as _, stream};
 
@@ -10,7 +10,7 @@ use super::api::AT_ONCE;
 use super::args::{Format, ListResourcesArgs, RawFormat};
 use super::connect::Cluster;
 use super::error::KubectlError;
-use super::output::{colours, show, tell};
+use super::output::{colours, eprint_line, show};
 use super::several::{keys, print_errors};
 use crate::clock;
 
@@ -65,7 +65,9 @@ async fn listed(cluster: &Cluster, args: &ListResourcesArgs, keys: &[Key], forma
             Err(error) => one.lack(of, error.to_string()),
         }
     }
-    show(&all, format, || belongings(&all, clock::now(), colours()));
+    show(&all, format, || {
+        owned_objects(&all, clock::now(), colours())
+    });
     all.iter().all(|it| it.unknown.is_empty())
 }
 
@@ -81,7 +83,7 @@ async fn objects(cluster: &Cluster, args: &ListResourcesArgs, keys: &[Key]) -> b
         match found {
             Ok(found) => all.extend(found.into_iter().map(|it| (of, it))),
             Err(error) => {
-                tell(format_args!("error: {}: {error}", of.plural()));
+                eprint_line(format_args!("error: {}: {error}", of.plural()));
                 whole = false;
             }
         }

@@ -13,7 +13,7 @@ use kube::Api;
 use super::args::{Operator, PlanArgs};
 use super::connect::Cluster;
 use super::error::KubectlError;
-use super::output::{colours, show, tell};
+use super::output::{colours, eprint_line, show};
 use crate::{clock, text};
 
 /// As the chart and the manifests have it.
@@ -86,7 +86,7 @@ fn parse(file: &str) -> Result<Config, KubectlError> {
     let value = text::kubernetes_yaml(file);
     let loaded = Config::read(value.map_err(KubectlError::OperatorConfigNoYaml)?)?;
     for warning in loaded.warnings {
-        tell(format_args!("warning: {warning}"));
+        eprint_line(format_args!("warning: {warning}"));
     }
     Ok(loaded.config)
 }

@@ -4,7 +4,7 @@ use druid_core::kubectl::{EtcdObject, Key, Targets};
 
 use super::connect::Cluster;
 use super::error::KubectlError;
-use super::output::tell;
+use super::output::eprint_line;
 
 /// Their names, in order. Of those that were named it is not known yet whether they are there.
 pub(super) async fn keys(cluster: &Cluster, targets: &Targets) -> Result<Vec<Key>, KubectlError> {
@@ -15,7 +15,7 @@ pub(super) async fn keys(cluster: &Cluster, targets: &Targets) -> Result<Vec<Key
             let mut keys: Vec<_> = sighted.found.iter().map(EtcdObject::key).collect();
             keys.sort();
             if keys.is_empty() {
-                tell(targets.nothing());
+                eprint_line(targets.nothing());
             }
             Ok(keys)
         }
@@ -25,7 +25,7 @@ pub(super) async fn keys(cluster: &Cluster, targets: &Targets) -> Result<Vec<Key
 /// Says why some are not there; whether that is so.
 pub(super) fn print_errors(failed: &[KubectlError]) -> bool {
     for error in failed {
-        tell(format_args!("error: {error}"));
+        eprint_line(format_args!("error: {error}"));
     }
     !failed.is_empty()
 }

@@ -21,7 +21,7 @@ use kube::Client;
 use kube::client::Body;
 
 use super::connect::Cluster;
-use super::output::tell;
+use super::output::eprint_line;
 use crate::body_budget;
 use crate::etcd::members::Members;
 
@@ -70,21 +70,21 @@ impl Cluster {
     async fn members(&self, spec: &Spec) -> MemberAnswers {
         let client = self.direct().await.map_err(|error| error.to_string());
         let each = (0..spec.running()).map(async |at| {
-            let told = async {
+            let reported = async {
                 let client = client.as_ref().map_err(Clone::clone)?;
                 let pod = spec.pod(at);
                 let said = self.ask(client, spec, &pod, "member", MEMBER);
                 said.await
                     .and_then(|(status, body)| parse_answer(status, &body))
             };
-            (MemberName(spec.member(at)), told.await)
+            (MemberName(spec.member(at)), reported.await)
         });
         let mut said = BTreeMap::new();
         let mut unasked = BTreeMap::new();
-        for (name, told) in join_all(each).await {
-            match told {
-                Ok(told) => {
-                    said.insert(name, told);
+        for (name, reported) in join_all(each).await {
+            match reported {
+                Ok(reported) => {
+                    said.insert(name, reported);
                 }
                 Err(why) => {
                     unasked.insert(name, why);
@@ -142,7 +142,7 @@ impl Cluster {
         };
         let mut all = why.clone();
         for pod in answering(&said) {
-            tell(format_args!(
+            eprint_line(format_args!(
                 "no leading sidecar has listed the store; that of {pod} restores the newest backup on trial"
             ));
             let answer = self.ask(&client, spec, pod, "backup/restorable", TRIAL);

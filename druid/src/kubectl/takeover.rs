@@ -14,10 +14,10 @@ use serde_json::json;
 use super::args::TakeoverArgs;
 use super::connect::Cluster;
 use super::error::KubectlError;
-use super::output::{show, tell};
+use super::output::{eprint_line, show};
 
 /// For the pods of etcd-druid to end.
-const PATIENCE: Duration = Duration::from_mins(2);
+const TIMEOUT: Duration = Duration::from_mins(2);
 /// As the chart of etcd-druid calls it. With nobody to answer, it refuses every change of an Etcd's objects.
 const WEBHOOK: &str = "etcd-druid";
 
@@ -33,16 +33,16 @@ pub(super) async fn run(cluster: &Cluster, args: &TakeoverArgs) -> Result<ExitCo
         .map(|it| Takeover::of(it, &sets))
         .collect();
     show(&all, args.output, || text(&all));
-    if all.iter().any(|it| !it.against.is_empty()) {
+    if all.iter().any(|it| !it.blockers.is_empty()) {
         return Ok(ExitCode::FAILURE);
     }
     if let Some(old) = &args.stop {
         stop(cluster, old).await?;
-        tell(format_args!("{} has stopped", old.name));
+        eprint_line(format_args!("{} has stopped", old.name));
     }
     if let Some(new) = &args.start {
         scale(cluster, new, 1).await?;
-        tell(format_args!(
+        eprint_line(format_args!(
             "{} starts; `kubectl druid takeover` says how many Etcds are left",
             new.name
         ));
@@ -65,7 +65,7 @@ async fn stop(cluster: &Cluster, deployment: &Name) -> Result<(), KubectlError> 
         .items
         .is_empty()
     {
-        if began.elapsed() > PATIENCE {
+        if began.elapsed() > TIMEOUT {
             return Err(KubectlError::Unfinished(format!(
                 "{} still has pods",
                 deployment.name

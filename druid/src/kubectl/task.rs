@@ -10,10 +10,10 @@ use tokio::time::Instant;
 use super::args::{Format, Waiting};
 use super::connect::Cluster;
 use super::error::KubectlError;
-use super::output::{say, show, tell};
+use super::output::{eprint_line, say, show};
 
 /// How often the task is looked at.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long no operator may look at it until somebody is told.
 const UNSEEN: Duration = Duration::from_secs(10);
 /// What is said then.
@@ -29,7 +29,7 @@ pub(super) async fn run(
     let name = now.metadata.name.clone().unwrap_or_default();
     let namespace = &cluster.namespace;
     let ended = if waiting.wait {
-        tell(format_args!("EtcdOpsTask {name} is created"));
+        eprint_line(format_args!("EtcdOpsTask {name} is created"));
         follow(cluster, &name, waiting.timeout.0, &mut now).await
     } else {
         let said = format!(
@@ -56,11 +56,11 @@ async fn follow(
     seen: &mut EtcdOpsTask,
 ) -> Result<Lines, KubectlError> {
     let began = Instant::now();
-    let mut told = String::new();
+    let mut reported = String::new();
     let mut news = |line: String| {
-        if line != told {
-            tell(&line);
-            told = line;
+        if line != reported {
+            eprint_line(&line);
+            reported = line;
         }
     };
     loop {
@@ -107,6 +107,6 @@ async fn follow(
                 limit,
             });
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -9,11 +9,11 @@ use druid_core::kubectl::{Documents, EtcdObject, Targets, TaskChanges, TaskRow, 
 use super::args::{Format, TasksArgs};
 use super::connect::Cluster;
 use super::error::KubectlError;
-use super::output::{INTERRUPTED, colours, document, say, show, tell};
+use super::output::{INTERRUPTED, colours, document, eprint_line, say, show};
 use crate::clock;
 
 /// How often tasks are looked at: they take seconds at least.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(cluster: &Cluster, args: &TasksArgs) -> Result<ExitCode, KubectlError> {
     let targets = args.etcds.given().to_read(&cluster.namespace);
@@ -21,7 +21,7 @@ pub(super) async fn run(cluster: &Cluster, args: &TasksArgs) -> Result<ExitCode,
         let rows = rows(cluster, &targets).await?;
         show(&rows, args.output, || tasks(&rows, clock::now(), colours()));
         if rows.is_empty() {
-            tell("no EtcdOpsTasks; `kubectl druid snapshot` makes one");
+            eprint_line("no EtcdOpsTasks; `kubectl druid snapshot` makes one");
         }
         return Ok(ExitCode::SUCCESS);
     }
@@ -57,20 +57,20 @@ async fn watch(cluster: &Cluster, targets: &Targets, format: Format) -> Result<(
         match rows(cluster, targets).await {
             Ok(rows) => {
                 trouble.clear();
-                if news.tell(rows, format).is_err() {
+                if news.eprint_line(rows, format).is_err() {
                     return Ok(());
                 }
             }
             Err(error) if error.may_pass() => {
                 let said = format!("warning: {error}; trying again");
                 if said != trouble {
-                    tell(&said);
+                    eprint_line(&said);
                     trouble = said;
                 }
             }
             Err(error) => return Err(error),
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -82,7 +82,7 @@ struct PrintedTasks {
 }
 
 impl PrintedTasks {
-    fn tell(&mut self, rows: Vec<TaskRow>, format: Format) -> io::Result<()> {
+    fn eprint_line(&mut self, rows: Vec<TaskRow>, format: Format) -> io::Result<()> {
         match format {
             Format::Text => self.lines.next(rows).into_iter().try_for_each(say),
             Format::Json | Format::Yaml => {

@@ -7,7 +7,7 @@ use druid_core::kubectl::{Progress, Scope, Targets, bars};
 use super::args::{Format, StatusArgs};
 use super::connect::Cluster;
 use super::error::KubectlError;
-use super::output::{colours, say, show, tell};
+use super::output::{colours, eprint_line, say, show};
 use super::several::print_errors;
 use super::{rollout, watch};
 use crate::clock;
@@ -39,7 +39,7 @@ pub(super) async fn status(cluster: &Cluster, args: &StatusArgs) -> Result<ExitC
         return Ok(ExitCode::FAILURE);
     }
     if all.is_empty() {
-        tell(targets.nothing());
+        eprint_line(targets.nothing());
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -16,7 +16,7 @@ use kube::runtime::watcher::{self, Event, watcher};
 use super::api::Object;
 use super::args::Format;
 use super::connect::Cluster;
-use super::output::{INTERRUPTED, colours, document, is_live, say, tell};
+use super::output::{INTERRUPTED, colours, document, eprint_line, is_live, say};
 use crate::clock;
 
 /// How long one watch lasts, seconds: less than [`super::connect::SILENCE`].
@@ -112,30 +112,31 @@ struct Etcds {
     /// What a listing under way has brought so far, watch by watch.
     listed: Vec<BTreeMap<Key, EtcdObject>>,
     /// What each watch has told of.
-    told: Vec<BTreeSet<Key>>,
+    reported: Vec<BTreeSet<Key>>,
 }
 
 impl Etcds {
     /// Before any of so many watches has told anything.
     fn new(watches: usize, found: Vec<EtcdObject>) -> Self {
         let known: BTreeMap<_, _> = found.into_iter().map(|it| (it.key(), it)).collect();
-        let mut told = vec![BTreeSet::new(); watches];
+        let mut reported = vec![BTreeSet::new(); watches];
         for (at, key) in known.keys().enumerate() {
             // One watch has told of all, or each of one, in the same order.
-            if let Some(told) = told.get_mut(if watches == 1 { 0 } else { at }) {
-                told.insert(key.clone());
+            if let Some(reported) = reported.get_mut(if watches == 1 { 0 } else { at }) {
+                reported.insert(key.clone());
             }
         }
         Self {
             known,
             listed: vec![BTreeMap::new(); watches],
-            told,
+            reported,
         }
     }
 
     /// Whether what a watch tells is worth a look.
     fn apply(&mut self, at: usize, event: Event<Object>) -> bool {
-        let (Some(listed), Some(told)) = (self.listed.get_mut(at), self.told.get_mut(at)) else {
+        let (Some(listed), Some(reported)) = (self.listed.get_mut(at), self.reported.get_mut(at))
+        else {
             return false;
         };
         match event {
@@ -145,23 +146,23 @@ impl Etcds {
                 listed.insert(found.key(), found);
             }
             Event::InitDone => {
-                for gone in std::mem::take(told) {
+                for gone in std::mem::take(reported) {
                     self.known.remove(&gone);
                 }
                 let listed = std::mem::take(listed);
-                *told = listed.keys().cloned().collect();
+                *reported = listed.keys().cloned().collect();
                 self.known.extend(listed);
                 return true;
             }
             Event::Apply(object) => {
                 let found = EtcdObject::of(object);
-                told.insert(found.key());
+                reported.insert(found.key());
                 self.known.insert(found.key(), found);
                 return true;
             }
             Event::Delete(object) => {
                 let key = EtcdObject::of(object).key();
-                told.remove(&key);
+                reported.remove(&key);
                 self.known.remove(&key);
                 return true;
             }
@@ -239,11 +240,11 @@ impl Screen {
     fn trouble(&mut self, error: &str) {
         let said = format!("warning: the watch broke off and begins anew: {error}");
         match self {
-            Self::Live(bar) => bar.suspend(|| tell(&said)),
-            Self::Documents { .. } => tell(&said),
+            Self::Live(bar) => bar.suspend(|| eprint_line(&said)),
+            Self::Documents { .. } => eprint_line(&said),
             Self::Lines { trouble, .. } if *trouble == said => {}
             Self::Lines { trouble, .. } => {
-                tell(&said);
+                eprint_line(&said);
                 *trouble = said;
             }
         }

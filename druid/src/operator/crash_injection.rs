@@ -24,11 +24,11 @@ pub(super) struct CrashInjection {
 
 impl CrashInjection {
     pub(super) fn from_env() -> Self {
-        let mut told = [EVERY, ONCE].into_iter();
-        let told = told.find_map(|it| std::env::var(it).ok());
-        let told = told.and_then(|it| it.parse().ok());
+        let mut reported = [EVERY, ONCE].into_iter();
+        let reported = reported.find_map(|it| std::env::var(it).ok());
+        let reported = reported.and_then(|it| it.parse().ok());
         Self {
-            left: told.map(|it: u64| Arc::new(AtomicU64::new(it))),
+            left: reported.map(|it: u64| Arc::new(AtomicU64::new(it))),
         }
     }
 }

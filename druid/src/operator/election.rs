@@ -17,7 +17,7 @@ const ANSWER: Duration = Duration::from_secs(4);
 
 /// How often one that does not lead looks at least: nobody works between the end of one and the beginning
 /// of another.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// One operator's election.
 #[derive(Debug)]
@@ -45,13 +45,13 @@ pub(crate) fn start(
     terms: Terms,
     stop: watch::Receiver<bool>,
 ) -> Election {
-    let (tell, leads) = watch::channel(false);
+    let (sender, leads) = watch::channel(false);
     let candidate = Candidate {
         api,
         name,
         campaign: Campaign::new(me, terms),
         began: Instant::now(),
-        tell,
+        sender,
     };
     let task = tokio::spawn(candidate.run(terms.retry, stop));
     Election { leads, task }
@@ -62,7 +62,7 @@ struct Candidate {
     name: String,
     campaign: Campaign,
     began: Instant,
-    tell: watch::Sender<bool>,
+    sender: watch::Sender<bool>,
 }
 
 impl Candidate {
@@ -75,7 +75,7 @@ impl Candidate {
             let wait = if self.campaign.leads() {
                 retry
             } else {
-                retry.min(LOOK)
+                retry.min(POLL_INTERVAL)
             };
             let stopped = tokio::select! {
                 () = tokio::time::sleep(wait) => false,
@@ -104,7 +104,7 @@ impl Candidate {
         match self.write(lease, version).await {
             Ok(()) => {
                 self.campaign.written(lease.clone(), begun);
-                if !self.tell.send_replace(true) {
+                if !self.sender.send_replace(true) {
                     tracing::info!(lease = %self.name, "this operator leads");
                 }
                 step

@@ -24,7 +24,7 @@ impl EventRecorder {
         Self(Recorder::new(client, reporter))
     }
 
-    /// Tells people, as far as an Event takes the text. That nobody hears it changes nothing.
+    /// Publishes an Event with as much of the text as fits. A failure changes nothing.
     pub(super) async fn publish(&self, mut event: Event, regarding: &ObjectReference) {
         event.note = event.note.map(|it| cut(&Line::new(it)).to_owned());
         let published = self.0.publish(&event, regarding);

@@ -9,7 +9,7 @@ use druid_core::operator::etcds::{SidecarConnection, sidecar_connection};
 use druid_core::operator::ops_task::ca_secret;
 use druid_core::operator::ops_task::{
     Sidecar, SidecarRole, SnapshotRequest, TaskFailure, TaskOutput, any_ca_keys, ca_certificates,
-    leading, places, taken,
+    leading, pod_addresses, taken,
 };
 use druid_core::operator::render::owner_labels;
 use futures_util::future::join_all;
@@ -22,7 +22,7 @@ use kube::Client;
 use kube::api::{Api, ListParams};
 
 use super::request::{ApiError, within};
-use crate::web::{Answer, Trust, Web, WebError};
+use crate::web::{Answer, HttpClient, HttpError, Trust};
 
 /// For a look at the newest snapshots.
 pub(super) const LISTING: Duration = Duration::from_secs(15);
@@ -46,7 +46,7 @@ pub(crate) enum Sidecars {
 #[derive(Debug)]
 pub(super) struct SidecarClient {
     /// Trusts it.
-    pub(super) web: Web,
+    pub(super) http_client: HttpClient,
     /// What paths are appended to.
     pub(super) base: String,
 }
@@ -55,7 +55,7 @@ impl SidecarClient {
     /// What it answers at `/snapshot/latest`. It lists the store for that.
     pub(super) async fn latest(&self, deadline: Duration) -> Result<Answer, TaskFailure> {
         let url = format!("{}/snapshot/latest", self.base);
-        let answer = self.web.get(&url, deadline).await;
+        let answer = self.http_client.get(&url, deadline).await;
         answer.map_err(|error| unanswered(&error))
     }
 
@@ -69,7 +69,7 @@ impl SidecarClient {
             .header(CONTENT_LENGTH, 0)
             .body(Full::default())
             .map_err(|error| TaskFailure::Request(error.to_string()))?;
-        let answer = self.web.send(request, deadline).await;
+        let answer = self.http_client.send(request, deadline).await;
         let answer = answer.map_err(|error| unanswered(&error))?;
         taken(take, answer.status.as_u16(), &answer.body)
     }
@@ -81,14 +81,14 @@ pub(super) async fn find(
     sidecars: &Sidecars,
     sidecar: &Sidecar,
 ) -> Result<SidecarClient, TaskFailure> {
-    let (web, bases) = all(client, sidecars, sidecar).await?;
+    let (http_client, bases) = all(client, sidecars, sidecar).await?;
     let asked = bases
         .iter()
-        .map(|(pod, base)| async { (pod.clone(), says(&web, base.as_deref()).await) });
+        .map(|(pod, base)| async { (pod.clone(), says(&http_client, base.as_deref()).await) });
     let said: BTreeMap<_, _> = join_all(asked).await.into_iter().collect();
     let base = bases.get(leading(&said)?).cloned().flatten();
     let base = base.unwrap_or_default();
-    Ok(SidecarClient { web, base })
+    Ok(SidecarClient { http_client, base })
 }
 
 /// What the paths of each sidecar are appended to, by pod; `None` for one without an address.
@@ -99,7 +99,7 @@ pub(super) async fn all(
     client: &Client,
     sidecars: &Sidecars,
     sidecar: &Sidecar,
-) -> Result<(Web, Bases), TaskFailure> {
+) -> Result<(HttpClient, Bases), TaskFailure> {
     match sidecars {
         Sidecars::Pods => in_pods(client, sidecar).await,
         #[cfg(test)]
@@ -112,8 +112,8 @@ pub(super) async fn all(
                 }
                 None => ("http", BTreeSet::new()),
             };
-            let places = ports.of(namespace, etcd).into_iter();
-            let bases = places.map(|(pod, at)| (pod, at.map(|at| format!("{scheme}://{at}"))));
+            let addresses = ports.of(namespace, etcd).into_iter();
+            let bases = addresses.map(|(pod, at)| (pod, at.map(|at| format!("{scheme}://{at}"))));
             Ok((
                 trusting(client, sidecar, &cas, None).await?,
                 bases.collect(),
@@ -122,11 +122,11 @@ pub(super) async fn all(
     }
 }
 
-async fn says(web: &Web, base: Option<&str>) -> SidecarRole {
+async fn says(http_client: &HttpClient, base: Option<&str>) -> SidecarRole {
     let Some(base) = base else {
         return SidecarRole::Unknown("it has no address".to_owned());
     };
-    match web.get(&format!("{base}/healthz"), HEALTH).await {
+    match http_client.get(&format!("{base}/healthz"), HEALTH).await {
         Ok(answer) => SidecarRole::of(answer.status.as_u16()),
         Err(error) => SidecarRole::Unknown(error.to_string()),
     }
@@ -145,7 +145,7 @@ async fn stateful_set(
     })
 }
 
-async fn in_pods(client: &Client, sidecar: &Sidecar) -> Result<(Web, Bases), TaskFailure> {
+async fn in_pods(client: &Client, sidecar: &Sidecar) -> Result<(HttpClient, Bases), TaskFailure> {
     let set = stateful_set(client, &sidecar.namespace, &sidecar.etcd).await?;
     if !sidecar.addresses.is_empty() {
         return at_addresses(client, sidecar, set).await;
@@ -156,11 +156,11 @@ async fn in_pods(client: &Client, sidecar: &Sidecar) -> Result<(Web, Bases), Tas
     let api = Api::<Pod>::namespaced(client.clone(), &sidecar.namespace);
     let pods = within("list the pods", api.list(&params)).await;
     let pods = pods.map_err(|error| refused("pods", &error, TaskFailure::PodsUnknown))?;
-    let places = places(&set, &pods.items);
+    let addresses = pod_addresses(&set, &pods.items);
     let (mut bases, mut cas, mut own) = (Bases::new(), BTreeSet::new(), None);
     for pod in &pods.items {
         let name = pod.metadata.name.clone().unwrap_or_default();
-        let Some(at) = places.get(&name) else {
+        let Some(at) = addresses.get(&name) else {
             continue;
         };
         let SidecarConnection {
@@ -182,7 +182,7 @@ async fn at_addresses(
     client: &Client,
     sidecar: &Sidecar,
     set: StatefulSet,
-) -> Result<(Web, Bases), TaskFailure> {
+) -> Result<(HttpClient, Bases), TaskFailure> {
     let template = Pod {
         spec: set.spec.and_then(|it| it.template.spec),
         ..Pod::default()
@@ -210,9 +210,9 @@ async fn trusting(
     sidecar: &Sidecar,
     cas: &BTreeSet<String>,
     own: Option<String>,
-) -> Result<Web, TaskFailure> {
+) -> Result<HttpClient, TaskFailure> {
     if cas.is_empty() {
-        return Web::new(&Trust::default()).map_err(|error| unanswered(&error));
+        return HttpClient::new(&Trust::default()).map_err(|error| unanswered(&error));
     }
     let namespace = &sidecar.namespace;
     let keys = sidecar.ca_keys.clone().unwrap_or_else(any_ca_keys);
@@ -243,8 +243,8 @@ async fn trusting(
     if !trust.is_any() {
         return Err(unusable("there is no certificate in it".to_owned()));
     }
-    let web = Web::for_server(&trust, &sidecar.server_name());
-    web.map_err(|error| unusable(error.to_string()))
+    let http_client = HttpClient::for_server(&trust, &sidecar.server_name());
+    http_client.map_err(|error| unusable(error.to_string()))
 }
 
 /// A certificate and its key. Without them the sidecar says what is missing.
@@ -264,15 +264,15 @@ fn refused(what: &str, error: &ApiError, other: fn(String) -> TaskFailure) -> Ta
 }
 
 /// Why a sidecar did not answer.
-pub(super) fn unanswered(error: &WebError) -> TaskFailure {
+pub(super) fn unanswered(error: &HttpError) -> TaskFailure {
     match error {
-        WebError::Deadline { .. } | WebError::Untrusted { .. } | WebError::Failed { .. } => {
+        HttpError::Deadline { .. } | HttpError::Untrusted { .. } | HttpError::Failed { .. } => {
             TaskFailure::Unreached(error.to_string())
         }
-        WebError::Pem { .. }
-        | WebError::Read { .. }
-        | WebError::Tls(_)
-        | WebError::Name { .. }
-        | WebError::Http(_) => TaskFailure::Request(error.to_string()),
+        HttpError::Pem { .. }
+        | HttpError::Read { .. }
+        | HttpError::Tls(_)
+        | HttpError::Name { .. }
+        | HttpError::Http(_) => TaskFailure::Request(error.to_string()),
     }
 }

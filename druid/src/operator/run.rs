@@ -112,14 +112,14 @@ fn begin_anew() -> std::io::Error {
 
 async fn operate(args: &Args, configured: LoadedSettings) -> Result<(), OperatorError> {
     let stopped = until_stopped()?;
-    let place = OperatorIdentity::find(args.namespace.first().map(String::as_str));
+    let myself = OperatorIdentity::find(args.namespace.first().map(String::as_str));
     let LoadedSettings { config, images, .. } = configured;
     let bounds = Bounds::of(args, &config);
     let clients = clients(args.kubeconfig.as_deref(), config.client).await?;
-    let (tell, stage) = watch::channel(Stage::Begins);
+    let (sender, stage) = watch::channel(Stage::Begins);
     let (end, ended) = watch::channel(false);
     let (webhook, asked) =
-        webhook_of(&config, &clients.lease, &place, &stopped, ended.clone()).await?;
+        webhook_of(&config, &clients.lease, &myself, &stopped, ended.clone()).await?;
     let health = Arc::new(Health {
         stage,
         gates: config.gates,
@@ -143,27 +143,27 @@ async fn operate(args: &Args, configured: LoadedSettings) -> Result<(), Operator
         etcd = images.etcd_version(Release::Base).map(tracing::field::display),
         etcd_next = images.etcd_version(Release::Next).map(tracing::field::display),
         namespace = %bounds.namespaces,
-        identity = place.identity,
+        identity = myself.identity,
         auto_reconcile = config.etcd.auto_reconcile,
         port,
         "the operator starts"
     );
     let operator = Operator {
-        copies: copies(&config, &images, &bounds, &place)?,
+        copies: copies(&config, &images, &bounds, &myself)?,
         secrets: secrets::Settings {
             workers: config.secret_workers,
             namespaces: bounds.namespaces.clone(),
         },
-        etcds: etcds_of(&config, images, &bounds, &place, health.etcds.clone()),
-        tasks: tasks(&config, &bounds, &place, health.tasks.clone()),
-        compaction: compaction_of(&config, &bounds, &place, health.compaction.clone()),
+        etcds: etcds_of(&config, images, &bounds, &myself, health.etcds.clone()),
+        tasks: tasks(&config, &bounds, &myself, health.tasks.clone()),
+        compaction: compaction_of(&config, &bounds, &myself, health.compaction.clone()),
         namespaces: bounds.namespaces,
         client: clients.work.clone(),
-        tell,
+        sender,
         stopped,
     };
     let leaves = leaving(&operator.stopped);
-    operator.run(clients, place, config.election).await?;
+    operator.run(clients, myself, config.election).await?;
     if webhook.is_some() {
         leaves.await?;
     }
@@ -193,7 +193,7 @@ async fn listen(field: &'static str, at: Listen) -> Result<TcpListener, Operator
 async fn webhook_of(
     config: &Config,
     client: &Client,
-    place: &OperatorIdentity,
+    myself: &OperatorIdentity,
     stopped: &watch::Receiver<bool>,
     end: watch::Receiver<bool>,
 ) -> Result<(Option<JoinHandle<()>>, Option<WebhookReadiness>), OperatorError> {
@@ -203,14 +203,20 @@ async fn webhook_of(
     let server = config.webhook_server.clone();
     let listener = listen("server.webhooks.port", server.listen).await?;
     let metrics = webhook::Counts::default();
-    let namespace = place.namespace.clone();
+    let namespace = myself.namespace.clone();
     let settings = webhook::Settings::new(rules, server, namespace, metrics.clone());
-    let (tell, ready) = watch::channel(false);
+    let (sender, ready) = watch::channel(false);
     let end = webhook::End {
         leaves: stopped.clone(),
         stop: end,
     };
-    let running = tokio::spawn(webhook::run(client.clone(), settings, listener, tell, end));
+    let running = tokio::spawn(webhook::run(
+        client.clone(),
+        settings,
+        listener,
+        sender,
+        end,
+    ));
     Ok((Some(running), Some(WebhookReadiness { ready, metrics })))
 }
 
@@ -245,7 +251,7 @@ fn etcds_of(
     config: &Config,
     images: ImageVector,
     bounds: &Bounds,
-    place: &OperatorIdentity,
+    myself: &OperatorIdentity,
     metrics: etcds::Counts,
 ) -> etcds::Settings {
     etcds::Settings {
@@ -256,7 +262,7 @@ fn etcds_of(
         namespaces: bounds.namespaces.clone(),
         host_paths: bounds.host_paths.clone(),
         known_clients: config.known_clients,
-        instance: place.pod.clone(),
+        instance: myself.pod.clone(),
         metrics,
     }
 }
@@ -265,7 +271,7 @@ fn etcds_of(
 fn tasks(
     config: &Config,
     bounds: &Bounds,
-    place: &OperatorIdentity,
+    myself: &OperatorIdentity,
     metrics: ops_task::Counts,
 ) -> ops_task::Settings {
     let workers = config.ops_task.workers;
@@ -275,7 +281,7 @@ fn tasks(
         limits: Limits::default(),
         namespace: None,
         host_paths: bounds.host_paths.clone(),
-        instance: place.pod.clone(),
+        instance: myself.pod.clone(),
         metrics_wait: GoDuration(metrics_wait.unwrap_or_default().unsigned_abs()),
         sidecars: Sidecars::Pods,
         metrics,
@@ -286,7 +292,7 @@ fn tasks(
 fn compaction_of(
     config: &Config,
     bounds: &Bounds,
-    place: &OperatorIdentity,
+    myself: &OperatorIdentity,
     metrics: compaction::Counts,
 ) -> Option<compaction::Settings> {
     Some(compaction::Settings {
@@ -294,7 +300,7 @@ fn compaction_of(
         limits: druid_core::operator::compaction::Limits::default(),
         namespaces: bounds.namespaces.clone(),
         host_paths: bounds.host_paths.clone(),
-        instance: place.pod.clone(),
+        instance: myself.pod.clone(),
         sidecars: Sidecars::Pods,
         metrics,
     })
@@ -305,7 +311,7 @@ fn copies(
     config: &Config,
     images: &ImageVector,
     bounds: &Bounds,
-    place: &OperatorIdentity,
+    myself: &OperatorIdentity,
 ) -> Result<Option<copy_task::Settings>, OperatorError> {
     let Some(workers) = config.copy_task_workers else {
         return Ok(None);
@@ -315,7 +321,7 @@ fn copies(
         images: images.images(config.gates.release(None).unwrap_or(Release::Base))?,
         namespaces: bounds.namespaces.clone(),
         host_paths: bounds.host_paths.clone(),
-        instance: place.pod.clone(),
+        instance: myself.pod.clone(),
     }))
 }
 
@@ -328,7 +334,7 @@ struct Operator {
     secrets: secrets::Settings,
     namespaces: Namespaces,
     client: Client,
-    tell: watch::Sender<Stage>,
+    sender: watch::Sender<Stage>,
     stopped: watch::Receiver<bool>,
 }
 
@@ -337,7 +343,7 @@ impl Operator {
     async fn run(
         self,
         clients: Clients,
-        place: OperatorIdentity,
+        myself: OperatorIdentity,
         election: Option<Election>,
     ) -> Result<(), OperatorError> {
         let mut stopped = self.stopped.clone();
@@ -349,10 +355,10 @@ impl Operator {
             None => self.work().await,
             Some(Election { terms, lease }) => {
                 let (give_back, given_back) = watch::channel(false);
-                let api: Api<Lease> = Api::namespaced(clients.lease, &place.namespace);
-                tracing::info!(lease, namespace = place.namespace, "waiting for the lease");
+                let api: Api<Lease> = Api::namespaced(clients.lease, &myself.namespace);
+                tracing::info!(lease, namespace = myself.namespace, "waiting for the lease");
                 let running =
-                    election::start(api, lease.clone(), place.identity, terms, given_back);
+                    election::start(api, lease.clone(), myself.identity, terms, given_back);
                 self.elected(running, lease, give_back).await
             }
         }
@@ -364,7 +370,7 @@ impl Operator {
         lease: String,
         give_back: watch::Sender<bool>,
     ) -> Result<(), OperatorError> {
-        self.tell.send_replace(Stage::StandsBy);
+        self.sender.send_replace(Stage::StandsBy);
         let mut stopped = self.stopped.clone();
         let working = async {
             tokio::select! {
@@ -374,7 +380,7 @@ impl Operator {
                     Err(_) => std::future::pending().await,
                 },
                 () = stop_requested(&mut stopped) => {
-                    self.tell.send_replace(Stage::Ends);
+                    self.sender.send_replace(Stage::Ends);
                     return Ok(());
                 }
             }
@@ -394,7 +400,7 @@ impl Operator {
 
     /// Until it is told to stop.
     async fn work(self) -> Result<(), OperatorError> {
-        self.tell.send_replace(Stage::Leads);
+        self.sender.send_replace(Stage::Leads);
         let mut controllers = JoinSet::new();
         // Tasks of one Etcd wait for each other, and for nobody in another namespace.
         for namespace in self.namespaces.watched() {
@@ -444,7 +450,7 @@ impl Operator {
                 }
             }
         }
-        self.tell.send_replace(Stage::Ends);
+        self.sender.send_replace(Stage::Ends);
         let all = async { while controllers.join_next().await.is_some() {} };
         if tokio::time::timeout(END, all).await.is_err() {
             tracing::warn!("a controller did not end in time and is left");

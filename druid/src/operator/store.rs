@@ -106,9 +106,9 @@ pub(crate) trait CachedObject: Clone + Send + Sync + 'static {
     fn of(object: Self::Object) -> Option<(ObjectKey, Self)>;
 
     /// The Etcd that it belongs to.
-    fn etcd(&self, named: &ObjectKey) -> ObjectKey;
+    fn etcd(&self, key: &ObjectKey) -> ObjectKey;
 
-    /// Whether somebody has to look again now that the one has become the other.
+    /// Whether a reconcile is due now that the one has become the other.
     fn matters(&self, next: &Self) -> bool;
 }
 
@@ -116,7 +116,7 @@ pub(crate) trait CachedObject: Clone + Send + Sync + 'static {
 #[derive(Clone, Debug)]
 pub(crate) struct Store<F> {
     /// Of each watch.
-    heard: Vec<Objects<F>>,
+    stores: Vec<Objects<F>>,
     /// How many watches have listed their objects.
     synced: Arc<AtomicUsize>,
 }
@@ -126,31 +126,31 @@ type Objects<F> = Arc<RwLock<HashMap<ObjectKey, F>>>;
 impl<F: CachedObject> Store<F> {
     /// Something of every object; nothing until all are listed.
     pub(crate) fn all<T>(&self, of: impl Fn(&F) -> Option<T>) -> Option<BTreeMap<ObjectKey, T>> {
-        if self.synced.load(Ordering::Acquire) < self.heard.len() {
+        if self.synced.load(Ordering::Acquire) < self.stores.len() {
             return None;
         }
         let mut all = BTreeMap::new();
-        for watch in &self.heard {
+        for watch in &self.stores {
             let objects = watch.read().unwrap_or_else(PoisonError::into_inner);
             all.extend(
                 objects
                     .iter()
-                    .filter_map(|(named, it)| Some((named.clone(), of(it)?))),
+                    .filter_map(|(key, it)| Some((key.clone(), of(it)?))),
             );
         }
         Some(all)
     }
 
     /// What is known of one.
-    pub(crate) fn get(&self, named: &ObjectKey) -> Option<F> {
-        self.heard.iter().find_map(|it| {
+    pub(crate) fn get(&self, key: &ObjectKey) -> Option<F> {
+        self.stores.iter().find_map(|it| {
             let objects = it.read().unwrap_or_else(PoisonError::into_inner);
-            objects.get(named).cloned()
+            objects.get(key).cloned()
         })
     }
 }
 
-/// Listens to each watch until it ends or nobody reads what changes. Tells which Etcds are to be looked at
+/// Listens to each watch until it ends or nobody reads what changes. Tells which Etcds are to be reconciled
 /// again.
 pub(crate) fn listen<F: CachedObject, S>(
     watches: impl IntoIterator<Item = S>,
@@ -172,7 +172,7 @@ where
         objects
     });
     Store {
-        heard: listened.collect(),
+        stores: listened.collect(),
         synced,
     }
 }
@@ -208,24 +208,24 @@ impl<F: CachedObject> Listener<F> {
             Event::InitDone => {
                 let listed = std::mem::take(&mut self.listed);
                 let gone: Vec<_> = self.missing(&listed);
-                for (named, facts) in listed {
-                    self.set(&named, Some(facts));
+                for (key, cached) in listed {
+                    self.set(&key, Some(cached));
                 }
-                for named in gone {
-                    self.set(&named, None);
+                for key in gone {
+                    self.set(&key, None);
                 }
                 if let Some(synced) = self.synced.take() {
                     synced.fetch_add(1, Ordering::Release);
                 }
             }
             Event::Apply(object) => {
-                if let Some((named, facts)) = F::of(object) {
-                    self.set(&named, Some(facts));
+                if let Some((key, cached)) = F::of(object) {
+                    self.set(&key, Some(cached));
                 }
             }
             Event::Delete(object) => {
-                if let Some((named, _)) = F::of(object) {
-                    self.set(&named, None);
+                if let Some((key, _)) = F::of(object) {
+                    self.set(&key, None);
                 }
             }
         }
@@ -238,11 +238,11 @@ impl<F: CachedObject> Listener<F> {
         missing.cloned().collect()
     }
 
-    fn set(&self, named: &ObjectKey, next: Option<F>) {
+    fn set(&self, key: &ObjectKey, next: Option<F>) {
         let mut objects = self.objects.write().unwrap_or_else(PoisonError::into_inner);
         let before = match &next {
-            Some(facts) => objects.insert(named.clone(), facts.clone()),
-            None => objects.remove(named),
+            Some(cached) => objects.insert(key.clone(), cached.clone()),
+            None => objects.remove(key),
         };
         drop(objects);
         let matters = match (&before, &next) {
@@ -257,7 +257,7 @@ impl<F: CachedObject> Listener<F> {
         let mut etcds: Vec<_> = [before, next]
             .iter()
             .flatten()
-            .map(|it| it.etcd(named))
+            .map(|it| it.etcd(key))
             .collect();
         etcds.dedup();
         for etcd in etcds {
@@ -281,11 +281,11 @@ mod tests {
         type Object = (&'static str, i32);
 
         fn of((name, number): Self::Object) -> Option<(ObjectKey, Self)> {
-            (number >= 0).then(|| (named(name), Self(number)))
+            (number >= 0).then(|| (object_key(name), Self(number)))
         }
 
-        fn etcd(&self, named: &ObjectKey) -> ObjectKey {
-            named.clone()
+        fn etcd(&self, key: &ObjectKey) -> ObjectKey {
+            key.clone()
         }
 
         fn matters(&self, next: &Self) -> bool {
@@ -293,7 +293,7 @@ mod tests {
         }
     }
 
-    fn named(name: &str) -> ObjectKey {
+    fn object_key(name: &str) -> ObjectKey {
         ObjectKey {
             namespace: "n".to_owned(),
             name: name.to_owned(),
@@ -301,11 +301,11 @@ mod tests {
     }
 
     async fn after(events: Vec<Event<(&'static str, i32)>>) -> (Store<Number>, Vec<String>) {
-        let (changed, mut told) = mpsc::unbounded_channel();
+        let (changed, mut changes) = mpsc::unbounded_channel();
         let known = listen([stream::iter(events.into_iter().map(Ok))], &changed);
         drop(changed);
         let mut names = Vec::new();
-        while let Some(etcd) = told.recv().await {
+        while let Some(etcd) = changes.recv().await {
             names.push(etcd.name);
         }
         (known, names)
@@ -313,7 +313,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_changes_is_kept_and_what_matters_is_told() {
-        let (known, told) = after(vec![
+        let (known, changes) = after(vec![
             Event::Init,
             Event::InitApply(("a", 1)),
             Event::InitApply(("b", 2)),
@@ -325,22 +325,22 @@ mod tests {
             Event::Delete(("b", 2)),
         ])
         .await;
-        assert_eq!(known.get(&named("a")), Some(Number(4)));
+        assert_eq!(known.get(&object_key("a")), Some(Number(4)));
         assert_eq!(
-            (known.get(&named("b")), known.get(&named("c"))),
+            (known.get(&object_key("b")), known.get(&object_key("c"))),
             (None, None)
         );
-        let mut first = told[..2].to_vec();
+        let mut first = changes[..2].to_vec();
         first.sort();
         assert_eq!(
-            (first.join(""), told[2..].join("")),
+            (first.join(""), changes[2..].join("")),
             ("ab".to_owned(), "ab".to_owned())
         );
     }
 
     #[tokio::test]
     async fn a_second_listing_tells_what_was_missed_and_nothing_else() {
-        let (known, told) = after(vec![
+        let (known, changes) = after(vec![
             Event::Init,
             Event::InitApply(("same", 2)),
             Event::InitApply(("gone", 2)),
@@ -353,33 +353,36 @@ mod tests {
             Event::InitDone,
         ])
         .await;
-        let mut second = told[3..].to_vec();
+        let mut second = changes[3..].to_vec();
         second.sort();
         assert_eq!(second, ["gone", "new", "other"]);
-        assert_eq!(known.get(&named("gone")), None);
+        assert_eq!(known.get(&object_key("gone")), None);
     }
 
     #[tokio::test]
     async fn what_is_in_one_namespace_is_known_beside_what_is_in_another() {
-        let (changed, mut told) = mpsc::unbounded_channel();
+        let (changed, mut changes) = mpsc::unbounded_channel();
         let listed = |name| [Event::Init, Event::InitApply((name, 2)), Event::InitDone];
         let watches = ["a", "b"].map(|it| stream::iter(listed(it).map(Ok)));
         let known: Store<Number> = listen(watches, &changed);
         drop(changed);
-        while told.recv().await.is_some() {}
-        let both = ["a", "b"].map(|it| known.get(&named(it)));
+        while changes.recv().await.is_some() {}
+        let both = ["a", "b"].map(|it| known.get(&object_key(it)));
         assert_eq!(both, [Some(Number(2)), Some(Number(2))]);
     }
 
     #[tokio::test]
     async fn a_listing_that_breaks_off_changes_nothing() {
-        let (known, told) = after(vec![
+        let (known, changes) = after(vec![
             Event::Init,
             Event::InitApply(("a", 2)),
             Event::InitDone,
             Event::Init,
         ])
         .await;
-        assert_eq!((known.get(&named("a")), told.len()), (Some(Number(2)), 1));
+        assert_eq!(
+            (known.get(&object_key("a")), changes.len()),
+            (Some(Number(2)), 1)
+        );
     }
 }

@@ -35,17 +35,17 @@ impl Next {
     /// to log of one.
     pub(super) fn of(
         result: Result<Self, ApiError>,
-        named: &ObjectKey,
+        key: &ObjectKey,
         failed: &'static str,
     ) -> Self {
         match result {
             Ok(next) => next,
             Err(error) if error.status() == Some(409) => {
-                tracing::debug!(%error, name = named.name, "it has changed meanwhile");
+                tracing::debug!(%error, name = key.name, "it has changed meanwhile");
                 Self::RequeueAfter(Duration::ZERO)
             }
             Err(error) => {
-                let (namespace, name) = (&named.namespace, &named.name);
+                let (namespace, name) = (&key.namespace, &key.name);
                 tracing::warn!(%error, namespace, name, "{failed}");
                 Self::Failed
             }
@@ -96,77 +96,77 @@ impl Queue {
     }
 
     /// Makes it due then. One that was never reconciled goes by its urgency.
-    fn put(&mut self, named: ObjectKey, at: Instant, urgency: Urgency) {
+    fn put(&mut self, key: ObjectKey, at: Instant, urgency: Urgency) {
         let at = match urgency {
-            _ if self.known.contains(&named) => at,
+            _ if self.known.contains(&key) => at,
             Urgency::Disrupted => self.began.checked_sub(TOGETHER).unwrap_or(self.began),
             Urgency::Awaited => self.began,
             Urgency::Routine => {
-                self.backlog.insert(named);
+                self.backlog.insert(key);
                 return;
             }
         };
-        self.schedule(named, at);
+        self.schedule(key, at);
     }
 
     /// Makes it due then, unless it is earlier already.
-    fn schedule(&mut self, named: ObjectKey, at: Instant) {
-        if let Some(before) = self.due.get(&named).copied() {
+    fn schedule(&mut self, key: ObjectKey, at: Instant) {
+        if let Some(before) = self.due.get(&key).copied() {
             if before <= at {
                 return;
             }
-            self.order.remove(&(before, named.clone()));
+            self.order.remove(&(before, key.clone()));
         }
-        self.due.insert(named.clone(), at);
-        self.order.insert((at, named));
+        self.due.insert(key.clone(), at);
+        self.order.insert((at, key));
     }
 
     /// The next one that is due by now and is not being reconciled.
     fn take(&mut self, now: Instant) -> Option<ObjectKey> {
         if self.from_backlog.is_none()
-            && let Some(named) = self.backlog.pop_first()
+            && let Some(key) = self.backlog.pop_first()
         {
-            self.from_backlog = Some(named.clone());
-            self.schedule(named, now);
+            self.from_backlog = Some(key.clone());
+            self.schedule(key, now);
         }
         let next = self.order.iter().take_while(|(at, _)| *at <= now);
-        let mut free = next.filter(|(_, named)| !self.running.contains(named));
-        let (at, named) = free.next()?.clone();
-        self.order.remove(&(at, named.clone()));
-        self.due.remove(&named);
-        self.backlog.remove(&named);
-        self.from_backlog.take_if(|it| *it == named);
-        self.running.insert(named.clone());
-        self.known.insert(named.clone());
-        Some(named)
+        let mut free = next.filter(|(_, key)| !self.running.contains(key));
+        let (at, key) = free.next()?.clone();
+        self.order.remove(&(at, key.clone()));
+        self.due.remove(&key);
+        self.backlog.remove(&key);
+        self.from_backlog.take_if(|it| *it == key);
+        self.running.insert(key.clone());
+        self.known.insert(key.clone());
+        Some(key)
     }
 
     /// When the next one is due that is not being reconciled.
     fn next(&self) -> Option<Instant> {
         let mut free = self.order.iter();
-        let free = free.find(|(_, named)| !self.running.contains(named));
+        let free = free.find(|(_, key)| !self.running.contains(key));
         free.map(|(at, _)| *at)
     }
 
-    fn done(&mut self, named: ObjectKey, next: Next, now: Instant) {
-        self.running.remove(&named);
+    fn done(&mut self, key: ObjectKey, next: Next, now: Instant) {
+        self.running.remove(&key);
         match next {
             Next::Failed => {
-                let failures = self.failures.entry(named.clone()).or_default();
+                let failures = self.failures.entry(key.clone()).or_default();
                 *failures = failures.saturating_add(1);
                 let wait = BACKOFF.delay(*failures);
-                self.put(named, now + wait, Urgency::Routine);
+                self.put(key, now + wait, Urgency::Routine);
             }
             Next::RequeueAfter(wait) => {
-                self.failures.remove(&named);
-                self.put(named, now + wait, Urgency::Routine);
+                self.failures.remove(&key);
+                self.put(key, now + wait, Urgency::Routine);
             }
             Next::AwaitChange => {
-                self.failures.remove(&named);
+                self.failures.remove(&key);
             }
             Next::Gone => {
-                self.failures.remove(&named);
-                self.known.remove(&named);
+                self.failures.remove(&key);
+                self.known.remove(&key);
             }
         }
     }
@@ -187,11 +187,11 @@ pub(super) async fn run<F>(
     let mut of: HashMap<tokio::task::Id, ObjectKey> = HashMap::new();
     loop {
         while workers.len() < most
-            && let Some(named) = queue.take(Instant::now())
+            && let Some(key) = queue.take(Instant::now())
         {
-            let changed = queue.changed.remove(&named);
-            let worker = workers.spawn(reconcile(named.clone(), changed));
-            of.insert(worker.id(), named);
+            let changed = queue.changed.remove(&key);
+            let worker = workers.spawn(reconcile(key.clone(), changed));
+            of.insert(worker.id(), key);
         }
         let next = queue.next().filter(|_| workers.len() < most);
         tokio::select! {
@@ -199,10 +199,10 @@ pub(super) async fn run<F>(
                 Some(first) => {
                     // All changes so far, so that the most urgent is the first.
                     let rest = std::iter::from_fn(|| changes.try_recv().ok());
-                    for named in std::iter::once(first).chain(rest) {
-                        let urgency = urgency(&named);
-                        queue.changed.insert(named.clone());
-                        queue.put(named, Instant::now() + TOGETHER, urgency);
+                    for key in std::iter::once(first).chain(rest) {
+                        let urgency = urgency(&key);
+                        queue.changed.insert(key.clone());
+                        queue.put(key, Instant::now() + TOGETHER, urgency);
                     }
                 }
                 None => return,
@@ -218,8 +218,8 @@ pub(super) async fn run<F>(
                         (error.id(), Next::Failed)
                     }
                 };
-                if let Some(named) = of.remove(&id) {
-                    queue.done(named, next, Instant::now());
+                if let Some(key) = of.remove(&id) {
+                    queue.done(key, next, Instant::now());
                 }
             }
             () = until(next) => {}
@@ -241,7 +241,7 @@ mod tests {
     const FIRST: Duration = Duration::from_millis(250);
     const LONGEST: Duration = Duration::from_secs(30);
 
-    fn named(name: &str) -> ObjectKey {
+    fn object_key(name: &str) -> ObjectKey {
         ObjectKey {
             namespace: "n".to_owned(),
             name: name.to_owned(),
@@ -252,18 +252,18 @@ mod tests {
     fn one_is_looked_at_by_one_at_a_time_and_the_earliest_wish_counts() {
         let now = Instant::now();
         let mut queue = Queue::new(now);
-        queue.known.insert(named("a"));
-        queue.put(named("a"), now + LONGEST, Urgency::Routine);
-        queue.put(named("a"), now, Urgency::Routine);
-        queue.put(named("a"), now + FIRST, Urgency::Routine);
-        assert_eq!(queue.take(now), Some(named("a")));
+        queue.known.insert(object_key("a"));
+        queue.put(object_key("a"), now + LONGEST, Urgency::Routine);
+        queue.put(object_key("a"), now, Urgency::Routine);
+        queue.put(object_key("a"), now + FIRST, Urgency::Routine);
+        assert_eq!(queue.take(now), Some(object_key("a")));
         assert_eq!((queue.take(now), queue.next()), (None, None));
-        // Heard of while it is looked at: once more after that.
-        queue.put(named("a"), now, Urgency::Routine);
+        // Changed while it is reconciled: once more after that.
+        queue.put(object_key("a"), now, Urgency::Routine);
         assert_eq!(queue.take(now), None);
-        queue.done(named("a"), Next::RequeueAfter(LONGEST), now);
-        assert_eq!(queue.take(now), Some(named("a")));
-        queue.done(named("a"), Next::AwaitChange, now);
+        queue.done(object_key("a"), Next::RequeueAfter(LONGEST), now);
+        assert_eq!(queue.take(now), Some(object_key("a")));
+        queue.done(object_key("a"), Next::AwaitChange, now);
         assert_eq!((queue.take(now), queue.next()), (None, None));
     }
 
@@ -271,24 +271,24 @@ mod tests {
     fn new_ones_go_first_and_nobody_is_forgotten() {
         let now = Instant::now();
         let mut queue = Queue::new(now);
-        queue.put(named("old"), now, Urgency::Routine);
-        assert_eq!(queue.take(now), Some(named("old")));
-        queue.done(named("old"), Next::RequeueAfter(FIRST), now);
+        queue.put(object_key("old"), now, Urgency::Routine);
+        assert_eq!(queue.take(now), Some(object_key("old")));
+        queue.done(object_key("old"), Next::RequeueAfter(FIRST), now);
         let later = now + LONGEST;
-        queue.put(named("new"), later, Urgency::Awaited);
-        assert_eq!(queue.take(later), Some(named("new")));
-        queue.done(named("new"), Next::RequeueAfter(Duration::ZERO), later);
-        assert_eq!(queue.take(later), Some(named("old")));
-        assert_eq!(queue.take(later), Some(named("new")));
+        queue.put(object_key("new"), later, Urgency::Awaited);
+        assert_eq!(queue.take(later), Some(object_key("new")));
+        queue.done(object_key("new"), Next::RequeueAfter(Duration::ZERO), later);
+        assert_eq!(queue.take(later), Some(object_key("old")));
+        assert_eq!(queue.take(later), Some(object_key("new")));
     }
 
     #[test]
     fn a_member_in_hand_is_looked_at_before_all_others() {
         let now = Instant::now();
         let mut queue = Queue::new(now);
-        queue.put(named("a"), now, Urgency::Routine);
-        queue.put(named("b"), now, Urgency::Awaited);
-        queue.put(named("z"), now, Urgency::Disrupted);
+        queue.put(object_key("a"), now, Urgency::Routine);
+        queue.put(object_key("b"), now, Urgency::Awaited);
+        queue.put(object_key("z"), now, Urgency::Disrupted);
         let later = now + FIRST;
         let order = [(); 3].map(|()| queue.take(later).unwrap().name);
         assert_eq!(order, ["z", "b", "a"]);
@@ -299,9 +299,9 @@ mod tests {
         let mut now = Instant::now();
         let mut queue = Queue::new(now);
         for number in 0..10_000 {
-            queue.put(named(&format!("{number:04}")), now, Urgency::Routine);
+            queue.put(object_key(&format!("{number:04}")), now, Urgency::Routine);
         }
-        queue.put(named("busy"), now, Urgency::Awaited);
+        queue.put(object_key("busy"), now, Urgency::Awaited);
         let order = [(); 5].map(|()| {
             now += FIRST;
             let next = queue.take(now).unwrap();
@@ -318,9 +318,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_reconcile_that_panics_is_tried_again() {
-        let (tell, told) = mpsc::unbounded_channel();
+        let (sender, changes) = mpsc::unbounded_channel();
         let (count, mut counted) = mpsc::unbounded_channel();
-        tell.send(named("a")).unwrap();
+        sender.send(object_key("a")).unwrap();
         let reconcile = move |_, _| {
             let count = count.clone();
             async move {
@@ -329,24 +329,24 @@ mod tests {
             }
         };
         tokio::select! {
-            () = run(told, 1, |_| Urgency::Routine, reconcile) => panic!("nobody tells any more"),
+            () = run(changes, 1, |_| Urgency::Routine, reconcile) => panic!("nobody tells any more"),
             () = async {
                 for _ in 0..2 {
                     counted.recv().await.unwrap();
                 }
             } => {}
         }
-        drop(tell);
+        drop(sender);
     }
 
     #[test]
     fn nothing_is_kept_of_an_object_that_is_gone() {
         let now = Instant::now();
         let mut queue = Queue::new(now);
-        queue.put(named("a"), now, Urgency::Awaited);
+        queue.put(object_key("a"), now, Urgency::Awaited);
         for next in [Next::Failed, Next::Gone] {
-            assert_eq!(queue.take(now + LONGEST), Some(named("a")));
-            queue.done(named("a"), next, now);
+            assert_eq!(queue.take(now + LONGEST), Some(object_key("a")));
+            queue.done(object_key("a"), next, now);
         }
         assert!(queue.known.is_empty() && queue.failures.is_empty() && queue.due.is_empty());
     }
@@ -355,20 +355,20 @@ mod tests {
     fn failures_are_repeated_later_and_later() {
         let now = Instant::now();
         let mut queue = Queue::new(now);
-        queue.known.insert(named("a"));
+        queue.known.insert(object_key("a"));
         let mut last = Duration::ZERO;
         for _ in 0..12 {
-            queue.running.insert(named("a"));
-            queue.done(named("a"), Next::Failed, now);
+            queue.running.insert(object_key("a"));
+            queue.done(object_key("a"), Next::Failed, now);
             let wait = queue.next().unwrap().duration_since(now);
             assert!(wait > last || wait == LONGEST, "{wait:?}");
             last = wait;
-            assert_eq!(queue.take(now + wait), Some(named("a")));
+            assert_eq!(queue.take(now + wait), Some(object_key("a")));
         }
         assert_eq!(last, LONGEST);
-        queue.done(named("a"), Next::AwaitChange, now);
-        queue.running.insert(named("a"));
-        queue.done(named("a"), Next::Failed, now);
+        queue.done(object_key("a"), Next::AwaitChange, now);
+        queue.running.insert(object_key("a"));
+        queue.done(object_key("a"), Next::Failed, now);
         assert_eq!(queue.next(), Some(now + FIRST));
     }
 }

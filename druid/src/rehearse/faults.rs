@@ -133,7 +133,7 @@ pub(super) fn expected(faults: &[Fault]) -> Outcome {
 
 /// Makes a fault that is there before the upgrade is asked for. The others have their place in the
 /// lab or in the roll.
-pub(super) async fn make(
+pub(super) async fn inject(
     fault: Fault,
     lab: &Lab,
     clients: &[(MemberName, Client)],

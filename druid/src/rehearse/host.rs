@@ -10,7 +10,7 @@ use std::time::Duration;
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_template::MemberTemplate;
 use druid_core::etcd::version::Version;
-use druid_core::upgrade::{Act, Want};
+use druid_core::upgrade::{Act, DesiredState};
 use thiserror::Error;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
@@ -83,9 +83,9 @@ impl Host {
     /// Lets the engine work until it is done, refuses, halts or waits for a person.
     pub(super) async fn roll(
         &self,
-        want: Want,
+        want: DesiredState,
         runs: Version,
-        heard: &mut (dyn FnMut(EngineEvent) + Send),
+        on_event: &mut (dyn FnMut(EngineEvent) + Send),
     ) -> Result<DecisionSummary, HostError> {
         let plan = Plan {
             want,
@@ -96,13 +96,13 @@ impl Host {
         let mut last = "nothing".to_owned();
         let lives = async {
             loop {
-                let mut heard = |what: EngineEvent| {
+                let mut on_event = |what: EngineEvent| {
                     if let EngineEvent::Said(said) = &what {
                         last.clone_from(&said.step);
                     }
-                    heard(what);
+                    on_event(what);
                 };
-                match self.life(&plan, &mut crossed, &mut heard).await? {
+                match self.life(&plan, &mut crossed, &mut on_event).await? {
                     EngineExit::Final(said) => return Ok(*said),
                     EngineExit::Killed => {}
                 }
@@ -118,7 +118,7 @@ impl Host {
         &self,
         plan: &Plan,
         crossed: &mut BTreeSet<String>,
-        heard: &mut (dyn FnMut(EngineEvent) + Send),
+        on_event: &mut (dyn FnMut(EngineEvent) + Send),
     ) -> Result<EngineExit, HostError> {
         let (mut child, mut answers, mut questions) = self.spawn()?;
         while let Some(line) = questions.next_line().await.map_err(HostError::Pipe)? {
@@ -127,7 +127,7 @@ impl Host {
                 Request::Platform { snapshot } => Reply::Platform(self.view(&snapshot)),
                 Request::Act(act) => self.act(&act).await,
                 Request::Said(said) => {
-                    heard(EngineEvent::Said(&said));
+                    on_event(EngineEvent::Said(&said));
                     if said.kind.is_final() {
                         let _ = child.kill().await;
                         return Ok(EngineExit::Final(said));
@@ -136,7 +136,7 @@ impl Host {
                 }
                 Request::Boundary(label) => {
                     if self.kill_engine && crossed.insert(label.clone()) {
-                        heard(EngineEvent::Killed(&label));
+                        on_event(EngineEvent::Killed(&label));
                         child.kill().await.map_err(HostError::Pipe)?;
                         return Ok(EngineExit::Killed);
                     }

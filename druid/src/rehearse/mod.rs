@@ -149,7 +149,7 @@ fn signals() -> std::io::Result<(tokio::signal::unix::Signal, tokio::signal::uni
 }
 
 fn fail(error: &RehearseError) -> u8 {
-    crate::output::tell(format_args!("druid rehearse: {error}"));
+    crate::output::eprint_line(format_args!("druid rehearse: {error}"));
     error.exit_code()
 }
 
@@ -285,7 +285,7 @@ async fn prepare(
         hash_kv: HashKv::default(),
         broken: Vec::new(),
     };
-    rehearsal.make_faults().await?;
+    rehearsal.inject_faults().await?;
     Ok(rehearsal)
 }
 
@@ -299,7 +299,7 @@ async fn inspect_source(
         return Ok((None, Vec::new()));
     };
     journal.begin("look at the backup", None);
-    let source = source::look(store, seeded, &host.clients).await?;
+    let source = source::inspect(store, seeded, &host.clients).await?;
     let warnings = source::warn(seeded, args.quota(), args.from, args.to);
     journal.found(format!(
         "revision {}, {}, {} and {}, restored in {}",
@@ -410,13 +410,13 @@ impl Rehearsal {
 
     /// Makes the faults that are there before the first pass. Clients cannot work under most of
     /// them, so the load is over before.
-    async fn make_faults(&mut self) -> Result<(), RehearseError> {
+    async fn inject_faults(&mut self) -> Result<(), RehearseError> {
         for fault in self.args.fault.clone() {
             if fault.ends_the_load() {
                 self.stop_load().await?;
             }
             self.journal.say(&format!("fault: {}", fault.name()));
-            faults::make(fault, &self.host.lab, &self.host.clients).await?;
+            faults::inject(fault, &self.host.lab, &self.host.clients).await?;
         }
         Ok(())
     }

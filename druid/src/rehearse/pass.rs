@@ -8,7 +8,7 @@ use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_template::MemberTemplate;
 use druid_core::etcd::version::Version;
 use druid_core::rehearse::report::{Pass, StepResult};
-use druid_core::upgrade::{Act, MemberPhase, Phase, Policy, Want};
+use druid_core::upgrade::{Act, DesiredState, MemberPhase, Phase, Policy};
 use jiff::Timestamp;
 
 use super::faults::{self, Fault, SlowMember};
@@ -18,7 +18,7 @@ use super::{Rehearsal, limits};
 use crate::clock;
 
 /// How long the naive roll waits for a member.
-const NAIVE_PATIENCE: Duration = Duration::from_mins(1);
+const NAIVE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// How a pass ended.
 pub(super) struct PassEnd {
@@ -57,7 +57,7 @@ impl Rehearsal {
         } else {
             Policy::default()
         };
-        let want = Want {
+        let want = DesiredState {
             target: MemberTemplate::plain(to),
             snapshot: true,
             policy,
@@ -77,7 +77,7 @@ impl Rehearsal {
             kill_leader,
         };
         let end = host
-            .roll(want, runs, &mut |heard| listener.on_event(heard))
+            .roll(want, runs, &mut |event| listener.on_event(event))
             .await;
         let touched = listener.touched;
         killer.abort();
@@ -109,17 +109,17 @@ impl Rehearsal {
         Option<tokio::sync::oneshot::Sender<()>>,
         tokio::task::JoinHandle<()>,
     ) {
-        let (tell, told) = tokio::sync::oneshot::channel();
+        let (sender, receiver) = tokio::sync::oneshot::channel();
         let host = self.host.clone();
         let task = tokio::spawn(async move {
-            if told.await.is_err() {
+            if receiver.await.is_err() {
                 return;
             }
             if let Some((leads, _)) = leader(&host.clients).await {
                 let _ = host.lab.kill(leads);
             }
         });
-        (self.args.has(Fault::KillLeader).then_some(tell), task)
+        (self.args.has(Fault::KillLeader).then_some(sender), task)
     }
 
     /// Rolls as a StatefulSet does: the highest ordinal first, SIGTERM, wait for `/readyz`.
@@ -152,7 +152,7 @@ impl Rehearsal {
                     tokio::time::sleep(Duration::from_millis(40)).await;
                 }
             };
-            if tokio::time::timeout(NAIVE_PATIENCE, ready).await.is_err() {
+            if tokio::time::timeout(NAIVE_TIMEOUT, ready).await.is_err() {
                 return Err(HostError::NoEnd {
                     last: format!("{name} is not ready"),
                 });
@@ -172,7 +172,7 @@ impl Rehearsal {
                 }
             }
         };
-        if tokio::time::timeout(NAIVE_PATIENCE, agreed).await.is_err() {
+        if tokio::time::timeout(NAIVE_TIMEOUT, agreed).await.is_err() {
             let last = "the cluster version does not follow".to_owned();
             return Err(HostError::NoEnd { last });
         }
@@ -188,9 +188,9 @@ impl Rehearsal {
 }
 
 impl PassListener<'_> {
-    fn on_event(&mut self, heard: EngineEvent) {
+    fn on_event(&mut self, event: EngineEvent) {
         self.rehearsal.show_counters();
-        match heard {
+        match event {
             EngineEvent::Said(said) => self.on_decision(said),
             EngineEvent::Killed(label) => {
                 self.rehearsal
@@ -241,11 +241,11 @@ impl PassListener<'_> {
         let alone = self.rehearsal.host.clients.len() == 1;
         let midway =
             record.phase == Phase::Rolling && replaced > 0 || alone && record.cleared.is_some();
-        if midway && let Some(tell) = self.kill_leader.take() {
+        if midway && let Some(sender) = self.kill_leader.take() {
             journal.say("fault: the leader is killed");
-            let _ = tell.send(());
+            let _ = sender.send(());
         }
-        if said.step != self.last && said.kind != Kind::Looks {
+        if said.step != self.last && said.kind != Kind::Observes {
             self.last.clone_from(&said.step);
             journal.say(&said.step);
         }
@@ -265,7 +265,7 @@ pub(super) fn result(kind: &Kind) -> StepResult {
             | druid_core::upgrade::Halt::HashMismatch { .. }
             | druid_core::upgrade::Halt::Corrupt,
         ) => StepResult::Halted,
-        Kind::Looks | Kind::Acts(_) => StepResult::Failed,
+        Kind::Observes | Kind::Acts(_) => StepResult::Failed,
     }
 }
 

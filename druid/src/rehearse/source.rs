@@ -24,7 +24,7 @@ use crate::etcd::{self, Client, Keys, Range, RangeOptions};
 use crate::rehearse::lab::seed::{Seed, Seeded};
 
 /// How long one page of keys may take.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a page is asked for, of one member after another.
 const TRIES: usize = 6;
 /// Between two of them.
@@ -90,13 +90,13 @@ pub(super) async fn open(args: &Args) -> Result<Option<Seed>, SourceError> {
 }
 
 /// The restored cluster: whether a rehearsal can be held on it, and what its keys are.
-pub(super) async fn look(
+pub(super) async fn inspect(
     store: &str,
     seeded: &Seeded,
     clients: &[(MemberName, Client)],
 ) -> Result<report::Source, SourceError> {
     for (_, client) in clients {
-        match client.auth_probe(PATIENCE).await? {
+        match client.auth_probe(TIMEOUT).await? {
             Switch::On => return Err(SourceError::Auth),
             Switch::Off => {}
         }
@@ -229,7 +229,7 @@ async fn page(
         if last.is_some() {
             tokio::time::sleep(BREATH).await;
         }
-        match client.range(keys, options, PATIENCE).await {
+        match client.range(keys, options, TIMEOUT).await {
             Ok(range) => return Ok(range),
             Err(error) => last = Some(error),
         }

@@ -127,7 +127,11 @@ impl Rehearsal {
             let allowed = match &end.kind {
                 Kind::Refuses(_) | Kind::Halts(Halt::SnapshotFailed { .. }) => 0,
                 Kind::Halts(Halt::PutBack { .. }) => 2,
-                Kind::Done | Kind::Looks | Kind::Acts(_) | Kind::Waits { .. } | Kind::Halts(_) => 1,
+                Kind::Done
+                | Kind::Observes
+                | Kind::Acts(_)
+                | Kind::Waits { .. }
+                | Kind::Halts(_) => 1,
             };
             let too_often = restarts.iter().filter(|(_, times)| **times > allowed);
             self.broken.extend(too_often.map(|(member, times)| {
@@ -144,7 +148,8 @@ impl Rehearsal {
         };
         for (name, process) in self.host.lab.processes() {
             let back = MemberTemplate::plain(*from);
-            if !matches!(&process, Process::Running { make, .. } if *make == back) {
+            if !matches!(&process, Process::Running { member_template, .. } if *member_template == back)
+            {
                 self.broken
                     .push(format!("{name} is not back on {from}: {process:?}"));
             }
@@ -213,7 +218,7 @@ impl Rehearsal {
             .filter_map(|(_, _, end)| match &end.kind {
                 Kind::Refuses(refusals) => Some(refusals.clone()),
                 Kind::Halts(halt) => Some(vec![halt.problem()]),
-                Kind::Done | Kind::Looks | Kind::Acts(_) | Kind::Waits { .. } => None,
+                Kind::Done | Kind::Observes | Kind::Acts(_) | Kind::Waits { .. } => None,
             });
         refusals.flatten().collect()
     }
@@ -250,6 +255,6 @@ fn outcome(kind: &Kind) -> Outcome {
         Kind::Refuses(_) => Outcome::Refused,
         Kind::Halts(Halt::PutBack { .. }) => Outcome::PutBack,
         Kind::Halts(_) => Outcome::Halted,
-        Kind::Looks | Kind::Acts(_) => Outcome::Failed,
+        Kind::Observes | Kind::Acts(_) => Outcome::Failed,
     }
 }

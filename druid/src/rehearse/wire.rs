@@ -9,7 +9,7 @@ use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_template::MemberTemplate;
 use druid_core::problem::Diagnostic as _;
 use druid_core::problem::Problem;
-use druid_core::upgrade::{Act, Halt, Record, Step, Want};
+use druid_core::upgrade::{Act, DesiredState, Halt, Record, Step};
 use serde::{Deserialize, Serialize};
 
 /// What the engine asks.
@@ -49,7 +49,7 @@ pub(super) enum Reply {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Plan {
     /// What is wanted.
-    pub(super) want: Want,
+    pub(super) want: DesiredState,
     /// What the cluster runs if nothing was recorded yet.
     pub(super) runs: MemberTemplate,
     /// The client address of each member.
@@ -85,7 +85,7 @@ pub(super) enum Kind {
     /// The target is reached.
     Done,
     /// It looks closer.
-    Looks,
+    Observes,
     /// It acts.
     Acts(Act),
     /// It waits, until a person lets it go on if that is set.
@@ -105,7 +105,7 @@ impl Kind {
         match self {
             Self::Done | Self::Refuses(_) | Self::Halts(_) => true,
             Self::Waits { for_a_person } => *for_a_person,
-            Self::Looks | Self::Acts(_) => false,
+            Self::Observes | Self::Acts(_) => false,
         }
     }
 }
@@ -114,7 +114,7 @@ impl From<&Step> for Kind {
     fn from(step: &Step) -> Self {
         match step {
             Step::Done => Self::Done,
-            Step::Look(_) => Self::Looks,
+            Step::Observe(_) => Self::Observes,
             Step::Act(act) => Self::Acts(act.clone()),
             Step::Wait(wait) => Self::Waits {
                 for_a_person: wait.why.is_for_a_person(),

@@ -75,7 +75,7 @@ pub(crate) async fn run(state: &Path) -> Result<(), WorkerError> {
     loop {
         match round(&mut processes, &want, &mut record, &needs).await {
             Ok(step) if Kind::from(&step).is_final() => return Ok(()),
-            Ok(Step::Look(more)) => needs = more,
+            Ok(Step::Observe(more)) => needs = more,
             Ok(Step::Act(_)) => needs = Needs::Nothing,
             Ok(Step::Done | Step::Wait(_) | Step::Refuse(_) | Step::Halt(_)) => {
                 needs = Needs::Nothing;
@@ -164,7 +164,7 @@ impl Lab {
         Ok(serde_json::from_str(&answer.ok_or(WorkerError::LabGone)?)?)
     }
 
-    async fn tell(&mut self, request: &Request) -> Result<(), WorkerError> {
+    async fn send_event(&mut self, request: &Request) -> Result<(), WorkerError> {
         match self.ask(request).await? {
             Reply::Done => Ok(()),
             Reply::Failed(why) => Err(WorkerError::Act(why)),
@@ -201,7 +201,7 @@ impl Platform for Processes {
         };
         let clients = &self.clients;
         let survey = observe::survey(clients, DEADLINE).await;
-        let looked = match needs {
+        let deep_reads = match needs {
             Needs::Nothing => DeepReads::Nothing,
             Needs::Preflight => {
                 DeepReads::Preflight(observe::deep(clients, &survey, DEADLINE, false).await)
@@ -217,7 +217,7 @@ impl Platform for Processes {
             etcd,
             snapshot_name: snapshot.to_owned(),
             snapshot: work,
-            looked,
+            deep_reads,
         })
     }
 
@@ -227,7 +227,7 @@ impl Platform for Processes {
             .as_ref()
             .map_or("nobody", |current| &current.member.0);
         let label = format!("{:?}, replacing {member}: before recording", record.phase);
-        self.lab.tell(&Request::Boundary(label)).await?;
+        self.lab.send_event(&Request::Boundary(label)).await?;
         store(&self.state, record)
     }
 
@@ -237,12 +237,12 @@ impl Platform for Processes {
             step: decision.step.to_string(),
             kind: Kind::from(&decision.step),
         };
-        self.lab.tell(&Request::Said(Box::new(said))).await
+        self.lab.send_event(&Request::Said(Box::new(said))).await
     }
 
     async fn act(&mut self, act: &Act) -> Result<(), WorkerError> {
         self.lab
-            .tell(&Request::Boundary(format!("{act}: before")))
+            .send_event(&Request::Boundary(format!("{act}: before")))
             .await?;
         match act {
             Act::MoveLeader { from, to } => self.move_leader(from, to).await?,
@@ -251,10 +251,10 @@ impl Platform for Processes {
             Act::TakeSnapshot(_)
             | Act::VerifySnapshot(_)
             | Act::SetTemplate(_)
-            | Act::Restart { .. } => self.lab.tell(&Request::Act(act.clone())).await?,
+            | Act::Restart { .. } => self.lab.send_event(&Request::Act(act.clone())).await?,
         }
         self.lab
-            .tell(&Request::Boundary(format!("{act}: after")))
+            .send_event(&Request::Boundary(format!("{act}: after")))
             .await
     }
 }

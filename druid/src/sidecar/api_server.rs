@@ -14,7 +14,7 @@ use serde_json::Value;
 use thiserror::Error;
 
 use crate::files::stamp::Stamp;
-use crate::web::{Trust, Web, WebError};
+use crate::web::{HttpClient, HttpError, Trust};
 
 /// Where a pod finds its credentials.
 const MOUNTED: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
@@ -24,7 +24,7 @@ const MOUNTED: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 pub(crate) enum ApiError {
     /// No answer.
     #[error(transparent)]
-    Web(#[from] WebError),
+    HttpClient(#[from] HttpError),
     /// A file of the credentials.
     #[error("{}: {source}", path.display())]
     Read {
@@ -89,7 +89,7 @@ impl ApiError {
     /// Whether the same request may go through a moment later.
     pub(crate) fn may_pass(&self) -> bool {
         match self {
-            Self::Web(_) | Self::Conflict(_) => true,
+            Self::HttpClient(_) | Self::Conflict(_) => true,
             Self::Status { status, .. } => {
                 status.is_server_error() || *status == StatusCode::TOO_MANY_REQUESTS
             }
@@ -108,7 +108,7 @@ impl ApiError {
 pub(crate) struct ApiServer {
     access: Kubeconfig,
     namespace: String,
-    connection: Mutex<Option<(Web, Vec<Option<Stamp>>)>>,
+    connection: Mutex<Option<(HttpClient, Vec<Option<Stamp>>)>>,
 }
 
 impl ApiServer {
@@ -189,28 +189,28 @@ impl ApiServer {
     }
 
     /// Made again when a file that it was made of changes.
-    fn web(&self) -> Result<Web, ApiError> {
+    fn web(&self) -> Result<HttpClient, ApiError> {
         let mut connection = self
             .connection
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         let stamps = stamps(&self.access);
-        if let Some((web, made_of)) = connection.as_ref()
+        if let Some((http_client, made_of)) = connection.as_ref()
             && *made_of == stamps
         {
-            return Ok(web.clone());
+            return Ok(http_client.clone());
         }
         let ca = self.access.ca.as_ref().map(bytes_of).transpose()?;
         let pair = match &self.access.pair {
             Some((cert, key)) => Some((bytes_of(cert)?, bytes_of(key)?)),
             None => None,
         };
-        let web = Web::new(&Trust {
+        let http_client = HttpClient::new(&Trust {
             ca: ca.unwrap_or_default(),
             pair,
         })?;
-        *connection = Some((web.clone(), stamps));
-        Ok(web)
+        *connection = Some((http_client.clone(), stamps));
+        Ok(http_client)
     }
 }
 

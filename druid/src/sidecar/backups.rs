@@ -103,10 +103,11 @@ impl StoreBackups {
         object: &Object,
         happened: Fingerprint,
     ) -> Result<History, String> {
-        make(&self.spool).map_err(|error| format!("--restoration-temp-snapshots-dir {error}"))?;
+        create_dir(&self.spool)
+            .map_err(|error| format!("--restoration-temp-snapshots-dir {error}"))?;
         let (store, at) = (&self.location.store, Some(happened.revision));
         match read::happened(runtime, store, object, at, &self.spool) {
-            Ok(told) => Ok(happened.compare(told)),
+            Ok(reported) => Ok(happened.compare(reported)),
             Err(ReadError::Damaged(why)) => {
                 tracing::warn!(object = %object.key, why, "damaged");
                 Ok(History::Unknown)
@@ -121,7 +122,8 @@ impl StoreBackups {
         listing: &Listing,
         identity: &Identity,
     ) -> Result<Restored, String> {
-        make(&self.spool).map_err(|error| format!("--restoration-temp-snapshots-dir {error}"))?;
+        create_dir(&self.spool)
+            .map_err(|error| format!("--restoration-temp-snapshots-dir {error}"))?;
         let source = Source {
             runtime,
             location: &self.location,
@@ -130,7 +132,7 @@ impl StoreBackups {
             loss: Loss::Refused,
             spool: &self.spool,
         };
-        let mut tell = |progress: Progress<'_>| match progress {
+        let mut on_progress = |progress: Progress<'_>| match progress {
             Progress::Base(key) => tracing::info!(%key, "unpacking a full snapshot"),
             Progress::Delta(key, number, of) => tracing::info!(%key, number, of, "replaying"),
             Progress::Damaged(key, why) => {
@@ -140,18 +142,18 @@ impl StoreBackups {
         };
         let now = clock::now();
         let options = Options::default();
-        data_dir::restore(&source, identity, options, &self.dir, now, &mut tell)
+        data_dir::restore(&source, identity, options, &self.dir, now, &mut on_progress)
             .map_err(|error| error.to_string())
     }
 }
 
 /// Makes a directory that only we can read, with those above it.
-pub(crate) fn make(directory: &Path) -> Result<(), String> {
-    let made = DirBuilder::new()
+pub(crate) fn create_dir(directory: &Path) -> Result<(), String> {
+    let created = DirBuilder::new()
         .recursive(true)
         .mode(0o700)
         .create(directory);
-    made.map_err(|error: io::Error| format!("{}: {error}", directory.display()))
+    created.map_err(|error: io::Error| format!("{}: {error}", directory.display()))
 }
 
 /// What a listing promises. Snapshots that nobody can read are not the same as none.

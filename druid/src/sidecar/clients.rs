@@ -45,7 +45,7 @@ pub(crate) struct Clients {
     service: Vec<Endpoint>,
     tls: Tls,
     login: Option<Login>,
-    made: Mutex<CachedClients>,
+    cached: Mutex<CachedClients>,
 }
 
 #[derive(Debug)]
@@ -54,7 +54,7 @@ struct CachedClients {
     service: Vec<Client>,
     config: Option<TlsConfig>,
     stamp: Vec<Option<Stamp>>,
-    looked: Instant,
+    checked_at: Instant,
 }
 
 impl Clients {
@@ -65,28 +65,28 @@ impl Clients {
         tls: Tls,
         login: Option<Login>,
     ) -> Result<Self, ClientsError> {
-        let made = make(&local, &service, &tls, login.as_ref())?;
+        let cached = build_clients(&local, &service, &tls, login.as_ref())?;
         Ok(Self {
             local,
             service,
             tls,
             login,
-            made: Mutex::new(made),
+            cached: Mutex::new(cached),
         })
     }
 
     /// The member beside us.
     pub(crate) fn local(&self) -> Client {
-        self.with(|made| made.local.clone())
+        self.with(|cached| cached.local.clone())
     }
 
     /// The cluster, through any of its members.
     pub(crate) fn service(&self) -> Vec<Client> {
-        self.with(|made| {
-            if made.service.is_empty() {
-                vec![made.local.clone()]
+        self.with(|cached| {
+            if cached.service.is_empty() {
+                vec![cached.local.clone()]
             } else {
-                made.service.clone()
+                cached.service.clone()
             }
         })
     }
@@ -97,7 +97,7 @@ impl Clients {
             flag: "a member's client URL",
             source,
         })?;
-        let config = self.with(|made| made.config.clone());
+        let config = self.with(|cached| cached.config.clone());
         Ok(Client::new(endpoint, config.as_ref())?.with_login(self.login.as_ref()))
     }
 
@@ -130,14 +130,14 @@ impl Clients {
     }
 
     fn with<T>(&self, take: impl FnOnce(&CachedClients) -> T) -> T {
-        let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
-        if made.looked.elapsed() >= EVERY {
-            made.looked = Instant::now();
-            if made.stamp != stamp(&self.tls) {
-                match make(&self.local, &self.service, &self.tls, self.login.as_ref()) {
+        let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+        if cached.checked_at.elapsed() >= EVERY {
+            cached.checked_at = Instant::now();
+            if cached.stamp != stamp(&self.tls) {
+                match build_clients(&self.local, &self.service, &self.tls, self.login.as_ref()) {
                     Ok(new) => {
                         tracing::info!("the certificates for etcd were read again");
-                        *made = new;
+                        *cached = new;
                     }
                     Err(error) => {
                         tracing::warn!(%error, "the certificates for etcd changed and are not used");
@@ -145,11 +145,11 @@ impl Clients {
                 }
             }
         }
-        take(&made)
+        take(&cached)
     }
 }
 
-fn make(
+fn build_clients(
     local: &Endpoint,
     service: &[Endpoint],
     tls: &Tls,
@@ -166,7 +166,7 @@ fn make(
         service: service.iter().map(client).collect::<Result<_, _>>()?,
         config,
         stamp,
-        looked: Instant::now(),
+        checked_at: Instant::now(),
     })
 }
 

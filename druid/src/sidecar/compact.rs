@@ -133,7 +133,7 @@ async fn renew(leases: &Leases, name: &str, compacted: &Compacted) -> bool {
         let name = &compacted.object.key.name;
         (name.last(), name.created().time())
     };
-    let why = match leases.tell_full(name, last, created).await {
+    let why = match leases.report_full_snapshot(name, last, created).await {
         Ok(true) => return true,
         Ok(false) => {
             "there is no API server (set POD_NAME, POD_NAMESPACE and, outside of a pod, KUBECONFIG)"

@@ -151,7 +151,7 @@ fn holding(dir: &DataDir) -> Result<MemberData, DataDirError> {
         OnDemand::NotYet => database,
         OnDemand::Broken(why) => return Ok(MemberData::Broken { why }),
     };
-    match dir.standing() {
+    match dir.raft_state_of() {
         Ok(Some(standing)) => Ok(MemberData::data(&standing, newest.get(), dir.recovered()?)),
         Ok(None) => Ok(MemberData::Nothing),
         Err(RaftStateError::Broken(why)) => Ok(MemberData::Broken { why }),

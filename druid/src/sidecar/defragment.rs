@@ -23,7 +23,7 @@ use crate::etcd::observe;
 
 /// For a member's answer.
 const ANSWER: Duration = Duration::from_secs(10);
-/// Between two looks at members that have yet to hear of their leader.
+/// Between two checks of members that have yet to hear of their leader.
 const SETTLING: Duration = Duration::from_millis(100);
 /// Before a round that failed goes on.
 const PAUSE: Duration = Duration::from_mins(1);

@@ -11,7 +11,7 @@ use http_body_util::Full;
 
 use super::clients::Clients;
 use crate::web::serve::{self, Answer};
-use crate::web::{Trust, Web, WebError};
+use crate::web::{HttpClient, HttpError, Trust};
 
 /// For questions.
 const QUICK: Duration = Duration::from_secs(5);
@@ -52,11 +52,11 @@ impl Delegate {
     /// The same, or why there is no answer.
     pub(crate) async fn try_hand_on(&self, path_and_query: &str) -> Result<Answer, String> {
         let trust = self.trust().map_err(|error| error.to_string())?;
-        let web = Web::new(&trust).map_err(|error| error.to_string())?;
+        let http_client = HttpClient::new(&trust).map_err(|error| error.to_string())?;
         // Not each of a member's URLs has to lead to its pod.
         let mut base = Err("the leader has no client URL".to_owned());
         for beside in self.leader().await? {
-            base = match web.get(&format!("{beside}/healthz"), QUICK).await {
+            base = match http_client.get(&format!("{beside}/healthz"), QUICK).await {
                 Ok(health) if health.status == StatusCode::OK => Ok(beside),
                 Ok(health) => Err(format!("{beside}/healthz says {}", health.status)),
                 Err(error) => Err(error.to_string()),
@@ -70,7 +70,7 @@ impl Delegate {
             .header(HEADER, "1")
             .body(Full::default())
             .map_err(|error| error.to_string())?;
-        let answer = web
+        let answer = http_client
             .send(request, self.deadline)
             .await
             .map_err(|error| error.to_string())?;
@@ -87,7 +87,7 @@ impl Delegate {
     /// Whether the member with this peer URL ever ran, by its sidecar.
     pub(crate) async fn history(&self, peer_url: &str) -> PeerAnswer {
         match self.try_history(peer_url).await {
-            Ok(heard) => heard,
+            Ok(answered) => answered,
             Err(why) => PeerAnswer::Nothing(why),
         }
     }
@@ -95,10 +95,13 @@ impl Delegate {
     async fn try_history(&self, peer_url: &str) -> Result<PeerAnswer, String> {
         let base = self.beside(peer_url).ok_or("its peer URL is no URL")?;
         let trust = self.trust().map_err(|error| error.to_string())?;
-        let web = Web::new(&trust).map_err(|error| error.to_string())?;
-        match web.get(&format!("{base}{HISTORY}"), HISTORY_DEADLINE).await {
+        let http_client = HttpClient::new(&trust).map_err(|error| error.to_string())?;
+        match http_client
+            .get(&format!("{base}{HISTORY}"), HISTORY_DEADLINE)
+            .await
+        {
             Ok(answer) => Ok(parse_peer_answer(answer.status.as_u16(), &answer.body)),
-            Err(WebError::Untrusted { .. }) => Ok(PeerAnswer::CannotSay),
+            Err(HttpError::Untrusted { .. }) => Ok(PeerAnswer::CannotSay),
             Err(error) => Err(error.to_string()),
         }
     }
@@ -115,7 +118,7 @@ impl Delegate {
     }
 
     /// The CA of etcd, and whoever signed our own certificate: the leader's sidecar has one like it.
-    fn trust(&self) -> Result<Trust, WebError> {
+    fn trust(&self) -> Result<Trust, HttpError> {
         let Some(own) = &self.certificate else {
             return Ok(Trust::default());
         };
@@ -134,7 +137,7 @@ impl Delegate {
             ca.push(b'\n');
         }
         let read = |path: &PathBuf| {
-            std::fs::read(path).map_err(|source| WebError::Read {
+            std::fs::read(path).map_err(|source| HttpError::Read {
                 path: path.clone(),
                 source,
             })
@@ -284,8 +287,8 @@ mod tests {
         assert!(history.ran && history.member.0 == "b");
         // It is known by its certificate.
         delegate.own = None;
-        let stranger = delegate.hand_on("/snapshot/full").await;
-        assert_eq!(stranger.status(), StatusCode::FORBIDDEN);
+        let unknown_member = delegate.hand_on("/snapshot/full").await;
+        assert_eq!(unknown_member.status(), StatusCode::FORBIDDEN);
         stop.send_replace(true);
         served.await.unwrap();
         assert!(matches!(

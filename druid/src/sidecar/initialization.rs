@@ -26,7 +26,7 @@ use tokio::task::JoinSet;
 use super::clients::Clients;
 use super::delegate::Delegate;
 use super::leases::Leases;
-use super::members::{Members, Patience, listed};
+use super::members::{Members, Retries, listed};
 use super::metrics::SharedMetrics;
 use super::mounted::{MemberConfig, MountedError, Source};
 use super::parts::{Backups, DataDir, Target};
@@ -135,7 +135,7 @@ impl Initialization {
                 Ok(Ok(())) => Status::Successful,
                 Ok(Err(error)) => {
                     tracing::error!(%error, "etcd may not start");
-                    parts.tell_start(&error.to_string()).await;
+                    parts.report_start(&error.to_string()).await;
                     Status::Failed
                 }
                 Err(error) => {
@@ -166,14 +166,14 @@ impl Parts {
         loop {
             // It may name other members by now.
             let ours = self.source.ours()?;
-            let (facts, decision) = self.decide(&ours, mode).await?;
-            if let Some(course) = facts.course(&decision) {
-                self.report(&facts.told, course, &ours).await;
+            let (inputs, decision) = self.decide(&ours, mode).await?;
+            if let Some(course) = inputs.course(&decision) {
+                self.report(&inputs.instruction, course, &ours).await;
             }
             let wait = match decision {
                 Decision::Do(action) => {
                     if let LeaseInstruction::Unknown(why)
-                    | LeaseInstruction::Malformed { why, .. } = &facts.told
+                    | LeaseInstruction::Malformed { why, .. } = &inputs.instruction
                     {
                         tracing::warn!(
                             why,
@@ -184,27 +184,27 @@ impl Parts {
                     return self.data.hold(false).await.map_err(InitError::Data);
                 }
                 Decision::Obey(order, action) => {
-                    return self.obey(&facts.told, order, action, &ours).await;
+                    return self.obey(&inputs.instruction, order, action, &ours).await;
                 }
                 Decision::Ask(refusal) => return Err(refusal.into()),
                 Decision::Wait(wait) => wait,
             };
             if let Wait::Held { .. } = wait {
-                self.hold(&facts.told, &ours).await?;
+                self.hold(&inputs.instruction, &ours).await?;
             }
             let pause = wait.pause(began.elapsed());
             if said.as_ref() != Some(&wait) {
                 tracing::warn!(%wait, "etcd may not start yet");
-                self.tell_start(&wait.to_string()).await;
+                self.report_start(&wait.to_string()).await;
                 said = Some(wait);
             }
             tokio::time::sleep(pause).await;
         }
     }
 
-    async fn tell_start(&self, says: &str) {
+    async fn report_start(&self, says: &str) {
         if let Ok(ours) = self.source.ours() {
-            self.leases.tell_start(&ours.name, says).await;
+            self.leases.report_start(&ours.name, says).await;
         }
     }
 
@@ -215,27 +215,28 @@ impl Parts {
         mode: Mode,
     ) -> Result<(StartInputs, Decision), InitError> {
         let looks = Instant::now();
-        let mut facts = self.facts(ours, mode).await?;
+        let mut inputs = self.start_inputs(ours, mode).await?;
         let mut probes = Vec::new();
         let decision = loop {
-            match decide(&facts) {
+            match decide(&inputs) {
                 Ok(decision) => break decision,
                 Err(probe) => probes.push(probe),
             }
             let data = InitError::Data;
             match probes.last() {
                 Some(Probe::Log | Probe::Deep) => {
-                    facts.data = self.data.inspect(&probes).await.map_err(data)?;
+                    inputs.data = self.data.inspect(&probes).await.map_err(data)?;
                 }
-                Some(Probe::Rebuilt) => facts.rebuilt = self.data.rebuilt().await.map_err(data)?,
-                Some(Probe::Store) => facts.store = self.store().await,
-                Some(Probe::History) => facts.continued = self.continued(&facts.data).await?,
+                Some(Probe::Rebuilt) => inputs.rebuilt = self.data.rebuilt().await.map_err(data)?,
+                Some(Probe::Store) => inputs.store = self.store().await,
+                Some(Probe::History) => inputs.continued = self.continued(&inputs.data).await?,
                 Some(Probe::Cluster) => {
-                    (facts.cluster, facts.stranger) = self.cluster(ours, &facts.data).await?;
+                    (inputs.cluster, inputs.unknown_member) =
+                        self.cluster(ours, &inputs.data).await?;
                     // Whoever removes a member has told it before.
-                    facts.told = self.leases.read(&ours.name).await.1;
+                    inputs.instruction = self.leases.read(&ours.name).await.1;
                 }
-                Some(Probe::Others) => facts.others = self.others(ours).await?,
+                Some(Probe::Others) => inputs.others = self.others(ours).await?,
                 None => {}
             }
         };
@@ -246,15 +247,19 @@ impl Parts {
             Decision::Ask(_) => work(false),
             Decision::Do(action) | Decision::Obey(_, action) => {
                 work(true);
-                tracing::info!(?action, ?took, cluster = ?facts.cluster, "decided what to start with");
+                tracing::info!(?action, ?took, cluster = ?inputs.cluster, "decided what to start with");
             }
         }
-        Ok((facts, decision))
+        Ok((inputs, decision))
     }
 
-    async fn facts(&self, ours: &MemberConfig, mode: Mode) -> Result<StartInputs, InitError> {
+    async fn start_inputs(
+        &self,
+        ours: &MemberConfig,
+        mode: Mode,
+    ) -> Result<StartInputs, InitError> {
         let volume = self.data.volume().await.map_err(InitError::Data)?;
-        let (ran, told) = self.leases.read(&ours.name).await;
+        let (ran, instruction) = self.leases.read(&ours.name).await;
         Ok(StartInputs {
             volume,
             data: self.data.inspect(&[]).await.map_err(InitError::Data)?,
@@ -262,14 +267,14 @@ impl Parts {
             memory: self.data.recovered().await.map_err(InitError::Data)?,
             held: self.data.held().await.map_err(InitError::Data)?,
             ran,
-            told,
+            instruction,
             store: self.backups.as_ref().map_or(Store::None, |_| Store::NotYet),
             continued: OnDemand::NotYet,
             cluster: Cluster::NotYet,
             others: PeerHistory::NotYet,
             several: ours.file.several(),
             origin: ours.file.origin(),
-            stranger: None,
+            unknown_member: None,
             mode,
             accept_empty_store: self.accept_empty_store,
         })
@@ -312,17 +317,17 @@ impl Parts {
         ours: &MemberConfig,
         data: &Data,
     ) -> Result<(Cluster, Option<MemberName>), InitError> {
-        let patience = match data {
-            Data::Readable { .. } | Data::Locked => Patience::Little,
-            Data::Absent | Data::Incomplete | Data::Broken(_) => Patience::Much,
+        let retries = match data {
+            Data::Readable { .. } | Data::Locked => Retries::Never,
+            Data::Absent | Data::Incomplete | Data::Broken(_) => Retries::Several,
         };
-        let seen = self.members.ask(&self.clients.service(), patience).await;
+        let seen = self.members.ask(&self.clients.service(), retries).await;
         let taken = self.taken(&seen, &ours.name).await;
         let member = self.data.member().await.map_err(InitError::Data)?;
         let peer_urls = &ours.peer_urls;
         Ok((
             standing(&seen, &ours.name, peer_urls, taken, member),
-            ours.file.stranger(&seen),
+            ours.file.unknown_member(&seen),
         ))
     }
 
@@ -351,12 +356,12 @@ impl Parts {
         for (name, url) in ours.file.others(&ours.name, ours.pods.as_ref()) {
             let (delegate, leases) = (Arc::clone(&self.delegate), Arc::clone(&self.leases));
             all.spawn(async move {
-                let (heard, (ran, _)) = tokio::join!(delegate.history(&url), leases.read(&name));
-                (name, (heard, ran))
+                let (answered, (ran, _)) = tokio::join!(delegate.history(&url), leases.read(&name));
+                (name, (answered, ran))
             });
         }
-        let heard = all.join_all().await.into_iter().collect();
-        Ok(others(&heard, founded))
+        let answered = all.join_all().await.into_iter().collect();
+        Ok(others(&answered, founded))
     }
 
     /// What this member says when another one asks that.
@@ -393,7 +398,7 @@ impl Parts {
             Action::Rebuild => {
                 let aside = self.data.rebuild().await.map_err(InitError::Rebuild)?;
                 tracing::warn!(at = ?aside, "the database has a new log; the old data was moved aside");
-                self.tell_start(REBUILT).await;
+                self.report_start(REBUILT).await;
                 Ok(())
             }
             Action::Begin | Action::Follow => self.aside().await,

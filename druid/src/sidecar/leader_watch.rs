@@ -35,7 +35,7 @@ impl LeaderWatch {
     /// Until `stop`.
     pub(crate) async fn run(
         mut self,
-        tell: watch::Sender<Leadership>,
+        sender: watch::Sender<Leadership>,
         mut stop: watch::Receiver<bool>,
     ) {
         let mut unknown: u32 = 0;
@@ -46,7 +46,7 @@ impl LeaderWatch {
                 Leadership::Unknown => unknown.saturating_add(1),
                 Leadership::Follows | Leadership::Leads => 0,
             };
-            tell.send_if_modified(|known| {
+            sender.send_if_modified(|known| {
                 let changed = *known != found;
                 if changed {
                     tracing::info!(was = ?known, is = ?found, "leadership");

@@ -15,7 +15,7 @@ use super::api_server::{ApiError, ApiServer};
 use super::clients::Clients;
 use super::leadership::Leadership;
 use super::mounted::Source;
-use crate::backup::store::patience::Patience;
+use crate::backup::store::timeouts::Timeouts;
 use crate::clock;
 
 /// For one answer of the API server, or of etcd.
@@ -100,7 +100,7 @@ impl Leases {
     }
 
     /// Tells the operator of the start of a member. Whoever starts it again says it again.
-    pub(crate) async fn tell_start(&self, member: &MemberName, says: &str) {
+    pub(crate) async fn report_start(&self, member: &MemberName, says: &str) {
         if let Some(api) = &self.api
             && let Err(error) = api
                 .patch(&member.0, &lease::start(says), self.deadline)
@@ -112,7 +112,7 @@ impl Leases {
 
     /// Says that there is a full snapshot which was not made by a server. A failure that may pass is
     /// tried again for some seconds. `false`: there is no API server.
-    pub(crate) async fn tell_full(
+    pub(crate) async fn report_full_snapshot(
         &self,
         name: &str,
         last: Revision,
@@ -125,7 +125,7 @@ impl Leases {
                 Err(error) => error,
             };
             failed += 1;
-            let pause = Patience::default().pause(failed);
+            let pause = Timeouts::default().pause(failed);
             match pause.filter(|_| error.may_pass()) {
                 Some(pause) => tokio::time::sleep(pause).await,
                 None => return Err(error),
@@ -165,7 +165,7 @@ pub(crate) async fn heartbeat(
     mut leadership: watch::Receiver<Leadership>,
 ) {
     let Some(api) = &leases.api else { return };
-    let mut told = String::new();
+    let mut reported = String::new();
     loop {
         // As etcd-backup-restore does, nothing is told while nothing is known.
         if leadership
@@ -179,13 +179,13 @@ pub(crate) async fn heartbeat(
             Ok(()) => String::new(),
             Err(why) => why,
         };
-        if why != told {
+        if why != reported {
             if why.is_empty() {
                 tracing::info!("the member lease is renewed again");
             } else {
                 tracing::warn!(why, "the member lease is not renewed");
             }
-            told = why;
+            reported = why;
         }
         tokio::time::sleep(period).await;
     }
@@ -233,24 +233,24 @@ pub(crate) async fn follow_snapshots(
     if leases.api.is_none() {
         return;
     }
-    let mut told = Progress::default();
+    let mut reported = Progress::default();
     loop {
         let now = progress.borrow_and_update().clone();
         if let Some((last, created)) = now.full
-            && told.full != now.full
+            && reported.full != now.full
         {
             match leases.full(&names.full, last, created).await {
-                Ok(()) => told.full = now.full,
+                Ok(()) => reported.full = now.full,
                 Err(error) => tracing::warn!(%error, "the lease of full snapshots is not renewed"),
             }
         }
-        if told.tick != now.tick {
+        if reported.tick != now.tick {
             match leases.delta(&names.delta, now.delta).await {
-                Ok(()) => told.tick = now.tick,
+                Ok(()) => reported.tick = now.tick,
                 Err(error) => tracing::warn!(%error, "the lease of deltas is not renewed"),
             }
         }
-        let changed = if (told.full, told.tick) == (now.full, now.tick) {
+        let changed = if (reported.full, reported.tick) == (now.full, now.tick) {
             progress.changed().await
         } else {
             match tokio::time::timeout(RETRY, progress.changed()).await {

@@ -45,11 +45,11 @@ enum EndpointAnswer {
 
 /// What depends on the answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Patience {
+pub(crate) enum Retries {
     /// Whether data is made anew.
-    Much,
+    Several,
     /// Little: this member starts with what it has.
-    Little,
+    Never,
 }
 
 /// Asks, and remembers for a moment.
@@ -61,9 +61,9 @@ pub(crate) struct Members {
 }
 
 impl Members {
-    /// Asks now. With patience, several times over half a minute where it cannot be told.
-    pub(crate) async fn ask(&self, clients: &[Client], patience: Patience) -> PeerState {
-        let seen = ask(clients, patience).await;
+    /// Asks now. With [`Retries::Several`], several times over half a minute where it cannot be told.
+    pub(crate) async fn ask(&self, clients: &[Client], retries: Retries) -> PeerState {
+        let seen = ask(clients, retries).await;
         *self.last.lock().unwrap_or_else(PoisonError::into_inner) =
             Some((Instant::now(), seen.clone()));
         seen
@@ -80,12 +80,12 @@ impl Members {
         let seen = match last {
             Some((when, seen)) if when.elapsed() < RECENT => seen,
             Some(_) | None => {
-                let patience = if listed {
-                    Patience::Much
+                let retries = if listed {
+                    Retries::Several
                 } else {
-                    Patience::Little
+                    Retries::Never
                 };
-                self.ask(clients, patience).await
+                self.ask(clients, retries).await
             }
         };
         (seen != PeerState::Silent || !listed).then_some(seen)
@@ -103,10 +103,10 @@ impl Members {
     }
 }
 
-async fn ask(clients: &[Client], patience: Patience) -> PeerState {
-    let mut pauses = match patience {
-        Patience::Much => PAUSES.iter(),
-        Patience::Little => [].iter(),
+async fn ask(clients: &[Client], retries: Retries) -> PeerState {
+    let mut pauses = match retries {
+        Retries::Several => PAUSES.iter(),
+        Retries::Never => [].iter(),
     };
     // Twice, as a busy member may be mute for a moment.
     let mut mute_once = false;

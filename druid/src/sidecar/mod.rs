@@ -71,7 +71,7 @@ const FLUSH: Duration = Duration::from_secs(24);
 /// When it is no longer waited for.
 const FLUSHED: Duration = Duration::from_secs(26);
 /// How long the leases may take to tell of it.
-const TOLD: Duration = Duration::from_secs(2);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// So much longer a delegated snapshot is waited for than its sidecar waits.
 const GRACE: Duration = Duration::from_secs(10);
@@ -181,13 +181,13 @@ async fn initialized(args: &InitializeArgs) -> Result<bool, ServerError> {
         match prepared.initialization.status() {
             Status::Successful => return Ok(true),
             Status::Failed => return Ok(false),
-            Status::New | Status::Progress => tokio::time::sleep(LOOK).await,
+            Status::New | Status::Progress => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
 }
 
-/// Between two looks whether the data is in order.
-const LOOK: Duration = Duration::from_millis(50);
+/// Between two checks whether the data is in order.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Runs until it is told to stop. Dropped before, all of it ends.
 pub(crate) async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
@@ -201,7 +201,7 @@ pub(crate) async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
         delegate,
         initialization,
         snapshots,
-        tell,
+        sender,
     } = Prepared::new(args, source, environment, &mut tasks)?;
     let certificates = certificates(args)?;
     let listener = serve::listen(args.server_port)
@@ -220,9 +220,9 @@ pub(crate) async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
         period: args.reelection_period.0,
         deadline: args.etcd_connection_timeout_leader_election.0,
     };
-    tasks.spawn(follow.run(tell, stopped.clone()));
+    tasks.spawn(follow.run(sender, stopped.clone()));
     shared.start(args, schedule, &mut tasks);
-    let telling = shared.tell_snapshots(args, snapshots.as_ref());
+    let telling = shared.report_snapshots(args, snapshots.as_ref());
     let api = shared.api(delegate, initialization, snapshots.clone(), refresh);
     tracing::info!(port = args.server_port, "serving");
     let server = tokio::spawn(serve::serve(listener, certificates, Arc::new(api), stopped));
@@ -231,7 +231,7 @@ pub(crate) async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
         flush(snapshots.as_ref()).await;
     }
     if let Some(telling) = telling
-        && tokio::time::timeout(TOLD, telling).await.is_err()
+        && tokio::time::timeout(REPORT_TIMEOUT, telling).await.is_err()
     {
         tracing::warn!("the leases of snapshots do not say what was taken last");
     }
@@ -247,7 +247,7 @@ struct Prepared {
     initialization: Arc<Initialization>,
     snapshots: Option<Arc<dyn Snapshots>>,
     /// Who leads is told here.
-    tell: watch::Sender<Leadership>,
+    sender: watch::Sender<Leadership>,
 }
 
 impl Prepared {
@@ -258,7 +258,7 @@ impl Prepared {
         tasks: &mut JoinSet<()>,
     ) -> Result<Self, ServerError> {
         let clients = Arc::new(clients(args, &source)?);
-        let (tell, leadership) = watch::channel(Leadership::default());
+        let (sender, leadership) = watch::channel(Leadership::default());
         let shared = Shared {
             source,
             leases: Arc::new(Leases::new(environment.api_server()?)),
@@ -292,7 +292,7 @@ impl Prepared {
             delegate,
             initialization,
             snapshots: stored.snapshots,
-            tell,
+            sender,
         })
     }
 }
@@ -357,7 +357,7 @@ impl Shared {
     }
 
     /// Ends once nobody takes snapshots any more and the last is told.
-    fn tell_snapshots(
+    fn report_snapshots(
         &self,
         args: &Args,
         snapshots: Option<&Arc<dyn Snapshots>>,

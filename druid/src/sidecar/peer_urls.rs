@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use super::clients::Clients;
 use super::leadership::Leadership;
 use super::mounted::Source;
-use crate::web::{Trust, Web};
+use crate::web::{HttpClient, Trust};
 
 const DEADLINE: Duration = Duration::from_secs(10);
 /// Between two tries.
@@ -84,14 +84,14 @@ async fn stop_etcd(clients: &Clients) -> Result<(), String> {
         Some(ca) => Trust::of_file(ca).map_err(|error| error.to_string())?,
         None => Trust::default(),
     };
-    let web = Web::new(&trust).map_err(|error| error.to_string())?;
+    let http_client = HttpClient::new(&trust).map_err(|error| error.to_string())?;
     let endpoint = clients.local_endpoint();
     let base = endpoint.as_str();
     let host = base.rsplit_once(':').map_or(base, |(host, _)| host);
     let request = Request::post(format!("{host}:{WRAPPER_PORT}/stop"))
         .body(Full::default())
         .map_err(|error| error.to_string())?;
-    let answer = web
+    let answer = http_client
         .send(request, DEADLINE)
         .await
         .map_err(|error| error.to_string())?;

@@ -17,46 +17,47 @@ impl Parts {
     /// Waits, which the volume remembers, and says what it holds.
     pub(super) async fn hold(
         &self,
-        told: &LeaseInstruction,
+        instruction: &LeaseInstruction,
         ours: &MemberConfig,
     ) -> Result<(), InitError> {
         self.data.hold(true).await.map_err(InitError::Data)?;
         let data = self.data.holding().await.map_err(InitError::Data)?;
-        self.report(told, OrderProgress::Holds { data }, ours).await;
+        self.report(instruction, OrderProgress::Holds { data }, ours)
+            .await;
         Ok(())
     }
 
     /// Carries out an order, and says how that went.
     pub(super) async fn obey(
         &self,
-        told: &LeaseInstruction,
+        instruction: &LeaseInstruction,
         order: Order,
         action: Action,
         ours: &MemberConfig,
     ) -> Result<(), InitError> {
         tracing::warn!(?order, "the cluster is being recovered");
-        let done = self.carry_out(told, order, action, ours).await;
+        let done = self.carry_out(instruction, order, action, ours).await;
         let course = match &done {
             Ok(()) => OrderProgress::Done,
             Err(error) => OrderProgress::Failed {
                 why: error.to_string(),
             },
         };
-        self.report(told, course, ours).await;
+        self.report(instruction, course, ours).await;
         done
     }
 
     async fn carry_out(
         &self,
-        told: &LeaseInstruction,
+        instruction: &LeaseInstruction,
         order: Order,
         action: Action,
         ours: &MemberConfig,
     ) -> Result<(), InitError> {
-        let LeaseInstruction::Order(told) = told else {
+        let LeaseInstruction::Order(instruction) = instruction else {
             return Ok(());
         };
-        let memory = told.begin(order);
+        let memory = instruction.begin(order);
         let remember = |memory| async { self.data.remember(memory).await.map_err(InitError::Data) };
         if order.founds() {
             remember(memory.clone()).await?;
@@ -70,24 +71,28 @@ impl Parts {
     /// something else: the operator may be waiting for it, and etcd may be what the API server waits for.
     pub(super) async fn report(
         &self,
-        told: &LeaseInstruction,
+        instruction: &LeaseInstruction,
         course: OrderProgress,
         ours: &MemberConfig,
     ) {
-        let LeaseInstruction::Order(told) = told else {
+        let LeaseInstruction::Order(instruction) = instruction else {
             return;
         };
-        let report = told.report(course);
+        let report = instruction.report(course);
         let Err(error) = self.leases.report(&ours.name, &report).await else {
             return;
         };
         tracing::warn!(%error, "the operator cannot be told; it is tried again");
-        let (leases, name, told) = (Arc::clone(&self.leases), ours.name.clone(), told.clone());
+        let (leases, name, instruction) = (
+            Arc::clone(&self.leases),
+            ours.name.clone(),
+            instruction.clone(),
+        );
         tokio::spawn(async move {
             loop {
                 tokio::time::sleep(AGAIN).await;
                 match leases.instruction(&name).await {
-                    Ok(Some(now)) if now == told => {}
+                    Ok(Some(now)) if now == instruction => {}
                     Ok(Some(_) | None) => return,
                     Err(_) => continue,
                 }

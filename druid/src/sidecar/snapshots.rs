@@ -56,8 +56,8 @@ impl MemberSnapshots {
         digests: Arc<Digests>,
         verifier: Verifier,
     ) -> Self {
-        let (tell, progress) = watch::channel(Progress::default());
-        tokio::spawn(tell_progress(handle.leases(), tell));
+        let (describe_object, progress) = watch::channel(Progress::default());
+        tokio::spawn(publish_progress(handle.leases(), describe_object));
         Self {
             state: handle.state(),
             handle,
@@ -71,7 +71,7 @@ impl MemberSnapshots {
         }
     }
 
-    fn tell(&self, object: &Object, immutable_until: Option<Timestamp>) -> Value {
+    fn describe_object(&self, object: &Object, immutable_until: Option<Timestamp>) -> Value {
         let place = place(&object.key, &self.prefix, self.root.as_deref());
         let sha256 = self.digests.of(&object.key.to_string());
         describe(object, &place, immutable_until, sha256)
@@ -86,7 +86,7 @@ impl MemberSnapshots {
                     // It is in the store all the same.
                     Ok(Err(_)) | Err(_) => None,
                 };
-                Ok(self.tell(&object, until))
+                Ok(self.describe_object(&object, until))
             }
             Answer::Nothing => Ok(Value::Null),
             Answer::Refused(denial) => Err(NoSnapshot::Failed(denial.to_string())),
@@ -98,14 +98,14 @@ impl MemberSnapshots {
         let (listing, listed) = asked
             .map_err(|_| NoSnapshot::Failed("the store was not listed in time".to_owned()))?
             .map_err(|error| NoSnapshot::Failed(error.to_string()))?;
-        let tell = |object: &Object| {
+        let describe_object = |object: &Object| {
             let key = object.key.to_string();
             let found = listed.iter().find(|it| it.key == key);
-            self.tell(object, found.and_then(|it| it.immutable_until))
+            self.describe_object(object, found.and_then(|it| it.immutable_until))
         };
         let (full, deltas) = listing.tail();
-        let deltas: Vec<Value> = deltas.iter().map(tell).collect();
-        Ok(snapshot::latest(full.map(tell).as_ref(), deltas))
+        let deltas: Vec<Value> = deltas.iter().map(describe_object).collect();
+        Ok(snapshot::latest(full.map(describe_object).as_ref(), deltas))
     }
 }
 
@@ -206,19 +206,22 @@ pub(crate) async fn follow(handle: Handle, mut leadership: watch::Receiver<Leade
 }
 
 /// Counts what the leases are to say.
-async fn tell_progress(mut leases: watch::Receiver<Leases>, tell: watch::Sender<Progress>) {
-    let mut told = None;
+async fn publish_progress(
+    mut leases: watch::Receiver<Leases>,
+    describe_object: watch::Sender<Progress>,
+) {
+    let mut reported = None;
     while leases.changed().await.is_ok() {
         let now = leases.borrow_and_update().clone();
-        tell.send_modify(|progress| {
+        describe_object.send_modify(|progress| {
             progress.full = now.full;
             if let Some((newest, _)) = now.delta
-                && told != now.delta
+                && reported != now.delta
             {
                 progress.tick += 1;
                 progress.delta = newest;
             }
         });
-        told = now.delta;
+        reported = now.delta;
     }
 }

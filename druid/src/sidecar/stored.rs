@@ -56,7 +56,7 @@ pub(super) fn open(
     };
     let location = renewing::open(flags, Env::of_process())?;
     let options = options(args, provider, &location)?;
-    backups::make(&options.temporary).map_err(StoredError::Temporary)?;
+    backups::create_dir(&options.temporary).map_err(StoredError::Temporary)?;
     tracing::info!(store = location.address, prefix = %location.prefix, "a store is configured");
     let clients = Arc::clone(&shared.clients);
     let etcd = Arc::new(move || clients.local());
@@ -115,7 +115,7 @@ fn options(args: &Args, provider: Provider, location: &Location) -> Result<Optio
     Ok(args.snapshots.options(provider, prefix, temporary, now)?)
 }
 
-/// Between two looks at what the secondary store lacks.
+/// Between two checks of what the secondary store lacks.
 const SHORTEST: Duration = Duration::from_secs(1);
 
 fn secondary(

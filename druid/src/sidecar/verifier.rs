@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
-use super::backups::make;
+use super::backups::create_dir;
 use super::parts::NoSnapshot;
 use crate::backup::restore::database::{self, RestoreError};
 use crate::backup::restore::read;
@@ -24,7 +24,7 @@ pub(crate) struct Verifier {
     location: Location,
     spool: PathBuf,
     /// For one at a time: it is etcd's own volume that a database is unpacked on.
-    room: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 impl Verifier {
@@ -33,7 +33,7 @@ impl Verifier {
         Self {
             location,
             spool,
-            room: Arc::new(Semaphore::new(1)),
+            permits: Arc::new(Semaphore::new(1)),
         }
     }
 
@@ -61,14 +61,14 @@ impl Verifier {
         &self,
         work: impl FnOnce(&Self, &Handle, &Listing) -> Result<Value, NoSnapshot> + Send + 'static,
     ) -> Result<Value, NoSnapshot> {
-        let room = Arc::clone(&self.room).try_acquire_owned();
-        let room = room.map_err(|_| NoSnapshot::Busy)?;
+        let permits = Arc::clone(&self.permits).try_acquire_owned();
+        let permits = permits.map_err(|_| NoSnapshot::Busy)?;
         let listing = self.location.listing().await;
         let listing = listing.map_err(|it| NoSnapshot::Failed(it.to_string()))?;
         let (all, runtime) = (self.clone(), Handle::current());
         let work = move || {
             let done = work(&all, &runtime, &listing);
-            drop(room);
+            drop(permits);
             done
         };
         match tokio::task::spawn_blocking(work).await {
@@ -78,7 +78,7 @@ impl Verifier {
     }
 
     fn read(&self, runtime: &Handle, object: &Object, name: &str) -> Result<Value, String> {
-        make(&self.spool)?;
+        create_dir(&self.spool)?;
         let text = |error: read::ReadError| format!("{name}: {error}");
         let base =
             read::base(runtime, &self.location, object, &self.spool, |_| {}).map_err(text)?;
@@ -99,7 +99,7 @@ impl Verifier {
     }
 
     fn replay(&self, runtime: &Handle, listing: &Listing) -> Result<Value, NoSnapshot> {
-        make(&self.spool).map_err(NoSnapshot::Failed)?;
+        create_dir(&self.spool).map_err(NoSnapshot::Failed)?;
         let into = tempfile::tempfile_in(&self.spool);
         let into =
             into.map_err(|error| NoSnapshot::Failed(format!("{}: {error}", self.spool.display())))?;

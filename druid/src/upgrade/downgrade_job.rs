@@ -9,7 +9,7 @@ use crate::etcd::observe::Members;
 /// etcd answers after 7 s at the latest.
 const DEADLINE: Duration = Duration::from_secs(8);
 
-/// Starts the job to this series, or ends it. Whether that was done is seen in the next look: the answer may
+/// Starts the job to this series, or ends it. Whether that was done is seen in the next observation: the answer may
 /// come late, or say that it timed out although it was done.
 pub(crate) async fn set_downgrade_job(members: &Members, to: Option<Minor>) {
     for (name, client) in members {

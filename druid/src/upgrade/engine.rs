@@ -1,7 +1,7 @@
 //! The driver of every upgrade: observe, decide, record, act. It makes no choice of its own.
 
 use druid_core::etcd::cluster::Observation;
-use druid_core::upgrade::{Act, Decision, Needs, Record, Step, Want, decide};
+use druid_core::upgrade::{Act, Decision, DesiredState, Needs, Record, Step, decide};
 
 use crate::clock;
 
@@ -23,11 +23,11 @@ pub(crate) trait Platform {
     async fn act(&mut self, act: &Act) -> Result<(), Self::Error>;
 }
 
-/// One round. The step that comes back has been carried out if it was an act; a look is for the
+/// One round. The step that comes back has been carried out if it was an act; an `Observe` is for the
 /// next round to take.
 pub(crate) async fn round<P: Platform>(
     platform: &mut P,
-    want: &Want,
+    want: &DesiredState,
     record: &mut Record,
     needs: &Needs,
 ) -> Result<Step, P::Error> {
@@ -38,7 +38,7 @@ pub(crate) async fn round<P: Platform>(
     if act.needs_live_observation() {
         let again = consider(platform, want, record, &Needs::Nothing).await?;
         if again != decided {
-            return Ok(Step::Look(Needs::Nothing));
+            return Ok(Step::Observe(Needs::Nothing));
         }
     }
     platform.act(act).await?;
@@ -47,7 +47,7 @@ pub(crate) async fn round<P: Platform>(
 
 async fn consider<P: Platform>(
     platform: &mut P,
-    want: &Want,
+    want: &DesiredState,
     record: &mut Record,
     needs: &Needs,
 ) -> Result<Step, P::Error> {

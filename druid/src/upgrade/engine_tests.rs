@@ -21,19 +21,19 @@ const DEADLINE: Duration = Duration::from_secs(2);
 const MIB: u64 = 1 << 20;
 
 /// A lab as the platform of one engine.
-struct Here {
+struct LabPlatform {
     lab: Lab,
     clients: Vec<(MemberName, Client)>,
     acts: Vec<Act>,
 }
 
-impl Platform for Here {
+impl Platform for LabPlatform {
     type Error = String;
 
     async fn observe(&mut self, snapshot: &str, needs: &Needs) -> Result<Observation, String> {
         let clients = &self.clients;
         let survey = observe::survey(clients, DEADLINE).await;
-        let looked = match needs {
+        let deep_reads = match needs {
             Needs::Nothing => DeepReads::Nothing,
             Needs::Preflight => {
                 DeepReads::Preflight(observe::deep(clients, &survey, DEADLINE, false).await)
@@ -48,7 +48,7 @@ impl Platform for Here {
             etcd: survey.etcd,
             snapshot_name: snapshot.to_owned(),
             snapshot: self.lab.snapshots().work(snapshot),
-            looked,
+            deep_reads,
         })
     }
 
@@ -83,7 +83,7 @@ impl Platform for Here {
     }
 }
 
-impl Here {
+impl LabPlatform {
     async fn start(spec: Spec) -> Self {
         let lab = Lab::start(spec).await.unwrap();
         let client = |(name, url): (MemberName, String)| {
@@ -117,10 +117,10 @@ impl Here {
     }
 
     /// What a person wants now.
-    fn ask_for(&self, template: &str) -> Want {
+    fn ask_for(&self, template: &str) -> DesiredState {
         let template = TemplateHash(template.to_owned());
         self.lab.ask_for(template.clone());
-        Want {
+        DesiredState {
             target: MemberTemplate {
                 version: V34,
                 template,
@@ -136,13 +136,13 @@ impl Here {
     }
 
     /// Rounds until it is done, or a person has to look.
-    async fn roll(&mut self, want: &Want, record: &mut Record) -> Step {
+    async fn roll(&mut self, want: &DesiredState, record: &mut Record) -> Step {
         let rounds = async {
             let mut needs = Needs::Nothing;
             loop {
                 match round(self, want, record, &needs).await {
                     Ok(step @ (Step::Done | Step::Halt(_) | Step::Refuse(_))) => return step,
-                    Ok(Step::Look(more)) => needs = more,
+                    Ok(Step::Observe(more)) => needs = more,
                     Ok(Step::Act(_) | Step::Wait(_)) | Err(_) => {
                         needs = Needs::Nothing;
                         sleep(Duration::from_millis(40)).await;
@@ -176,7 +176,7 @@ fn started() -> Record {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn another_template_restarts_each_member_once_and_the_leader_last() {
-    let mut here = Here::start(spec(Size::Three, V34)).await;
+    let mut here = LabPlatform::start(spec(Size::Three, V34)).await;
     let leader = here.leader().await;
     let mut record = started();
     let nothing = here.ask_for("");
@@ -195,7 +195,7 @@ async fn another_template_restarts_each_member_once_and_the_leader_last() {
     assert!(
         processes
             .values()
-            .all(|process| process.make() == Some(&want.target))
+            .all(|process| process.member_template() == Some(&want.target))
     );
     assert_eq!(record.attempt, 1);
     here.lab.shutdown().await;
@@ -210,7 +210,7 @@ async fn a_larger_quota_is_rolled_out_although_the_database_is_full() {
         },
         ..spec(Size::Three, V34)
     };
-    let mut here = Here::start(small).await;
+    let mut here = LabPlatform::start(small).await;
     let value = vec![7; 1_000_000];
     let mut key = 0_u8;
     let full = loop {
@@ -247,7 +247,7 @@ async fn a_larger_quota_is_rolled_out_although_the_database_is_full() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_template_that_does_not_start_stops_at_one_member_until_it_is_corrected() {
-    let mut here = Here::start(spec(Size::Three, V34)).await;
+    let mut here = LabPlatform::start(spec(Size::Three, V34)).await;
     let leader = here.leader().await;
     let mut names = here.clients.iter().map(|(name, _)| name);
     let first = names.rfind(|name| **name != leader);

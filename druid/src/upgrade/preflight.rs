@@ -106,7 +106,7 @@ pub(crate) async fn run(args: Args) -> ExitCode {
     let question = match question(&args) {
         Ok(question) => question,
         Err(error) => {
-            crate::output::tell(format_args!("error: {error}"));
+            crate::output::eprint_line(format_args!("error: {error}"));
             return ExitCode::from(crate::exit::USAGE);
         }
     };
@@ -115,9 +115,9 @@ pub(crate) async fn run(args: Args) -> ExitCode {
     if args.repair && !repairs.is_empty() {
         let (members, _) = question.members.survey(args.reach.timeout).await;
         for repair in &repairs {
-            crate::output::tell(format_args!("repair: {repair}"));
+            crate::output::eprint_line(format_args!("repair: {repair}"));
             if let Err(why) = super::repair::repair(repair, &members).await {
-                crate::output::tell(format_args!("error: {why}"));
+                crate::output::eprint_line(format_args!("error: {why}"));
                 break;
             }
         }

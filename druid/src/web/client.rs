@@ -44,7 +44,7 @@ pub(crate) struct Trust {
 
 /// Connects when first used; keeps connections for a while.
 #[derive(Clone, Debug)]
-pub(crate) struct Web {
+pub(crate) struct HttpClient {
     pool: Pool<HttpsConnector<HttpConnector>, Full<Bytes>>,
 }
 
@@ -61,7 +61,7 @@ pub(crate) struct Answer {
 
 /// Why there is no answer.
 #[derive(Debug, Error)]
-pub(crate) enum WebError {
+pub(crate) enum HttpError {
     /// A certificate or key cannot be used.
     #[error("{what} cannot be used ({why})")]
     Pem {
@@ -124,8 +124,8 @@ impl fmt::Debug for Trust {
 
 impl Trust {
     /// Trusts the certificates of a file.
-    pub(crate) fn of_file(path: &std::path::Path) -> Result<Self, WebError> {
-        let ca = std::fs::read(path).map_err(|source| WebError::Read {
+    pub(crate) fn of_file(path: &std::path::Path) -> Result<Self, HttpError> {
+        let ca = std::fs::read(path).map_err(|source| HttpError::Read {
             path: path.to_owned(),
             source,
         })?;
@@ -137,8 +137,8 @@ impl Trust {
         certificates(&self.ca).is_ok()
     }
 
-    fn config(&self) -> Result<rustls::ClientConfig, WebError> {
-        let pem = |what| move |why| WebError::Pem { what, why };
+    fn config(&self) -> Result<rustls::ClientConfig, HttpError> {
+        let pem = |what| move |why| HttpError::Pem { what, why };
         // Nobody to trust is no mistake: plain HTTP needs none.
         let authorities = match certificates(&self.ca) {
             Err(Unreadable::NoCertificate) => Vec::new(),
@@ -162,19 +162,19 @@ impl Trust {
     }
 }
 
-impl Web {
+impl HttpClient {
     /// For `http`, and for `https` servers that `trust` covers.
-    pub(crate) fn new(trust: &Trust) -> Result<Self, WebError> {
+    pub(crate) fn new(trust: &Trust) -> Result<Self, HttpError> {
         Self::with_tls(trust.config()?, None, 1)
     }
 
     /// For servers that are asked by address: their certificate is for `name`.
-    pub(crate) fn for_server(trust: &Trust, name: &str) -> Result<Self, WebError> {
+    pub(crate) fn for_server(trust: &Trust, name: &str) -> Result<Self, HttpError> {
         Self::with_tls(trust.config()?, Some(name), 1)
     }
 
     /// For `http` alone, and without keeping a connection.
-    pub(crate) fn plain() -> Result<Self, WebError> {
+    pub(crate) fn plain() -> Result<Self, HttpError> {
         Self::with_tls(Trust::default().config()?, None, 0)
     }
 
@@ -183,12 +183,12 @@ impl Web {
         tls: rustls::ClientConfig,
         server_name: Option<&str>,
         max_idle: usize,
-    ) -> Result<Self, WebError> {
+    ) -> Result<Self, HttpError> {
         let mut builder = HttpsConnectorBuilder::new()
             .with_tls_config(tls)
             .https_or_http();
         if let Some(name) = server_name {
-            let invalid = |error: InvalidDnsNameError| WebError::Name {
+            let invalid = |error: InvalidDnsNameError| HttpError::Name {
                 name: name.to_owned(),
                 why: error.to_string(),
             };
@@ -211,7 +211,7 @@ impl Web {
     }
 
     /// `GET`.
-    pub(crate) async fn get(&self, url: &str, deadline: Duration) -> Result<Answer, WebError> {
+    pub(crate) async fn get(&self, url: &str, deadline: Duration) -> Result<Answer, HttpError> {
         let request = Request::get(url).body(Full::default())?;
         self.send(request, deadline).await
     }
@@ -221,15 +221,15 @@ impl Web {
         &self,
         request: Request<Full<Bytes>>,
         deadline: Duration,
-    ) -> Result<Answer, WebError> {
+    ) -> Result<Answer, HttpError> {
         let url = request.uri().to_string();
         match tokio::time::timeout(deadline, self.exchange(request)).await {
             Ok(Ok(answer)) => Ok(answer),
             Ok(Err(cause)) if is_untrusted(cause.as_ref()) => {
-                Err(WebError::Untrusted { url, cause })
+                Err(HttpError::Untrusted { url, cause })
             }
-            Ok(Err(cause)) => Err(WebError::Failed { url, cause }),
-            Err(_) => Err(WebError::Deadline { url, deadline }),
+            Ok(Err(cause)) => Err(HttpError::Failed { url, cause }),
+            Err(_) => Err(HttpError::Deadline { url, deadline }),
         }
     }
 

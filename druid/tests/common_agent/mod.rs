@@ -63,7 +63,7 @@ pub(crate) struct Pod {
 
 /// A status and a body.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Said {
+pub(crate) struct Reply {
     pub(crate) status: u16,
     pub(crate) headers: String,
     pub(crate) body: String,
@@ -269,7 +269,7 @@ impl Pod {
         get(self.sidecar, "/healthz").is_some_and(|said| said.status == 200)
     }
 
-    pub(crate) fn ask(&self, path: &str) -> Said {
+    pub(crate) fn ask(&self, path: &str) -> Reply {
         get(self.sidecar, path).unwrap()
     }
 
@@ -346,11 +346,11 @@ pub(crate) fn is_alive(pid: i32) -> bool {
     kill(Pid::from_raw(pid), None).is_ok()
 }
 
-pub(crate) fn get(port: u16, path: &str) -> Option<Said> {
+pub(crate) fn get(port: u16, path: &str) -> Option<Reply> {
     send(port, "GET", path)
 }
 
-pub(crate) fn send(port: u16, method: &str, path: &str) -> Option<Said> {
+pub(crate) fn send(port: u16, method: &str, path: &str) -> Option<Reply> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
     stream
         .set_read_timeout(Some(Duration::from_secs(30)))
@@ -364,7 +364,7 @@ pub(crate) fn send(port: u16, method: &str, path: &str) -> Option<Said> {
     stream.read_to_string(&mut text).ok()?;
     let (headers, body) = text.split_once("\r\n\r\n")?;
     let status = headers.split(' ').nth(1)?.parse().ok()?;
-    Some(Said {
+    Some(Reply {
         status,
         headers: headers.to_ascii_lowercase(),
         body: body.to_owned(),

@@ -13,7 +13,7 @@ use testbed::image;
 use super::{Cluster, Running};
 
 /// How long anything may take to become so.
-const PATIENCE: Duration = Duration::from_mins(2);
+const TIMEOUT: Duration = Duration::from_mins(2);
 
 impl Cluster {
     /// One with a node and our images, for all tests of a file that run at the same time: 10 s, and
@@ -47,7 +47,7 @@ impl Cluster {
                 running: Running::Node(Box::new(node)),
                 reader: OnceLock::new(),
             }),
-            Err(NodeError::Unable(why)) => {
+            Err(NodeError::NoContainerSupport(why)) => {
                 // What tests print is kept from people unless they fail.
                 let line = format!("skipped: this machine cannot run containers: {why}\n");
                 std::io::stderr().write_all(line.as_bytes()).unwrap();
@@ -97,7 +97,7 @@ impl Cluster {
 
     /// Waits until all pods of a `StatefulSet` or a `Deployment` are ready.
     pub(crate) fn await_rollout(&self, namespace: &str, of: &str) {
-        let timeout = format!("--timeout={}s", PATIENCE.as_secs());
+        let timeout = format!("--timeout={}s", TIMEOUT.as_secs());
         let wait = ["rollout", "status", of, "--namespace", namespace, &timeout];
         // Longer than a request may take.
         let output = self.try_kubectl(&[&wait[..], &["--request-timeout=0"]].concat());
@@ -160,20 +160,17 @@ impl Cluster {
 
 /// Asks until there is an answer, for as long as anything may take.
 pub(crate) fn eventually<T>(what: &str, ask: impl FnMut() -> Option<T>) -> T {
-    within(PATIENCE, what, ask)
+    within(TIMEOUT, what, ask)
 }
 
 /// The same for what takes longer.
-pub(crate) fn within<T>(patience: Duration, what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
+pub(crate) fn within<T>(timeout: Duration, what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
         if let Some(answer) = ask() {
             return answer;
         }
-        assert!(
-            start.elapsed() < patience,
-            "not within {patience:?}: {what}"
-        );
+        assert!(start.elapsed() < timeout, "not within {timeout:?}: {what}");
         std::thread::sleep(Duration::from_millis(50));
     }
 }

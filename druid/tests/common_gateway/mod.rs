@@ -20,8 +20,8 @@ use serde_json::{Value, json};
 fn ask(method: &str, url: &str, path: &str, body: &Value) -> Value {
     let address = url.split_once("://").unwrap().1;
     let mut stream = TcpStream::connect(address).unwrap();
-    let patience = Some(Duration::from_secs(15));
-    stream.set_read_timeout(patience).unwrap();
+    let timeout = Some(Duration::from_secs(15));
+    stream.set_read_timeout(timeout).unwrap();
     let body = body.to_string();
     let length = body.len();
     write!(

@@ -1,4 +1,4 @@
-//! A genuine etcd, and `druid snapshot` on it. Wants `common_gateway`, `common_place` and
+//! A genuine etcd, and `druid snapshot` on it. Wants `common_gateway`, `common_workdir` and
 //! `common_preflight` beside it.
 
 #![allow(dead_code, reason = "each test file uses its part")]
@@ -18,20 +18,20 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use super::common_gateway as gateway;
-use super::common_place::{Place, druid, succeed, value};
 use super::common_preflight::{Cluster, Release, until};
+use super::common_workdir::{Workdir, druid, succeed, value};
 
 /// One member with some values, and room for a store.
 pub(crate) struct Live {
     pub(crate) etcd: Cluster,
-    pub(crate) place: Place,
+    pub(crate) workdir: Workdir,
 }
 
 impl Live {
     pub(crate) fn start(release: Release) -> Self {
         let live = Self {
             etcd: Cluster::start(&[release]),
-            place: Place::new(),
+            workdir: Workdir::new(),
         };
         live.write(300);
         live
@@ -49,11 +49,11 @@ impl Live {
     }
 
     pub(crate) fn store(&self) -> PathBuf {
-        self.place.path("store")
+        self.workdir.path("store")
     }
 
     pub(crate) fn snapshot(&self, more: &[&str]) -> Command {
-        let store = self.place.text("store");
+        let store = self.workdir.text("store");
         let mut command = druid(&["snapshot", &store, "--endpoints", self.url()]);
         command.args(more);
         command
@@ -66,7 +66,7 @@ impl Live {
 
     /// Until it is asked to end. Returns when it can be.
     pub(crate) fn running(&self, more: &[&str]) -> Running {
-        let log = self.place.path("log");
+        let log = self.workdir.path("log");
         let mut command = self.snapshot(more);
         command.stderr(File::create(&log).unwrap());
         let running = Running {

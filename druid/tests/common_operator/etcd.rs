@@ -9,7 +9,7 @@ use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity
 use tonic::{Request, Status};
 use tonic_prost::ProstCodec;
 
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 /// A whole page of keys.
 const LARGEST: usize = 64 << 20;
 
@@ -100,7 +100,7 @@ impl Address {
         let scheme = self.tls.as_ref().map_or("http", |_| "https");
         let url = format!("{scheme}://{}:2379", self.ip);
         let endpoint = Endpoint::from_shared(url).unwrap();
-        let endpoint = endpoint.connect_timeout(PATIENCE).timeout(PATIENCE);
+        let endpoint = endpoint.connect_timeout(TIMEOUT).timeout(TIMEOUT);
         let endpoint = match &self.tls {
             None => endpoint,
             Some(tls) => {
@@ -128,7 +128,7 @@ where
         let codec = ProstCodec::<Q, A>::default();
         client.unary(Request::new(request), path, codec).await
     };
-    let answer = tokio::time::timeout(2 * PATIENCE, asked).await;
+    let answer = tokio::time::timeout(2 * TIMEOUT, asked).await;
     let answer = answer.map_err(|_| Status::deadline_exceeded("no answer"))?;
     Ok(answer?.into_inner())
 }

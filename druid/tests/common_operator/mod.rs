@@ -12,8 +12,8 @@
 
 pub(crate) mod audit;
 pub(crate) mod etcd;
+pub(crate) mod namespace;
 mod roles;
-pub(crate) mod space;
 pub(crate) mod writer;
 
 use std::io::{Read as _, Write as _};
@@ -30,16 +30,16 @@ use crate::common_cluster::{self, Cluster};
 pub(crate) const OLD: &str = "3.4.34";
 pub(crate) const NEW: &str = "3.5.27";
 /// How long what is told may be behind what is so.
-pub(crate) const TOLD: Duration = Duration::from_secs(5);
+pub(crate) const STATUS_LAG: Duration = Duration::from_secs(5);
 const DEPLOYMENT: &str = "deployment/druid";
 
 /// Most tests want an operator that works, whoever restarts it. Some want none, or a broken one.
-static WORKS: RwLock<()> = RwLock::new(());
+static ACCESS: RwLock<()> = RwLock::new(());
 
 /// As long as there is one, the operator works, or is about to again.
-pub(crate) type Works = RwLockReadGuard<'static, ()>;
+pub(crate) type SharedAccess = RwLockReadGuard<'static, ()>;
 /// As long as there is one, nobody else needs the operator.
-pub(crate) type Alone = RwLockWriteGuard<'static, ()>;
+pub(crate) type ExclusiveAccess = RwLockWriteGuard<'static, ()>;
 
 /// The operator on a node.
 pub(crate) struct Operator {
@@ -71,12 +71,12 @@ impl Operator {
         }
     }
 
-    pub(crate) fn works() -> Works {
-        WORKS.read().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn share() -> SharedAccess {
+        ACCESS.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn alone() -> Alone {
-        WORKS.write().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn alone() -> ExclusiveAccess {
+        ACCESS.write().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Installs it, or sets its gate, and waits until it leads.
@@ -153,7 +153,7 @@ impl Operator {
     }
 
     /// What it counts.
-    pub(crate) fn numbers(&self) -> Option<String> {
+    pub(crate) fn metrics(&self) -> Option<String> {
         let pod = self.leader()?;
         get(self.cluster.pod(NAMESPACE, &pod), 8080, "/metrics")
     }

@@ -30,10 +30,10 @@ pub(super) fn limit_if_asked(cluster: &Cluster, objects: &mut Vec<Value>) {
         "--set",
         &format!("namespaces={{{list}}}"),
     ]);
-    let made = helm.current_dir(testbed::root()).output().unwrap();
-    assert!(made.status.success(), "{made:?}");
-    let made: Vec<Value> =
-        serde_saphyr::from_multiple(str::from_utf8(&made.stdout).unwrap()).unwrap();
+    let created = helm.current_dir(testbed::root()).output().unwrap();
+    assert!(created.status.success(), "{created:?}");
+    let created: Vec<Value> =
+        serde_saphyr::from_multiple(str::from_utf8(&created.stdout).unwrap()).unwrap();
     let is_right = |it: &Value| it["apiVersion"] == "rbac.authorization.k8s.io/v1";
     objects.retain(|it| !is_right(it));
     let deployment = objects
@@ -53,7 +53,7 @@ pub(super) fn limit_if_asked(cluster: &Cluster, objects: &mut Vec<Value>) {
         objects.extend(namespaces.iter().map(
             |it| json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": it } }),
         ));
-        objects.extend(made.into_iter().filter(is_right));
+        objects.extend(created.into_iter().filter(is_right));
     }
 }
 

@@ -29,7 +29,7 @@ pub(crate) fn new() -> String {
 }
 
 /// A rehearsal that has been held.
-pub(crate) struct Held {
+pub(crate) struct RehearsalRun {
     pub(crate) code: i32,
     /// Everything that it said.
     pub(crate) text: String,
@@ -37,7 +37,7 @@ pub(crate) struct Held {
 }
 
 /// Holds one with these words, and checks that nothing is left of it.
-pub(crate) fn rehearse(words: &[&str]) -> Held {
+pub(crate) fn rehearse(words: &[&str]) -> RehearsalRun {
     rehearse_in(
         None,
         words,
@@ -46,7 +46,12 @@ pub(crate) fn rehearse(words: &[&str]) -> Held {
     )
 }
 
-pub(crate) fn rehearse_in(dir: Option<&Path>, words: &[&str], old: &str, new: &str) -> Held {
+pub(crate) fn rehearse_in(
+    dir: Option<&Path>,
+    words: &[&str],
+    old: &str,
+    new: &str,
+) -> RehearsalRun {
     let _turn = turn();
     let reports = tempfile::tempdir().unwrap();
     let labs = tempfile::tempdir().unwrap();
@@ -64,14 +69,14 @@ pub(crate) fn rehearse_in(dir: Option<&Path>, words: &[&str], old: &str, new: &s
     let left: Vec<_> = std::fs::read_dir(labs.path()).unwrap().collect();
     assert!(left.is_empty(), "left behind: {left:?}");
     let text = [output.stderr, output.stdout].map(|said| String::from_utf8(said).unwrap());
-    Held {
+    RehearsalRun {
         code: output.status.code().unwrap(),
         text: text.concat(),
         reports,
     }
 }
 
-impl Held {
+impl RehearsalRun {
     pub(crate) fn file(&self, name: &str) -> String {
         std::fs::read_to_string(self.reports.path().join(name)).unwrap_or_else(|error| {
             panic!("{name}: {error}; it said:\n{}", self.text);

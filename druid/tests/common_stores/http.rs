@@ -35,8 +35,8 @@ pub(super) fn try_ask(method: &str, url: &str, headers: &[(&str, &str)], body: &
         None => panic!("{url} has no path"),
     };
     let mut stream = TcpStream::connect(address).unwrap();
-    let patience = Some(Duration::from_secs(30));
-    stream.set_read_timeout(patience).unwrap();
+    let timeout = Some(Duration::from_secs(30));
+    stream.set_read_timeout(timeout).unwrap();
     let lines: Vec<String> = headers
         .iter()
         .map(|(name, value)| format!("{name}: {value}\r\n"))

@@ -101,8 +101,8 @@ impl OpenStack {
                 id.to_owned()
             } else {
                 let service = json!({"service": {"type": kind, "name": kind}});
-                let made = ask("POST", "services", &service);
-                made["service"]["id"].as_str().unwrap().to_owned()
+                let created = ask("POST", "services", &service);
+                created["service"]["id"].as_str().unwrap().to_owned()
             };
             let endpoint = json!({"interface": "public", "region": REGION, "service_id": id,
                 "url": url});
@@ -139,10 +139,10 @@ impl OpenStack {
             ("Content-Type", "application/json"),
         ];
         let body = json!({"application_credential": {"name": "druid"}}).to_string();
-        let made: Value =
+        let created: Value =
             serde_json::from_str(&http::ask("POST", &url, &headers, &body).body).unwrap();
         let of_made = |field: &str| {
-            let value = &made["application_credential"][field];
+            let value = &created["application_credential"][field];
             value.as_str().unwrap().to_owned()
         };
         [

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// How long a server may take to listen.
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Killed when dropped.
 #[derive(Debug)]
@@ -40,7 +40,7 @@ impl Process {
         while TcpStream::connect(self.address).is_err() {
             let ended = self.child.try_wait().unwrap();
             assert!(
-                ended.is_none() && start.elapsed() < PATIENCE,
+                ended.is_none() && start.elapsed() < TIMEOUT,
                 "the server on {} did not come up ({ended:?}): {}",
                 self.address,
                 fs::read_to_string(&self.log).unwrap_or_default()

@@ -20,18 +20,18 @@ pub(super) fn npm(folder: &str) -> Option<PathBuf> {
     if !has("npm --version", "npm") {
         return None;
     }
-    let made = made_from(folder, &lock, |place| {
+    let created = made_from(folder, &lock, |directory| {
         for file in ["package.json", "package-lock.json"] {
-            fs::copy(pinned(folder).join(file), place.join(file)).unwrap();
+            fs::copy(pinned(folder).join(file), directory.join(file)).unwrap();
         }
         let mut install = Command::new("npm");
         install
             .args(["ci", "--omit=dev", "--ignore-scripts"])
             .args(["--no-audit", "--no-fund", "--silent"])
-            .current_dir(place);
+            .current_dir(directory);
         run(install, "is the registry of npm reached?");
     });
-    Some(made)
+    Some(created)
 }
 
 /// The virtual environment with what the `requirements.txt` in a folder says; `finish` adds to it what
@@ -47,40 +47,40 @@ pub(super) fn python(folder: &str, finish: impl FnOnce(&Path)) -> Option<PathBuf
         .output()
         .unwrap();
     let source = requirements + &String::from_utf8_lossy(&python.stdout);
-    let made = made_from(folder, &source, |place| {
+    let created = made_from(folder, &source, |directory| {
         let mut create = Command::new("python3");
-        create.args(["-m", "venv"]).arg(place);
+        create.args(["-m", "venv"]).arg(directory);
         run(create, "can this Python make virtual environments?");
-        let mut install = Command::new(place.join("bin/pip"));
+        let mut install = Command::new(directory.join("bin/pip"));
         install
             .args(["install", "--quiet", "--no-deps", "--only-binary=:all:"])
             .args(["--disable-pip-version-check", "--requirement"])
             .arg(pinned(folder).join("requirements.txt"));
         run(install, "is the package index of Python reached?");
-        finish(place);
+        finish(directory);
     });
-    Some(made)
+    Some(created)
 }
 
 /// A folder that is whole once it has its mark. It is made in its place: a virtual environment cannot be moved.
 fn made_from(name: &str, source: &str, make: impl FnOnce(&Path)) -> PathBuf {
     let key = testbed::hex(&Sha256::digest(source)[..8]);
-    let is_whole = |mark: &&str, place: &Path| place.join(mark).exists();
+    let is_whole = |mark: &&str, directory: &Path| directory.join(mark).exists();
     let cache = Cache::find().unwrap();
-    let made = cache.filled(
+    let created = cache.filled(
         &format!("store-{name}"),
         &key,
         &["whole"],
         is_whole,
-        |marks, place| {
-            let _ = fs::remove_dir_all(place);
-            fs::create_dir_all(place).unwrap();
-            make(place);
-            fs::write(place.join(marks[0]), "").unwrap();
+        |marks, directory| {
+            let _ = fs::remove_dir_all(directory);
+            fs::create_dir_all(directory).unwrap();
+            make(directory);
+            fs::write(directory.join(marks[0]), "").unwrap();
             Ok::<_, CacheError>(())
         },
     );
-    made.unwrap()
+    created.unwrap()
 }
 
 /// Whether a program is there, or can be had from Debian's packages.

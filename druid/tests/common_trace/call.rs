@@ -35,7 +35,7 @@ impl Change {
 }
 
 /// A thread, and what it gave the kernel.
-struct Given {
+struct Syscall {
     thread: Pid,
     words: [u64; 6],
 }
@@ -50,7 +50,7 @@ pub(super) fn of(thread: Pid) -> Option<Change> {
         let digits = parts.next()?.strip_prefix("0x")?;
         *word = u64::from_str_radix(digits, 16).unwrap();
     }
-    let given = Given { thread, words };
+    let given = Syscall { thread, words };
     given.modern(number).or_else(|| given.legacy(number))
 }
 
@@ -59,7 +59,7 @@ pub(super) fn is_unnamed(path: &Path) -> bool {
     path.to_string_lossy().ends_with(" (deleted)")
 }
 
-impl Given {
+impl Syscall {
     /// Calls that every architecture has.
     fn modern(&self, number: i64) -> Option<Change> {
         let flags = self.flags(2);

@@ -30,7 +30,7 @@ use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 
 /// How long one run may take.
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// What is done to a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -64,7 +64,7 @@ pub(crate) struct Step {
 
 /// What is to become of the program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Then {
+pub(crate) enum Continuation {
     Go,
     /// Killed; the change is not made.
     Kill,
@@ -86,7 +86,7 @@ pub(crate) struct Traced {
 pub(crate) fn trace(
     command: &Command,
     below: &Path,
-    mut each: impl FnMut(&Step) -> Then + Send,
+    mut each: impl FnMut(&Step) -> Continuation + Send,
 ) -> Traced {
     // The name that the kernel tells.
     let below = below.canonicalize().unwrap();
@@ -111,7 +111,7 @@ pub(crate) fn trace(
 
 /// Whether it came to its end in time.
 fn end_late(pid: Pid, over: &std::sync::mpsc::Receiver<()>) -> bool {
-    let in_time = over.recv_timeout(PATIENCE) == Err(RecvTimeoutError::Disconnected);
+    let in_time = over.recv_timeout(TIMEOUT) == Err(RecvTimeoutError::Disconnected);
     if !in_time {
         kill(pid, Signal::SIGKILL).unwrap();
     }
@@ -165,18 +165,18 @@ impl<'a> Tracer<'a> {
         }
     }
 
-    fn run(mut self, each: &mut impl FnMut(&Step) -> Then) -> Traced {
+    fn run(mut self, each: &mut impl FnMut(&Step) -> Continuation) -> Traced {
         let any = WaitPidFlag::__WALL | WaitPidFlag::__WNOTHREAD;
         loop {
             match waitpid(None, Some(any)).unwrap() {
                 WaitStatus::PtraceSyscall(thread) => {
                     let step = self.step(thread);
-                    let then = step.as_ref().map_or(Then::Go, &mut *each);
+                    let then = step.as_ref().map_or(Continuation::Go, &mut *each);
                     self.steps.extend(step);
                     match then {
-                        Then::Go => {}
-                        Then::Kill => kill(self.pid, Signal::SIGKILL).unwrap(),
-                        Then::Terminate => kill(self.pid, Signal::SIGTERM).unwrap(),
+                        Continuation::Go => {}
+                        Continuation::Kill => kill(self.pid, Signal::SIGKILL).unwrap(),
+                        Continuation::Terminate => kill(self.pid, Signal::SIGTERM).unwrap(),
                     }
                     go_on(thread, None);
                 }
@@ -246,9 +246,9 @@ pub(crate) fn each_step(mut run: impl FnMut(&mut Question<'_>) -> Traced) -> Vec
         let traced = run(&mut |step| {
             counted += usize::from(step.nth.is_power_of_two());
             if step.nth.is_power_of_two() && counted == dies_at {
-                Then::Kill
+                Continuation::Kill
             } else {
-                Then::Go
+                Continuation::Go
             }
         });
         if !traced.killed {
@@ -261,7 +261,7 @@ pub(crate) fn each_step(mut run: impl FnMut(&mut Question<'_>) -> Traced) -> Vec
 }
 
 /// What is asked before each change.
-pub(crate) type Question<'a> = dyn FnMut(&Step) -> Then + Send + 'a;
+pub(crate) type Question<'a> = dyn FnMut(&Step) -> Continuation + Send + 'a;
 
 /// A power cut after any step loses no more than a kill does: whatever was written is on the disk
 /// before anything gets a name, and the name is there before the end.

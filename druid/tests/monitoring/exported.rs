@@ -113,10 +113,10 @@ pub(crate) fn operator_text() -> String {
 }
 
 fn compactions() -> String {
-    let mut numbers = compaction::CompactionMetrics::default();
-    numbers.tell("n", "a", true, Some(1));
+    let mut metrics = compaction::CompactionMetrics::default();
+    metrics.set_etcd("n", "a", true, Some(1));
     for failure in [None, Some(Failure::ProcessFailure)] {
-        numbers.concluded(
+        metrics.concluded(
             "n",
             "a",
             &Conclusion::Job(Outcome {
@@ -127,13 +127,13 @@ fn compactions() -> String {
         );
     }
     for result in [Ok(TaskOutput::Skipped), Err(TaskFailure::Rolling)] {
-        numbers.concluded("n", "a", &Conclusion::FullSnapshot(result));
+        metrics.concluded("n", "a", &Conclusion::FullSnapshot(result));
     }
-    numbers.text()
+    metrics.text()
 }
 
 fn etcds(now: Timestamp) -> String {
-    let mut numbers = EtcdMetrics::default();
+    let mut metrics = EtcdMetrics::default();
     for phase in ShownPhase::ALL {
         for status_is in ["True", "False", "Unknown"] {
             let condition = |kind: Kind| {
@@ -151,7 +151,7 @@ fn etcds(now: Timestamp) -> String {
             let certificate = ("tls".to_owned(), "tls.crt".to_owned());
             let certificates = [(certificate, now)].into();
             let name = phase.word();
-            numbers.tell(
+            metrics.set_etcd(
                 status_is,
                 name,
                 EtcdSeries::new(&status, 3),
@@ -159,7 +159,7 @@ fn etcds(now: Timestamp) -> String {
             );
         }
     }
-    numbers.text()
+    metrics.text()
 }
 
 /// Those of a sidecar with a store.

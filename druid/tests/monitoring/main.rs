@@ -149,18 +149,18 @@ fn no_label_of_ours_is_hidden_by_one_of_the_target() {
 
 #[test]
 fn the_commands_that_alerts_tell_of_are_there() {
-    let mut told = BTreeSet::new();
+    let mut reported = BTreeSet::new();
     for alert in alerts() {
         let runbook = alert["annotations"]["runbook"].as_str().unwrap();
         let commands = runbook.split('`').skip(1).step_by(2);
-        told.extend(
+        reported.extend(
             commands
                 .filter_map(|it| it.strip_prefix("kubectl druid "))
                 .map(|it| expand(it, &example_labels())),
         );
     }
-    assert!(told.len() >= 4, "{told:?}");
-    for command in told {
+    assert!(reported.len() >= 4, "{reported:?}");
+    for command in reported {
         let output = assert_cmd::Command::cargo_bin("druid")
             .unwrap()
             .arg("kubectl")
@@ -299,11 +299,11 @@ fn annotate(file: &mut Value, alert: &Value) {
             for expected in case["exp_alerts"].as_array_mut().into_iter().flatten() {
                 let labels: BTreeMap<String, String> =
                     serde_json::from_value(expected["exp_labels"].clone()).unwrap();
-                let told = texts.iter().map(|(name, text)| {
+                let reported = texts.iter().map(|(name, text)| {
                     let text = expand(text.as_str().unwrap(), &labels);
                     (name.clone(), Value::from(text))
                 });
-                expected["exp_annotations"] = told.collect::<serde_json::Map<_, _>>().into();
+                expected["exp_annotations"] = reported.collect::<serde_json::Map<_, _>>().into();
             }
         }
     }
@@ -314,11 +314,11 @@ fn the_component_adds_rules_monitors_and_dashboard_to_what_is_deployed() {
     let cluster = Cluster::shared();
     let directory = tempfile::tempdir().unwrap();
     let copied = directory.path().join("deploy");
-    let made = testbed::deploy::manifests().unwrap();
+    let created = testbed::deploy::manifests().unwrap();
     for component in ["images", "monitoring"] {
         fs::create_dir_all(copied.join(component)).unwrap();
     }
-    let manifests = made.iter().map(|(path, _)| path);
+    let manifests = created.iter().map(|(path, _)| path);
     for path in manifests.filter(|it| it.starts_with("deploy/")) {
         fs::copy(testbed::root().join(path), directory.path().join(path)).unwrap();
     }

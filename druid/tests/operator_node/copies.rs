@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::common_operator::space::{Space, text};
+use crate::common_operator::namespace::{Namespace, text};
 use crate::common_operator::{Operator, eventually};
 
 const KIND: &str = "etcdcopybackupstasks.druid.gardener.cloud";
@@ -29,12 +29,12 @@ fn a_task_copies_the_backups_of_an_etcd_into_another_bucket() {
     let Some(operator) = Operator::shared() else {
         return;
     };
-    let _works = Operator::works();
-    let space = Space::new(operator, "copied");
-    let spec = space.spec("main");
-    space.ready("main", &spec);
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "copied");
+    let spec = ns.spec("main");
+    ns.ready("main", &spec);
     let source = eventually("there is a full snapshot", || {
-        let files = files(&space.bucket("main"));
+        let files = files(&ns.bucket("main"));
         let whole = files.iter().any(|it| it.starts_with("Full-"));
         whole.then_some(files)
     });
@@ -43,18 +43,18 @@ fn a_task_copies_the_backups_of_an_etcd_into_another_bucket() {
     target["container"] = json!("copied-other");
     let task = json!({
         "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "EtcdCopyBackupsTask",
-        "metadata": { "name": "copy", "namespace": space.name },
+        "metadata": { "name": "copy", "namespace": ns.name },
         "spec": { "sourceStore": store, "targetStore": target },
     });
-    space.operator.cluster.apply(&[task]);
+    ns.operator.cluster.apply(&[task]);
     eventually("all is copied", || {
-        let task = space.operator.cluster.get(space.name, KIND, "copy");
+        let task = ns.operator.cluster.get(ns.name, KIND, "copy");
         let condition = &task["status"]["conditions"][0];
         assert_ne!(condition["type"], "Failed", "{task:#}");
         assert_eq!(task["status"]["lastError"], Value::Null, "{task:#}");
         (text(&condition["type"]) == "Succeeded").then_some(())
     });
-    let copied = files(&space.bucket("other"));
+    let copied = files(&ns.bucket("other"));
     let full = |files: &BTreeSet<String>| -> BTreeSet<String> {
         let all = files.iter().filter(|it| it.starts_with("Full-"));
         all.cloned().collect()
@@ -64,7 +64,7 @@ fn a_task_copies_the_backups_of_an_etcd_into_another_bucket() {
         full(&copied).is_superset(&full(&source)),
         "{copied:?} {source:?}"
     );
-    space.is_idle();
-    space.kubectl(&["delete", KIND, "copy"]);
-    assert!(space.list("jobs.batch").is_empty(), "the Job goes first");
+    ns.is_idle();
+    ns.kubectl(&["delete", KIND, "copy"]);
+    assert!(ns.list("jobs.batch").is_empty(), "the Job goes first");
 }

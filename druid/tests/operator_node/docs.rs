@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use crate::common_manual::{Block, blocks};
 use crate::common_operator::etcd::Address;
-use crate::common_operator::space::{Space, condition};
+use crate::common_operator::namespace::{Namespace, condition};
 use crate::common_operator::writer::Writer;
 use crate::common_operator::{NEW, OLD, Operator};
 use crate::recovery::{await_loss, destroy, leader, others};
@@ -19,9 +19,9 @@ pub(crate) struct Shell {
 }
 
 impl Shell {
-    pub(crate) fn new(space: &Space) -> Self {
+    pub(crate) fn new(ns: &Namespace) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let cluster = &space.operator.cluster;
+        let cluster = &ns.operator.cluster;
         let kubectl = cluster.kubectl_alone();
         symlink(kubectl.get_program(), dir.path().join("kubectl")).unwrap();
         symlink(cargo_bin("druid"), dir.path().join("kubectl-druid")).unwrap();
@@ -30,7 +30,7 @@ impl Shell {
         let shell = Self { dir };
         let namespace = format!(
             "kubectl config set-context --current --namespace={}",
-            space.name
+            ns.name
         );
         shell.run(&namespace, 0);
         shell
@@ -73,12 +73,12 @@ impl Shell {
 }
 
 /// A cluster that has been backed up once.
-fn backed_up(space: &Space) -> Writer {
-    space.ready("main", &space.spec("main"));
-    space.until("main", "is backed up", |it| {
+fn backed_up(ns: &Namespace) -> Writer {
+    ns.ready("main", &ns.spec("main"));
+    ns.until("main", "is backed up", |it| {
         (condition(it, "BackupReady") == "True").then_some(())
     });
-    Writer::start(Address::plain(space.client("main")))
+    Writer::start(Address::plain(ns.client("main")))
 }
 
 #[test]
@@ -86,12 +86,12 @@ fn the_upgrade_guide_leads_up_and_back_again() {
     let Some(operator) = Operator::shared() else {
         return;
     };
-    let _works = Operator::works();
-    let space = Space::new(operator, "guide-upgrade");
-    let writer = backed_up(&space);
-    Shell::new(&space).follow(blocks("upgrade.md"));
-    space.await_release("main", OLD);
-    assert!(!space.versions("main", None).contains(NEW));
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "guide-upgrade");
+    let writer = backed_up(&ns);
+    Shell::new(&ns).follow(blocks("upgrade.md"));
+    ns.await_release("main", OLD);
+    assert!(!ns.versions("main", None).contains(NEW));
     writer.finish();
 }
 
@@ -100,11 +100,11 @@ fn the_guide_to_the_plugin_leaves_the_cluster_as_it_was() {
     let Some(operator) = Operator::shared() else {
         return;
     };
-    let _works = Operator::works();
-    let space = Space::new(operator, "guide-plugin");
-    let writer = backed_up(&space);
-    Shell::new(&space).follow(blocks("plugin.md"));
-    space.await_ready("main");
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "guide-plugin");
+    let writer = backed_up(&ns);
+    Shell::new(&ns).follow(blocks("plugin.md"));
+    ns.await_ready("main");
     writer.finish();
 }
 
@@ -113,14 +113,14 @@ fn the_recovery_guide_brings_a_cluster_back() {
     let Some(operator) = Operator::shared() else {
         return;
     };
-    let _works = Operator::works();
-    let space = Space::new(operator, "guide-recovery");
-    let writer = backed_up(&space);
-    let survivor = leader(&space);
-    destroy(&space, &others(&survivor));
-    await_loss(&space);
-    Shell::new(&space).follow(blocks("recovery.md"));
-    space.await_ready("main");
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "guide-recovery");
+    let writer = backed_up(&ns);
+    let survivor = leader(&ns);
+    destroy(&ns, &others(&survivor));
+    await_loss(&ns);
+    Shell::new(&ns).follow(blocks("recovery.md"));
+    ns.await_ready("main");
     writer.finish();
 }
 
@@ -130,14 +130,14 @@ fn the_guides_to_a_first_cluster_make_one_change_it_and_take_it_away() {
     let Some(operator) = Operator::shared() else {
         return;
     };
-    let _works = Operator::works();
-    let space = Space::new(operator, "guide-first");
-    let shell = Shell::new(&space);
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "guide-first");
+    let shell = Shell::new(&ns);
     let mut first = blocks("first-cluster.md");
     let end = first.pop();
     shell.follow(first);
     shell.follow(blocks("troubleshooting.md"));
     shell.follow(blocks("etcd.md"));
     shell.follow(end);
-    assert!(space.list("persistentvolumeclaims").is_empty());
+    assert!(ns.list("persistentvolumeclaims").is_empty());
 }

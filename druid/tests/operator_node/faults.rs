@@ -9,9 +9,9 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use crate::common_operator::etcd::Address;
-use crate::common_operator::space::{Space, condition, enabled, text};
+use crate::common_operator::namespace::{Namespace, condition, enabled, text};
 use crate::common_operator::writer::Writer;
-use crate::common_operator::{NEW, Operator, TOLD, eventually};
+use crate::common_operator::{NEW, Operator, STATUS_LAG, eventually};
 
 /// Nobody waits so long for a write if no member goes, not on a busy machine either.
 const UNTOUCHED: Duration = Duration::from_secs(3);
@@ -47,54 +47,54 @@ fn three_failed_snapshots_halt_an_upgrade_until_somebody_says_that_he_has_seen_i
     let Some(operator) = Operator::shared() else {
         return;
     };
-    let _works = Operator::works();
-    let space = Space::new(operator, "halt");
-    space.ready("main", &space.spec("main"));
-    let (before, since) = (space.pods("main"), space.mark());
-    let closed = Closed::new(space.bucket("main"));
-    space.patch("main", &enabled(true));
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "halt");
+    ns.ready("main", &ns.spec("main"));
+    let (before, since) = (ns.pods("main"), ns.mark());
+    let closed = Closed::new(ns.bucket("main"));
+    ns.patch("main", &enabled(true));
     eventually("the third snapshot has failed", || {
-        (space.tasks().get("main-upgrade-1-try-3")? == "Failed").then_some(())
+        (ns.tasks().get("main-upgrade-1-try-3")? == "Failed").then_some(())
     });
     let failed = Instant::now();
-    let upgrade = space.await_phase("main", 1, NEW, "Blocked");
+    let upgrade = ns.await_phase("main", 1, NEW, "Blocked");
     let took = failed.elapsed();
     println!("told {took:?} after the third failure");
-    assert!(took < TOLD, "{took:?}");
+    assert!(took < STATUS_LAG, "{took:?}");
     assert_eq!(upgrade["attempts"], 3);
     assert_eq!(upgrade["reason"], "SnapshotFailed");
-    let etcd = space.etcd("main");
+    let etcd = ns.etcd("main");
     assert_eq!(condition(&etcd, "UpgradeComplete"), "False");
     assert_eq!(condition(&etcd, "Ready"), "True");
-    space.await_event("Warning", "UpgradeHalted");
+    ns.await_event("Warning", "UpgradeHalted");
     let halted = "druid_upgrade_halted{etcd_namespace=\"halt\",etcd=\"main\"} 1";
     eventually("the numbers tell of it", || {
-        space.operator.numbers()?.contains(halted).then_some(())
+        ns.operator.metrics()?.contains(halted).then_some(())
     });
-    let tasks = space.tasks();
+    let tasks = ns.tasks();
     assert_eq!(tasks.len(), 3, "{tasks:?}");
     assert!(tasks.values().all(|it| it == "Failed"), "{tasks:?}");
-    assert_eq!(space.pods("main"), before);
-    assert_eq!(space.first_restart(since), None);
+    assert_eq!(ns.pods("main"), before);
+    assert_eq!(ns.first_restart(since), None);
 
     // That it could go on now is not enough.
     drop(closed);
     std::thread::sleep(Duration::from_secs(6));
-    assert_eq!(space.etcd("main")["status"]["upgrade"]["phase"], "Blocked");
-    assert_eq!(space.tasks(), tasks);
+    assert_eq!(ns.etcd("main")["status"]["upgrade"]["phase"], "Blocked");
+    assert_eq!(ns.tasks(), tasks);
     let annotation = "druid.gardener.cloud/acknowledge-upgrade-halt";
-    space.patch(
+    ns.patch(
         "main",
         &json!({ "metadata": { "annotations": { annotation: "1" } } }),
     );
     // The sidecar takes its time after so many failures.
     let task = "main-upgrade-2-try-1";
     eventually("the snapshot is taken", || {
-        (space.tasks().get(task)? == "Succeeded").then_some(())
+        (ns.tasks().get(task)? == "Succeeded").then_some(())
     });
-    space.await_phase("main", 2, NEW, "Succeeded");
-    space.restarted_once("main", &before, since);
-    assert_eq!(space.tasks().len(), 4);
+    ns.await_phase("main", 2, NEW, "Succeeded");
+    ns.restarted_once("main", &before, since);
+    assert_eq!(ns.tasks().len(), 4);
 }
 
 #[test]
@@ -102,28 +102,28 @@ fn with_a_member_down_nobody_is_touched_until_it_is_back() {
     let Some(operator) = Operator::shared() else {
         return;
     };
-    let _works = Operator::works();
-    let space = Space::new(operator, "down");
-    space.ready("main", &space.spec("main"));
-    let (before, since) = (space.pods("main"), space.mark());
-    space.signal_etcd("main-1", Signal::SIGSTOP);
-    space.await_unready("main-1");
-    let writer = Writer::start(Address::plain(space.client("main")));
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "down");
+    ns.ready("main", &ns.spec("main"));
+    let (before, since) = (ns.pods("main"), ns.mark());
+    ns.signal_etcd("main-1", Signal::SIGSTOP);
+    ns.await_unready("main-1");
+    let writer = Writer::start(Address::plain(ns.client("main")));
     writer.gap();
-    space.patch("main", &enabled(true));
-    let why = space.await_refusal("main", "main-1");
+    ns.patch("main", &enabled(true));
+    let why = ns.await_refusal("main", "main-1");
     assert!(why["reason"].is_string(), "{why}");
     std::thread::sleep(Duration::from_secs(6));
-    assert_eq!(space.first_restart(since), None);
-    assert_eq!(space.pods("main"), before);
+    assert_eq!(ns.first_restart(since), None);
+    assert_eq!(ns.pods("main"), before);
     writer.await_more();
     // It would be the time of an election and more.
     let gap = writer.gap();
     assert!(gap < UNTOUCHED, "{gap:?}");
 
-    space.signal_etcd("main-1", Signal::SIGCONT);
-    space.await_release("main", NEW);
-    space.restarted_once("main", &before, since);
+    ns.signal_etcd("main-1", Signal::SIGCONT);
+    ns.await_release("main", NEW);
+    ns.restarted_once("main", &before, since);
     writer.finish();
 }
 
@@ -132,23 +132,23 @@ fn an_operator_that_is_killed_again_and_again_comes_to_the_same_end() {
     let Some(operator) = Operator::shared() else {
         return;
     };
-    let _works = Operator::works();
-    let space = Space::new(operator, "killed");
-    space.ready("main", &space.spec("main"));
-    let (before, since) = (space.pods("main"), space.mark());
-    let writer = Writer::start(Address::plain(space.client("main")));
-    space.patch("main", &enabled(true));
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "killed");
+    ns.ready("main", &ns.spec("main"));
+    let (before, since) = (ns.pods("main"), ns.mark());
+    let writer = Writer::start(Address::plain(ns.client("main")));
+    ns.patch("main", &enabled(true));
     // Each time as soon as it has done something more.
     for done in 0..3 {
         eventually("a member goes", || {
-            (!space.tasks().is_empty() && space.made(since).len() >= done).then_some(())
+            (!ns.tasks().is_empty() && ns.restarts_since(since).len() >= done).then_some(())
         });
-        space.operator.kill();
+        ns.operator.kill();
     }
-    space.await_phase("main", 1, NEW, "Succeeded");
-    space.restarted_once("main", &before, since);
-    assert_eq!(space.tasks().len(), 1, "{:?}", space.tasks());
-    assert_eq!(space.tasks()["main-upgrade-1-try-1"], "Succeeded");
+    ns.await_phase("main", 1, NEW, "Succeeded");
+    ns.restarted_once("main", &before, since);
+    assert_eq!(ns.tasks().len(), 1, "{:?}", ns.tasks());
+    assert_eq!(ns.tasks()["main-upgrade-1-try-1"], "Succeeded");
     writer.finish();
 }
 
@@ -157,23 +157,23 @@ fn a_volume_that_is_not_there_is_told_with_what_kubernetes_says_of_it() {
     let Some(operator) = Operator::shared() else {
         return;
     };
-    let _works = Operator::works();
-    let space = Space::new(operator, "volumes");
-    let mut spec = space.spec("main");
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "volumes");
+    let mut spec = ns.spec("main");
     spec["replicas"] = json!(1);
     spec["storageClass"] = json!("late");
-    space.create("main", &spec);
+    ns.create("main", &spec);
     let volumes = |etcd: &Value| {
         let all = etcd["status"]["conditions"].as_array()?;
         all.iter()
             .find(|it| it["type"] == "DataVolumesReady")
             .cloned()
     };
-    let told = space.until("main", "tells of its volumes", |it| {
+    let reported = ns.until("main", "tells of its volumes", |it| {
         volumes(it).filter(|it| it["status"] == "False")
     });
-    assert_eq!(told["reason"], "FoundWarningsForDataVolumes");
-    let message = text(&told["message"]);
+    assert_eq!(reported["reason"], "FoundWarningsForDataVolumes");
+    let message = text(&reported["message"]);
     let claim = "Warning for PVC volumes/main-main-0:";
     let why = "storageclass.storage.k8s.io \"late\" not found";
     assert!(
@@ -181,15 +181,15 @@ fn a_volume_that_is_not_there_is_told_with_what_kubernetes_says_of_it() {
         "{message}"
     );
 
-    let class = space.kubectl(&["get", "storageclass", "host-path", "-o", "json"]);
+    let class = ns.kubectl(&["get", "storageclass", "host-path", "-o", "json"]);
     let mut class: Value = serde_json::from_str(&class).unwrap();
     class["metadata"] = json!({ "name": "late" });
-    space.operator.cluster.apply(&[class]);
-    space.await_ready("main");
-    space.until("main", "has its volume", |it| {
+    ns.operator.cluster.apply(&[class]);
+    ns.await_ready("main");
+    ns.until("main", "has its volume", |it| {
         volumes(it).filter(|it| it["status"] == "True")
     });
-    space.kubectl(&["delete", "storageclass", "late"]);
+    ns.kubectl(&["delete", "storageclass", "late"]);
 }
 
 #[test]
@@ -197,42 +197,42 @@ fn a_quorum_that_is_lost_and_comes_back_is_told_at_once_and_not_before() {
     let Some(operator) = Operator::shared() else {
         return;
     };
-    let _works = Operator::works();
-    let space = Space::new(operator, "quorum");
-    space.ready("main", &space.spec("main"));
-    let told = |all: &str, quorum: &str| {
-        space.until("main", "tells of its members", |it| {
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "quorum");
+    ns.ready("main", &ns.spec("main"));
+    let reported = |all: &str, quorum: &str| {
+        ns.until("main", "tells of its members", |it| {
             let said = [condition(it, "AllMembersReady"), condition(it, "Ready")];
             (said == [all, quorum]).then_some(())
         });
     };
-    space.signal_etcd("main-2", Signal::SIGSTOP);
-    space.await_unready("main-2");
-    told("False", "True");
+    ns.signal_etcd("main-2", Signal::SIGSTOP);
+    ns.await_unready("main-2");
+    reported("False", "True");
     // Two of three are a quorum, however long that goes on.
-    std::thread::sleep(TOLD);
-    assert_eq!(condition(&space.etcd("main"), "Ready"), "True");
+    std::thread::sleep(STATUS_LAG);
+    assert_eq!(condition(&ns.etcd("main"), "Ready"), "True");
 
-    space.signal_etcd("main-1", Signal::SIGSTOP);
-    space.await_unready("main-1");
+    ns.signal_etcd("main-1", Signal::SIGSTOP);
+    ns.await_unready("main-1");
     let since = Instant::now();
-    told("False", "False");
+    reported("False", "False");
     let took = since.elapsed();
     println!("told {took:?} after the pods were not ready");
-    assert!(took < TOLD, "{took:?}");
+    assert!(took < STATUS_LAG, "{took:?}");
 
-    space.signal_etcd("main-1", Signal::SIGCONT);
-    space.signal_etcd("main-2", Signal::SIGCONT);
+    ns.signal_etcd("main-1", Signal::SIGCONT);
+    ns.signal_etcd("main-2", Signal::SIGCONT);
     eventually("all pods are ready", || {
-        let pods = space.list("pods");
+        let pods = ns.list("pods");
         let ready = |it: &Value| condition(it, "Ready") == "True";
         pods.iter().all(ready).then_some(())
     });
     let since = Instant::now();
-    told("True", "True");
+    reported("True", "True");
     let took = since.elapsed();
     println!("told {took:?} after the pods were ready");
-    assert!(took < TOLD, "{took:?}");
+    assert!(took < STATUS_LAG, "{took:?}");
 }
 
 #[test]
@@ -240,44 +240,44 @@ fn with_sidecars_that_answer_nobody_no_pod_is_touched_until_they_do() {
     let Some(operator) = Operator::shared() else {
         return;
     };
-    let _works = Operator::works();
-    let space = Space::new(operator, "mute");
-    space.ready("main", &space.spec("main"));
-    let (before, since) = (space.pods("main"), space.mark());
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "mute");
+    ns.ready("main", &ns.spec("main"));
+    let (before, since) = (ns.pods("main"), ns.mark());
     for pod in before.keys() {
-        space.signal_sidecar(pod, Signal::SIGSTOP);
+        ns.signal_sidecar(pod, Signal::SIGSTOP);
     }
-    space.patch("main", &enabled(true));
+    ns.patch("main", &enabled(true));
     // Whether a snapshot could be verified is asked before one is taken.
-    let why = space.until("main", "is told why it waits", |it| {
+    let why = ns.until("main", "is told why it waits", |it| {
         let upgrade = &it["status"]["upgrade"];
         let waits = upgrade["reason"] == "PreflightUnknown";
         waits.then(|| text(&upgrade["message"]))
     });
     assert!(why.contains("no answer within"), "{why}");
-    assert!(space.tasks().is_empty(), "{:?}", space.tasks());
-    assert_eq!(space.pods("main"), before);
-    assert_eq!(space.first_restart(since), None);
+    assert!(ns.tasks().is_empty(), "{:?}", ns.tasks());
+    assert_eq!(ns.pods("main"), before);
+    assert_eq!(ns.first_restart(since), None);
     for pod in before.keys() {
-        space.signal_sidecar(pod, Signal::SIGCONT);
+        ns.signal_sidecar(pod, Signal::SIGCONT);
     }
-    space.await_phase("main", 1, NEW, "Succeeded");
-    space.restarted_once("main", &before, since);
-    let taken = space.tasks().into_values().filter(|it| it == "Succeeded");
-    assert_eq!(taken.count(), 1, "{:?}", space.tasks());
+    ns.await_phase("main", 1, NEW, "Succeeded");
+    ns.restarted_once("main", &before, since);
+    let taken = ns.tasks().into_values().filter(|it| it == "Succeeded");
+    assert_eq!(taken.count(), 1, "{:?}", ns.tasks());
 }
 
 /// Volumes of a class of their own, that of one member on a small file system.
-fn small_volumes(space: &Space, small: &str) {
-    let cluster = &space.operator.cluster;
+fn small_volumes(ns: &Namespace, small: &str) {
+    let cluster = &ns.operator.cluster;
     let volumes = (0..3).map(|ordinal| {
         let directory = format!("/tmp/full-{ordinal}");
-        let made = cluster.on_node("mkdir", &["--mode=777", &directory]);
-        assert!(made.status.success(), "{made:?}");
+        let created = cluster.on_node("mkdir", &["--mode=777", &directory]);
+        assert!(created.status.success(), "{created:?}");
         if directory == small {
             let options = ["-t", "tmpfs", "-o", "size=200m,mode=777", "tmpfs", small];
-            let made = cluster.on_node("mount", &options);
-            assert!(made.status.success(), "{made:?}");
+            let created = cluster.on_node("mount", &options);
+            assert!(created.status.success(), "{created:?}");
         }
         json!({
             "apiVersion": "v1", "kind": "PersistentVolume",
@@ -285,7 +285,7 @@ fn small_volumes(space: &Space, small: &str) {
             "spec": {
                 "accessModes": ["ReadWriteOnce"],
                 "capacity": { "storage": "16Gi" },
-                "claimRef": { "namespace": space.name, "name": format!("main-main-{ordinal}") },
+                "claimRef": { "namespace": ns.name, "name": format!("main-main-{ordinal}") },
                 "hostPath": { "path": directory },
                 "persistentVolumeReclaimPolicy": "Retain",
                 "storageClassName": "full",
@@ -300,28 +300,28 @@ fn a_volume_that_is_full_stops_its_member_and_no_other() {
     let Some(operator) = Operator::shared() else {
         return;
     };
-    let _works = Operator::works();
-    let space = Space::new(operator, "full");
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "full");
     let small = "/tmp/full-1";
-    small_volumes(&space, small);
-    let mut spec = space.spec("main");
+    small_volumes(&ns, small);
+    let mut spec = ns.spec("main");
     spec["storageClass"] = json!("full");
-    space.ready("main", &spec);
-    let (before, since) = (space.pods("main"), space.mark());
-    let writer = Writer::start(Address::plain(space.client("main")));
+    ns.ready("main", &spec);
+    let (before, since) = (ns.pods("main"), ns.mark());
+    let writer = Writer::start(Address::plain(ns.client("main")));
     let ballast = format!("{small}/ballast");
     let of = format!("of={ballast}");
-    let node = |program: &str, args: &[&str]| space.operator.cluster.on_node(program, args);
+    let node = |program: &str, args: &[&str]| ns.operator.cluster.on_node(program, args);
     let filled = node("dd", &["if=/dev/zero", &of, "bs=64k"]);
     assert!(String::from_utf8_lossy(&filled.stderr).contains("No space left"));
-    space.await_unready("main-1");
+    ns.await_unready("main-1");
 
-    space.patch("main", &enabled(true));
-    let why = space.await_refusal("main", "main-1");
+    ns.patch("main", &enabled(true));
+    let why = ns.await_refusal("main", "main-1");
     println!("{}", why["message"]);
     std::thread::sleep(Duration::from_secs(6));
-    assert_eq!(space.first_restart(since), None);
-    let now = space.pods("main");
+    assert_eq!(ns.first_restart(since), None);
+    let now = ns.pods("main");
     for healthy in ["main-0", "main-2"] {
         assert_eq!(now[healthy], before[healthy]);
     }
@@ -329,6 +329,6 @@ fn a_volume_that_is_full_stops_its_member_and_no_other() {
 
     let removed = node("rm", &[&ballast]);
     assert!(removed.status.success(), "{removed:?}");
-    space.await_release("main", NEW);
+    ns.await_release("main", NEW);
     writer.finish();
 }

@@ -9,28 +9,28 @@ use sha2::{Digest as _, Sha256};
 
 use crate::common_operator::audit;
 use crate::common_operator::etcd::Address;
-use crate::common_operator::space::{Space, condition};
+use crate::common_operator::namespace::{Namespace, condition};
 use crate::common_operator::writer::Writer;
-use crate::common_operator::{NEW, OLD, Operator, TOLD, eventually, get};
+use crate::common_operator::{NEW, OLD, Operator, STATUS_LAG, eventually, get};
 
 #[test]
 fn the_gate_takes_a_written_cluster_up_and_down_and_an_idle_one_costs_nothing() {
     let Some(operator) = Operator::shared() else {
         return;
     };
-    let _works = Operator::works();
-    let space = Space::new(operator, "gate");
-    let mut spec = space.spec("main");
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "gate");
+    let mut spec = ns.spec("main");
     spec.as_object_mut().unwrap().remove("upgrade");
-    space.ready("main", &spec);
-    assert_eq!(space.versions("main", None), release(OLD));
-    space.is_idle();
+    ns.ready("main", &spec);
+    assert_eq!(ns.versions("main", None), release(OLD));
+    ns.is_idle();
 
-    let (before, since) = (space.pods("main"), space.mark());
-    let writer = Writer::start(Address::plain(space.client("main")));
-    space.operator.install(true);
+    let (before, since) = (ns.pods("main"), ns.mark());
+    let writer = Writer::start(Address::plain(ns.client("main")));
+    ns.operator.install(true);
     eventually("all members run it and have agreed on it", || {
-        let pods = space.member_pods();
+        let pods = ns.member_pods();
         let agreed = |pod: &Value| {
             let ip = pod["status"]["podIP"].as_str()?.parse().ok()?;
             let said = get(ip, 2379, "/version")?;
@@ -39,32 +39,32 @@ fn the_gate_takes_a_written_cluster_up_and_down_and_an_idle_one_costs_nothing() 
         (pods.len() == 3 && pods.iter().all(|it| agreed(it).is_some())).then_some(())
     });
     let agreed = Instant::now();
-    let upgrade = space.await_phase("main", 1, NEW, "Succeeded");
+    let upgrade = ns.await_phase("main", 1, NEW, "Succeeded");
     let took = agreed.elapsed();
     println!("told {took:?} after the end");
-    assert!(took < TOLD, "{took:?}");
-    space.restarted_once("main", &before, since);
-    assert_eq!(space.versions("main", None), release(NEW));
-    assert_eq!(condition(&space.etcd("main"), "UpgradeComplete"), "True");
+    assert!(took < STATUS_LAG, "{took:?}");
+    ns.restarted_once("main", &before, since);
+    assert_eq!(ns.versions("main", None), release(NEW));
+    assert_eq!(condition(&ns.etcd("main"), "UpgradeComplete"), "True");
     let only = [("main-upgrade-1-try-1".to_owned(), "Succeeded".to_owned())];
-    assert_eq!(space.tasks(), BTreeMap::from(only));
-    is_whole(&space, &upgrade["snapshot"]);
+    assert_eq!(ns.tasks(), BTreeMap::from(only));
+    is_whole(&ns, &upgrade["snapshot"]);
     let verified = upgrade["snapshot"]["verifiedAt"].as_str().unwrap();
-    let went = space.first_restart(since).unwrap();
+    let went = ns.first_restart(since).unwrap();
     let seconds = "2026-01-01T00:00:00".len();
     assert!(verified[..seconds] <= went[..seconds], "{verified} {went}");
     // An upgrade costs few writes.
-    let writes = audit::of_operator(&space.operator.cluster, since, space.name);
+    let writes = audit::of_operator(&ns.operator.cluster, since, ns.name);
     println!("{} writes", writes.len());
     assert!(writes.len() <= WRITES, "{writes:#?}");
-    space.is_idle();
+    ns.is_idle();
 
-    let (before, since) = (space.pods("main"), space.mark());
-    space.operator.install(false);
-    space.await_phase("main", 2, OLD, "Succeeded");
-    space.restarted_once("main", &before, since);
-    assert_eq!(space.versions("main", None), release(OLD));
-    assert_eq!(space.tasks().len(), 1);
+    let (before, since) = (ns.pods("main"), ns.mark());
+    ns.operator.install(false);
+    ns.await_phase("main", 2, OLD, "Succeeded");
+    ns.restarted_once("main", &before, since);
+    assert_eq!(ns.versions("main", None), release(OLD));
+    assert_eq!(ns.tasks().len(), 1);
     writer.finish();
 }
 
@@ -77,9 +77,9 @@ fn release(version: &str) -> BTreeSet<String> {
 }
 
 /// Sees that the snapshot that a status names is in the store as it says.
-fn is_whole(space: &Space, snapshot: &Value) {
+fn is_whole(ns: &Namespace, snapshot: &Value) {
     let name = snapshot["name"].as_str().unwrap();
-    let mut directories = vec![space.bucket("main")];
+    let mut directories = vec![ns.bucket("main")];
     let mut found = Vec::new();
     while let Some(directory) = directories.pop() {
         for entry in std::fs::read_dir(directory).unwrap().flatten() {

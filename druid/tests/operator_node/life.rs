@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::common_operator::space::{Pod, Space, enabled};
+use crate::common_operator::namespace::{Namespace, Pod, enabled};
 use crate::common_operator::{NEW, OLD, Operator, eventually};
 
 fn replicas(count: u8) -> Value {
@@ -17,43 +17,43 @@ fn members_that_wake_up_run_what_they_ran_until_the_upgrade_may_go_on() {
     let Some(operator) = Operator::shared() else {
         return;
     };
-    let _works = Operator::works();
-    let space = Space::new(operator, "sleeps");
-    space.ready("main", &space.spec("main"));
-    space.patch("main", &replicas(0));
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "sleeps");
+    ns.ready("main", &ns.spec("main"));
+    ns.patch("main", &replicas(0));
     eventually("all pods have ended", || {
-        space.pods("main").is_empty().then_some(())
+        ns.pods("main").is_empty().then_some(())
     });
     let paused = |it: bool| json!({ "spec": { "upgrade": { "enabled": true, "paused": it } } });
-    space.patch("main", &paused(true));
-    let asleep = space.until("main", "is followed", |it| {
+    ns.patch("main", &paused(true));
+    let asleep = ns.until("main", "is followed", |it| {
         let seen = it["status"]["observedGeneration"] == it["metadata"]["generation"];
         seen.then(|| it.clone())
     });
     assert_eq!(asleep["status"]["lastOperation"]["state"], "Succeeded");
-    let told = |name: &str| format!("{name}{{etcd_namespace=\"sleeps\",etcd=\"main\"");
+    let reported = |name: &str| format!("{name}{{etcd_namespace=\"sleeps\",etcd=\"main\"");
     eventually("the numbers tell of no members", || {
-        let numbers = space.operator.numbers()?;
-        let none = told("druid_etcd_members") + "} 0\n";
-        let conditions = numbers.contains(&told("druid_etcd_condition"));
-        (numbers.contains(&none) && !conditions).then_some(())
+        let metrics = ns.operator.metrics()?;
+        let none = reported("druid_etcd_members") + "} 0\n";
+        let conditions = metrics.contains(&reported("druid_etcd_condition"));
+        (metrics.contains(&none) && !conditions).then_some(())
     });
-    space.patch("main", &replicas(3));
-    space.await_ready("main");
-    assert_eq!(space.versions("main", None), [OLD.to_owned()].into());
-    let before = space.pods("main");
-    space.kubectl(&["delete", "statefulset", "main"]);
+    ns.patch("main", &replicas(3));
+    ns.await_ready("main");
+    assert_eq!(ns.versions("main", None), [OLD.to_owned()].into());
+    let before = ns.pods("main");
+    ns.kubectl(&["delete", "statefulset", "main"]);
     eventually("all pods are made anew", || {
-        let now = space.pods("main");
+        let now = ns.pods("main");
         let other = |(name, pod): (&String, &Pod)| before[name].uid != pod.uid;
         (now.len() == 3 && now.iter().all(other)).then_some(())
     });
-    space.await_ready("main");
-    assert_eq!(space.versions("main", None), [OLD.to_owned()].into());
-    assert!(space.tasks().is_empty(), "{:?}", space.tasks());
-    space.patch("main", &paused(false));
-    space.await_phase("main", 1, NEW, "Succeeded");
-    assert_eq!(space.tasks().len(), 1, "{:?}", space.tasks());
+    ns.await_ready("main");
+    assert_eq!(ns.versions("main", None), [OLD.to_owned()].into());
+    assert!(ns.tasks().is_empty(), "{:?}", ns.tasks());
+    ns.patch("main", &paused(false));
+    ns.await_phase("main", 1, NEW, "Succeeded");
+    assert_eq!(ns.tasks().len(), 1, "{:?}", ns.tasks());
 }
 
 #[test]
@@ -61,35 +61,35 @@ fn two_in_one_namespace_go_at_once_and_one_without_a_store_takes_no_snapshot() {
     let Some(operator) = Operator::shared() else {
         return;
     };
-    let _works = Operator::works();
-    let space = Space::new(operator, "two");
-    let mut plain = space.spec("events");
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "two");
+    let mut plain = ns.spec("events");
     plain["backup"] = json!({});
     plain["replicas"] = json!(1);
-    space.create("main", &space.spec("main"));
-    space.create("other", &{
-        let mut spec = space.spec("other");
+    ns.create("main", &ns.spec("main"));
+    ns.create("other", &{
+        let mut spec = ns.spec("other");
         spec["replicas"] = json!(1);
         spec
     });
-    space.create("events", &plain);
+    ns.create("events", &plain);
     let all = ["main", "other", "events"];
     for etcd in all {
-        space.await_ready(etcd);
+        ns.await_ready(etcd);
     }
-    let (before, since) = (all.map(|it| space.pods(it)), space.mark());
+    let (before, since) = (all.map(|it| ns.pods(it)), ns.mark());
     for etcd in all {
-        space.patch(etcd, &enabled(true));
+        ns.patch(etcd, &enabled(true));
     }
     for (etcd, before) in all.into_iter().zip(&before) {
-        let upgrade = space.await_phase(etcd, 1, NEW, "Succeeded");
+        let upgrade = ns.await_phase(etcd, 1, NEW, "Succeeded");
         assert_eq!(upgrade["snapshot"].is_null(), etcd == "events", "{upgrade}");
-        space.restarted_once(etcd, before, since);
-        assert_eq!(space.versions(etcd, None), [NEW.to_owned()].into());
+        ns.restarted_once(etcd, before, since);
+        assert_eq!(ns.versions(etcd, None), [NEW.to_owned()].into());
     }
-    let tasks: Vec<_> = space.tasks().into_keys().collect();
+    let tasks: Vec<_> = ns.tasks().into_keys().collect();
     assert_eq!(tasks, ["main-upgrade-1-try-1", "other-upgrade-1-try-1"]);
-    assert!(space.tasks().values().all(|it| it == "Succeeded"));
+    assert!(ns.tasks().values().all(|it| it == "Succeeded"));
 }
 
 #[test]
@@ -97,24 +97,24 @@ fn what_belongs_to_one_is_put_right_at_once_and_goes_with_it() {
     let Some(operator) = Operator::shared() else {
         return;
     };
-    let _works = Operator::works();
-    let space = Space::new(operator, "heals");
-    space.ready("main", &space.spec("main"));
-    let before = space.pods("main");
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "heals");
+    ns.ready("main", &ns.spec("main"));
+    let before = ns.pods("main");
     let kinds = "services,configmaps,leases,statefulsets,serviceaccounts,roles,rolebindings,\
                  poddisruptionbudgets,pods";
     let its = || {
         let of = "app.kubernetes.io/part-of=main";
-        let names = space.kubectl(&["get", kinds, "--selector", of, "-o", "name"]);
+        let names = ns.kubectl(&["get", kinds, "--selector", of, "-o", "name"]);
         names.lines().map(str::to_owned).collect::<Vec<_>>()
     };
     let there = its();
     for (kind, name) in [("service", "main-client"), ("configmap", "main-config")] {
         let uid = |it: &Value| it["metadata"]["uid"].clone();
-        let old = uid(&space.operator.cluster.get(space.name, kind, name));
-        space.kubectl(&["delete", kind, name]);
+        let old = uid(&ns.operator.cluster.get(ns.name, kind, name));
+        ns.kubectl(&["delete", kind, name]);
         eventually("it is back", || {
-            let all = space.list(kind).into_iter();
+            let all = ns.list(kind).into_iter();
             all.into_iter()
                 .find(|it| it["metadata"]["name"] == name && uid(it) != old)
         });
@@ -126,26 +126,26 @@ fn what_belongs_to_one_is_put_right_at_once_and_goes_with_it() {
         ("configmap", "main-config", config),
         ("service", "main-client", selector),
     ] {
-        let right = space.operator.cluster.get(space.name, kind, name);
+        let right = ns.operator.cluster.get(ns.name, kind, name);
         let edit = ["--type=merge", "--patch", &edit.to_string()];
-        space.kubectl(&[&["patch", kind, name][..], &edit].concat());
+        ns.kubectl(&[&["patch", kind, name][..], &edit].concat());
         eventually("it is put right", || {
-            let now = space.operator.cluster.get(space.name, kind, name);
+            let now = ns.operator.cluster.get(ns.name, kind, name);
             let same = ["data", "spec"].iter().all(|it| now[it] == right[it]);
             same.then_some(())
         });
     }
-    space.await_ready("main");
+    ns.await_ready("main");
     let of_it = "{etcd_namespace=\"heals\",etcd=\"main\"";
     let ready = format!("druid_etcd_members_ready{of_it}}} 3\n");
     eventually("the numbers tell of it", || {
-        space.operator.numbers()?.contains(&ready).then_some(())
+        ns.operator.metrics()?.contains(&ready).then_some(())
     });
     assert_eq!(its(), there);
-    assert_eq!(space.pods("main"), before);
+    assert_eq!(ns.pods("main"), before);
 
-    goes_on_after_a_pause(&space, &before);
-    space.kubectl(&[
+    goes_on_after_a_pause(&ns, &before);
+    ns.kubectl(&[
         "delete",
         "etcds.druid.gardener.cloud",
         "main",
@@ -154,30 +154,28 @@ fn what_belongs_to_one_is_put_right_at_once_and_goes_with_it() {
     eventually("all that belonged to it is gone", || {
         its().is_empty().then_some(())
     });
-    eventually("its tasks are gone", || {
-        space.tasks().is_empty().then_some(())
-    });
-    assert_eq!(space.list("persistentvolumeclaims").len(), 3);
+    eventually("its tasks are gone", || ns.tasks().is_empty().then_some(()));
+    assert_eq!(ns.list("persistentvolumeclaims").len(), 3);
     eventually("no number tells of it", || {
-        (!space.operator.numbers()?.contains(of_it)).then_some(())
+        (!ns.operator.metrics()?.contains(of_it)).then_some(())
     });
 }
 
 /// Paused, nothing goes; then it does.
-fn goes_on_after_a_pause(space: &Space, before: &BTreeMap<String, Pod>) {
-    space.patch(
+fn goes_on_after_a_pause(ns: &Namespace, before: &BTreeMap<String, Pod>) {
+    ns.patch(
         "main",
         &json!({ "spec": { "upgrade": { "enabled": true, "paused": true } } }),
     );
-    space.until("main", "is paused", |it| {
+    ns.until("main", "is paused", |it| {
         (it["status"]["upgrade"]["phase"] == "Paused").then_some(())
     });
     std::thread::sleep(Duration::from_secs(3));
-    assert_eq!(space.pods("main"), *before);
-    assert_eq!(space.versions("main", None), [OLD.to_owned()].into());
-    space.patch(
+    assert_eq!(ns.pods("main"), *before);
+    assert_eq!(ns.versions("main", None), [OLD.to_owned()].into());
+    ns.patch(
         "main",
         &json!({ "spec": { "upgrade": { "paused": false } } }),
     );
-    space.await_phase("main", 1, NEW, "Succeeded");
+    ns.await_phase("main", 1, NEW, "Succeeded");
 }

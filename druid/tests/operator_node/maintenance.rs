@@ -7,7 +7,7 @@ use assert_cmd::cargo::cargo_bin;
 use serde_json::{Value, json};
 
 use crate::common_operator::etcd::{self, Address};
-use crate::common_operator::space::{Space, TASKS, condition, text};
+use crate::common_operator::namespace::{Namespace, TASKS, condition, text};
 use crate::common_operator::writer::Writer;
 use crate::common_operator::{Operator, eventually};
 use crate::tasks::{await_success, create};
@@ -36,9 +36,9 @@ async fn eventually_put(channel: &tonic::transport::Channel, key: &str, value: &
     panic!("{key} was not written");
 }
 
-fn terms(space: &Space) -> Vec<u64> {
-    let pods = space.pods("main");
-    let address = |pod: &String| Address::plain(space.operator.cluster.pod(space.name, pod));
+fn terms(ns: &Namespace) -> Vec<u64> {
+    let pods = ns.pods("main");
+    let address = |pod: &String| Address::plain(ns.operator.cluster.pod(ns.name, pod));
     pods.keys()
         .map(|it| etcd::term(&address(it)).unwrap())
         .collect()
@@ -75,23 +75,23 @@ fn all_members_give_their_space_back_under_load_and_elect_once() {
     let Some(operator) = Operator::shared() else {
         return;
     };
-    let _works = Operator::works();
-    let space = Space::new(operator, "maintained");
-    space.ready("main", &space.spec("main"));
-    let address = Address::plain(space.client("main"));
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "maintained");
+    ns.ready("main", &ns.spec("main"));
+    let address = Address::plain(ns.client("main"));
     fragment(&address);
-    let (pods, before) = (space.pods("main"), terms(&space));
+    let (pods, before) = (ns.pods("main"), terms(&ns));
     let writer = Writer::start(address);
     let full = json!({ "onDemandSnapshot": { "type": "full" } });
-    create(&space, "first", &full);
-    create(&space, "second", &both());
-    await_success(&space, "first");
+    create(&ns, "first", &full);
+    create(&ns, "second", &both());
+    await_success(&ns, "first");
     writer.gap();
-    let status = await_success(&space, "second");
+    let status = await_success(&ns, "second");
     let gap = writer.gap();
     is_whole(&status, true);
-    assert_eq!(space.pods("main"), pods, "a pod was restarted");
-    let after = terms(&space);
+    assert_eq!(ns.pods("main"), pods, "a pod was restarted");
+    let after = terms(&ns);
     // A disk that stalls for as long as an election takes may cost the leader his place, too.
     let stalled = gap > Duration::from_secs(1);
     assert!(
@@ -102,23 +102,23 @@ fn all_members_give_their_space_back_under_load_and_elect_once() {
         "no write was acknowledged for {} ms at most",
         gap.as_millis()
     );
-    let events = space.await_event("Normal", "Succeeded");
+    let events = ns.await_event("Normal", "Succeeded");
     assert!(!events.is_null());
     writer.finish();
-    space.await_ready("main");
-    let revision = is_healthy(&space);
-    is_restorable(&space, revision);
+    ns.await_ready("main");
+    let revision = is_healthy(&ns);
+    is_restorable(&ns, revision);
 }
 
 /// `kubectl druid restore-plan` asks the sidecar through the API server.
-fn is_restorable(space: &Space, covered: i64) {
-    let cluster = &space.operator.cluster;
+fn is_restorable(ns: &Namespace, covered: i64) {
+    let cluster = &ns.operator.cluster;
     let plan = eventually("the plan is whole", || {
         let mut druid = Command::new(cargo_bin("druid"));
         druid.args([
             "kubectl",
             "-n",
-            space.name,
+            ns.name,
             "restore-plan",
             "main",
             "-o",
@@ -146,11 +146,11 @@ fn is_restorable(space: &Space, covered: i64) {
 
 /// `kubectl druid doctor` asks the members through their sidecars and finds nothing to do; up to which
 /// revision they are backed up.
-fn is_healthy(space: &Space) -> i64 {
-    let cluster = &space.operator.cluster;
+fn is_healthy(ns: &Namespace) -> i64 {
+    let cluster = &ns.operator.cluster;
     let report = eventually("the doctor finds nothing", || {
         let mut druid = Command::new(cargo_bin("druid"));
-        druid.args(["kubectl", "-n", space.name, "doctor", "main", "-o", "json"]);
+        druid.args(["kubectl", "-n", ns.name, "doctor", "main", "-o", "json"]);
         let output = druid
             .arg("--kubeconfig")
             .arg(cluster.kubeconfig())
@@ -187,44 +187,40 @@ fn snapshots_are_compacted_into_one_by_a_job_that_goes_with_its_task() {
     let Some(operator) = Operator::shared() else {
         return;
     };
-    let _works = Operator::works();
-    let space = Space::new(operator, "compacted");
-    space.ready("main", &space.spec("main"));
-    let writer = Writer::start(Address::plain(space.client("main")));
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "compacted");
+    ns.ready("main", &ns.spec("main"));
+    let writer = Writer::start(Address::plain(ns.client("main")));
     create(
-        &space,
+        &ns,
         "delta",
         &json!({ "onDemandSnapshot": { "type": "delta" } }),
     );
-    let delta = await_success(&space, "delta")["result"]["snapshot"].clone();
+    let delta = await_success(&ns, "delta")["result"]["snapshot"].clone();
     create(
-        &space,
+        &ns,
         "compaction",
         &json!({ "onDemandSnapshotCompaction": {} }),
     );
-    let status = await_success(&space, "compaction");
-    let made = &status["result"]["snapshot"];
-    assert!(text(&made["name"]).starts_with("Full-"), "{status:#}");
+    let status = await_success(&ns, "compaction");
+    let created = &status["result"]["snapshot"];
+    assert!(text(&created["name"]).starts_with("Full-"), "{status:#}");
     assert!(
-        made["revision"].as_i64().unwrap() >= delta["revision"].as_i64().unwrap(),
+        created["revision"].as_i64().unwrap() >= delta["revision"].as_i64().unwrap(),
         "{status:#} {delta}"
     );
-    let name = text(&made["name"]);
-    let file = walk(&space.bucket("main"), |it| it == name);
+    let name = text(&created["name"]);
+    let file = walk(&ns.bucket("main"), |it| it == name);
     assert!(file, "{status:#}");
-    let jobs = || space.list("jobs.batch");
+    let jobs = || ns.list("jobs.batch");
     assert_eq!(jobs().len(), 1, "{:?}", jobs());
     // Its Job is no obstacle to the next one.
-    create(
-        &space,
-        "again",
-        &json!({ "onDemandSnapshotCompaction": {} }),
-    );
-    await_success(&space, "again");
+    create(&ns, "again", &json!({ "onDemandSnapshotCompaction": {} }));
+    await_success(&ns, "again");
     assert_eq!(jobs().len(), 1, "{:?}", jobs());
-    space.kubectl(&["delete", TASKS, "compaction"]);
+    ns.kubectl(&["delete", TASKS, "compaction"]);
     assert_eq!(jobs().len(), 1, "{:?}", jobs());
-    space.kubectl(&["delete", TASKS, "again"]);
+    ns.kubectl(&["delete", TASKS, "again"]);
     eventually("the Job goes with its task", || {
         jobs().is_empty().then_some(())
     });
@@ -236,19 +232,19 @@ fn after_many_events_snapshots_are_compacted_into_one_without_anybody_asking() {
     let Some(operator) = Operator::shared() else {
         return;
     };
-    let _works = Operator::works();
-    let space = Space::new(operator, "many");
-    let mut spec = space.spec("main");
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "many");
+    let mut spec = ns.spec("main");
     spec["backup"]["snapshotCompaction"] = json!({
         "eventsThreshold": 50, "resources": { "requests": { "cpu": "10m", "memory": "64Mi" } },
     });
-    space.ready("main", &spec);
+    ns.ready("main", &spec);
     // What the first full snapshot has needs no delta.
-    space.until("main", "is backed up", |it| {
+    ns.until("main", "is backed up", |it| {
         (condition(it, "BackupReady") == "True").then_some(())
     });
-    let pods = space.pods("main");
-    let address = Address::plain(space.client("main"));
+    let pods = ns.pods("main");
+    let address = Address::plain(ns.client("main"));
     etcd::block(async {
         let channel = address.channel();
         for key in 0..60 {
@@ -256,26 +252,26 @@ fn after_many_events_snapshots_are_compacted_into_one_without_anybody_asking() {
         }
     });
     create(
-        &space,
+        &ns,
         "delta",
         &json!({ "onDemandSnapshot": { "type": "delta" } }),
     );
-    let delta = await_success(&space, "delta")["result"]["snapshot"]["revision"].clone();
-    space.until("main", "has one snapshot", |it| {
+    let delta = await_success(&ns, "delta")["result"]["snapshot"]["revision"].clone();
+    ns.until("main", "has one snapshot", |it| {
         (condition(it, "LastSnapshotCompactionSucceeded") == "True").then_some(())
     });
-    let lease = space.list("leases").into_iter();
+    let lease = ns.list("leases").into_iter();
     let mut full = lease.filter(|it| it["metadata"]["name"] == "main-full-snap");
     let full = text(&full.next().unwrap()["spec"]["holderIdentity"]);
     assert!(full.parse::<i64>().unwrap() >= delta.as_i64().unwrap());
-    let bucket = space.bucket("main");
+    let bucket = ns.bucket("main");
     assert!(walk(&bucket, |name| name.starts_with("Full-")
         && name.contains(&full)));
-    space.await_event("Normal", "SnapshotCompactionSucceeded");
-    let jobs = || space.list("jobs.batch");
+    ns.await_event("Normal", "SnapshotCompactionSucceeded");
+    let jobs = || ns.list("jobs.batch");
     eventually("the Job goes", || jobs().is_empty().then_some(()));
-    assert_eq!(space.pods("main"), pods, "a pod was restarted");
-    space.is_idle();
+    assert_eq!(ns.pods("main"), pods, "a pod was restarted");
+    ns.is_idle();
 }
 
 /// Whether a file with such a name is below.

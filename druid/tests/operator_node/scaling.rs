@@ -6,25 +6,25 @@ use serde_json::json;
 
 use crate::common_operator::Operator;
 use crate::common_operator::etcd::Address;
-use crate::common_operator::space::{Space, condition};
+use crate::common_operator::namespace::{Namespace, condition};
 use crate::common_operator::writer::Writer;
 
 /// Asks for so many members, and waits until there are as many, and no more. Returns how long that took.
-fn scale(space: &Space, members: usize) -> Duration {
+fn scale(ns: &Namespace, members: usize) -> Duration {
     let since = Instant::now();
-    space.patch("main", &json!({ "spec": { "replicas": members } }));
-    space.until("main", "has as many members as are asked for", |it| {
+    ns.patch("main", &json!({ "spec": { "replicas": members } }));
+    ns.until("main", "has as many members as are asked for", |it| {
         let followed = it["status"]["observedGeneration"] == it["metadata"]["generation"];
         let done = condition(it, "ScaleOperationComplete") == "True";
         (followed && done).then_some(())
     });
-    assert_eq!(space.pods("main").len(), members);
+    assert_eq!(ns.pods("main").len(), members);
     since.elapsed()
 }
 
 /// The volumes that there are, by the number of their member.
-fn volumes(space: &Space) -> Vec<String> {
-    let claims = space.list("persistentvolumeclaims").into_iter();
+fn volumes(ns: &Namespace) -> Vec<String> {
+    let claims = ns.list("persistentvolumeclaims").into_iter();
     let names = claims.filter_map(|it| Some(it["metadata"]["name"].as_str()?.to_owned()));
     let mut all: Vec<_> = names
         .filter_map(|it| Some(it.rsplit_once('-')?.1.to_owned()))
@@ -38,25 +38,25 @@ fn five_members_become_three_then_one_and_three_again_and_no_write_is_lost() {
     let Some(operator) = Operator::shared() else {
         return;
     };
-    let _works = Operator::works();
-    let space = Space::new(operator, "scales");
-    let mut spec = space.spec("main");
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "scales");
+    let mut spec = ns.spec("main");
     spec["replicas"] = json!(5);
-    space.ready("main", &spec);
-    let before = space.pods("main");
-    let writer = Writer::start(Address::plain(space.client("main")));
-    let mut took = vec![scale(&space, 3)];
+    ns.ready("main", &spec);
+    let before = ns.pods("main");
+    let writer = Writer::start(Address::plain(ns.client("main")));
+    let mut took = vec![scale(&ns, 3)];
     writer.await_more();
-    assert_eq!(volumes(&space), ["0", "1", "2", "3", "4"]);
+    assert_eq!(volumes(&ns), ["0", "1", "2", "3", "4"]);
     let deletes = json!({ "whenScaled": "Delete" });
     let deletes = json!({ "spec": { "persistentVolumeClaimRetentionPolicy": deletes } });
-    space.patch("main", &deletes);
-    took.push(scale(&space, 1));
+    ns.patch("main", &deletes);
+    took.push(scale(&ns, 1));
     writer.await_more();
     // Whoever stays is not restarted.
-    assert_eq!(space.pods("main")["main-0"], before["main-0"]);
-    assert_eq!(volumes(&space), ["0", "3", "4"]);
-    took.push(scale(&space, 3));
+    assert_eq!(ns.pods("main")["main-0"], before["main-0"]);
+    assert_eq!(volumes(&ns), ["0", "3", "4"]);
+    took.push(scale(&ns, 3));
     writer.await_more();
     writer.check_gap(&format!("5, 3, 1 and 3 members in {took:.1?}"));
     writer.finish();

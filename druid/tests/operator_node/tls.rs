@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::edits::{held, upgrade};
 use crate::common_authority::Authority;
 use crate::common_operator::etcd::{Address, Tls};
-use crate::common_operator::space::{Space, enabled};
+use crate::common_operator::namespace::{Namespace, enabled};
 use crate::common_operator::writer::Writer;
 use crate::common_operator::{NEW, OLD, Operator, eventually};
 
@@ -30,31 +30,31 @@ fn names(namespace: &str) -> Vec<String> {
     names
 }
 
-fn secret(space: &Space, name: &str, data: &[(&str, &str)]) -> Value {
+fn secret(ns: &Namespace, name: &str, data: &[(&str, &str)]) -> Value {
     let data: serde_json::Map<_, _> = data
         .iter()
         .map(|(key, value)| ((*key).to_owned(), json!(STANDARD.encode(value))))
         .collect();
     json!({
         "apiVersion": "v1", "kind": "Secret",
-        "metadata": { "name": name, "namespace": space.name },
+        "metadata": { "name": name, "namespace": ns.name },
         "data": data,
     })
 }
 
 /// Makes the Secrets of a path, and returns a client of it.
-fn path(space: &Space, path: &str, authority: &Authority) -> Tls {
-    let server = authority.issue(&names(space.name));
+fn path(ns: &Namespace, path: &str, authority: &Authority) -> Tls {
+    let server = authority.issue(&names(ns.name));
     let client = authority.issue(&["client".to_owned()]);
     let pair = |name: &str, (certificate, key): &(String, String)| {
         secret(
-            space,
+            ns,
             &format!("{path}-{name}"),
             &[("tls.crt", certificate), ("tls.key", key)],
         )
     };
-    space.operator.cluster.apply(&[
-        secret(space, &format!("{path}-ca"), &[("ca.crt", &authority.pem)]),
+    ns.operator.cluster.apply(&[
+        secret(ns, &format!("{path}-ca"), &[("ca.crt", &authority.pem)]),
         pair("server", &server),
         pair("client", &client),
     ]);
@@ -68,11 +68,11 @@ fn path(space: &Space, path: &str, authority: &Authority) -> Tls {
 
 /// Makes the Secrets of all paths and has an Etcd use them. Returns the authority of the clients, and
 /// one of them.
-pub(crate) fn on_all_paths(space: &Space, spec: &mut Value) -> (Authority, Tls) {
+pub(crate) fn on_all_paths(ns: &Namespace, spec: &mut Value) -> (Authority, Tls) {
     let clients = Authority::new();
-    let tls = path(space, "client", &clients);
-    path(space, "backup", &Authority::new());
-    path(space, "peer", &Authority::new());
+    let tls = path(ns, "client", &clients);
+    path(ns, "backup", &Authority::new());
+    path(ns, "peer", &Authority::new());
     let of = |path: &str| {
         let name = |it: &str| json!({ "name": format!("{path}-{it}") });
         json!({
@@ -87,7 +87,7 @@ pub(crate) fn on_all_paths(space: &Space, spec: &mut Value) -> (Authority, Tls) 
 }
 
 /// Until the numbers tell when each certificate expires.
-fn await_expiries(space: &Space) {
+fn await_expiries(ns: &Namespace) {
     // Members show each other the server's.
     let certificates = [
         ("backup-ca", "ca.crt"),
@@ -100,14 +100,14 @@ fn await_expiries(space: &Space) {
         ("peer-server", "tls.crt"),
     ];
     eventually("the numbers tell when certificates expire", || {
-        let numbers = space.operator.numbers()?;
-        let told = |(secret, key): &(&str, &str)| {
-            numbers.contains(&format!(
+        let metrics = ns.operator.metrics()?;
+        let reported = |(secret, key): &(&str, &str)| {
+            metrics.contains(&format!(
                 "druid_certificate_expiry_timestamp_seconds{{etcd_namespace=\"tls\",\
                  etcd=\"main\",secret=\"{secret}\",key=\"{key}\"}}"
             ))
         };
-        certificates.iter().all(told).then_some(())
+        certificates.iter().all(reported).then_some(())
     });
 }
 
@@ -116,49 +116,49 @@ fn with_tls_on_all_paths_it_goes_up_and_back() {
     let Some(operator) = Operator::shared() else {
         return;
     };
-    let _works = Operator::works();
-    let space = Space::new(operator, "tls");
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "tls");
 
-    let mut spec = space.spec("main");
-    let (clients, tls) = on_all_paths(&space, &mut spec);
-    space.ready("main", &spec);
-    assert_eq!(space.versions("main", Some(&tls)), [OLD.to_owned()].into());
+    let mut spec = ns.spec("main");
+    let (clients, tls) = on_all_paths(&ns, &mut spec);
+    ns.ready("main", &spec);
+    assert_eq!(ns.versions("main", Some(&tls)), [OLD.to_owned()].into());
     let writer = Writer::start(Address {
-        ip: space.client("main"),
+        ip: ns.client("main"),
         tls: Some(tls.clone()),
     });
-    await_expiries(&space);
+    await_expiries(&ns);
 
-    let (before, since) = (space.pods("main"), space.mark());
-    let last = held(&space, &before, Some(&tls));
+    let (before, since) = (ns.pods("main"), ns.mark());
+    let last = held(&ns, &before, Some(&tls));
     for name in ["client-client", "client-server"] {
         // It stays as long as an Etcd refers to it, but for somebody who insists.
-        space.kubectl(&["delete", "secret", name, "--wait=false"]);
+        ns.kubectl(&["delete", "secret", name, "--wait=false"]);
         let insist = r#"{"metadata":{"finalizers":null}}"#;
-        space.kubectl(&["patch", "secret", name, "--type=merge", "-p", insist]);
+        ns.kubectl(&["patch", "secret", name, "--type=merge", "-p", insist]);
         let missing = format!("Secret `{name}`, which spec.etcd.clientUrlTls.");
-        space.until("main", "says what is missing", |it| {
+        ns.until("main", "says what is missing", |it| {
             let errors = it["status"]["lastErrors"].to_string();
             errors.contains(&missing).then_some(())
         });
     }
-    space.patch("main", &upgrade(&json!({ "holdLast": false })));
+    ns.patch("main", &upgrade(&json!({ "holdLast": false })));
     writer.await_more();
     std::thread::sleep(Duration::from_secs(3));
     writer.await_more();
-    assert_eq!(space.pods("main")[&last], before[&last]);
+    assert_eq!(ns.pods("main")[&last], before[&last]);
     // Whoever has the client's certificate of before is still let in.
-    path(&space, "client", &clients);
-    space.await_phase("main", 1, NEW, "Succeeded");
-    space.restarted_once("main", &before, since);
-    assert_eq!(space.versions("main", Some(&tls)), [NEW.to_owned()].into());
+    path(&ns, "client", &clients);
+    ns.await_phase("main", 1, NEW, "Succeeded");
+    ns.restarted_once("main", &before, since);
+    assert_eq!(ns.versions("main", Some(&tls)), [NEW.to_owned()].into());
     let only = ("main-upgrade-1-try-1".to_owned(), "Succeeded".to_owned());
-    assert_eq!(space.tasks(), [only].into());
+    assert_eq!(ns.tasks(), [only].into());
 
-    let (before, since) = (space.pods("main"), space.mark());
-    space.patch("main", &enabled(false));
-    space.await_phase("main", 2, OLD, "Succeeded");
-    space.restarted_once("main", &before, since);
-    assert_eq!(space.versions("main", Some(&tls)), [OLD.to_owned()].into());
+    let (before, since) = (ns.pods("main"), ns.mark());
+    ns.patch("main", &enabled(false));
+    ns.await_phase("main", 2, OLD, "Succeeded");
+    ns.restarted_once("main", &before, since);
+    assert_eq!(ns.versions("main", Some(&tls)), [OLD.to_owned()].into());
     writer.finish();
 }

@@ -26,7 +26,7 @@ const UP: &str = "3.5.27";
 const DOWN: &str = "3.4.34";
 
 /// What a run of `druid preflight` gave.
-struct Ran {
+struct CommandOutput {
     exit: i32,
     json: Value,
     stdout: String,
@@ -34,7 +34,7 @@ struct Ran {
     took: Duration,
 }
 
-fn preflight(args: &[&str]) -> Ran {
+fn preflight(args: &[&str]) -> CommandOutput {
     let started = Instant::now();
     let output = Command::new(cargo_bin("druid"))
         .arg("preflight")
@@ -42,7 +42,7 @@ fn preflight(args: &[&str]) -> Ran {
         .output()
         .unwrap();
     let stdout = String::from_utf8(output.stdout).unwrap();
-    Ran {
+    CommandOutput {
         exit: output.status.code().unwrap(),
         json: serde_json::from_str(&stdout).unwrap_or(Value::Null),
         stdout,
@@ -51,14 +51,14 @@ fn preflight(args: &[&str]) -> Ran {
     }
 }
 
-fn ask(endpoints: &str, to: &str, more: &[&str]) -> Ran {
+fn ask(endpoints: &str, to: &str, more: &[&str]) -> CommandOutput {
     let mut args = vec!["--endpoints", endpoints, "--to", to, "--output", "json"];
     args.extend(["--timeout", "2s"]);
     args.extend(more);
     preflight(&args)
 }
 
-impl Ran {
+impl CommandOutput {
     fn codes(&self) -> Vec<&str> {
         let refusals = self.json["refusals"].as_array().unwrap().iter();
         refusals.map(|r| r["code"].as_str().unwrap()).collect()

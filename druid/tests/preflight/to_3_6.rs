@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 
 use super::common_preflight::Release::{self, V3_4_34, V3_5_27, V3_5_34, V3_6_15};
 use super::common_preflight::{Cluster, until};
-use super::{Ran, ask, gateway};
+use super::{CommandOutput, ask, gateway};
 
-fn to_3_6(cluster: &Cluster, more: &[&str]) -> Ran {
+fn to_3_6(cluster: &Cluster, more: &[&str]) -> CommandOutput {
     let dirs = cluster
         .nodes
         .iter()

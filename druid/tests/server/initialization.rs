@@ -122,7 +122,7 @@ fn a_member_that_was_told_to_wait_waits_on_when_its_sidecar_starts_again() {
     member.start();
     member.await_ready();
     member.kill();
-    leases.tell("a-0", Some("Hold"));
+    leases.order("a-0", Some("Hold"));
     member.start();
     says(member, "is told to wait");
     member.kill();
@@ -130,7 +130,7 @@ fn a_member_that_was_told_to_wait_waits_on_when_its_sidecar_starts_again() {
     member.start();
     says(member, "was told to wait for a recovery");
     assert_eq!(starts(member), 1);
-    leases.tell("a-0", None);
+    leases.order("a-0", None);
     leases.go_away(false);
     member.await_ready();
     // It was told that it is over, and does not wait for that again.
@@ -189,14 +189,14 @@ fn a_volume_that_is_full_or_read_only_is_told_of_and_waited_for() {
     let full = fs::write(&filler, vec![0; 250 << 20]).unwrap_err();
     assert_eq!(full.kind(), std::io::ErrorKind::StorageFull);
     member.start();
-    let told = |what: &str| {
+    let instruction = |what: &str| {
         until(&format!("its Lease says: {what}"), || {
             let lease = leases.of("a-0");
             let said = &lease["metadata"]["annotations"]["druid.gardener.cloud/start"];
             said.as_str().is_some_and(|it| it.contains(what))
         });
     };
-    told("No space left on device");
+    instruction("No space left on device");
     assert_eq!(names(member), store);
     fs::remove_file(filler).unwrap();
     member.await_ready();
@@ -205,7 +205,7 @@ fn a_volume_that_is_full_or_read_only_is_told_of_and_waited_for() {
     kill_all(member);
     assert!(disk.mount(&["-o", "remount,ro"]));
     member.start();
-    told("Read-only file system");
+    instruction("Read-only file system");
     assert!(disk.mount(&["-o", "remount,rw"]));
     member.await_ready();
     assert_eq!(keys(member), 1);

@@ -64,10 +64,10 @@ impl Leases {
     }
 
     /// As the operator does. `None`: nothing any more.
-    pub(crate) fn instruct(&self, member: &str, told: Option<&Instruction>) {
+    pub(crate) fn instruct(&self, member: &str, instruction: Option<&Instruction>) {
         let mut state = self.state.lock().unwrap();
         let lease = state.leases.entry(member.to_owned()).or_default();
-        merge(lease, &Instruction::patch(told, None));
+        merge(lease, &Instruction::patch(instruction, None));
     }
 
     /// It is made anew, and nobody has held it.
@@ -85,9 +85,9 @@ impl Leases {
     }
 
     /// `None`: nothing any more.
-    pub(crate) fn tell(&self, member: &str, order: Option<&str>) {
-        let told = order.map(|order| json!({ "task": "t", "order": order }).to_string());
-        let annotations = json!({"druid.gardener.cloud/recovery": told});
+    pub(crate) fn order(&self, member: &str, order: Option<&str>) {
+        let instruction = order.map(|order| json!({ "task": "t", "order": order }).to_string());
+        let annotations = json!({"druid.gardener.cloud/recovery": instruction});
         let mut state = self.state.lock().unwrap();
         let lease = state.leases.get_mut(member).unwrap();
         merge(lease, &json!({"metadata": {"annotations": annotations}}));

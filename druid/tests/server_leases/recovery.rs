@@ -16,9 +16,9 @@ const REPORT: &str = "druid.gardener.cloud/recovery-report";
 
 impl Namespace {
     /// Tells a member something, as the operator does.
-    fn tell(&self, member: &str, order: &str) {
-        let told = json!({ "task": "t", "order": order }).to_string();
-        let annotation = format!("{INSTRUCTION}={told}");
+    fn instruct(&self, member: &str, order: &str) {
+        let instruction = json!({ "task": "t", "order": order }).to_string();
+        let annotation = format!("{INSTRUCTION}={instruction}");
         let words = [
             "annotate",
             "--overwrite",
@@ -97,7 +97,7 @@ fn a_member_that_is_told_to_hold_waits_and_then_does_as_it_is_told_once() {
 
     let started: Vec<usize> = pods.members.iter().map(starts).collect();
     for name in &all[..3] {
-        namespace.tell(name, "Hold");
+        namespace.instruct(name, "Hold");
     }
     pods.members.iter_mut().for_each(Pod::start);
     let of = |at: usize| namespace.await_report(all[at], "Hold", "holds")["data"].clone();
@@ -117,14 +117,14 @@ fn a_member_that_is_told_to_hold_waits_and_then_does_as_it_is_told_once() {
     let said = get(pods.members[others[0]].sidecar, "/snapshot/latest").unwrap();
     assert!(said.body.contains(&format!("\"lastRevision\":{covered}")));
 
-    namespace.tell(all[first], "Alone");
+    namespace.instruct(all[first], "Alone");
     pods.members[first].await_ready();
     namespace.await_report(all[first], "Alone", "done");
     assert_eq!(members(&pods.members[first]), 1);
     assert!(has(&pods.members[first], "b"));
     put(&pods.members[first], "c", "3");
     for at in others.clone() {
-        namespace.tell(all[at], "Join");
+        namespace.instruct(all[at], "Join");
         pods.members[at].await_ready();
         namespace.await_report(all[at], "Join", "done");
         assert!(has(&pods.members[at], "c"));
@@ -178,7 +178,7 @@ fn a_member_restores_the_backup_when_it_is_told_so_and_puts_its_own_data_aside()
     namespace
         .cluster
         .kubectl(&["annotate", "lease", "a-1", &broken, "-n", namespace.name]);
-    namespace.tell("a-0", "Restore");
+    namespace.instruct("a-0", "Restore");
     let member = &mut pods.members[0];
     member.start();
     member.await_ready();
@@ -218,7 +218,7 @@ fn what_a_member_has_done_is_reported_until_it_is_heard() {
     put(member, "b", "2");
     member.kill();
 
-    namespace.tell("a-0", "Restore");
+    namespace.instruct("a-0", "Restore");
     member.start();
     member.await_ready();
     assert!(has(member, "a") && !has(member, "b"));

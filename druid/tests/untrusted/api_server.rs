@@ -14,8 +14,8 @@ use crate::common_agent::backed::{await_based, with_store};
 use crate::common_agent::get;
 use crate::common_cluster::{Cluster, eventually};
 use crate::common_kube::{client, define};
-use crate::common_place::Place;
 use crate::common_preflight::{Release, free_ports};
+use crate::common_workdir::Workdir;
 use crate::damage::{Damage, SECRET, for_any, message, taint};
 use crate::files::{self, expand, written};
 use crate::output::{Running, assert_clean, druid, judge_all};
@@ -137,7 +137,7 @@ const PLUGIN: [&str; 14] = [
     "recover main",
 ];
 
-fn operator(place: &Place, port: u16) -> Running {
+fn operator(place: &Workdir, port: u16) -> Running {
     let flags = "--kubeconfig kubeconfig --enable-etcd-spec-auto-reconcile --metrics-bind-address=127.0.0.1";
     Running::start(druid(
         place,

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 
 use crate::common_agent::backed::{ask, await_based, kill_all, put, with_store};
-use crate::common_place::{Place, files};
 use crate::common_preflight::{Cluster, Release};
+use crate::common_workdir::{Workdir, files};
 use crate::damage::{Damage, ESCAPES, SECRET, damage, for_any};
 use crate::output::{assert_clean, druid, judge_all};
 
@@ -44,11 +44,11 @@ fn damaged_backups_and_data_directories_tell_no_value() {
     named.await_health();
     let endpoints = format!("--endpoints={}", named.endpoints());
     for_any(8, &damage(), |damage| {
-        let place = Place::new();
+        let workdir = Workdir::new();
         for (name, content) in &store {
-            write_damaged(&place.path("store/v2").join(name), content, &damage);
+            write_damaged(&workdir.path("store/v2").join(name), content, &damage);
             let name = [&damage.apply(name.to_str().unwrap()), ESCAPES.as_bytes()].concat();
-            place.put(
+            workdir.put(
                 &String::from_utf8_lossy(&name).replace(['/', '\0'], ""),
                 SECRET.as_bytes(),
             );
@@ -56,7 +56,7 @@ fn damaged_backups_and_data_directories_tell_no_value() {
         for (name, content) in &data {
             // The rest of a segment of the log is zeros.
             let content = &content[..content.len().min(1 << 16)];
-            write_damaged(&place.path("volume/data").join(name), content, &damage);
+            write_damaged(&workdir.path("volume/data").join(name), content, &damage);
         }
         for marker in [
             "safe_guard",
@@ -64,7 +64,7 @@ fn damaged_backups_and_data_directories_tell_no_value() {
             "held",
             "data/member/left_in_store",
         ] {
-            fs::write(place.path("volume").join(marker), damage.apply(ESCAPES)).unwrap();
+            fs::write(workdir.path("volume").join(marker), damage.apply(ESCAPES)).unwrap();
         }
         let lines = [
             &format!("preflight --to=3.6.15 {endpoints} --data-dir=volume/data"),
@@ -76,7 +76,7 @@ fn damaged_backups_and_data_directories_tell_no_value() {
             "copy --source-storage-provider=Local --source-store-container=store --storage-provider=Local --store-container=copy",
         ];
         for output in ["", "--output=json"] {
-            let printed = judge_all(lines.map(|it| druid(&place, &format!("{it} {output}"))));
+            let printed = judge_all(lines.map(|it| druid(&workdir, &format!("{it} {output}"))));
             assert!(
                 printed[..2].iter().all(|it| it.contains("FORGED")),
                 "{printed:#?}"
@@ -84,10 +84,10 @@ fn damaged_backups_and_data_directories_tell_no_value() {
         }
         for _ in 0..2 {
             judge_all([druid(
-                &place,
+                &workdir,
                 &format!("POD_NAMESPACE=n initialize {endpoints} --data-dir=volume/data"),
             )]);
-            fs::write(place.path("volume/safe_guard"), "n").unwrap();
+            fs::write(workdir.path("volume/safe_guard"), "n").unwrap();
         }
     });
 }

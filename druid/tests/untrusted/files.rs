@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use crate::common_place::Place;
+use crate::common_workdir::Workdir;
 use crate::damage::{Damage, SECRET, damage, for_any};
 use crate::output::{druid, judge_all};
 use crate::server::{Server, response};
@@ -169,26 +169,26 @@ pub(crate) fn expand(text: &str, server: &Server) -> String {
 }
 
 /// A directory with a file of each kind.
-pub(crate) fn written(server: &Server, damage: &Damage) -> Place {
-    let place = Place::new();
+pub(crate) fn written(server: &Server, damage: &Damage) -> Workdir {
+    let workdir = Workdir::new();
     let ca = rcgen::generate_simple_self_signed([]).unwrap();
-    fs::write(place.path("ca"), ca.cert.pem()).unwrap();
+    fs::write(workdir.path("ca"), ca.cert.pem()).unwrap();
     for file in all() {
         let content = expand(file.content, server);
         let (whole, rest) = content.split_once('|').unwrap();
         let content = [whole.as_bytes(), &damage.apply(rest)].concat();
-        fs::write(place.path(file.name), content).unwrap();
+        fs::write(workdir.path(file.name), content).unwrap();
     }
-    place
+    workdir
 }
 
 impl File {
     /// Its readers, each given the file of this name.
-    pub(crate) fn readers(&self, given: &str, place: &Place, server: &Server) -> Vec<Command> {
+    pub(crate) fn readers(&self, given: &str, workdir: &Workdir, server: &Server) -> Vec<Command> {
         let reader = |line: &&str| {
             // A provider's own address leads to the test's server, too.
             let line = format!("ALL_PROXY=http://$HOST NO_PROXY=127.0.0.1 {line}");
-            druid(place, &expand(&line, server).replace("$FILE", given))
+            druid(workdir, &expand(&line, server).replace("$FILE", given))
         };
         self.readers.iter().map(reader).collect()
     }
@@ -202,16 +202,16 @@ fn refusing() -> Server {
 fn a_damaged_file_tells_nobody_what_is_in_it() {
     let server = refusing();
     for_any(12, &damage(), |damage| {
-        let place = written(&server, &damage);
-        judge_all(all().flat_map(|it| it.readers(it.name, &place, &server)));
+        let workdir = written(&server, &damage);
+        judge_all(all().flat_map(|it| it.readers(it.name, &workdir, &server)));
     });
 }
 
 #[test]
 fn a_file_in_the_place_of_another_tells_nobody_what_is_in_it() {
     let server = refusing();
-    let place = written(&server, &Damage::default());
+    let workdir = written(&server, &Damage::default());
     for given in all().filter(|it| it.content.contains("$SECRET")) {
-        judge_all(all().flat_map(|it| it.readers(given.name, &place, &server)));
+        judge_all(all().flat_map(|it| it.readers(given.name, &workdir, &server)));
     }
 }

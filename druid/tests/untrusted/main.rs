@@ -12,10 +12,10 @@ mod common_agent;
 mod common_cluster;
 #[path = "../common_kube/mod.rs"]
 mod common_kube;
-#[path = "../common_place/mod.rs"]
-mod common_place;
 #[path = "../common_preflight/mod.rs"]
 mod common_preflight;
+#[path = "../common_workdir/mod.rs"]
+mod common_workdir;
 
 mod api_server;
 mod damage;

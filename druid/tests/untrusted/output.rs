@@ -7,16 +7,16 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use tempfile::NamedTempFile;
 
-use crate::common_place::{self, Place};
 use crate::common_preflight::until;
+use crate::common_workdir::{self, Workdir};
 use crate::damage::SECRET;
 
 /// `druid` in a directory, by a line as a shell takes it: variables first. It has no others.
-pub(crate) fn druid(place: &Place, line: &str) -> Command {
+pub(crate) fn druid(workdir: &Workdir, line: &str) -> Command {
     let mut words = line.split_whitespace().peekable();
-    let mut command = common_place::druid(&[]);
-    command.env_clear().current_dir(place.path(""));
-    command.env("HOME", place.path(""));
+    let mut command = common_workdir::druid(&[]);
+    command.env_clear().current_dir(workdir.path(""));
+    command.env("HOME", workdir.path(""));
     command.env("RUST_LOG", "info,druid=debug");
     while let Some(variable) = words.next_if(|it| it.contains('=')) {
         command.envs(variable.split_once('='));

@@ -12,21 +12,21 @@ use testbed::cluster::processes;
 use testbed::relay::Mode;
 
 use super::RunLog;
+use super::environment::{Environment, VOLUMES};
 use super::may::may;
+use super::observed::{ETCD, Member, ObservedObjects};
 use super::plan::{Fault, Plan, Turn};
-use super::seen::{ETCD, Member, Seen};
-use super::stage::{Stage, VOLUMES};
-use super::verdict::FaultSeen;
+use super::verdict::FaultResult;
 use xtask::command::output;
 
 /// How long a fault waits until it may happen.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 /// The API server's component.
 const API_SERVER: &str = "kube-apiserver";
 
 /// What makes it good again.
 #[derive(Debug)]
-enum Cure {
+enum Undo {
     /// A process goes on.
     Resume(Vec<Pid>),
     /// Routes between these processes' networks and these addresses are taken off again.
@@ -47,7 +47,7 @@ enum Cure {
 enum State {
     Resting(Instant),
     Waiting(Fault, Instant),
-    Lasting(Cure, Instant),
+    Lasting(Undo, Instant),
 }
 
 /// The lane.
@@ -56,11 +56,11 @@ pub(super) struct Faults {
     state: State,
     last: Instant,
     /// Every one that had its turn.
-    pub(super) seen: Vec<FaultSeen>,
+    pub(super) seen: Vec<FaultResult>,
 }
 
 /// A fault that cannot happen, and why.
-type Impossible = Box<dyn Error>;
+type InjectionError = Box<dyn Error>;
 
 impl Faults {
     pub(super) fn new(plan: &Plan) -> Self {
@@ -78,7 +78,7 @@ impl Faults {
     pub(super) fn hides_api_server(&self) -> bool {
         matches!(
             self.state,
-            State::Lasting(Cure::StartApiServer | Cure::ResumeApiServer, _)
+            State::Lasting(Undo::StartApiServer | Undo::ResumeApiServer, _)
         )
     }
 
@@ -90,9 +90,9 @@ impl Faults {
     /// Goes on, if it is time.
     pub(super) fn go_on(
         &mut self,
-        stage: &mut Stage,
-        seen: &Seen,
-        told: &mut RunLog,
+        environment: &mut Environment,
+        seen: &ObservedObjects,
+        log: &mut RunLog,
     ) -> Result<(), Box<dyn Error>> {
         let now = Instant::now();
         match &self.state {
@@ -109,21 +109,27 @@ impl Faults {
                     Vec::new()
                 };
                 match may(fault, wanted, &health) {
-                    Ok(()) => self.begin(fault, stage, seen, told),
-                    Err(why) if since.elapsed() > PATIENCE => self.skip(fault, &why, told),
+                    Ok(()) => self.begin(fault, environment, seen, log),
+                    Err(why) if since.elapsed() > TIMEOUT => self.skip(fault, &why, log),
                     Err(_) => {}
                 }
             }
-            State::Lasting(_, until) if *until <= now => self.end(stage, told)?,
+            State::Lasting(_, until) if *until <= now => self.end(environment, log)?,
             State::Resting(_) | State::Lasting(..) => {}
         }
         Ok(())
     }
 
-    fn begin(&mut self, fault: Fault, stage: &Stage, seen: &Seen, told: &mut RunLog) {
-        match inflict(fault, stage, seen) {
+    fn begin(
+        &mut self,
+        fault: Fault,
+        environment: &Environment,
+        seen: &ObservedObjects,
+        log: &mut RunLog,
+    ) {
+        match inflict(fault, environment, seen) {
             Ok(cure) => {
-                told.say(&format!("fault: {}", named(fault, seen)));
+                log.say(&format!("fault: {}", named(fault, seen)));
                 self.note(fault, None);
                 let seconds = Duration::from_secs(fault.seconds().unwrap_or(0).into());
                 match cure {
@@ -131,29 +137,29 @@ impl Faults {
                     None => self.rest(),
                 }
             }
-            Err(why) => self.skip(fault, &why, told),
+            Err(why) => self.skip(fault, &why, log),
         }
     }
 
-    fn skip(&mut self, fault: Fault, why: &dyn std::fmt::Display, told: &mut RunLog) {
-        told.say(&format!("not done: {fault}: {why}"));
+    fn skip(&mut self, fault: Fault, why: &dyn std::fmt::Display, log: &mut RunLog) {
+        log.say(&format!("not done: {fault}: {why}"));
         self.note(fault, Some(why.to_string()));
         self.rest();
     }
 
     fn note(&mut self, fault: Fault, skipped: Option<String>) {
-        self.seen.push(FaultSeen { fault, skipped });
+        self.seen.push(FaultResult { fault, skipped });
     }
 
     /// Makes good what lasts, if anything does.
     pub(super) fn end(
         &mut self,
-        stage: &mut Stage,
-        told: &mut RunLog,
+        environment: &mut Environment,
+        log: &mut RunLog,
     ) -> Result<(), Box<dyn Error>> {
         if let State::Lasting(cure, _) = &self.state {
-            heal(cure, stage)?;
-            told.say("  that is over");
+            heal(cure, environment)?;
+            log.say("  that is over");
         }
         self.rest();
         Ok(())
@@ -168,7 +174,7 @@ impl Faults {
 }
 
 /// Which member that is, of those that there are now.
-fn named(fault: Fault, seen: &Seen) -> String {
+fn named(fault: Fault, seen: &ObservedObjects) -> String {
     let ordinal = |number: u32| number % seen.replicas().max(1);
     match fault.member() {
         Some(number) => format!("{fault} ({number} is {ETCD}-{})", ordinal(number)),
@@ -177,7 +183,7 @@ fn named(fault: Fault, seen: &Seen) -> String {
 }
 
 /// Its processes that run a program, with this first argument if there is one.
-fn running(uid: &str, program: &str, argument: Option<&str>) -> Result<Vec<Pid>, Impossible> {
+fn running(uid: &str, program: &str, argument: Option<&str>) -> Result<Vec<Pid>, InjectionError> {
     let its: Vec<_> = processes::of_pod(uid, program)
         .into_iter()
         .filter(|it| argument.is_none_or(|argument| processes::runs(*it, argument)))
@@ -195,10 +201,14 @@ fn signal(all: &[Pid], signal: Signal) {
 }
 
 /// Lets it happen. What makes it good again, if it lasts.
-fn inflict(fault: Fault, stage: &Stage, seen: &Seen) -> Result<Option<Cure>, Impossible> {
+fn inflict(
+    fault: Fault,
+    environment: &Environment,
+    seen: &ObservedObjects,
+) -> Result<Option<Undo>, InjectionError> {
     let member = |number: u32| {
         let member = seen.member(number);
-        member.ok_or_else(|| Impossible::from("it has no pod"))
+        member.ok_or_else(|| InjectionError::from("it has no pod"))
     };
     let cure = match fault {
         Fault::KillMember { member: number } => {
@@ -209,7 +219,7 @@ fn inflict(fault: Fault, stage: &Stage, seen: &Seen) -> Result<Option<Cure>, Imp
         Fault::HangMember { member: number, .. } => {
             let etcd = running(&member(number)?.uid, "etcd", None)?;
             signal(&etcd, Signal::SIGSTOP);
-            Some(Cure::Resume(etcd))
+            Some(Undo::Resume(etcd))
         }
         Fault::KillStarter { member: number } => {
             let uid = member(number)?.uid;
@@ -224,27 +234,27 @@ fn inflict(fault: Fault, stage: &Stage, seen: &Seen) -> Result<Option<Cure>, Imp
         }
         Fault::DeletePod { member: number } => {
             let pod = member(number)?.name();
-            stage.kubectl(&["delete", "pod", &pod, "--wait=false"])?;
+            environment.kubectl(&["delete", "pod", &pod, "--wait=false"])?;
             None
         }
         Fault::LoseVolume { member: number } => {
             let pod = member(number)?.name();
             let claim = format!("{ETCD}-{pod}");
-            stage.kubectl(&["delete", "pvc", &claim, "--wait=false"])?;
+            environment.kubectl(&["delete", "pvc", &claim, "--wait=false"])?;
             let delete = ["delete", "pod", &pod, "--grace-period=1", "--wait=false"];
-            stage.kubectl(&delete)?;
+            environment.kubectl(&delete)?;
             None
         }
         Fault::Isolate { member: number, .. } => {
             let it = member(number)?;
             let others = seen.members().into_iter();
             let others = others.filter(|other| other.ordinal != it.ordinal);
-            Some(Cure::Connect(part(&it, &others.collect::<Vec<_>>())?))
+            Some(Undo::Connect(part(&it, &others.collect::<Vec<_>>())?))
         }
         Fault::Part { member: number, .. } => {
             let it = member(number)?;
             let other = member(number + 1)?;
-            Some(Cure::Connect(part(&it, &[other])?))
+            Some(Undo::Connect(part(&it, &[other])?))
         }
         Fault::KillOperator
         | Fault::SkewOperator { .. }
@@ -252,13 +262,17 @@ fn inflict(fault: Fault, stage: &Stage, seen: &Seen) -> Result<Option<Cure>, Imp
         | Fault::HangApiServer { .. }
         | Fault::StoreBusy { .. }
         | Fault::StoreMute { .. }
-        | Fault::FullDisk { .. } => return inflict_around(fault, stage, seen),
+        | Fault::FullDisk { .. } => return inflict_around(fault, environment, seen),
     };
     Ok(cure)
 }
 
 /// What concerns no one member.
-fn inflict_around(fault: Fault, stage: &Stage, seen: &Seen) -> Result<Option<Cure>, Impossible> {
+fn inflict_around(
+    fault: Fault,
+    environment: &Environment,
+    seen: &ObservedObjects,
+) -> Result<Option<Undo>, InjectionError> {
     use rustix::process::Signal as Whole;
     let cure = match fault {
         Fault::KillOperator => {
@@ -268,38 +282,38 @@ fn inflict_around(fault: Fault, stage: &Stage, seen: &Seen) -> Result<Option<Cur
             None
         }
         Fault::SkewOperator { by, .. } => {
-            stage.set_clock(by)?;
-            Some(Cure::Clock)
+            environment.set_clock(by)?;
+            Some(Undo::Clock)
         }
         Fault::RestartApiServer { .. } => {
-            stage.node.signal(API_SERVER, Whole::KILL)?;
-            Some(Cure::StartApiServer)
+            environment.node.signal(API_SERVER, Whole::KILL)?;
+            Some(Undo::StartApiServer)
         }
         Fault::HangApiServer { .. } => {
-            stage.node.signal(API_SERVER, Whole::STOP)?;
-            Some(Cure::ResumeApiServer)
+            environment.node.signal(API_SERVER, Whole::STOP)?;
+            Some(Undo::ResumeApiServer)
         }
         Fault::StoreBusy { .. } => {
-            stage.store.become_so(Mode::Busy);
-            Some(Cure::Store)
+            environment.store.become_so(Mode::Busy);
+            Some(Undo::Store)
         }
         Fault::StoreMute { .. } => {
-            stage.store.become_so(Mode::Mute);
-            Some(Cure::Store)
+            environment.store.become_so(Mode::Mute);
+            Some(Undo::Store)
         }
         Fault::FullDisk { .. } => {
             let of = format!("of={VOLUMES}/ballast");
             // It fails when it has done what it is for.
-            let mut fill = stage.node.command("dd");
+            let mut fill = environment.node.command("dd");
             fill.args(["if=/dev/zero", &of, "bs=1M"])
                 .stdin(Stdio::null());
             let output = fill.env("LC_ALL", "C").output()?;
             let said = String::from_utf8_lossy(&output.stderr);
             if !said.contains("No space left") {
-                heal_room(stage)?;
+                heal_room(environment)?;
                 return Err(format!("they do not become full: {}", said.trim()).into());
             }
-            Some(Cure::Room)
+            Some(Undo::Room)
         }
         Fault::KillMember { .. }
         | Fault::HangMember { .. }
@@ -314,15 +328,15 @@ fn inflict_around(fault: Fault, stage: &Stage, seen: &Seen) -> Result<Option<Cur
 }
 
 /// Lets one pod's answers to others go nowhere, and what it asks them: all of them, or none.
-fn part(it: &Member, others: &[Member]) -> Result<Vec<(Pid, IpAddr)>, Impossible> {
+fn part(it: &Member, others: &[Member]) -> Result<Vec<(Pid, IpAddr)>, InjectionError> {
     // The pod's network is there as long as this process, whatever becomes of its containers.
     let holds = *running(&it.uid, "pause", None)?.first().ok_or("no pod")?;
     let addresses = others.iter().map(|other| other.ip);
     let addresses: Option<Vec<_>> = addresses.collect();
     let addresses = addresses.ok_or("the other one has no address")?;
-    for (made, ip) in addresses.iter().enumerate() {
+    for (created, ip) in addresses.iter().enumerate() {
         if let Err(why) = route(holds, "add", *ip) {
-            for ip in &addresses[..made] {
+            for ip in &addresses[..created] {
                 route(holds, "del", *ip)?;
             }
             return Err(why);
@@ -331,7 +345,7 @@ fn part(it: &Member, others: &[Member]) -> Result<Vec<(Pid, IpAddr)>, Impossible
     Ok(addresses.into_iter().map(|ip| (holds, ip)).collect())
 }
 
-fn route(holds: Pid, verb: &str, ip: IpAddr) -> Result<(), Impossible> {
+fn route(holds: Pid, verb: &str, ip: IpAddr) -> Result<(), InjectionError> {
     let mut command = Command::new("nsenter");
     command.args([&format!("--target={holds}"), "--net", "--", "ip", "route"]);
     command.args([verb, "blackhole", &format!("{ip}/32")]);
@@ -339,10 +353,10 @@ fn route(holds: Pid, verb: &str, ip: IpAddr) -> Result<(), Impossible> {
     Ok(())
 }
 
-fn heal(cure: &Cure, stage: &mut Stage) -> Result<(), Box<dyn Error>> {
+fn heal(cure: &Undo, environment: &mut Environment) -> Result<(), Box<dyn Error>> {
     match cure {
-        Cure::Resume(all) => signal(all, Signal::SIGCONT),
-        Cure::Connect(all) => {
+        Undo::Resume(all) => signal(all, Signal::SIGCONT),
+        Undo::Connect(all) => {
             for (holds, ip) in all {
                 let healed = route(*holds, "del", *ip);
                 // The pod may be another one by now, with a network of its own.
@@ -351,18 +365,18 @@ fn heal(cure: &Cure, stage: &mut Stage) -> Result<(), Box<dyn Error>> {
                 }
             }
         }
-        Cure::StartApiServer => stage.node.start_again(API_SERVER)?,
-        Cure::ResumeApiServer => stage
+        Undo::StartApiServer => environment.node.start_again(API_SERVER)?,
+        Undo::ResumeApiServer => environment
             .node
             .signal(API_SERVER, rustix::process::Signal::CONT)?,
-        Cure::Store => stage.store.become_so(Mode::Up),
-        Cure::Clock => stage.set_clock(0)?,
-        Cure::Room => heal_room(stage)?,
+        Undo::Store => environment.store.become_so(Mode::Up),
+        Undo::Clock => environment.set_clock(0)?,
+        Undo::Room => heal_room(environment)?,
     }
     Ok(())
 }
 
-fn heal_room(stage: &Stage) -> Result<(), Box<dyn Error>> {
-    stage.on_node("rm", &["-f", &format!("{VOLUMES}/ballast")])?;
+fn heal_room(environment: &Environment) -> Result<(), Box<dyn Error>> {
+    environment.on_node("rm", &["-f", &format!("{VOLUMES}/ballast")])?;
     Ok(())
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use druid_core::rehearse::demo::{Account, LoadRequest, LoadResponse};
 use jiff::Timestamp;
 
-use super::seen::{ETCD, NAMESPACE};
+use super::observed::{ETCD, NAMESPACE};
 
 /// How long it may take to begin.
 const BEGINS: Duration = Duration::from_mins(1);
@@ -58,12 +58,12 @@ impl Load {
         let (Some(ask), Some(output)) = (child.stdin.take(), child.stdout.take()) else {
             return Err("the load has no pipes; please report this".into());
         };
-        let (tell, said) = channel();
+        let (sender, said) = channel();
         std::thread::spawn(move || {
             for line in BufReader::new(output).lines().map_while(Result::ok) {
                 let said = serde_json::from_str(&line)
                     .unwrap_or_else(|error| LoadResponse::Failed(format!("{error}: {line}")));
-                if tell.send(said).is_err() {
+                if sender.send(said).is_err() {
                     return;
                 }
             }

@@ -15,7 +15,7 @@ pub(crate) enum Health {
 
 /// Why a fault has to wait.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub(crate) enum NotYet {
+pub(crate) enum Postponed {
     /// Another one is not well.
     #[error("member {member} is not well, and what it has could be the only copy but one")]
     Unwell {
@@ -40,16 +40,16 @@ pub(crate) enum NotYet {
 ///
 /// # Errors
 /// It has to wait.
-pub(crate) fn may(fault: Fault, wanted: usize, members: &[(u32, Health)]) -> Result<(), NotYet> {
+pub(crate) fn may(fault: Fault, wanted: usize, members: &[(u32, Health)]) -> Result<(), Postponed> {
     if !fault.destroys() {
         return Ok(());
     }
     let there = members.len();
     if there != wanted {
-        return Err(NotYet::Missing { there, wanted });
+        return Err(Postponed::Missing { there, wanted });
     }
     let unwell = members.iter().find(|(_, health)| *health != Health::Well);
-    unwell.map_or(Ok(()), |&(member, _)| Err(NotYet::Unwell { member }))
+    unwell.map_or(Ok(()), |&(member, _)| Err(Postponed::Unwell { member }))
 }
 
 #[cfg(test)]
@@ -64,8 +64,8 @@ mod tests {
         assert_eq!(may(LOSE, 3, &well), Ok(()));
         let mut one = well;
         one[2].1 = Health::Unwell;
-        assert_eq!(may(LOSE, 3, &one), Err(NotYet::Unwell { member: 2 }));
-        let missing = NotYet::Missing {
+        assert_eq!(may(LOSE, 3, &one), Err(Postponed::Unwell { member: 2 }));
+        let missing = Postponed::Missing {
             there: 3,
             wanted: 5,
         };

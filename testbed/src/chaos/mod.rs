@@ -1,6 +1,6 @@
 //! `cargo xtask chaos`: everything at once, on a real node.
 //!
-//! This page is the whole run. `stage` is what it is done to, `faults` and `wishes` do it, `seen` looks,
+//! This page is the whole run. `environment` is what it is done to, `faults` and `wishes` do it, `observed` looks,
 //! `load` writes and reads meanwhile, `restored` is what the backups give in the end.
 //!
 //! [`Plan`] follows from a seed and nothing else, so a seed that found something is tried again: it says
@@ -13,14 +13,14 @@
 //! it is over; that all of this took place is a part of it.
 #![expect(clippy::print_stdout, reason = "what a developer command says")]
 
+mod environment;
 mod faults;
 mod load;
 mod may;
+mod observed;
 mod plan;
 mod requests;
 mod restored;
-mod seen;
-mod stage;
 mod store;
 mod verdict;
 
@@ -37,20 +37,20 @@ use thiserror::Error;
 
 use crate::demo::now;
 use crate::interrupts;
+use environment::{Environment, MEMBERS};
 use faults::Faults;
 use load::Load;
+use observed::{ObservedObjects, is_over};
 use plan::{Plan, Roll, Task};
 use requests::{Rolls, Tasks};
 use restored::Restored;
-use seen::{Seen, is_over};
-use stage::{MEMBERS, Stage};
-use verdict::{Facts, FaultSeen, Finding, judge};
+use verdict::{FaultResult, Finding, RunResult, judge};
 use xtask::root;
 
 /// How often it is looked whether there is something to do.
 const TICK: Duration = Duration::from_millis(100);
 /// How often the API server is asked for everything.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long it may take to be whole again, after the last fault: a roll of five members may have begun, of
 /// which one has to be restored.
 const WHOLE: Duration = Duration::from_mins(8);
@@ -106,8 +106,9 @@ struct Written<'a> {
     plan: &'a Plan,
     /// What ended the run before its time, if it was no finding.
     ended_by: Option<String>,
-    told: &'a [String],
-    faults: &'a [FaultSeen],
+    #[serde(rename = "told")]
+    log: &'a [String],
+    faults: &'a [FaultResult],
     rolls: &'a [Roll],
     account: &'a Account,
     findings: &'a [Finding],
@@ -121,36 +122,36 @@ pub(crate) fn run(options: &Chaos) -> Result<ExitCode, Box<dyn Error>> {
         return Ok(ExitCode::SUCCESS);
     }
     let interrupted = Arc::new(AtomicBool::new(false));
-    let heard = Arc::clone(&interrupted);
-    interrupts::hear(move || {
-        heard.store(true, Ordering::Relaxed);
+    let answered = Arc::clone(&interrupted);
+    interrupts::on_interrupt(move || {
+        answered.store(true, Ordering::Relaxed);
         true
     })?;
     let directory = options.report.clone();
     let directory =
         directory.unwrap_or_else(|| root().join(format!("target/chaos/seed-{}", options.seed)));
     std::fs::create_dir_all(&directory)?;
-    let mut told = RunLog {
+    let mut log = RunLog {
         started: Instant::now(),
         lines: Vec::new(),
     };
-    let mut facts = Facts::default();
+    let mut result = RunResult::default();
     let held = hold(
         options,
         &plan,
         &directory,
         &interrupted,
-        &mut told,
-        &mut facts,
+        &mut log,
+        &mut result,
     );
-    let findings = judge(&plan, &facts);
+    let findings = judge(&plan, &result);
     let written = Written {
         plan: &plan,
         ended_by: held.as_ref().err().map(ToString::to_string),
-        told: &told.lines,
-        faults: &facts.faults,
-        rolls: &facts.rolls,
-        account: &facts.account,
+        log: &log.lines,
+        faults: &result.faults,
+        rolls: &result.rolls,
+        account: &result.account,
         findings: &findings,
     };
     let path = directory.join("chaos.json");
@@ -162,7 +163,7 @@ pub(crate) fn run(options: &Chaos) -> Result<ExitCode, Box<dyn Error>> {
         }
         held => held?,
     }
-    summarize(options, &facts, &findings);
+    summarize(options, &result, &findings);
     println!("  report    {}", path.display());
     Ok(if findings.is_empty() {
         ExitCode::SUCCESS
@@ -177,19 +178,19 @@ fn hold(
     plan: &Plan,
     directory: &Path,
     interrupted: &AtomicBool,
-    told: &mut RunLog,
-    facts: &mut Facts,
+    log: &mut RunLog,
+    result: &mut RunResult,
 ) -> Result<(), Box<dyn Error>> {
-    told.say("making a node, the operator, an object store and an Etcd");
-    let mut stage = Stage::start(options.druid.as_deref(), options.debug)?;
+    log.say("making a node, the operator, an object store and an Etcd");
+    let mut environment = Environment::start(options.druid.as_deref(), options.debug)?;
     let check = || {
         if interrupted.load(Ordering::Relaxed) {
             return Err(Box::<dyn Error>::from(Interrupted));
         }
         Ok(())
     };
-    let held = live(plan, &mut stage, directory, &check, told, facts);
-    stage.collect(directory);
+    let held = live(plan, &mut environment, directory, &check, log, result);
+    environment.collect(directory);
     held
 }
 
@@ -198,20 +199,20 @@ struct Lanes {
     faults: Faults,
     rolls: Rolls,
     tasks: Tasks,
-    seen: Seen,
-    looked: Instant,
+    seen: ObservedObjects,
+    observed_at: Instant,
     /// All tasks that there ever were.
     ever: verdict::Tasks,
 }
 
 impl Lanes {
-    fn new(plan: &Plan, stage: &Stage) -> Result<Self, Box<dyn Error>> {
+    fn new(plan: &Plan, environment: &Environment) -> Result<Self, Box<dyn Error>> {
         Ok(Self {
             faults: Faults::new(plan),
             rolls: Rolls::new(plan),
             tasks: Tasks::new(plan),
-            seen: stage.look()?,
-            looked: Instant::now(),
+            seen: environment.observe()?,
+            observed_at: Instant::now(),
             ever: verdict::Tasks::default(),
         })
     }
@@ -220,31 +221,31 @@ impl Lanes {
     fn go_on(
         &mut self,
         more: bool,
-        stage: &mut Stage,
-        told: &mut RunLog,
+        environment: &mut Environment,
+        log: &mut RunLog,
     ) -> Result<(), Box<dyn Error>> {
         let Self {
             faults,
             rolls,
             tasks,
             seen,
-            looked,
+            observed_at,
             ever,
         } = self;
         if more {
-            faults.go_on(stage, seen, told)?;
+            faults.go_on(environment, seen, log)?;
         }
-        if faults.hides_api_server() || looked.elapsed() < LOOK {
+        if faults.hides_api_server() || observed_at.elapsed() < POLL_INTERVAL {
             std::thread::sleep(TICK);
             return Ok(());
         }
-        *looked = Instant::now();
+        *observed_at = Instant::now();
         // Between two faults it may still be on its way up.
-        if let Ok(now) = stage.look() {
+        if let Ok(now) = environment.observe() {
             *seen = now;
-            ever.look(seen.tasks());
-            rolls.go_on(more, stage, seen, told);
-            tasks.go_on(more, stage, seen, told);
+            ever.observe(seen.tasks());
+            rolls.go_on(more, environment, seen, log);
+            tasks.go_on(more, environment, seen, log);
         }
         Ok(())
     }
@@ -266,85 +267,92 @@ impl Lanes {
 /// Whether to go on: an error if a person wants an end.
 type Check<'a> = &'a dyn Fn() -> Result<(), Box<dyn Error>>;
 
-/// All that is done. `facts` has what is known of it, however it ends.
+/// All that is done. `result` has what is known of it, however it ends.
 fn live(
     plan: &Plan,
-    stage: &mut Stage,
+    environment: &mut Environment,
     directory: &Path,
     check: Check<'_>,
-    told: &mut RunLog,
-    facts: &mut Facts,
+    log: &mut RunLog,
+    result: &mut RunResult,
 ) -> Result<(), Box<dyn Error>> {
-    stage.make()?;
-    let names = stage.node.address();
-    let mut load = Load::start(&stage.druid, MEMBERS, plan.seed, now(), names, directory)?;
-    told.say("the load runs");
-    let mut lanes = Lanes::new(plan, stage)?;
-    let lasted = rage(plan, stage, &mut lanes, &load, check, told);
-    let lasted = lasted.and_then(|()| settle(stage, &mut lanes, check, told, facts));
+    environment.create()?;
+    let names = environment.node.address();
+    let mut load = Load::start(
+        &environment.druid,
+        MEMBERS,
+        plan.seed,
+        now(),
+        names,
+        directory,
+    )?;
+    log.say("the load runs");
+    let mut lanes = Lanes::new(plan, environment)?;
+    let lasted = inject_faults(plan, environment, &mut lanes, &load, check, log);
+    let lasted = lasted.and_then(|()| settle(environment, &mut lanes, check, log, result));
     // Whoever wants an end does not wait for what it all came to.
     if check().is_ok() {
-        facts.account = load.stop();
+        result.account = load.stop();
     }
     let snapshot = match &lasted {
-        Ok(()) => last_snapshot(&mut lanes, stage, told),
+        Ok(()) => last_snapshot(&mut lanes, environment, log),
         Err(_) => Ok(()),
     };
-    facts.faults.clone_from(&lanes.faults.seen);
-    facts.rolls.clone_from(&lanes.rolls.done);
-    facts.tasks = lanes.ever.all();
+    result.faults.clone_from(&lanes.faults.seen);
+    result.rolls.clone_from(&lanes.rolls.done);
+    result.tasks = lanes.ever.all();
     lasted?;
-    let backups = snapshot.and_then(|()| stage.verify().map_err(|it| it.to_string()));
-    facts.backups = backups.err();
-    told.say("the backups are restored");
-    let restored = Restored::start(stage, directory);
+    let backups = snapshot.and_then(|()| environment.verify().map_err(|it| it.to_string()));
+    result.backups = backups.err();
+    log.say("the backups are restored");
+    let restored = Restored::start(environment, directory);
     let reread = restored.and_then(|it| load.reread(&it.url()));
-    facts.restored = reread.unwrap_or_else(|why| vec![why.to_string()]);
+    result.restored = reread.unwrap_or_else(|why| vec![why.to_string()]);
     Ok(())
 }
 
 /// Everything at once, for as long as it was asked for, or as long as there is a load.
-fn rage(
+fn inject_faults(
     plan: &Plan,
-    stage: &mut Stage,
+    environment: &mut Environment,
     lanes: &mut Lanes,
     load: &Load,
     check: Check<'_>,
-    told: &mut RunLog,
+    log: &mut RunLog,
 ) -> Result<(), Box<dyn Error>> {
     let until = Instant::now() + Duration::from_secs(u64::from(plan.minutes) * 60);
     while Instant::now() < until {
         check()?;
         if let Some(why) = load.failed() {
-            told.say(&format!("the load: {why}"));
+            log.say(&format!("the load: {why}"));
             break;
         }
-        lanes.go_on(true, stage, told)?;
+        lanes.go_on(true, environment, log)?;
     }
-    lanes.faults.end(stage, told)
+    lanes.faults.end(environment, log)
 }
 
 /// Waits until all is well again, or for so long that it is a finding.
 fn settle(
-    stage: &mut Stage,
+    environment: &mut Environment,
     lanes: &mut Lanes,
     check: Check<'_>,
-    told: &mut RunLog,
-    facts: &mut Facts,
+    log: &mut RunLog,
+    result: &mut RunResult,
 ) -> Result<(), Box<dyn Error>> {
-    told.say("no more faults; waiting until all is well");
+    log.say("no more faults; waiting until all is well");
     let last = lanes.faults.last();
     loop {
         check()?;
-        lanes.go_on(false, stage, told)?;
+        lanes.go_on(false, environment, log)?;
         let seconds = last.elapsed().as_secs();
         match lanes.missing() {
             None => {
-                told.say(&format!("all is well {seconds} s after the last fault"));
+                log.say(&format!("all is well {seconds} s after the last fault"));
                 return Ok(());
             }
             Some(what) if last.elapsed() > WHOLE => {
-                facts.not_whole = Some((seconds, what));
+                result.not_whole = Some((seconds, what));
                 return Ok(());
             }
             Some(_) => {}
@@ -353,15 +361,19 @@ fn settle(
 }
 
 /// After everything a snapshot is taken at the first attempt.
-fn last_snapshot(lanes: &mut Lanes, stage: &mut Stage, told: &mut RunLog) -> Result<(), String> {
+fn last_snapshot(
+    lanes: &mut Lanes,
+    environment: &mut Environment,
+    log: &mut RunLog,
+) -> Result<(), String> {
     const NAME: &str = "last";
-    stage
+    environment
         .apply(&[requests::object(Task::FullSnapshot, NAME)])
         .map_err(|it| it.to_string())?;
     let start = Instant::now();
     while start.elapsed() < SNAPSHOT {
         lanes
-            .go_on(false, stage, told)
+            .go_on(false, environment, log)
             .map_err(|it| it.to_string())?;
         match lanes.seen.state(NAME) {
             Some("Succeeded") => return Ok(()),
@@ -390,7 +402,7 @@ fn show(plan: &Plan) {
     }
 }
 
-fn summarize(options: &Chaos, facts: &Facts, findings: &[Finding]) {
+fn summarize(options: &Chaos, result: &RunResult, findings: &[Finding]) {
     let Chaos { seed, minutes, .. } = options;
     let word = if findings.is_empty() {
         "PASSED"
@@ -401,29 +413,29 @@ fn summarize(options: &Chaos, facts: &Facts, findings: &[Finding]) {
     for finding in findings {
         println!("  because   {finding}");
     }
-    let account = &facts.account;
+    let account = &result.account;
     let writes = &account.writes;
     println!(
         "  writes    {} acknowledged, {} lost",
         writes.acknowledged, writes.lost
     );
     let (skipped, done): (Vec<_>, Vec<_>) =
-        facts.faults.iter().partition(|it| it.skipped.is_some());
+        result.faults.iter().partition(|it| it.skipped.is_some());
     println!("  faults    {}, {} skipped", done.len(), skipped.len());
-    let rolls = |kind: &dyn Fn(&Roll) -> bool| facts.rolls.iter().filter(|it| kind(it)).count();
+    let rolls = |kind: &dyn Fn(&Roll) -> bool| result.rolls.iter().filter(|it| kind(it)).count();
     println!(
         "  rolls     {} upgrades, {} ways back, {} scalings",
         rolls(&|it| *it == Roll::Upgrade),
         rolls(&|it| *it == Roll::Rollback),
         rolls(&|it| matches!(it, Roll::Scale(_)))
     );
-    let ended = |state: &str| facts.tasks.iter().filter(|it| it.state == state).count();
+    let ended = |state: &str| result.tasks.iter().filter(|it| it.state == state).count();
     println!(
         "  tasks     {} succeeded, {} failed, {} rejected, {} in all",
         ended("Succeeded"),
         ended("Failed"),
         ended("Rejected"),
-        facts.tasks.len()
+        result.tasks.len()
     );
     println!("  leaders   {} elections", account.leaders.len());
     if !findings.is_empty() {

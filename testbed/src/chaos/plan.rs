@@ -287,18 +287,18 @@ impl Plan {
     /// Enough for so many minutes, and a little more.
     pub(crate) fn new(seed: u64, minutes: u32) -> Self {
         let seconds = minutes.max(1) * 60;
-        let mut dice = Dice(seed ^ 0xfa01);
+        let mut random = Random(seed ^ 0xfa01);
         let mut faults = Vec::new();
         let mut planned = 0;
         while planned < seconds {
-            for kind in dice.shuffled(KINDS) {
-                let (rest, what) = (dice.between(3, 12), fault(kind, &mut dice));
+            for kind in random.shuffled(KINDS) {
+                let (rest, what) = (random.between(3, 12), fault(kind, &mut random));
                 planned += rest + what.seconds().unwrap_or(0);
                 faults.push(Turn { rest, what });
             }
         }
-        let mut dice = Dice(seed ^ 0x2011);
-        let scaled = dice.between(1, 3);
+        let mut random = Random(seed ^ 0x2011);
+        let scaled = random.between(1, 3);
         let mut upgraded = false;
         let rolls = (0..2 + seconds / 30).map(|number| {
             let what = if number == scaled {
@@ -311,15 +311,15 @@ impl Plan {
                     Roll::Rollback
                 }
             };
-            let rest = dice.between(2, 20);
+            let rest = random.between(2, 20);
             Turn { rest, what }
         });
         let rolls = rolls.collect();
-        let mut dice = Dice(seed ^ 0x7a5c);
+        let mut random = Random(seed ^ 0x7a5c);
         let mut tasks = Vec::new();
         while tasks.len() < (seconds / 5) as usize {
-            for kind in dice.shuffled(ALL_TASKS.len()) {
-                let rest = dice.between(2, 25);
+            for kind in random.shuffled(ALL_TASKS.len()) {
+                let rest = random.between(2, 25);
                 tasks.extend(ALL_TASKS.get(kind).map(|&what| Turn { rest, what }));
             }
         }
@@ -342,9 +342,9 @@ const ALL_TASKS: [Task; 5] = [
 ];
 
 /// One of [`KINDS`].
-fn fault(kind: usize, dice: &mut Dice) -> Fault {
-    let member = dice.between(0, 14);
-    let seconds = dice.between(2, 15);
+fn fault(kind: usize, random: &mut Random) -> Fault {
+    let member = random.between(0, 14);
+    let seconds = random.between(2, 15);
     match kind {
         0 => Fault::HangMember { member, seconds },
         1 => Fault::KillSidecar { member },
@@ -354,8 +354,8 @@ fn fault(kind: usize, dice: &mut Dice) -> Fault {
         5 => Fault::Part { member, seconds },
         6 | 7 => Fault::KillOperator,
         8 => {
-            let ahead = dice.between(1, 2) == 1;
-            let by = i32::try_from(dice.between(20, 90)).unwrap_or(20);
+            let ahead = random.between(1, 2) == 1;
+            let by = i32::try_from(random.between(20, 90)).unwrap_or(20);
             let by = if ahead { by } else { -by };
             Fault::SkewOperator { by, seconds }
         }
@@ -374,9 +374,9 @@ fn fault(kind: usize, dice: &mut Dice) -> Fault {
     }
 }
 
-struct Dice(u64);
+struct Random(u64);
 
-impl Dice {
+impl Random {
     /// Both included.
     fn between(&mut self, least: u32, most: u32) -> u32 {
         let faces = u64::from(most - least) + 1;

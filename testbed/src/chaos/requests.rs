@@ -8,14 +8,14 @@ use serde_json::{Value, json};
 use testbed::image::RELEASES;
 
 use super::RunLog;
+use super::environment::Environment;
+use super::observed::{ETCD, NAMESPACE, ObservedObjects, is_over, text};
 use super::plan::{Plan, Roll, Task, Turn};
-use super::seen::{ETCD, NAMESPACE, Seen, is_over, text};
-use super::stage::Stage;
 
 /// A task is kept longer than anybody looks at it.
 const KEPT: u32 = 24 * 3600;
 /// Somebody who made a task makes another one after this time, whatever became of the first.
-const PATIENCE: Duration = Duration::from_mins(4);
+const TIMEOUT: Duration = Duration::from_mins(4);
 
 enum State<T> {
     Resting(Instant),
@@ -51,8 +51,14 @@ impl Rolls {
     }
 
     /// Goes on, if it is time. `more`: asks for something new too.
-    pub(super) fn go_on(&mut self, more: bool, stage: &Stage, seen: &Seen, told: &mut RunLog) {
-        self.show(seen, told);
+    pub(super) fn go_on(
+        &mut self,
+        more: bool,
+        environment: &Environment,
+        seen: &ObservedObjects,
+        log: &mut RunLog,
+    ) {
+        self.show(seen, log);
         match &self.state {
             State::Resting(until) if *until <= Instant::now() && more => {
                 match self.turns.pop_front() {
@@ -63,8 +69,8 @@ impl Rolls {
             State::Resting(_) => {}
             State::Asking(roll) => {
                 let roll = *roll;
-                if patch(stage, &wish(roll)).is_ok() {
-                    told.say(&format!("asked for: {roll}"));
+                if patch(environment, &upgrade_spec(roll)).is_ok() {
+                    log.say(&format!("asked for: {roll}"));
                     self.state = State::Asked(roll, Instant::now());
                 }
             }
@@ -72,18 +78,18 @@ impl Rolls {
                 let (roll, since) = (*roll, *since);
                 if is_done(roll, seen) {
                     let took = since.elapsed().as_secs();
-                    told.say(&format!("done after {took} s: {roll}"));
+                    log.say(&format!("done after {took} s: {roll}"));
                     self.done.push(roll);
                     self.state = State::Resting(after(&self.turns));
                 } else {
-                    self.acknowledge(stage, seen, told);
+                    self.acknowledge(environment, seen, log);
                 }
             }
         }
     }
 
     /// Why it is not done, if something was asked for.
-    pub(super) fn missing(&self, seen: &Seen) -> Option<String> {
+    pub(super) fn missing(&self, seen: &ObservedObjects) -> Option<String> {
         let (State::Asked(roll, _) | State::Asking(roll)) = &self.state else {
             return None;
         };
@@ -93,7 +99,7 @@ impl Rolls {
     }
 
     /// As a person does who is told of a halt and thinks that it can go on.
-    fn acknowledge(&mut self, stage: &Stage, seen: &Seen, told: &mut RunLog) {
+    fn acknowledge(&mut self, environment: &Environment, seen: &ObservedObjects, log: &mut RunLog) {
         let upgrade = &seen.etcd["status"]["upgrade"];
         let halted = ["Blocked", "RolledBack"].contains(&text(&upgrade["phase"]));
         let attempt = upgrade["record"]["attempt"].to_string();
@@ -102,28 +108,28 @@ impl Rolls {
         }
         let annotations = json!({ ACKNOWLEDGE_HALT: attempt });
         if patch(
-            stage,
+            environment,
             &json!({ "metadata": { "annotations": annotations } }),
         )
         .is_ok()
         {
-            told.say(&format!("acknowledged: the halt of attempt {attempt}"));
+            log.say(&format!("acknowledged: the halt of attempt {attempt}"));
             self.acknowledged = attempt;
         }
     }
 
-    fn show(&mut self, seen: &Seen, told: &mut RunLog) {
+    fn show(&mut self, seen: &ObservedObjects, log: &mut RunLog) {
         let upgrade = &seen.etcd["status"]["upgrade"];
         let (phase, message) = (text(&upgrade["phase"]), text(&upgrade["message"]));
         let shown = format!("  upgrade {phase}: {message}");
         if !phase.is_empty() && shown != self.shown {
-            told.say(&shown);
+            log.say(&shown);
             self.shown = shown;
         }
     }
 }
 
-fn wish(roll: Roll) -> Value {
+fn upgrade_spec(roll: Roll) -> Value {
     match roll {
         Roll::Upgrade => json!({ "spec": { "upgrade": { "enabled": true } } }),
         Roll::Rollback => json!({ "spec": { "upgrade": { "enabled": false } } }),
@@ -131,12 +137,12 @@ fn wish(roll: Roll) -> Value {
     }
 }
 
-fn patch(stage: &Stage, patch: &Value) -> Result<String, Box<dyn std::error::Error>> {
+fn patch(environment: &Environment, patch: &Value) -> Result<String, Box<dyn std::error::Error>> {
     let patch = patch.to_string();
-    stage.kubectl(&["patch", "etcd", ETCD, "--type=merge", "--patch", &patch])
+    environment.kubectl(&["patch", "etcd", ETCD, "--type=merge", "--patch", &patch])
 }
 
-fn is_done(roll: Roll, seen: &Seen) -> bool {
+fn is_done(roll: Roll, seen: &ObservedObjects) -> bool {
     let [old, new] = RELEASES;
     let runs = |release: &str| {
         let upgrade = &seen.etcd["status"]["upgrade"];
@@ -153,7 +159,7 @@ fn is_done(roll: Roll, seen: &Seen) -> bool {
 pub(super) struct Tasks {
     turns: VecDeque<Turn<Task>>,
     state: State<(Task, String)>,
-    made: u32,
+    created: u32,
 }
 
 impl Tasks {
@@ -162,25 +168,31 @@ impl Tasks {
         Self {
             state: State::Resting(after(&turns)),
             turns,
-            made: 0,
+            created: 0,
         }
     }
 
     /// Goes on, if it is time. `more`: makes another one too.
-    pub(super) fn go_on(&mut self, more: bool, stage: &Stage, seen: &Seen, told: &mut RunLog) {
+    pub(super) fn go_on(
+        &mut self,
+        more: bool,
+        environment: &Environment,
+        seen: &ObservedObjects,
+        log: &mut RunLog,
+    ) {
         match &self.state {
             State::Resting(until) if *until <= Instant::now() && more => {
                 if let Some(turn) = self.turns.pop_front() {
-                    self.made += 1;
-                    let name = format!("task-{}", self.made);
+                    self.created += 1;
+                    let name = format!("task-{}", self.created);
                     self.state = State::Asking((turn.what, name));
                 }
             }
             State::Resting(_) => {}
             State::Asking((task, name)) => {
                 // It may be there already: the answer may have been lost.
-                if stage.apply(&[object(*task, name)]).is_ok() {
-                    told.say(&format!("made: {name}, a {task}"));
+                if environment.apply(&[object(*task, name)]).is_ok() {
+                    log.say(&format!("made: {name}, a {task}"));
                     self.state = State::Asked((*task, name.clone()), Instant::now());
                 }
             }
@@ -190,12 +202,12 @@ impl Tasks {
                 if is_over(state) {
                     let seen = seen.tasks().into_iter().find(|it| it.name == *name);
                     let reason = seen.and_then(|it| it.reason).unwrap_or_default();
-                    told.say(&format!(
+                    log.say(&format!(
                         "{state} after {took} s: {name}, a {task}: {reason}"
                     ));
                     self.state = State::Resting(after(&self.turns));
-                } else if since.elapsed() > PATIENCE {
-                    told.say(&format!("`{state}` after {took} s: {name}, a {task}"));
+                } else if since.elapsed() > TIMEOUT {
+                    log.say(&format!("`{state}` after {took} s: {name}, a {task}"));
                     self.state = State::Resting(after(&self.turns));
                 }
             }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use testbed::cluster::ports;
 
-use super::stage::{Stage, said};
+use super::environment::{Environment, said};
 use xtask::etcd;
 
 /// How long it may take until it serves.
@@ -28,7 +28,10 @@ pub(super) struct Restored {
 
 impl Restored {
     /// Restores the newest backup, and starts the new release on it. `directory`: where it logs.
-    pub(super) fn start(stage: &Stage, directory: &Path) -> Result<Self, Box<dyn Error>> {
+    pub(super) fn start(
+        environment: &Environment,
+        directory: &Path,
+    ) -> Result<Self, Box<dyn Error>> {
         let own = tempfile::tempdir()?;
         let data = own.path().join("data");
         let [client, peer] = ports::free()?;
@@ -37,7 +40,7 @@ impl Restored {
             format!("--initial-cluster=default={}", url(peer)),
             format!("--initial-advertise-peer-urls={}", url(peer)),
         ];
-        let mut restore = stage.on_backups("restore")?;
+        let mut restore = environment.on_backups("restore")?;
         restore.arg("--data-dir").arg(&data).args(&cluster);
         said(&mut restore)?;
         let [_, (_, program)] = etcd::of_the_graph()?;

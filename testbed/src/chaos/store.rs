@@ -16,7 +16,7 @@ pub(super) const BUCKET: &str = "backups";
 const KEY: &str = "chaos";
 const SECRET: &str = "chaos-secret";
 /// How long the server may take to listen.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// One that runs until it is dropped.
 pub(super) struct Store {
@@ -61,7 +61,7 @@ impl Store {
     fn await_it(&mut self) -> Result<(), Box<dyn Error>> {
         let start = Instant::now();
         while TcpStream::connect(self.address).is_err() {
-            if self.server.try_wait()?.is_some() || start.elapsed() > PATIENCE {
+            if self.server.try_wait()?.is_some() || start.elapsed() > TIMEOUT {
                 let log = std::fs::read_to_string(self.directory.path().join("log"))?;
                 return Err(format!("the object store did not start: {log}").into());
             }

@@ -91,7 +91,7 @@ fn last(why: Option<&String>) -> String {
 /// A fault that had its turn.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct FaultSeen {
+pub(crate) struct FaultResult {
     /// What was to be.
     pub fault: Fault,
     /// Why it was not.
@@ -100,7 +100,7 @@ pub(crate) struct FaultSeen {
 
 /// A task in the end.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct TaskSeen {
+pub(crate) struct TaskResult {
     /// Its name.
     pub name: String,
     /// Its state, as the status says it.
@@ -113,11 +113,11 @@ pub(crate) struct TaskSeen {
 
 /// All tasks that there ever were.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Tasks(BTreeMap<String, TaskSeen>);
+pub(crate) struct Tasks(BTreeMap<String, TaskResult>);
 
 impl Tasks {
     /// Those that are there now.
-    pub(crate) fn look(&mut self, now: Vec<TaskSeen>) {
+    pub(crate) fn observe(&mut self, now: Vec<TaskResult>) {
         for task in self.0.values_mut() {
             task.gone = true;
         }
@@ -126,33 +126,33 @@ impl Tasks {
     }
 
     /// Each as it was seen last.
-    pub(crate) fn all(&self) -> Vec<TaskSeen> {
+    pub(crate) fn all(&self) -> Vec<TaskResult> {
         self.0.values().cloned().collect()
     }
 }
 
 /// What was seen in the end.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Facts {
+pub(crate) struct RunResult {
     /// What the load came to, if it could say so.
     pub account: Account,
     /// What is not whole, and so many seconds after the last fault.
     pub not_whole: Option<(u64, String)>,
     /// All tasks that were seen, as they were last.
-    pub tasks: Vec<TaskSeen>,
+    pub tasks: Vec<TaskResult>,
     /// What is wrong with the backups.
     pub backups: Option<String>,
     /// What is wrong with what was restored from them.
     pub restored: Vec<String>,
     /// Every fault that had its turn.
-    pub faults: Vec<FaultSeen>,
+    pub faults: Vec<FaultResult>,
     /// Every change of all members that was done.
     pub rolls: Vec<Roll>,
 }
 
 /// Everything that must not be.
-pub(crate) fn judge(plan: &Plan, facts: &Facts) -> Vec<Finding> {
-    let account = &facts.account;
+pub(crate) fn judge(plan: &Plan, result: &RunResult) -> Vec<Finding> {
+    let account = &result.account;
     let mut findings = Vec::new();
     if account.writes.lost > 0 {
         findings.push(Finding::Lost(account.writes.lost));
@@ -166,19 +166,19 @@ pub(crate) fn judge(plan: &Plan, facts: &Facts) -> Vec<Finding> {
         findings.push(Finding::Unequal);
     }
     findings.extend(account.broken.iter().cloned().map(Finding::Load));
-    if let Some((seconds, what)) = facts.not_whole.clone() {
+    if let Some((seconds, what)) = result.not_whole.clone() {
         findings.push(Finding::NotWhole { seconds, what });
     }
-    findings.extend(facts.tasks.iter().filter_map(task));
-    findings.extend(facts.backups.clone().map(Finding::Backups));
-    findings.extend(facts.restored.iter().cloned().map(Finding::Restored));
-    findings.extend(calm(plan, facts));
+    findings.extend(result.tasks.iter().filter_map(task));
+    findings.extend(result.backups.clone().map(Finding::Backups));
+    findings.extend(result.restored.iter().cloned().map(Finding::Restored));
+    findings.extend(calm(plan, result));
     findings
 }
 
 /// What of the chaos was none.
-fn calm(plan: &Plan, facts: &Facts) -> Vec<Finding> {
-    let turns = || facts.faults.iter().map(|it| (it.fault.kind(), it));
+fn calm(plan: &Plan, result: &RunResult) -> Vec<Finding> {
+    let turns = || result.faults.iter().map(|it| (it.fault.kind(), it));
     let happened = turns().filter(|(_, it)| it.skipped.is_none());
     let happened: BTreeSet<_> = happened.map(|(kind, _)| kind).collect();
     let planned: BTreeSet<_> = plan.faults.iter().map(|it| it.what.kind()).collect();
@@ -191,12 +191,12 @@ fn calm(plan: &Plan, facts: &Facts) -> Vec<Finding> {
     });
     let long = plan.minutes >= EVERY_KIND;
     let rolled = |it: &Roll| matches!(it, Roll::Upgrade | Roll::Rollback);
-    let calm = (!facts.rolls.iter().any(rolled)).then_some(Finding::NoRoll);
+    let calm = (!result.rolls.iter().any(rolled)).then_some(Finding::NoRoll);
     missing.filter(|_| long).chain(calm).collect()
 }
 
 /// A task has ended, and says why if it did not do what it was for.
-fn task(task: &TaskSeen) -> Option<Finding> {
+fn task(task: &TaskResult) -> Option<Finding> {
     let (name, state) = (task.name.clone(), task.state.clone());
     match (state.as_str(), task.reason.clone()) {
         ("Succeeded", _) | ("Failed" | "Rejected", Some(_)) => None,
@@ -220,12 +220,12 @@ mod tests {
         Plan::new(1, EVERY_KIND)
     }
 
-    fn good() -> Facts {
-        let took_place = |fault| FaultSeen {
+    fn good() -> RunResult {
+        let took_place = |fault| FaultResult {
             fault,
             skipped: None,
         };
-        Facts {
+        RunResult {
             faults: plan().faults.iter().map(|it| took_place(it.what)).collect(),
             rolls: vec![Roll::Upgrade],
             account: Account {
@@ -236,12 +236,12 @@ mod tests {
                 },
                 ..Account::default()
             },
-            ..Facts::default()
+            ..RunResult::default()
         }
     }
 
-    fn seen(state: &str, reason: Option<&str>) -> TaskSeen {
-        TaskSeen {
+    fn seen(state: &str, reason: Option<&str>) -> TaskResult {
+        TaskResult {
             name: "t".to_owned(),
             state: state.to_owned(),
             reason: reason.map(str::to_owned),
@@ -249,24 +249,24 @@ mod tests {
         }
     }
 
-    fn said(plan: &Plan, facts: &Facts) -> Vec<String> {
-        judge(plan, facts).iter().map(Finding::to_string).collect()
+    fn said(plan: &Plan, result: &RunResult) -> Vec<String> {
+        judge(plan, result).iter().map(Finding::to_string).collect()
     }
 
     #[test]
     fn what_is_as_it_should_be_is_no_finding() {
-        let mut facts = good();
-        facts.tasks = vec![
+        let mut result = good();
+        result.tasks = vec![
             seen("Succeeded", None),
             seen("Failed", Some("no quorum")),
             seen("Rejected", Some("not ready")),
         ];
-        assert_eq!(judge(&plan(), &facts), []);
+        assert_eq!(judge(&plan(), &result), []);
     }
 
     #[test]
     fn each_thing_that_must_not_be_is_one() {
-        type Break = fn(&mut Facts);
+        type Break = fn(&mut RunResult);
         let table: &[(Break, &str)] = &[
             (
                 |it| it.account.writes.lost = 2,
@@ -319,49 +319,49 @@ mod tests {
             ),
         ];
         for (damage, expected) in table {
-            let mut facts = good();
-            damage(&mut facts);
-            assert_eq!(said(&plan(), &facts), [*expected]);
+            let mut result = good();
+            damage(&mut result);
+            assert_eq!(said(&plan(), &result), [*expected]);
         }
     }
 
     #[test]
     fn a_kind_of_fault_that_was_always_skipped_is_told_with_the_last_reason() {
-        let mut facts = good();
-        for seen in &mut facts.faults {
+        let mut result = good();
+        for seen in &mut result.faults {
             if seen.fault == Fault::KillOperator {
                 seen.skipped = Some("it has no pod".to_owned());
             }
         }
         let expected = "a fault was planned and never took place: the operator is killed (the last \
             one: it has no pod)";
-        assert_eq!(said(&plan(), &facts), [expected]);
+        assert_eq!(said(&plan(), &result), [expected]);
         // A short run does not come to everything.
-        assert_eq!(said(&Plan::new(1, EVERY_KIND - 1), &facts), [""; 0]);
+        assert_eq!(said(&Plan::new(1, EVERY_KIND - 1), &result), [""; 0]);
         // Once is enough.
-        facts.faults.push(FaultSeen {
+        result.faults.push(FaultResult {
             fault: Fault::KillOperator,
             skipped: None,
         });
-        assert_eq!(said(&plan(), &facts), [""; 0]);
+        assert_eq!(said(&plan(), &result), [""; 0]);
     }
 
     #[test]
     fn a_task_that_was_deleted_is_judged_as_it_was_seen_last() {
         let mut tasks = Tasks::default();
-        let of = |name: &str, state, reason| TaskSeen {
+        let of = |name: &str, state, reason| TaskResult {
             name: name.to_owned(),
             ..seen(state, reason)
         };
-        tasks.look(vec![
+        tasks.observe(vec![
             of("a", "Pending", None),
             of("b", "InProgress", Some("asks")),
         ]);
-        tasks.look(vec![of("a", "Succeeded", None)]);
-        tasks.look(Vec::new());
-        let mut facts = good();
-        facts.tasks = tasks.all();
+        tasks.observe(vec![of("a", "Succeeded", None)]);
+        tasks.observe(Vec::new());
+        let mut result = good();
+        result.tasks = tasks.all();
         let expected = "the task b is gone, and was InProgress when it was last seen";
-        assert_eq!(said(&plan(), &facts), [expected]);
+        assert_eq!(said(&plan(), &result), [expected]);
     }
 }

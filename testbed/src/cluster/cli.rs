@@ -121,7 +121,7 @@ fn up(clusters: &Clusters, options: &Up) -> Result<ExitCode, Box<dyn Error>> {
     match clusters.up(name, kind) {
         Ok(Was::Before) => println!("{name}: is up"),
         Ok(Was::Now) => println!("{name}: up after {:.1} s", start.elapsed().as_secs_f64()),
-        Err(NamedError::Node(unable @ NodeError::Unable(_))) => {
+        Err(NamedError::Node(unable @ NodeError::NoContainerSupport(_))) => {
             eprintln!("xtask: {unable}");
             return Ok(ExitCode::from(UNABLE));
         }

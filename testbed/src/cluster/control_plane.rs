@@ -12,7 +12,7 @@ use thiserror::Error;
 
 use super::kubeconfig::{AUDIT_POLICY, kubeconfig};
 use super::layout::{Layout, write_private};
-use super::node::room;
+use super::node::namespaces;
 use super::pki::{self, PkiError};
 use super::ports;
 use super::process::{Component, ProcessError};
@@ -123,7 +123,7 @@ impl Plan {
         .map(str::to_owned)
         .to_vec();
         names.extend([site.address(), site.service_of_the_api()].map(|it| it.to_string()));
-        pki::make(&plan.layout, &names, is_node)?;
+        pki::create(&plan.layout, &names, is_node)?;
         let path = plan.layout.kubeconfig();
         let failed = |path| |source| ControlPlaneError::File { path, source };
         let text =
@@ -142,7 +142,10 @@ impl Plan {
     pub(crate) fn components(&self) -> Result<[Component; 2], ControlPlaneError> {
         let (etcd, kube_apiserver) = match self.site {
             Site::Machine => (etcd()?, self.tools.kube_apiserver()),
-            Site::Node(_) => (room::ETCD.into(), room::component("kube-apiserver")),
+            Site::Node(_) => (
+                namespaces::ETCD.into(),
+                namespaces::component("kube-apiserver"),
+            ),
         };
         Ok([
             Component {

@@ -12,8 +12,8 @@ use thiserror::Error;
 use super::control_plane::{ControlPlaneError, Plan, is_ready};
 use super::layout::Layout;
 use super::name::ClusterName;
-use super::node::room::{Hold, Room};
-use super::node::{self, Fact, NodeError, machine};
+use super::node::namespaces::{Hold, Namespaces};
+use super::node::{self, NodeError, NodeResource, machine};
 use super::process::{Identity, ProcessError};
 use super::record::{self, Kind, Process, Record, RecordError, read};
 use super::site::Site;
@@ -173,8 +173,8 @@ impl Clusters {
         }
         remove(&layout)?;
         let directory = layout.directory();
-        let made = DirBuilder::new().mode(0o700).create(directory);
-        made.map_err(file(directory))?;
+        let created = DirBuilder::new().mode(0o700).create(directory);
+        created.map_err(file(directory))?;
         let started = match kind {
             Kind::ControlPlane => start_control_plane(&layout, tools),
             Kind::Node => start_node(&layout, &tools),
@@ -215,7 +215,7 @@ impl Clusters {
     pub(crate) fn load(&self, name: &ClusterName, archive: &Path) -> Result<(), NamedError> {
         let record = self.find(name)?;
         match record.init() {
-            Some(init) => Ok(node::load(&Room::of(init.clone()), archive)?),
+            Some(init) => Ok(node::load(&Namespaces::of(init.clone()), archive)?),
             None => Err(NamedError::NoNode { name: name.clone() }),
         }
     }
@@ -228,7 +228,10 @@ impl Clusters {
     ) -> Result<(), NamedError> {
         let record = self.find(name)?;
         match record.init() {
-            Some(init) => Ok(node::remove_directory(&Room::of(init.clone()), directory)?),
+            Some(init) => Ok(node::remove_directory(
+                &Namespaces::of(init.clone()),
+                directory,
+            )?),
             None => Err(NamedError::NoNode { name: name.clone() }),
         }
     }
@@ -298,15 +301,15 @@ fn remember(
 
 fn start_node(layout: &Layout, tools: &Tools) -> Result<(), NamedError> {
     let mut record = Record::new(Kind::Node);
-    let mut remember = |facts: &[Fact]| {
-        for fact in facts {
-            match fact {
-                Fact::Process(name, identity) => record.processes.push(Process {
+    let mut remember = |resources: &[NodeResource]| {
+        for resource in resources {
+            match resource {
+                NodeResource::Process(name, identity) => record.processes.push(Process {
                     name: (*name).to_owned(),
                     identity: identity.clone(),
                 }),
-                Fact::Network(network) => record.network = Some(*network),
-                Fact::Server(server) => record.server = Some(server.clone()),
+                NodeResource::Network(network) => record.network = Some(*network),
+                NodeResource::Server(server) => record.server = Some(server.clone()),
             }
         }
         record.write(layout).map_err(|error| error.to_string())

@@ -67,7 +67,7 @@ pub enum PkiError {
 ///
 /// `names` are the DNS names and addresses by which the API server is reached. With a node, its
 /// components have certificates too.
-pub(crate) fn make(layout: &Layout, names: &[String], node: bool) -> Result<(), PkiError> {
+pub(crate) fn create(layout: &Layout, names: &[String], node: bool) -> Result<(), PkiError> {
     let authority = Authority::new(layout)?;
     authority.sign(API_SERVER, Holder::Server(names))?;
     let name = "druid-admin";

@@ -210,10 +210,10 @@ impl Identity {
             Ok(()) | Err(Errno::SRCH) => {}
             Err(errno) => return Err(system(errno)),
         }
-        let patience =
+        let timeout =
             Timespec::try_from(KILLED_WITHIN).map_err(|error| failed(error.to_string()))?;
         let mut ended = [PollFd::new(&process, PollFlags::IN)];
-        match poll(&mut ended, Some(&patience)) {
+        match poll(&mut ended, Some(&timeout)) {
             Ok(0) => Err(failed(format!(
                 "it goes on {KILLED_WITHIN:?} after it was killed"
             ))),

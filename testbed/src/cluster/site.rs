@@ -3,8 +3,8 @@
 use std::net::Ipv4Addr;
 
 use super::layout::Layout;
+use super::node::namespaces;
 use super::node::network::Network;
-use super::node::room;
 
 /// Where the API server is, where it runs in a node.
 pub(super) const NODE_PORT: u16 = 6443;
@@ -47,7 +47,7 @@ impl Site {
     pub(super) fn seen(self, layout: &Layout) -> Layout {
         match self {
             Self::Machine => layout.clone(),
-            Self::Node(_) => room::seen(),
+            Self::Node(_) => namespaces::seen(),
         }
     }
 }

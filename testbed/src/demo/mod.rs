@@ -1,13 +1,13 @@
 //! `cargo xtask demo upgrade`: the operator takes a cluster under load from etcd 3.4.34 to 3.5.27 and
 //! back, for everybody to see.
 //!
-//! This page is the whole demo. `stage` is what it makes and removes again, `witnesses` are those who
+//! This page is the whole demo. `setup` is what it makes and removes again, `witnesses` are those who
 //! tell what happens (the API server, and the load in a pod of its own), `audit` counts what the
 //! operator wrote, `told` is how all that reads. What it adds up to is decided in `druid_core::rehearse::demo`.
 #![expect(clippy::print_stdout, reason = "what a developer command says")]
 
 mod audit;
-mod stage;
+mod setup;
 mod witnesses;
 mod wording;
 
@@ -24,9 +24,9 @@ use jiff::Timestamp;
 use serde_json::Value;
 use thiserror::Error;
 
-use crate::install::By;
+use crate::install::Installer;
 use crate::target;
-use stage::Stage;
+use setup::Setup;
 use witnesses::{Load, Witnesses};
 
 /// The members of `deploy/example.yaml`.
@@ -110,10 +110,10 @@ fn seconds(duration: Duration) -> String {
 pub(crate) fn run(demo: &Demo) -> Result<ExitCode, Box<dyn Error>> {
     let Demo::Upgrade(options) = demo;
     let mut witnesses = Witnesses::new(now())?;
-    let mut stage = Stage::new(options.cluster.target(), By::chart(options.chart))?;
-    let held = hold(options, &mut stage, &mut witnesses);
+    let mut setup = Setup::new(options.cluster.target(), Installer::chart(options.chart))?;
+    let held = hold(options, &mut setup, &mut witnesses);
     println!("removing what was made");
-    let removed = stage.remove();
+    let removed = setup.remove();
     let report = match held {
         Ok(report) => report,
         Err(error) => {
@@ -149,13 +149,13 @@ pub(crate) fn now() -> Timestamp {
 }
 
 /// What was done so far.
-struct Story {
+struct DemoProgress {
     started: Timestamp,
     steps: Vec<Step>,
     marks: Vec<Mark>,
 }
 
-impl Story {
+impl DemoProgress {
     /// A step that began at some moment has ended well.
     fn passed(&mut self, name: &str, began: Timestamp, detail: String) {
         let at_ms = since(self.started, began);
@@ -180,23 +180,23 @@ fn since(from: Timestamp, to: Timestamp) -> u64 {
 /// Everything, up to the report.
 fn hold(
     options: &Upgrade,
-    stage: &mut Stage,
+    setup: &mut Setup,
     witnesses: &mut Witnesses,
 ) -> Result<Report, Box<dyn Error>> {
-    let mut story = Story {
+    let mut story = DemoProgress {
         started: witnesses.started,
         steps: Vec::new(),
         marks: Vec::new(),
     };
     let began = now();
-    stage.install(options.druid.as_deref(), options.debug)?;
-    stage.make_namespace()?;
+    setup.install(options.druid.as_deref(), options.debug)?;
+    setup.create_namespace()?;
     let detail = "UpgradeEtcdVersion is off".to_owned();
     story.passed("operator", began, detail);
 
-    witnesses.watch(stage)?;
+    witnesses.watch(setup)?;
     let began = now();
-    stage.make_etcd(options.etcd.as_deref(), story.started)?;
+    setup.create_etcd(options.etcd.as_deref(), story.started)?;
     let create_ms = witnesses.until_ready(began, MEMBERS, CREATION)?;
     let detail = format!(
         "{MEMBERS} members ready after {}",
@@ -205,7 +205,7 @@ fn hold(
     story.passed("create", began, detail);
 
     let began = now();
-    let mut load = Load::start(stage, witnesses)?;
+    let mut load = Load::start(setup, witnesses)?;
     witnesses.rest(REST)?;
     let detail = "that of a rehearsal, from a pod".to_owned();
     story.passed("load", began, detail);
@@ -214,7 +214,7 @@ fn hold(
     let mut snapshot = None;
     for (pass, gate) in [(Pass::Upgrade, true), (Pass::Rollback, false)] {
         let began = now();
-        let done = one_pass(pass, gate, stage, witnesses, &mut load)?;
+        let done = one_pass(pass, gate, setup, witnesses, &mut load)?;
         let took = wording::seconds(since(done.switched, done.done));
         let detail = format!("{} -> {} in {took}", done.from, done.to);
         story.passed(&pass.to_string(), began, detail);
@@ -228,7 +228,7 @@ fn hold(
     story.passed("check", began, format!("{writes} writes"));
     let ends = passes.iter().skip(1).map(|it| it.switched).chain([now()]);
     let windows: Vec<_> = passes.iter().map(|it| it.switched).zip(ends).collect();
-    let writes = stage.audited(&windows)?;
+    let writes = setup.audited(&windows)?;
     for (passed, writes) in passes.iter_mut().zip(writes.into_iter().flatten()) {
         passed.operator_writes = Some(writes);
     }
@@ -251,13 +251,13 @@ fn hold(
 fn one_pass(
     pass: Pass,
     gate: bool,
-    stage: &Stage,
+    setup: &Setup,
     witnesses: &mut Witnesses,
     load: &mut Load,
 ) -> Result<ObservedPass, Box<dyn Error>> {
     let restarts_before = witnesses.restarts();
     let snapshots_before = witnesses.snapshots();
-    let [old, new] = stage::releases()?;
+    let [old, new] = setup::releases()?;
     let (from, to) = if gate { (old, new) } else { (new, old) };
     println!(
         "{}",
@@ -270,7 +270,7 @@ fn one_pass(
         )
     );
     let switched = now();
-    stage.switch(gate)?;
+    setup.switch(gate)?;
     let done = witnesses.until_upgraded(pass, to, PASS)?;
     let ask = LoadRequest::Pass {
         from: switched,
@@ -286,7 +286,7 @@ fn one_pass(
             return Err(unexpected(&said).into());
         }
     };
-    tell(&seen, pass);
+    announce(&seen, pass);
     let restarts = witnesses.restarts();
     let more = |(name, now): (&String, &u64)| {
         let before = restarts_before.get(name).copied().unwrap_or(0);
@@ -305,7 +305,7 @@ fn one_pass(
     })
 }
 
-fn tell(seen: &ClientObservations, pass: Pass) {
+fn announce(seen: &ClientObservations, pass: Pass) {
     for fault in &seen.broken {
         println!("  {pass}: {fault}");
     }

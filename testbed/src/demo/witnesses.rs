@@ -16,14 +16,14 @@ use druid_core::rehearse::report::{LogLine, Pass};
 use jiff::Timestamp;
 use serde_json::Value;
 
-use super::stage::{ETCD, Stage};
+use super::setup::{ETCD, Setup};
 use super::{ANSWER, DemoError, now, since, wording};
 use crate::interrupts;
 
 /// What the watches and the load report.
 enum WitnessEvent {
     /// An object changed.
-    Object(What, Value),
+    Object(WatchedKind, Value),
     /// The load said something.
     Load(LoadResponse),
     /// Somebody says nothing any more.
@@ -43,16 +43,16 @@ enum Next {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum What {
+enum WatchedKind {
     Etcd,
     Pod,
     Task,
 }
 
 /// A program that talks until it is dropped.
-struct Talker(Child);
+struct WatchProcess(Child);
 
-impl Drop for Talker {
+impl Drop for WatchProcess {
     fn drop(&mut self) {
         // If it has ended, that is what is wanted.
         let _ = self.0.kill();
@@ -63,15 +63,15 @@ impl Drop for Talker {
 /// What has been heard so far.
 pub(super) struct Witnesses {
     pub(super) started: Timestamp,
-    tell: Sender<WitnessEvent>,
-    hear: Receiver<WitnessEvent>,
-    talkers: Vec<Talker>,
+    sender: Sender<WitnessEvent>,
+    receiver: Receiver<WitnessEvent>,
+    processes: Vec<WatchProcess>,
     etcd: Value,
     /// The pods of each member, by uid, and how often a container of each was started again.
     pods: BTreeMap<String, BTreeMap<String, u64>>,
     /// Tasks that took a full snapshot.
     snapshots: BTreeSet<String>,
-    told: String,
+    reported: String,
     log: Vec<LogLine>,
 }
 
@@ -79,30 +79,30 @@ impl Witnesses {
     /// Nobody yet but a person at the keyboard: from now on an interrupt is heard, and does not end
     /// this process.
     pub(super) fn new(started: Timestamp) -> Result<Self, Box<dyn Error>> {
-        let (tell, hear) = channel();
-        let interrupted = tell.clone();
-        interrupts::hear(move || interrupted.send(WitnessEvent::Interrupted).is_ok())?;
+        let (sender, receiver) = channel();
+        let interrupted = sender.clone();
+        interrupts::on_interrupt(move || interrupted.send(WitnessEvent::Interrupted).is_ok())?;
         Ok(Self {
             started,
-            tell,
-            hear,
-            talkers: Vec::new(),
+            sender,
+            receiver,
+            processes: Vec::new(),
             etcd: Value::Null,
             pods: BTreeMap::new(),
             snapshots: BTreeSet::new(),
-            told: "nothing was heard of it".to_owned(),
+            reported: "nothing was heard of it".to_owned(),
             log: Vec::new(),
         })
     }
 
     /// Begins to listen to the API server.
-    pub(super) fn watch(&mut self, stage: &Stage) -> Result<(), Box<dyn Error>> {
+    pub(super) fn watch(&mut self, setup: &Setup) -> Result<(), Box<dyn Error>> {
         for (what, kind) in [
-            (What::Etcd, "etcds"),
-            (What::Pod, "pods"),
-            (What::Task, "etcdopstasks"),
+            (WatchedKind::Etcd, "etcds"),
+            (WatchedKind::Pod, "pods"),
+            (WatchedKind::Task, "etcdopstasks"),
         ] {
-            let mut kubectl = stage.kubectl()?;
+            let mut kubectl = setup.kubectl()?;
             kubectl.args([
                 "get",
                 kind,
@@ -112,19 +112,19 @@ impl Witnesses {
             ]);
             let mut child = spawn(&mut kubectl)?;
             let output = child.stdout.take();
-            self.talkers.push(Talker(child));
-            let tell = self.tell.clone();
+            self.processes.push(WatchProcess(child));
+            let sender = self.sender.clone();
             std::thread::spawn(move || {
                 let events = output.map(|it| {
                     serde_json::Deserializer::from_reader(BufReader::new(it)).into_iter::<Value>()
                 });
                 for event in events.into_iter().flatten().map_while(Result::ok) {
-                    if tell.send(WitnessEvent::Object(what, event)).is_err() {
+                    if sender.send(WitnessEvent::Object(what, event)).is_err() {
                         return;
                     }
                 }
                 // Nobody listens any more, or is told.
-                let _ = tell.send(WitnessEvent::Silent("the API server"));
+                let _ = sender.send(WitnessEvent::Silent("the API server"));
             });
         }
         Ok(())
@@ -225,7 +225,7 @@ impl Witnesses {
                 Next::Object => None,
                 Next::Load(said) => Some(said),
                 Next::Late => {
-                    let last = self.told.clone();
+                    let last = self.reported.clone();
                     return Err(DemoError::Late { what, within, last });
                 }
             };
@@ -235,7 +235,7 @@ impl Witnesses {
     /// The next thing that is heard, unless nothing is until a moment.
     fn next(&mut self, until: Instant) -> Result<Next, DemoError> {
         let time = until.saturating_duration_since(Instant::now());
-        match self.hear.recv_timeout(time) {
+        match self.receiver.recv_timeout(time) {
             Ok(WitnessEvent::Object(what, event)) => {
                 self.note(what, &event);
                 Ok(Next::Object)
@@ -249,7 +249,7 @@ impl Witnesses {
         }
     }
 
-    fn note(&mut self, what: What, event: &Value) {
+    fn note(&mut self, what: WatchedKind, event: &Value) {
         let object = &event["object"];
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let (name, uid) = (
@@ -257,12 +257,12 @@ impl Witnesses {
             text(&object["metadata"]["uid"]),
         );
         match what {
-            What::Etcd if name == ETCD => {
+            WatchedKind::Etcd if name == ETCD => {
                 self.etcd = object.clone();
                 self.show();
             }
-            What::Etcd => {}
-            What::Pod => {
+            WatchedKind::Etcd => {}
+            WatchedKind::Pod => {
                 if member(&name).is_none() {
                     return;
                 }
@@ -275,7 +275,7 @@ impl Witnesses {
                 let known = self.pods.entry(name).or_default().entry(uid).or_default();
                 *known = (*known).max(restarts);
             }
-            What::Task => {
+            WatchedKind::Task => {
                 let full = object["spec"]["config"]["onDemandSnapshot"]["type"] == "full";
                 if full && object["status"]["state"] == "Succeeded" {
                     self.snapshots.insert(uid);
@@ -293,7 +293,7 @@ impl Witnesses {
         let Some(text) = wording::upgrade(&self.etcd) else {
             return;
         };
-        if text == self.told {
+        if text == self.reported {
             return;
         }
         let at_ms = since(self.started, now());
@@ -302,7 +302,7 @@ impl Witnesses {
             at_ms,
             text: text.clone(),
         });
-        self.told = text;
+        self.reported = text;
     }
 }
 
@@ -322,27 +322,27 @@ fn spawn(kubectl: &mut Command) -> std::io::Result<Child> {
 /// The load, in its pod. It ends when it is told to, and when this is dropped.
 pub(super) struct Load {
     ask: ChildStdin,
-    _talker: Talker,
+    _talker: WatchProcess,
 }
 
 impl Load {
     /// Lets it begin.
     pub(super) fn start(
-        stage: &mut Stage,
+        setup: &mut Setup,
         witnesses: &mut Witnesses,
     ) -> Result<Self, Box<dyn Error>> {
-        let mut attach = stage.make_load(witnesses.started)?;
+        let mut attach = setup.create_load(witnesses.started)?;
         let mut child = attach
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()?;
         let (input, output) = (child.stdin.take(), child.stdout.take());
-        let talker = Talker(child);
+        let talker = WatchProcess(child);
         let Some((ask, output)) = input.zip(output) else {
             return Err(DemoError::Silent("the load").into());
         };
-        let tell = witnesses.tell.clone();
+        let sender = witnesses.sender.clone();
         std::thread::spawn(move || {
             for line in BufReader::new(output).lines().map_while(Result::ok) {
                 let said = match serde_json::from_str::<LoadResponse>(&line) {
@@ -351,12 +351,12 @@ impl Load {
                     Err(error) => LoadResponse::Failed(format!("{error}: {line}")),
                 };
                 let last = matches!(said, LoadResponse::Ended(_));
-                if tell.send(WitnessEvent::Load(said)).is_err() || last {
+                if sender.send(WitnessEvent::Load(said)).is_err() || last {
                     return;
                 }
             }
             // Nobody listens any more, or is told.
-            let _ = tell.send(WitnessEvent::Silent("the load"));
+            let _ = sender.send(WitnessEvent::Silent("the load"));
         });
         let mut load = Self {
             ask,
@@ -398,7 +398,7 @@ mod tests {
                 "metadata": { "name": name, "uid": uid },
                 "status": { "containerStatuses": [{ "restartCount": restarts }, { "restartCount": 0 }] },
             } });
-            witnesses.note(What::Pod, &event);
+            witnesses.note(WatchedKind::Pod, &event);
             witnesses.restarts()
         };
         assert_eq!(pod("load", "l", 0), BTreeMap::new());

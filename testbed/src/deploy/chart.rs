@@ -200,7 +200,7 @@ fn schema() -> Value {
         "global": object,
     }));
     schema["$schema"] = json!("http://json-schema.org/draft-07/schema#");
-    schema["$comment"] = json!(super::MADE.trim_start_matches("# ").trim_end());
+    schema["$comment"] = json!(super::BANNER.trim_start_matches("# ").trim_end());
     for name in REFUSED {
         schema["properties"][name] = json!(true);
     }

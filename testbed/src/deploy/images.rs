@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::operator::{IMAGE_MAP, told};
+use super::operator::{IMAGE_MAP, reported};
 use super::{Build, DeployError, NAME, NAMESPACE};
 use crate::image::RELEASES;
 
@@ -52,7 +52,7 @@ pub(super) fn component() -> Result<[(&'static str, String); 3], DeployError> {
         "configMapGenerator": [{ "name": IMAGE_MAP, "namespace": NAMESPACE, "files": [FILE] }],
         "patches": [{ "path": "operator.yaml" }],
     });
-    let (volume, mount, variable) = told();
+    let (volume, mount, variable) = reported();
     let patch = json!({
         "apiVersion": "apps/v1", "kind": "Deployment",
         "metadata": { "name": NAME, "namespace": NAMESPACE },

@@ -30,7 +30,7 @@ pub const NAME: &str = "druid";
 pub const NAMESPACE: &str = "druid-system";
 
 /// What stands above every file.
-const MADE: &str = "# Made by `cargo xtask manifests`: change testbed/src/deploy, not this.\n";
+const BANNER: &str = "# Made by `cargo xtask manifests`: change testbed/src/deploy, not this.\n";
 /// The files besides `kustomization.yaml`, in the order in which they are applied.
 const FILES: [&str; 5] = [
     "namespace.yaml",
@@ -175,7 +175,7 @@ pub fn manifests() -> Result<Vec<(String, String)>, DeployError> {
     for (path, text) in &mut files {
         // JSON has no comments.
         if Path::new(path).extension().is_none_or(|it| it != "json") {
-            text.insert_str(0, MADE);
+            text.insert_str(0, BANNER);
         }
     }
     Ok(files)
@@ -209,25 +209,27 @@ mod tests {
 
     #[test]
     fn the_manifests_are_what_the_code_says() {
-        let made = manifests().unwrap();
-        for (path, text) in &made {
+        let created = manifests().unwrap();
+        for (path, text) in &created {
             let stored = std::fs::read_to_string(crate::root().join(path)).unwrap_or_default();
             assert!(stored == *text, "{path}: run `cargo xtask manifests`");
         }
         let count = |path: &str| std::fs::read_dir(crate::root().join(path)).unwrap().count();
         let there = count("deploy") + count("deploy/images") + count("deploy/monitoring");
-        let made = made.iter().filter(|(path, _)| path.starts_with("deploy/"));
+        let created = created
+            .iter()
+            .filter(|(path, _)| path.starts_with("deploy/"));
         // And the example, and the two directories.
-        assert_eq!(there, made.count() + 3, "deploy/ has another file");
+        assert_eq!(there, created.count() + 3, "deploy/ has another file");
     }
 
     #[test]
     fn what_is_written_is_read_back_as_the_same_objects() {
-        let made = manifests().unwrap();
+        let created = manifests().unwrap();
         let mut all = Vec::new();
         for name in FILES {
             let path = format!("deploy/{name}");
-            let (_, text) = made.iter().find(|(it, _)| *it == path).unwrap();
+            let (_, text) = created.iter().find(|(it, _)| *it == path).unwrap();
             all.extend(serde_saphyr::from_multiple::<Value>(text).unwrap());
         }
         assert!(all == objects(None, None).unwrap());

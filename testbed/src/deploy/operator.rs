@@ -143,7 +143,7 @@ fn mount(name: &str, path: &str) -> Value {
 }
 
 /// How its container is told of an image vector: a volume, where that is mounted, and a variable.
-pub(super) fn told() -> (Value, Value, Value) {
+pub(super) fn reported() -> (Value, Value, Value) {
     let path = format!("{IMAGES}/{}", images::FILE);
     (
         volume(IMAGE_MAP),
@@ -163,7 +163,7 @@ fn pod(build: Option<&Build>) -> Value {
     .map(|(name, path)| json!({ "name": name, "valueFrom": { "fieldRef": { "fieldPath": path } } }))
     .into();
     if build.is_some() {
-        let (volume, mount, variable) = told();
+        let (volume, mount, variable) = reported();
         volumes.push(volume);
         mounts.push(mount);
         environment.push(variable);

@@ -102,7 +102,7 @@ pub(super) fn build(
     recipe: &Recipe,
     missing: &[&Programs],
     cache: &Cache,
-    place: &Path,
+    dir: &Path,
 ) -> Result<(), GoError> {
     let what: Vec<_> = missing.iter().map(|it| it.what).collect();
     let what = what.join(", ");
@@ -111,10 +111,10 @@ pub(super) fn build(
     let packages: Vec<_> = packages.collect();
     let fresh = cache.unfinished()?;
     compile(recipe, &packages, fresh.path(), &what)?;
-    std::fs::create_dir_all(place).map_err(file(place))?;
+    std::fs::create_dir_all(dir).map_err(file(dir))?;
     for programs in missing {
         for name in programs.programs() {
-            let path = place.join(name);
+            let path = dir.join(name);
             std::fs::rename(fresh.path().join(name), &path).map_err(file(&path))?;
         }
     }
@@ -221,17 +221,17 @@ mod tests {
         };
         let directory = tempfile::tempdir().unwrap();
         let cache = Cache::in_directory(directory.path());
-        let place = cache.place("test", "key");
+        let dir = cache.directory("test", "key");
         let source = module("no Go");
         let recipe = Recipe::new(&MODULE, source.path());
-        let error = build(&recipe, &[&programs], &cache, &place).unwrap_err();
+        let error = build(&recipe, &[&programs], &cache, &dir).unwrap_err();
         assert!(error.to_string().contains("say/main.go:3"), "{error}");
-        assert!(!place.exists());
+        assert!(!dir.exists());
 
         let source = module("println(7)");
         let recipe = Recipe::new(&MODULE, source.path());
-        build(&recipe, &[&programs], &cache, &place).unwrap();
-        let output = Command::new(place.join("say")).output().unwrap();
+        build(&recipe, &[&programs], &cache, &dir).unwrap();
+        let output = Command::new(dir.join("say")).output().unwrap();
         assert_eq!(output.stderr, b"7\n");
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
     }

@@ -57,7 +57,7 @@ pub(crate) fn built(module: &Module, wanted: &[Programs]) -> Result<PathBuf, GoE
         &key,
         wanted,
         Programs::are_in,
-        |missing, place| build::build(&recipe, missing, &cache, place),
+        |missing, directory| build::build(&recipe, missing, &cache, directory),
     )
 }
 

@@ -6,7 +6,7 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 /// How often people hear of it.
-const SAID_EVERY: Duration = Duration::from_secs(10);
+const PRINT_INTERVAL: Duration = Duration::from_secs(10);
 /// How much is kept of what is no progress.
 const LAST_LINES: usize = 30;
 
@@ -38,21 +38,21 @@ impl Progress {
                     let _ = sender.send(line);
                 }
             });
-            let mut next = Instant::now() + SAID_EVERY;
+            let mut next = Instant::now() + PRINT_INTERVAL;
             loop {
                 match lines.recv_timeout(next.saturating_duration_since(Instant::now())) {
-                    Ok(line) => self.hear(line),
+                    Ok(line) => self.read_line(line),
                     Err(RecvTimeoutError::Disconnected) => return,
                     Err(RecvTimeoutError::Timeout) => {
                         eprintln!("  {}", self.words());
-                        next = Instant::now() + SAID_EVERY;
+                        next = Instant::now() + PRINT_INTERVAL;
                     }
                 }
             }
         });
     }
 
-    fn hear(&mut self, line: String) {
+    fn read_line(&mut self, line: String) {
         if line.starts_with("go: downloading ") {
             self.downloaded += 1;
         } else if !line.is_empty() && !line.contains([' ', '\t']) {
@@ -106,7 +106,7 @@ mod tests {
     fn of_many_errors_the_last_are_kept() {
         let mut progress = Progress::of(1);
         for number in 0..100 {
-            progress.hear(format!("error {number}"));
+            progress.read_line(format!("error {number}"));
         }
         let said = progress.said();
         assert!(

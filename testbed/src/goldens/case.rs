@@ -187,7 +187,7 @@ fn of_etcd(case: &mut Case, etcd: Value, release: Release) -> Result<(), Goldens
     }
     let images = images(&case.name, release)?;
     let store = spec.pods.as_ref().ok().and_then(|it| it.store.as_ref());
-    let facts = RenderInputs {
+    let inputs = RenderInputs {
         release,
         images: &images,
         live_images: &images,
@@ -195,11 +195,11 @@ fn of_etcd(case: &mut Case, etcd: Value, release: Release) -> Result<(), Goldens
         host_paths: &host_paths(store.and_then(render::Store::secret)),
     };
     let misread = deviations::as_etcd_druid_reads(&spec);
-    case.ours = rendered(&spec, &facts);
+    case.ours = rendered(&spec, &inputs);
     if misread != spec {
-        case.misread = rendered(&misread, &facts);
+        case.misread = rendered(&misread, &inputs);
     }
-    add(&mut case.occasional, render::compaction_job(&spec, &facts));
+    add(&mut case.occasional, render::compaction_job(&spec, &inputs));
     if store.is_some_and(is_by_identity) {
         case.newer("StatefulSet/");
     }
@@ -212,9 +212,9 @@ fn is_by_identity(store: &render::Store) -> bool {
 }
 
 /// Everything of an Etcd but its Jobs, by kind and name.
-pub fn rendered(spec: &Spec, facts: &RenderInputs<'_>) -> Objects {
+pub fn rendered(spec: &Spec, inputs: &RenderInputs<'_>) -> Objects {
     let mut objects = Objects::new();
-    let rendered = render::objects(spec, facts);
+    let rendered = render::objects(spec, inputs);
     if let Some(runtime) = rendered.runtime {
         insert(&mut objects, &runtime.service_account);
         insert(&mut objects, &runtime.role);

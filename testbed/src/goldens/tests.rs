@@ -28,7 +28,7 @@ fn every_object_that_etcd_druid_rendered_is_rendered_so() {
 }
 
 /// A directory with one case of the goldens, spoilt.
-fn spoilt(spoil: impl FnOnce(&Path)) -> Vec<(String, String)> {
+fn spoilt(mutate: impl FnOnce(&Path)) -> Vec<(String, String)> {
     let case = "gate-off/07-tls-all-s3";
     let directory = TempDir::new().unwrap();
     let to = directory.path().join(case);
@@ -36,7 +36,7 @@ fn spoilt(spoil: impl FnOnce(&Path)) -> Vec<(String, String)> {
     for path in listed(&goldens().join(case)).unwrap() {
         fs::copy(&path, to.join(path.file_name().unwrap())).unwrap();
     }
-    spoil(&to);
+    mutate(&to);
     let report = compare(directory.path()).unwrap();
     let found = report.differences.into_iter();
     found.map(|it| (it.object, it.difference.path)).collect()

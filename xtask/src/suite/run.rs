@@ -12,7 +12,7 @@ use xtask::root;
 
 use super::job::{Job, yielding};
 use super::processors::{Ticks, used_by};
-use super::table::{Counts, Table, Took};
+use super::table::{Counts, Table, Timing};
 
 /// Those that take the longest: whatever begins last should be short.
 const LONGEST: [&str; 8] = [
@@ -33,7 +33,7 @@ const MAX_WEIGHT: usize = 4;
 const IDLE: f64 = 0.3;
 
 /// The processors are looked at for so long at least.
-const LOOK: Duration = Duration::from_secs(4);
+const POLL_INTERVAL: Duration = Duration::from_secs(4);
 
 /// How often somebody who watches is told what is going on.
 const NEWS: Duration = Duration::from_mins(1);
@@ -105,7 +105,7 @@ fn together(jobs: Vec<Job>, table: &mut Table) -> io::Result<Vec<(Job, Vec<Strin
     let mut waiting = Waiting::new(jobs);
     let mut running: Vec<Running> = Vec::new();
     let mut failed = Vec::new();
-    let (mut looked, mut ticks, mut told) = (Instant::now(), Ticks::now(), Instant::now());
+    let (mut checked_at, mut ticks, mut reported) = (Instant::now(), Ticks::now(), Instant::now());
     let mut settled = Instant::now();
     while waiting.len() > 0 || !running.is_empty() {
         let computations = running.iter().filter(|it| it.job.only_computes()).count();
@@ -114,29 +114,29 @@ fn together(jobs: Vec<Job>, table: &mut Table) -> io::Result<Vec<(Job, Vec<Strin
             (Some(before), Some(now)) => now.idle_since(before),
             _ => 0.0,
         };
-        let seen = looked.elapsed() >= LOOK && Instant::now() >= settled;
+        let seen = checked_at.elapsed() >= POLL_INTERVAL && Instant::now() >= settled;
         let weight = running.iter().map(|it| it.job.weight()).sum();
         let fits = may_start(weight, seen, idle);
         if fits && let Some(job) = waiting.tests.pop_front() {
             settled = Instant::now() + job.time_to_settle();
             running.push(start(job, None)?);
         }
-        if fits || looked.elapsed() > LOOK {
-            (looked, ticks) = (Instant::now(), Ticks::now());
+        if fits || checked_at.elapsed() > POLL_INTERVAL {
+            (checked_at, ticks) = (Instant::now(), Ticks::now());
         }
         // One beside tests; nobody else needs the processors once these have ended.
-        let room = if tests == 0 && waiting.tests.is_empty() {
+        let capacity = if tests == 0 && waiting.tests.is_empty() {
             2
         } else {
             1
         };
-        if computations < room
+        if computations < capacity
             && let Some(job) = waiting.computations.pop_front()
         {
             running.push(start(job, None)?);
         }
-        if told.elapsed() > NEWS {
-            told = Instant::now();
+        if reported.elapsed() > NEWS {
+            reported = Instant::now();
             let names: Vec<_> = running.iter().map(|it| it.job.name()).collect();
             println!("      ... {}; {} wait", names.join(", "), waiting.len());
         }
@@ -205,7 +205,7 @@ impl Running {
     /// It has ended: how, and what it said.
     fn end(self, table: &mut Table) -> io::Result<(Job, String)> {
         let said = String::from_utf8_lossy(&fs::read(&self.log)?).into_owned();
-        let took = Took {
+        let took = Timing {
             all: self.began.elapsed(),
             busy: self.busy,
         };

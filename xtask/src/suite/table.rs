@@ -63,13 +63,13 @@ impl fmt::Display for Counts {
 #[derive(Debug, Default)]
 pub(crate) struct Table {
     stages: Vec<(&'static str, Duration)>,
-    programs: Vec<(String, Took, Counts)>,
+    programs: Vec<(String, Timing, Counts)>,
 }
 
 /// How long something ran, and for how long it was given a processor: that says what it costs, however busy the
 /// machine is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Took {
+pub(crate) struct Timing {
     pub(crate) all: Duration,
     pub(crate) busy: Duration,
 }
@@ -80,7 +80,7 @@ impl Table {
         self.stages.push((name, took));
     }
 
-    pub(crate) fn tests_of(&mut self, program: String, took: Took, counts: Counts) {
+    pub(crate) fn tests_of(&mut self, program: String, took: Timing, counts: Counts) {
         self.programs.push((program, took, counts));
     }
 
@@ -142,9 +142,9 @@ mod tests {
             failed,
             ignored: 0,
         };
-        table.tests_of("a".to_owned(), Took::default(), of(3, 1));
-        table.tests_of("b".to_owned(), Took::default(), of(2, 2));
-        table.tests_of("a".to_owned(), Took::default(), of(1, 0));
+        table.tests_of("a".to_owned(), Timing::default(), of(3, 1));
+        table.tests_of("b".to_owned(), Timing::default(), of(2, 2));
+        table.tests_of("a".to_owned(), Timing::default(), of(1, 0));
         assert_eq!(table.tests(), of(6, 2));
     }
 

@@ -7,7 +7,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::elsewhere::{AdvertisedUrls, ExistingCluster};
+use super::external::{AdvertisedUrls, ExistingCluster};
 use super::tls::{PeerTls, Tls};
 use crate::api::schema::{CRON, DURATION, MEMBER, rule};
 use crate::api::{Int32, SecretReference};

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::elsewhere::JoinedCluster;
+use super::external::JoinedCluster;
 use super::upgrade::UpgradeStatus;
 use crate::api::{Condition, Int32, LastError, LastOperation, Time};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;

@@ -32,7 +32,7 @@ struct Store {
 }
 
 #[derive(Clone, Debug, Default)]
-struct World {
+struct ModelState {
     now: i64,
     source: Store,
     there: Store,
@@ -70,29 +70,29 @@ impl Store {
     }
 }
 
-impl World {
+impl ModelState {
     fn after(&self, event: Event, guarded: bool) -> Self {
-        let mut world = self.clone();
-        world.now += 10;
-        let now = world.now;
+        let mut model = self.clone();
+        model.now += 10;
+        let now = model.now;
         match event {
-            Event::SourceFull => drop(world.source.write(true, now)),
-            Event::SourceDelta => drop(world.source.write(false, now)),
+            Event::SourceFull => drop(model.source.write(true, now)),
+            Event::SourceDelta => drop(model.source.write(false, now)),
             Event::SourceCollects => {
-                let listing = world.source.listing();
+                let listing = model.source.listing();
                 let base = listing.bases().next().map(|it| it.key.to_string());
-                let from = world
+                let from = model
                     .source
                     .keys
                     .iter()
                     .position(|it| Some(it) == base.as_ref());
-                world.source.keys.drain(..from.unwrap_or(0));
+                model.source.keys.drain(..from.unwrap_or(0));
             }
-            Event::Copy => world.copy(guarded),
-            Event::Full => world.own = world.there.write(true, now).or(world.own),
-            Event::Delta => world.own = world.there.write(false, now).or(world.own),
+            Event::Copy => model.copy(guarded),
+            Event::Full => model.own = model.there.write(true, now).or(model.own),
+            Event::Delta => model.own = model.there.write(false, now).or(model.own),
         }
-        world
+        model
     }
 
     fn copy(&mut self, guarded: bool) {
@@ -122,26 +122,26 @@ impl World {
     }
 }
 
-/// How many worlds there are within so many events. `Err`: the first in which it is not so.
-fn search(world: &World, events: usize, guarded: bool) -> Result<usize, Vec<Event>> {
-    let mut worlds = 1;
+/// How many states there are within so many events. `Err`: the first in which it is not so.
+fn search(model: &ModelState, events: usize, guarded: bool) -> Result<usize, Vec<Event>> {
+    let mut states = 1;
     for event in EVENTS.into_iter().filter(|_| events > 0) {
-        let next = world.after(event, guarded);
+        let next = model.after(event, guarded);
         if !next.holds() {
             return Err(vec![event]);
         }
         let found = search(&next, events - 1, guarded);
-        worlds += found.map_err(|mut way| {
+        states += found.map_err(|mut way| {
             way.insert(0, event);
             way
         })?;
     }
-    Ok(worlds)
+    Ok(states)
 }
 
 #[test]
 fn a_cluster_has_its_own_backups_whatever_is_copied_beside_them() {
-    let mut begun = World::default();
+    let mut begun = ModelState::default();
     for event in [Event::SourceFull, Event::SourceDelta, Event::Copy] {
         begun = begun.after(event, true);
     }

@@ -12,7 +12,7 @@ pub struct Decoder {
     limit: usize,
     sequence: Sequence,
     digest: Sha256,
-    place: DecoderState,
+    state: DecoderState,
     /// What came and is not read. The last [`DIGEST`] bytes may be the digest.
     pub(super) buffer: Vec<u8>,
     /// How much of the buffer is read.
@@ -51,7 +51,7 @@ impl Decoder {
             limit,
             sequence: Sequence::default(),
             digest: Sha256::new(),
-            place: DecoderState::BeforeArray,
+            state: DecoderState::BeforeArray,
             buffer: Vec::new(),
             read: 0,
             dropped: 0,
@@ -84,7 +84,7 @@ impl Decoder {
             })),
             Ok(None) => Ok(None),
             Err(damage) => {
-                self.place = DecoderState::GivenUp;
+                self.state = DecoderState::GivenUp;
                 Err(damage)
             }
         }
@@ -93,12 +93,12 @@ impl Decoder {
     /// Ends it. All events have to have been taken.
     pub fn finish(mut self) -> Result<Summary, DeltaDamage> {
         // What is left may be white space after the array, or the error that was not seen yet.
-        if self.next_event()?.is_some() || self.place == DecoderState::GivenUp {
+        if self.next_event()?.is_some() || self.state == DecoderState::GivenUp {
             return Err(DeltaDamage::GivenUp);
         }
         let trailer = self.buffer.get(self.read..).unwrap_or_default();
         let bytes = self.dropped + self.buffer.len() as u64;
-        match self.place {
+        match self.state {
             DecoderState::AfterArray if trailer.len() == DIGEST => {}
             DecoderState::AfterArray
             | DecoderState::BeforeArray
@@ -121,7 +121,7 @@ impl Decoder {
         let meant = meant.map_err(|why| self.bad_event(why))?;
         self.sequence.admit(meant.revision)?;
         self.consume(end);
-        self.place = DecoderState::AfterElement;
+        self.state = DecoderState::AfterElement;
         Ok(Some(meant))
     }
 
@@ -136,7 +136,7 @@ impl Decoder {
             let Some(next) = self.skip_white_space() else {
                 return Ok(DecodeStep::NotYet);
             };
-            self.place = match (self.place, next) {
+            self.state = match (self.state, next) {
                 (DecoderState::GivenUp, _) => return Err(DeltaDamage::GivenUp),
                 (DecoderState::BeforeArray, b'[') => DecoderState::FirstElement,
                 (DecoderState::FirstElement | DecoderState::AfterElement, b']') => {

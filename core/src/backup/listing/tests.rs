@@ -133,7 +133,7 @@ fn deltas_alone_and_nothing_at_all_are_told_apart() {
         Err(Refusal::Empty {
             foreign: 1,
             parts: 1,
-            elsewhere: None,
+            other_directory: None,
         })
     );
     assert!(matches!(listing.foreign(), [NameError::OtherPrefix { .. }]));

@@ -59,7 +59,7 @@ impl<S: Schedule> Snapshotter<S> {
             phase: Phase::Idle,
             shared: Shared {
                 config,
-                troubles: FailingOps::default(),
+                failing: FailingOps::default(),
                 waiting: Vec::new(),
                 stopping: None,
                 stop_sequence: 0,
@@ -93,7 +93,7 @@ impl<S: Schedule> Snapshotter<S> {
         let now = self.shared.last?;
         let mut times: Vec<Timestamp> = self.shared.waiting.iter().map(|it| it.by).collect();
         times.extend(self.shared.stopping);
-        times.extend(self.shared.troubles.0.values().map(|it| it.again));
+        times.extend(self.shared.failing.0.values().map(|it| it.again));
         match &self.phase {
             Phase::Idle | Phase::Surveying { .. } => {}
             Phase::Diverged { again, .. } => times.push(*again),
@@ -129,7 +129,7 @@ impl<S: Schedule> Snapshotter<S> {
             Phase::Running(running) => (running.as_of, running.started),
         };
         let failing = |it: &&super::failing::FailingOp| it.failures >= FAILING;
-        if let Some(trouble) = self.shared.troubles.0.values().find(failing) {
+        if let Some(trouble) = self.shared.failing.0.values().find(failing) {
             let why = trouble.why.clone();
             return Health::Failing { why };
         }
@@ -160,8 +160,8 @@ impl<S: Schedule> Snapshotter<S> {
             .iter_mut()
             .for_each(|it| shift(&mut it.by));
         self.shared.stopping.iter_mut().for_each(shift);
-        let troubles = self.shared.troubles.0.values_mut();
-        troubles.for_each(|it| shift(&mut it.again));
+        let failing = self.shared.failing.0.values_mut();
+        failing.for_each(|it| shift(&mut it.again));
         match &mut self.phase {
             Phase::Idle | Phase::Surveying { .. } => {}
             Phase::Diverged { again, .. } => shift(again),
@@ -192,13 +192,13 @@ impl<S: Schedule> Snapshotter<S> {
                     self.shared.answer(&answer, |it| it.sequence <= sequence);
                     self.shared.fail(Op::Survey, why, moment);
                     if !self.shared.waiting.is_empty() {
-                        self.shared.troubles.at_once(Op::Survey, moment.now);
+                        self.shared.failing.at_once(Op::Survey, moment.now);
                     }
                 }
             }
             Event::Asked { id, wanted, by } => {
                 let sequence = self.shared.sequence;
-                self.shared.hurry(wanted, moment.now);
+                self.shared.retry_now(wanted, moment.now);
                 // What stands against it may be over.
                 if matches!(self.phase, Phase::Diverged { .. }) {
                     self.phase = Phase::Surveying { running: None };
@@ -265,7 +265,7 @@ impl<S: Schedule> Snapshotter<S> {
         for request in &mut self.shared.waiting {
             request.delta = None;
         }
-        self.shared.troubles = FailingOps::default();
+        self.shared.failing = FailingOps::default();
         self.phase = Phase::Idle;
     }
 
@@ -273,7 +273,7 @@ impl<S: Schedule> Snapshotter<S> {
         if !matches!(self.phase, Phase::Surveying { .. }) {
             return;
         }
-        self.shared.troubles.over(Op::Survey);
+        self.shared.failing.over(Op::Survey);
         if let Some(diverged) = store.ahead_of(etcd) {
             self.shared.foreign = true;
             self.phase = Phase::Diverged {
@@ -351,7 +351,7 @@ impl<S: Schedule> Snapshotter<S> {
         self.shared.stopping = Some(by);
         self.shared.stop_sequence = self.shared.sequence;
         for op in [Op::Upload, Op::Revision, Op::Watch] {
-            self.shared.troubles.at_once(op, now);
+            self.shared.failing.at_once(op, now);
         }
         let full = |it: &Waiting| matches!(it.wanted, RequestedSnapshot::Full { .. });
         self.shared.answer(&Answer::Refused(Denial::Stopping), full);
@@ -383,7 +383,7 @@ impl<S: Schedule> Snapshotter<S> {
                 true
             }
             Phase::Surveying { running } => {
-                let ready = self.shared.troubles.ready(Op::Survey, now);
+                let ready = self.shared.failing.ready(Op::Survey, now);
                 if self.shared.stopping.is_none() && running.is_none() && ready {
                     *running = Some(self.shared.sequence);
                     self.shared.act(Action::Survey);
@@ -423,8 +423,8 @@ impl<S: Schedule> Snapshotter<S> {
     }
 
     fn deadlines(&mut self, now: Timestamp) {
-        let troubles = self.shared.troubles.0.values();
-        let last_failure = troubles
+        let failing = self.shared.failing.0.values();
+        let last_failure = failing
             .map(|it| format!("; {}", it.why))
             .next()
             .unwrap_or_default();

@@ -42,7 +42,7 @@ pub(super) struct Running {
     pub(super) full: Option<FullRun>,
     pub(super) next_full: Option<Timestamp>,
     /// The newest revision that etcd has said to have.
-    told: Revision,
+    etcd_revision: Revision,
     link: Link,
     /// Everything up to here was cut, or came before the watch.
     floor: Option<Revision>,
@@ -153,7 +153,7 @@ impl Running {
             queue: VecDeque::new(),
             full: None,
             next_full,
-            told: etcd,
+            etcd_revision: etcd,
             link: Link::Closed,
             floor: None,
             spool: None,
@@ -240,7 +240,7 @@ impl Running {
             }
             Event::FullBegan { named } => return self.full_began(named, shared, moment.now),
             Event::FullBound { upper } => {
-                self.told = self.told.max(upper);
+                self.etcd_revision = self.etcd_revision.max(upper);
                 let unknown = |it: &&mut Hold| it.upper.is_none();
                 for hold in self.holds.iter_mut().filter(unknown) {
                     hold.upper = Some(upper);
@@ -312,7 +312,7 @@ impl Running {
                 self.link = Link::Broken;
             }
         }
-        let ready = shared.troubles.ready(Op::Watch, now);
+        let ready = shared.failing.ready(Op::Watch, now);
         if self.link == Link::Broken && ready && !self.sealing {
             self.link = Link::Open;
             self.paused = false;
@@ -338,7 +338,7 @@ impl Running {
         self.reached()
             .max(self.covered)
             .max(cut)
-            .max(Some(self.told))
+            .max(Some(self.etcd_revision))
     }
 
     fn ask(&mut self, shared: &mut Shared, now: Timestamp) {
@@ -349,7 +349,7 @@ impl Running {
         let asked = |it: &Waiting| it.wanted == RequestedSnapshot::Delta && it.delta.is_none();
         let stop = shared.stopping.is_some() && !self.flushed_to_stop;
         let wanted = stop || self.next_delta <= now || shared.waiting.iter().any(asked);
-        if self.link == Link::Closed || !wanted || !shared.troubles.ready(Op::Revision, now) {
+        if self.link == Link::Closed || !wanted || !shared.failing.ready(Op::Revision, now) {
             return;
         }
         self.flush = Flush::Asking {
@@ -368,11 +368,11 @@ impl Running {
         let Flush::Asking { at, sequence, seen } = self.flush else {
             return Ok(());
         };
-        shared.troubles.over(Op::Revision);
+        shared.failing.over(Op::Revision);
         if Some(etcd) < seen {
             return Err(RevisionRegressed);
         }
-        self.told = self.told.max(etcd);
+        self.etcd_revision = self.etcd_revision.max(etcd);
         self.mark = Some((etcd, at));
         self.flush = Flush::Reaching {
             at,
@@ -438,7 +438,7 @@ impl Running {
     fn flushed(&mut self, at: Timestamp, sequence: u64, shared: &mut Shared, now: Timestamp) {
         self.flush = Flush::None;
         self.flushed_to_stop |= shared.stopping.is_some() && sequence >= shared.stop_sequence;
-        shared.troubles.over(Op::Watch);
+        shared.failing.over(Op::Watch);
         if let Some(period) = shared.config.delta_period {
             self.next_delta = later(at, period).max(now);
         }
@@ -503,7 +503,7 @@ impl Running {
     }
 
     fn upload(&mut self, shared: &mut Shared, now: Timestamp) {
-        let ready = shared.troubles.ready(Op::Upload, now);
+        let ready = shared.failing.ready(Op::Upload, now);
         let Some(front) = self.queue.front().copied() else {
             return;
         };
@@ -524,7 +524,7 @@ impl Running {
             return;
         }
         self.queue.pop_front();
-        shared.troubles.over(Op::Upload);
+        shared.failing.over(Op::Upload);
         let last = object.key.name.last();
         self.covered = self.covered.max(Some(last));
         self.newest_delta = self.newest_delta.max(Some(last));
@@ -567,7 +567,7 @@ impl Running {
             }
         };
         // The first time a full snapshot is taken at once; if that did not help, later.
-        if shared.troubles.0.contains_key(&Op::Watch) {
+        if shared.failing.0.contains_key(&Op::Watch) {
             shared.fail(Op::Full, format!("{why}, again"), moment);
         }
         shared.fail(Op::Watch, why.clone(), moment);
@@ -599,7 +599,7 @@ impl Running {
             None if shared.waiting.iter().any(fulls) => FullSnapshotReason::Asked,
             None => return,
         };
-        let ready = shared.troubles.ready(Op::Full, now);
+        let ready = shared.failing.ready(Op::Full, now);
         let may = shared.role == Role::Leader && shared.stopping.is_none();
         if self.full.is_some() || !ready || !may || self.sealing {
             return;
@@ -662,7 +662,7 @@ impl Running {
         // Revisions that were compacted since then are not in it.
         let open = self.link != Link::Closed || shared.config.delta_period.is_none();
         if open {
-            shared.troubles.over(Op::Full);
+            shared.failing.over(Op::Full);
             self.cut_off = false;
             self.due = None;
         } else {
@@ -693,7 +693,7 @@ impl Running {
         shared.fail(Op::Full, why, moment);
         // Who asked meanwhile gets a try of his own, without waiting for it.
         if shared.waiting.iter().any(fulls) {
-            shared.troubles.at_once(Op::Full, moment.now);
+            shared.failing.at_once(Op::Full, moment.now);
         }
     }
 

@@ -10,7 +10,7 @@ use super::{Action, Answer, Config, Denial, RequestedSnapshot};
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) config: Config,
-    pub(super) troubles: FailingOps,
+    pub(super) failing: FailingOps,
     pub(super) waiting: Vec<Waiting>,
     /// When it has to be over.
     pub(super) stopping: Option<Timestamp>,
@@ -52,18 +52,18 @@ impl Shared {
 
     pub(super) fn fail(&mut self, op: Op, why: String, moment: Moment) {
         let backoff = self.config.backoff;
-        self.troubles.note(op, why, moment, &backoff);
+        self.failing.note(op, why, moment, &backoff);
     }
 
     /// Somebody waits: what failed before, and is on the way to this, is tried now. It is once for
     /// each request, so whoever asks does not make it hot.
-    pub(super) fn hurry(&mut self, wanted: RequestedSnapshot, now: Timestamp) {
+    pub(super) fn retry_now(&mut self, wanted: RequestedSnapshot, now: Timestamp) {
         let on_the_way: &[Op] = match wanted {
             RequestedSnapshot::Full { .. } => &[Op::Survey, Op::Full],
             RequestedSnapshot::Delta => &[Op::Survey, Op::Watch, Op::Revision, Op::Upload],
         };
         for op in on_the_way {
-            self.troubles.at_once(*op, now);
+            self.failing.at_once(*op, now);
         }
     }
 

@@ -110,14 +110,14 @@ fn an_addition_that_was_cut_off_is_made_again() {
             "it has no effect before it is whole"
         );
         let again = seen.alone().unwrap();
-        let mut mended = cut[..usize::try_from(again.offset).unwrap()].to_vec();
-        mended.extend(&again.bytes);
-        let end = overview(&one(&mended)).unwrap();
+        let mut broken_first = cut[..usize::try_from(again.offset).unwrap()].to_vec();
+        broken_first.extend(&again.bytes);
+        let end = overview(&one(&broken_first)).unwrap();
         assert_eq!(end.end, End::Clean, "cut after {kept}");
         assert_eq!(again.removed, whole.removed);
         assert_eq!(
             end.state.commit,
-            tail(&one(&mended), START).unwrap().last_index()
+            tail(&one(&broken_first), START).unwrap().last_index()
         );
     }
 }

@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 
-use super::facts::Database;
+use super::database::Database;
 use super::wal_read::{Pending, Tail};
 use crate::etcd::Revision;
 

@@ -8,12 +8,12 @@
 //! ```
 //!
 //! Reading order: [`identity`] (who is restored), [`members`], [`wal`] and [`snap_file`] (what is
-//! written), [`wal_read`] and [`facts`] (what is found), [`check`] (do log and database fit?), [`alone`] (a member
+//! written), [`wal_read`] and [`database`] (what is found), [`check`] (do log and database fit?), [`alone`] (a member
 //! without the others), [`rebuild`] (one with a damaged log), [`member_files`] (what 3.6 would find).
 
 pub mod alone;
 pub mod check;
-pub mod facts;
+pub mod database;
 pub mod identity;
 pub mod member_files;
 pub mod members;

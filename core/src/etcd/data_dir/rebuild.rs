@@ -6,7 +6,7 @@
 
 use thiserror::Error;
 
-use super::facts::Database;
+use super::database::Database;
 use super::identity::{ClusterId, InitialCluster, NewMember};
 use super::proto::Message;
 use super::snap_file::{Position, snap};

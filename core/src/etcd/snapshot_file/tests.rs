@@ -41,10 +41,10 @@ fn resealed(mut file: Vec<u8>) -> Vec<u8> {
 #[test]
 fn a_snapshot_of_either_release_is_whole() {
     for file in [OF_34, OF_35] {
-        let facts = verify(file).unwrap();
-        assert_eq!(facts.revision, 161);
-        assert_eq!(facts.total_keys, 150 + 10);
-        assert_eq!(facts.sha256, hex(&Sha256::digest(file)));
+        let summary = verify(file).unwrap();
+        assert_eq!(summary.revision, 161);
+        assert_eq!(summary.total_keys, 150 + 10);
+        assert_eq!(summary.sha256, hex(&Sha256::digest(file)));
     }
 }
 
@@ -98,7 +98,7 @@ fn a_row_that_is_no_revision_is_shown() {
 
 #[test]
 fn a_snapshot_is_checked_as_it_arrives_in_pieces_of_any_size() {
-    let facts = verify(OF_34).unwrap();
+    let summary = verify(OF_34).unwrap();
     for piece in [1, 31, 32, 33, 4096, OF_34.len()] {
         let of = |file: &[u8]| {
             let mut trailer = Trailer::new();
@@ -109,7 +109,7 @@ fn a_snapshot_is_checked_as_it_arrives_in_pieces_of_any_size() {
             trailer.finish()
         };
         let digested = of(OF_34).unwrap();
-        assert_eq!(digested.sha256, facts.sha256);
+        assert_eq!(digested.sha256, summary.sha256);
         assert_eq!(digested.bytes, OF_34.len() as u64);
         assert_eq!(digested.database_bytes, (OF_34.len() - DIGEST) as u64);
         let cut = of(&OF_34[..OF_34.len() - 512]).unwrap_err();
@@ -135,18 +135,18 @@ fn written(buckets: &[&[u8]]) -> Vec<u8> {
 
 #[test]
 fn a_cluster_that_nothing_was_written_to_is_at_the_first_revision() {
-    let facts = verify(&written(&[b"key", b"meta"])).unwrap();
-    assert_eq!((facts.revision, facts.total_keys), (1, 0));
+    let summary = verify(&written(&[b"key", b"meta"])).unwrap();
+    assert_eq!((summary.revision, summary.total_keys), (1, 0));
     let other = verify(&written(&[b"keys"]));
     assert_eq!(other, Err(SnapshotDamage::NotEtcd));
 }
 
 #[test]
 fn free_pages_are_told_from_those_in_use() {
-    let facts = verify(OF_35).unwrap();
-    assert_eq!(facts.bytes, OF_35.len() as u64);
-    assert!(facts.bytes_in_use.is_multiple_of(4096) && facts.bytes_in_use > 4 * 4096);
-    assert!(facts.bytes_in_use <= facts.bytes - DIGEST as u64);
+    let summary = verify(OF_35).unwrap();
+    assert_eq!(summary.bytes, OF_35.len() as u64);
+    assert!(summary.bytes_in_use.is_multiple_of(4096) && summary.bytes_in_use > 4 * 4096);
+    assert!(summary.bytes_in_use <= summary.bytes - DIGEST as u64);
 }
 
 proptest! {

@@ -46,8 +46,8 @@ pub(super) fn events(
         .filter(|(at, _)| now.duration_since(*at) <= OLD)
         .collect();
     ours.sort_by(|(a, _), (b, _)| b.cmp(a));
-    let told = ours.into_iter().take(MOST).map(|(at, it)| told(at, it));
-    Answered::Known(told.collect())
+    let reported = ours.into_iter().take(MOST).map(|(at, it)| reported(at, it));
+    Answered::Known(reported.collect())
 }
 
 /// The Etcd and its StatefulSet are called by its name, pods and claims end in it and a number.
@@ -70,7 +70,7 @@ fn last(event: &Event) -> Option<Timestamp> {
     last.max(micro)
 }
 
-fn told(at: Timestamp, event: &Event) -> WarningEvent {
+fn reported(at: Timestamp, event: &Event) -> WarningEvent {
     let text = |it: &Option<String>| it.clone().unwrap_or_default();
     let object = &event.involved_object;
     let series = event.series.as_ref().and_then(|it| it.count);

@@ -125,7 +125,7 @@ impl Judge {
         }
         self.releases(report);
         self.sources(observed, report);
-        self.wishes(etcd);
+        self.check_requests(etcd);
         self.network(etcd, report);
     }
 
@@ -224,7 +224,7 @@ impl Judge {
         let all = &report.members;
         let down = all.iter().filter(|it| it.is_down()).count();
         let spare = (all.len().saturating_sub(1) / 2).saturating_sub(down);
-        for member in all.iter().filter(|it| !it.in_hand) {
+        for member in all.iter().filter(|it| !it.is_replacing) {
             match &member.serves {
                 Answered::Known(false) if quorate => self.add(
                     Finding::MemberDown {
@@ -363,16 +363,16 @@ impl Judge {
             [] => {}
             [(why, _)] => self.gap(what, why),
             several => {
-                let told = several
+                let reported = several
                     .iter()
                     .map(|(why, names)| format!("{}: {why}", names.join(", ")));
-                self.gap(what, &told.collect::<Vec<_>>().join("; "));
+                self.gap(what, &reported.collect::<Vec<_>>().join("; "));
             }
         }
     }
 
     /// What people have asked for.
-    fn wishes(&mut self, etcd: &Etcd) {
+    fn check_requests(&mut self, etcd: &Etcd) {
         if etcd.metadata.deletion_timestamp.is_some() {
             self.add(
                 Finding::Deleting,
@@ -427,7 +427,7 @@ impl Judge {
             namespace: &report.namespace,
             name: &report.name,
         };
-        let told = |(finding, how): (Finding, EvidenceSource)| Diagnosis {
+        let reported = |(finding, how): (Finding, EvidenceSource)| Diagnosis {
             code: finding.code(),
             severity: finding.severity(),
             what: finding.to_string(),
@@ -435,7 +435,7 @@ impl Judge {
             remedy: finding.remedy(of),
             finding,
         };
-        report.findings = self.found.into_iter().map(told).collect();
+        report.findings = self.found.into_iter().map(reported).collect();
         report.unknown = self.gaps;
         let urgent = report
             .findings

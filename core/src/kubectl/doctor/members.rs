@@ -60,9 +60,9 @@ pub struct Member {
     /// Whether it was heard of, serving or not.
     #[serde(skip)]
     pub(super) up: bool,
-    /// Whether an upgrade has it in hand.
+    /// Whether an upgrade is replacing it.
     #[serde(skip)]
-    pub(super) in_hand: bool,
+    pub(super) is_replacing: bool,
     /// Whether its pod is ready.
     #[serde(skip)]
     pub(super) pod_ready: Option<bool>,
@@ -150,7 +150,7 @@ impl Sources<'_> {
                 Answered::Known(false),
                 Some(format!("it does not answer: {why}")),
             ),
-            None => self.told(&name, known),
+            None => self.reported(&name, known),
         };
         let status = answer.and_then(Answer::status);
         let state = pod.as_ref().map(|it| it.map(pod::state));
@@ -167,7 +167,7 @@ impl Sources<'_> {
             },
             role: self.role(&name, status, known),
             version: version(status, upgraded.and_then(|it| it.version.as_deref()), &pod),
-            in_hand: upgraded.and_then(|it| it.phase.as_deref()) == Some("Replacing"),
+            is_replacing: upgraded.and_then(|it| it.phase.as_deref()) == Some("Replacing"),
             pod: pod_name,
             name,
             serves,
@@ -203,7 +203,7 @@ impl Sources<'_> {
 
     /// What the operator says of one that was not asked. What it said before its Lease ran out is not known
     /// to be so any more.
-    fn told(
+    fn reported(
         &self,
         name: &MemberName,
         known: Option<&EtcdMember>,

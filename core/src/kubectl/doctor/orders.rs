@@ -19,10 +19,10 @@ pub(super) fn orders(observed: &DoctorInputs) -> (Vec<(Finding, EvidenceSource)>
         let member = lease.metadata.name.clone().unwrap_or_default();
         let finding = match Instruction::in_annotations(lease.metadata.annotations.as_ref()) {
             Ok(None) => continue,
-            Ok(Some(told)) => match by(observed, &told) {
+            Ok(Some(reported)) => match by(observed, &reported) {
                 Ok(by) => Finding::RecoveryOrder {
                     member: member.clone(),
-                    order: told.order,
+                    order: reported.order,
                     by,
                 },
                 Err(why) => {
@@ -45,13 +45,13 @@ pub(super) fn orders(observed: &DoctorInputs) -> (Vec<(Finding, EvidenceSource)>
     (found, gaps)
 }
 
-fn by(observed: &DoctorInputs, told: &Instruction) -> Result<OrderingTask, String> {
+fn by(observed: &DoctorInputs, reported: &Instruction) -> Result<OrderingTask, String> {
     let tasks = match &observed.tasks {
         Lookup::Found(tasks) => tasks.as_slice(),
         Lookup::Missing => &[],
         Lookup::Unknown(why) => return Err(why.clone()),
     };
-    let is_it = |it: &&EtcdOpsTask| it.metadata.uid.as_ref() == Some(&told.task);
+    let is_it = |it: &&EtcdOpsTask| it.metadata.uid.as_ref() == Some(&reported.task);
     let Some(task) = tasks.iter().find(is_it) else {
         return Ok(OrderingTask::Gone);
     };

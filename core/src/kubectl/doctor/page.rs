@@ -102,33 +102,33 @@ impl Page<'_> {
         if !urgent.is_empty() {
             self.heading("What to do first");
         }
-        for (at, told) in urgent.into_iter().enumerate() {
-            self.finding(&format!("{:>3}. ", at + 1), told);
+        for (at, reported) in urgent.into_iter().enumerate() {
+            self.finding(&format!("{:>3}. ", at + 1), reported);
         }
         let notes: Vec<_> = all.iter().filter(|it| of(it, true)).collect();
         if !notes.is_empty() {
             self.heading("Good to know");
         }
-        for told in notes {
-            self.finding("   - ", told);
+        for reported in notes {
+            self.finding("   - ", reported);
         }
     }
 
-    fn finding(&mut self, mark: &str, told: &Diagnosis) {
-        let tone = match told.severity {
+    fn finding(&mut self, mark: &str, reported: &Diagnosis) {
+        let tone = match reported.severity {
             Severity::Critical => Tone::Bad,
             Severity::Warning => Tone::Held,
             Severity::Note => Tone::Plain,
         };
         let paint = |it: &str| tone.paint(Line::new(it), self.colours);
         let mut line = Line::new(mark);
-        line.push(&paint(told.severity.word()));
+        line.push(&paint(reported.severity.word()));
         line.push(&Line::new(" "));
-        line.push(&paint(told.code));
-        line.push(&Line::new(format_args!(": {}", told.what)));
+        line.push(&paint(reported.code));
+        line.push(&Line::new(format_args!(": {}", reported.what)));
         self.text.push(&line);
-        self.line(&format!("     known from: {}", told.known_from));
-        for act in &told.remedy {
+        self.line(&format!("     known from: {}", reported.known_from));
+        for act in &reported.remedy {
             match &act.command {
                 None => self.line(&format!("     > {}", act.say)),
                 Some(command) => {
@@ -289,12 +289,12 @@ impl Page<'_> {
             upgrade.way(),
             upgrade.bar()
         ));
-        let told = self
+        let reported = self
             .report
             .findings
             .iter()
             .any(|it| it.finding.is_of_upgrade());
-        for note in upgrade.notes().iter().filter(|_| !told) {
+        for note in upgrade.notes().iter().filter(|_| !reported) {
             self.line(&format!("  {note}"));
         }
     }

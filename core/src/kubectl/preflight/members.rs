@@ -87,22 +87,22 @@ pub(super) fn members(etcd: &Etcd, status: &EtcdStatus, pods: &Lookup<Vec<Pod>>)
 }
 
 /// What StatefulSet, pods and releases say against an upgrade of a cluster that is awake.
-pub(super) fn against(
+pub(super) fn blockers(
     etcd: &Etcd,
-    looked: &PreflightInputs,
+    inputs: &PreflightInputs,
     members: &[Member],
 ) -> Vec<UpgradeBlocker> {
     let mut found = Vec::new();
-    let name = &looked.etcd.name;
-    match &looked.stateful_set {
+    let name = &inputs.etcd.name;
+    match &inputs.stateful_set {
         Lookup::Found(_) => {}
         Lookup::Missing => found.push(UpgradeBlocker::NoStatefulSet(name.clone())),
         Lookup::Unknown(why) => found.push(unknown("the StatefulSet", why)),
     }
-    if let Lookup::Unknown(why) = &looked.pods {
+    if let Lookup::Unknown(why) = &inputs.pods {
         found.push(unknown("the pods", why));
     } else {
-        let pods: Vec<_> = ours(etcd, &looked.pods).collect();
+        let pods: Vec<_> = ours(etcd, &inputs.pods).collect();
         let wanted = etcd.spec.replicas.0;
         if i64::try_from(pods.len()).is_ok_and(|it| it < wanted) {
             let found_pods = pods.len();

@@ -21,7 +21,7 @@ impl Plan {
         let mut fact = |name: &str, value: &str| line(&format!("  {name:<16}{value}"));
         let none = "none: spec.backup.store is not set";
         fact("store", self.store.as_deref().unwrap_or(none));
-        fact("told by", &self.told_by());
+        fact("told by", &self.source_of());
         let full = |it: &Option<Snapshot>| {
             it.as_ref()
                 .map_or_else(|| "none".to_owned(), |it| it.words(now))
@@ -83,7 +83,7 @@ impl Plan {
         }
     }
 
-    fn told_by(&self) -> String {
+    fn source_of(&self) -> String {
         let source = match self.source {
             Source::Sidecar => "the sidecar of the leading member, which has listed the store",
             Source::Trial => {

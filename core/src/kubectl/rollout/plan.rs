@@ -19,7 +19,7 @@ use crate::operator::etcds::NEXT;
 use crate::operator::render::Release;
 use crate::operator::rollout::{Entry, Hold, Policy, Schedule, State, Target};
 use crate::operator::status::Lookup;
-use crate::problem::Diagnostic as _;
+use crate::problem::Diagnostic;
 
 /// What a plan is made from.
 #[derive(Clone, Copy, Debug)]
@@ -240,7 +240,7 @@ fn foreseen_refusals(inputs: PlanInputs<'_>) -> BTreeMap<Key, String> {
                 .map_or(Lookup::Missing, |it| Lookup::Found((*it).clone())),
             pods: Lookup::Found(pods.remove(&key).into_iter().flatten().cloned().collect()),
         });
-        key.zip(judged.against().first().map(|it| it.with_remedy()))
+        key.zip(judged.blockers().first().map(Diagnostic::with_remedy))
     });
     refused.collect()
 }

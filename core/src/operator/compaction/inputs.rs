@@ -189,7 +189,7 @@ impl JobState {
             return Self::Leaves;
         }
         if !jobs::is_of(job, etcd) {
-            return match (jobs::made_for(job), jobs::ended(job)) {
+            return match (jobs::purpose(job), jobs::ended(job)) {
                 (JobPurpose::Task, None) => Self::OfTask,
                 (JobPurpose::Task, Some(_)) => Self::LeftByTask { uid },
                 (JobPurpose::Etcd | JobPurpose::Other, _) => Self::Foreign,

@@ -23,14 +23,14 @@ pub fn job(
         backup_restore: sidecar_image(set).unwrap_or_default(),
         init: String::new(),
     };
-    let facts = RenderInputs {
+    let inputs = RenderInputs {
         release: Release::Base,
         images: &images,
         live_images: &images,
         settings,
         host_paths,
     };
-    let rendered = compaction_job(spec, &facts);
+    let rendered = compaction_job(spec, &inputs);
     let rendered = rendered.map_err(|problems| TaskFailure::JobUnmade(problems.to_string()))?;
     rendered.ok_or_else(|| TaskFailure::NoStore(spec.identity.name.clone()))
 }

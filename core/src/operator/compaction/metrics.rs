@@ -68,7 +68,7 @@ pub struct CompactionMetrics {
 
 impl CompactionMetrics {
     /// This is so of an Etcd now. `events`: nothing if they are not known.
-    pub fn tell(&mut self, namespace: &str, etcd: &str, runs: bool, events: Option<u64>) {
+    pub fn set_etcd(&mut self, namespace: &str, etcd: &str, runs: bool, events: Option<u64>) {
         let named = EtcdLabels::new(namespace, etcd);
         self.etcds.insert(named, EtcdSeries { runs, events });
     }

@@ -43,7 +43,7 @@ pub struct Limits {
     pub backoff: Backoff,
     /// How long the leases may take to tell of what has succeeded.
     pub settle: SignedDuration,
-    /// When to look again at what others are doing to the Etcd.
+    /// When to reconcile again at what others are doing to the Etcd.
     pub busy: SignedDuration,
 }
 
@@ -60,7 +60,7 @@ impl Default for Limits {
     }
 }
 
-/// What this process does for an Etcd beside all looks.
+/// What this process does for an Etcd outside of reconciles.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Work {
     /// Nothing.
@@ -106,24 +106,24 @@ pub enum Act {
         uid: String,
     },
     /// Make the Job.
-    MakeJob {
+    CreateJob {
         /// How many events it is about.
         events: u64,
     },
-    /// Ask the leading sidecar for a full snapshot, beside all looks.
+    /// Ask the leading sidecar for a full snapshot, outside of reconciles.
     TakeFullSnapshot,
 }
 
-/// What comes of a look.
+/// What comes of a reconcile.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Decision {
     /// This is to be done.
     Act(Act),
-    /// Nothing, until something is heard or until then.
+    /// Nothing, until a watch reports a change or until then.
     Wait {
         /// Why.
         why: SkipReason,
-        /// When to look again, whatever is heard.
+        /// When to reconcile again, whatever watches report.
         until: Option<Timestamp>,
     },
 }
@@ -228,7 +228,7 @@ fn due(
             }
             Act::TakeFullSnapshot
         } else if events >= backed.events {
-            Act::MakeJob { events }
+            Act::CreateJob { events }
         } else {
             return Decision::wait(SkipReason::FewEvents {
                 events,
@@ -245,7 +245,7 @@ fn due(
     match last.and_then(|it| it.rests(&act, limits, now)) {
         Some((why, until)) => Decision::wait_until(why, until),
         None => match (act, seen.job) {
-            (Act::MakeJob { .. }, JobState::LeftByTask { uid }) => {
+            (Act::CreateJob { .. }, JobState::LeftByTask { uid }) => {
                 Decision::Act(Act::DeleteJob { uid: uid.clone() })
             }
             (act, _) => Decision::Act(act),

@@ -150,7 +150,7 @@ pub struct Notice {
 
 impl Notice {
     /// A Job was made, about so many events.
-    pub fn made(of: &Identity, events: u64) -> Self {
+    pub fn job_created(of: &Identity, events: u64) -> Self {
         let (namespace, job) = (&of.namespace, of.compaction_job());
         Self {
             warning: false,
@@ -256,12 +256,12 @@ pub(super) struct LastCompaction {
 
 impl LastCompaction {
     pub(super) fn of(status: &EtcdStatus) -> Option<Self> {
-        let told = find(status, Kind::LastSnapshotCompactionSucceeded)?;
-        let updated = told.last_update_time.at()?;
+        let reported = find(status, Kind::LastSnapshotCompactionSucceeded)?;
+        let updated = reported.last_update_time.at()?;
         Some(Self {
-            succeeded: told.status == Truth::True.word(),
-            reason: told.reason.clone(),
-            since: told.last_transition_time.at().unwrap_or(updated),
+            succeeded: reported.status == Truth::True.word(),
+            reason: reported.reason.clone(),
+            since: reported.last_transition_time.at().unwrap_or(updated),
             updated,
         })
     }

@@ -27,14 +27,14 @@ pub use status::Notice;
 use crate::api::{EtcdCopyBackupsTask, EtcdCopyBackupsTaskStatus, names};
 use crate::operator::jobs::{self, JobOutcome};
 use crate::operator::render::{CopySpec, SpecError, SpecErrors, copy_accepts_loss, copy_job_name};
-use crate::problem::Diagnostic as _;
+use crate::problem::Diagnostic;
 use status::{mirrored, succeeded};
 
 /// Why a task is not begun. What it displays is `lastError`.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum CopyBlocker {
     /// Nothing can be made from it, or Secrets are missing.
-    #[error("the Job cannot be made: {}", told(.0))]
+    #[error("the Job cannot be made: {}", reported(.0))]
     SpecErrors(SpecErrors),
     /// Another Job has its name.
     #[error("Job {0} is there, and is none of this task; delete it, or give the task another name")]
@@ -44,9 +44,9 @@ pub enum CopyBlocker {
     Refused(String),
 }
 
-fn told(problems: &SpecErrors) -> String {
+fn reported(problems: &SpecErrors) -> String {
     let all = problems.0.iter();
-    let all: Vec<_> = all.map(|it| it.with_remedy()).collect();
+    let all: Vec<_> = all.map(Diagnostic::with_remedy).collect();
     all.join("; ")
 }
 
@@ -121,9 +121,9 @@ pub enum Act<'a> {
     /// Delete the Job with this uid.
     DeleteJob(&'a str),
     /// Make the Job.
-    MakeJob(&'a CopySpec),
-    /// Look again later: what is missing is not heard of.
-    LookAgain,
+    CreateJob(&'a CopySpec),
+    /// Reconcile again later: no watch reports what is missing.
+    Retry,
 }
 
 /// What to write, and then to do.
@@ -158,7 +158,7 @@ pub fn decide<'a>(seen: &CopyTaskInputs<'a>, now: Timestamp) -> Decision<'a> {
         return Decision::of(Some(Act::AddFinalizer));
     }
     let (act, trouble) = next(seen);
-    told_of(task, seen.job, trouble.as_ref(), act, now)
+    reported_of(task, seen.job, trouble.as_ref(), act, now)
 }
 
 /// The finalizer stays until the Job is gone.
@@ -179,12 +179,12 @@ fn next<'a>(seen: &CopyTaskInputs<'a>) -> (Option<Act<'a>>, Option<CopyBlocker>)
         JobState::None | JobState::Foreign if succeeded(seen.task) => return (None, None),
         JobState::Foreign => {
             let name = copy_job_name(seen.task.metadata.name.as_deref().unwrap_or_default());
-            return (Some(Act::LookAgain), Some(CopyBlocker::JobTaken(name)));
+            return (Some(Act::Retry), Some(CopyBlocker::JobTaken(name)));
         }
         JobState::None => {}
     }
     let spec = match seen.wanted {
-        // Another spec is heard of.
+        // A watch reports another spec.
         Err(problems) => return (None, Some(CopyBlocker::SpecErrors(problems.clone()))),
         Ok(spec) => spec,
     };
@@ -193,10 +193,10 @@ fn next<'a>(seen: &CopyTaskInputs<'a>) -> (Option<Act<'a>>, Option<CopyBlocker>)
     }
     let missing = missing(spec, seen.secrets);
     if missing.is_empty() {
-        (Some(Act::MakeJob(spec)), None)
+        (Some(Act::CreateJob(spec)), None)
     } else {
         let trouble = CopyBlocker::SpecErrors(SpecErrors(missing));
-        (Some(Act::LookAgain), Some(trouble))
+        (Some(Act::Retry), Some(trouble))
     }
 }
 
@@ -213,16 +213,10 @@ fn missing(spec: &CopySpec, there: &BTreeSet<String>) -> Vec<SpecError> {
 /// The status after the API server has said no to a Job.
 pub fn refused(task: &EtcdCopyBackupsTask, why: String, now: Timestamp) -> Decision<'static> {
     let trouble = CopyBlocker::Refused(why);
-    told_of(
-        task,
-        &JobState::None,
-        Some(&trouble),
-        Some(Act::LookAgain),
-        now,
-    )
+    reported_of(task, &JobState::None, Some(&trouble), Some(Act::Retry), now)
 }
 
-fn told_of<'a>(
+fn reported_of<'a>(
     task: &EtcdCopyBackupsTask,
     job: &JobState,
     trouble: Option<&CopyBlocker>,

@@ -76,7 +76,7 @@ pub struct Notice {
 
 impl Notice {
     /// A Job was made.
-    pub fn made(job: &str) -> Self {
+    pub fn job_created(job: &str) -> Self {
         Self {
             warning: false,
             reason: "Started",

@@ -58,8 +58,8 @@ fn decided(
     };
     let decision = decide(&seen, at(0));
     let act = decision.act.map_or_else(String::new, |act| match act {
-        Act::MakeJob(spec) => format!("MakeJob {}", spec.job()),
-        Act::AddFinalizer | Act::RemoveFinalizer | Act::DeleteJob(_) | Act::LookAgain => {
+        Act::CreateJob(spec) => format!("CreateJob {}", spec.job()),
+        Act::AddFinalizer | Act::RemoveFinalizer | Act::DeleteJob(_) | Act::Retry => {
             format!("{act:?}")
         }
     });
@@ -102,7 +102,7 @@ fn it_is_marked_then_its_job_is_made_and_what_that_says_is_mirrored() {
     let marked = (Value::Null, None, "AddFinalizer".to_owned());
     assert_eq!(decided(&fresh, &[], &JobState::None), marked);
     let begun = decided(&local(&Value::Null), &[], &JobState::None);
-    assert_eq!(begun, (seen(), None, "MakeJob copy-worker".to_owned()));
+    assert_eq!(begun, (seen(), None, "CreateJob copy-worker".to_owned()));
     let nothing = (Value::Null, None, String::new());
     assert_eq!(decided(&local(&seen()), &[], &runs()), nothing);
     for (complete, kind) in [(true, "Succeeded"), (false, "Failed")] {
@@ -110,8 +110,8 @@ fn it_is_marked_then_its_job_is_made_and_what_that_says_is_mirrored() {
         let ended = decided(&local(&seen()), &[], &over(complete));
         assert_eq!(ended, (status, Some(kind), String::new()));
         // Told once, and the times stay.
-        let told = json!({ "observedGeneration": 3, "conditions": [condition(kind, -9)] });
-        assert_eq!(decided(&local(&told), &[], &over(complete)), nothing);
+        let reported = json!({ "observedGeneration": 3, "conditions": [condition(kind, -9)] });
+        assert_eq!(decided(&local(&reported), &[], &over(complete)), nothing);
     }
 }
 
@@ -125,9 +125,9 @@ fn one_that_has_succeeded_is_over_and_one_that_failed_is_tried_again_once_its_jo
     // Another spec.
     let older = json!({ "observedGeneration": 2, "conditions": [condition("Succeeded", -9)] });
     let (_, _, act) = decided(&local(&older), &[], &JobState::None);
-    assert_eq!(act, "MakeJob copy-worker");
+    assert_eq!(act, "CreateJob copy-worker");
     let failed = json!({ "observedGeneration": 3, "conditions": [condition("Failed", -9)] });
-    let again = (Value::Null, None, "MakeJob copy-worker".to_owned());
+    let again = (Value::Null, None, "CreateJob copy-worker".to_owned());
     assert_eq!(decided(&local(&failed), &[], &JobState::None), again);
     let (status, _, _) = decided(&local(&failed), &[], &runs());
     assert_eq!(status, seen());
@@ -172,16 +172,16 @@ fn a_missing_secret_of_any_provider_is_named_until_it_is_there() {
     for provider in ["S3", "ABS", "GCS", "Swift", "OSS", "OCS", "Local"] {
         let (source, target) = (store(provider, Some("from")), store(provider, Some("to")));
         let both = |status: &Value| task(&source, &target, status);
-        let (status, told, act) = decided(&both(&Value::Null), &["from"], &JobState::None);
-        assert_eq!((told, act.as_str()), (Some("NotStarted"), "LookAgain"));
+        let (status, reported, act) = decided(&both(&Value::Null), &["from"], &JobState::None);
+        assert_eq!((reported, act.as_str()), (Some("NotStarted"), "Retry"));
         let error = status["lastError"].as_str().unwrap();
         let named = "Secret `to`, which spec.targetStore.secretRef.name names, is not there";
         assert!(error.contains(named), "{provider}: {error}");
         assert!(!error.contains("`from`"), "{error}");
-        let again = (Value::Null, None, "LookAgain".to_owned());
+        let again = (Value::Null, None, "Retry".to_owned());
         assert_eq!(decided(&both(&status), &["from"], &JobState::None), again);
         let there = decided(&both(&status), &["from", "to"], &JobState::None);
-        assert_eq!(there, (seen(), None, "MakeJob copy-worker".to_owned()));
+        assert_eq!(there, (seen(), None, "CreateJob copy-worker".to_owned()));
     }
 }
 
@@ -201,9 +201,9 @@ fn what_cannot_be_copied_is_told_and_waits_for_another_spec() {
         ),
         (bare, "spec.sourceStore.container is missing"),
     ] {
-        let (status, told, act) =
+        let (status, reported, act) =
             decided(&task(&source, &good, &Value::Null), &[], &JobState::None);
-        assert_eq!((told, act.as_str()), (Some("NotStarted"), ""));
+        assert_eq!((reported, act.as_str()), (Some("NotStarted"), ""));
         let error = status["lastError"].as_str().unwrap();
         assert!(error.contains(part), "{error}");
     }
@@ -229,21 +229,21 @@ fn a_copy_has_the_credentials_of_ecs_of_one_secret() {
     assert_eq!(credentials(&s3, &s3), []);
 
     let two = task(&ecs, &store("ECS", Some("f")), &Value::Null);
-    let (status, told, act) = decided(&two, &["e", "f"], &JobState::None);
-    assert_eq!((told, act.as_str()), (Some("NotStarted"), ""));
+    let (status, reported, act) = decided(&two, &["e", "f"], &JobState::None);
+    assert_eq!((reported, act.as_str()), (Some("NotStarted"), ""));
     let error = status["lastError"].as_str().unwrap();
     assert!(error.contains("name different Secrets"), "{error}");
 }
 
 #[test]
 fn the_job_of_somebody_else_is_told_of_and_left_alone() {
-    let (status, told, act) = decided(&local(&Value::Null), &[], &JobState::Foreign);
-    assert_eq!((told, act.as_str()), (Some("NotStarted"), "LookAgain"));
+    let (status, reported, act) = decided(&local(&Value::Null), &[], &JobState::Foreign);
+    assert_eq!((reported, act.as_str()), (Some("NotStarted"), "Retry"));
     let error = status["lastError"].as_str().unwrap();
     assert!(error.starts_with("Job copy-worker is there"), "{error}");
     let task = local(&Value::Null);
     let no = refused(&task, "no room (403)".to_owned(), at(0));
-    assert_eq!(no.act, Some(Act::LookAgain));
+    assert_eq!(no.act, Some(Act::Retry));
     let error = no.status.unwrap().last_error.unwrap();
     assert_eq!(error, "the Job cannot be made: no room (403)");
 }

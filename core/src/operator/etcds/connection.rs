@@ -115,14 +115,14 @@ mod tests {
             backup_restore: "b".to_owned(),
             init: "i".to_owned(),
         };
-        let facts = RenderInputs {
+        let inputs = RenderInputs {
             release: Release::Base,
             images: &images,
             live_images: &images,
             settings,
             host_paths: &HostPaths::default(),
         };
-        let set = objects(&spec, &facts).stateful_set.unwrap();
+        let set = objects(&spec, &inputs).stateful_set.unwrap();
         Pod {
             spec: set.spec.unwrap().template.spec,
             ..Pod::default()

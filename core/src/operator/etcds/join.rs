@@ -9,7 +9,7 @@ use crate::api::JoinedMember;
 use crate::etcd::cluster::{Answer, Answered, ClusterState};
 use crate::etcd::version::{Minor, Version};
 
-/// Why not. It is looked at again by itself.
+/// Why not. It is reconciled again by itself.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Refusal {
     /// The source says nothing, or has no quorum.

@@ -1,4 +1,4 @@
-//! When something is written, and when to look again.
+//! When something is written, and when to reconcile again.
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -58,7 +58,7 @@ fn important(before: Option<&EtcdStatus>, after: &EtcdStatus) -> bool {
 /// Phases that somebody waits for.
 const ENDS: [&str; 4] = ["Succeeded", "Blocked", "RolledBack", "Refused"];
 
-/// When to look again.
+/// When to reconcile again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pace {
     /// In a moment: a member is on its way.
@@ -79,7 +79,7 @@ impl Pace {
         match step {
             Step::Done => Self::Idle,
             Step::Wait(wait) => Self::of_wait(wait),
-            Step::Look(_) | Step::Act(_) => Self::Soon,
+            Step::Observe(_) | Step::Act(_) => Self::Soon,
             Step::Refuse(refusals) if refusals.iter().any(Refusal::needs_deep_reads) => {
                 Self::Rarely
             }
@@ -263,8 +263,8 @@ mod tests {
             Pace::with_a_pod_away(&wait(WaitReason::Paused)),
             Pace::Seldom
         );
-        let look = Step::Look(crate::upgrade::Needs::Data);
-        assert_eq!(Pace::with_a_pod_away(&look), Pace::Soon);
+        let observe = Step::Observe(crate::upgrade::Needs::Data);
+        assert_eq!(Pace::with_a_pod_away(&observe), Pace::Soon);
         assert_eq!(
             Pace::of(&wait(WaitReason::SnapshotTaking("s".to_owned()))),
             Pace::Often

@@ -43,7 +43,7 @@ pub fn endpoint(pod: &Pod) -> Option<&str> {
 
 /// One pod, and what it was made from. `enough`: so many exits are a failure; an image that cannot be
 /// had counts as so many.
-pub fn process(pod: Option<&Pod>, make: MemberTemplate, enough: u32) -> Process {
+pub fn process(pod: Option<&Pod>, member_template: MemberTemplate, enough: u32) -> Process {
     let Some(pod) = pod else {
         return Process::Absent;
     };
@@ -64,7 +64,7 @@ pub fn process(pod: Option<&Pod>, make: MemberTemplate, enough: u32) -> Process 
         Some((exits, last_words)) if pod.metadata.deletion_timestamp.is_none() => {
             Process::Failing {
                 incarnation,
-                make,
+                member_template,
                 exits,
                 last_words,
             }
@@ -72,10 +72,13 @@ pub fn process(pod: Option<&Pod>, make: MemberTemplate, enough: u32) -> Process 
         Some(_) | None => match awaits(pod) {
             Some(why) => Process::NotStarted {
                 incarnation,
-                make,
+                member_template,
                 why,
             },
-            None => Process::Running { incarnation, make },
+            None => Process::Running {
+                incarnation,
+                member_template,
+            },
         },
     }
 }
@@ -131,15 +134,15 @@ pub fn stranded(pod: &Pod) -> bool {
 /// What a pod is made from if somebody has put another image of etcd into it. Images differ where an admission
 /// webhook rewrites them, too: only if another release runs in it, or if the image cannot be had, was it changed.
 /// `set`: what has the template of the pod; `None` if that is an older one, whose image is not known any more.
-/// `made`: the release that the template makes; `says`: the one that answers.
+/// `created`: the release that the template makes; `says`: the one that answers.
 pub fn changed_by_hand(
     pod: &Pod,
     set: Option<&StatefulSet>,
-    made: Version,
+    created: Version,
     says: Option<Version>,
 ) -> Option<MemberTemplate> {
     let says = says.filter(|_| !Patched::of(pod).is_pending(pod));
-    let another = says.is_some_and(|it| it != made);
+    let another = says.is_some_and(|it| it != created);
     let etcd = |spec: Option<&PodSpec>| {
         let container = spec?.containers.iter().find(|it| it.name == ETCD)?;
         container.image.clone()
@@ -155,7 +158,7 @@ pub fn changed_by_hand(
     let missing = || set.is_some() && containers.into_iter().flatten().any(no_image);
     let changed = (another || missing()) && etcd(pod.spec.as_ref()) != etcd(template);
     changed.then(|| MemberTemplate {
-        version: says.unwrap_or(made),
+        version: says.unwrap_or(created),
         template: TemplateHash("changed by hand".to_owned()),
     })
 }

@@ -24,10 +24,10 @@ impl RevisionHistory {
 
     /// To be stored.
     pub fn written(&self) -> Vec<RevisionRecord> {
-        let written = self.0.iter().map(|(name, make)| RevisionRecord {
+        let written = self.0.iter().map(|(name, member_template)| RevisionRecord {
             name: name.clone(),
-            version: make.version.to_string(),
-            template: make.template.0.clone(),
+            version: member_template.version.to_string(),
+            template: member_template.template.0.clone(),
         });
         written.collect()
     }
@@ -36,11 +36,11 @@ impl RevisionHistory {
     pub fn note<'a>(
         &mut self,
         newest: &str,
-        make: MemberTemplate,
+        member_template: MemberTemplate,
         of_pods: impl Iterator<Item = &'a str>,
     ) {
         let of_pods: BTreeSet<_> = of_pods.collect();
-        self.0.insert(newest.to_owned(), make);
+        self.0.insert(newest.to_owned(), member_template);
         self.0
             .retain(|name, _| name == newest || of_pods.contains(name.as_str()));
     }
@@ -85,11 +85,11 @@ mod tests {
     #[test]
     fn revisions_are_kept_as_long_as_a_pod_is_of_them() {
         let mut revisions = RevisionHistory::default();
-        let make = |patch| MemberTemplate::plain(Version::new(3, 4, patch));
-        revisions.note("a", make(1), ["a"].into_iter());
-        revisions.note("b", make(2), ["a", "b"].into_iter());
+        let member_template = |patch| MemberTemplate::plain(Version::new(3, 4, patch));
+        revisions.note("a", member_template(1), ["a"].into_iter());
+        revisions.note("b", member_template(2), ["a", "b"].into_iter());
         assert_eq!(RevisionHistory::read(Some(&revisions.written())), revisions);
-        revisions.note("b", make(2), ["b"].into_iter());
+        revisions.note("b", member_template(2), ["b"].into_iter());
         assert_eq!(revisions.0.keys().collect::<Vec<_>>(), ["b"]);
     }
 }

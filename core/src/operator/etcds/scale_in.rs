@@ -13,7 +13,7 @@ pub use crate::operator::status::scale_in_blocker::ScaleInBlocker;
 /// A cluster that is to have fewer members.
 #[derive(Clone, Debug)]
 pub struct ScaleInInputs<'a> {
-    /// The cluster. Its `snapshot` is the one that is taken before the first member leaves, and `looked` compares
+    /// The cluster. Its `snapshot` is the one that is taken before the first member leaves, and `deep_reads` compares
     /// the data of the members that answer.
     pub seen: &'a Observation,
     /// The members that stay.
@@ -129,7 +129,7 @@ fn snapshotted(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<Step> {
 
 /// With fewer members there are fewer copies, and which is the right one cannot be told later.
 fn compared(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<Step> {
-    match &inputs.seen.looked {
+    match &inputs.seen.deep_reads {
         DeepReads::Data(Hashes::Equal { .. }) => None,
         DeepReads::Data(Hashes::Different { revision, .. }) => {
             Some(Step::Wait(ScaleInBlocker::DataDiffers(*revision)))
@@ -188,7 +188,7 @@ fn leads(inputs: &ScaleInInputs<'_>, member: MemberId) -> bool {
 }
 
 impl ScaleInBlocker {
-    /// When to look again: some take a read of all data.
+    /// When to reconcile again: some take a read of all data.
     pub fn pace(&self) -> Pace {
         match self {
             Self::DataDiffers(_) => Pace::Rarely,

@@ -11,21 +11,21 @@ impl Releases {
     /// pods' template, if there is one.
     pub fn asked(
         &self,
-        wish: UpgradeSpec,
+        requested: UpgradeSpec,
         series: Option<Minor>,
         gates: Gates,
         has: Option<Release>,
     ) -> Result<Option<Release>, SpecError> {
         let next = self.next.0.minor;
-        let follows = |series: &Minor| wish.enabled.is_none_or(|on| on && *series >= next);
-        if let Some(series) = wish.version.or(series.filter(follows)) {
+        let follows = |series: &Minor| requested.enabled.is_none_or(|on| on && *series >= next);
+        if let Some(series) = requested.version.or(series.filter(follows)) {
             return self
                 .latest(series)
                 .map(Some)
                 .ok_or(SpecError::NoImage { series });
         }
         // The gate is about the step between its two series, and takes nobody back who has gone further.
-        Ok(gates.release(wish.enabled).filter(|asked| match has {
+        Ok(gates.release(requested.enabled).filter(|asked| match has {
             Some(Release::Later(has)) => has.minor == next && *asked == Release::Base,
             Some(Release::Base | Release::Next) | None => true,
         }))
@@ -81,12 +81,12 @@ mod tests {
     fn the_etcd_goes_before_the_operator_and_a_series_before_the_gate() {
         let asked = |version: Option<u16>, enabled, operator: Option<u16>, has| {
             let [version, operator] = [version, operator].map(|it| it.map(|it| Minor::new(3, it)));
-            let wish = UpgradeSpec {
+            let requested = UpgradeSpec {
                 enabled,
                 version,
                 ..UpgradeSpec::default()
             };
-            releases().asked(wish, operator, Gates::default(), Some(has))
+            releases().asked(requested, operator, Gates::default(), Some(has))
         };
         for (version, enabled, operator, has, expected) in [
             (Some(6), Some(false), Some(7), Base, Some(SIX)),

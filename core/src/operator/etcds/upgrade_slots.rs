@@ -19,8 +19,8 @@ pub enum UpgradeProgress {
     Nothing,
     /// Some members run another release than others.
     Halfway,
-    /// A member is in hand: it cannot wait.
-    InHand,
+    /// A member is being replaced: it cannot wait.
+    Replacing,
 }
 
 impl<K: Clone + PartialEq> UpgradeSlots<K> {
@@ -38,7 +38,7 @@ impl<K: Clone + PartialEq> UpgradeSlots<K> {
         if self.under_way.contains(who) {
             return true;
         }
-        if begun == UpgradeProgress::InHand || self.under_way.len() < self.most {
+        if begun == UpgradeProgress::Replacing || self.under_way.len() < self.most {
             self.waiting.retain(|it| it != who);
             self.under_way.push(who.clone());
             return true;
@@ -46,7 +46,7 @@ impl<K: Clone + PartialEq> UpgradeSlots<K> {
         if !self.waiting.contains(who) {
             match begun {
                 UpgradeProgress::Halfway => self.waiting.push_front(who.clone()),
-                UpgradeProgress::Nothing | UpgradeProgress::InHand => {
+                UpgradeProgress::Nothing | UpgradeProgress::Replacing => {
                     self.waiting.push_back(who.clone());
                 }
             }
@@ -67,11 +67,11 @@ impl<K: Clone + PartialEq> UpgradeSlots<K> {
     }
 }
 
-/// Whether an upgrade moves, and so needs its place. `in_hand`: a member is.
-pub fn moves(step: &Step, in_hand: bool) -> bool {
+/// Whether an upgrade moves, and so needs its place. `is_replacing`: a member is.
+pub fn moves(step: &Step, is_replacing: bool) -> bool {
     match step {
-        Step::Look(_) | Step::Act(_) => true,
-        Step::Wait(wait) => in_hand || !wait.overdue && !wait.why.is_for_a_person(),
+        Step::Observe(_) | Step::Act(_) => true,
+        Step::Wait(wait) => is_replacing || !wait.overdue && !wait.why.is_for_a_person(),
         Step::Done | Step::Refuse(_) | Step::Halt(_) => false,
     }
 }
@@ -90,7 +90,7 @@ mod tests {
         }
         assert!(!slots.enter(&'d', UpgradeProgress::Halfway));
         // A member that is down cannot wait.
-        assert!(slots.enter(&'e', UpgradeProgress::InHand));
+        assert!(slots.enter(&'e', UpgradeProgress::Replacing));
         assert_eq!(slots.leave(&'e'), None);
         assert_eq!(slots.leave(&'a'), Some('d'));
         assert!(slots.enter(&'d', UpgradeProgress::Halfway));
@@ -105,6 +105,6 @@ mod tests {
         let mut slots = UpgradeSlots::new(0);
         assert!(!slots.enter(&'a', UpgradeProgress::Nothing));
         assert_eq!(slots.leave(&'b'), None);
-        assert!(slots.enter(&'a', UpgradeProgress::InHand));
+        assert!(slots.enter(&'a', UpgradeProgress::Replacing));
     }
 }

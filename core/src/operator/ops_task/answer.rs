@@ -123,7 +123,7 @@ pub fn chain(status: u16, body: &[u8]) -> Result<Latest, TaskFailure> {
         return Err(unknown());
     }
     let answer: Answer = serde_json::from_slice(body).map_err(|_| unknown())?;
-    let link = |told: SnapshotAnswer| told.link().ok_or_else(unknown);
+    let link = |reported: SnapshotAnswer| reported.link().ok_or_else(unknown);
     let deltas = answer.delta_snapshots.unwrap_or_default();
     Ok(Latest {
         full: answer.full_snapshot.map(link).transpose()?,
@@ -148,8 +148,9 @@ pub fn newest(began: Timestamp, status: u16, body: &[u8]) -> Result<Snapshot, Ta
             began,
         });
     }
-    let told = serde_json::from_slice::<Answer>(body).ok();
-    told.and_then(|it| it.full_snapshot?.snapshot())
+    let reported = serde_json::from_slice::<Answer>(body).ok();
+    reported
+        .and_then(|it| it.full_snapshot?.snapshot())
         .ok_or_else(unknown)
 }
 
@@ -210,11 +211,11 @@ pub fn restorable(status: u16, body: &[u8]) -> Result<Covered, NotRestorable> {
             return Err(NotRestorable::Unknown(why));
         }
     }
-    let told: Restorable = serde_json::from_slice(body)
+    let reported: Restorable = serde_json::from_slice(body)
         .map_err(|error| NotRestorable::Unknown(format!("{error}: {}", quoted(body))))?;
     Ok(Covered {
-        revision: told.revision,
-        at: told.written_at,
+        revision: reported.revision,
+        at: reported.written_at,
     })
 }
 
@@ -226,10 +227,10 @@ pub fn taken(take: SnapshotRequest, status: u16, body: &[u8]) -> Result<TaskOutp
             text: quoted(body),
         });
     }
-    let told: Option<Option<SnapshotAnswer>> = serde_json::from_slice(body).ok();
-    match (take, told) {
+    let reported: Option<Option<SnapshotAnswer>> = serde_json::from_slice(body).ok();
+    match (take, reported) {
         (SnapshotRequest::Delta, Some(None)) => Ok(TaskOutput::Skipped),
-        (_, Some(Some(told))) if told.is_for(take) => told
+        (_, Some(Some(reported))) if reported.is_for(take) => reported
             .snapshot()
             .map(TaskOutput::Taken)
             .ok_or_else(|| not_named(take, body)),
@@ -249,9 +250,9 @@ pub fn latest(
         return None;
     }
     let latest: Answer = serde_json::from_slice(body).ok()?;
-    let told = latest.full_snapshot.filter(|it| it.is_for(take))?;
-    let created: Timestamp = told.created_on.as_ref()?.parse().ok()?;
-    (created.as_second() > since.as_second()).then(|| told.snapshot())?
+    let reported = latest.full_snapshot.filter(|it| it.is_for(take))?;
+    let created: Timestamp = reported.created_on.as_ref()?.parse().ok()?;
+    (created.as_second() > since.as_second()).then(|| reported.snapshot())?
 }
 
 impl SnapshotAnswer {

@@ -299,27 +299,27 @@ pub fn under_way<'a>(etcd: &str, tasks: impl IntoIterator<Item = &'a Task>) -> O
 
 /// The one that a task waits for: the last that waits before it, else the one whose turn it is.
 pub(super) fn predecessor<'a>(task: &Task, others: &'a [Queued]) -> Option<&'a Queued> {
-    let place = |it: &Queued| (it.created, it.name.clone());
-    let (created, name) = task.place();
+    let position = |it: &Queued| (it.created, it.name.clone());
+    let (created, name) = task.position();
     let own = (created, name.to_owned());
     let of = |queue: Queue| others.iter().filter(move |it| it.queue == queue);
     of(Queue::Waits)
-        .filter(|it| place(it) < own)
-        .max_by_key(|it| place(it))
-        .or_else(|| of(Queue::Runs).max_by_key(|it| place(it)))
+        .filter(|it| position(it) < own)
+        .max_by_key(|it| position(it))
+        .or_else(|| of(Queue::Runs).max_by_key(|it| position(it)))
 }
 
 /// Whom it concerns that a task has had its turn: the first that waits, and the first that waits after
 /// it.
 pub fn next_in_line<'a>(task: &Task, others: &'a [Queued]) -> Vec<&'a Queued> {
-    let place = |it: &Queued| (it.created, it.name.clone());
-    let (created, name) = task.place();
+    let position = |it: &Queued| (it.created, it.name.clone());
+    let (created, name) = task.position();
     let own = (created, name.to_owned());
     let waiting = || others.iter().filter(|it| it.queue == Queue::Waits);
-    let first = waiting().min_by_key(|it| place(it));
+    let first = waiting().min_by_key(|it| position(it));
     let after = waiting()
-        .filter(|it| place(it) > own)
-        .min_by_key(|it| place(it));
+        .filter(|it| position(it) > own)
+        .min_by_key(|it| position(it));
     let same = first == after;
     first.into_iter().chain(after.filter(|_| !same)).collect()
 }

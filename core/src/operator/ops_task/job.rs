@@ -10,7 +10,7 @@ use crate::operator::jobs::{self, JobPurpose};
 
 /// How long the end of a Job of the Etcd itself is left to be told of. Its controller needs a moment, and may
 /// have been switched off since it made the Job.
-const TOLD: SignedDuration = SignedDuration::from_mins(1);
+const REPORT_TIMEOUT: SignedDuration = SignedDuration::from_mins(1);
 
 /// How far a Job is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,16 +75,18 @@ impl JobState {
     }
 
     fn of_another(job: &Job, now: Timestamp) -> Self {
-        let made_for = jobs::made_for(job);
-        if made_for == JobPurpose::Other {
+        let purpose = jobs::purpose(job);
+        if purpose == JobPurpose::Other {
             return Self::Foreign;
         }
         let uid = job.metadata.uid.clone().unwrap_or_default();
         match jobs::ended(job) {
             None => Self::Before,
             Some(ended) => {
-                let long = ended.at.is_none_or(|at| now.duration_since(at) >= TOLD);
-                if made_for == JobPurpose::Task || long {
+                let long = ended
+                    .at
+                    .is_none_or(|at| now.duration_since(at) >= REPORT_TIMEOUT);
+                if purpose == JobPurpose::Task || long {
                     Self::Over { uid }
                 } else {
                     Self::Before

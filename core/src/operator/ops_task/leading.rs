@@ -56,7 +56,7 @@ impl Sidecar {
 
 /// The pods of a StatefulSet, and where they are; `None` as long as a pod has no address. A pod that
 /// only looks like one of them is none.
-pub fn places(set: &StatefulSet, pods: &[Pod]) -> BTreeMap<String, Option<IpAddr>> {
+pub fn pod_addresses(set: &StatefulSet, pods: &[Pod]) -> BTreeMap<String, Option<IpAddr>> {
     let uid = set.metadata.uid.as_deref().unwrap_or_default();
     let owned = |pod: &&Pod| {
         let owners = pod.metadata.owner_references.as_deref();
@@ -208,7 +208,7 @@ mod tests {
             pod("main-2", "u", Some("fd00::2")),
             pod("main-9", "other", Some("10.0.0.9")),
         ];
-        let found: Vec<_> = places(&set, &pods).into_iter().collect();
+        let found: Vec<_> = pod_addresses(&set, &pods).into_iter().collect();
         let address = |text: &str| Some(text.parse().unwrap());
         assert_eq!(
             found,

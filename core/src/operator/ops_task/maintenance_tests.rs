@@ -215,14 +215,14 @@ fn the_alarm_for_space_is_cleared_once_all_have_given_back_and_have_room() {
 
 /// Three snapshots, up to revision 80.
 fn chain() -> Backups {
-    let made = |revision, time: &str| Covered {
+    let created = |revision, time: &str| Covered {
         revision,
         at: at(time),
     };
     Backups::Reach(vec![
-        made(40, "2026-11-24T09:00:00Z"),
-        made(60, "2026-11-24T09:30:00Z"),
-        made(80, "2026-11-24T09:45:00Z"),
+        created(40, "2026-11-24T09:00:00Z"),
+        created(60, "2026-11-24T09:30:00Z"),
+        created(80, "2026-11-24T09:45:00Z"),
     ])
 }
 

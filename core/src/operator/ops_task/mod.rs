@@ -35,7 +35,7 @@ pub use inputs::{
     ca_secret, next_in_line, recovering, under_way,
 };
 pub use job::{JobState, job_of_task};
-pub use leading::{SidecarRole, answering, leading, places};
+pub use leading::{SidecarRole, answering, leading, pod_addresses};
 pub use maintenance::{Backups, CompactionTarget, Maintenance, Next};
 pub use metrics::{Labels, TaskMetrics};
 pub use progress::Progress;
@@ -53,10 +53,10 @@ use crate::backoff::Backoff;
 use crate::duration::later;
 use status::Change;
 
-/// When a queued task is looked at again although nothing was heard of the one before it.
+/// When a queued task is reconciled again although no watch has reported the one before it.
 const QUEUED: SignedDuration = SignedDuration::from_secs(30);
 /// How long one look for a snapshot may take that was taken while nobody waited for it.
-const LOOK: SignedDuration = SignedDuration::from_secs(15);
+const LOOKUP_TIMEOUT: SignedDuration = SignedDuration::from_secs(15);
 
 /// How often and how patiently a task is tried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -182,10 +182,10 @@ pub struct Decision {
     pub status: Option<EtcdOpsTaskStatus>,
     /// What to do after.
     pub act: Option<Act>,
-    /// When to decide again if nothing is heard before.
+    /// When to decide again if no watch reports a change before.
     pub again: Option<Timestamp>,
     /// What to tell people, once the status is written.
-    pub told: Option<TaskEvent>,
+    pub event: Option<TaskEvent>,
 }
 
 /// Decides. The same values always give the same decision.
@@ -277,14 +277,14 @@ impl Round<'_> {
             return None;
         }
         let progress = self.seen.progress;
-        let told = if progress.step.is_empty() {
+        let event = if progress.step.is_empty() {
             Decision::default()
         } else {
             self.write(&Change::step(progress))
         };
         Some(Decision {
             again: Some(later(self.now, QUEUED)),
-            ..told
+            ..event
         })
     }
 
@@ -401,7 +401,11 @@ impl Round<'_> {
             result: self.seen.task.result(),
             newer_than,
             take,
-            by: if take { by } else { later(self.now, LOOK) },
+            by: if take {
+                by
+            } else {
+                later(self.now, LOOKUP_TIMEOUT)
+            },
             limit,
         };
         Decision {
@@ -442,10 +446,10 @@ impl Round<'_> {
     }
 
     fn write(&self, change: &Change) -> Decision {
-        let (status, told) = status::write(self.seen.task, change, self.seen.progress, self.now);
+        let (status, event) = status::write(self.seen.task, change, self.seen.progress, self.now);
         Decision {
             status,
-            told,
+            event,
             ..Decision::default()
         }
     }

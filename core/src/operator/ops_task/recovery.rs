@@ -1,7 +1,7 @@
-//! Recovery from the loss of quorum: [`Recovery::next`] looks at the places of all members and says what
+//! Recovery from the loss of quorum: [`Recovery::next`] looks at the objects of all members and says what
 //! is to be done next.
 //!
-//! Every step is an instruction in the lease of a member (`agent::recovery`), so whoever looks next, in
+//! Every step is an instruction in the lease of a member (`sidecar::recovery`), so the next reconcile, in
 //! this process or another, sees how far it is and goes on from there. The order:
 //!
 //! 1. Is quorum lost, and how far does the backup restore? Nothing is changed before both are known. A pod
@@ -15,7 +15,7 @@
 //! 5. Once all vote and hold the same data, it is done.
 //!
 //! What is left of the instructions then, or whenever it ends before, [`wind_up`] takes away. Each part
-//! ([`Phase`]) has its own patience, which begins anew in an operator that takes over.
+//! ([`Phase`]) has its own timeout, which begins anew in an operator that takes over.
 
 mod member_resources;
 mod source;
@@ -93,8 +93,8 @@ pub struct RecoveryCluster<'a> {
     pub task: &'a str,
     /// What its status says of the result so far.
     pub result: &'a TaskResult,
-    /// The places of all members.
-    pub places: &'a BTreeMap<MemberName, MemberResources>,
+    /// The objects of all members.
+    pub resources: &'a BTreeMap<MemberName, MemberResources>,
     /// What the members answer.
     pub etcd: &'a ClusterState,
     /// Who answers a linearizable read, and so has a quorum behind it; and the revision that it told.
@@ -135,14 +135,14 @@ pub enum Next {
     /// Let a sidecar restore the backup on trial.
     VerifyBackup,
     /// Write these into the leases; `None` takes away what is there.
-    Tell(BTreeMap<MemberName, Option<Instruction>>),
+    Instruct(BTreeMap<MemberName, Option<Instruction>>),
     /// Delete a pod or a claim.
     Delete(Deletion),
     /// Let the status say this before anything else is done.
     Record(Box<TaskResult>),
     /// Compare the members' data.
     Compare,
-    /// Look again soon; what it waits for.
+    /// Reconcile again soon; what it waits for.
     Wait(String),
     /// All is done.
     Finished,
@@ -191,7 +191,7 @@ impl Recovery {
         }
         match (seen.there.phase(), seen.there.seed()) {
             (Phase::Joining, _) => self.join(seen),
-            (Phase::Founding, Some((seed, place))) => self.found(seen, seed, place),
+            (Phase::Founding, Some((seed, slot))) => self.found(seen, seed, slot),
             (Phase::Founding | Phase::Holding, _) => self.hold(seen),
             (Phase::Admission, _) => self.admit(seen),
         }
@@ -206,13 +206,13 @@ impl Recovery {
             return Ok(next);
         }
         // That nobody answers may be the fault of what is between us and them.
-        let ready = seen.named(|place| place.pod.as_ref().is_some_and(|it| it.ready));
+        let ready = seen.named(|slot| slot.pod.as_ref().is_some_and(|it| it.ready));
         if !ready.is_empty() {
             let waits =
                 format!("the pods of {ready}, which are ready, to answer or to be ready no more");
             return seen.wait(self.stop, waits, || RecoveryBlocker::Unreached(ready));
         }
-        Ok(Next::Tell(self.holds(seen)))
+        Ok(Next::Instruct(self.holds(seen)))
     }
 
     /// Whether the backup is good, as far as it has to be. Whoever takes over has what the status says of it.
@@ -259,21 +259,21 @@ impl Recovery {
         }
         let holds = self.holds(seen);
         if !holds.is_empty() {
-            return Ok(Next::Tell(holds));
+            return Ok(Next::Instruct(holds));
         }
-        let stopping = seen.named(|place| place.is_stopping(there.task));
+        let stopping = seen.named(|slot| slot.is_stopping(there.task));
         if !stopping.is_empty() {
             return seen.wait(self.stop, format!("the pods of {stopping} to stop"), || {
                 RecoveryBlocker::NotStopped(stopping)
             });
         }
-        let silent = |place: &MemberResources| place.holding(there.task).is_none();
+        let silent = |slot: &MemberResources| slot.holding(there.task).is_none();
         let unheard = seen.named(|it| silent(it) && (it.lost.is_none() || it.runs()));
         if !unheard.is_empty() {
             let waits = format!("{unheard} to say what they hold");
             let waited = seen.wait(self.saying(), waits, || RecoveryBlocker::Unheard(unheard));
             // One whose etcd may run is never counted as lost.
-            let running = there.places.values().any(|it| silent(it) && it.runs());
+            let running = there.resources.values().any(|it| silent(it) && it.runs());
             if waited.is_ok() || !self.allow_data_loss || running {
                 return waited;
             }
@@ -283,9 +283,9 @@ impl Recovery {
         {
             return Ok(next);
         }
-        let (seed, order) = source(there.task, there.places, seen.backup)?;
-        let told = Instruction::new(there.task, order);
-        Ok(Next::Tell(BTreeMap::from([(seed, Some(told))])))
+        let (seed, order) = source(there.task, there.resources, seen.backup)?;
+        let instruction = Instruction::new(there.task, order);
+        Ok(Next::Instruct(BTreeMap::from([(seed, Some(instruction))])))
     }
 
     /// Whom to tell to hold: everybody, and once more, with its pod, one that may have started before it
@@ -293,22 +293,22 @@ impl Recovery {
     fn holds(&self, seen: &RecoveryInputs<'_>) -> BTreeMap<MemberName, Option<Instruction>> {
         let task = seen.there.task;
         let late = !seen.within(self.stop);
-        let to_tell = |place: &MemberResources| match place.told_by(task) {
+        let to_tell = |slot: &MemberResources| match slot.instruction_of(task) {
             None => true,
-            Some(told) => {
-                late && told.pod.is_none() && place.runs() && place.holding(task).is_none()
+            Some(instruction) => {
+                late && instruction.pod.is_none() && slot.runs() && slot.holding(task).is_none()
             }
         };
-        let all = seen.there.places.iter();
-        let all = all.filter(|(_, place)| to_tell(place));
-        let hold = |(name, place): (&MemberName, &MemberResources)| {
+        let all = seen.there.resources.iter();
+        let all = all.filter(|(_, slot)| to_tell(slot));
+        let hold = |(name, slot): (&MemberName, &MemberResources)| {
             // One that leaves goes by itself, and the next one may have come since this was seen.
-            let stays = |it: &&RemovableObject| !it.leaves || place.told_by(task).is_some();
-            let told = Instruction {
-                pod: uid(place.pod.as_ref().filter(stays)),
+            let stays = |it: &&RemovableObject| !it.leaves || slot.instruction_of(task).is_some();
+            let instruction = Instruction {
+                pod: uid(slot.pod.as_ref().filter(stays)),
                 ..Instruction::new(task, Order::Hold)
             };
-            (name.clone(), Some(told))
+            (name.clone(), Some(instruction))
         };
         all.map(hold).collect()
     }
@@ -318,15 +318,15 @@ impl Recovery {
         &self,
         seen: &RecoveryInputs<'_>,
         seed: &MemberName,
-        place: &MemberResources,
+        slot: &MemberResources,
     ) -> Result<Next, RecoveryBlocker> {
-        match seeded(&seen.there, seed, place) {
+        match seeded(&seen.there, seed, slot) {
             Some(revision) => {
                 let written = seen.backup.restorable().and_then(|(_, written)| written);
-                let result = result(&seen.there, seed, place, revision, written);
+                let result = result(&seen.there, seed, slot, revision, written);
                 Ok(Next::Record(Box::new(result)))
             }
-            None => self.await_seed(seen, seed, place),
+            None => self.await_seed(seen, seed, slot),
         }
     }
 
@@ -335,18 +335,18 @@ impl Recovery {
         let task = seen.there.task;
         // What it was told is done, and a volume that it gets later is not to do it again.
         if let Some((seed, _)) = seen.there.seed() {
-            return Ok(Next::Tell(BTreeMap::from([(seed.clone(), None)])));
+            return Ok(Next::Instruct(BTreeMap::from([(seed.clone(), None)])));
         }
         let joins = self.joins(seen);
         if !joins.is_empty() {
-            return Ok(Next::Tell(joins));
+            return Ok(Next::Instruct(joins));
         }
         let late = |lacks: String| {
             seen.wait(self.whole, lacks.clone(), || {
                 RecoveryBlocker::NotWhole(lacks)
             })
         };
-        let replaced = seen.named(|place| place.is_being_replaced(task));
+        let replaced = seen.named(|slot| slot.is_being_replaced(task));
         if !replaced.is_empty() {
             return late(format!("the volumes of {replaced} to be replaced"));
         }
@@ -365,9 +365,9 @@ impl Recovery {
         &self,
         seen: &RecoveryInputs<'_>,
         seed: &MemberName,
-        place: &MemberResources,
+        slot: &MemberResources,
     ) -> Result<Next, RecoveryBlocker> {
-        let waits = match place.answer(seen.there.task) {
+        let waits = match slot.answer(seen.there.task) {
             Some(OrderProgress::Failed { why }) => format!("{seed}, which cannot start yet: {why}"),
             Some(OrderProgress::Holds { .. } | OrderProgress::Done) | None => {
                 format!("{seed} to serve")
@@ -392,21 +392,21 @@ impl Recovery {
     fn joins(&self, seen: &RecoveryInputs<'_>) -> BTreeMap<MemberName, Option<Instruction>> {
         let (task, seed) = (seen.there.task, &seen.there.result.recovered_from);
         let mut joins = BTreeMap::new();
-        let others = seen.there.places.iter();
-        for (name, place) in others.filter(|(name, _)| Some(&name.0) != seed.as_ref()) {
-            let told = place.told_by(task);
-            if told.is_some_and(|it| it.order == Order::Join) {
+        let others = seen.there.resources.iter();
+        for (name, slot) in others.filter(|(name, _)| Some(&name.0) != seed.as_ref()) {
+            let instruction = slot.instruction_of(task);
+            if instruction.is_some_and(|it| it.order == Order::Join) {
                 continue;
             }
-            let replaced = told.is_some_and(|it| it.volume.is_some());
-            let anew = self.remove_volumes || place.lost.is_some();
-            if replaced && place.is_being_replaced(task) {
+            let replaced = instruction.is_some_and(|it| it.volume.is_some());
+            let anew = self.remove_volumes || slot.lost.is_some();
+            if replaced && slot.is_being_replaced(task) {
                 continue;
             }
-            let next = if anew && !replaced && place.claim.is_some() {
+            let next = if anew && !replaced && slot.claim.is_some() {
                 Instruction {
-                    pod: uid(place.pod.as_ref()),
-                    volume: uid(place.claim.as_ref()),
+                    pod: uid(slot.pod.as_ref()),
+                    volume: uid(slot.claim.as_ref()),
                     ..Instruction::new(task, Order::Hold)
                 }
             } else {
@@ -468,15 +468,15 @@ impl Backup {
 impl RecoveryCluster<'_> {
     /// How far it is.
     pub fn phase(&self) -> Phase {
-        let told = self
-            .places
+        let instruction = self
+            .resources
             .values()
-            .any(|it| it.told_by(self.task).is_some());
+            .any(|it| it.instruction_of(self.task).is_some());
         if self.result.recovered_from.is_some() {
             Phase::Joining
         } else if self.seed().is_some() {
             Phase::Founding
-        } else if told {
+        } else if instruction {
             Phase::Holding
         } else {
             Phase::Admission
@@ -485,8 +485,8 @@ impl RecoveryCluster<'_> {
 
     /// Who was told what to begin with.
     fn seed(&self) -> Option<(&MemberName, &MemberResources)> {
-        let mut all = self.places.iter();
-        all.find(|(_, place)| place.founds(self.task).is_some())
+        let mut all = self.resources.iter();
+        all.find(|(_, slot)| slot.founds(self.task).is_some())
     }
 }
 
@@ -510,7 +510,7 @@ impl RecoveryInputs<'_> {
     }
 
     fn named(&self, which: impl Fn(&MemberResources) -> bool) -> String {
-        let all = self.there.places.iter().filter(|(_, place)| which(place));
+        let all = self.there.resources.iter().filter(|(_, slot)| which(slot));
         let names: Vec<&str> = all.map(|(name, _)| name.0.as_str()).collect();
         names.join(", ")
     }
@@ -518,18 +518,18 @@ impl RecoveryInputs<'_> {
 
 /// What has to go and does not go yet. A claim first: it goes with the last pod that uses it.
 fn deletion(there: &RecoveryCluster<'_>, whose: impl Fn(&MemberName) -> bool) -> Option<Deletion> {
-    for (name, place) in there.places.iter().filter(|(name, _)| whose(name)) {
-        let Some(told) = place.told_by(there.task) else {
+    for (name, slot) in there.resources.iter().filter(|(name, _)| whose(name)) {
+        let Some(instruction) = slot.instruction_of(there.task) else {
             continue;
         };
         let goes = |held: &Option<RemovableObject>, uid: &Option<String>| {
             let held = held.as_ref().filter(|it| !it.leaves)?;
             (Some(&held.uid) == uid.as_ref()).then(|| held.uid.clone())
         };
-        if let Some(uid) = goes(&place.claim, &told.volume) {
+        if let Some(uid) = goes(&slot.claim, &instruction.volume) {
             return Some(Deletion::Claim(name.clone(), uid));
         }
-        if let Some(uid) = goes(&place.pod, &told.pod) {
+        if let Some(uid) = goes(&slot.pod, &instruction.pod) {
             return Some(Deletion::Pod(name.clone(), uid));
         }
     }
@@ -537,8 +537,8 @@ fn deletion(there: &RecoveryCluster<'_>, whose: impl Fn(&MemberName) -> bool) ->
 }
 
 /// The revision of the seed, once it has done as it was told and serves alone.
-fn seeded(there: &RecoveryCluster<'_>, seed: &MemberName, place: &MemberResources) -> Option<i64> {
-    let done = place.answer(there.task) == Some(&OrderProgress::Done);
+fn seeded(there: &RecoveryCluster<'_>, seed: &MemberName, slot: &MemberResources) -> Option<i64> {
+    let done = slot.answer(there.task) == Some(&OrderProgress::Done);
     let alone = match &there.etcd.membership {
         Answered::Known(listed) => listed.iter().all(|it| it.name == *seed),
         Answered::Unknown(_) => false,
@@ -550,11 +550,11 @@ fn seeded(there: &RecoveryCluster<'_>, seed: &MemberName, place: &MemberResource
 fn result(
     there: &RecoveryCluster<'_>,
     seed: &MemberName,
-    place: &MemberResources,
+    slot: &MemberResources,
     revision: i64,
     written: Option<Timestamp>,
 ) -> TaskResult {
-    let with_backup = place.founds(there.task) == Some(Order::Restore);
+    let with_backup = slot.founds(there.task) == Some(Order::Restore);
     let backup = there.result.backup_revision;
     let beyond = backup.filter(|it| *it > revision);
     let loss = match (with_backup, beyond, written) {
@@ -596,22 +596,22 @@ fn whole(seen: &RecoveryInputs<'_>) -> Result<(), String> {
     let votes = |name: &&MemberName| listed.iter().any(|it| it.name == **name && !it.learner);
     let lacking: Vec<_> = seen
         .there
-        .places
+        .resources
         .keys()
         .filter(|name| !votes(name))
         .collect();
     if let Some(first) = lacking.first() {
-        let place = seen.there.places.get(*first);
-        let why = match place.and_then(|it| it.answer(seen.there.task)) {
+        let slot = seen.there.resources.get(*first);
+        let why = match slot.and_then(|it| it.answer(seen.there.task)) {
             Some(OrderProgress::Failed { why }) => format!(" ({why})"),
             Some(OrderProgress::Holds { .. } | OrderProgress::Done) | None => String::new(),
         };
         return Err(format!("{first} to join and to vote{why}"));
     }
-    if listed.len() != seen.there.places.len() {
+    if listed.len() != seen.there.resources.len() {
         return Err("the member list to be that of the Etcd".to_owned());
     }
-    for name in seen.there.places.keys() {
+    for name in seen.there.resources.keys() {
         match seen.there.etcd.members.get(name) {
             Some(Answer::Status(status)) => {
                 if let Err(why) = &status.ready {
@@ -660,7 +660,7 @@ impl fmt::Display for Next {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::VerifyBackup => f.write_str("Restores the backup on trial"),
-            Self::Tell(all) => tells(f, all),
+            Self::Instruct(all) => fmt_instructions(f, all),
             Self::Delete(deletion) => fmt::Display::fmt(deletion, f),
             Self::Record(result) => records(f, result),
             Self::Compare => f.write_str("Compares the members' data"),
@@ -679,12 +679,12 @@ impl fmt::Display for Deletion {
     }
 }
 
-fn tells(
+fn fmt_instructions(
     f: &mut fmt::Formatter<'_>,
     all: &BTreeMap<MemberName, Option<Instruction>>,
 ) -> fmt::Result {
-    let order = |(name, told): (&MemberName, &Option<Instruction>)| match told {
-        Some(told) => format!("{name} to {}", told.order),
+    let order = |(name, instruction): (&MemberName, &Option<Instruction>)| match instruction {
+        Some(instruction) => format!("{name} to {}", instruction.order),
         None => format!("{name} that it is free"),
     };
     let orders: Vec<String> = all.iter().map(order).collect();

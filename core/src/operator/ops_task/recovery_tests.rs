@@ -37,14 +37,14 @@ fn data(term: u64, index: u64, revision: i64) -> MemberData {
         term,
         index,
         revision,
-        made: None,
+        recovered_by: None,
     }
 }
 
 /// Members that do as they are told, a step after they were.
 #[derive(Clone, Debug)]
-struct World {
-    places: BTreeMap<MemberName, MemberResources>,
+struct ModelState {
+    resources: BTreeMap<MemberName, MemberResources>,
     holds: BTreeMap<MemberName, MemberData>,
     cluster: Vec<MemberName>,
     backup: Backup,
@@ -55,19 +55,19 @@ struct World {
     seconds: i64,
 }
 
-impl World {
+impl ModelState {
     fn of(holds: &[MemberData], backup: Backup) -> Self {
         let name = |at: usize| MemberName(format!("m-{at}"));
-        let place = |at: usize| MemberResources {
+        let slot = |at: usize| MemberResources {
             pod: Some(held(&format!("pod-{at}"), true)),
             claim: Some(held(&format!("claim-{at}"), false)),
             lost: None,
-            told: None,
+            instruction: None,
             says: None,
             version: None,
         };
         Self {
-            places: (0..holds.len()).map(|at| (name(at), place(at))).collect(),
+            resources: (0..holds.len()).map(|at| (name(at), slot(at))).collect(),
             holds: (0..holds.len())
                 .map(|at| (name(at), holds[at].clone()))
                 .collect(),
@@ -91,8 +91,10 @@ impl World {
         }
     }
 
-    fn place(&mut self, at: usize) -> &mut MemberResources {
-        self.places.get_mut(&MemberName(format!("m-{at}"))).unwrap()
+    fn slot(&mut self, at: usize) -> &mut MemberResources {
+        self.resources
+            .get_mut(&MemberName(format!("m-{at}")))
+            .unwrap()
     }
 
     fn etcd(&self) -> ClusterState {
@@ -126,7 +128,7 @@ impl World {
         };
         ClusterState {
             members: self
-                .places
+                .resources
                 .keys()
                 .map(|it| (it.clone(), status(it)))
                 .collect(),
@@ -146,7 +148,7 @@ impl World {
         let there = RecoveryCluster {
             task: TASK,
             result: &self.result,
-            places: &self.places,
+            resources: &self.resources,
             etcd: &etcd,
             serving: &serving,
         };
@@ -165,33 +167,43 @@ impl World {
         wind_up(&RecoveryCluster {
             task: TASK,
             result: &self.result,
-            places: &self.places,
+            resources: &self.resources,
             etcd: &self.etcd(),
             serving: &serving.collect(),
         })
     }
 
-    fn tell(&mut self, all: &BTreeMap<MemberName, Option<Instruction>>) {
-        for (name, told) in all {
-            self.places.get_mut(name).unwrap().told.clone_from(told);
+    fn instruct(&mut self, all: &BTreeMap<MemberName, Option<Instruction>>) {
+        for (name, instruction) in all {
+            self.resources
+                .get_mut(name)
+                .unwrap()
+                .instruction
+                .clone_from(instruction);
         }
     }
 
     fn act(&mut self, next: &Next) {
         match next {
-            Next::Tell(all) => self.tell(all),
+            Next::Instruct(all) => self.instruct(all),
             Next::Delete(Deletion::Pod(name, uid)) => {
-                let place = self.places.get_mut(name).unwrap();
-                assert_eq!(place.pod.as_ref().map(|it| &it.uid), Some(uid));
+                let slot = self.resources.get_mut(name).unwrap();
+                assert_eq!(slot.pod.as_ref().map(|it| &it.uid), Some(uid));
                 self.counter += 1;
-                place.pod = Some(held(&format!("new-pod-{}", self.counter), true));
-                if place.claim.as_ref().is_some_and(|it| it.leaves) {
-                    place.claim = Some(held(&format!("new-claim-{}", self.counter), false));
+                slot.pod = Some(held(&format!("new-pod-{}", self.counter), true));
+                if slot.claim.as_ref().is_some_and(|it| it.leaves) {
+                    slot.claim = Some(held(&format!("new-claim-{}", self.counter), false));
                     self.holds.insert(name.clone(), MemberData::Nothing);
                 }
             }
             Next::Delete(Deletion::Claim(name, uid)) => {
-                let claim = self.places.get_mut(name).unwrap().claim.as_mut().unwrap();
+                let claim = self
+                    .resources
+                    .get_mut(name)
+                    .unwrap()
+                    .claim
+                    .as_mut()
+                    .unwrap();
                 assert_eq!(claim.uid, *uid);
                 claim.leaves = true;
             }
@@ -207,16 +219,16 @@ impl World {
     /// One member does what it is told, if it can.
     fn obey(&mut self) {
         self.seconds += 1;
-        for (name, place) in &mut self.places {
-            let Some(told) = place.told.clone() else {
+        for (name, slot) in &mut self.resources {
+            let Some(instruction) = slot.instruction.clone() else {
                 continue;
             };
-            let new = place
+            let new = slot
                 .pod
                 .as_ref()
-                .is_some_and(|it| Some(&it.uid) != told.pod.as_ref());
-            let report = match told.order {
-                Order::Hold if new => told.report(OrderProgress::Holds {
+                .is_some_and(|it| Some(&it.uid) != instruction.pod.as_ref());
+            let report = match instruction.order {
+                Order::Hold if new => instruction.report(OrderProgress::Holds {
                     data: self.holds[name].clone(),
                 }),
                 Order::Hold => continue,
@@ -225,23 +237,23 @@ impl World {
                         panic!("{name} has nothing to go on with");
                     };
                     self.revision = self.revision.max(revision);
-                    told.report(OrderProgress::Done)
+                    instruction.report(OrderProgress::Done)
                 }
                 Order::Restore => {
                     let Backup::Restorable { revision, .. } = self.backup else {
                         panic!("there is nothing to restore");
                     };
                     self.revision = self.revision.max(revision);
-                    told.report(OrderProgress::Done)
+                    instruction.report(OrderProgress::Done)
                 }
                 Order::Join if self.cluster.is_empty() => continue,
-                Order::Join => told.report(OrderProgress::Done),
+                Order::Join => instruction.report(OrderProgress::Done),
             };
             if report.course == OrderProgress::Done && !self.cluster.contains(name) {
                 self.cluster.push(name.clone());
             }
-            if place.says.as_ref() != Some(&report) {
-                place.says = Some(report);
+            if slot.says.as_ref() != Some(&report) {
+                slot.says = Some(report);
                 return;
             }
         }
@@ -279,7 +291,7 @@ impl World {
     fn ends(&mut self) {
         for _ in 0..5 {
             match self.wind_up() {
-                WindUp::Tell(all) => self.tell(&all),
+                WindUp::Instruct(all) => self.instruct(&all),
                 WindUp::Done => return,
                 step @ (WindUp::Delete(_) | WindUp::Record(_) | WindUp::Wait(_)) => {
                     panic!("{step} after its end")
@@ -301,7 +313,7 @@ fn held(uid: &str, ran: bool) -> RemovableObject {
 fn orders(steps: &[Next]) -> Vec<(String, Order)> {
     let mut orders = Vec::new();
     for step in steps {
-        if let Next::Tell(all) = step {
+        if let Next::Instruct(all) = step {
             let given = all
                 .iter()
                 .filter_map(|(name, it)| Some((name, it.as_ref()?)));
@@ -321,12 +333,12 @@ fn seeds(steps: &[Next]) -> Vec<(String, Order)> {
 fn whoever_is_ahead_of_the_backup_is_the_seed_and_the_others_join_it() {
     let holds = [data(2, 9, 90), data(2, 11, 110), MemberData::Nothing];
     for crash in 0..6 {
-        let mut world = World::of(&holds, restorable_to(100));
+        let mut model = ModelState::of(&holds, restorable_to(100));
         // One that crashes at each decision never has the answer of a trial that it asked for.
         if crash == 1 {
             continue;
         }
-        let steps = world.run(&wanted(false, false), crash);
+        let steps = model.run(&wanted(false, false), crash);
         assert_eq!(seeds(&steps), [("m-1".to_owned(), Order::Alone)], "{crash}");
         let expected: Vec<_> = [
             ("m-0", Order::Hold),
@@ -339,12 +351,12 @@ fn whoever_is_ahead_of_the_backup_is_the_seed_and_the_others_join_it() {
         .map(|(name, order)| (name.to_owned(), order))
         .into();
         assert_eq!(orders(&steps), expected);
-        assert_eq!(world.cluster.len(), 3);
-        let result = &world.result;
+        assert_eq!(model.cluster.len(), 3);
+        let result = &model.result;
         assert_eq!(result.recovered_from.as_deref(), Some("m-1"));
         assert_eq!(result.recovered_with.as_deref(), Some("Member"));
         assert_eq!(result.recovered_revision, Some(110));
-        assert!(world.places.values().all(|it| it.told.is_none()));
+        assert!(model.resources.values().all(|it| it.instruction.is_none()));
         // Each pod once, and no volume.
         let pods = steps
             .iter()
@@ -361,11 +373,11 @@ fn whoever_is_ahead_of_the_backup_is_the_seed_and_the_others_join_it() {
 #[test]
 fn the_backup_is_restored_if_no_member_reaches_it() {
     let holds = [data(2, 9, 90), MemberData::Nothing, MemberData::Nothing];
-    let mut world = World::of(&holds, restorable_to(100));
-    let steps = world.run(&wanted(false, false), 0);
+    let mut model = ModelState::of(&holds, restorable_to(100));
+    let steps = model.run(&wanted(false, false), 0);
     // By one that has nothing to put aside.
     assert_eq!(seeds(&steps), [("m-1".to_owned(), Order::Restore)]);
-    let result = &world.result;
+    let result = &model.result;
     assert_eq!(result.recovered_with.as_deref(), Some("Backup"));
     assert_eq!(result.recovered_revision, Some(100));
     assert_eq!(result.backup_revision, Some(100));
@@ -376,8 +388,8 @@ fn the_backup_is_restored_if_no_member_reaches_it() {
     );
     assert!(said.contains("after revision 100"), "{said}");
     // As new as the backup is enough.
-    let mut world = World::of(&[data(2, 9, 100), MemberData::Nothing], restorable_to(100));
-    let steps = world.run(&wanted(false, false), 0);
+    let mut model = ModelState::of(&[data(2, 9, 100), MemberData::Nothing], restorable_to(100));
+    let steps = model.run(&wanted(false, false), 0);
     assert_eq!(seeds(&steps), [("m-0".to_owned(), Order::Alone)]);
 }
 
@@ -388,8 +400,8 @@ fn the_log_and_not_the_revision_says_who_is_up_to_date() {
         ([data(2, 8, 90), data(2, 9, 80)], "m-1"),
         ([data(2, 9, 90), data(2, 9, 90)], "m-0"),
     ] {
-        let mut world = World::of(&holds, restorable_to(10));
-        let steps = world.run(&wanted(false, false), 0);
+        let mut model = ModelState::of(&holds, restorable_to(10));
+        let steps = model.run(&wanted(false, false), 0);
         assert_eq!(seeds(&steps), [(seed.to_owned(), Order::Alone)]);
     }
 }
@@ -397,8 +409,8 @@ fn the_log_and_not_the_revision_says_who_is_up_to_date() {
 #[test]
 fn volumes_are_replaced_if_asked_for_and_never_that_of_the_seed() {
     let holds = [data(2, 9, 90), data(2, 11, 110), MemberData::Nothing];
-    let mut world = World::of(&holds, restorable_to(100));
-    let steps = world.run(&wanted(false, true), 0);
+    let mut model = ModelState::of(&holds, restorable_to(100));
+    let steps = model.run(&wanted(false, true), 0);
     let claims: Vec<_> = steps
         .iter()
         .filter_map(|it| {
@@ -421,20 +433,20 @@ fn volumes_are_replaced_if_asked_for_and_never_that_of_the_seed() {
         recorded.unwrap() < deleted,
         "what they held is kept until the seed serves"
     );
-    assert_eq!(world.cluster.len(), 3);
+    assert_eq!(model.cluster.len(), 3);
 }
 
 #[test]
 fn nothing_is_changed_while_quorum_is_there_or_the_backup_is_not_good() {
-    let mut world = World::of(&[data(1, 1, 1), data(1, 1, 1)], restorable_to(1));
-    world.cluster = vec![MemberName("m-1".to_owned())];
-    let blocker = world.next(&wanted(true, false), true).unwrap_err();
+    let mut model = ModelState::of(&[data(1, 1, 1), data(1, 1, 1)], restorable_to(1));
+    model.cluster = vec![MemberName("m-1".to_owned())];
+    let blocker = model.next(&wanted(true, false), true).unwrap_err();
     assert_eq!(
         blocker,
         RecoveryBlocker::QuorumThere(MemberName("m-1".to_owned()))
     );
     assert!(blocker.rejects());
-    let of = |backup| World::of(&[data(1, 1, 1), MemberData::Nothing], backup);
+    let of = |backup| ModelState::of(&[data(1, 1, 1), MemberData::Nothing], backup);
     let none = of(Backup::None).next(&wanted(false, false), true);
     assert_eq!(none, Err(RecoveryBlocker::NoBackup));
     let bad = of(Backup::Unverified("x".to_owned()));
@@ -447,30 +459,30 @@ fn nothing_is_changed_while_quorum_is_there_or_the_backup_is_not_good() {
         Backup::Unverified("x".to_owned()),
         Backup::Damaged("x".to_owned()),
     ] {
-        let mut world = of(backup);
-        let steps = world.run(&wanted(true, false), 0);
+        let mut model = of(backup);
+        let steps = model.run(&wanted(true, false), 0);
         assert_eq!(seeds(&steps), [("m-0".to_owned(), Order::Alone)]);
     }
 }
 
 #[test]
 fn a_quorum_that_comes_back_ends_it_as_long_as_there_is_no_seed() {
-    let mut world = World::of(
+    let mut model = ModelState::of(
         &[data(1, 1, 1), data(1, 1, 1), data(1, 1, 1)],
         restorable_to(1),
     );
-    let next = world.next(&wanted(false, false), true).unwrap();
-    world.act(&next);
-    world.cluster = vec![MemberName("m-1".to_owned())];
-    let deletion = world.next(&wanted(false, false), true).unwrap();
+    let next = model.next(&wanted(false, false), true).unwrap();
+    model.act(&next);
+    model.cluster = vec![MemberName("m-1".to_owned())];
+    let deletion = model.next(&wanted(false, false), true).unwrap();
     assert!(
         matches!(deletion, Next::Delete(Deletion::Pod(..))),
         "{deletion:?}"
     );
     for at in 0..3 {
-        world.place(at).pod = Some(held(&format!("new-{at}"), true));
+        model.slot(at).pod = Some(held(&format!("new-{at}"), true));
     }
-    let there = world.next(&wanted(false, false), true).unwrap_err();
+    let there = model.next(&wanted(false, false), true).unwrap_err();
     assert_eq!(
         there,
         RecoveryBlocker::QuorumBack(MemberName("m-1".to_owned()))
@@ -482,20 +494,20 @@ fn a_quorum_that_comes_back_ends_it_as_long_as_there_is_no_seed() {
 #[test]
 fn nothing_is_changed_while_a_kubelet_calls_a_pod_ready() {
     for allow in [false, true] {
-        let mut world = World::of(&[data(1, 1, 1), data(1, 1, 1)], restorable_to(1));
-        world.place(1).pod.as_mut().unwrap().ready = true;
-        world.seconds = 59;
-        let waits = world.next(&wanted(allow, false), true).unwrap().to_string();
+        let mut model = ModelState::of(&[data(1, 1, 1), data(1, 1, 1)], restorable_to(1));
+        model.slot(1).pod.as_mut().unwrap().ready = true;
+        model.seconds = 59;
+        let waits = model.next(&wanted(allow, false), true).unwrap().to_string();
         assert!(
             waits.starts_with("Waits for the pods of m-1, which are ready"),
             "{waits}"
         );
-        world.seconds = 60;
-        let late = world.next(&wanted(allow, false), true).unwrap_err();
+        model.seconds = 60;
+        let late = model.next(&wanted(allow, false), true).unwrap_err();
         assert_eq!(late, RecoveryBlocker::Unreached("m-1".to_owned()));
         assert!(late.rejects());
-        world.place(1).pod.as_mut().unwrap().ready = false;
-        let next = world.next(&wanted(allow, false), true).unwrap();
+        model.slot(1).pod.as_mut().unwrap().ready = false;
+        let next = model.next(&wanted(allow, false), true).unwrap();
         assert_eq!(orders(&[next]).len(), 2);
     }
 }
@@ -504,102 +516,102 @@ fn nothing_is_changed_while_a_kubelet_calls_a_pod_ready() {
 #[test]
 fn a_pod_that_does_not_stop_is_waited_for_whatever_may_be_lost() {
     for allow in [false, true] {
-        let mut world = World::of(&[data(1, 1, 1), MemberData::Nothing], restorable_to(1));
-        let next = world.next(&wanted(allow, false), true).unwrap();
-        world.act(&next);
+        let mut model = ModelState::of(&[data(1, 1, 1), MemberData::Nothing], restorable_to(1));
+        let next = model.next(&wanted(allow, false), true).unwrap();
+        model.act(&next);
         for at in 0..2 {
-            world.place(at).pod.as_mut().unwrap().leaves = true;
+            model.slot(at).pod.as_mut().unwrap().leaves = true;
         }
-        world.seconds = 59;
-        let waits = world.next(&wanted(allow, false), true).unwrap();
+        model.seconds = 59;
+        let waits = model.next(&wanted(allow, false), true).unwrap();
         assert_eq!(waits, Next::Wait("the pods of m-0, m-1 to stop".to_owned()));
-        world.seconds = 60;
-        let late = world.next(&wanted(allow, false), true).unwrap_err();
+        model.seconds = 60;
+        let late = model.next(&wanted(allow, false), true).unwrap_err();
         assert_eq!(late, RecoveryBlocker::NotStopped("m-0, m-1".to_owned()));
         assert!(!late.rejects());
     }
 }
 
 /// All but `m-1` say what they hold.
-fn one_is_silent(allow: bool) -> World {
-    let mut world = World::of(
+fn one_is_silent(allow: bool) -> ModelState {
+    let mut model = ModelState::of(
         &[data(1, 5, 5), data(1, 6, 6), MemberData::Nothing],
         restorable_to(1),
     );
-    let next = world.next(&wanted(allow, false), true).unwrap();
-    world.act(&next);
+    let next = model.next(&wanted(allow, false), true).unwrap();
+    model.act(&next);
     for at in 0..3 {
-        world.place(at).pod = Some(held(&format!("new-{at}"), at != 1));
+        model.slot(at).pod = Some(held(&format!("new-{at}"), at != 1));
     }
-    world.holds.remove(&MemberName("m-1".to_owned()));
+    model.holds.remove(&MemberName("m-1".to_owned()));
     for at in [0, 2] {
         let name = MemberName(format!("m-{at}"));
-        let holds = world.holds[&name].clone();
-        let told = world.place(at).told.clone().unwrap();
-        world.place(at).says = Some(told.report(OrderProgress::Holds { data: holds }));
+        let holds = model.holds[&name].clone();
+        let instruction = model.slot(at).instruction.clone().unwrap();
+        model.slot(at).says = Some(instruction.report(OrderProgress::Holds { data: holds }));
     }
-    world
+    model
 }
 
 #[test]
 fn who_does_not_say_what_it_holds_counts_as_lost_only_if_that_is_allowed_and_it_cannot_run() {
     for allow in [false, true] {
-        let mut world = one_is_silent(allow);
-        world.seconds = 239;
-        let waits = world.next(&wanted(allow, false), true).unwrap();
+        let mut model = one_is_silent(allow);
+        model.seconds = 239;
+        let waits = model.next(&wanted(allow, false), true).unwrap();
         assert_eq!(waits, Next::Wait("m-1 to say what they hold".to_owned()));
-        world.seconds = 240;
-        let late = world.next(&wanted(allow, false), true);
+        model.seconds = 240;
+        let late = model.next(&wanted(allow, false), true);
         if allow {
-            let told = Instruction::new(TASK, Order::Alone);
-            let expected = BTreeMap::from([(MemberName("m-0".to_owned()), Some(told))]);
-            assert_eq!(late, Ok(Next::Tell(expected)));
+            let instruction = Instruction::new(TASK, Order::Alone);
+            let expected = BTreeMap::from([(MemberName("m-0".to_owned()), Some(instruction))]);
+            assert_eq!(late, Ok(Next::Instruct(expected)));
         } else {
             assert_eq!(late, Err(RecoveryBlocker::Unheard("m-1".to_owned())));
         }
         // Its etcd may run.
-        world.place(1).pod = Some(held("new-1", true));
-        let late = world.next(&wanted(allow, false), true);
+        model.slot(1).pod = Some(held("new-1", true));
+        let late = model.next(&wanted(allow, false), true);
         assert_eq!(late, Err(RecoveryBlocker::Unheard("m-1".to_owned())));
     }
 }
 
 #[test]
 fn a_member_whose_volume_is_lost_is_not_waited_for_and_gets_a_new_one() {
-    let mut world = one_is_silent(false);
-    world.place(1).lost = Some("lost".to_owned());
-    let next = world.next(&wanted(false, false), true).unwrap();
+    let mut model = one_is_silent(false);
+    model.slot(1).lost = Some("lost".to_owned());
+    let next = model.next(&wanted(false, false), true).unwrap();
     assert_eq!(seeds(&[next]), [("m-0".to_owned(), Order::Alone)]);
-    let place = world.place(1).clone();
-    world.result.recovered_from = Some("m-0".to_owned());
-    let next = world.next(&wanted(false, false), true).unwrap();
-    let Next::Tell(joins) = &next else {
+    let slot = model.slot(1).clone();
+    model.result.recovered_from = Some("m-0".to_owned());
+    let next = model.next(&wanted(false, false), true).unwrap();
+    let Next::Instruct(joins) = &next else {
         panic!("they are told to join: {next:?}");
     };
-    let told = joins[&MemberName("m-1".to_owned())].as_ref().unwrap();
-    assert_eq!(told.order, Order::Hold, "the new volume comes first");
-    assert_eq!(told.volume, place.claim.map(|it| it.uid));
-    assert_eq!(told.pod.as_deref(), Some("new-1"));
+    let instruction = joins[&MemberName("m-1".to_owned())].as_ref().unwrap();
+    assert_eq!(instruction.order, Order::Hold, "the new volume comes first");
+    assert_eq!(instruction.volume, slot.claim.map(|it| it.uid));
+    assert_eq!(instruction.pod.as_deref(), Some("new-1"));
     let other = Instruction::new(TASK, Order::Join);
     assert_eq!(joins[&MemberName("m-2".to_owned())].as_ref(), Some(&other));
-    world.act(&next);
-    let claim = world.next(&wanted(false, false), true).unwrap();
+    model.act(&next);
+    let claim = model.next(&wanted(false, false), true).unwrap();
     assert!(
         matches!(claim, Next::Delete(Deletion::Claim(..))),
         "{claim:?}"
     );
-    world.act(&claim);
-    let pod = world.next(&wanted(false, false), true).unwrap();
+    model.act(&claim);
+    let pod = model.next(&wanted(false, false), true).unwrap();
     assert!(matches!(pod, Next::Delete(Deletion::Pod(..))), "{pod:?}");
     // It does not go yet.
-    world.place(1).pod.as_mut().unwrap().leaves = true;
-    let waits = world.next(&wanted(false, false), true).unwrap().to_string();
+    model.slot(1).pod.as_mut().unwrap().leaves = true;
+    let waits = model.next(&wanted(false, false), true).unwrap().to_string();
     assert_eq!(waits, "Waits for the volumes of m-1 to be replaced");
-    world.act(&pod);
-    world.place(1).lost = None;
-    let joins = world.next(&wanted(false, false), true).unwrap();
+    model.act(&pod);
+    model.slot(1).lost = None;
+    let joins = model.next(&wanted(false, false), true).unwrap();
     let name = MemberName("m-1".to_owned());
-    assert_eq!(joins, Next::Tell(BTreeMap::from([(name, Some(other))])));
+    assert_eq!(joins, Next::Instruct(BTreeMap::from([(name, Some(other))])));
 }
 
 /// It may have read its lease before it was told.
@@ -610,29 +622,29 @@ fn a_pod_that_came_while_it_was_told_is_replaced_once() {
         ..held("leaves", true)
     };
     for before in [None, Some(leaves)] {
-        let mut world = World::of(&[data(1, 1, 1), MemberData::Nothing], restorable_to(1));
-        world.place(1).pod.clone_from(&before);
-        let next = world.next(&wanted(false, false), true).unwrap();
-        world.act(&next);
-        world.place(0).pod = Some(held("new-0", true));
-        world.place(1).pod = Some(held("early", true));
-        world.seconds = 59;
+        let mut model = ModelState::of(&[data(1, 1, 1), MemberData::Nothing], restorable_to(1));
+        model.slot(1).pod.clone_from(&before);
+        let next = model.next(&wanted(false, false), true).unwrap();
+        model.act(&next);
+        model.slot(0).pod = Some(held("new-0", true));
+        model.slot(1).pod = Some(held("early", true));
+        model.seconds = 59;
         assert!(matches!(
-            world.next(&wanted(false, false), true),
+            model.next(&wanted(false, false), true),
             Ok(Next::Wait(_))
         ));
-        world.seconds = 60;
-        let again = world.next(&wanted(false, false), true).unwrap();
+        model.seconds = 60;
+        let again = model.next(&wanted(false, false), true).unwrap();
         // m-0 had one before: it is not told again.
-        let told = Instruction {
+        let instruction = Instruction {
             pod: Some("early".to_owned()),
             ..Instruction::new(TASK, Order::Hold)
         };
-        let expected = BTreeMap::from([(MemberName("m-1".to_owned()), Some(told))]);
-        assert_eq!(again, Next::Tell(expected), "{before:?}");
-        world.act(&again);
+        let expected = BTreeMap::from([(MemberName("m-1".to_owned()), Some(instruction))]);
+        assert_eq!(again, Next::Instruct(expected), "{before:?}");
+        model.act(&again);
         let name = MemberName("m-1".to_owned());
-        let next = world.next(&wanted(false, false), true);
+        let next = model.next(&wanted(false, false), true);
         let early = Deletion::Pod(name, "early".to_owned());
         assert_eq!(next, Ok(Next::Delete(early)));
     }
@@ -642,25 +654,28 @@ fn a_pod_that_came_while_it_was_told_is_replaced_once() {
 #[test]
 fn a_pod_that_leaves_and_never_goes_is_one_that_does_not_stop() {
     for allow in [false, true] {
-        let mut world = one_is_silent(allow);
+        let mut model = one_is_silent(allow);
         let name = MemberName("m-1".to_owned());
-        world.place(1).told = None;
+        model.slot(1).instruction = None;
         let pod = RemovableObject {
             leaves: true,
             ..held("leaves", true)
         };
-        world.place(1).pod = Some(pod);
-        let next = world.next(&wanted(allow, false), true).unwrap();
-        let told = Instruction::new(TASK, Order::Hold);
-        assert_eq!(next, Next::Tell([(name.clone(), Some(told))].into()));
-        world.act(&next);
-        world.seconds = 59;
-        let waits = world.next(&wanted(allow, false), true).unwrap();
+        model.slot(1).pod = Some(pod);
+        let next = model.next(&wanted(allow, false), true).unwrap();
+        let instruction = Instruction::new(TASK, Order::Hold);
+        assert_eq!(
+            next,
+            Next::Instruct([(name.clone(), Some(instruction))].into())
+        );
+        model.act(&next);
+        model.seconds = 59;
+        let waits = model.next(&wanted(allow, false), true).unwrap();
         assert_eq!(waits, Next::Wait("m-1 to say what they hold".to_owned()));
-        world.seconds = 60;
-        let again = world.next(&wanted(allow, false), true).unwrap();
-        world.act(&again);
-        let late = world.next(&wanted(allow, false), true);
+        model.seconds = 60;
+        let again = model.next(&wanted(allow, false), true).unwrap();
+        model.act(&again);
+        let late = model.next(&wanted(allow, false), true);
         assert_eq!(late, Err(RecoveryBlocker::NotStopped("m-1".to_owned())));
     }
 }
@@ -668,13 +683,14 @@ fn a_pod_that_leaves_and_never_goes_is_one_that_does_not_stop() {
 #[test]
 fn what_cannot_be_recovered_from_is_told() {
     let held = |holds: &[MemberData], backup: Backup| {
-        let mut world = World::of(holds, backup);
+        let mut model = ModelState::of(holds, backup);
         for (at, hold) in holds.iter().enumerate() {
-            let told = Instruction::new(TASK, Order::Hold);
-            world.place(at).says = Some(told.report(OrderProgress::Holds { data: hold.clone() }));
-            world.place(at).told = Some(told);
+            let instruction = Instruction::new(TASK, Order::Hold);
+            model.slot(at).says =
+                Some(instruction.report(OrderProgress::Holds { data: hold.clone() }));
+            model.slot(at).instruction = Some(instruction);
         }
-        world.next(&wanted(true, false), true)
+        model.next(&wanted(true, false), true)
     };
     let broken = MemberData::Broken {
         why: "x".to_owned(),
@@ -686,7 +702,7 @@ fn what_cannot_be_recovered_from_is_told() {
         term: 9,
         index: 9,
         revision: 9,
-        made: None,
+        recovered_by: None,
     };
     let two = held(
         &[data(1, 1, 1), MemberData::Nothing, other],
@@ -695,62 +711,65 @@ fn what_cannot_be_recovered_from_is_told() {
     let names = |at: usize| MemberName(format!("m-{at}"));
     assert_eq!(two, Err(RecoveryBlocker::TwoClusters(names(0), names(2))));
     // Broken data is put aside.
-    let told = Instruction::new(TASK, Order::Restore);
+    let instruction = Instruction::new(TASK, Order::Restore);
     let restore = held(&[broken.clone(), broken], restorable_to(1));
     assert_eq!(
         restore,
-        Ok(Next::Tell(BTreeMap::from([(names(0), Some(told))])))
+        Ok(Next::Instruct(BTreeMap::from([(
+            names(0),
+            Some(instruction)
+        )])))
     );
 }
 
 /// A seed that serves, and others that were told.
-fn joining() -> World {
-    let mut world = World::of(&[data(1, 5, 5), MemberData::Nothing], restorable_to(1));
+fn joining() -> ModelState {
+    let mut model = ModelState::of(&[data(1, 5, 5), MemberData::Nothing], restorable_to(1));
     let alone = Instruction::new(TASK, Order::Alone);
-    world.place(0).says = Some(alone.report(OrderProgress::Done));
-    world.place(1).told = Some(Instruction::new(TASK, Order::Join));
-    world.result.recovered_from = Some("m-0".to_owned());
-    world.cluster = vec![MemberName("m-0".to_owned())];
-    world
+    model.slot(0).says = Some(alone.report(OrderProgress::Done));
+    model.slot(1).instruction = Some(Instruction::new(TASK, Order::Join));
+    model.result.recovered_from = Some("m-0".to_owned());
+    model.cluster = vec![MemberName("m-0".to_owned())];
+    model
 }
 
 /// One that was told to begin alone and has.
-fn founded() -> World {
-    let mut world = joining();
-    world.result.recovered_from = None;
-    world.place(0).told = Some(Instruction::new(TASK, Order::Alone));
-    world.place(1).told = Some(Instruction::new(TASK, Order::Hold));
-    world
+fn founded() -> ModelState {
+    let mut model = joining();
+    model.result.recovered_from = None;
+    model.slot(0).instruction = Some(Instruction::new(TASK, Order::Alone));
+    model.slot(1).instruction = Some(Instruction::new(TASK, Order::Hold));
+    model
 }
 
 #[test]
 fn the_seed_counts_once_it_has_done_as_it_was_told_and_serves_alone() {
     let fresh = founded;
-    let is_recorded = |world: &World| {
-        let next = world.next(&wanted(false, false), true).unwrap();
+    let is_recorded = |model: &ModelState| {
+        let next = model.next(&wanted(false, false), true).unwrap();
         matches!(next, Next::Record(_))
     };
     assert!(is_recorded(&fresh()));
-    let mut world = fresh();
-    world.place(0).says = None;
-    assert!(!is_recorded(&world));
+    let mut model = fresh();
+    model.slot(0).says = None;
+    assert!(!is_recorded(&model));
     let before = Instruction::new("before", Order::Alone);
-    world.place(0).says = Some(before.report(OrderProgress::Done));
-    assert!(!is_recorded(&world), "a report of another task");
-    let mut world = fresh();
-    world.cluster.push(MemberName("m-1".to_owned()));
-    assert!(!is_recorded(&world), "others are members of it");
-    let mut world = fresh();
-    world.cluster.clear();
-    assert!(!is_recorded(&world));
+    model.slot(0).says = Some(before.report(OrderProgress::Done));
+    assert!(!is_recorded(&model), "a report of another task");
+    let mut model = fresh();
+    model.cluster.push(MemberName("m-1".to_owned()));
+    assert!(!is_recorded(&model), "others are members of it");
+    let mut model = fresh();
+    model.cluster.clear();
+    assert!(!is_recorded(&model));
     let why = OrderProgress::Failed {
         why: "no space".to_owned(),
     };
-    world.place(0).says = Some(Instruction::new(TASK, Order::Alone).report(why));
-    let waits = world.next(&wanted(false, false), true).unwrap();
+    model.slot(0).says = Some(Instruction::new(TASK, Order::Alone).report(why));
+    let waits = model.next(&wanted(false, false), true).unwrap();
     assert!(waits.to_string().contains("no space"), "{waits}");
-    world.seconds = 360;
-    let late = world.next(&wanted(false, false), true).unwrap_err();
+    model.seconds = 360;
+    let late = model.next(&wanted(false, false), true).unwrap_err();
     assert!(
         matches!(&late, RecoveryBlocker::NoSeed(why) if why.contains("no space")),
         "{late}"
@@ -759,14 +778,14 @@ fn the_seed_counts_once_it_has_done_as_it_was_told_and_serves_alone() {
 
 #[test]
 fn it_is_done_once_all_vote_serve_and_hold_the_same() {
-    let mut world = joining();
-    let next = |world: &World| world.next(&wanted(false, false), true);
-    let waits = next(&world).unwrap().to_string();
+    let mut model = joining();
+    let next = |model: &ModelState| model.next(&wanted(false, false), true);
+    let waits = next(&model).unwrap().to_string();
     assert_eq!(waits, "Waits for m-1 to join and to vote");
-    world.seconds = 300;
-    assert!(matches!(next(&world), Err(RecoveryBlocker::NotWhole(_))));
-    world.cluster.push(MemberName("m-1".to_owned()));
-    assert_eq!(next(&world), Ok(Next::Compare));
+    model.seconds = 300;
+    assert!(matches!(next(&model), Err(RecoveryBlocker::NotWhole(_))));
+    model.cluster.push(MemberName("m-1".to_owned()));
+    assert_eq!(next(&model), Ok(Next::Compare));
     for (hashes, expected) in [
         (
             Hashes::Equal {
@@ -783,72 +802,72 @@ fn it_is_done_once_all_vote_serve_and_hold_the_same() {
             Err(RecoveryBlocker::Differ(5)),
         ),
     ] {
-        world.hashes = Some(hashes);
-        assert_eq!(next(&world), expected);
+        model.hashes = Some(hashes);
+        assert_eq!(next(&model), expected);
     }
-    world.hashes = Some(Hashes::Unknown("busy".to_owned()));
-    world.seconds = 299;
-    assert!(matches!(next(&world), Ok(Next::Wait(_))));
-    world.cluster.push(MemberName("x".to_owned()));
-    assert!(matches!(next(&world), Ok(Next::Wait(_))), "one too many");
+    model.hashes = Some(Hashes::Unknown("busy".to_owned()));
+    model.seconds = 299;
+    assert!(matches!(next(&model), Ok(Next::Wait(_))));
+    model.cluster.push(MemberName("x".to_owned()));
+    assert!(matches!(next(&model), Ok(Next::Wait(_))), "one too many");
 }
 
 #[test]
 fn what_was_begun_is_not_begun_again_whoever_lost_its_order() {
-    let mut world = joining();
+    let mut model = joining();
     // Leases are deleted, volumes are new.
-    world.place(1).told = None;
-    world
+    model.slot(1).instruction = None;
+    model
         .holds
         .insert(MemberName("m-0".to_owned()), MemberData::Nothing);
-    let next = world.next(&wanted(true, true), true).unwrap();
+    let next = model.next(&wanted(true, true), true).unwrap();
     assert_eq!(
         orders(&[next]),
         [("m-1".to_owned(), Order::Hold)],
         "a new volume first"
     );
-    world.cluster.push(MemberName("m-1".to_owned()));
-    let next = world.next(&wanted(false, false), true).unwrap();
+    model.cluster.push(MemberName("m-1".to_owned()));
+    let next = model.next(&wanted(false, false), true).unwrap();
     assert_eq!(orders(&[next]), [("m-1".to_owned(), Order::Join)]);
     // Instructions of another task are none of ours.
-    let mut world = founded();
+    let mut model = founded();
     for at in 0..2 {
-        let told = world.place(at).told.as_mut().unwrap();
-        told.task = "before".to_owned();
+        let instruction = model.slot(at).instruction.as_mut().unwrap();
+        instruction.task = "before".to_owned();
     }
-    world.cluster.clear();
-    let next = world.next(&wanted(false, false), true).unwrap();
+    model.cluster.clear();
+    let next = model.next(&wanted(false, false), true).unwrap();
     assert_eq!(orders(&[next]).len(), 2);
 }
 
 /// A volume that it gets later would follow it.
 #[test]
 fn the_order_of_the_seed_goes_before_anybody_joins() {
-    let mut world = founded();
-    let Next::Record(result) = world.next(&wanted(false, false), true).unwrap() else {
+    let mut model = founded();
+    let Next::Record(result) = model.next(&wanted(false, false), true).unwrap() else {
         panic!("it serves");
     };
-    world.result = *result;
-    let next = world.next(&wanted(false, false), true).unwrap();
+    model.result = *result;
+    let next = model.next(&wanted(false, false), true).unwrap();
     let seed = MemberName("m-0".to_owned());
-    assert_eq!(next, Next::Tell(BTreeMap::from([(seed, None)])));
+    assert_eq!(next, Next::Instruct(BTreeMap::from([(seed, None)])));
     assert_eq!(next.to_string(), "Tells m-0 that it is free");
-    world.act(&next);
-    let next = world.next(&wanted(false, false), true).unwrap();
+    model.act(&next);
+    let next = model.next(&wanted(false, false), true).unwrap();
     assert_eq!(orders(&[next]), [("m-1".to_owned(), Order::Join)]);
 }
 
 #[test]
 fn the_backup_is_asked_for_again_while_nobody_can_say() {
-    let world = World::of(&[data(1, 1, 1), MemberData::Nothing], restorable_to(1));
+    let model = ModelState::of(&[data(1, 1, 1), MemberData::Nothing], restorable_to(1));
     let next = |tries, seconds, allow| {
-        let mut world = world.clone();
-        world.backup = Backup::Later {
+        let mut model = model.clone();
+        model.backup = Backup::Later {
             tries,
             why: "x".to_owned(),
         };
-        world.seconds = seconds;
-        world.next(&wanted(allow, false), true)
+        model.seconds = seconds;
+        model.next(&wanted(allow, false), true)
     };
     for (tries, seconds) in [(1, 0), (9, 179), (1, 2000)] {
         assert_eq!(next(tries, seconds, true), Ok(Next::VerifyBackup));
@@ -859,7 +878,7 @@ fn the_backup_is_asked_for_again_while_nobody_can_say() {
     );
     assert_eq!(orders(&[next(2, 180, true).unwrap()]).len(), 2);
     // One that cannot be restored is tried once, unless the members' data would do for it.
-    let mut bad = world.clone();
+    let mut bad = model.clone();
     bad.backup = Backup::Unverified("x".to_owned());
     let refused = Err(RecoveryBlocker::Unverified("x".to_owned()));
     assert_eq!(bad.next(&wanted(false, false), true), refused);
@@ -890,68 +909,69 @@ fn the_backup_is_asked_for_again_while_nobody_can_say() {
 /// Whoever takes over need not restore it on trial again, and tells where it was begun from all the same.
 #[test]
 fn what_the_backup_reaches_is_written_down_before_anybody_is_told_anything() {
-    let mut world = World::of(&[data(1, 1, 1), MemberData::Nothing], restorable_to(7));
-    world.result = TaskResult::default();
-    let next = world.next(&wanted(false, false), true).unwrap();
+    let mut model = ModelState::of(&[data(1, 1, 1), MemberData::Nothing], restorable_to(7));
+    model.result = TaskResult::default();
+    let next = model.next(&wanted(false, false), true).unwrap();
     assert_eq!(
         next.to_string(),
         "The backup can be restored up to revision 7"
     );
-    world.act(&next);
+    model.act(&next);
     assert_eq!(
-        world.next(&wanted(false, false), false),
+        model.next(&wanted(false, false), false),
         Ok(Next::VerifyBackup)
     );
-    let next = world.next(&wanted(false, false), true).unwrap();
+    let next = model.next(&wanted(false, false), true).unwrap();
     assert_eq!(orders(std::slice::from_ref(&next)).len(), 2);
-    world.act(&next);
+    model.act(&next);
     for at in 0..2 {
-        world.place(at).pod = None;
+        model.slot(at).pod = None;
     }
     for _ in 0..2 {
-        world.obey();
+        model.obey();
     }
-    world.place(0).pod = Some(held("new-0", true));
-    world.place(1).pod = Some(held("new-1", true));
+    model.slot(0).pod = Some(held("new-0", true));
+    model.slot(1).pod = Some(held("new-1", true));
     for _ in 0..2 {
-        world.obey();
+        model.obey();
     }
-    let seed = world.next(&wanted(false, false), false).unwrap();
+    let seed = model.next(&wanted(false, false), false).unwrap();
     assert_eq!(orders(&[seed]), [("m-1".to_owned(), Order::Restore)]);
 }
 
 #[test]
 fn what_an_earlier_recovery_restored_counts_and_what_it_only_began_to_does_not() {
-    let made = |order, begun| {
+    let recovered_by = |order, begun| {
         Some(Memory {
             task: "before".to_owned(),
             order,
             begun,
         })
     };
-    let of = |cluster: &str, revision, made| MemberData::Data {
+    let of = |cluster: &str, revision, recovered_by| MemberData::Data {
         cluster: cluster.to_owned(),
         term: 1,
         index: 1,
         revision,
-        made,
+        recovered_by,
     };
     let source = |holds: &[MemberData]| {
-        let mut world = World::of(holds, Backup::None);
+        let mut model = ModelState::of(holds, Backup::None);
         for (at, hold) in holds.iter().enumerate() {
-            let told = Instruction::new(TASK, Order::Hold);
-            world.place(at).says = Some(told.report(OrderProgress::Holds { data: hold.clone() }));
-            world.place(at).told = Some(told);
+            let instruction = Instruction::new(TASK, Order::Hold);
+            model.slot(at).says =
+                Some(instruction.report(OrderProgress::Holds { data: hold.clone() }));
+            model.slot(at).instruction = Some(instruction);
         }
-        world.next(&wanted(true, false), true)
+        model.next(&wanted(true, false), true)
     };
     let seed = |at: usize| {
-        let told = Instruction::new(TASK, Order::Alone);
+        let instruction = Instruction::new(TASK, Order::Alone);
         let name = MemberName(format!("m-{at}"));
-        Ok(Next::Tell(BTreeMap::from([(name, Some(told))])))
+        Ok(Next::Instruct(BTreeMap::from([(name, Some(instruction))])))
     };
     let old = of("c", 9, None);
-    let restored = of("d", 8, made(Order::Restore, false));
+    let restored = of("d", 8, recovered_by(Order::Restore, false));
     assert_eq!(source(&[old.clone(), restored.clone()]), seed(1));
     // Whoever has joined it since is of its history.
     let joined = MemberData::Data {
@@ -959,18 +979,18 @@ fn what_an_earlier_recovery_restored_counts_and_what_it_only_began_to_does_not()
         term: 2,
         index: 5,
         revision: 12,
-        made: None,
+        recovered_by: None,
     };
     assert_eq!(source(&[old.clone(), restored.clone(), joined]), seed(2));
-    let begun = of("d", 8, made(Order::Restore, true));
+    let begun = of("d", 8, recovered_by(Order::Restore, true));
     assert_eq!(source(&[begun.clone(), old.clone()]), seed(1));
     assert_eq!(source(&[MemberData::Nothing, begun]), seed(1));
     // Alone it is of the same history as before.
-    let alone = of("d", 8, made(Order::Alone, false));
+    let alone = of("d", 8, recovered_by(Order::Alone, false));
     let names = |at: usize| MemberName(format!("m-{at}"));
     let two = Err(RecoveryBlocker::TwoClusters(names(0), names(1)));
     assert_eq!(source(&[old, alone]), two);
-    let again = of("e", 8, made(Order::Restore, false));
+    let again = of("e", 8, recovered_by(Order::Restore, false));
     assert_eq!(source(&[restored, again]), two);
 }
 
@@ -983,14 +1003,14 @@ fn a_seed_that_turns_out_to_be_behind_the_backup_is_told_of() {
             "what was written after revision 5: on trial the backup was restored up to 8",
         ),
     ] {
-        let mut world = founded();
-        world.backup = restorable_to(8);
-        world.result.backup_revision = Some(8);
-        world.revision = 5;
-        let told = Instruction::new(TASK, order);
-        world.place(0).says = Some(told.report(OrderProgress::Done));
-        world.place(0).told = Some(told);
-        let Next::Record(result) = world.next(&wanted(false, false), true).unwrap() else {
+        let mut model = founded();
+        model.backup = restorable_to(8);
+        model.result.backup_revision = Some(8);
+        model.revision = 5;
+        let instruction = Instruction::new(TASK, order);
+        model.slot(0).says = Some(instruction.report(OrderProgress::Done));
+        model.slot(0).instruction = Some(instruction);
+        let Next::Record(result) = model.next(&wanted(false, false), true).unwrap() else {
             panic!("it is recorded");
         };
         let loss = result.possible_loss.unwrap();
@@ -1009,16 +1029,16 @@ fn a_place_is_read_from_its_objects() {
         .unwrap()
     };
     let waits = pod(json!({ "waiting": {} }));
-    let place = MemberResources::of(Some(&waits), None, None);
+    let slot = MemberResources::of(Some(&waits), None, None);
     let expected = RemovableObject {
         uid: "p".to_owned(),
         leaves: true,
         ran: false,
         ready: false,
     };
-    assert_eq!(place.pod, Some(expected));
+    assert_eq!(slot.pod, Some(expected));
     assert_eq!(
-        (place.claim, place.told, place.says, place.lost),
+        (slot.claim, slot.instruction, slot.says, slot.lost),
         (None, None, None, None)
     );
     for state in [
@@ -1041,13 +1061,17 @@ fn a_place_is_read_from_its_objects() {
             .lost
             .is_none()
     );
-    let told = Instruction::new(TASK, Order::Hold);
-    let report = told.report(OrderProgress::Done);
+    let instruction = Instruction::new(TASK, Order::Hold);
+    let report = instruction.report(OrderProgress::Done);
     let mut lease = report.patch();
-    lease["metadata"]["annotations"][crate::sidecar::recovery::INSTRUCTION] = told.to_text().into();
+    lease["metadata"]["annotations"][crate::sidecar::recovery::INSTRUCTION] =
+        instruction.to_text().into();
     let lease: Lease = serde_json::from_value(lease).unwrap();
-    let place = MemberResources::of(None, None, Some(&lease));
-    assert_eq!((place.told, place.says), (Some(told), Some(report)));
+    let slot = MemberResources::of(None, None, Some(&lease));
+    assert_eq!(
+        (slot.instruction, slot.says),
+        (Some(instruction), Some(report))
+    );
 }
 
 #[test]

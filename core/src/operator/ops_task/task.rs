@@ -166,7 +166,7 @@ impl Task {
     }
 
     /// What tasks of one Etcd are ordered by.
-    pub fn place(&self) -> (Timestamp, &str) {
+    pub fn position(&self) -> (Timestamp, &str) {
         (self.created, &self.name)
     }
 
@@ -388,10 +388,10 @@ fn stage(status: &EtcdOpsTaskStatus, created: Timestamp) -> Stage {
             // An older definition drops the number, and keeps the last errors.
             let failed = status.failed_attempts.unwrap_or_default();
             let failed = u32::try_from(failed.max(0)).unwrap_or(u32::MAX);
-            let told = u32::try_from(errors.len()).unwrap_or(u32::MAX);
+            let reported = u32::try_from(errors.len()).unwrap_or(u32::MAX);
             Stage::InProgress {
                 started: started.unwrap_or(created),
-                failed: failed.max(told),
+                failed: failed.max(reported),
                 last_failure: at(errors.last().map(|it| &it.observed_at)),
             }
         }

@@ -228,7 +228,7 @@ fn a_task_that_cannot_be_done_here_is_rejected_and_can_be_deleted() {
     let error = &status.last_errors.unwrap()[0];
     assert_eq!(error.code, "ERR_UNSUPPORTED_CONFIG");
     assert!(error.description.contains("update druid"), "{error:?}");
-    assert_eq!(decision.told.unwrap().state, Some(State::Rejected));
+    assert_eq!(decision.event.unwrap().state, Some(State::Rejected));
 
     odd["metadata"]["deletionTimestamp"] = json!("2026-11-24T10:20:30Z");
     let decision = decided(&parsed(&odd), None, &[], &Work::None);
@@ -457,7 +457,7 @@ fn what_may_pass_is_tried_again_until_attempts_or_time_are_used_up() {
         if again {
             assert_eq!(status.state.as_deref(), Some("InProgress"), "{text}");
             assert_eq!(
-                (decision.act, decision.told),
+                (decision.act, decision.event),
                 (Some(Act::Note), None),
                 "{text}"
             );
@@ -474,13 +474,13 @@ fn what_may_pass_is_tried_again_until_attempts_or_time_are_used_up() {
 #[test]
 fn a_failure_that_was_written_down_is_waited_out_and_then_tried_again_after_a_look() {
     let seen = etcd(|_| {});
-    let heard = failed(1, TaskFailure::Unreached("refused".to_owned()));
+    let answered = failed(1, TaskFailure::Unreached("refused".to_owned()));
     let work = Work::Failed {
         attempt: 1,
         at: at("2026-11-24T10:20:28.5Z"),
     };
     let early = in_progress("2026-11-24T10:20:00Z", &["2026-11-24T10:20:30Z"]);
-    let decision = decided(&early, Some(&seen), &[], &heard);
+    let decision = decided(&early, Some(&seen), &[], &answered);
     assert_eq!((decision.status, decision.act), (None, Some(Act::Note)));
     let decision = decided(&early, Some(&seen), &[], &Work::None);
     assert_eq!((decision.status, decision.act.as_ref()), (None, None));
@@ -638,7 +638,7 @@ fn what_has_come_of_steps_is_told_at_once_and_known_to_the_next_attempt() {
     };
     progress.result.compacted(7);
     progress.result.defragmented(&"e-0".into(), 30, 10);
-    let looked = |task: &Task, work: &Work, etcd: Option<&EtcdLookup>, progress: &Progress| {
+    let decided = |task: &Task, work: &Work, etcd: Option<&EtcdLookup>, progress: &Progress| {
         let seen = TaskInputs {
             task,
             etcd,
@@ -649,9 +649,9 @@ fn what_has_come_of_steps_is_told_at_once_and_known_to_the_next_attempt() {
         };
         decide(&seen, &Limits::default(), now())
     };
-    let told = looked(&task, &Work::Running, None, &progress);
-    let status = told.status.unwrap();
-    assert_eq!((told.act, told.told), (None, None));
+    let event = decided(&task, &Work::Running, None, &progress);
+    let status = event.status.unwrap();
+    assert_eq!((event.act, event.event), (None, None));
     let operation = status.last_operation.as_ref().unwrap();
     assert_eq!(operation.description, "Defragments member e-1");
     assert_eq!(status.result.as_ref(), Some(&progress.result));
@@ -660,18 +660,18 @@ fn what_has_come_of_steps_is_told_at_once_and_known_to_the_next_attempt() {
     // Nothing new, nothing written.
     let mut task = task;
     task.status = status;
-    assert_eq!(looked(&task, &Work::Running, None, &progress).status, None);
-    let silent = looked(&task, &Work::Running, None, &Progress::default());
+    assert_eq!(decided(&task, &Work::Running, None, &progress).status, None);
+    let silent = decided(&task, &Work::Running, None, &Progress::default());
     assert_eq!(silent.status, None);
 
     // It fails after one more step, and is tried again from there.
     progress.result.defragmented(&"e-1".into(), 30, 20);
     let unwell = failed(1, TaskFailure::Unwell("e-2: it has no pod".to_owned()));
-    let status = looked(&task, &unwell, None, &progress).status.unwrap();
+    let status = decided(&task, &unwell, None, &progress).status.unwrap();
     assert_eq!(status.result.as_ref(), Some(&progress.result));
     task.status = status;
     let seen = etcd(|_| {});
-    let decision = looked(&task, &Work::None, Some(&seen), &Progress::default());
+    let decision = decided(&task, &Work::None, Some(&seen), &Progress::default());
     let Some(Act::Start(attempt)) = decision.act else {
         panic!("{decision:?}");
     };
@@ -721,10 +721,10 @@ fn whoever_works_on_members_is_known_by_its_task() {
 #[test]
 fn what_backups_cover_is_read_from_the_newest_chain() {
     let link = |name: &str, (first, last): (i64, i64), at: &str| json!({ "snapName": name, "startRevision": first, "lastRevision": last, "createdOn": at });
-    let told = |name: &str, last: i64, at: &str| link(name, (0, last), at);
+    let event = |name: &str, last: i64, at: &str| link(name, (0, last), at);
     let covers = |status, body: &Value| covered(status, body.to_string().as_bytes());
     let chain = json!({
-        "fullSnapshot": told("Full-1", 7, "2026-11-24T10:00:00Z"),
+        "fullSnapshot": event("Full-1", 7, "2026-11-24T10:00:00Z"),
         "deltaSnapshots": [link("Incr-1", (8, 9), "2026-11-24T10:05:00Z")],
     });
     let expected = [(7, "2026-11-24T10:00:00Z"), (9, "2026-11-24T10:05:00Z")];
@@ -753,7 +753,7 @@ fn what_backups_cover_is_read_from_the_newest_chain() {
         (200, json!({ "fullSnapshot": { "lastRevision": 7 } })),
         (
             200,
-            json!({ "fullSnapshot": told("Full-1", 7, "yesterday") }),
+            json!({ "fullSnapshot": event("Full-1", 7, "yesterday") }),
         ),
     ] {
         let trouble = covers(status, &body).unwrap_err();
@@ -771,7 +771,7 @@ fn a_task_that_is_deleted_gives_up_its_work_before_it_goes() {
     assert_eq!(decision.act, Some(Act::Forget));
     let operation = decision.status.clone().unwrap().last_operation.unwrap();
     assert_eq!(operation.kind, "Cleanup");
-    assert_eq!(decision.told.unwrap().state, None);
+    assert_eq!(decision.event.unwrap().state, None);
     object["status"] = serde_json::to_value(decision.status.unwrap()).unwrap();
     let decision = decided(&parsed(&object), None, &[], &Work::None);
     assert_eq!(
@@ -903,11 +903,11 @@ fn the_ca_is_the_one_that_the_live_pods_have() {
 
 #[test]
 fn what_has_ended_is_counted_under_the_names_of_the_proposal() {
-    let mut numbers = TaskMetrics::default();
+    let mut metrics = TaskMetrics::default();
     let task = in_progress("2026-11-24T10:20:00Z", &[]);
-    numbers.ended(&task, State::Succeeded, now());
-    numbers.ended(&parsed(&object(&json!({}))), State::Rejected, now());
-    let text = numbers.text(&[]);
+    metrics.ended(&task, State::Succeeded, now());
+    metrics.ended(&parsed(&object(&json!({}))), State::Rejected, now());
+    let text = metrics.text(&[]);
     let labels = "type=\"onDemandSnapshot\",state=\"Succeeded\",etcd=\"e\",etcd_namespace=\"n\"";
     for line in [
         "# TYPE etcddruid_operator_tasks_total counter".to_owned(),
@@ -926,9 +926,9 @@ fn what_has_ended_is_counted_under_the_names_of_the_proposal() {
     for number in 0..10_100 {
         let mut task = task.clone();
         task.etcd = Some(format!("e{number}"));
-        numbers.ended(&task, State::Rejected, now());
+        metrics.ended(&task, State::Rejected, now());
     }
-    let text = numbers.text(&[]);
+    let text = metrics.text(&[]);
     let lines = text
         .lines()
         .filter(|it| it.starts_with("etcddruid_operator_tasks_total"));
@@ -1049,7 +1049,7 @@ fn what_a_compaction_has_made_is_newer_than_its_beginning_or_all_there_is() {
             "createdOn": Timestamp::from_second(second).unwrap().to_string(),
         })
     };
-    let told = |second, deltas: &[Value]| {
+    let event = |second, deltas: &[Value]| {
         let full = snapshot("Full", "Full-1", second);
         json!({ "fullSnapshot": full, "deltaSnapshots": deltas }).to_string()
     };
@@ -1057,13 +1057,13 @@ fn what_a_compaction_has_made_is_newer_than_its_beginning_or_all_there_is() {
     let result = |body: &str| newest(began, 200, body.as_bytes());
     let later = snapshot("Incr", "Incr-1", 200);
     for (second, deltas) in [(100, vec![]), (100, vec![later.clone()]), (50, vec![])] {
-        let found = result(&told(second, &deltas)).unwrap();
+        let found = result(&event(second, &deltas)).unwrap();
         assert_eq!((found.name.as_str(), found.size), ("Full-1", Some(12)));
     }
     let newest = "Full-1".to_owned();
     let none = TaskFailure::NotCompacted { newest, began };
     assert!(!none.may_pass());
-    assert_eq!(result(&told(99, &[later])), Err(none));
+    assert_eq!(result(&event(99, &[later])), Err(none));
     let empty = json!({ "fullSnapshot": null, "deltaSnapshots": null });
     let unknown = result(&empty.to_string()).unwrap_err();
     assert!(unknown.may_pass(), "{unknown}");
@@ -1071,9 +1071,9 @@ fn what_a_compaction_has_made_is_newer_than_its_beginning_or_all_there_is() {
 
 #[test]
 fn tasks_that_there_are_and_what_was_cancelled_are_told() {
-    let mut numbers = TaskMetrics::default();
+    let mut metrics = TaskMetrics::default();
     let begun = in_progress("2026-11-24T10:20:00Z", &[]);
-    numbers.cancelled(&begun, now());
+    metrics.cancelled(&begun, now());
     let mut later = begun.clone();
     if let Stage::InProgress { started, .. } = &mut later.stage {
         *started = at("2026-11-24T10:25:00Z");
@@ -1086,7 +1086,7 @@ fn tasks_that_there_are_and_what_was_cancelled_are_told() {
     let mut waits = begun.clone();
     waits.stage = Stage::Waiting;
     let created = waits.created.as_second();
-    let text = numbers.text(&[later, begun, over, waits]);
+    let text = metrics.text(&[later, begun, over, waits]);
     let labels = |state: &str| {
         format!("{{type=\"onDemandSnapshot\",state=\"{state}\",etcd=\"e\",etcd_namespace=\"n\"}}")
     };

@@ -102,7 +102,7 @@ pub(super) fn check(etcd: &api::EtcdConfig, spec: &Spec, reader: &mut Reader) {
 }
 
 /// Entries for members that there are not.
-pub(super) fn strangers(etcd: &api::EtcdConfig, spec: &Spec) -> Vec<Notice> {
+pub(super) fn unknown_members(etcd: &api::EtcdConfig, spec: &Spec) -> Vec<Notice> {
     let mut all = entries(etcd);
     all.retain(|entry| !spec.members().any(|it| it == entry.member));
     let notices = all.into_iter().map(|entry| Notice::NoSuchMember {

@@ -1,7 +1,7 @@
 //! From an Etcd to the objects that make it.
 //!
 //! [`Spec::parse`] reads an Etcd into types that cannot be wrong, or says every reason why that
-//! cannot be. All objects are pure functions of a [`Spec`] and the [`RenderInputs`] about the world.
+//! cannot be. All objects are pure functions of a [`Spec`] and [`RenderInputs`].
 //!
 //! They equal, byte for byte where bytes matter, those of etcd-druid v0.37.1, so that taking over
 //! a running cluster restarts no pod; what is meant to differ is in [`deviations`]. What the API

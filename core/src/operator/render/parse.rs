@@ -464,6 +464,6 @@ fn notices(wanted: &api::EtcdSpec, spec: &Spec, quota: Quantity) -> Vec<Notice> 
             field: "spec.backup.fullSnapshotSchedule",
         });
     }
-    notices.extend(advertised::strangers(&wanted.etcd, spec));
+    notices.extend(advertised::unknown_members(&wanted.etcd, spec));
     notices
 }

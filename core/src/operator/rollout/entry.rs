@@ -22,9 +22,9 @@ pub struct Target {
 impl Target {
     /// The release that it asks of an Etcd. Nothing if the Etcd chooses its own: that one waits for no wave.
     pub fn of(&self, etcd: &Etcd) -> Option<Version> {
-        let wish = etcd.spec.upgrade.clone().unwrap_or_default();
-        match wish.enabled {
-            _ if wish.version.is_some() || etcd.spec.etcd.image.is_some() => None,
+        let requested = etcd.spec.upgrade.clone().unwrap_or_default();
+        match requested.enabled {
+            _ if requested.version.is_some() || etcd.spec.etcd.image.is_some() => None,
             Some(false) => None,
             Some(true) => self.series.filter(|it| it.minor.minor > 4),
             None => self.series.or(self.gate),

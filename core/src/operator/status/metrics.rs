@@ -33,7 +33,7 @@ pub type Expiries = BTreeMap<(String, String), Timestamp>;
 /// All of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EtcdMetrics {
-    looks: u64,
+    reconciles: u64,
     failed: u64,
     /// By namespace and name.
     etcds: BTreeMap<(String, String), EtcdSeries>,
@@ -69,22 +69,22 @@ impl EtcdSeries {
 }
 
 impl EtcdMetrics {
-    /// An Etcd was looked at; `failed`: the look did not come to its end.
+    /// An Etcd was reconciled; `failed`: that did not come to its end.
     pub fn reconciled(&mut self, failed: bool) {
-        self.looks += 1;
+        self.reconciles += 1;
         self.failed += u64::from(failed);
     }
 
     /// This is so of an Etcd now. `certificates`: nothing if they were not looked at.
-    pub fn tell(
+    pub fn set_etcd(
         &mut self,
         namespace: &str,
         name: &str,
-        told: EtcdSeries,
+        reported: EtcdSeries,
         certificates: Option<Expiries>,
     ) {
         let key = || (namespace.to_owned(), name.to_owned());
-        self.etcds.insert(key(), told);
+        self.etcds.insert(key(), reported);
         if let Some(certificates) = certificates {
             self.certificates.insert(key(), certificates);
         }
@@ -106,7 +106,7 @@ impl EtcdMetrics {
         let mut last = "";
         let name = "druid_etcd_looks_total";
         head(text, &mut last, name, "Looks at Etcds.", "counter")?;
-        writeln!(text, "{name} {}", self.looks)?;
+        writeln!(text, "{name} {}", self.reconciles)?;
         let name = "druid_etcd_looks_failed_total";
         head(text, &mut last, name, "Looks that failed.", "counter")?;
         writeln!(text, "{name} {}", self.failed)?;
@@ -221,21 +221,21 @@ mod tests {
         .unwrap()
     }
 
-    fn series(numbers: &EtcdMetrics) -> Vec<String> {
-        let text = numbers.text();
+    fn series(metrics: &EtcdMetrics) -> Vec<String> {
+        let text = metrics.text();
         let all = text.lines().filter(|line| !line.starts_with('#'));
         all.map(str::to_owned).collect()
     }
 
     #[test]
     fn what_is_told_is_what_the_status_says() {
-        let mut numbers = EtcdMetrics::default();
-        numbers.reconciled(false);
-        numbers.reconciled(true);
+        let mut metrics = EtcdMetrics::default();
+        metrics.reconciled(false);
+        metrics.reconciled(true);
         let expires = Timestamp::from_second(1_800_000_000).unwrap();
         let certificates = [(("tls".to_owned(), "tls.crt".to_owned()), expires)];
         let certificates = Some(certificates.into());
-        numbers.tell("n", "a", EtcdSeries::new(&status(), 3), certificates);
+        metrics.set_etcd("n", "a", EtcdSeries::new(&status(), 3), certificates);
         let of = "etcd_namespace=\"n\",etcd=\"a\"";
         let expected = [
             "druid_etcd_looks_total 2".to_owned(),
@@ -252,39 +252,42 @@ mod tests {
                  1800000000"
             ),
         ];
-        assert_eq!(series(&numbers), expected);
+        assert_eq!(series(&metrics), expected);
 
         // Certificates that were not looked at are those of before.
-        numbers.tell("n", "a", EtcdSeries::new(&status(), 3), None);
-        assert_eq!(series(&numbers), expected);
-        numbers.forget("n", "a");
-        assert_eq!(series(&numbers), expected[..2]);
+        metrics.set_etcd("n", "a", EtcdSeries::new(&status(), 3), None);
+        assert_eq!(series(&metrics), expected);
+        metrics.forget("n", "a");
+        assert_eq!(series(&metrics), expected[..2]);
     }
 
     #[test]
     fn one_that_is_hibernated_needs_no_quorum_and_its_conditions_are_not_told() {
-        let mut numbers = EtcdMetrics::default();
-        numbers.tell("n", "a", EtcdSeries::new(&status(), 0), None);
+        let mut metrics = EtcdMetrics::default();
+        metrics.set_etcd("n", "a", EtcdSeries::new(&status(), 0), None);
         let of = "etcd_namespace=\"n\",etcd=\"a\"";
-        let told = series(&numbers);
+        let reported = series(&metrics);
         for name in [
             "druid_etcd_members",
             "druid_etcd_members_ready",
             "druid_etcd_members_quorum",
         ] {
-            assert!(told.contains(&format!("{name}{{{of}}} 0")), "{told:?}");
+            assert!(
+                reported.contains(&format!("{name}{{{of}}} 0")),
+                "{reported:?}"
+            );
         }
-        let condition = told.iter().find(|it| it.contains("condition"));
+        let condition = reported.iter().find(|it| it.contains("condition"));
         assert_eq!(condition, None);
     }
 
     #[test]
     fn each_name_has_one_block_however_many_etcds_there_are() {
-        let mut numbers = EtcdMetrics::default();
+        let mut metrics = EtcdMetrics::default();
         for name in ["a", "b"] {
-            numbers.tell("n", name, EtcdSeries::new(&status(), 1), None);
+            metrics.set_etcd("n", name, EtcdSeries::new(&status(), 1), None);
         }
-        let text = numbers.text();
+        let text = metrics.text();
         let mut names: Vec<_> = text.lines().filter(|it| it.starts_with("# TYPE")).collect();
         let count = names.len();
         names.sort_unstable();

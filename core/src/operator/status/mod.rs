@@ -6,10 +6,10 @@
 //!
 //! # Where it differs from etcd-druid, and why
 //!
-//! - Times change with what is said, not with every look (its status is written every 15 s). For
+//! - Times change with what is said, not with every reconcile (its status is written every 15 s). For
 //!   the same reason warnings about volumes come without ages and counts, in the order of claims,
 //!   and of several those are shown that began last.
-//! - If members answer, that counts: `Ready` within one look, and not when leases run out a minute
+//! - If members answer, that counts: `Ready` within one reconcile, and not when leases run out a minute
 //!   later. A member that does not serve is `NotReady` with `NotAnswering`, `NotServing` or
 //!   `Learner`; one that serves before it has a lease is `Ready` with `Serving`. A quorum that is
 //!   yet to come is `Unknown` with `QuorumNotFormed`, an election `Unknown` with `NoLeader`.

@@ -132,8 +132,12 @@ pub(super) fn count(inputs: &StatusInputs, status: &mut EtcdStatus) {
         .map(|pod| current(inputs, set, pod))
         .sum::<u16>();
     // What the Etcd asks for counts once the StatefulSet was told.
-    let told = inputs.previous.observed_generation == Some(inputs.generation);
-    let expected = if told { inputs.replicas } else { set.wanted };
+    let reported = inputs.previous.observed_generation == Some(inputs.generation);
+    let expected = if reported {
+        inputs.replicas
+    } else {
+        set.wanted
+    };
     let of_expected = (0..expected)
         .map(|ordinal| current(inputs, set, &format!("{}-{ordinal}", inputs.name)))
         .sum::<u16>();

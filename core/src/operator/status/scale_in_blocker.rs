@@ -8,7 +8,7 @@ use crate::etcd::member::{MemberId, MemberName};
 use crate::problem::Diagnostic;
 use crate::upgrade::MemberProblem;
 
-/// Why no member leaves now. It is looked at again by itself.
+/// Why no member leaves now. It is reconciled again by itself.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ScaleInBlocker {
     /// The Etcd is left as it is.

@@ -153,19 +153,19 @@ fn a_lease_runs_out_in_two_steps_and_the_pod_says_what_the_first_means() {
     inputs.pods.get_mut("e-1").unwrap().containers_ready = false;
     inputs.pods.remove("e-2");
     let fresh = ("Ready", "LeaseSucceeded");
-    let told = status(&inputs, at(59));
-    assert_eq!(reasons(&told.status), [fresh; 3]);
-    assert_eq!(told.next_change, Some(at(60)));
-    let told = status(&inputs, at(60));
+    let reported = status(&inputs, at(59));
+    assert_eq!(reasons(&reported.status), [fresh; 3]);
+    assert_eq!(reported.next_change, Some(at(60)));
+    let reported = status(&inputs, at(60));
     let containers = ("NotReady", "ContainersNotReady");
     let expected = [("Unknown", "LeaseExpired"), containers, containers];
-    assert_eq!(reasons(&told.status), expected);
-    assert_eq!(told.next_change, Some(at(360)));
-    let told = status(&inputs, at(360));
+    assert_eq!(reasons(&reported.status), expected);
+    assert_eq!(reported.next_change, Some(at(360)));
+    let reported = status(&inputs, at(360));
     let gone = ("NotReady", "UnknownGracePeriodExceeded");
-    assert_eq!(reasons(&told.status), [gone; 3]);
+    assert_eq!(reasons(&reported.status), [gone; 3]);
     assert_eq!(
-        (told.next_change, next_change(&inputs, at(360))),
+        (reported.next_change, next_change(&inputs, at(360))),
         (None, None)
     );
 }
@@ -273,14 +273,17 @@ fn pods_are_updated_if_their_own_revision_says_so() {
     let mut inputs = inputs();
     inputs.replicas = 5;
     inputs.generation = 2;
-    let told = status(&inputs, at(0)).status;
-    assert_eq!(told.ready, Some(true));
-    assert_eq!(condition(&told, Kind::AllMembersUpdated).0, "False");
+    let reported = status(&inputs, at(0)).status;
+    assert_eq!(reported.ready, Some(true));
+    assert_eq!(condition(&reported, Kind::AllMembersUpdated).0, "False");
     inputs.stateful_set = Lookup::Unknown("no connection".to_owned());
-    inputs.previous = told;
-    let told = status(&inputs, at(0)).status;
-    assert_eq!((told.ready, told.replicas), (Some(true), Some(3.into())));
-    let updated = find(&told, Kind::AllMembersUpdated).unwrap();
+    inputs.previous = reported;
+    let reported = status(&inputs, at(0)).status;
+    assert_eq!(
+        (reported.ready, reported.replicas),
+        (Some(true), Some(3.into()))
+    );
+    let updated = find(&reported, Kind::AllMembersUpdated).unwrap();
     assert_eq!(updated.reason, "UnableToFetchStatefulSet");
     assert_eq!(updated.message, "no connection");
 }
@@ -402,7 +405,7 @@ fn a_woken_cluster_has_not_lost_its_quorum() {
 
 #[test]
 fn scaling_is_over_when_the_new_members_are_ready() {
-    let told = |inputs: &StatusInputs| {
+    let reported = |inputs: &StatusInputs| {
         let status = status(inputs, at(1)).status;
         let condition = find(&status, Kind::ScaleOperationComplete);
         let said = condition.map(|it| (it.status.clone(), it.reason.clone()));
@@ -410,27 +413,27 @@ fn scaling_is_over_when_the_new_members_are_ready() {
     };
     let said = |status: &str, reason: &str| Some((status.to_owned(), reason.to_owned()));
     let mut inputs = inputs();
-    assert_eq!(told(&inputs).1, None);
+    assert_eq!(reported(&inputs).1, None);
     // From none: they wake up.
     set(&mut inputs).wanted = 0;
-    assert_eq!(told(&inputs).1, None);
+    assert_eq!(reported(&inputs).1, None);
     set(&mut inputs).wanted = 1;
     let last = inputs.leases.remove(&MemberName("e-2".to_owned()));
-    let (status, begun) = told(&inputs);
+    let (status, begun) = reported(&inputs);
     assert_eq!(begun, said("False", "ScalingOut"));
     // Their pods are asked for, and one has not come.
     inputs.previous = status;
     set(&mut inputs).wanted = 3;
-    let (status, under_way) = told(&inputs);
+    let (status, under_way) = reported(&inputs);
     assert_eq!(under_way, said("False", "ScalingOut"));
     inputs.previous = status;
     inputs
         .leases
         .insert(MemberName("e-2".to_owned()), last.unwrap());
-    let (status, done) = told(&inputs);
+    let (status, done) = reported(&inputs);
     assert_eq!(done, said("True", "NoScaleOperation"));
     inputs.previous = status;
-    assert_eq!(told(&inputs).1, done);
+    assert_eq!(reported(&inputs).1, done);
     // Members have to leave, and cannot yet: who asks for more again holds up nothing.
     let blocker = ScaleInBlocker::Task("t".to_owned());
     inputs.scale_in = Some(ScaleIn {
@@ -438,19 +441,19 @@ fn scaling_is_over_when_the_new_members_are_ready() {
         of_source: false,
         waits: Some(blocker),
     });
-    let (status, waits) = told(&inputs);
+    let (status, waits) = reported(&inputs);
     assert_eq!(waits, said("False", "TaskAtWork"));
     inputs.previous = status;
     let before = inputs.scale_in.take();
-    assert_eq!(told(&inputs).1, done);
+    assert_eq!(reported(&inputs).1, done);
     // They do, and whoever stays may restart at the end of it.
     inputs.scale_in = before.map(|it| ScaleIn { waits: None, ..it });
-    let (status, leave) = told(&inputs);
+    let (status, leave) = reported(&inputs);
     assert_eq!(leave, said("False", "ScalingIn"));
     inputs.previous = status;
     inputs.scale_in = None;
     inputs.leases.clear();
-    let (status, left) = told(&inputs);
+    let (status, left) = reported(&inputs);
     assert_eq!(left, done);
     // So do those of a cluster that was joined.
     inputs.previous = status;
@@ -459,16 +462,19 @@ fn scaling_is_over_when_the_new_members_are_ready() {
         of_source: true,
         waits: None,
     });
-    let (status, leaving) = told(&inputs);
+    let (status, leaving) = reported(&inputs);
     assert_eq!(leaving, said("False", "BootstrapMembersRemoval"));
     (inputs.previous, inputs.scale_in) = (status, None);
-    assert_eq!(told(&inputs).1, done);
+    assert_eq!(reported(&inputs).1, done);
 }
 
 #[test]
 fn without_runtime_components_nothing_is_said() {
     let mut inputs = inputs();
     inputs.runtime_components = false;
-    let told = status(&inputs, at(1000));
-    assert_eq!((told.status, told.next_change), (inputs.previous, None));
+    let reported = status(&inputs, at(1000));
+    assert_eq!(
+        (reported.status, reported.next_change),
+        (inputs.previous, None)
+    );
 }

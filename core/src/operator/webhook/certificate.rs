@@ -184,7 +184,7 @@ pub enum Step {
     Tell(Vec<Authority>),
     /// Nothing before then.
     Rest(Timestamp),
-    /// Nothing, before something is heard.
+    /// Nothing, before a watch reports a change.
     Stuck(CertificateProblem),
 }
 
@@ -197,11 +197,11 @@ pub fn next(kept: &CertificateSecret, callers: &[Caller], now: Timestamp, terms:
     let pair = match kept {
         CertificateSecret::Foreign => return Step::Stuck(CertificateProblem::Foreign),
         CertificateSecret::Missing => {
-            return make(RenewalReason::Missing, names, &[], callers, now, terms);
+            return issue(RenewalReason::Missing, names, &[], callers, now, terms);
         }
         CertificateSecret::Unusable(why) => {
             let why = RenewalReason::Unusable(why.clone());
-            return make(why, names, &[], callers, now, terms);
+            return issue(why, names, &[], callers, now, terms);
         }
         CertificateSecret::Pair(pair) => pair,
     };
@@ -209,12 +209,12 @@ pub fn next(kept: &CertificateSecret, callers: &[Caller], now: Timestamp, terms:
     let due = due.unwrap_or(Timestamp::MIN);
     if due <= now {
         let why = RenewalReason::Expires(pair.expires);
-        return make(why, names, &pair.bundle, callers, now, terms);
+        return issue(why, names, &pair.bundle, callers, now, terms);
     }
     let missing: BTreeSet<_> = names.difference(&pair.names).cloned().collect();
     if !missing.is_empty() {
         let why = RenewalReason::Names(missing);
-        return make(why, names, &pair.bundle, callers, now, terms);
+        return issue(why, names, &pair.bundle, callers, now, terms);
     }
     let bundle: Vec<_> = valid(&pair.bundle, now).collect();
     if callers.iter().any(|it| ders(&it.trusts) != ders(&bundle)) {
@@ -224,7 +224,7 @@ pub fn next(kept: &CertificateSecret, callers: &[Caller], now: Timestamp, terms:
     Step::Rest(first.map_or(due, |first| first.min(due)))
 }
 
-fn make(
+fn issue(
     why: RenewalReason,
     names: BTreeSet<String>,
     kept: &[Authority],
@@ -263,7 +263,7 @@ pub fn is_trusted(authority: &[u8], callers: &[Caller]) -> bool {
 /// Whether a replica serves with what is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// It does already, or has to wait until something is heard.
+    /// It does already, or has to wait until a watch reports a change.
     No,
     /// From now on.
     Now,

@@ -100,13 +100,13 @@ mod tests {
 
     #[test]
     fn what_is_counted_is_told_and_a_certificate_when_there_is_one() {
-        let mut numbers = WebhookMetrics::default();
-        let before = numbers.text();
+        let mut metrics = WebhookMetrics::default();
+        let before = metrics.text();
         assert!(!before.contains("expiry"), "{before}");
-        numbers.count(End::with(&Admission::Allowed(AllowReason::Kind)));
-        numbers.count(End::FAILED);
-        numbers.serves_until(Timestamp::from_second(12).unwrap());
-        let text = numbers.text();
+        metrics.count(End::with(&Admission::Allowed(AllowReason::Kind)));
+        metrics.count(End::FAILED);
+        metrics.serves_until(Timestamp::from_second(12).unwrap());
+        let text = metrics.text();
         for line in [
             "# TYPE etcddruid_webhook_requests_total counter",
             "etcddruid_webhook_requests_total{decision=\"allowed\",code=\"200\"} 1",

@@ -19,7 +19,7 @@ fn rules() -> Protection {
 }
 
 /// A StatefulSet of Etcd `a` that a person changes, until it is told otherwise.
-struct Asked {
+struct TestRequest {
     operation: &'static str,
     of: (&'static str, &'static str, &'static str),
     user: &'static str,
@@ -49,7 +49,7 @@ const STATEFUL_SET: (&str, &str, &str) = ("apps", "statefulsets", "");
 const LEASE: (&str, &str, &str) = ("coordination.k8s.io", "leases", "");
 const SCALE: (&str, &str, &str) = ("apps", "statefulsets", "scale");
 
-impl Default for Asked {
+impl Default for TestRequest {
     fn default() -> Self {
         Self {
             operation: "UPDATE",
@@ -61,7 +61,7 @@ impl Default for Asked {
     }
 }
 
-impl Asked {
+impl TestRequest {
     fn delete() -> Self {
         Self {
             operation: "DELETE",
@@ -128,9 +128,9 @@ fn theirs(verdict: Admission) -> bool {
 #[test]
 fn what_is_made_or_connected_to_is_nobodys_business() {
     for operation in ["CREATE", "CONNECT"] {
-        let asked = Asked {
+        let asked = TestRequest {
             operation,
-            ..Asked::default()
+            ..TestRequest::default()
         };
         assert_eq!(asked.with(etcd()), allowed(AllowReason::Operation));
     }
@@ -153,17 +153,17 @@ fn every_kind_that_an_etcd_is_made_of_is_protected_and_no_other() {
         let of = (group, resource, sub);
         assert!(
             theirs(
-                Asked {
+                TestRequest {
                     of,
-                    ..Asked::default()
+                    ..TestRequest::default()
                 }
                 .with(etcd())
             ),
             "{of:?}"
         );
-        let asked = Asked {
+        let asked = TestRequest {
             of,
-            ..Asked::delete()
+            ..TestRequest::delete()
         };
         assert!(theirs(asked.with(etcd())), "{of:?}");
     }
@@ -174,9 +174,9 @@ fn every_kind_that_an_etcd_is_made_of_is_protected_and_no_other() {
         ("apps", "statefulsets", "status"),
         ("", "statefulsets", ""),
     ] {
-        let asked = Asked {
+        let asked = TestRequest {
             of,
-            ..Asked::default()
+            ..TestRequest::default()
         };
         assert_eq!(asked.with(etcd()), allowed(AllowReason::Kind), "{of:?}");
     }
@@ -184,17 +184,17 @@ fn every_kind_that_an_etcd_is_made_of_is_protected_and_no_other() {
 
 #[test]
 fn what_was_not_and_will_not_be_managed_may_be_changed() {
-    let asked = Asked {
+    let asked = TestRequest {
         old: foreign(),
         new: foreign(),
-        ..Asked::default()
+        ..TestRequest::default()
     };
     assert_eq!(asked.with(etcd()), allowed(AllowReason::Unmanaged));
     let mut helms = foreign();
     helms["metadata"]["labels"][names::MANAGED_BY] = "Helm".into();
-    let asked = Asked {
+    let asked = TestRequest {
         old: helms,
-        ..Asked::delete()
+        ..TestRequest::delete()
     };
     assert_eq!(asked.with(etcd()), allowed(AllowReason::Unmanaged));
 }
@@ -208,22 +208,22 @@ fn taking_off_a_label_is_a_change_like_any_other() {
         labelled(Some("b")),
         json!({ "metadata": {} }),
     ] {
-        let asked = Asked {
+        let asked = TestRequest {
             new: new.clone(),
-            ..Asked::default()
+            ..TestRequest::default()
         };
         assert!(theirs(asked.with(etcd())), "{new}");
     }
     // To put one on that makes it an Etcd's is one, too.
-    let asked = Asked {
+    let asked = TestRequest {
         old: foreign(),
-        ..Asked::default()
+        ..TestRequest::default()
     };
     assert!(theirs(asked.with(etcd())));
     // An Etcd that lifts its protection does not lift that of another.
-    let asked = Asked {
+    let asked = TestRequest {
         new: labelled(Some("b")),
-        ..Asked::default()
+        ..TestRequest::default()
     };
     let lifted = ProtectedEtcd {
         name: "b".to_owned(),
@@ -236,16 +236,16 @@ fn taking_off_a_label_is_a_change_like_any_other() {
 
 #[test]
 fn without_an_etcd_it_may_be_changed_and_that_is_told() {
-    let asked = Asked {
+    let asked = TestRequest {
         old: labelled(None),
-        ..Asked::delete()
+        ..TestRequest::delete()
     };
     let verdict = asked.with(etcd());
     assert!(
         matches!(&verdict, Admission::Warned(Warning::NoEtcdNamed { .. })),
         "{verdict:?}"
     );
-    let verdict = Asked::delete().among(&[]);
+    let verdict = TestRequest::delete().among(&[]);
     assert!(
         matches!(&verdict, Admission::Warned(Warning::EtcdMissing { etcd, .. }) if etcd == "a"),
         "{verdict:?}"
@@ -260,7 +260,7 @@ fn the_annotation_lifts_the_protection_also_while_the_etcd_is_deleted() {
         work: Some(Work::Processing),
         ..etcd()
     };
-    for asked in [Asked::default(), Asked::delete()] {
+    for asked in [TestRequest::default(), TestRequest::delete()] {
         assert_eq!(
             asked.with(lifted.clone()),
             allowed(AllowReason::ProtectionDisabled)
@@ -286,9 +286,9 @@ fn without_runtime_components_only_the_map_the_set_and_the_claims_are_protected(
         (STATEFUL_SET, false),
         (("", "persistentvolumeclaims", ""), false),
     ] {
-        let verdict = Asked {
+        let verdict = TestRequest {
             of,
-            ..Asked::delete()
+            ..TestRequest::delete()
         }
         .with(without.clone());
         assert_eq!(
@@ -306,10 +306,10 @@ fn with_an_etcd_that_leaves_the_operator_and_the_exempt_delete_and_nobody_else()
         work: Some(Work::Processing),
         ..etcd()
     };
-    let by = |user, of| Asked {
+    let by = |user, of| TestRequest {
         of,
         user,
-        ..Asked::delete()
+        ..TestRequest::delete()
     };
     let verdict = by(EXEMPT, STATEFUL_SET).with(leaves.clone());
     assert_eq!(verdict, allowed(AllowReason::Exempt));
@@ -320,14 +320,14 @@ fn with_an_etcd_that_leaves_the_operator_and_the_exempt_delete_and_nobody_else()
         assert!(matches!(denial, Denial::EtcdLeaves { .. }), "{denial:?}");
     }
     // A change is judged as ever.
-    assert!(theirs(Asked::default().with(leaves)));
+    assert!(theirs(TestRequest::default().with(leaves)));
 }
 
 #[test]
 fn the_operator_is_let_through_without_a_look_at_anything() {
     for of in [STATEFUL_SET, LEASE, SCALE] {
-        for asked in [Asked::default(), Asked::delete()] {
-            let request = Asked {
+        for asked in [TestRequest::default(), TestRequest::delete()] {
+            let request = TestRequest {
                 of,
                 user: DRUID,
                 ..asked
@@ -341,18 +341,18 @@ fn the_operator_is_let_through_without_a_look_at_anything() {
 
 #[test]
 fn a_member_renews_the_leases_of_its_own_etcd_without_a_look_at_it() {
-    let lease = |user| Asked {
+    let lease = |user| TestRequest {
         of: LEASE,
         user,
-        ..Asked::default()
+        ..TestRequest::default()
     };
     let request = lease(MEMBER).request();
     assert_eq!(judge(&request, &rules()), Next::from(AllowReason::OwnLease));
     // To delete one depends on the Etcd.
-    let deleted = Asked {
+    let deleted = TestRequest {
         of: LEASE,
         user: MEMBER,
-        ..Asked::delete()
+        ..TestRequest::delete()
     };
     assert_eq!(deleted.with(etcd()), allowed(AllowReason::OwnLease));
 
@@ -364,7 +364,7 @@ fn a_member_renews_the_leases_of_its_own_etcd_without_a_look_at_it() {
     ] {
         assert!(theirs(lease(user).with(etcd())), "{user}");
     }
-    let of_another = Asked {
+    let of_another = TestRequest {
         new: labelled(Some("b")),
         ..lease(MEMBER)
     };
@@ -373,17 +373,17 @@ fn a_member_renews_the_leases_of_its_own_etcd_without_a_look_at_it() {
         ..etcd()
     };
     assert!(theirs(of_another.among(&[etcd(), another])));
-    let no_lease = Asked {
+    let no_lease = TestRequest {
         user: MEMBER,
-        ..Asked::default()
+        ..TestRequest::default()
     };
     assert!(theirs(no_lease.with(etcd())));
 }
 
 #[test]
 fn the_exempt_wait_while_the_operator_changes_it_unless_the_object_is_going() {
-    for asked in [Asked::default(), Asked::delete()] {
-        let asked = Asked {
+    for asked in [TestRequest::default(), TestRequest::delete()] {
+        let asked = TestRequest {
             user: EXEMPT,
             ..asked
         };
@@ -396,14 +396,14 @@ fn the_exempt_wait_while_the_operator_changes_it_unless_the_object_is_going() {
             let found = denial(asked.with(busy.clone()));
             let is = matches!(&found, Denial::Reconciled { work: it, .. } if *it == work);
             assert!(is, "{found:?}");
-            let going = Asked {
+            let going = TestRequest {
                 user: EXEMPT,
                 old: leaving(),
-                ..Asked::delete()
+                ..TestRequest::delete()
             };
             assert_eq!(going.with(busy.clone()), allowed(AllowReason::Exempt));
             // It helps nobody else.
-            let going = Asked {
+            let going = TestRequest {
                 user: PERSON,
                 ..going
             };
@@ -421,8 +421,8 @@ fn the_job_that_compacts_is_protected_and_one_that_copies_belongs_to_a_task() {
     };
     let compacts = || of("etcd-snapshot-compaction-job");
     let job = ("batch", "jobs", "");
-    for asked in [Asked::default(), Asked::delete()] {
-        let asked = |user| Asked {
+    for asked in [TestRequest::default(), TestRequest::delete()] {
+        let asked = |user| TestRequest {
             of: job,
             user,
             old: compacts(),
@@ -439,40 +439,40 @@ fn the_job_that_compacts_is_protected_and_one_that_copies_belongs_to_a_task() {
         assert_eq!(asked(EXEMPT).with(etcd()), allowed(AllowReason::Exempt));
     }
     // What the Job controller writes.
-    let status = Asked {
+    let status = TestRequest {
         of: ("batch", "jobs", "status"),
-        ..Asked::default()
+        ..TestRequest::default()
     };
     assert_eq!(status.with(etcd()), allowed(AllowReason::Kind));
     let copies = || of(crate::operator::render::COPY_JOB);
-    let copy = Asked {
+    let copy = TestRequest {
         of: job,
         old: copies(),
-        ..Asked::delete()
+        ..TestRequest::delete()
     };
     assert_eq!(copy.with(etcd()), allowed(AllowReason::Unmanaged));
     // Another label lifts nothing.
-    let disguised = Asked {
+    let disguised = TestRequest {
         of: job,
         old: compacts(),
         new: copies(),
-        ..Asked::default()
+        ..TestRequest::default()
     };
     assert!(theirs(disguised.with(etcd())));
-    let other = Asked {
+    let other = TestRequest {
         old: copies(),
-        ..Asked::delete()
+        ..TestRequest::delete()
     };
     assert!(theirs(other.with(etcd())), "it is no Job");
 }
 
 #[test]
 fn a_scale_is_judged_by_the_stateful_set_that_is_scaled() {
-    let asked = Asked {
+    let asked = TestRequest {
         of: SCALE,
         old: foreign(),
         new: foreign(),
-        ..Asked::default()
+        ..TestRequest::default()
     };
     let request = asked.request();
     let next = judge(&request, &rules());
@@ -505,18 +505,18 @@ fn a_scale_is_judged_by_the_stateful_set_that_is_scaled() {
 
 #[test]
 fn an_object_of_two_etcds_asks_for_both_and_one_of_nobody_for_none() {
-    let asked = Asked {
+    let asked = TestRequest {
         new: labelled(Some("b")),
-        ..Asked::default()
+        ..TestRequest::default()
     };
     let request = asked.request();
     let Next::Etcds(case) = judge(&request, &rules()) else {
         panic!("decided too early");
     };
     assert_eq!(case.etcds(), ["a", "b"]);
-    let asked = Asked {
+    let asked = TestRequest {
         old: labelled(None),
-        ..Asked::delete()
+        ..TestRequest::delete()
     };
     let request = asked.request();
     let Next::Etcds(case) = judge(&request, &rules()) else {
@@ -570,7 +570,7 @@ fn of_an_etcd_is_read_what_decides() {
 
 #[test]
 fn a_no_names_the_object_why_and_the_remedy() {
-    let said = |asked: Asked, etcd| {
+    let said = |asked: TestRequest, etcd| {
         let review = asked.with(etcd).review("u");
         let response = &review["response"];
         assert_eq!(response["uid"], "u");
@@ -580,7 +580,7 @@ fn a_no_names_the_object_why_and_the_remedy() {
     };
     let lift = "kubectl annotate etcd a --namespace n \
                 druid.gardener.cloud/disable-etcd-component-protection=true";
-    let no = said(Asked::delete(), etcd());
+    let no = said(TestRequest::delete(), etcd());
     let why =
         "StatefulSet n/x belongs to Etcd n/a and kubernetes-admin may not delete it: change the";
     assert!(
@@ -591,9 +591,9 @@ fn a_no_names_the_object_why_and_the_remedy() {
         work: Some(Work::Error),
         ..etcd()
     };
-    let asked = Asked {
+    let asked = TestRequest {
         user: EXEMPT,
-        ..Asked::default()
+        ..TestRequest::default()
     };
     let no = said(asked, busy);
     let why = format!("reconciling (Error): {EXEMPT} is exempt only when that is over");
@@ -602,7 +602,7 @@ fn a_no_names_the_object_why_and_the_remedy() {
         leaves: true,
         ..etcd()
     };
-    let no = said(Asked::delete(), leaves);
+    let no = said(TestRequest::delete(), leaves);
     assert!(
         no.contains("goes with Etcd n/a, which is being deleted") && no.ends_with(lift),
         "{no}"
@@ -615,7 +615,7 @@ fn a_yes_says_nothing_a_warning_says_why_and_a_failure_is_a_no() {
     assert_eq!(yes["apiVersion"], "admission.k8s.io/v1");
     assert_eq!(yes["kind"], "AdmissionReview");
     assert_eq!(yes["response"], json!({ "uid": "u", "allowed": true }));
-    let warned = Asked::delete().among(&[]).review("u");
+    let warned = TestRequest::delete().among(&[]).review("u");
     assert_eq!(warned["response"]["allowed"], true);
     let text = warned["response"]["warnings"][0].as_str().unwrap();
     assert!(

@@ -167,8 +167,8 @@ impl Filled {
                 findings.wrong.insert(key, wrong);
             }
         }
-        let strangers = stored.into_keys().map(|key| (key, KeyMismatch::NotGone));
-        findings.wrong.extend(strangers);
+        let unknown_members = stored.into_keys().map(|key| (key, KeyMismatch::NotGone));
+        findings.wrong.extend(unknown_members);
         findings
     }
 

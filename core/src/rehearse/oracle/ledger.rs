@@ -131,11 +131,11 @@ impl Ledger {
                 WriteOutcome::Unwritten(held) => kept.unwritten.push(((*key).clone(), held)),
             }
         }
-        let strangers = contents
+        let unknown_members = contents
             .iter()
             .filter(|(key, _)| !accounts.contains_key(key));
         kept.unwritten
-            .extend(strangers.map(|(key, held)| (key.clone(), *held)));
+            .extend(unknown_members.map(|(key, held)| (key.clone(), *held)));
         kept
     }
 

@@ -238,8 +238,11 @@ mod tests {
         assert_eq!(judged(&[&again], &Contents::new()), [4, 0, 1, 0, 0]);
         let swapped = [event(2, 12), event(1, 11), event(3, 13)];
         assert_eq!(judged(&[&swapped], &Contents::new()), [3, 0, 0, 1, 0]);
-        let stranger = [event(1, 11), event(2, 12), event(3, 13), event(9, 14)];
-        assert_eq!(judged(&[&stranger], &Contents::new()), [4, 0, 0, 0, 1]);
+        let unknown_member = [event(1, 11), event(2, 12), event(3, 13), event(9, 14)];
+        assert_eq!(
+            judged(&[&unknown_member], &Contents::new()),
+            [4, 0, 0, 0, 1]
+        );
         // The wrong value: the right one is not "missing" as well.
         let mut wrong = [event(1, 11), event(2, 12), event(3, 13)];
         wrong[1].change = Change::Put(tag(9));

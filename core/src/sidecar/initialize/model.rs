@@ -17,7 +17,7 @@ use crate::etcd::member::MemberName;
 
 /// What a rule relies on. Without any of them the search has to find a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Without {
+enum DisabledGuard {
     Nothing,
     /// The other members are not asked.
     Others,
@@ -56,12 +56,12 @@ struct Member {
     /// What its volume remembers.
     held: bool,
     /// Whether it ever knew that it has to wait.
-    heard: bool,
+    answered: bool,
 }
 
 /// Of a member in a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Seat {
+enum MemberRole {
     None,
     Learner,
     /// One that has a vote and never ran.
@@ -92,13 +92,13 @@ enum Backup {
 const CLUSTERS: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct World {
+struct ModelState {
     size: usize,
     api: bool,
     /// Whether member 0 is told to wait.
     hold: bool,
     members: [Member; 3],
-    seats: [[Seat; 3]; CLUSTERS],
+    roles: [[MemberRole; 3]; CLUSTERS],
     /// Whether a write was ever acknowledged.
     written: bool,
     backup: Backup,
@@ -122,7 +122,7 @@ fn revision(written: bool) -> Revision {
     }
 }
 
-impl World {
+impl ModelState {
     fn new(size: usize, store: Backups) -> Self {
         let member = Member {
             pod: Pod::Off,
@@ -130,14 +130,14 @@ impl World {
             aside: false,
             ran: false,
             held: false,
-            heard: false,
+            answered: false,
         };
         Self {
             size,
             api: true,
             hold: false,
             members: [member; 3],
-            seats: [[Seat::None; 3]; CLUSTERS],
+            roles: [[MemberRole::None; 3]; CLUSTERS],
             written: false,
             backup: match store {
                 Backups::None => Backup::NoStore,
@@ -157,12 +157,17 @@ impl World {
         (0..3).filter(move |it| {
             let member = &self.members[*it];
             let of = member.disk.is_some_and(|disk| disk.cluster == cluster);
-            member.pod == Pod::Etcd && of && self.seats[cluster][*it] != Seat::None
+            member.pod == Pod::Etcd && of && self.roles[cluster][*it] != MemberRole::None
         })
     }
 
     fn serves(&self, cluster: usize) -> bool {
-        let votes = |it: usize| matches!(self.seats[cluster][it], Seat::Founder | Seat::Voter);
+        let votes = |it: usize| {
+            matches!(
+                self.roles[cluster][it],
+                MemberRole::Founder | MemberRole::Voter
+            )
+        };
         let all = (0..3).filter(|it| votes(*it)).count();
         self.running(cluster).filter(|it| votes(*it)).count() * 2 > all
     }
@@ -186,7 +191,7 @@ impl World {
         }
         self.written = true;
         for at in running {
-            self.seats[cluster][at] = Seat::Voter;
+            self.roles[cluster][at] = MemberRole::Voter;
             let member = &mut self.members[at];
             member.ran |= self.api;
             if let Some(disk) = &mut member.disk {
@@ -201,15 +206,15 @@ impl World {
         Ok(())
     }
 
-    fn lease(&self, member: usize, without: Without) -> RunHistory {
+    fn lease(&self, member: usize, without: DisabledGuard) -> RunHistory {
         match (self.api, self.members[member].ran) {
-            (false, _) if without != Without::Lease => RunHistory::Unknown(String::new()),
+            (false, _) if without != DisabledGuard::Lease => RunHistory::Unknown(String::new()),
             (true, true) => RunHistory::Before,
             (_, _) => RunHistory::Never,
         }
     }
 
-    fn told(&self, at: usize) -> LeaseInstruction {
+    fn instruction(&self, at: usize) -> LeaseInstruction {
         match (self.api, self.hold && at == 0) {
             (false, _) => LeaseInstruction::Unknown(String::new()),
             (true, true) => LeaseInstruction::Order(Instruction::new("t", Order::Hold)),
@@ -218,7 +223,7 @@ impl World {
     }
 
     /// `reached`: whether the others are.
-    fn decide(&self, at: usize, reached: bool, without: Without) -> Decision {
+    fn decide(&self, at: usize, reached: bool, without: DisabledGuard) -> Decision {
         let member = &self.members[at];
         let broken = || "broken".to_owned();
         let mut inputs = StartInputs {
@@ -234,9 +239,9 @@ impl World {
             }),
             rebuilt: OnDemand::NotYet,
             memory: None,
-            held: member.held && without != Without::Held,
+            held: member.held && without != DisabledGuard::Held,
             ran: self.lease(at, without),
-            told: self.told(at),
+            instruction: self.instruction(at),
             store: match self.backup {
                 Backup::NoStore => Store::None,
                 Backup::Nothing => Store::Empty,
@@ -248,7 +253,7 @@ impl World {
             others: PeerHistory::NotYet,
             several: self.size > 1,
             origin: Origin::New,
-            stranger: None,
+            unknown_member: None,
             mode: Mode::Full,
             accept_empty_store: false,
         };
@@ -258,10 +263,10 @@ impl World {
                 Err(Probe::Rebuilt) => {
                     // A cluster with others is not rebuilt.
                     let alone = member.disk.is_some_and(|disk| {
-                        let seats = self.seats[disk.cluster];
-                        seats.iter().filter(|it| **it != Seat::None).count() == 1
+                        let roles = self.roles[disk.cluster];
+                        roles.iter().filter(|it| **it != MemberRole::None).count() == 1
                     });
-                    inputs.rebuilt = if alone && without != Without::Rebuilt {
+                    inputs.rebuilt = if alone && without != DisabledGuard::Rebuilt {
                         OnDemand::Found(revision(member.disk.is_some_and(|disk| disk.written)))
                     } else {
                         OnDemand::Broken(broken())
@@ -269,15 +274,15 @@ impl World {
                 }
                 Err(Probe::Cluster) => {
                     let serves = (0..CLUSTERS).find(|it| reached && self.serves(*it));
-                    inputs.cluster = match serves.map(|it| self.seats[it][at]) {
+                    inputs.cluster = match serves.map(|it| self.roles[it][at]) {
                         None => Cluster::Silent,
-                        Some(Seat::None) => Cluster::NotListed,
-                        Some(Seat::Learner | Seat::Founder) => Cluster::Added,
-                        Some(Seat::Voter) => Cluster::Listed,
+                        Some(MemberRole::None) => Cluster::NotListed,
+                        Some(MemberRole::Learner | MemberRole::Founder) => Cluster::Added,
+                        Some(MemberRole::Voter) => Cluster::Listed,
                     };
                 }
                 Err(Probe::Others) => {
-                    inputs.others = if without == Without::Others {
+                    inputs.others = if without == DisabledGuard::Others {
                         PeerHistory::NeverRan
                     } else {
                         self.others(at, reached, without)
@@ -290,13 +295,13 @@ impl World {
         }
     }
 
-    fn others(&self, at: usize, reached: bool, without: Without) -> PeerHistory {
+    fn others(&self, at: usize, reached: bool, without: DisabledGuard) -> PeerHistory {
         let id = |cluster: usize| ClusterId(cluster as u64);
-        let heard: BTreeMap<_, _> = (0..self.size)
+        let answered: BTreeMap<_, _> = (0..self.size)
             .filter(|it| *it != at)
             .map(|it| {
                 let member = &self.members[it];
-                let heard = if self.old {
+                let answered = if self.old {
                     PeerAnswer::CannotSay
                 } else if reached && member.pod != Pod::Off {
                     let cluster = member.disk.map_or(self.founded(), |disk| disk.cluster);
@@ -308,10 +313,10 @@ impl World {
                 } else {
                     PeerAnswer::Nothing(String::new())
                 };
-                (name(it), (heard, self.lease(it, without)))
+                (name(it), (answered, self.lease(it, without)))
             })
             .collect();
-        others(&heard, id(self.founded()))
+        others(&answered, id(self.founded()))
     }
 
     /// What a member has done by the time it dies, after each of its steps, and at last with its etcd running.
@@ -335,8 +340,8 @@ impl World {
                 }
             }
             Action::Restore => {
-                self.seats[2] = [Seat::None; 3];
-                self.seats[2][at] = Seat::Voter;
+                self.roles[2] = [MemberRole::None; 3];
+                self.roles[2][at] = MemberRole::Voter;
                 self.members[at].disk = Some(Disk {
                     written: self.backup == Backup::All,
                     ..disk(2)
@@ -350,23 +355,23 @@ impl World {
                 };
                 self.members[at].disk = None;
                 steps.push(self);
-                if self.seats[cluster] == [Seat::None; 3] {
-                    for seat in &mut self.seats[cluster][..self.size] {
-                        *seat = Seat::Founder;
+                if self.roles[cluster] == [MemberRole::None; 3] {
+                    for role in &mut self.roles[cluster][..self.size] {
+                        *role = MemberRole::Founder;
                     }
                 }
-                if self.seats[cluster][at] == Seat::Voter {
+                if self.roles[cluster][at] == MemberRole::Voter {
                     return Err("a member votes again as its old self");
                 }
                 self.members[at].disk = Some(disk(cluster));
             }
             Action::Join | Action::Rejoin => {
                 let cluster = serves.ok_or("nobody to join")?;
-                self.seats[cluster][at] = Seat::None;
+                self.roles[cluster][at] = MemberRole::None;
                 steps.push(self);
                 self.members[at].disk = None;
                 steps.push(self);
-                self.seats[cluster][at] = Seat::Learner;
+                self.roles[cluster][at] = MemberRole::Learner;
                 steps.push(self);
                 self.members[at].disk = Some(disk(cluster));
             }
@@ -380,18 +385,18 @@ impl World {
     }
 
     /// A member looks at what to do, and does it.
-    fn decided(mut self, at: usize, without: Without) -> Result<Vec<Self>, &'static str> {
+    fn decided(mut self, at: usize, without: DisabledGuard) -> Result<Vec<Self>, &'static str> {
         let mut next = Vec::new();
         for reached in [true, false] {
             match self.decide(at, reached, without) {
                 Decision::Do(action) | Decision::Obey(_, action) => {
-                    if self.hold && self.members[at].heard {
+                    if self.hold && self.members[at].answered {
                         return Err("a member starts that was told to wait");
                     }
                     next.extend(self.act(at, action)?);
                 }
                 Decision::Wait(Wait::Held { .. }) => {
-                    (self.members[at].held, self.members[at].heard) = (true, true);
+                    (self.members[at].held, self.members[at].answered) = (true, true);
                     next.push(self);
                 }
                 Decision::Wait(_) | Decision::Ask(_) => {}
@@ -401,16 +406,16 @@ impl World {
     }
 
     /// Everything that can happen next.
-    fn next(self, holds: bool, without: Without) -> Result<Vec<Self>, &'static str> {
+    fn next(self, holds: bool, without: DisabledGuard) -> Result<Vec<Self>, &'static str> {
         let mut next = Vec::new();
         let mut with = |change: &dyn Fn(&mut Self)| {
-            let mut world = self;
-            change(&mut world);
-            next.push(world);
+            let mut model = self;
+            change(&mut model);
+            next.push(model);
         };
         // Where Leases have to suffice, they have to be told before the API server goes away.
-        let told = self.members.iter().all(|it| it.ran || it.disk.is_none());
-        if told || !self.api || !self.old {
+        let instruction = self.members.iter().all(|it| it.ran || it.disk.is_none());
+        if instruction || !self.api || !self.old {
             with(&|it| it.api = !it.api);
         }
         if self.size == 1 && self.api && !holds {
@@ -419,7 +424,7 @@ impl World {
         if holds && self.api && self.written {
             with(&|it| {
                 it.hold = !it.hold;
-                it.members[0].heard = false;
+                it.members[0].answered = false;
             });
         }
         for at in 0..self.size {
@@ -448,24 +453,28 @@ impl World {
                 next.extend(self.decided(at, without)?);
             }
         }
-        for world in &mut next {
-            world.settle()?;
+        for model in &mut next {
+            model.settle()?;
         }
         Ok(next)
     }
 }
 
 /// Goes everywhere. `Err`: the first fault; else what was seen to serve, and how many states there are.
-fn search(start: World, holds: bool, without: Without) -> Result<(BTreeSet<usize>, usize), String> {
+fn search(
+    start: ModelState,
+    holds: bool,
+    without: DisabledGuard,
+) -> Result<(BTreeSet<usize>, usize), String> {
     let mut seen = HashSet::from([start]);
     let mut todo = vec![start];
     let mut served = BTreeSet::new();
-    while let Some(world) = todo.pop() {
-        served.extend((0..CLUSTERS).filter(|it| world.serves(*it)));
-        let next = world.next(holds, without);
-        for world in next.map_err(|why| format!("{why} after {world:?}"))? {
-            if seen.insert(world) {
-                todo.push(world);
+    while let Some(model) = todo.pop() {
+        served.extend((0..CLUSTERS).filter(|it| model.serves(*it)));
+        let next = model.next(holds, without);
+        for model in next.map_err(|why| format!("{why} after {model:?}"))? {
+            if seen.insert(model) {
+                todo.push(model);
             }
         }
     }
@@ -482,35 +491,39 @@ fn there_is_one_cluster_with_every_write_whatever_happens() {
         (3, Backups::All, &[1]),
     ] {
         for old in [false, true] {
-            let mut start = World::new(size, store);
+            let mut start = ModelState::new(size, store);
             start.old = old;
-            let (served, states) = search(start, false, Without::Nothing).unwrap();
+            let (served, states) = search(start, false, DisabledGuard::Nothing).unwrap();
             println!("{size} members, backups {store:?}, old {old}: {states} states");
             assert!(served.iter().eq(clusters), "{size} {store:?}: {served:?}");
         }
     }
-    let start = World::new(1, Backups::None);
-    search(start, true, Without::Nothing).unwrap();
+    let start = ModelState::new(1, Backups::None);
+    search(start, true, DisabledGuard::Nothing).unwrap();
 }
 
 #[test]
 fn the_search_finds_what_each_guard_is_for() {
-    let one = |store| World::new(1, store);
-    let old = World {
+    let one = |store| ModelState::new(1, store);
+    let old = ModelState {
         old: true,
-        ..World::new(3, Backups::None)
+        ..ModelState::new(3, Backups::None)
     };
     for (without, start, fault) in [
-        (Without::Others, one(Backups::None), "two clusters"),
-        (Without::Rebuilt, one(Backups::Old), "a write is lost"),
-        (Without::Lease, old, "a member votes again as its old self"),
+        (DisabledGuard::Others, one(Backups::None), "two clusters"),
+        (DisabledGuard::Rebuilt, one(Backups::Old), "a write is lost"),
         (
-            Without::Held,
+            DisabledGuard::Lease,
+            old,
+            "a member votes again as its old self",
+        ),
+        (
+            DisabledGuard::Held,
             one(Backups::None),
             "a member starts that was told to wait",
         ),
     ] {
-        let found = search(start, without == Without::Held, without).unwrap_err();
+        let found = search(start, without == DisabledGuard::Held, without).unwrap_err();
         assert!(found.starts_with(fault), "{without:?}: {found}");
     }
 }

@@ -25,14 +25,14 @@ fn inputs() -> StartInputs {
         memory: None,
         held: false,
         ran: RunHistory::Never,
-        told: LeaseInstruction::Nothing,
+        instruction: LeaseInstruction::Nothing,
         store: Store::None,
         continued: OnDemand::Found(History::Same),
         cluster: Cluster::Silent,
         others: PeerHistory::NeverRan,
         several: false,
         origin: Origin::New,
-        stranger: None,
+        unknown_member: None,
         mode: Mode::Full,
         accept_empty_store: false,
     }
@@ -415,7 +415,7 @@ fn one_of_three_members_without_data_or_a_quorum_does_not_begin_anew() {
     assert!(matches!(next, Ok(Decision::Wait(Wait::Lease { .. }))));
 }
 
-fn told(order: Order) -> LeaseInstruction {
+fn instruction(order: Order) -> LeaseInstruction {
     LeaseInstruction::Order(Instruction::new("t", order))
 }
 
@@ -426,7 +426,7 @@ fn a_recovery_is_followed_before_everything_else() {
     let of = |order, cluster, memory| {
         let it = StartInputs {
             data: data(),
-            told: told(order),
+            instruction: instruction(order),
             cluster,
             memory,
             several: true,
@@ -474,7 +474,7 @@ fn a_member_that_was_told_to_wait_waits_for_the_next_word() {
     let of = |held, memory| {
         decide(&StartInputs {
             data: readable(OnDemand::NotYet, OnDemand::Found(())),
-            told: LeaseInstruction::Unknown("503".to_owned()),
+            instruction: LeaseInstruction::Unknown("503".to_owned()),
             held,
             memory,
             ..inputs()
@@ -499,7 +499,7 @@ fn who_leaves_is_a_member_until_it_has_left_and_does_not_join_again() {
     assert_eq!(annotated(false.into()), LeaseInstruction::Nothing);
     let why = "503".to_owned();
     let unread = LeaseInstruction::Unknown(why.clone());
-    for (told, cluster, next) in [
+    for (instruction, cluster, next) in [
         (&leaves, Cluster::Listed, Decision::Do(Action::Keep)),
         (&leaves, Cluster::Silent, Decision::Do(Action::Keep)),
         (&leaves, Cluster::NotListed, Decision::Wait(Wait::Left)),
@@ -512,7 +512,7 @@ fn who_leaves_is_a_member_until_it_has_left_and_does_not_join_again() {
     ] {
         let decided = decide(&StartInputs {
             data: readable(OnDemand::NotYet, OnDemand::Found(())),
-            told: told.clone(),
+            instruction: instruction.clone(),
             cluster,
             several: true,
             ..inputs()

@@ -7,7 +7,7 @@ fn versions() -> impl Strategy<Value = Version> {
     (3u16..5, 0u16..9, any::<u16>()).prop_map(|(a, b, c)| Version::new(a, b, c))
 }
 
-fn makes() -> impl Strategy<Value = MemberTemplate> {
+fn templates() -> impl Strategy<Value = MemberTemplate> {
     (versions(), ".*").prop_map(|(version, template)| MemberTemplate {
         version,
         template: TemplateHash(template),
@@ -86,8 +86,8 @@ fn snapshots() -> impl Strategy<Value = Snapshot> {
 fn records() -> impl Strategy<Value = Record> {
     let replacement = (
         names(),
-        makes(),
-        makes(),
+        templates(),
+        templates(),
         moments(),
         proptest::option::of(troubles()),
     )
@@ -104,7 +104,7 @@ fn records() -> impl Strategy<Value = Record> {
         0..4,
     );
     (
-        (any::<u32>(), makes(), makes(), moments()),
+        (any::<u32>(), templates(), templates(), moments()),
         proptest::sample::select(PHASES.to_vec()),
         (
             proptest::option::of((versions(), versions())),
@@ -157,14 +157,14 @@ proptest! {
     }
 }
 
-type Spoil = fn(&mut api::UpgradeRecord);
+type Mutation = fn(&mut api::UpgradeRecord);
 
 #[test]
 fn a_record_of_another_release_is_refused_with_the_field() {
     let now = Timestamp::constant(1_800_000_000, 0);
     let good = MemberTemplate::plain(Version::new(3, 4, 34));
     let good = api::UpgradeRecord::from(&Record::new(good, now));
-    let cases: [(Spoil, &str, FieldDefect); 7] = [
+    let cases: [(Mutation, &str, FieldDefect); 7] = [
         (
             |it| it.phase = "Levitating".to_owned(),
             "phase",
@@ -202,9 +202,9 @@ fn a_record_of_another_release_is_refused_with_the_field() {
             FieldDefect::Word("Bored".to_owned()),
         ),
     ];
-    for (spoil, field, what) in cases {
+    for (mutate, field, what) in cases {
         let mut stored = good.clone();
-        spoil(&mut stored);
+        mutate(&mut stored);
         let error = stored.read(&TemplateHash::default()).unwrap_err();
         assert_eq!(error, StoredError { field, what });
         assert!(error.to_string().contains(&format!("record.{field}: ")));
@@ -215,20 +215,20 @@ fn a_record_of_another_release_is_refused_with_the_field() {
 fn a_record_without_templates_is_of_the_present_one() {
     let now = Timestamp::constant(1_800_000_000, 0);
     let of = |template: &str| {
-        let make = MemberTemplate {
+        let member_template = MemberTemplate {
             version: Version::new(3, 4, 34),
             template: TemplateHash(template.to_owned()),
         };
         let current = Replacement {
             member: MemberName("m-0".to_owned()),
-            from: make.clone(),
-            to: make.clone(),
+            from: member_template.clone(),
+            to: member_template.clone(),
             since: now,
             failed: None,
         };
         Record {
             current: Some(current),
-            ..Record::new(make, now)
+            ..Record::new(member_template, now)
         }
     };
     let mut stored = api::UpgradeRecord::from(&of("past"));

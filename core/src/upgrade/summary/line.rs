@@ -29,7 +29,7 @@ impl Line {
             message,
         };
         match step {
-            Step::Done | Step::Look(_) | Step::Act(_) => Self {
+            Step::Done | Step::Observe(_) | Step::Act(_) => Self {
                 phase,
                 reason: None,
                 message: progress(record, seen),
@@ -74,7 +74,7 @@ impl Line {
     }
 
     /// As it was told.
-    pub(super) fn told(before: &UpgradeStatus) -> Option<Self> {
+    pub(super) fn from_status(before: &UpgradeStatus) -> Option<Self> {
         Some(Self {
             phase: ShownPhase::read(before.phase.as_deref()?)?,
             reason: before.reason.clone(),

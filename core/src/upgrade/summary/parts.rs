@@ -33,7 +33,7 @@ pub(super) fn members(
             Some(MemberPhase::Replacing) if current.is_some() => "Replacing",
             Some(MemberPhase::PutBack) => "PutBack",
             Some(MemberPhase::Replacing | MemberPhase::Replaced) | None => {
-                let arrived = current.is_none() && process.make() == Some(&record.to);
+                let arrived = current.is_none() && process.member_template() == Some(&record.to);
                 if arrived { "Replaced" } else { "Pending" }
             }
         };

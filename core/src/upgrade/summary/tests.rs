@@ -9,37 +9,37 @@ use crate::examples::{
     Changed as _, EQUAL, NEW, NOW, OLD, after, name, ready, replacing, seen, want,
 };
 use crate::upgrade::{
-    Act, Halt, MemberPhase, MemberProblem, Needs, Phase, Policy, Record, Want, decide,
+    Act, DesiredState, Halt, MemberPhase, MemberProblem, Needs, Phase, Policy, Record, decide,
 };
 
 /// A cluster that is upgraded, and what was told of it.
 struct Walk {
-    want: Want,
+    want: DesiredState,
     record: Record,
     seen: Observation,
     needs: Needs,
-    told: Vec<UpgradeStatus>,
+    reported: Vec<UpgradeStatus>,
     events: Vec<String>,
     now: Timestamp,
 }
 
 impl Walk {
-    fn new(want: Want, record: Record, seen: Observation) -> Self {
+    fn new(want: DesiredState, record: Record, seen: Observation) -> Self {
         Self {
             want,
             record,
             seen,
             needs: Needs::Nothing,
-            told: Vec::new(),
+            reported: Vec::new(),
             events: Vec::new(),
             now: NOW,
         }
     }
 
-    fn look(&mut self) {
-        self.seen.looked = match std::mem::take(&mut self.needs) {
+    fn observe_once(&mut self) {
+        self.seen.deep_reads = match std::mem::take(&mut self.needs) {
             Needs::Nothing => DeepReads::Nothing,
-            Needs::Preflight => self.seen.clone().with_preflight().looked,
+            Needs::Preflight => self.seen.clone().with_preflight().deep_reads,
             Needs::Data => DeepReads::Data(EQUAL),
             Needs::Member(name) => DeepReads::Member {
                 name,
@@ -51,19 +51,19 @@ impl Walk {
 
     /// One decision; what was told is kept if it is new.
     fn decide(&mut self) -> Step {
-        self.look();
+        self.observe_once();
         let decision = decide(&self.want, &self.record, &self.seen, self.now);
-        let before = self.told.last().cloned();
-        let told = shown(&decision, &self.seen, None, before.as_ref(), self.now);
-        if let Some(told) = told {
-            let events = told.event(before.as_ref());
+        let before = self.reported.last().cloned();
+        let reported = shown(&decision, &self.seen, None, before.as_ref(), self.now);
+        if let Some(reported) = reported {
+            let events = reported.event(before.as_ref());
             self.events.extend(events.map(|event| event.reason));
-            if before.as_ref() != Some(&told.status) {
-                self.told.push(told.status);
+            if before.as_ref() != Some(&reported.status) {
+                self.reported.push(reported.status);
             }
         }
         self.record = decision.record;
-        if let Step::Look(needs) = &decision.step {
+        if let Step::Observe(needs) = &decision.step {
             self.needs = needs.clone();
         }
         decision.step
@@ -142,20 +142,20 @@ impl Walk {
         for _ in 0..60 {
             match self.decide() {
                 Step::Act(act) => self.act(&act),
-                Step::Look(_) => {}
+                Step::Observe(_) => {}
                 Step::Wait(_) => self.agree(),
                 Step::Done | Step::Refuse(_) | Step::Halt(_) => return,
             }
         }
-        panic!("no end: {:?}", self.told.last());
+        panic!("no end: {:?}", self.reported.last());
     }
 
     fn lines(&self) -> Vec<String> {
-        self.told
+        self.reported
             .iter()
-            .map(|told| {
+            .map(|reported| {
                 let of = |it: &Option<String>| it.clone().unwrap_or_default();
-                let members: Vec<_> = told
+                let members: Vec<_> = reported
                     .members
                     .iter()
                     .flatten()
@@ -163,9 +163,9 @@ impl Walk {
                     .collect();
                 format!(
                     "{} {}: {}",
-                    of(&told.phase),
+                    of(&reported.phase),
                     members.join(" "),
-                    of(&told.message)
+                    of(&reported.message)
                 )
             })
             .collect()
@@ -197,7 +197,7 @@ fn the_way_up_is_told_in_few_words() {
     ];
     assert_eq!(walk.lines(), expected);
     assert_eq!(walk.events, ["UpgradeStarted", "UpgradeSucceeded"]);
-    let last = walk.told.last().unwrap();
+    let last = walk.reported.last().unwrap();
     let snapshot = last.snapshot.as_ref().unwrap();
     assert_eq!((snapshot.revision, snapshot.size), (Some(50), Some(1234)));
     assert_eq!(last.finished_at, Some(Time::seconds(NOW)));
@@ -215,7 +215,7 @@ fn the_way_up_is_told_in_few_words() {
 fn the_way_back_is_one_too() {
     let mut walk = up();
     walk.run();
-    walk.told.clear();
+    walk.reported.clear();
     walk.events.clear();
     walk.want = want(OLD);
     walk.run();
@@ -225,7 +225,7 @@ fn the_way_back_is_one_too() {
     );
     assert_eq!(walk.lines().len(), 8);
     assert_eq!(walk.events, ["RollbackStarted", "RollbackSucceeded"]);
-    assert_eq!(walk.told[0].direction.as_deref(), Some("Rollback"));
+    assert_eq!(walk.reported[0].direction.as_deref(), Some("Rollback"));
 }
 
 #[test]
@@ -257,7 +257,10 @@ fn a_refusal_is_told_once_however_often_it_is_judged() {
          of 1000 bytes: compact and defragment m1, or raise --quota-backend-bytes",
     ];
     assert_eq!(walk.lines(), expected);
-    assert_eq!(walk.told[0].reason.as_deref(), Some("MemberUnreachable"));
+    assert_eq!(
+        walk.reported[0].reason.as_deref(),
+        Some("MemberUnreachable")
+    );
     assert_eq!(walk.events, ["UpgradeRefused"]);
 }
 
@@ -273,7 +276,7 @@ fn a_halt_says_how_to_end_it() {
         walk.seen.snapshot = SnapshotWork::Failed(format!("disk {attempt}"));
     }
     walk.run();
-    let last = walk.told.last().unwrap();
+    let last = walk.reported.last().unwrap();
     assert_eq!(last.phase.as_deref(), Some("Blocked"));
     assert_eq!(last.reason.as_deref(), Some("SnapshotFailed"));
     assert_eq!(last.attempts, Some(3));
@@ -289,9 +292,9 @@ fn a_halt_says_how_to_end_it() {
         record: walk.record.clone(),
         step: Step::Halt(walk.record.halt.clone().unwrap()),
     };
-    let told = shown(&decision, &walk.seen, None, Some(last), after(9)).unwrap();
-    assert!(told.phase.is_halted());
-    told.apply(&mut status, after(9));
+    let reported = shown(&decision, &walk.seen, None, Some(last), after(9)).unwrap();
+    assert!(reported.phase.is_halted());
+    reported.apply(&mut status, after(9));
     let condition = &status.conditions.as_ref().unwrap()[0];
     assert_eq!(
         (&*condition.kind, &*condition.status),
@@ -346,12 +349,12 @@ fn a_member_that_is_put_back_and_the_halt_after_it_are_warned_of() {
             incarnation: 2,
         }),
     };
-    let told = shown(&decision, &seen, None, None, NOW).unwrap();
+    let reported = shown(&decision, &seen, None, None, NOW).unwrap();
     assert_eq!(
-        told.message,
+        reported.message,
         "m3 is being put back to 3.4.34: it keeps ending: bad flag"
     );
-    let event = told.event(None).unwrap();
+    let event = reported.event(None).unwrap();
     assert_eq!(
         (event.warning, &*event.reason),
         (true, "UpgradeMemberFailed")
@@ -370,10 +373,10 @@ fn a_member_that_is_put_back_and_the_halt_after_it_are_warned_of() {
         record,
         step: Step::Halt(halt),
     };
-    let back = shown(&decision, &seen, None, Some(&told.status), NOW).unwrap();
+    let back = shown(&decision, &seen, None, Some(&reported.status), NOW).unwrap();
     assert_eq!(back.finding().reason, "PutBack");
     assert_eq!(
-        back.event(Some(&told.status)).unwrap().reason,
+        back.event(Some(&reported.status)).unwrap().reason,
         "UpgradeRolledBack"
     );
     assert_eq!(back.event(Some(&back.status)), None);
@@ -384,18 +387,18 @@ fn a_member_that_is_put_back_and_the_halt_after_it_are_warned_of() {
 #[test]
 fn who_waits_is_told_for_what() {
     let (mut record, mut seen) = (ready(OLD, NEW), seen(OLD));
-    let told = |want: &Want, record: &Record, seen: &Observation, seconds| {
+    let reported = |want: &DesiredState, record: &Record, seen: &Observation, seconds| {
         let decision = decide(want, record, seen, after(seconds));
         shown(&decision, seen, None, None, after(seconds)).unwrap()
     };
-    let paused = Want {
+    let paused = DesiredState {
         policy: Policy {
             paused: true,
             ..Policy::default()
         },
         ..want(NEW)
     };
-    let shown = told(&paused, &record, &seen, 0);
+    let shown = reported(&paused, &record, &seen, 0);
     assert_eq!(shown.phase, ShownPhase::Paused);
     assert_eq!(
         shown.message,
@@ -405,13 +408,13 @@ fn who_waits_is_told_for_what() {
     assert_eq!(shown.finding().reason, "Paused");
     seen.silent(2);
     record.touched = true;
-    let shown = told(&want(NEW), &record, &seen, 0);
+    let shown = reported(&want(NEW), &record, &seen, 0);
     assert_eq!(shown.phase, ShownPhase::Waiting);
     assert_eq!(shown.reason.as_deref(), Some("Unhealthy"));
     assert_eq!(shown.message, "m2 does not answer: refused");
     assert_eq!(shown.event(None).unwrap().reason, "UpgradeStarted");
     record.waiting = Some(("Unhealthy".to_owned(), NOW));
-    let late = told(&want(NEW), &record, &seen, 31);
+    let late = reported(&want(NEW), &record, &seen, 31);
     assert_eq!(late.message, "m2 does not answer: refused (overdue)");
     let event = late.event(Some(&shown.status)).unwrap();
     assert_eq!((event.warning, &*event.reason), (true, "UpgradeOverdue"));
@@ -439,13 +442,13 @@ fn a_task_that_is_gone_is_still_told_of() {
         name: "e-upgrade-1-try-1".to_owned(),
         object: Some("v2/Full-0-50".to_owned()),
     };
-    let told = shown(&decision, &seen, Some(&task), None, NOW).unwrap();
-    let snapshot = told.status.snapshot.clone().unwrap();
+    let reported = shown(&decision, &seen, Some(&task), None, NOW).unwrap();
+    let snapshot = reported.status.snapshot.clone().unwrap();
     assert_eq!(snapshot.name.as_deref(), Some("v2/Full-0-50"));
     assert_eq!(snapshot.size, Some(77));
     seen.snapshot = SnapshotWork::Absent;
-    let again = shown(&decision, &seen, None, Some(&told.status), after(9)).unwrap();
-    assert_eq!(again.status, told.status);
+    let again = shown(&decision, &seen, None, Some(&reported.status), after(9)).unwrap();
+    assert_eq!(again.status, reported.status);
 }
 
 #[test]
@@ -458,7 +461,7 @@ fn every_phase_has_its_word() {
 
 /// What may happen to a cluster between two looks.
 #[derive(Clone, Debug)]
-enum Happens {
+enum Disturbance {
     Nothing,
     Silent(u64),
     Well(u64),
@@ -473,7 +476,7 @@ enum Happens {
     Agreed(bool),
 }
 
-fn what_happens() -> impl Strategy<Value = Happens> {
+fn what_happens() -> impl Strategy<Value = Disturbance> {
     let work = prop_oneof![
         Just(SnapshotWork::Queued("a compaction".to_owned())),
         Just(SnapshotWork::Taking),
@@ -487,72 +490,72 @@ fn what_happens() -> impl Strategy<Value = Happens> {
         }),
     ];
     prop_oneof![
-        4 => Just(Happens::Nothing),
-        1 => (1..=3_u64).prop_map(Happens::Silent),
-        3 => (1..=3_u64).prop_map(Happens::Well),
-        1 => (1..=3_u64).prop_map(Happens::Absent),
-        1 => (1..=3_u64).prop_map(Happens::Failing),
-        1 => (1..=3_u64).prop_map(Happens::Behind),
-        1 => any::<bool>().prop_map(Happens::NewTarget),
-        1 => any::<bool>().prop_map(Happens::Paused),
-        3 => work.prop_map(Happens::Snapshot),
-        1 => Just(Happens::DataDiffer),
-        2 => (1..200_i64).prop_map(Happens::Later),
-        2 => any::<bool>().prop_map(Happens::Agreed),
+        4 => Just(Disturbance::Nothing),
+        1 => (1..=3_u64).prop_map(Disturbance::Silent),
+        3 => (1..=3_u64).prop_map(Disturbance::Well),
+        1 => (1..=3_u64).prop_map(Disturbance::Absent),
+        1 => (1..=3_u64).prop_map(Disturbance::Failing),
+        1 => (1..=3_u64).prop_map(Disturbance::Behind),
+        1 => any::<bool>().prop_map(Disturbance::NewTarget),
+        1 => any::<bool>().prop_map(Disturbance::Paused),
+        3 => work.prop_map(Disturbance::Snapshot),
+        1 => Just(Disturbance::DataDiffer),
+        2 => (1..200_i64).prop_map(Disturbance::Later),
+        2 => any::<bool>().prop_map(Disturbance::Agreed),
     ]
 }
 
-fn happen(walk: &mut Walk, what: Happens) {
+fn happen(walk: &mut Walk, what: Disturbance) {
     let runs = |walk: &Walk, number| {
         let process = &walk.seen.processes[&name(number)];
         process.version().unwrap_or(walk.seen.template.version)
     };
     match what {
-        Happens::Nothing => {}
-        Happens::Silent(number) => walk.seen.silent(number),
-        Happens::Well(number) => {
+        Disturbance::Nothing => {}
+        Disturbance::Silent(number) => walk.seen.silent(number),
+        Disturbance::Well(number) => {
             let version = runs(walk, number);
             let well = seen(version).etcd.members[&name(number)].clone();
             walk.seen.etcd.members.insert(name(number), well);
             walk.seen.runs(number, version, 5);
         }
-        Happens::Absent(number) => {
+        Disturbance::Absent(number) => {
             walk.seen.silent(number);
             walk.seen.processes.insert(name(number), Process::Absent);
         }
-        Happens::Failing(number) => {
+        Disturbance::Failing(number) => {
             let failing = Process::Failing {
                 incarnation: 4,
-                make: MemberTemplate::plain(runs(walk, number)),
+                member_template: MemberTemplate::plain(runs(walk, number)),
                 exits: 2,
                 last_words: "bad".to_owned(),
             };
             walk.seen.silent(number);
             walk.seen.processes.insert(name(number), failing);
         }
-        Happens::Behind(number) => {
+        Disturbance::Behind(number) => {
             if walk.seen.etcd.members[&name(number)].status().is_some() {
                 walk.seen.status(number).raft_applied_index = 7;
             }
         }
-        Happens::NewTarget(up) => {
+        Disturbance::NewTarget(up) => {
             walk.want.target = MemberTemplate::plain(if up { NEW } else { OLD });
         }
-        Happens::Paused(paused) => walk.want.policy.paused = paused,
-        Happens::Snapshot(work) => {
+        Disturbance::Paused(paused) => walk.want.policy.paused = paused,
+        Disturbance::Snapshot(work) => {
             walk.seen.snapshot_name = walk.record.snapshot_name();
             walk.seen.snapshot = work;
         }
-        Happens::DataDiffer => {
+        Disturbance::DataDiffer => {
             let hashes = [(name(1), 1), (name(2), 2)].into();
             let hashes = Hashes::Different {
                 revision: 9,
                 hashes,
             };
-            walk.seen.looked = DeepReads::Data(hashes);
+            walk.seen.deep_reads = DeepReads::Data(hashes);
         }
-        Happens::Later(seconds) => walk.now += SignedDuration::from_secs(seconds),
-        Happens::Agreed(new) => {
+        Disturbance::Later(seconds) => walk.now += SignedDuration::from_secs(seconds),
+        Disturbance::Agreed(new) => {
             let minor = if new {
                 Minor::new(3, 5)
             } else {
@@ -594,27 +597,27 @@ proptest! {
         for what in way {
             happen(&mut walk, what);
             let step = walk.decide();
-            let Some(told) = walk.told.last().cloned() else { continue };
+            let Some(reported) = walk.reported.last().cloned() else { continue };
             let decision = Decision { record: walk.record.clone(), step: step.clone() };
             let grown = grown(&walk.seen);
-            let again = shown(&decision, &grown, None, Some(&told), walk.now).unwrap();
-            prop_assert_eq!(&again.status, &told);
-            prop_assert_eq!(again.event(Some(&told)), None);
+            let again = shown(&decision, &grown, None, Some(&reported), walk.now).unwrap();
+            prop_assert_eq!(&again.status, &reported);
+            prop_assert_eq!(again.event(Some(&reported)), None);
             // Nor when it is decided again.
             if !matches!(step, Step::Act(_)) {
-                walk.look();
+                walk.observe_once();
                 let decision = decide(&walk.want, &walk.record, &grown, walk.now);
                 if decision.step == step {
-                    let again = shown(&decision, &grown, None, Some(&told), walk.now).unwrap();
-                    prop_assert_eq!(&again.status, &told);
+                    let again = shown(&decision, &grown, None, Some(&reported), walk.now).unwrap();
+                    prop_assert_eq!(&again.status, &reported);
                     if let Some(next) = again.next_change {
                         prop_assert!(next > walk.now);
                         let just_before = next - SignedDuration::from_nanos(1);
                         let decision = decide(&walk.want, &walk.record, &grown, just_before);
                         if decision.step == step {
                             let again =
-                                shown(&decision, &grown, None, Some(&told), just_before).unwrap();
-                            prop_assert_eq!(&again.status, &told);
+                                shown(&decision, &grown, None, Some(&reported), just_before).unwrap();
+                            prop_assert_eq!(&again.status, &reported);
                         }
                     }
                 }

@@ -29,8 +29,8 @@ pub struct Observation {
     /// What the platform does before members are restarted, to keep them away for less long. It ends by itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preparing: Option<String>,
-    /// What a [`crate::upgrade::Step::Look`] asked for.
-    pub looked: DeepReads,
+    /// What a [`crate::upgrade::Step::Observe`] asked for.
+    pub deep_reads: DeepReads,
 }
 
 /// The platform's view of one member.
@@ -44,7 +44,7 @@ pub enum Process {
         /// As in `Running`.
         incarnation: u64,
         /// What it will be made from.
-        make: MemberTemplate,
+        member_template: MemberTemplate,
         /// For what it waits.
         why: String,
     },
@@ -53,14 +53,14 @@ pub enum Process {
         /// Changes whenever the platform starts it anew on our demand.
         incarnation: u64,
         /// What it was made from.
-        make: MemberTemplate,
+        member_template: MemberTemplate,
     },
     /// It keeps ending by itself.
     Failing {
         /// As in `Running`.
         incarnation: u64,
         /// What it was made from.
-        make: MemberTemplate,
+        member_template: MemberTemplate,
         /// How often it has ended in this incarnation.
         exits: u32,
         /// The last thing that it said.
@@ -320,18 +320,25 @@ pub const MAX_RAFT_LAG: u64 = 100;
 
 impl Process {
     /// What the process was made from, if there is one.
-    pub fn make(&self) -> Option<&MemberTemplate> {
+    pub fn member_template(&self) -> Option<&MemberTemplate> {
         match self {
             Self::Absent => None,
-            Self::NotStarted { make, .. }
-            | Self::Running { make, .. }
-            | Self::Failing { make, .. } => Some(make),
+            Self::NotStarted {
+                member_template, ..
+            }
+            | Self::Running {
+                member_template, ..
+            }
+            | Self::Failing {
+                member_template, ..
+            } => Some(member_template),
         }
     }
 
     /// The release that the process was started as, if there is one.
     pub fn version(&self) -> Option<Version> {
-        self.make().map(|make| make.version)
+        self.member_template()
+            .map(|member_template| member_template.version)
     }
 }
 

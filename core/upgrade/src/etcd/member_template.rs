@@ -22,7 +22,7 @@ pub struct MemberTemplate {
 pub struct TemplateHash(pub String);
 
 impl MemberTemplate {
-    /// The make of a member of which there is nothing to say but its release.
+    /// The template of a member of which there is nothing to say but its release.
     pub fn plain(version: Version) -> Self {
         Self {
             version,

@@ -512,13 +512,13 @@ mod tests {
 
     #[test]
     fn whoever_does_not_show_the_configuration_is_told_what_the_way_to_3_4_takes() {
-        for (from, to, told) in [
+        for (from, to, reported) in [
             (OLD, NEW, true),
             (NEW, OLD, true),
             (NEW, Version::new(3, 5, 36), false),
             (NEW, Version::new(3, 6, 15), false),
         ] {
-            assert_eq!(unseen(from, to).is_some(), told, "{from} {to}");
+            assert_eq!(unseen(from, to).is_some(), reported, "{from} {to}");
         }
     }
 

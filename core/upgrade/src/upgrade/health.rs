@@ -8,7 +8,7 @@ use crate::etcd::member_template::MemberTemplate;
 use crate::etcd::version::Version;
 
 impl Observation {
-    /// The members that are known to be of another make than this one, with the release that each
+    /// The members that are known to be of another template than this one, with the release that each
     /// runs. What a member says of itself counts for more than what it was started as.
     pub fn off(&self, target: &MemberTemplate) -> impl Iterator<Item = (&MemberName, Version)> {
         self.processes.iter().filter_map(move |(name, process)| {
@@ -16,14 +16,16 @@ impl Observation {
             let version = says
                 .map(|status| status.version)
                 .or_else(|| process.version())?;
-            let template = process.make().map(|make| &make.template);
+            let template = process
+                .member_template()
+                .map(|member_template| &member_template.template);
             let there = version == target.version
                 && template.is_none_or(|template| *template == target.template);
             (!there).then_some((name, version))
         })
     }
 
-    /// Whether this member is known to be of another make than this one.
+    /// Whether this member is known to be of another template than this one.
     pub fn is_off(&self, name: &MemberName, target: &MemberTemplate) -> bool {
         self.off(target).any(|(off, _)| off == name)
     }

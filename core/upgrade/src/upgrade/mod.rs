@@ -23,7 +23,7 @@ mod tests;
 use jiff::Timestamp;
 
 pub use record::{
-    Limits, MemberPhase, Phase, Policy, Record, Replacement, Snapshot, SnapshotState, Want,
+    DesiredState, Limits, MemberPhase, Phase, Policy, Record, Replacement, Snapshot, SnapshotState,
 };
 pub use step::{Act, Halt, MemberProblem, Needs, Step, Wait, WaitReason};
 
@@ -42,7 +42,12 @@ pub struct Decision {
 }
 
 /// Decides. The same values always give the same decision.
-pub fn decide(want: &Want, record: &Record, seen: &Observation, now: Timestamp) -> Decision {
+pub fn decide(
+    want: &DesiredState,
+    record: &Record,
+    seen: &Observation,
+    now: Timestamp,
+) -> Decision {
     let mut round = Round {
         want,
         seen,
@@ -63,7 +68,7 @@ pub fn decide(want: &Want, record: &Record, seen: &Observation, now: Timestamp) 
 
 /// One decision in the making.
 struct Round<'a> {
-    want: &'a Want,
+    want: &'a DesiredState,
     seen: &'a Observation,
     now: Timestamp,
     record: Record,
@@ -77,7 +82,7 @@ impl Round<'_> {
         Self::settled,
         Self::called_off,
         Self::complete,
-        Self::mended,
+        Self::broken_first,
         Self::allowed,
         Self::paused,
         Self::listed,
@@ -104,7 +109,7 @@ impl Round<'_> {
             }
             Some(_) | None => *target != self.record.to,
         };
-        let elsewhere = self.elsewhere();
+        let elsewhere = self.other_template();
         // One that was away may turn out to run another release than those that only restart.
         let restarts = self.record.halt.is_none() && self.record.direction() == Direction::Same;
         let drifted = elsewhere.as_ref().is_some_and(|found| {
@@ -148,18 +153,20 @@ impl Round<'_> {
 
     /// What a member off the target is made from: one of another release, if there is one, because
     /// that says which way it goes.
-    fn elsewhere(&self) -> Option<MemberTemplate> {
+    fn other_template(&self) -> Option<MemberTemplate> {
         let target = &self.want.target;
         let another = |(_, version): &(_, Version)| *version != target.version;
         let off = || self.seen.off(target);
         let (name, version) = off().find(another).or_else(|| off().next())?;
-        let make = self.seen.processes[name].make().unwrap_or(target);
-        let template = make.template.clone();
+        let member_template = self.seen.processes[name]
+            .member_template()
+            .unwrap_or(target);
+        let template = member_template.template.clone();
         Some(MemberTemplate { version, template })
     }
 
     /// A halt stays until it is acknowledged, or until what it is about is no more: a member that did
-    /// not come up is well. It is in hand still, so it is looked at closely before all else.
+    /// not come up is well. It is still being replaced, so it is looked at closely before all else.
     fn halted(&mut self) -> Option<Step> {
         let halt = self.record.halt.clone()?;
         let over = match &halt {
@@ -190,8 +197,8 @@ impl Round<'_> {
             return None;
         }
         if self.seen.template != target {
-            let mut makes = self.seen.processes.values().map(Process::make);
-            if makes.any(|it| it.is_some()) {
+            let mut templates = self.seen.processes.values().map(Process::member_template);
+            if templates.any(|it| it.is_some()) {
                 return Some(Step::Act(Act::SetTemplate(target.version)));
             }
             // Nobody is there, so nobody is on it: all would come up on it at once.
@@ -219,8 +226,8 @@ impl Round<'_> {
                     expected,
                 }));
             }
-            let DeepReads::Data(hashes) = &self.seen.looked else {
-                return Some(Step::Look(Needs::Data));
+            let DeepReads::Data(hashes) = &self.seen.deep_reads else {
+                return Some(Step::Observe(Needs::Data));
             };
             if let Some(step) = self.same_data(hashes) {
                 return Some(step);
@@ -253,10 +260,10 @@ impl Round<'_> {
                 config: None,
                 allowed_mixed: self.record.inherited().then_some(between),
             };
-            let DeepReads::Preflight(deep) = &self.seen.looked else {
+            let DeepReads::Preflight(deep) = &self.seen.deep_reads else {
                 let refusals = preflight::at_sight(&ask, &self.seen.etcd);
                 return Some(if refusals.is_empty() {
-                    Step::Look(Needs::Preflight)
+                    Step::Observe(Needs::Preflight)
                 } else {
                     Step::Refuse(refusals)
                 });
@@ -425,8 +432,8 @@ impl Round<'_> {
             Step::Wait(wait) => {
                 self.record.waiting = Some((wait.why.code().to_owned(), wait.since));
             }
-            Step::Look(needs) if self.waits_for(needs) => {}
-            Step::Done | Step::Look(_) | Step::Act(_) | Step::Refuse(_) | Step::Halt(_) => {
+            Step::Observe(needs) if self.waits_for(needs) => {}
+            Step::Done | Step::Observe(_) | Step::Act(_) | Step::Refuse(_) | Step::Halt(_) => {
                 self.record.waiting = None;
             }
         }

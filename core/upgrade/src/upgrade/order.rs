@@ -9,7 +9,7 @@ impl Round<'_> {
     /// On a roll that changes no release, a member that serves nobody and has to go anyway goes
     /// before everything else: a spec that was corrected has to reach the member that it is for,
     /// and no preflight can pass while that is down.
-    pub(super) fn mended(&mut self) -> Option<Step> {
+    pub(super) fn broken_first(&mut self) -> Option<Step> {
         let corrupt = self.seen.etcd.has_alarm(AlarmKind::Corrupt);
         if self.record.direction() != Direction::Same || self.want.policy.paused || corrupt {
             return None;
@@ -141,7 +141,7 @@ impl Round<'_> {
     }
 
     /// Who takes over from the leader: the last of the others that are fit in name order, which was
-    /// replaced first. All of them are well; a choice by who is ahead would change with every look.
+    /// replaced first. All of them are well; a choice by who is ahead would change with every observation.
     pub(super) fn successor(
         &self,
         leader: &MemberName,
@@ -154,12 +154,19 @@ impl Round<'_> {
 
     /// Replaces a member.
     pub(super) fn replace(&mut self, member: &MemberName) -> Option<Step> {
-        let (Process::Running { incarnation, make }
+        let (Process::Running {
+            incarnation,
+            member_template,
+        }
         | Process::NotStarted {
-            incarnation, make, ..
+            incarnation,
+            member_template,
+            ..
         }
         | Process::Failing {
-            incarnation, make, ..
+            incarnation,
+            member_template,
+            ..
         }) = &self.seen.processes[member]
         else {
             return None;
@@ -170,7 +177,7 @@ impl Round<'_> {
             .insert(member.clone(), MemberPhase::Replacing);
         self.record.current = Some(Replacement {
             member: member.clone(),
-            from: make.clone(),
+            from: member_template.clone(),
             to: self.record.to.clone(),
             since: self.now,
             failed: None,

@@ -6,7 +6,7 @@ use crate::problem::Diagnostic as _;
 const OLD: Version = Version::new(3, 4, 34);
 const NEW: Version = Version::new(3, 5, 27);
 
-struct Scene {
+struct Scenario {
     ask: PreflightRequest,
     etcd: ClusterState,
     deep: PreflightReads,
@@ -42,15 +42,15 @@ fn listed(id: u64, name: &str) -> Listed {
 }
 
 /// Three healthy members `m1` to `m3`; the first leads.
-fn healthy(from: Version, to: Version) -> Scene {
+fn healthy(from: Version, to: Version) -> Scenario {
     sized(3, from, to)
 }
 
-fn sized(members: u64, from: Version, to: Version) -> Scene {
+fn sized(members: u64, from: Version, to: Version) -> Scenario {
     let name = |id: u64| MemberName(format!("m{id}"));
     let asked = (1..=members).map(|id| (name(id), Answer::Status(status(id, from))));
     let jobs = (1..=members).map(|id| (name(id), Answered::Known(Switch::Off)));
-    Scene {
+    Scenario {
         ask: PreflightRequest {
             to,
             config: None,
@@ -76,7 +76,7 @@ fn sized(members: u64, from: Version, to: Version) -> Scene {
     }
 }
 
-impl Scene {
+impl Scenario {
     fn judge(&self) -> Preflight {
         judge(&self.ask, &self.etcd, &self.deep)
     }
@@ -111,26 +111,26 @@ impl Scene {
 }
 
 #[track_caller]
-fn only(scene: &Scene, code: &str) {
-    assert_eq!(scene.codes(), [code], "{:#?}", scene.judge());
-    assert_eq!(scene.judge().verdict(), PreflightVerdict::Refused);
+fn only(scenario: &Scenario, code: &str) {
+    assert_eq!(scenario.codes(), [code], "{:#?}", scenario.judge());
+    assert_eq!(scenario.judge().verdict(), PreflightVerdict::Refused);
 }
 
 #[track_caller]
-fn unknown(scene: &Scene) {
-    let found = scene.judge();
+fn unknown(scenario: &Scenario) {
+    let found = scenario.judge();
     assert_eq!(found.verdict(), PreflightVerdict::Unknown, "{found:#?}");
     assert_eq!(found.unknowns.len(), 1, "{found:#?}");
 }
 
 #[track_caller]
-fn allowed(scene: &Scene) {
-    let found = scene.judge();
+fn allowed(scenario: &Scenario) {
+    let found = scenario.judge();
     assert_eq!(found.verdict(), PreflightVerdict::Allowed, "{found:#?}");
 }
 
 /// What is done to a scene.
-type Spoil = fn(&mut Scene);
+type Mutation = fn(&mut Scenario);
 
 #[test]
 fn healthy_clusters_may_go_both_ways() {
@@ -160,9 +160,9 @@ fn unsupported_steps_are_refused() {
 
 #[test]
 fn being_there_already_is_a_warning() {
-    let scene = healthy(NEW, NEW);
-    allowed(&scene);
-    assert!(scene.judge().warnings[0].contains("nothing to do"));
+    let scenario = healthy(NEW, NEW);
+    allowed(&scenario);
+    assert!(scenario.judge().warnings[0].contains("nothing to do"));
 }
 
 #[test]
@@ -190,94 +190,96 @@ fn a_restart_is_kept_from_a_cluster_that_is_not_well_only() {
     );
     full.deep.auth = Answered::Unknown("no answer".to_owned());
     allowed(&full);
-    let table: [(&str, Spoil); 9] = [
-        ("AlarmActive", |scene| scene.raise(AlarmKind::Corrupt)),
-        ("AlarmActive", |scene| scene.raise(AlarmKind::Unknown)),
-        ("MemberUnreachable", |scene| scene.silence("m3")),
-        ("MemberUnreachable", |scene| {
-            scene.member("m3").ready = Err("no".to_owned());
+    let table: [(&str, Mutation); 9] = [
+        ("AlarmActive", |scenario| scenario.raise(AlarmKind::Corrupt)),
+        ("AlarmActive", |scenario| scenario.raise(AlarmKind::Unknown)),
+        ("MemberUnreachable", |scenario| scenario.silence("m3")),
+        ("MemberUnreachable", |scenario| {
+            scenario.member("m3").ready = Err("no".to_owned());
         }),
-        ("LearnerPresent", |scene| scene.list()[1].learner = true),
-        ("MemberCountMismatch", |scene| {
-            scene.list().push(listed(4, "m4"));
+        ("LearnerPresent", |scenario| {
+            scenario.list()[1].learner = true;
         }),
-        ("NoStableLeader", |scene| scene.deep.terms = (5, 6)),
-        ("HashMismatch", |scene| {
-            scene.deep.hashes = Hashes::Different {
+        ("MemberCountMismatch", |scenario| {
+            scenario.list().push(listed(4, "m4"));
+        }),
+        ("NoStableLeader", |scenario| scenario.deep.terms = (5, 6)),
+        ("HashMismatch", |scenario| {
+            scenario.deep.hashes = Hashes::Different {
                 revision: 9,
                 hashes: BTreeMap::new(),
             };
         }),
-        ("DowngradeInProgress", |scene| {
-            scene
+        ("DowngradeInProgress", |scenario| {
+            scenario
                 .deep
                 .downgrade
                 .insert("m2".into(), Answered::Known(Switch::On));
         }),
     ];
-    for (code, spoil) in table {
-        let mut scene = healthy(NEW, NEW);
-        spoil(&mut scene);
-        only(&scene, code);
+    for (code, mutate) in table {
+        let mut scenario = healthy(NEW, NEW);
+        mutate(&mut scenario);
+        only(&scenario, code);
     }
 }
 
 #[test]
 fn the_odd_version_is_named() {
-    let mut scene = healthy(OLD, NEW);
-    scene.member("m2").version = Version::new(3, 4, 45);
-    only(&scene, "VersionSkew");
-    assert_eq!(scene.judge().refusals[0].member(), Some(&"m2".into()));
-    assert_eq!(scene.judge().from, Some(OLD));
+    let mut scenario = healthy(OLD, NEW);
+    scenario.member("m2").version = Version::new(3, 4, 45);
+    only(&scenario, "VersionSkew");
+    assert_eq!(scenario.judge().refusals[0].member(), Some(&"m2".into()));
+    assert_eq!(scenario.judge().from, Some(OLD));
 }
 
 #[test]
 fn on_a_draw_the_earlier_release_is_where_the_cluster_is() {
-    let mut scene = sized(2, OLD, NEW);
-    scene.member("m1").version = Version::new(3, 4, 45);
-    assert_eq!(scene.judge().from, Some(OLD));
+    let mut scenario = sized(2, OLD, NEW);
+    scenario.member("m1").version = Version::new(3, 4, 45);
+    assert_eq!(scenario.judge().from, Some(OLD));
 }
 
 #[test]
 fn a_roll_that_has_begun_may_go_on_and_back_from_two_releases() {
     for (to, cluster) in [(NEW, OLD), (OLD, OLD), (OLD, NEW), (NEW, NEW)] {
-        let mut scene = healthy(OLD, to);
-        scene.ask.allowed_mixed = Some((OLD, NEW));
-        scene.member("m3").version = NEW;
-        let jobs = &mut scene.deep.downgrade;
+        let mut scenario = healthy(OLD, to);
+        scenario.ask.allowed_mixed = Some((OLD, NEW));
+        scenario.member("m3").version = NEW;
+        let jobs = &mut scenario.deep.downgrade;
         jobs.insert("m3".into(), Answered::Known(Switch::Off));
         for name in ["m1", "m2", "m3"] {
-            scene.member(name).cluster_version = Some(cluster.minor);
+            scenario.member(name).cluster_version = Some(cluster.minor);
         }
-        allowed(&scene);
+        allowed(&scenario);
         let other = if to == OLD { NEW } else { OLD };
-        assert_eq!(scene.judge().from, Some(other));
-        scene.member("m2").version = Version::new(3, 4, 45);
-        only(&scene, "VersionSkew");
+        assert_eq!(scenario.judge().from, Some(other));
+        scenario.member("m2").version = Version::new(3, 4, 45);
+        only(&scenario, "VersionSkew");
     }
 }
 
 #[test]
 fn a_roll_that_has_begun_may_not_go_to_a_third_release_that_one_end_cannot_reach() {
-    let mut scene = healthy(OLD, Version::new(3, 5, 34));
-    scene.ask.allowed_mixed = Some((OLD, NEW));
-    allowed(&scene);
-    scene.ask.to = Version::new(3, 6, 15);
+    let mut scenario = healthy(OLD, Version::new(3, 5, 34));
+    scenario.ask.allowed_mixed = Some((OLD, NEW));
+    allowed(&scenario);
+    scenario.ask.to = Version::new(3, 6, 15);
     assert!(
-        scene
+        scenario
             .codes()
             .iter()
             .all(|code| *code == "VersionStepUnsupported")
     );
-    assert_eq!(scene.codes().len(), 2);
+    assert_eq!(scenario.codes().len(), 2);
 }
 
 #[test]
 fn the_cluster_version_has_to_be_that_of_the_members() {
     for found in [None, Some(Minor::new(3, 5)), Some(Minor::new(3, 3))] {
-        let mut scene = healthy(OLD, NEW);
-        scene.member("m3").cluster_version = found;
-        only(&scene, "ClusterVersionUnexpected");
+        let mut scenario = healthy(OLD, NEW);
+        scenario.member("m3").cluster_version = found;
+        only(&scenario, "ClusterVersionUnexpected");
     }
     let mut mixed = healthy(OLD, NEW);
     mixed.ask.allowed_mixed = Some((OLD, NEW));
@@ -287,44 +289,44 @@ fn the_cluster_version_has_to_be_that_of_the_members() {
 
 #[test]
 fn a_silent_member_is_refused_by_name() {
-    let mut scene = healthy(OLD, NEW);
-    scene.silence("m3");
-    only(&scene, "MemberUnreachable");
-    assert_eq!(scene.judge().refusals[0].member(), Some(&"m3".into()));
+    let mut scenario = healthy(OLD, NEW);
+    scenario.silence("m3");
+    only(&scenario, "MemberUnreachable");
+    assert_eq!(scenario.judge().refusals[0].member(), Some(&"m3".into()));
 }
 
 #[test]
 fn a_member_that_is_not_ready_is_refused() {
-    let mut scene = healthy(OLD, NEW);
-    scene.member("m2").ready = Err("[-]read_index failed".to_owned());
-    only(&scene, "MemberUnreachable");
+    let mut scenario = healthy(OLD, NEW);
+    scenario.member("m2").ready = Err("[-]read_index failed".to_owned());
+    only(&scenario, "MemberUnreachable");
 }
 
 #[test]
 fn if_nobody_answers_it_is_unknown_and_not_refused() {
-    let mut scene = healthy(OLD, NEW);
+    let mut scenario = healthy(OLD, NEW);
     for name in ["m1", "m2", "m3"] {
-        scene.silence(name);
+        scenario.silence(name);
     }
-    let found = scene.judge();
+    let found = scenario.judge();
     assert_eq!(
         (found.verdict(), found.from),
         (PreflightVerdict::Unknown, None)
     );
     assert_eq!(found.unknowns.len(), 3);
-    scene.etcd.members.clear();
-    unknown(&scene);
+    scenario.etcd.members.clear();
+    unknown(&scenario);
 }
 
 #[test]
 fn a_member_that_was_not_given_is_named() {
-    let mut scene = healthy(OLD, NEW);
-    scene.list().push(listed(4, "m4"));
-    only(&scene, "MemberCountMismatch");
-    assert!(scene.judge().refusals[0].to_string().contains("m4"));
-    scene.list()[3].name = "".into();
+    let mut scenario = healthy(OLD, NEW);
+    scenario.list().push(listed(4, "m4"));
+    only(&scenario, "MemberCountMismatch");
+    assert!(scenario.judge().refusals[0].to_string().contains("m4"));
+    scenario.list()[3].name = "".into();
     assert!(
-        scene.judge().refusals[0]
+        scenario.judge().refusals[0]
             .to_string()
             .contains("4 (never started)")
     );
@@ -332,108 +334,111 @@ fn a_member_that_was_not_given_is_named() {
 
 #[test]
 fn a_member_given_twice_is_a_mismatch() {
-    let mut scene = healthy(OLD, NEW);
-    scene.member("m3").id = MemberId(2);
-    scene.list()[2].name = "m9".into();
-    only(&scene, "MemberCountMismatch");
+    let mut scenario = healthy(OLD, NEW);
+    scenario.member("m3").id = MemberId(2);
+    scenario.list()[2].name = "m9".into();
+    only(&scenario, "MemberCountMismatch");
 }
 
 #[test]
 fn one_member_behind_two_addresses_is_a_mismatch_although_all_names_are_there() {
-    let mut scene = healthy(OLD, NEW);
-    scene.member("m3").id = MemberId(2);
-    only(&scene, "MemberCountMismatch");
+    let mut scenario = healthy(OLD, NEW);
+    scenario.member("m3").id = MemberId(2);
+    only(&scenario, "MemberCountMismatch");
 }
 
 #[test]
 fn a_member_of_another_cluster_is_a_mismatch() {
-    let mut scene = healthy(OLD, NEW);
-    scene.member("m3").id = MemberId(77);
-    only(&scene, "MemberCountMismatch");
+    let mut scenario = healthy(OLD, NEW);
+    scenario.member("m3").id = MemberId(77);
+    only(&scenario, "MemberCountMismatch");
 }
 
 #[test]
 fn a_silent_endpoint_may_be_the_member_that_is_missing_and_only_one() {
-    let mut scene = healthy(OLD, NEW);
-    scene.etcd.members.remove(&"m3".into());
-    scene.silence("http://10.0.0.3:2379");
-    only(&scene, "MemberUnreachable");
+    let mut scenario = healthy(OLD, NEW);
+    scenario.etcd.members.remove(&"m3".into());
+    scenario.silence("http://10.0.0.3:2379");
+    only(&scenario, "MemberUnreachable");
 
-    scene.etcd.members.remove(&"m2".into());
-    scene.silence("m1-again");
-    scene.list()[0].name = "m1-again".into();
+    scenario.etcd.members.remove(&"m2".into());
+    scenario.silence("m1-again");
+    scenario.list()[0].name = "m1-again".into();
     assert!(
-        scene.codes().contains(&"MemberCountMismatch"),
+        scenario.codes().contains(&"MemberCountMismatch"),
         "{:?}",
-        scene.judge()
+        scenario.judge()
     );
 }
 
 #[test]
 fn an_address_that_is_no_member_is_a_mismatch() {
-    let mut scene = healthy(OLD, NEW);
-    scene.silence("http://10.0.0.9:2379");
-    assert_eq!(scene.codes(), ["MemberUnreachable", "MemberCountMismatch"]);
+    let mut scenario = healthy(OLD, NEW);
+    scenario.silence("http://10.0.0.9:2379");
+    assert_eq!(
+        scenario.codes(),
+        ["MemberUnreachable", "MemberCountMismatch"]
+    );
 }
 
 #[test]
 fn members_that_go_by_their_addresses_are_found_by_their_numbers() {
-    let mut scene = healthy(OLD, NEW);
-    let members = std::mem::take(&mut scene.etcd.members).into_iter();
-    scene.etcd.members = members
+    let mut scenario = healthy(OLD, NEW);
+    let members = std::mem::take(&mut scenario.etcd.members).into_iter();
+    scenario.etcd.members = members
         .map(|(name, answer)| (MemberName(format!("http://{name}")), answer))
         .collect();
-    allowed(&scene);
-    scene.list()[1].learner = true;
-    scene.member("http://m2").learner = true;
-    only(&scene, "LearnerPresent");
+    allowed(&scenario);
+    scenario.list()[1].learner = true;
+    scenario.member("http://m2").learner = true;
+    only(&scenario, "LearnerPresent");
 }
 
 #[test]
 fn an_unknown_member_list_is_unknown() {
-    let mut scene = healthy(OLD, NEW);
-    scene.etcd.membership = Answered::Unknown("no answer".to_owned());
-    unknown(&scene);
-    scene.member("m2").learner = true;
-    assert_eq!(scene.codes(), ["LearnerPresent"]);
+    let mut scenario = healthy(OLD, NEW);
+    scenario.etcd.membership = Answered::Unknown("no answer".to_owned());
+    unknown(&scenario);
+    scenario.member("m2").learner = true;
+    assert_eq!(scenario.codes(), ["LearnerPresent"]);
 }
 
 #[test]
 fn a_learner_is_refused_once_by_the_list_or_by_itself() {
-    let mut scene = healthy(OLD, NEW);
-    scene.list()[1].learner = true;
-    only(&scene, "LearnerPresent");
-    scene.member("m2").learner = true;
-    only(&scene, "LearnerPresent");
-    scene.list()[1].learner = false;
-    only(&scene, "LearnerPresent");
-    assert_eq!(scene.judge().refusals[0].member(), Some(&"m2".into()));
+    let mut scenario = healthy(OLD, NEW);
+    scenario.list()[1].learner = true;
+    only(&scenario, "LearnerPresent");
+    scenario.member("m2").learner = true;
+    only(&scenario, "LearnerPresent");
+    scenario.list()[1].learner = false;
+    only(&scenario, "LearnerPresent");
+    assert_eq!(scenario.judge().refusals[0].member(), Some(&"m2".into()));
 }
 
 #[test]
 fn a_learner_does_not_count_for_a_majority() {
-    let mut scene = sized(2, OLD, NEW);
-    scene.list()[1].learner = true;
-    scene.member("m2").learner = true;
-    only(&scene, "LearnerPresent");
+    let mut scenario = sized(2, OLD, NEW);
+    scenario.list()[1].learner = true;
+    scenario.member("m2").learner = true;
+    only(&scenario, "LearnerPresent");
 }
 
 #[test]
 fn a_learner_that_never_started_goes_by_its_number() {
-    let mut scene = healthy(OLD, NEW);
+    let mut scenario = healthy(OLD, NEW);
     let mut learner = listed(0xab, "");
     learner.learner = true;
-    scene.list().push(learner);
-    assert_eq!(scene.codes(), ["LearnerPresent", "MemberCountMismatch"]);
-    assert_eq!(scene.judge().refusals[0].member(), Some(&"ab".into()));
+    scenario.list().push(learner);
+    assert_eq!(scenario.codes(), ["LearnerPresent", "MemberCountMismatch"]);
+    assert_eq!(scenario.judge().refusals[0].member(), Some(&"ab".into()));
 }
 
 #[test]
 fn a_release_with_known_faults_is_a_warning_that_names_a_better_one_and_closes_no_way() {
     for (from, to, better) in [(OLD, NEW, "3.5.35"), (NEW, OLD, "3.4.42")] {
-        let scene = healthy(from, to);
-        allowed(&scene);
-        let warnings = scene.judge().warnings;
+        let scenario = healthy(from, to);
+        allowed(&scenario);
+        let warnings = scenario.judge().warnings;
         assert!(warnings[0].contains(better), "{warnings:?}");
     }
     assert!(healthy(NEW, NEW).judge().warnings.len() == 1);
@@ -447,25 +452,25 @@ fn a_release_with_known_faults_is_a_warning_that_names_a_better_one_and_closes_n
 
 #[test]
 fn too_few_endpoints_are_one_reason() {
-    let mut scene = healthy(OLD, NEW);
-    let one = scene.etcd.members.pop_first().unwrap();
-    scene.etcd.members = [one].into();
-    only(&scene, "MemberCountMismatch");
+    let mut scenario = healthy(OLD, NEW);
+    let one = scenario.etcd.members.pop_first().unwrap();
+    scenario.etcd.members = [one].into();
+    only(&scenario, "MemberCountMismatch");
 }
 
 #[test]
 fn two_members_are_a_warning() {
-    let scene = sized(2, OLD, NEW);
-    allowed(&scene);
-    assert_eq!(scene.judge().warnings.len(), 2);
+    let scenario = sized(2, OLD, NEW);
+    allowed(&scenario);
+    assert_eq!(scenario.judge().warnings.len(), 2);
 }
 
 #[test]
 fn all_members_have_to_name_one_leader() {
     for leader in [MemberId::NOBODY, MemberId(2)] {
-        let mut scene = healthy(OLD, NEW);
-        scene.member("m3").leader = leader;
-        only(&scene, "NoStableLeader");
+        let mut scenario = healthy(OLD, NEW);
+        scenario.member("m3").leader = leader;
+        only(&scenario, "NoStableLeader");
     }
     let mut nobody = healthy(OLD, NEW);
     for name in ["m1", "m2", "m3"] {
@@ -476,17 +481,17 @@ fn all_members_have_to_name_one_leader() {
 
 #[test]
 fn all_members_have_to_be_in_one_term() {
-    let mut scene = healthy(OLD, NEW);
-    scene.member("m3").term = 4;
-    only(&scene, "NoStableLeader");
+    let mut scenario = healthy(OLD, NEW);
+    scenario.member("m3").term = 4;
+    only(&scenario, "NoStableLeader");
 }
 
 #[test]
 fn one_of_three_cannot_vouch_for_a_leader() {
-    let mut scene = healthy(OLD, NEW);
-    scene.silence("m2");
-    scene.silence("m3");
-    let codes = scene.codes();
+    let mut scenario = healthy(OLD, NEW);
+    scenario.silence("m2");
+    scenario.silence("m3");
+    let codes = scenario.codes();
     assert_eq!(
         codes,
         ["MemberUnreachable", "MemberUnreachable", "NoStableLeader"]
@@ -495,191 +500,191 @@ fn one_of_three_cannot_vouch_for_a_leader() {
 
 #[test]
 fn a_leader_that_was_not_given_is_a_leader() {
-    let mut scene = healthy(OLD, NEW);
-    scene.etcd.members.remove(&"m1".into());
-    only(&scene, "MemberCountMismatch");
+    let mut scenario = healthy(OLD, NEW);
+    scenario.etcd.members.remove(&"m1".into());
+    only(&scenario, "MemberCountMismatch");
 }
 
 #[test]
 fn only_voters_can_vouch_for_a_leader() {
-    let mut scene = healthy(OLD, NEW);
-    scene.silence("m2");
-    scene.list()[2].learner = true;
-    scene.member("m3").learner = true;
+    let mut scenario = healthy(OLD, NEW);
+    scenario.silence("m2");
+    scenario.list()[2].learner = true;
+    scenario.member("m3").learner = true;
     assert_eq!(
-        scene.codes(),
+        scenario.codes(),
         ["MemberUnreachable", "LearnerPresent", "NoStableLeader"]
     );
 }
 
 #[test]
 fn addresses_that_are_no_members_do_not_count_against_a_leader() {
-    let mut scene = sized(1, OLD, NEW);
-    scene.silence("http://10.0.0.9:2379");
-    assert!(!scene.codes().contains(&"NoStableLeader"));
+    let mut scenario = sized(1, OLD, NEW);
+    scenario.silence("http://10.0.0.9:2379");
+    assert!(!scenario.codes().contains(&"NoStableLeader"));
 }
 
 #[test]
 fn without_a_member_list_a_majority_of_those_asked_has_to_vouch() {
-    let mut scene = healthy(OLD, NEW);
-    scene.etcd.membership = Answered::Unknown("no answer".to_owned());
-    scene.silence("m2");
-    only(&scene, "MemberUnreachable");
-    scene.silence("m3");
-    assert!(scene.codes().contains(&"NoStableLeader"));
+    let mut scenario = healthy(OLD, NEW);
+    scenario.etcd.membership = Answered::Unknown("no answer".to_owned());
+    scenario.silence("m2");
+    only(&scenario, "MemberUnreachable");
+    scenario.silence("m3");
+    assert!(scenario.codes().contains(&"NoStableLeader"));
 }
 
 #[test]
 fn an_election_while_we_watch_is_refused() {
-    let mut scene = healthy(OLD, NEW);
-    scene.deep.terms = (5, 6);
-    only(&scene, "NoStableLeader");
+    let mut scenario = healthy(OLD, NEW);
+    scenario.deep.terms = (5, 6);
+    only(&scenario, "NoStableLeader");
 }
 
 #[test]
 fn a_lag_of_100_entries_is_allowed_and_101_are_not() {
-    let mut scene = healthy(OLD, NEW);
-    scene.member("m2").raft_applied_index = 900;
-    allowed(&scene);
-    scene.member("m2").raft_applied_index = 899;
-    only(&scene, "RaftLag");
+    let mut scenario = healthy(OLD, NEW);
+    scenario.member("m2").raft_applied_index = 900;
+    allowed(&scenario);
+    scenario.member("m2").raft_applied_index = 899;
+    only(&scenario, "RaftLag");
 }
 
 #[test]
 fn every_alarm_keeps_a_cluster_from_going_up() {
     for kind in [AlarmKind::NoSpace, AlarmKind::Corrupt, AlarmKind::Unknown] {
-        let mut scene = healthy(OLD, NEW);
-        scene.raise(kind);
-        only(&scene, "AlarmActive");
+        let mut scenario = healthy(OLD, NEW);
+        scenario.raise(kind);
+        only(&scenario, "AlarmActive");
     }
 }
 
 #[test]
 fn only_a_full_database_may_go_down_with_its_alarm() {
-    let mut scene = healthy(NEW, OLD);
-    scene.raise(AlarmKind::NoSpace);
-    scene.member("m2").errors = vec!["memberID:2 alarm:NOSPACE".to_owned()];
-    allowed(&scene);
-    assert_eq!(scene.judge().warnings.len(), 2);
+    let mut scenario = healthy(NEW, OLD);
+    scenario.raise(AlarmKind::NoSpace);
+    scenario.member("m2").errors = vec!["memberID:2 alarm:NOSPACE".to_owned()];
+    allowed(&scenario);
+    assert_eq!(scenario.judge().warnings.len(), 2);
     for kind in [AlarmKind::Corrupt, AlarmKind::Unknown] {
-        scene.raise(kind);
-        only(&scene, "AlarmActive");
+        scenario.raise(kind);
+        only(&scenario, "AlarmActive");
     }
 }
 
 #[test]
 fn unknown_alarms_are_unknown() {
-    let mut scene = healthy(OLD, NEW);
-    scene.etcd.alarms = Answered::Unknown("no answer".to_owned());
-    unknown(&scene);
+    let mut scenario = healthy(OLD, NEW);
+    scenario.etcd.alarms = Answered::Unknown("no answer".to_owned());
+    unknown(&scenario);
 }
 
 #[test]
 fn what_a_member_complains_of_is_passed_on() {
-    let mut scene = healthy(OLD, NEW);
-    scene.member("m2").errors = vec!["something new".to_owned()];
-    assert_eq!(scene.judge().warnings[0], "m2 reports: something new");
+    let mut scenario = healthy(OLD, NEW);
+    scenario.member("m2").errors = vec!["something new".to_owned()];
+    assert_eq!(scenario.judge().warnings[0], "m2 reports: something new");
 }
 
 #[test]
 fn different_data_is_refused_with_the_hashes() {
-    let mut scene = healthy(OLD, NEW);
-    scene.deep.hashes = Hashes::Different {
+    let mut scenario = healthy(OLD, NEW);
+    scenario.deep.hashes = Hashes::Different {
         revision: 9,
         hashes: BTreeMap::from([("m1".into(), 0x1a), ("m2".into(), 0x1b)]),
     };
-    only(&scene, "HashMismatch");
-    let message = scene.judge().refusals[0].to_string();
+    only(&scenario, "HashMismatch");
+    let message = scenario.judge().refusals[0].to_string();
     assert!(message.ends_with("m1 0000001a, m2 0000001b"), "{message}");
 }
 
 #[test]
 fn data_that_could_not_be_compared_is_not_equal() {
-    let mut scene = healthy(OLD, NEW);
-    scene.deep.hashes = Hashes::Unknown("compacting".to_owned());
-    unknown(&scene);
+    let mut scenario = healthy(OLD, NEW);
+    scenario.deep.hashes = Hashes::Unknown("compacting".to_owned());
+    unknown(&scenario);
 }
 
 #[test]
 fn exactly_80_percent_of_the_quota_is_allowed() {
-    let mut scene = healthy(OLD, NEW);
-    scene.member("m3").db_size = 80;
-    allowed(&scene);
-    scene.member("m3").db_size = 81;
-    only(&scene, "QuotaHeadroom");
+    let mut scenario = healthy(OLD, NEW);
+    scenario.member("m3").db_size = 80;
+    allowed(&scenario);
+    scenario.member("m3").db_size = 81;
+    only(&scenario, "QuotaHeadroom");
 }
 
 #[test]
 fn huge_quotas_do_not_overflow() {
-    let mut scene = healthy(OLD, NEW);
-    scene.member("m3").quota = Some(u64::MAX);
-    scene.member("m3").db_size = u64::MAX;
-    only(&scene, "QuotaHeadroom");
+    let mut scenario = healthy(OLD, NEW);
+    scenario.member("m3").quota = Some(u64::MAX);
+    scenario.member("m3").db_size = u64::MAX;
+    only(&scenario, "QuotaHeadroom");
 }
 
 #[test]
 fn a_full_database_may_go_down() {
-    let mut scene = healthy(NEW, OLD);
-    scene.member("m3").db_size = 100;
-    scene.member("m2").quota = None;
-    allowed(&scene);
+    let mut scenario = healthy(NEW, OLD);
+    scenario.member("m3").db_size = 100;
+    scenario.member("m2").quota = None;
+    allowed(&scenario);
 }
 
 #[test]
 fn a_quota_that_nobody_says_is_unknown() {
-    let mut scene = healthy(OLD, NEW);
-    scene.member("m3").quota = None;
-    unknown(&scene);
+    let mut scenario = healthy(OLD, NEW);
+    scenario.member("m3").quota = None;
+    unknown(&scenario);
 }
 
 #[test]
 fn authentication_is_refused_in_both_directions() {
     for (from, to) in [(OLD, NEW), (NEW, OLD)] {
-        let mut scene = healthy(from, to);
-        scene.deep.auth = Answered::Known(Switch::On);
-        only(&scene, "AuthEnabled");
-        scene.deep.auth = Answered::Unknown("no answer".to_owned());
-        unknown(&scene);
+        let mut scenario = healthy(from, to);
+        scenario.deep.auth = Answered::Known(Switch::On);
+        only(&scenario, "AuthEnabled");
+        scenario.deep.auth = Answered::Unknown("no answer".to_owned());
+        unknown(&scenario);
     }
 }
 
 #[test]
 fn a_downgrade_job_is_refused_and_not_knowing_is_unknown() {
-    let mut scene = healthy(NEW, OLD);
-    let job = |scene: &mut Scene, answer| scene.deep.downgrade.insert("m2".into(), answer);
-    job(&mut scene, Answered::Known(Switch::On));
-    only(&scene, "DowngradeInProgress");
-    job(&mut scene, Answered::Unknown("no answer".to_owned()));
-    unknown(&scene);
-    scene.deep.downgrade.remove(&"m2".into());
-    unknown(&scene);
+    let mut scenario = healthy(NEW, OLD);
+    let job = |scenario: &mut Scenario, answer| scenario.deep.downgrade.insert("m2".into(), answer);
+    job(&mut scenario, Answered::Known(Switch::On));
+    only(&scenario, "DowngradeInProgress");
+    job(&mut scenario, Answered::Unknown("no answer".to_owned()));
+    unknown(&scenario);
+    scenario.deep.downgrade.remove(&"m2".into());
+    unknown(&scenario);
 }
 
 #[test]
 fn a_probe_write_that_failed_is_unknown() {
-    let mut scene = healthy(OLD, NEW);
-    scene.deep.write = Some(Answered::Known(()));
-    allowed(&scene);
-    scene.deep.write = Some(Answered::Unknown("no answer".to_owned()));
-    unknown(&scene);
+    let mut scenario = healthy(OLD, NEW);
+    scenario.deep.write = Some(Answered::Known(()));
+    allowed(&scenario);
+    scenario.deep.write = Some(Answered::Unknown("no answer".to_owned()));
+    unknown(&scenario);
 }
 
 #[test]
 fn the_configuration_is_judged_with_the_cluster() {
-    let mut scene = healthy(OLD, NEW);
-    scene.ask.config = Some(Config::default());
-    only(&scene, "ConfigKeyUnsupported");
-    assert_eq!(scene.judge().warnings.len(), 2);
-    scene.ask.to = Version::new(3, 4, 45);
-    allowed(&scene);
+    let mut scenario = healthy(OLD, NEW);
+    scenario.ask.config = Some(Config::default());
+    only(&scenario, "ConfigKeyUnsupported");
+    assert_eq!(scenario.judge().warnings.len(), 2);
+    scenario.ask.to = Version::new(3, 4, 45);
+    allowed(&scenario);
 }
 
 #[test]
 fn a_refusal_outweighs_what_is_unknown() {
-    let mut scene = healthy(OLD, NEW);
-    scene.deep.auth = Answered::Unknown("no answer".to_owned());
-    scene.raise(AlarmKind::Corrupt);
-    only(&scene, "AlarmActive");
+    let mut scenario = healthy(OLD, NEW);
+    scenario.deep.auth = Answered::Unknown("no answer".to_owned());
+    scenario.raise(AlarmKind::Corrupt);
+    only(&scenario, "AlarmActive");
 }
 
 #[test]
@@ -696,9 +701,9 @@ fn members_without_a_raft_snapshot_are_a_warning() {
 #[test]
 fn an_upgrade_whose_snapshot_nobody_could_verify_is_refused() {
     let with = |from, to, verifier| {
-        let mut scene = healthy(from, to);
-        scene.deep.verifier = Some(verifier);
-        scene
+        let mut scenario = healthy(from, to);
+        scenario.deep.verifier = Some(verifier);
+        scenario
     };
     allowed(&with(OLD, NEW, Answered::Known(Verifier::Able)));
     let foreign = || Answered::Known(Verifier::Foreign);
@@ -721,8 +726,8 @@ fn a_sidecar_is_known_by_how_it_asks_back() {
 }
 
 /// A cluster on its way to 3.6, with the files of `m2` as they are after a change.
-fn with_files(change: fn(&mut MemberFiles)) -> Scene {
-    let mut scene = healthy(Version::new(3, 5, 34), Version::new(3, 6, 15));
+fn with_files(change: fn(&mut MemberFiles)) -> Scenario {
+    let mut scenario = healthy(Version::new(3, 5, 34), Version::new(3, 6, 15));
     let mut files = MemberFiles {
         member: MemberId(2),
         database: voting(3, 3),
@@ -731,8 +736,11 @@ fn with_files(change: fn(&mut MemberFiles)) -> Scene {
         v2_in_log: false,
     };
     change(&mut files);
-    scene.deep.files.insert("m2".into(), Answered::Known(files));
-    scene
+    scenario
+        .deep
+        .files
+        .insert("m2".into(), Answered::Known(files));
+    scenario
 }
 
 fn voting(voters: u64, of: u64) -> ConfState {
@@ -745,7 +753,7 @@ fn what_3_6_would_find_refuses_the_way_there_and_no_other() {
         with_files(|_| {}).judge().verdict(),
         PreflightVerdict::Allowed
     );
-    for (mut scene, code, repairs) in [
+    for (mut scenario, code, repairs) in [
         (
             with_files(|it| it.database = voting(4, 4)),
             "ZombieMember",
@@ -774,21 +782,21 @@ fn what_3_6_would_find_refuses_the_way_there_and_no_other() {
         (with_files(|it| it.v2_in_log = true), "V2Data", 1),
         (with_files(|it| it.v2_in_snapshot = true), "V2Data", 0),
     ] {
-        assert_eq!(scene.codes(), [code]);
+        assert_eq!(scenario.codes(), [code]);
         assert_eq!(
-            member_files::repairs(&scene.judge().refusals).len(),
+            member_files::repairs(&scenario.judge().refusals).len(),
             repairs,
             "{code}"
         );
-        scene.silence("m3");
-        assert_eq!(member_files::repairs(&scene.judge().refusals), []);
-        scene.ask.to = OLD;
-        assert_eq!(scene.codes(), ["MemberUnreachable"]);
+        scenario.silence("m3");
+        assert_eq!(member_files::repairs(&scenario.judge().refusals), []);
+        scenario.ask.to = OLD;
+        assert_eq!(scenario.codes(), ["MemberUnreachable"]);
     }
-    let mut scene = with_files(|_| {});
-    scene
+    let mut scenario = with_files(|_| {});
+    scenario
         .deep
         .files
         .insert("m1".into(), Answered::Unknown("no answer".to_owned()));
-    assert_eq!(scene.judge().verdict(), PreflightVerdict::Unknown);
+    assert_eq!(scenario.judge().verdict(), PreflightVerdict::Unknown);
 }

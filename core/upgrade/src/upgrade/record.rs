@@ -12,7 +12,7 @@ use crate::etcd::version::{Direction, Version};
 
 /// What the user asks for.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Want {
+pub struct DesiredState {
     /// What all members are to be made from.
     pub target: MemberTemplate,
     /// Whether a full snapshot has to be taken before an upgrade: there is a backup store, and the
@@ -98,7 +98,7 @@ pub struct Record {
     pub touched: bool,
     /// The one member that is being replaced, until it has been seen to be well.
     pub current: Option<Replacement>,
-    /// The snapshot, or the process of the member in hand, and since when it was seen under way: its
+    /// The snapshot, or the process of the member that is being replaced, and since when it was seen under way: its
     /// time counts from then. Not stored: whoever takes over gives it the same time again.
     #[serde(default)]
     pub begun: Option<(String, Timestamp)>,
@@ -193,12 +193,12 @@ pub enum SnapshotState {
 }
 
 impl Record {
-    /// The record of a cluster whose members are all of one make and were never rolled.
-    pub fn new(make: MemberTemplate, now: Timestamp) -> Self {
+    /// The record of a cluster whose members are all of one template and were never rolled.
+    pub fn new(member_template: MemberTemplate, now: Timestamp) -> Self {
         Self {
             attempt: 0,
-            from: make.clone(),
-            to: make,
+            from: member_template.clone(),
+            to: member_template,
             phase: Phase::Done,
             started: now,
             mixed: None,

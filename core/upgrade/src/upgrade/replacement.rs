@@ -20,11 +20,13 @@ impl Round<'_> {
             return None;
         };
         let ought = self.ought(&replacement, process);
-        match (process.make(), &replacement.failed) {
-            (Some(make), None) if *make == replacement.from && *make != ought => {
+        match (process.member_template(), &replacement.failed) {
+            (Some(member_template), None)
+                if *member_template == replacement.from && *member_template != ought =>
+            {
                 return self.not_begun(&replacement);
             }
-            (Some(make), Some(trouble)) if make.version != ought.version => {
+            (Some(member_template), Some(trouble)) if member_template.version != ought.version => {
                 let well = self.seen.trouble(&replacement.member).is_none();
                 if *trouble == MemberProblem::TargetChanged && well {
                     // It came up after all: no reason to disturb it out of turn.
@@ -41,12 +43,14 @@ impl Round<'_> {
         }
     }
 
-    /// What the member in hand should be made from by now. Only a release can be chosen: the rest
+    /// What the member that is being replaced should be made from by now. Only a release can be chosen: the rest
     /// is what a person asks for now. One that has come as what is asked for now is right.
     fn ought(&self, replacement: &Replacement, process: &Process) -> MemberTemplate {
         let target = &self.record.to;
         let Replacement { from, to, .. } = replacement;
-        let there = process.make().is_some_and(|it| it == target && it != from);
+        let there = process
+            .member_template()
+            .is_some_and(|it| it == target && it != from);
         let release = match replacement.failed {
             Some(_) => from,
             None if there => target,
@@ -100,7 +104,7 @@ impl Round<'_> {
         if process.version() != Some(says) {
             return Some(MemberProblem::OtherVersion(says));
         }
-        match &self.seen.looked {
+        match &self.seen.deep_reads {
             DeepReads::Member {
                 name,
                 write: Answered::Unknown(why),
@@ -125,7 +129,7 @@ impl Round<'_> {
         !takes_downgrade_job(now, before) || self.can_read(before) && (kept || ends)
     }
 
-    /// No member takes writes: that says nothing of the one in hand.
+    /// No member takes writes: that says nothing of the one being replaced.
     fn full(&self) -> bool {
         self.seen.etcd.has_alarm(AlarmKind::NoSpace)
     }
@@ -176,7 +180,10 @@ impl Round<'_> {
             return step;
         }
         let ought = self.ought(&replacement, process);
-        if process.make().is_some_and(|make| *make != ought) {
+        if process
+            .member_template()
+            .is_some_and(|member_template| *member_template != ought)
+        {
             return self.again(replacement, process);
         }
         // The way back may have closed after the template was set to it.
@@ -251,7 +258,7 @@ impl Round<'_> {
         self.again(replacement, process)
     }
 
-    /// Replaces the member in hand once more: to put it back to the release that it ran, or for a
+    /// Replaces the member that is being replaced once more: to put it back to the release that it ran, or for a
     /// template that has changed since. One that does nothing for the quorum may be touched at any
     /// time, any other only while the rest is well.
     fn again(&mut self, replacement: Replacement, process: &Process) -> Step {
@@ -306,7 +313,7 @@ impl Round<'_> {
     /// It is well by itself: do writes go through it, and does it hold the same data?
     fn confirm(&mut self, replacement: Replacement) -> Option<Step> {
         let member = replacement.member.clone();
-        let hashes = match &self.seen.looked {
+        let hashes = match &self.seen.deep_reads {
             DeepReads::Member {
                 name,
                 write,
@@ -316,7 +323,7 @@ impl Round<'_> {
             | DeepReads::Nothing
             | DeepReads::Preflight(_)
             | DeepReads::Data(_) => {
-                return Some(Step::Look(Needs::Member(member)));
+                return Some(Step::Observe(Needs::Member(member)));
             }
         };
         self.same_data(hashes).or_else(|| self.accept(replacement))

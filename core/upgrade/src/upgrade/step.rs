@@ -18,7 +18,7 @@ pub enum Step {
     /// Nothing: the cluster is where it was asked to be.
     Done,
     /// Observe again, with the reads that are named.
-    Look(Needs),
+    Observe(Needs),
     /// Do this, then observe again.
     Act(Act),
     /// Nothing can be done now.
@@ -45,7 +45,7 @@ pub enum Needs {
     Data,
 }
 
-/// A change to the world. Every act may be repeated: doing it twice is doing it once.
+/// A change to the cluster. Every act may be repeated: doing it twice is doing it once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Act {
@@ -485,10 +485,10 @@ impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Done => f.write_str("done"),
-            Self::Look(Needs::Nothing) => f.write_str("look again"),
-            Self::Look(Needs::Preflight) => f.write_str("check whether it may begin"),
-            Self::Look(Needs::Data) => f.write_str("compare the data of all members"),
-            Self::Look(Needs::Member(name)) => write!(f, "check writes and data of {name}"),
+            Self::Observe(Needs::Nothing) => f.write_str("look again"),
+            Self::Observe(Needs::Preflight) => f.write_str("check whether it may begin"),
+            Self::Observe(Needs::Data) => f.write_str("compare the data of all members"),
+            Self::Observe(Needs::Member(name)) => write!(f, "check writes and data of {name}"),
             Self::Act(act) => act.fmt(f),
             Self::Wait(wait) => write!(f, "wait: {wait}"),
             Self::Refuse(refusals) => {

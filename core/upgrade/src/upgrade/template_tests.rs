@@ -19,8 +19,8 @@ fn of(version: Version, template: &str) -> MemberTemplate {
     }
 }
 
-fn wants(version: Version, template: &str) -> Want {
-    Want {
+fn wants(version: Version, template: &str) -> DesiredState {
+    DesiredState {
         target: of(version, template),
         ..want(version)
     }
@@ -28,24 +28,24 @@ fn wants(version: Version, template: &str) -> Want {
 
 impl Observation {
     /// Its process is made from this; what it answers, if it does, follows.
-    fn made(&mut self, number: u64, make: &MemberTemplate, incarnation: u64) {
-        self.runs(number, make.version, incarnation);
+    fn with_template(&mut self, number: u64, member_template: &MemberTemplate, incarnation: u64) {
+        self.runs(number, member_template.version, incarnation);
         self.processes.insert(
             name(number),
             Process::Running {
                 incarnation,
-                make: make.clone(),
+                member_template: member_template.clone(),
             },
         );
     }
 
-    fn ends(&mut self, number: u64, make: &MemberTemplate, exits: u32) {
+    fn ends(&mut self, number: u64, member_template: &MemberTemplate, exits: u32) {
         self.silent(number);
         self.processes.insert(
             name(number),
             Process::Failing {
                 incarnation: 1,
-                make: make.clone(),
+                member_template: member_template.clone(),
                 exits,
                 last_words: "fatal".to_owned(),
             },
@@ -66,17 +66,17 @@ impl Observation {
     }
 
     fn well(self, number: u64) -> Self {
-        self.with_look_at(number, Answered::Known(()), EQUAL)
+        self.with_deep_reads_of(number, Answered::Known(()), EQUAL)
     }
 }
 
 /// All members are of one make, and so is the template.
-fn all(make: &MemberTemplate) -> Observation {
-    let mut seen = seen(make.version);
+fn all(member_template: &MemberTemplate) -> Observation {
+    let mut seen = seen(member_template.version);
     for number in 1..=3 {
-        seen.made(number, make, 1);
+        seen.with_template(number, member_template, 1);
     }
-    seen.template = make.clone();
+    seen.template = member_template.clone();
     seen
 }
 
@@ -90,7 +90,7 @@ fn between(from: &MemberTemplate, to: &MemberTemplate) -> Record {
 }
 
 /// An attempt that has restarted `m3`.
-fn in_hand(from: &MemberTemplate, to: &MemberTemplate) -> (Record, Observation) {
+fn is_replacing(from: &MemberTemplate, to: &MemberTemplate) -> (Record, Observation) {
     let mut record = between(from, to);
     record.touched = true;
     record.members.insert(name(3), MemberPhase::Replacing);
@@ -104,7 +104,7 @@ fn in_hand(from: &MemberTemplate, to: &MemberTemplate) -> (Record, Observation) 
     record.begun = Some(("m3 2".to_owned(), NOW));
     let mut seen = all(from);
     seen.template = to.clone();
-    seen.made(3, to, 2);
+    seen.with_template(3, to, 2);
     (record, seen)
 }
 
@@ -117,13 +117,13 @@ fn set(version: Version) -> Step {
 }
 
 /// The steps of a roll on which everything goes well.
-fn whole(mut seen: Observation, want: &Want, mut record: Record) -> (Vec<String>, Record) {
+fn whole(mut seen: Observation, want: &DesiredState, mut record: Record) -> (Vec<String>, Record) {
     let mut said = Vec::new();
     let mut needs = Needs::Nothing;
     for _ in 0..40 {
-        seen.looked = match &needs {
+        seen.deep_reads = match &needs {
             Needs::Nothing => DeepReads::Nothing,
-            Needs::Preflight => seen.clone().with_preflight().looked,
+            Needs::Preflight => seen.clone().with_preflight().deep_reads,
             Needs::Data => DeepReads::Data(EQUAL),
             Needs::Member(member) => DeepReads::Member {
                 name: member.clone(),
@@ -137,7 +137,7 @@ fn whole(mut seen: Observation, want: &Want, mut record: Record) -> (Vec<String>
         needs = Needs::Nothing;
         match decision.step {
             Step::Done => return (said, record),
-            Step::Look(more) => needs = more,
+            Step::Observe(more) => needs = more,
             Step::Wait(_) => {
                 for number in 1..=3 {
                     let runs = seen.status(number).version.minor;
@@ -167,8 +167,12 @@ fn whole(mut seen: Observation, want: &Want, mut record: Record) -> (Vec<String>
                 member,
                 incarnation,
             }) => {
-                let make = seen.template.clone();
-                seen.made(member.0[1..].parse().unwrap(), &make, incarnation + 1);
+                let member_template = seen.template.clone();
+                seen.with_template(
+                    member.0[1..].parse().unwrap(),
+                    &member_template,
+                    incarnation + 1,
+                );
             }
             Step::Act(Act::StartDowngradeJob(_) | Act::CancelDowngradeJob)
             | Step::Refuse(_)
@@ -217,21 +221,21 @@ fn release_and_template_change_in_one_roll() {
 
 #[test]
 fn what_a_member_is_made_from_is_told_by_its_process_and_its_release_by_itself() {
-    let make = of(OLD, "a");
-    let mut seen = all(&make);
-    let off = |seen: &Observation, make: &MemberTemplate| {
+    let member_template = of(OLD, "a");
+    let mut seen = all(&member_template);
+    let off = |seen: &Observation, member_template: &MemberTemplate| {
         let off = seen
-            .off(make)
+            .off(member_template)
             .map(|(name, version)| (name.0.clone(), version));
         off.collect::<Vec<_>>()
     };
-    assert_eq!(off(&seen, &make), []);
-    seen.made(2, &of(OLD, "b"), 1);
-    assert_eq!(off(&seen, &make), [("m2".to_owned(), OLD)]);
-    assert!(seen.is_off(&name(2), &make) && !seen.is_off(&name(1), &make));
+    assert_eq!(off(&seen, &member_template), []);
+    seen.with_template(2, &of(OLD, "b"), 1);
+    assert_eq!(off(&seen, &member_template), [("m2".to_owned(), OLD)]);
+    assert!(seen.is_off(&name(2), &member_template) && !seen.is_off(&name(1), &member_template));
     seen.status(1).version = NEW;
     assert_eq!(
-        off(&seen, &make),
+        off(&seen, &member_template),
         [("m1".to_owned(), NEW), ("m2".to_owned(), OLD)]
     );
     // Of one that is away nothing is known but what it answers.
@@ -239,7 +243,7 @@ fn what_a_member_is_made_from_is_told_by_its_process_and_its_release_by_itself()
     assert_eq!(off(&seen, &of(NEW, "b")).len(), 2);
     assert!(!seen.is_off(&name(1), &of(NEW, "b")));
     seen.silent(1);
-    assert!(!seen.is_off(&name(1), &make));
+    assert!(!seen.is_off(&name(1), &member_template));
 }
 
 #[test]
@@ -248,7 +252,7 @@ fn of_what_a_person_can_stop_only_the_pause_is_for_a_restart() {
     let mut seen = all(&a);
     seen.template = b.clone();
     let with = |policy, seen: &Observation| {
-        let want = Want {
+        let want = DesiredState {
             policy,
             ..wants(OLD, "b")
         };
@@ -261,7 +265,7 @@ fn of_what_a_person_can_stop_only_the_pause_is_for_a_restart() {
     };
     assert_eq!(with(held, &seen), restart(3, 1));
     for number in [2, 3] {
-        seen.made(number, &b, 2);
+        seen.with_template(number, &b, 2);
     }
     let Step::Act(Act::MoveLeader { .. }) = with(held, &seen) else {
         panic!()
@@ -280,14 +284,14 @@ fn of_what_a_person_can_stop_only_the_pause_is_for_a_restart() {
 fn while_the_last_release_is_held_the_others_get_their_template() {
     let (old, new, target) = (of(OLD, "a"), of(NEW, "a"), of(NEW, "b"));
     let mut seen = all(&new);
-    seen.made(2, &old, 1);
+    seen.with_template(2, &old, 1);
     seen.template = target.clone();
     seen.led_by(3);
     let policy = Policy {
         hold_last: true,
         ..Policy::default()
     };
-    let want = |policy| Want {
+    let want = |policy| DesiredState {
         policy,
         ..wants(NEW, "b")
     };
@@ -297,14 +301,14 @@ fn while_the_last_release_is_held_the_others_get_their_template() {
         step(&want(Policy::default()), &record, &seen),
         restart(2, 1)
     );
-    seen.made(1, &target, 2);
+    seen.with_template(1, &target, 2);
     // Not to m2, which comes later by name and is held on the old release.
     let (from, to) = (name(3), name(1));
     let moved = Step::Act(Act::MoveLeader { from, to });
     assert_eq!(step(&want(policy), &record, &seen), moved);
     seen.led_by(1);
     assert_eq!(step(&want(policy), &record, &seen), restart(3, 1));
-    seen.made(3, &target, 2);
+    seen.with_template(3, &target, 2);
     let held = WaitReason::HeldLast { member: name(2) };
     assert_eq!(*why(&step(&want(policy), &record, &seen)), held);
     let after = |limit| Policy {
@@ -372,14 +376,14 @@ fn another_template_ends_only_the_halts_that_it_may_cure() {
         };
         let mut seen = all(&from);
         seen.silent(3);
-        let of_want = |want: &Want| decide(want, &record, &seen, NOW).record;
+        let of_want = |want: &DesiredState| decide(want, &record, &seen, NOW).record;
         let same = of_want(&wants(NEW, "a"));
         assert_eq!((same.attempt, same.halt), (1, Some(halt.clone())));
         let changed = of_want(&wants(NEW, "b"));
         assert_eq!((changed.attempt == 2, changed.halt.is_none()), (ends, ends));
         let released = of_want(&wants(OLD, "b"));
         assert_eq!((released.attempt, released.to), (2, of(OLD, "b")));
-        let acknowledged = of_want(&Want {
+        let acknowledged = of_want(&DesiredState {
             acknowledged: 1,
             ..wants(NEW, "b")
         });
@@ -390,7 +394,7 @@ fn another_template_ends_only_the_halts_that_it_may_cure() {
 #[test]
 fn a_member_that_does_not_come_up_stops_the_roll_until_the_template_is_corrected() {
     let (a, b) = (of(OLD, "a"), of(OLD, "b"));
-    let (record, mut seen) = in_hand(&a, &b);
+    let (record, mut seen) = is_replacing(&a, &b);
     seen.silent(3);
     let waits = decide(
         &wants(OLD, "b"),
@@ -427,16 +431,16 @@ fn a_member_that_does_not_come_up_stops_the_roll_until_the_template_is_corrected
     let since = again.record.current.as_ref().map(|current| current.since);
     assert_eq!(since, Some(after(501)));
     seen.etcd.members = all(&a).etcd.members;
-    seen.made(3, &of(OLD, "c"), 2);
-    let look = decide(&wants(OLD, "c"), &again.record, &seen, after(502));
-    assert_eq!(look.step, Step::Look(Needs::Member(name(3))));
+    seen.with_template(3, &of(OLD, "c"), 2);
+    let observe = decide(&wants(OLD, "c"), &again.record, &seen, after(502));
+    assert_eq!(observe.step, Step::Observe(Needs::Member(name(3))));
     let well = decide(
         &wants(OLD, "c"),
-        &look.record,
+        &observe.record,
         &seen.clone().well(3),
         after(502),
     );
-    assert_eq!(well.step, Step::Look(Needs::Preflight));
+    assert_eq!(well.step, Step::Observe(Needs::Preflight));
     assert_eq!(well.record.members[&name(3)], MemberPhase::Replaced);
     assert_eq!(well.record.current, None);
 }
@@ -444,13 +448,13 @@ fn a_member_that_does_not_come_up_stops_the_roll_until_the_template_is_corrected
 #[test]
 fn a_member_in_hand_is_replaced_again_for_another_template_unless_it_is_well() {
     let (a, b, c) = (of(OLD, "a"), of(OLD, "b"), of(OLD, "c"));
-    let (record, mut seen) = in_hand(&a, &b);
+    let (record, mut seen) = is_replacing(&a, &b);
     seen.template = c.clone();
     let want = wants(OLD, "c");
-    let look = decide(&want, &record, &seen, NOW);
-    assert_eq!(look.step, Step::Look(Needs::Member(name(3))));
-    let well = decide(&want, &look.record, &seen.clone().well(3), NOW);
-    assert_eq!(well.step, Step::Look(Needs::Preflight));
+    let observe = decide(&want, &record, &seen, NOW);
+    assert_eq!(observe.step, Step::Observe(Needs::Member(name(3))));
+    let well = decide(&want, &observe.record, &seen.clone().well(3), NOW);
+    assert_eq!(well.step, Step::Observe(Needs::Preflight));
     assert_eq!(well.record.current, None);
     assert!(!well.record.members.contains_key(&name(3)), "it goes again");
 
@@ -471,10 +475,10 @@ fn a_member_in_hand_is_replaced_again_for_another_template_unless_it_is_well() {
     seen.ends(3, &b, 1);
     assert_eq!(step(&want, &record, &seen), restart(3, 1));
     // It has come as what is asked for now: nothing is to be done but wait.
-    seen.made(3, &c, 3);
+    seen.with_template(3, &c, 3);
     assert_eq!(why(&step(&want, &record, &seen)).code(), "ComingUp");
     seen.template = of(NEW, "c");
-    seen.made(3, &of(NEW, "c"), 3);
+    seen.with_template(3, &of(NEW, "c"), 3);
     let crossed = step(&wants(NEW, "c"), &record, &seen);
     let WaitReason::ComingUp { version, .. } = why(&crossed) else {
         panic!("{crossed}")
@@ -485,13 +489,13 @@ fn a_member_in_hand_is_replaced_again_for_another_template_unless_it_is_well() {
 #[test]
 fn a_template_that_is_taken_back_is_waited_for_like_any_other() {
     let (a, b) = (of(OLD, "a"), of(OLD, "b"));
-    let (record, mut seen) = in_hand(&a, &b);
+    let (record, mut seen) = is_replacing(&a, &b);
     seen.template = a.clone();
-    seen.made(3, &a, 3);
+    seen.with_template(3, &a, 3);
     let want = wants(OLD, "a");
     assert_eq!(
         step(&want, &record, &seen),
-        Step::Look(Needs::Member(name(3)))
+        Step::Observe(Needs::Member(name(3)))
     );
     seen.silent(3);
     assert_eq!(why(&step(&want, &record, &seen)).code(), "ComingUp");
@@ -500,14 +504,14 @@ fn a_template_that_is_taken_back_is_waited_for_like_any_other() {
 #[test]
 fn a_member_is_put_back_to_its_release_and_not_to_its_template() {
     let (from, to) = (of(OLD, "a"), of(NEW, "a"));
-    let (record, mut seen) = in_hand(&from, &to);
+    let (record, mut seen) = is_replacing(&from, &to);
     let want = wants(NEW, "b");
     seen.silent(3);
     // Another template may be the cure.
     assert_eq!(step(&want, &record, &seen), set(NEW));
     seen.template = of(NEW, "b");
     assert_eq!(step(&want, &record, &seen), restart(3, 2));
-    seen.made(3, &of(NEW, "b"), 3);
+    seen.with_template(3, &of(NEW, "b"), 3);
     assert_eq!(why(&step(&want, &record, &seen)).code(), "ComingUp");
     let attempt = decide(&want, &record, &seen, NOW).record;
     let back = decide(&want, &attempt, &seen, late());
@@ -516,7 +520,7 @@ fn a_member_is_put_back_to_its_release_and_not_to_its_template() {
     assert_eq!(step(&want, &back.record, &seen), restart(3, 3));
 
     // On its way back, and the template changes once more.
-    seen.made(3, &of(OLD, "b"), 4);
+    seen.with_template(3, &of(OLD, "b"), 4);
     let changed = wants(NEW, "c");
     assert_eq!(step(&changed, &back.record, &seen), set(OLD));
     seen.template = of(OLD, "c");
@@ -533,7 +537,7 @@ fn a_member_is_put_back_to_its_release_and_not_to_its_template() {
 #[test]
 fn a_member_that_is_called_back_gets_the_template_of_now() {
     let (from, to) = (of(OLD, "a"), of(NEW, "a"));
-    let (record, mut seen) = in_hand(&from, &to);
+    let (record, mut seen) = is_replacing(&from, &to);
     seen.silent(3);
     let want = wants(OLD, "b");
     let back = decide(&want, &record, &seen, NOW);
@@ -550,15 +554,15 @@ fn a_member_that_is_called_back_gets_the_template_of_now() {
     assert!(matches!(failed, Some(MemberProblem::Failing { .. })));
 }
 
-/// What happens to a cluster whose members are of this make.
-type Spoil = fn(&mut Observation, &MemberTemplate);
+/// What happens to a cluster whose members are of this template.
+type Mutation = fn(&mut Observation, &MemberTemplate);
 
 /// What is done first about a cluster that `m3` is not well in.
-fn first(spoil: impl FnOnce(&mut Observation, &MemberTemplate)) -> Step {
+fn first(mutate: impl FnOnce(&mut Observation, &MemberTemplate)) -> Step {
     let (a, b) = (of(OLD, "a"), of(OLD, "b"));
     let mut seen = all(&a);
     seen.template = b;
-    spoil(&mut seen, &a);
+    mutate(&mut seen, &a);
     let record = Record {
         attempt: 1,
         ..Record::new(a, NOW)
@@ -568,8 +572,8 @@ fn first(spoil: impl FnOnce(&mut Observation, &MemberTemplate)) -> Step {
 
 #[test]
 fn a_member_that_serves_nobody_gets_its_template_before_any_preflight() {
-    let asks = Step::Look(Needs::Preflight);
-    let table: &[(Step, Spoil)] = &[
+    let asks = Step::Observe(Needs::Preflight);
+    let table: &[(Step, Mutation)] = &[
         (restart(3, 1), |seen, a| seen.ends(3, a, 1)),
         (restart(3, 1), |seen, _| seen.silent(3)),
         (restart(3, 1), |seen, _| {
@@ -622,10 +626,10 @@ fn a_member_that_serves_nobody_gets_its_template_before_any_preflight() {
         }),
         (asks, |seen, _| seen.absent(3)),
     ];
-    for (row, (expected, spoil)) in table.iter().enumerate() {
-        let found = match first(spoil) {
+    for (row, (expected, mutate)) in table.iter().enumerate() {
+        let found = match first(mutate) {
             // What stands against it at sight needs no closer look.
-            Step::Refuse(_) => Step::Look(Needs::Preflight),
+            Step::Refuse(_) => Step::Observe(Needs::Preflight),
             found => found,
         };
         assert_eq!(found, *expected, "row {row}");
@@ -660,17 +664,18 @@ fn a_roll_that_changes_the_release_waits_for_a_member_that_is_down() {
 #[test]
 fn a_member_that_was_to_go_although_it_was_down_is_asked_again() {
     let (a, b) = (of(OLD, "a"), of(OLD, "b"));
-    let (record, _) = in_hand(&a, &b);
+    let (record, _) = is_replacing(&a, &b);
     let mut seen = all(&a);
     seen.template = b;
     let want = wants(OLD, "b");
     let wait = Limits::default().wait;
     let overdue = NOW + wait + SignedDuration::from_nanos(1);
     seen.silent(3);
-    let step_at = |seen: &Observation, want: &Want, now| decide(want, &record, seen, now).step;
+    let step_at =
+        |seen: &Observation, want: &DesiredState, now| decide(want, &record, seen, now).step;
     assert_eq!(why(&step_at(&seen, &want, NOW + wait)).code(), "GoingDown");
     assert_eq!(step_at(&seen, &want, overdue), restart(3, 1));
-    let paused = Want {
+    let paused = DesiredState {
         policy: Policy {
             paused: true,
             ..Policy::default()
@@ -693,7 +698,7 @@ fn a_member_that_was_to_go_although_it_was_down_is_asked_again() {
 #[test]
 fn without_quorum_every_member_that_ends_by_itself_gets_its_template() {
     let (a, b) = (of(OLD, "a"), of(OLD, "b"));
-    let (record, mut seen) = in_hand(&a, &b);
+    let (record, mut seen) = is_replacing(&a, &b);
     seen.etcd.membership = Answered::Unknown("no leader".to_owned());
     seen.led_by(0);
     seen.silent(1);
@@ -703,7 +708,7 @@ fn without_quorum_every_member_that_ends_by_itself_gets_its_template() {
     assert_eq!(next.step, restart(2, 1));
     let current = next.record.current.map(|current| current.member);
     assert_eq!(current, Some(name(2)));
-    let paused = Want {
+    let paused = DesiredState {
         policy: Policy {
             paused: true,
             ..Policy::default()
@@ -713,7 +718,7 @@ fn without_quorum_every_member_that_ends_by_itself_gets_its_template() {
     assert_eq!(why(&step(&paused, &record, &seen)).code(), "ComingUp");
     // One that did not go yet keeps nobody.
     let mut not_begun = seen.clone();
-    not_begun.made(3, &a, 1);
+    not_begun.with_template(3, &a, 1);
     assert_eq!(step(&want, &record, &not_begun), restart(2, 1));
     // With a template that is no cure it would be the next victim.
     let mut hopeless = seen.clone();
@@ -724,13 +729,13 @@ fn without_quorum_every_member_that_ends_by_itself_gets_its_template() {
     there.ends(2, &b, 5);
     assert_eq!(why(&step(&want, &record, &there)).code(), "ComingUp");
     let mut silent = seen.clone();
-    silent.made(2, &a, 1);
+    silent.with_template(2, &a, 1);
     assert_eq!(why(&step(&want, &record, &silent)).code(), "ComingUp");
-    let (record, mut led) = in_hand(&a, &b);
+    let (record, mut led) = is_replacing(&a, &b);
     led.status(3).ready = Err("no".to_owned());
     led.ends(2, &a, 5);
     assert_eq!(why(&step(&want, &record, &led)).code(), "ComingUp");
-    let (up, mut mixed) = in_hand(&a, &of(NEW, "a"));
+    let (up, mut mixed) = is_replacing(&a, &of(NEW, "a"));
     mixed.led_by(0);
     mixed.ends(2, &a, 5);
     assert_eq!(why(&step(&wants(NEW, "a"), &up, &mixed)).code(), "ComingUp");
@@ -740,12 +745,12 @@ fn without_quorum_every_member_that_ends_by_itself_gets_its_template() {
 fn a_full_database_takes_no_writes_from_anybody() {
     let unwritable = || Answered::Unknown("no space".to_owned());
     for (from, to) in [(of(OLD, "a"), of(OLD, "b")), (of(NEW, "a"), of(OLD, "a"))] {
-        let (record, seen) = in_hand(&from, &to);
-        let want = Want {
+        let (record, seen) = is_replacing(&from, &to);
+        let want = DesiredState {
             target: to.clone(),
             ..want(to.version)
         };
-        let mute = seen.with_look_at(3, unwritable(), EQUAL);
+        let mute = seen.with_deep_reads_of(3, unwritable(), EQUAL);
         assert_eq!(why(&step(&want, &record, &mute)).code(), "ComingUp");
         let mut full = mute.clone();
         full.alarm(AlarmKind::NoSpace);
@@ -754,7 +759,7 @@ fn a_full_database_takes_no_writes_from_anybody() {
         assert_eq!(why(&step(&want, &record, &full)).code(), "ComingUp");
         full.alarm(AlarmKind::NoSpace);
         let hashes = Hashes::Unknown("deadline".to_owned());
-        let unknown = full.with_look_at(3, unwritable(), hashes);
+        let unknown = full.with_deep_reads_of(3, unwritable(), hashes);
         assert_eq!(why(&step(&want, &record, &unknown)).code(), "NotComparable");
     }
 }
@@ -763,7 +768,7 @@ fn a_full_database_takes_no_writes_from_anybody() {
 fn an_unfinished_upgrade_is_inherited_whatever_becomes_of_the_template() {
     let (old, new) = (of(OLD, "a"), of(NEW, "a"));
     let mut seen = all(&old);
-    seen.made(3, &new, 2);
+    seen.with_template(3, &new, 2);
     let record = Record {
         touched: true,
         ..between(&old, &new)
@@ -774,7 +779,7 @@ fn an_unfinished_upgrade_is_inherited_whatever_becomes_of_the_template() {
     assert_eq!((&forward.from, forward.inherited()), (&old, true));
     // Also if it is the first by name that has gone already.
     let mut seen = all(&old);
-    seen.made(1, &new, 2);
+    seen.with_template(1, &new, 2);
     let forward = decide(&wants(NEW, "b"), &record, &seen, NOW).record;
     assert_eq!((&forward.from, forward.inherited()), (&old, true));
 }
@@ -782,7 +787,7 @@ fn an_unfinished_upgrade_is_inherited_whatever_becomes_of_the_template() {
 #[test]
 fn two_releases_are_remembered_through_rolls_that_cross_nothing() {
     let (old, new) = (of(OLD, "a"), of(NEW, "a"));
-    let (record, _) = in_hand(&old, &new);
+    let (record, _) = is_replacing(&old, &new);
     let mut seen = all(&new);
     seen.absent(3);
     // The one that is away has gone, for all that is seen.
@@ -801,7 +806,7 @@ fn two_releases_are_remembered_through_rolls_that_cross_nothing() {
         (Some((OLD, NEW)), false)
     );
     // Restarts alone leave nobody on two releases.
-    let (record, _) = in_hand(&old, &of(OLD, "b"));
+    let (record, _) = is_replacing(&old, &of(OLD, "b"));
     let same = decide(&wants(OLD, "c"), &record, &all(&old), NOW).record;
     assert_eq!((same.attempt, same.mixed), (2, None));
 }
@@ -814,11 +819,11 @@ fn a_member_that_turns_out_to_run_another_release_is_no_restart() {
         ..between(&a, &b)
     };
     let mut seen = all(&a);
-    seen.made(2, &of(OLD, "a"), 1);
+    seen.with_template(2, &of(OLD, "a"), 1);
     let next = decide(&wants(NEW, "b"), &record, &seen, NOW);
     assert_eq!(next.record.attempt, 2);
     assert_eq!(next.record.direction(), Direction::Upgrade);
-    assert_eq!(next.step, Step::Look(Needs::Preflight));
+    assert_eq!(next.step, Step::Observe(Needs::Preflight));
     // The others run it: it may be brought there.
     assert!(next.record.inherited());
     let halted = Record {
@@ -841,7 +846,7 @@ fn no_snapshot_for_members_that_stay_on_their_release() {
     let mut seen = all(&new);
     seen.template = target;
     assert_eq!(step(&wants(NEW, "b"), &record, &seen), restart(3, 1));
-    seen.made(1, &old, 1);
+    seen.with_template(1, &old, 1);
     let taken = step(&wants(NEW, "b"), &record, &seen);
     assert!(matches!(taken, Step::Act(Act::TakeSnapshot(_))), "{taken}");
 }

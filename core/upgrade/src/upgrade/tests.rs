@@ -18,7 +18,7 @@ use crate::etcd::member::MemberId;
 pub(super) use crate::examples::*;
 use crate::problem::Diagnostic as _;
 
-pub(super) fn step(want: &Want, record: &Record, seen: &Observation) -> Step {
+pub(super) fn step(want: &DesiredState, record: &Record, seen: &Observation) -> Step {
     decide(want, record, seen, NOW).step
 }
 
@@ -61,9 +61,9 @@ fn the_whole_way_up() {
     let mut said = Vec::new();
     let mut needs = Needs::Nothing;
     for _ in 0..40 {
-        seen.looked = match &needs {
+        seen.deep_reads = match &needs {
             Needs::Nothing => DeepReads::Nothing,
-            Needs::Preflight => seen.clone().with_preflight().looked,
+            Needs::Preflight => seen.clone().with_preflight().deep_reads,
             Needs::Data => DeepReads::Data(EQUAL),
             Needs::Member(member) => DeepReads::Member {
                 name: member.clone(),
@@ -77,7 +77,7 @@ fn the_whole_way_up() {
         needs = Needs::Nothing;
         match decision.step {
             Step::Done => break,
-            Step::Look(more) => needs = more,
+            Step::Observe(more) => needs = more,
             Step::Wait(_) => {
                 for number in 1..=3 {
                     seen.status(number).cluster_version = Some(NEW.minor);
@@ -173,8 +173,8 @@ fn a_refusal_is_not_kept() {
 #[test]
 fn no_snapshot_is_taken_that_nobody_could_verify() {
     let mut seen = seen(OLD).with_preflight();
-    let DeepReads::Preflight(deep) = &mut seen.looked else {
-        panic!("{:?}", seen.looked);
+    let DeepReads::Preflight(deep) = &mut seen.deep_reads else {
+        panic!("{:?}", seen.deep_reads);
     };
     deep.verifier = Some(Answered::Known(Verifier::Foreign));
     let record = Record::new(MemberTemplate::plain(OLD), NOW);
@@ -189,7 +189,7 @@ fn no_snapshot_is_taken_that_nobody_could_verify() {
 #[test]
 fn what_a_preflight_cannot_find_out_is_waited_for() {
     let mut unknown = seen(OLD).with_preflight();
-    let DeepReads::Preflight(deep) = &mut unknown.looked else {
+    let DeepReads::Preflight(deep) = &mut unknown.deep_reads else {
         panic!()
     };
     deep.auth = Answered::Unknown("deadline".to_owned());
@@ -207,9 +207,9 @@ fn what_a_preflight_cannot_find_out_is_waited_for() {
 
     // Each attempt to find it out begins with a look.
     let late = NOW + Limits::default().wait + SignedDuration::from_nanos(1);
-    let look = decide(&want(NEW), &first.record, &seen(OLD), late);
-    assert_eq!(look.step, Step::Look(Needs::Preflight));
-    let last = decide(&want(NEW), &look.record, &unknown, late);
+    let observe = decide(&want(NEW), &first.record, &seen(OLD), late);
+    assert_eq!(observe.step, Step::Observe(Needs::Preflight));
+    let last = decide(&want(NEW), &observe.record, &unknown, late);
     let Step::Wait(wait) = &last.step else {
         panic!("{}", last.step)
     };
@@ -224,7 +224,7 @@ fn a_preflight_grows_old_until_the_first_member_is_touched() {
     let at = |record: &Record, now| decide(&want(NEW), record, &seen(OLD), now).step;
     assert_eq!(at(&record, NOW + age), template);
     let late = NOW + age + SignedDuration::from_nanos(1);
-    assert_eq!(at(&record, late), Step::Look(Needs::Preflight));
+    assert_eq!(at(&record, late), Step::Observe(Needs::Preflight));
     record.touched = true;
     assert_eq!(at(&record, late), template);
 }
@@ -365,7 +365,7 @@ fn no_snapshot_without_a_store_or_on_the_way_back() {
         snapshot: none.clone(),
         ..ready(OLD, NEW)
     };
-    let no_store = Want {
+    let no_store = DesiredState {
         snapshot: false,
         ..want(NEW)
     };
@@ -395,13 +395,13 @@ fn a_halt_stays_until_its_own_attempt_is_acknowledged() {
         ..ready(OLD, NEW)
     };
     for acknowledged in [0, 3, 5] {
-        let want = Want {
+        let want = DesiredState {
             acknowledged,
             ..want(NEW)
         };
         assert_eq!(step(&want, &record, &seen(OLD)), Step::Halt(halt.clone()));
     }
-    let cleared = Want {
+    let cleared = DesiredState {
         acknowledged: 4,
         ..want(NEW)
     };
@@ -414,7 +414,7 @@ fn a_halt_stays_until_its_own_attempt_is_acknowledged() {
     let other = decide(&want(OLD), &record, &seen(OLD), NOW);
     assert_eq!(
         (other.step, other.record.attempt),
-        (Step::Look(Needs::Data), 5)
+        (Step::Observe(Needs::Data), 5)
     );
     assert_eq!(
         (other.record.from.version, other.record.to.version),
@@ -449,7 +449,7 @@ fn a_member_that_somebody_takes_to_the_target_first_does_not_keep_the_others_fro
         &seen(OLD),
         NOW,
     );
-    assert_eq!(asked.step, Step::Look(Needs::Preflight));
+    assert_eq!(asked.step, Step::Observe(Needs::Preflight));
     let mut ahead = seen(OLD);
     ahead.runs(2, NEW, 1);
     let next = decide(&want(NEW), &asked.record, &ahead.with_preflight(), NOW);
@@ -546,7 +546,7 @@ fn nothing_is_touched_while_the_rest_is_not_known_to_be_well() {
         ("Unhealthy", |s| {
             let failing = Process::Failing {
                 incarnation: 1,
-                make: MemberTemplate::plain(OLD),
+                member_template: MemberTemplate::plain(OLD),
                 exits: 1,
                 last_words: "fatal".to_owned(),
             };
@@ -576,10 +576,10 @@ fn nothing_is_touched_while_the_rest_is_not_known_to_be_well() {
         }),
         ("NoLeader", |s| s.status(2).term = 3),
     ];
-    for (expected, spoil) in table {
+    for (expected, mutate) in table {
         for (from, to) in [(OLD, NEW), (NEW, OLD)] {
             let mut spoilt = seen(from);
-            spoil(&mut spoilt);
+            mutate(&mut spoilt);
             let step = step(&want(to), &ready(from, to), &spoilt);
             if to == OLD
                 && matches!(spoilt.etcd.alarms, Answered::Known(ref a) if a.iter().any(|a| a.kind == AlarmKind::NoSpace))
@@ -617,7 +617,7 @@ fn a_person_can_stop_it_anywhere() {
     let record = ready(OLD, NEW);
     let with = |policy| {
         step(
-            &Want {
+            &DesiredState {
                 policy,
                 ..want(NEW)
             },
@@ -663,7 +663,7 @@ fn a_person_can_stop_it_anywhere() {
     seen.runs(3, NEW, 2);
     let with = |policy| {
         step(
-            &Want {
+            &DesiredState {
                 policy,
                 ..want(NEW)
             },
@@ -707,7 +707,7 @@ fn the_way_back_holds_nobody() {
         hold_last: true,
         ..Policy::default()
     };
-    let back = Want {
+    let back = DesiredState {
         policy,
         ..want(OLD)
     };
@@ -806,9 +806,9 @@ fn a_member_that_is_back_on_the_old_release_halts_the_upgrade() {
     }
     seen.template = MemberTemplate::plain(OLD);
     seen.runs(3, OLD, 3);
-    let look = decide(&want(NEW), &record, &seen, NOW);
-    assert_eq!(look.step, Step::Look(Needs::Member(name(3))));
-    let seen = seen.with_look_at(3, Answered::Known(()), EQUAL);
+    let observe = decide(&want(NEW), &record, &seen, NOW);
+    assert_eq!(observe.step, Step::Observe(Needs::Member(name(3))));
+    let seen = seen.with_deep_reads_of(3, Answered::Known(()), EQUAL);
     let halted = decide(&want(NEW), &record, &seen, NOW);
     let halt = Halt::PutBack {
         member: name(3),
@@ -828,7 +828,7 @@ fn exits_are_counted() {
     let (record, mut seen) = replacing(OLD, NEW);
     let failing = |exits| Process::Failing {
         incarnation: 2,
-        make: MemberTemplate::plain(NEW),
+        member_template: MemberTemplate::plain(NEW),
         exits,
         last_words: "fatal".to_owned(),
     };
@@ -877,15 +877,21 @@ fn a_member_that_may_serve_is_put_back_only_while_the_rest_is_well() {
 fn a_restarted_member_has_to_take_writes_and_hold_the_same_data() {
     let (record, seen) = replacing(OLD, NEW);
     let at = |seen: &Observation, now| decide(&want(NEW), &record, seen, now);
-    assert_eq!(at(&seen, NOW).step, Step::Look(Needs::Member(name(3))));
-    let other = seen.clone().with_look_at(2, Answered::Known(()), EQUAL);
-    assert_eq!(at(&other, NOW).step, Step::Look(Needs::Member(name(3))));
-    let fine = seen.clone().with_look_at(3, Answered::Known(()), EQUAL);
+    assert_eq!(at(&seen, NOW).step, Step::Observe(Needs::Member(name(3))));
+    let other = seen
+        .clone()
+        .with_deep_reads_of(2, Answered::Known(()), EQUAL);
+    assert_eq!(at(&other, NOW).step, Step::Observe(Needs::Member(name(3))));
+    let fine = seen
+        .clone()
+        .with_deep_reads_of(3, Answered::Known(()), EQUAL);
     let next = at(&fine, NOW);
     assert_eq!(next.step, restart(2, 1));
     assert_eq!(next.record.members[&name(3)], MemberPhase::Replaced);
     let unwritable = Answered::Unknown("no space".to_owned());
-    let mute = seen.clone().with_look_at(3, unwritable.clone(), EQUAL);
+    let mute = seen
+        .clone()
+        .with_deep_reads_of(3, unwritable.clone(), EQUAL);
     assert!(matches!(
         why(&at(&mute, NOW).step),
         WaitReason::ComingUp { .. }
@@ -894,13 +900,15 @@ fn a_restarted_member_has_to_take_writes_and_hold_the_same_data() {
         at(&mute, after(1000)).step,
         Step::Act(Act::SetTemplate(OLD))
     );
-    let elsewhere = seen.clone().with_look_at(2, unwritable, EQUAL);
+    let elsewhere = seen.clone().with_deep_reads_of(2, unwritable, EQUAL);
     assert_eq!(
         at(&elsewhere, after(1000)).step,
-        Step::Look(Needs::Member(name(3)))
+        Step::Observe(Needs::Member(name(3)))
     );
     let unknown = Hashes::Unknown("compacted".to_owned());
-    let unknown = seen.clone().with_look_at(3, Answered::Known(()), unknown);
+    let unknown = seen
+        .clone()
+        .with_deep_reads_of(3, Answered::Known(()), unknown);
     assert!(matches!(
         why(&at(&unknown, after(1000)).step),
         WaitReason::NotComparable(_)
@@ -909,7 +917,7 @@ fn a_restarted_member_has_to_take_writes_and_hold_the_same_data() {
         revision: 5,
         hashes: BTreeMap::from([(name(1), 1)]),
     };
-    let different = seen.with_look_at(3, Answered::Known(()), different);
+    let different = seen.with_deep_reads_of(3, Answered::Known(()), different);
     assert!(matches!(
         at(&different, NOW).step,
         Step::Halt(Halt::HashMismatch { .. })
@@ -949,7 +957,7 @@ fn a_member_that_never_went_is_chosen_anew() {
     assert_eq!(wait.since, after(7));
     let failing = Process::Failing {
         incarnation: 1,
-        make: MemberTemplate::plain(OLD),
+        member_template: MemberTemplate::plain(OLD),
         exits: 1,
         last_words: "fatal".to_owned(),
     };
@@ -1083,14 +1091,14 @@ fn arrived_is_when_all_are_well_and_agree() {
         WaitReason::Unhealthy { .. }
     ));
     let mut there = seen(NEW);
-    let look = decide(&want(NEW), &record, &there, NOW);
-    assert_eq!(look.step, Step::Look(Needs::Data));
-    there.looked = DeepReads::Data(Hashes::Unknown("compacted".to_owned()));
+    let observe = decide(&want(NEW), &record, &there, NOW);
+    assert_eq!(observe.step, Step::Observe(Needs::Data));
+    there.deep_reads = DeepReads::Data(Hashes::Unknown("compacted".to_owned()));
     assert!(matches!(
         why(&step(&want(NEW), &record, &there)),
         WaitReason::NotComparable(_)
     ));
-    there.looked = DeepReads::Data(Hashes::Different {
+    there.deep_reads = DeepReads::Data(Hashes::Different {
         revision: 5,
         hashes: BTreeMap::from([(name(1), 1), (name(2), 0xab)]),
     });
@@ -1100,7 +1108,7 @@ fn arrived_is_when_all_are_well_and_agree() {
         hashes,
     };
     assert_eq!(step(&want(NEW), &record, &there), Step::Halt(halt));
-    there.looked = DeepReads::Data(EQUAL);
+    there.deep_reads = DeepReads::Data(EQUAL);
     let done = decide(&want(NEW), &record, &there, NOW);
     assert_eq!((done.step, done.record.phase), (Step::Done, Phase::Done));
 }
@@ -1195,7 +1203,7 @@ fn only_an_unfinished_way_back_begins_without_a_preflight() {
             ..ready(from, to)
         };
         let step = step(&want(to), &record, &seen(from));
-        assert_eq!(step == Step::Look(Needs::Preflight), looks, "{step}");
+        assert_eq!(step == Step::Observe(Needs::Preflight), looks, "{step}");
     }
 }
 
@@ -1209,7 +1217,7 @@ fn a_finished_attempt_leaves_nothing_to_inherit() {
     };
     let back = decide(&want(OLD), &record, &seen(NEW), NOW);
     assert!(!back.record.inherited());
-    assert_eq!(back.step, Step::Look(Needs::Preflight));
+    assert_eq!(back.step, Step::Observe(Needs::Preflight));
 }
 
 #[test]
@@ -1217,7 +1225,7 @@ fn a_member_in_hand_gets_its_time_anew_with_each_attempt() {
     let (mut record, mut seen) = replacing(OLD, NEW);
     seen.silent(3);
     record.halt = Some(Halt::Corrupt);
-    let want = Want {
+    let want = DesiredState {
         acknowledged: 1,
         ..want(NEW)
     };
@@ -1239,7 +1247,7 @@ fn a_member_cannot_fail_before_it_has_started() {
     seen.silent(3);
     let waits = |why: &str| Process::NotStarted {
         incarnation: 2,
-        make: MemberTemplate::plain(NEW),
+        member_template: MemberTemplate::plain(NEW),
         why: why.to_owned(),
     };
     seen.processes.insert(name(3), waits("no volume"));
@@ -1275,8 +1283,8 @@ fn a_halt_ends_when_the_member_that_it_is_about_is_well() {
     ] {
         let (mut record, mut seen) = replacing(OLD, NEW);
         record.halt = Some(halt.clone());
-        let look = decide(&want(NEW), &record, &seen, NOW);
-        assert_eq!(look.step, Step::Look(Needs::Member(name(3))));
+        let observe = decide(&want(NEW), &record, &seen, NOW);
+        assert_eq!(observe.step, Step::Observe(Needs::Member(name(3))));
         seen.silent(3);
         let stays = decide(&want(NEW), &record, &seen, NOW);
         assert_eq!(stays.step, Step::Halt(halt));
@@ -1326,7 +1334,7 @@ fn what_stands_against_it_at_sight_needs_no_closer_look() {
     let record = Record::new(MemberTemplate::plain(OLD), NOW);
     assert_eq!(
         step(&want(NEW), &record, &seen),
-        Step::Look(Needs::Preflight)
+        Step::Observe(Needs::Preflight)
     );
     seen.silent(2);
     let Step::Refuse(refusals) = step(&want(NEW), &record, &seen) else {
@@ -1340,7 +1348,7 @@ fn a_release_that_keeps_ending_is_given_up_by_count_or_by_time() {
     let late = NOW + Limits::default().member + SignedDuration::from_nanos(1);
     let failing = |version, exits| Process::Failing {
         incarnation: 2,
-        make: MemberTemplate::plain(version),
+        member_template: MemberTemplate::plain(version),
         exits,
         last_words: "fatal".to_owned(),
     };

@@ -6,15 +6,15 @@ use std::hash::{Hash, Hasher};
 pub(crate) type Key = (u64, u64);
 
 pub(crate) fn key(state: &impl Hash) -> Key {
-    let mut both = Both(0x9e37_79b9_7f4a_7c15, 0xd1b5_4a32_d192_ed03);
+    let mut both = DoubleHash(0x9e37_79b9_7f4a_7c15, 0xd1b5_4a32_d192_ed03);
     state.hash(&mut both);
     (both.0, both.1)
 }
 
 /// Two hashes at once, of the folded-multiply kind: what is hashed here are kilobytes a state.
-struct Both(u64, u64);
+struct DoubleHash(u64, u64);
 
-impl Both {
+impl DoubleHash {
     #[expect(clippy::cast_possible_truncation, reason = "its two halves")]
     fn fold(state: u64, word: u64, key: u64) -> u64 {
         let product = u128::from(state ^ word) * u128::from(key);
@@ -28,7 +28,7 @@ impl Both {
     }
 }
 
-impl Hasher for Both {
+impl Hasher for DoubleHash {
     fn finish(&self) -> u64 {
         self.0
     }

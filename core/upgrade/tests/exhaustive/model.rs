@@ -13,7 +13,7 @@ use decisions::decide;
 use druid_upgrade::etcd::member::MemberName;
 use druid_upgrade::etcd::version::{Direction, Version};
 use druid_upgrade::upgrade::{
-    Act, Limits, Needs, Policy, Record, Replacement, SnapshotState, Step, Want,
+    Act, DesiredState, Limits, Needs, Policy, Record, Replacement, SnapshotState, Step,
 };
 use jiff::{SignedDuration, Timestamp};
 
@@ -148,7 +148,7 @@ const MEMBERS: usize = 5;
 
 /// What is kept only to judge by.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Books {
+struct Audit {
     attempt: u32,
     restarts: [u8; MEMBERS],
     snapshots: u8,
@@ -169,7 +169,7 @@ struct Books {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct World {
+pub(crate) struct ModelState {
     cluster: Cluster,
     record: Record,
     target: Kind,
@@ -180,7 +180,7 @@ pub(crate) struct World {
     late: bool,
     slow: bool,
     left: Budget,
-    books: Books,
+    audit: Audit,
 }
 
 /// Something that happens.
@@ -227,7 +227,7 @@ impl fmt::Display for Move {
     }
 }
 
-impl World {
+impl ModelState {
     pub(crate) fn new(setup: &Setup) -> Self {
         let (from, target) = setup.way.ends(setup.releases);
         let member = Member {
@@ -250,7 +250,7 @@ impl World {
                 diverged: false,
                 alarm: false,
             },
-            record: Record::new(from.make(), NOW),
+            record: Record::new(from.member_template(), NOW),
             target,
             paused: false,
             acknowledged: 0,
@@ -259,7 +259,7 @@ impl World {
             late: setup.late,
             slow: setup.slow,
             left: setup.budget.clone(),
-            books: Books::new(0, setup.broken != Broken::Nothing),
+            audit: Audit::new(0, setup.broken != Broken::Nothing),
         }
     }
 
@@ -268,9 +268,9 @@ impl World {
         self.target.version == self.cluster.releases.new
     }
 
-    fn want(&self, setup: &Setup) -> Want {
-        Want {
-            target: self.target.make(),
+    fn want(&self, setup: &Setup) -> DesiredState {
+        DesiredState {
+            target: self.target.member_template(),
             snapshot: setup.backup,
             policy: Policy {
                 paused: self.paused,
@@ -382,16 +382,16 @@ impl World {
             }
             Move::Flip => {
                 next.left.flip -= 1;
-                next.books.faults = true;
-                next.books.snapshot_faults += 1;
+                next.audit.faults = true;
+                next.audit.snapshot_faults += 1;
                 let version = self.target.version;
                 let Releases { old, new, .. } = self.cluster.releases;
                 next.target.version = if version == new { old } else { new };
             }
             Move::Template => {
                 next.left.template -= 1;
-                next.books.faults = true;
-                next.books.snapshot_faults += 1;
+                next.audit.faults = true;
+                next.audit.snapshot_faults += 1;
                 next.target.template = (self.target.template + 1) % TEMPLATES;
             }
             Move::Rendered => next.cluster.template.template = self.target.template,
@@ -434,8 +434,8 @@ impl World {
             Move::Comes(m) => self.comes(m),
             Move::Fails(m) => {
                 self.left.fail -= 1;
-                self.books.faults = true;
-                self.books.leader_faults += 1;
+                self.audit.faults = true;
+                self.audit.leader_faults += 1;
                 self.cluster.members[m].state = State::Down;
             }
             Move::Evicted(m) => self.evict(m),
@@ -446,7 +446,7 @@ impl World {
             Move::Elected(m) => self.cluster.leader = Some(m),
             Move::LeaderMoves(m) => {
                 self.left.leader -= 1;
-                self.books.leader_faults += 1;
+                self.audit.leader_faults += 1;
                 self.cluster.leader = Some(m);
             }
             Move::Agrees => self.cluster.agreed = self.cluster.agreement(),
@@ -455,18 +455,18 @@ impl World {
             Move::SnapshotGoesOn => self.snapshot_goes_on(),
             Move::SnapshotFails => {
                 self.left.snapshot -= 1;
-                self.books.snapshot_faults += 1;
+                self.audit.snapshot_faults += 1;
                 let taking = self.cluster.snapshot == Snap::Taking;
                 self.cluster.snapshot = if taking { Snap::Failed } else { Snap::Damaged };
             }
             Move::SnapshotTooOld => {
                 self.left.snapshot -= 1;
-                self.books.snapshot_faults += 1;
+                self.audit.snapshot_faults += 1;
                 self.cluster.snapshot = Snap::TooOld;
             }
             Move::SnapshotRejected => {
                 self.left.reject -= 1;
-                self.books.snapshot_faults += 1;
+                self.audit.snapshot_faults += 1;
                 self.cluster.snapshot = Snap::Rejected;
             }
             Move::Diverge => {
@@ -475,7 +475,7 @@ impl World {
             }
             Move::Repaired => {
                 self.cluster.diverged = false;
-                self.books.began_diverged = false;
+                self.audit.began_diverged = false;
             }
             Move::Alarm => {
                 self.left.alarm -= 1;
@@ -511,8 +511,8 @@ impl World {
 
     fn evict(&mut self, m: usize) {
         self.left.evict -= 1;
-        self.books.faults = true;
-        self.books.leader_faults += 1;
+        self.audit.faults = true;
+        self.audit.leader_faults += 1;
         self.create(m);
     }
 
@@ -541,7 +541,7 @@ impl World {
             State::Starting
         };
         member.incarnation += 1;
-        self.books.had_time[m] = false;
+        self.audit.had_time[m] = false;
     }
 
     fn comes(&mut self, m: usize) {
@@ -559,20 +559,20 @@ impl World {
             member.state = State::Failing;
         } else {
             member.state = State::Up;
-            self.books.disrupted[m] = false;
+            self.audit.disrupted[m] = false;
         }
     }
 
     fn expire(&mut self) {
         self.left.expire -= 1;
-        self.books.faults = true;
-        self.books.snapshot_faults += 1;
+        self.audit.faults = true;
+        self.audit.snapshot_faults += 1;
         // Where nothing waits, everything has its time: no need to remember that.
         if self.slow {
             for (m, member) in self.cluster.members.iter().enumerate() {
-                self.books.had_time[m] |= member.state != State::Waiting;
+                self.audit.had_time[m] |= member.state != State::Waiting;
             }
-            self.books.snapshot_had_time |= self.cluster.snapshot != Snap::Queued;
+            self.audit.snapshot_had_time |= self.cluster.snapshot != Snap::Queued;
         }
         let record = &mut self.record;
         record.started = PAST;
@@ -599,7 +599,7 @@ impl World {
         let want = self.want(setup);
         let before = self.record.current.clone();
         let mut needs = Needs::Nothing;
-        let mut step = Step::Look(Needs::Nothing);
+        let mut step = Step::Observe(Needs::Nothing);
         for _ in 0..4 {
             // Only the first look can be stale: one that was asked for is always live.
             let (cluster, snapshot) = match captured.filter(|_| needs == Needs::Nothing) {
@@ -612,13 +612,13 @@ impl World {
             self.record = decision.record;
             step = decision.step;
             match &step {
-                Step::Look(more) => needs = more.clone(),
+                Step::Observe(more) => needs = more.clone(),
                 Step::Done | Step::Act(_) | Step::Wait(_) | Step::Refuse(_) | Step::Halt(_) => {
                     break;
                 }
             }
         }
-        if let Step::Look(needs) = &step {
+        if let Step::Observe(needs) = &step {
             return Err(format!("looks for ever at {needs:?}"));
         }
         let Step::Act(act) = step.clone() else {
@@ -643,14 +643,14 @@ impl World {
     }
 
     fn turn_page(&mut self, record: &Record) {
-        if record.attempt != self.books.attempt {
+        if record.attempt != self.audit.attempt {
             let faults =
                 self.broken != Broken::Nothing || record.inherited() || record.current.is_some();
-            let before = self.books.clone();
-            self.books = Books::new(record.attempt, faults);
-            self.books.disrupted = before.disrupted;
-            self.books.had_time = before.had_time;
-            self.books.began_diverged = self.cluster.diverged;
+            let before = self.audit.clone();
+            self.audit = Audit::new(record.attempt, faults);
+            self.audit.disrupted = before.disrupted;
+            self.audit.had_time = before.had_time;
+            self.audit.began_diverged = self.cluster.diverged;
         }
     }
 
@@ -673,8 +673,8 @@ impl World {
                     } else {
                         Snap::Taking
                     };
-                    self.books.snapshot_had_time = false;
-                    self.books.snapshots += 1;
+                    self.audit.snapshot_had_time = false;
+                    self.audit.snapshots += 1;
                 }
                 self.check_snapshots(want)?;
             }
@@ -694,8 +694,8 @@ impl World {
             Act::SetTemplate(version) => {
                 let mut members = 0..self.cluster.members.len();
                 // Where nobody answers, nobody can know.
-                let told = self.cluster.ups() > 0;
-                if told && members.any(|m| !self.cluster.can_read(m, *version)) {
+                let reported = self.cluster.ups() > 0;
+                if reported && members.any(|m| !self.cluster.can_read(m, *version)) {
                     return Err(format!(
                         "whoever is created now cannot read its data: {act}"
                     ));
@@ -708,7 +708,7 @@ impl World {
             }
             Act::MoveLeader { from, to } => {
                 self.check_move(number(from), number(to), want)?;
-                self.books.moves += u8::from(!self.putting_back());
+                self.audit.moves += u8::from(!self.putting_back());
                 self.cluster.leader = Some(number(to));
             }
             Act::Restart {
@@ -716,14 +716,14 @@ impl World {
                 incarnation,
             } => {
                 let m = number(member);
-                let kind = self.cluster.members[m].kind.make();
+                let kind = self.cluster.members[m].kind.member_template();
                 let again = before.is_some_and(|it| it.member == *member && it.from != kind);
                 self.check_restart(m, *incarnation, again, want)?;
-                self.books.restarts[m] += 1;
+                self.audit.restarts[m] += 1;
                 // Nobody is disrupted that keeps ending by itself.
                 let idle =
                     [State::Failing, State::Waiting].contains(&self.cluster.members[m].state);
-                self.books.disrupted[m] |= !idle;
+                self.audit.disrupted[m] |= !idle;
                 self.restart(m, setup.in_place && !again);
                 self.cluster.depose();
             }
@@ -746,7 +746,7 @@ impl World {
             if next.cluster.members[m].state != State::Up {
                 next.comes(m);
             }
-            next.books.had_time[m] = self.slow;
+            next.audit.had_time[m] = self.slow;
         }
         next.cluster.depose();
         if next.cluster.leader.is_none() && next.cluster.ups() >= next.cluster.quorum() {
@@ -760,7 +760,7 @@ impl World {
         }
         next.cluster.job &= !next.cluster.is_job_over();
         next.snapshot_goes_on();
-        next.books.snapshot_had_time = self.slow;
+        next.audit.snapshot_had_time = self.slow;
         let step = next.engine(setup, None, false)?;
         Ok((next, step))
     }
@@ -780,7 +780,8 @@ impl World {
     pub(crate) fn has_foreign_failure(&self) -> bool {
         let begun = |m: usize, member: &Member| {
             let current = self.record.current.as_ref();
-            current.is_some_and(|c| number(&c.member) == m && c.from != member.kind.make())
+            current
+                .is_some_and(|c| number(&c.member) == m && c.from != member.kind.member_template())
         };
         let same = self.record.direction() == Direction::Same;
         let foreign = |(m, member): (usize, &Member)| {
@@ -799,13 +800,13 @@ impl World {
     pub(crate) fn unburdened(&self) -> Self {
         let mut same = self.clone();
         same.left = Budget::default();
-        same.books = Books::new(self.books.attempt, true);
+        same.audit = Audit::new(self.audit.attempt, true);
         same.captured = None;
         same
     }
 }
 
-impl Books {
+impl Audit {
     fn new(attempt: u32, faults: bool) -> Self {
         Self {
             attempt,

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use druid_upgrade::upgrade::{Halt, Step, WaitReason};
 
 use crate::key::{Key, key};
-use crate::model::{Broken, Move, Setup, World};
+use crate::model::{Broken, ModelState, Move, Setup};
 
 /// Rounds after which a world without faults has to have come to an end.
 const ROUNDS: usize = 60;
@@ -14,17 +14,17 @@ const ROUNDS: usize = 60;
 /// Searches everything that can be reached; the number of states, or the shortest way to a
 /// violation.
 pub(crate) fn explore(setup: &Setup) -> Result<usize, String> {
-    let start = World::new(setup);
+    let start = ModelState::new(setup);
     let mut came_from: HashMap<Key, (Key, Move)> = HashMap::new();
-    let mut ends = Ends::default();
+    let mut ends = Terminating::default();
     let mut queue = VecDeque::from([start.clone()]);
     came_from.insert(key(&start), (key(&start), Move::Start));
-    while let Some(world) = queue.pop_front() {
-        let here = key(&world);
-        ends.check(&world, setup)
+    while let Some(model) = queue.pop_front() {
+        let here = key(&model);
+        ends.check(&model, setup)
             .map_err(|what| report(setup, &came_from, here, None, &what))?;
-        for what in world.moves() {
-            let next = world
+        for what in model.moves() {
+            let next = model
                 .after(what, setup)
                 .map_err(|violation| report(setup, &came_from, here, Some(what), &violation))?;
             let there = key(&next);
@@ -54,42 +54,42 @@ fn report(
         here = *before;
     }
     way.reverse();
-    let mut world = World::new(setup);
+    let mut model = ModelState::new(setup);
     let mut lines = Vec::new();
     for (at, by) in way.iter().enumerate() {
         let mut line = format!("  {at:3} {by}");
-        if let Ok((next, said)) = world.after_saying(*by, setup) {
+        if let Ok((next, said)) = model.after_saying(*by, setup) {
             if let Some(said) = said {
                 let _ = write!(line, ": {said}");
             }
-            world = next;
+            model = next;
         }
         lines.push(line);
     }
     format!("{what}, after\n{}", lines.join("\n"))
 }
 
-/// The worlds that are known to come to an end once the faults are over.
+/// The states that are known to come to an end once the faults are over.
 #[derive(Default)]
-struct Ends(HashSet<Key>);
+struct Terminating(HashSet<Key>);
 
-impl Ends {
-    fn check(&mut self, world: &World, setup: &Setup) -> Result<(), String> {
+impl Terminating {
+    fn check(&mut self, model: &ModelState, setup: &Setup) -> Result<(), String> {
         let mut seen = Vec::new();
-        let mut world = world.unburdened();
+        let mut model = model.unburdened();
         let mut last = Step::Done;
         for _ in 0..ROUNDS {
-            let here = key(&world);
+            let here = key(&model);
             if self.0.contains(&here) {
                 self.0.extend(seen);
                 return Ok(());
             }
             seen.push(here);
-            let (next, step) = world.fair(setup)?;
+            let (next, step) = model.fair(setup)?;
             let waits =
                 |why: fn(&WaitReason) -> bool| matches!(&step, Step::Wait(it) if why(&it.why));
             // The way back holds nobody.
-            let held = world.goes_up() && waits(|it| matches!(it, WaitReason::HeldLast { .. }))
+            let held = model.goes_up() && waits(|it| matches!(it, WaitReason::HeldLast { .. }))
                 || waits(|it| matches!(it, WaitReason::PausedAfter { .. }));
             let foreign = setup.broken != Broken::Nothing && next.has_foreign_failure();
             if let Step::Halt(Halt::StaysDown { member, .. } | Halt::PutBackFailed { member, .. }) =
@@ -106,7 +106,7 @@ impl Ends {
                 return Ok(());
             }
             last = step;
-            world = next.unburdened();
+            model = next.unburdened();
         }
         Err(format!("never comes to an end: {last}"))
     }

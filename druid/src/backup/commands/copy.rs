@@ -108,8 +108,8 @@ pub(crate) struct Report {
 
 /// No list of what was copied is longer, bytes.
 const LIST: u64 = 64 << 20;
-/// Between two looks for a final snapshot.
-const LOOK: Duration = Duration::from_secs(5);
+/// Between two checks for a final snapshot.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Copies and says what came of it.
 pub(crate) async fn run(args: Args) -> ExitCode {
@@ -259,9 +259,9 @@ async fn listing(from: &Location, args: &Args) -> Result<(Listing, bool), Error>
         }
         let left = limit.saturating_sub(began.elapsed());
         let wait = match (limit.is_zero(), left.is_zero()) {
-            (true, _) => LOOK,
+            (true, _) => POLL_INTERVAL,
             (false, true) => return Ok((listing, false)),
-            (false, false) => LOOK.min(left),
+            (false, false) => POLL_INTERVAL.min(left),
         };
         tokio::time::sleep(wait).await;
     }

@@ -36,12 +36,12 @@ pub(crate) fn say(text: impl Into<Lines>) {
 
 /// Says what somebody should know of a command that did what it was asked for.
 pub(crate) fn warn(command: &str, what: &str) {
-    output::tell(format_args!("druid {command}: {what}"));
+    output::eprint_line(format_args!("druid {command}: {what}"));
 }
 
 /// Says why a command did not do what it was asked for.
 pub(crate) fn fail(command: &str, error: &dyn std::fmt::Display) -> ExitCode {
-    output::tell(format_args!("druid {command}: {error}"));
+    output::eprint_line(format_args!("druid {command}: {error}"));
     ExitCode::FAILURE
 }
 
@@ -83,8 +83,8 @@ impl RestoreProgress {
             }
             Progress::Bytes(more) => self.0.inc(*more),
             Progress::Damaged(key, why) => {
-                let tell = || output::tell(format_args!("passed over: {key}: {why}"));
-                self.0.suspend(tell);
+                let sender = || output::eprint_line(format_args!("passed over: {key}: {why}"));
+                self.0.suspend(sender);
             }
         }
     }

@@ -203,8 +203,8 @@ async fn one(args: &Args, once: Once) -> Result<Option<Object>, Error> {
             };
             // Held to the end: what is dropped is a wish to stop.
             let (_stop, cancel) = oneshot::channel();
-            let (say, mut heard) = mpsc::channel(4);
-            let listener = tokio::spawn(async move { while heard.recv().await.is_some() {} });
+            let (say, mut answered) = mpsc::channel(4);
+            let listener = tokio::spawn(async move { while answered.recv().await.is_some() {} });
             let taken = full::take(&request, &client, &location.store, &say, cancel).await;
             drop(say);
             listener.await?;

@@ -8,7 +8,7 @@ use druid_core::backup::replay::Plan;
 use druid_core::backup::restorable::claimed;
 use druid_core::etcd::bolt::{self, WalkError};
 use druid_core::etcd::data_dir::Identity;
-use druid_core::etcd::data_dir::facts::{RowDamage, Rows};
+use druid_core::etcd::data_dir::database::{RowDamage, Rows};
 use druid_core::etcd::data_dir::members;
 use jiff::Timestamp;
 use thiserror::Error;

@@ -94,7 +94,7 @@ pub(crate) fn replay(
                             chain,
                             lost,
                             report,
-                            base: base.facts.clone(),
+                            base: base.summary.clone(),
                             bytes,
                         });
                     }

@@ -56,7 +56,7 @@ pub(crate) struct Base {
     /// The database with its digest; the file has no name any more.
     pub(crate) file: FileAt,
     /// What is in it.
-    pub(crate) facts: snapshot_file::SnapshotSummary,
+    pub(crate) summary: snapshot_file::SnapshotSummary,
     /// The revision that it holds.
     pub(crate) holds: Revision,
 }
@@ -154,16 +154,20 @@ pub(crate) fn stored_digest(
 /// Every page, and whether it is what its name says.
 fn checked(object: &Object, spool: File, digested: Digested) -> Result<Base, ReadError> {
     let file = FileAt::new(spool).map_err(ReadError::Spool)?;
-    let facts = snapshot_file::facts(&file, digested).map_err(|error| match error {
+    let summary = snapshot_file::summarize(&file, digested).map_err(|error| match error {
         VerifyError::Damage(damage) => ReadError::Damaged(damage.to_string()),
         VerifyError::Read(error) => ReadError::Spool(error),
     })?;
     let named = object.key.name.last();
-    match Revision::new(facts.revision).filter(|holds| *holds >= named) {
-        Some(holds) => Ok(Base { file, facts, holds }),
+    match Revision::new(summary.revision).filter(|holds| *holds >= named) {
+        Some(holds) => Ok(Base {
+            file,
+            summary,
+            holds,
+        }),
         None => Err(ReadError::Damaged(format!(
             "it is named for revision {named} and reaches only {}",
-            facts.revision
+            summary.revision
         ))),
     }
 }
@@ -263,8 +267,8 @@ pub(crate) fn happened(
 ) -> Result<Option<Fingerprint>, ReadError> {
     if object.key.name.kind() == Kind::Full {
         let base = base_of(runtime, store, object, directory, |_| ())?;
-        let told = history::of_database(Database::of(&base.file), at.unwrap_or(base.holds));
-        return told.map_err(|it| ReadError::Damaged(it.to_string()));
+        let reported = history::of_database(Database::of(&base.file), at.unwrap_or(base.holds));
+        return reported.map_err(|it| ReadError::Damaged(it.to_string()));
     }
     let (codec, packed) = open(runtime, store, object)?;
     let (mut events, mut last) = (Events::new(), LastRevision::default());
@@ -277,8 +281,8 @@ pub(crate) fn happened(
         })
     })?;
     events.finish(object)?;
-    let told = last.fingerprint();
-    Ok(told.filter(|it| at.is_none_or(|at| it.revision == at)))
+    let reported = last.fingerprint();
+    Ok(reported.filter(|it| at.is_none_or(|at| it.revision == at)))
 }
 
 /// Reads an unpacked delta to its end and keeps nothing of it.

@@ -38,13 +38,13 @@ use crate::files::read_at::FileAt;
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// A store in a directory.
-struct Bed {
+struct Fixture {
     runtime: Runtime,
     root: TempDir,
     prefix: &'static str,
 }
 
-impl Bed {
+impl Fixture {
     fn new() -> Self {
         Self::at("p")
     }
@@ -89,7 +89,7 @@ impl Bed {
         survey::survey(handle, &location, &listing, self.root.path(), &|_| ()).unwrap()
     }
 
-    fn restore(&self) -> Result<Made, RestoreError> {
+    fn restore(&self) -> Result<RestoredDatabase, RestoreError> {
         self.restore_with(Loss::Refused, BaseChoice::Newest)
     }
 
@@ -97,7 +97,11 @@ impl Bed {
         clippy::unwrap_in_result,
         reason = "the error is what is tested, not the disk"
     )]
-    fn restore_with(&self, loss: Loss, begin: BaseChoice) -> Result<Made, RestoreError> {
+    fn restore_with(
+        &self,
+        loss: Loss,
+        begin: BaseChoice,
+    ) -> Result<RestoredDatabase, RestoreError> {
         let mut passed_over = Vec::new();
         let source = Source {
             runtime: self.runtime.handle(),
@@ -120,7 +124,7 @@ impl Bed {
             }
         };
         let replayed = database::replay(&source, &plan, &file, &mut said)?;
-        Ok(Made {
+        Ok(RestoredDatabase {
             replayed,
             passed_over,
             file,
@@ -133,13 +137,13 @@ impl Bed {
 }
 
 /// A restored database.
-struct Made {
+struct RestoredDatabase {
     replayed: Replayed,
     passed_over: Vec<String>,
     file: File,
 }
 
-impl Made {
+impl RestoredDatabase {
     fn revision(&self) -> i64 {
         self.replayed.report.revision.get()
     }
@@ -164,22 +168,22 @@ fn revision(number: i64) -> Revision {
 
 /// What one revision does.
 #[derive(Clone)]
-enum Do {
+enum Operation {
     Put(Vec<u8>, Vec<u8>, i64, Option<i64>),
     Delete(Vec<u8>),
 }
 
-fn put(key: &str, value: &str) -> Vec<Do> {
-    vec![Do::Put(key.into(), value.into(), 0, None)]
+fn put(key: &str, value: &str) -> Vec<Operation> {
+    vec![Operation::Put(key.into(), value.into(), 0, None)]
 }
 
-fn leased(key: &str, lease: i64, ttl: Option<i64>) -> Vec<Do> {
-    vec![Do::Put(key.into(), b"leased".to_vec(), lease, ttl)]
+fn leased(key: &str, lease: i64, ttl: Option<i64>) -> Vec<Operation> {
+    vec![Operation::Put(key.into(), b"leased".to_vec(), lease, ttl)]
 }
 
 /// A history: what each revision from 2 on does. Snapshots of any part of it can be made.
 #[derive(Default)]
-struct History(Vec<Vec<Do>>);
+struct History(Vec<Vec<Operation>>);
 
 impl History {
     /// Writes a key at each revision up to this one.
@@ -201,7 +205,7 @@ impl History {
         for (at, changes) in (2..).zip(&self.0).take_while(|(at, _)| *at <= to) {
             for (sub, change) in (0..).zip(changes) {
                 let (key, change) = match change {
-                    Do::Put(key, value, lease, lease_ttl) => {
+                    Operation::Put(key, value, lease, lease_ttl) => {
                         let (created, version) = living.get(&**key).copied().unwrap_or((at, 0));
                         living.insert(key, (created, version + 1));
                         let change = Change::Put {
@@ -213,7 +217,7 @@ impl History {
                         };
                         (key, change)
                     }
-                    Do::Delete(key) => {
+                    Operation::Delete(key) => {
                         living.remove(&**key);
                         (key, Change::Delete)
                     }

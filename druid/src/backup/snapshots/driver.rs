@@ -52,8 +52,8 @@ pub(super) struct Driver {
     notices: broadcast::Sender<Notice>,
     work: mpsc::Sender<(Number, Completion)>,
     done: mpsc::Receiver<(Number, Completion)>,
-    told: mpsc::Sender<(u64, CaptureEvent)>,
-    tellings: mpsc::Receiver<(u64, CaptureEvent)>,
+    event_sender: mpsc::Sender<(u64, CaptureEvent)>,
+    capture_events: mpsc::Receiver<(u64, CaptureEvent)>,
     numbers: u64,
     capture: Option<(u64, Capture)>,
     /// Where the spool begins that was told of last.
@@ -111,7 +111,7 @@ impl Driver {
         let machine = Snapshotter::new(options.config, options.schedule.clone());
         let state = watch::Sender::new(machine.state(now()));
         let (work, done) = mpsc::channel(16);
-        let (told, tellings) = mpsc::channel(4);
+        let (event_sender, capture_events) = mpsc::channel(4);
         let continues = options.config.delta_period.is_some();
         Self {
             machine,
@@ -123,8 +123,8 @@ impl Driver {
             notices,
             work,
             done,
-            told,
-            tellings,
+            event_sender,
+            capture_events,
             numbers: 0,
             capture: None,
             spooled: None,
@@ -156,8 +156,8 @@ impl Driver {
                     self.order(order)
                 }
                 done = self.done.recv() => done.and_then(|(number, done)| self.done(number, done)),
-                told = self.tellings.recv() => {
-                    told.and_then(|(number, told)| self.on_capture(number, told))
+                event_sender = self.capture_events.recv() => {
+                    event_sender.and_then(|(number, event_sender)| self.on_capture(number, event_sender))
                 }
                 () = sleep => Some(Event::Tick),
             };
@@ -286,12 +286,12 @@ impl Driver {
                 event
             }
             Completion::Full(outcome, took) => {
-                let told = match &outcome {
+                let event_sender = match &outcome {
                     Ok(object) => Ok(object.clone()),
                     Err(error) => Err(error.class()),
                 };
                 self.notice(Notice::Full {
-                    outcome: told,
+                    outcome: event_sender,
                     took,
                 });
                 match outcome.map_err(|it| it.to_string()) {
@@ -307,9 +307,9 @@ impl Driver {
                 }
             }
             Completion::Delta(id, outcome, took) => {
-                let told = outcome.clone().map_err(|_| Failure::Store);
+                let event_sender = outcome.clone().map_err(|_| Failure::Store);
                 self.notice(Notice::Delta {
-                    outcome: told,
+                    outcome: event_sender,
                     took,
                 });
                 match outcome {
@@ -336,12 +336,12 @@ impl Driver {
         let _ = self.notices.send(notice);
     }
 
-    fn on_capture(&mut self, number: u64, told: CaptureEvent) -> Option<Event> {
+    fn on_capture(&mut self, number: u64, event_sender: CaptureEvent) -> Option<Event> {
         let current = self.capture.as_ref().is_some_and(|it| it.0 == number);
         if !current {
             return None;
         }
-        Some(match told {
+        Some(match event_sender {
             CaptureEvent::Spooled(spool) => {
                 self.spooled = Some(spool.start);
                 Event::Spooled(spool)
@@ -433,8 +433,8 @@ impl Driver {
                 packing: self.options.packing,
             };
             let number = self.number();
-            let told = self.told.clone();
-            let capture = Capture::start(options, Arc::clone(&self.etcd), number, told);
+            let event_sender = self.event_sender.clone();
+            let capture = Capture::start(options, Arc::clone(&self.etcd), number, event_sender);
             self.capture = Some((number, capture));
         }
         self.command(Command::Open(from, self.end));

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use nix::fcntl::OFlag;
 use tokio::sync::mpsc;
 
-use super::patience;
+use super::timeouts;
 use super::{Answer, Body, ErrorKind, Listed, Piece, Store, StoreError};
 use crate::clock;
 
@@ -192,7 +192,7 @@ fn of_io(error: &io::Error) -> ErrorKind {
 }
 
 /// Of a directory that is not there and cannot be.
-fn of_make(directory: &Path, error: &io::Error) -> ErrorKind {
+fn create_error(directory: &Path, error: &io::Error) -> ErrorKind {
     let kind = of_io(error);
     if matches!(kind, ErrorKind::NotFound | ErrorKind::Other(_)) {
         let directory = directory.display();
@@ -270,12 +270,12 @@ fn write(
     given_up: &AtomicBool,
 ) -> Result<u64, ErrorKind> {
     let directory = path.parent().unwrap_or(root);
-    make(directory).map_err(|error| of_make(directory, &error))?;
+    create_dir(directory).map_err(|error| create_error(directory, &error))?;
     // Tidying is for later runs too; that it failed says nothing about this object.
     let _ = remove_dead_uploads(directory, clock::now().into());
     let beside = directory.join(format!(
         "{UPLOAD}{:0width$x}",
-        patience::random_number(),
+        timeouts::random_number(),
         width = UPLOAD_DIGITS
     ));
     let written = write_to(&beside, pieces, given_up).and_then(|bytes| {
@@ -317,7 +317,7 @@ fn write_to(
 }
 
 /// Makes a directory and those above it, each on the disk before it is used.
-fn make(directory: &Path) -> io::Result<()> {
+fn create_dir(directory: &Path) -> io::Result<()> {
     match fs::metadata(directory) {
         Ok(it) if it.is_dir() => return Ok(()),
         Ok(_) => return Err(io::ErrorKind::AlreadyExists.into()),
@@ -326,7 +326,7 @@ fn make(directory: &Path) -> io::Result<()> {
     }
     let above = directory.parent().filter(|it| !it.as_os_str().is_empty());
     if let Some(above) = above {
-        make(above)?;
+        create_dir(above)?;
     }
     match DirBuilder::new().mode(0o700).create(directory) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),

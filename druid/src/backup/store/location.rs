@@ -14,10 +14,10 @@ use super::flags::{Provider, StoreFlags};
 use super::local::Local;
 use super::one_file::OneFile;
 use super::parts::{Limits, SMALLEST_PART};
-use super::patience::Patience;
 #[cfg(feature = "full")]
 use super::remote::connect;
 use super::site::{Account, Site, SiteError};
+use super::timeouts::Timeouts;
 use super::{ErrorKind, Store, StoreError};
 
 /// Why a store cannot be opened.
@@ -184,15 +184,15 @@ impl StoreFlags {
 
     /// Opens the store. Nothing is sent; whether it answers is seen when it is used.
     pub(crate) fn open(&self, env: &Env) -> Result<Location, OpenError> {
-        self.open_with(env, Patience::default())
+        self.open_with(env, Timeouts::default())
     }
 
     /// Opens the store, with so much patience for its answers.
-    pub(crate) fn open_with(&self, env: &Env, patience: Patience) -> Result<Location, OpenError> {
-        self.open_found(&self.find(env)?, patience)
+    pub(crate) fn open_with(&self, env: &Env, timeouts: Timeouts) -> Result<Location, OpenError> {
+        self.open_found(&self.find(env)?, timeouts)
     }
 
-    fn open_found(&self, found: &ResolvedStore, patience: Patience) -> Result<Location, OpenError> {
+    fn open_found(&self, found: &ResolvedStore, timeouts: Timeouts) -> Result<Location, OpenError> {
         let flag = self.store_role.flags();
         let provider = self.provider.ok_or(OpenError::NoProvider(flag))?;
         let mut prefix = Prefix::parse(&self.prefix)?;
@@ -224,7 +224,7 @@ impl StoreFlags {
                     parallel: self.parallel,
                     parts: site.most_parts(),
                 };
-                let store = connect(site, patience, limits);
+                let store = connect(site, timeouts, limits);
                 let store = store.map_err(|error| OpenError::Site { provider, error })?;
                 (store, site.address())
             }
@@ -238,7 +238,7 @@ impl StoreFlags {
 }
 
 #[cfg(not(feature = "full"))]
-fn connect(_: &Site, _: Patience, _: Limits) -> Result<Arc<dyn Store>, SiteError> {
+fn connect(_: &Site, _: Timeouts, _: Limits) -> Result<Arc<dyn Store>, SiteError> {
     Err(SiteError::NotBuilt)
 }
 
@@ -273,7 +273,7 @@ impl Reopening {
     /// Opens it for the first time.
     pub(crate) fn open(flags: StoreFlags, env: Env) -> Result<Self, OpenError> {
         let found = flags.find(&env)?;
-        let location = flags.open_found(&found, Patience::default())?;
+        let location = flags.open_found(&found, Timeouts::default())?;
         Ok(Self {
             flags,
             env,
@@ -287,7 +287,7 @@ impl Reopening {
     pub(crate) fn current(&mut self) -> Result<Location, OpenError> {
         let found = self.flags.find(&self.env)?;
         if found != self.found {
-            self.location = self.flags.open_found(&found, Patience::default())?;
+            self.location = self.flags.open_found(&found, Timeouts::default())?;
             self.found = found;
         }
         Ok(self.location.clone())

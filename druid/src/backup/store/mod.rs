@@ -15,7 +15,6 @@ pub(crate) mod local;
 pub(crate) mod location;
 pub(crate) mod one_file;
 mod parts;
-pub(crate) mod patience;
 pub(crate) mod read;
 #[cfg(feature = "full")]
 mod remote;
@@ -34,6 +33,7 @@ mod test_providers;
 pub(crate) mod test_servers;
 #[cfg(test)]
 mod tests;
+pub(crate) mod timeouts;
 pub(crate) mod upload;
 
 use std::fmt;

@@ -39,7 +39,7 @@ struct Digest {
     path: PathBuf,
     /// Where it would be.
     at: u64,
-    made: OnceCell<Bytes>,
+    cached: OnceCell<Bytes>,
 }
 
 /// A file that is no snapshot.
@@ -83,7 +83,7 @@ impl OneFile {
             self.digest = Some(Digest {
                 path: path.to_owned(),
                 at: bytes,
-                made: OnceCell::new(),
+                cached: OnceCell::new(),
             });
         }
         self
@@ -160,7 +160,7 @@ fn codec(path: &Path) -> Result<Codec, NoSnapshot> {
 
 impl Digest {
     async fn bytes(&self) -> io::Result<&Bytes> {
-        let made = self.made.get_or_try_init(|| async {
+        let cached = self.cached.get_or_try_init(|| async {
             let path = self.path.clone();
             let work = tokio::task::spawn_blocking(move || {
                 let (mut digest, mut buffer) = (Sha256::new(), vec![0; PIECE]);
@@ -174,7 +174,7 @@ impl Digest {
             });
             work.await.map_err(io::Error::other)?
         });
-        made.await
+        cached.await
     }
 }
 
@@ -212,14 +212,14 @@ impl Store for OneFile {
                 let stored = self.directory.get(&self.file, range.start..digest.at);
                 bytes.extend_from_slice(&stored.await?);
             }
-            let made = digest.bytes().await.map_err(|error| StoreError {
+            let cached = digest.bytes().await.map_err(|error| StoreError {
                 verb: "read",
                 object: self.file.clone(),
                 kind: ErrorKind::Other(error.to_string()),
             })?;
             let within = |at: u64| usize::try_from(at.saturating_sub(digest.at)).unwrap_or(0);
-            let (from, to) = (within(range.start), within(range.end).min(made.len()));
-            bytes.extend_from_slice(made.get(from..to).unwrap_or_default());
+            let (from, to) = (within(range.start), within(range.end).min(cached.len()));
+            bytes.extend_from_slice(cached.get(from..to).unwrap_or_default());
             Ok(bytes.into())
         })
     }

@@ -130,7 +130,7 @@ async fn ask(
     let mut start = 0;
     while start < size {
         let end = size.min(start + range);
-        let Ok(room) = ranges.reserve().await else {
+        let Ok(capacity) = ranges.reserve().await else {
             return;
         };
         let (answer, ready) = oneshot::channel();
@@ -144,7 +144,7 @@ async fn ask(
                 () = answer.closed() => {}
             }
         });
-        room.send(ready);
+        capacity.send(ready);
         start = end;
     }
 }

@@ -12,12 +12,12 @@ use super::ErrorKind;
 use super::credentials::Env;
 use super::flags::{Provider, StoreFlags};
 use super::location::Location;
-use super::patience::Patience;
 use super::tests::{body, flags, noise};
+use super::timeouts::Timeouts;
 use druid_core::backoff::Backoff;
 
 /// What is answered: the status, more headers, and the body.
-type Said = (&'static str, String, String);
+type Reply = (&'static str, String, String);
 
 /// A server, and what was asked of it: heads of requests, with their bodies.
 struct Scripted {
@@ -27,7 +27,7 @@ struct Scripted {
 }
 
 impl Scripted {
-    async fn start(answer: impl Fn(&str, usize) -> Said + Send + Sync + 'static) -> Self {
+    async fn start(answer: impl Fn(&str, usize) -> Reply + Send + Sync + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let asked = Arc::new(Mutex::new(Vec::new()));
@@ -55,7 +55,7 @@ impl Scripted {
         let env: Env = [(variable, path), ("STORAGE_CONTAINER", "b")]
             .into_iter()
             .collect();
-        let patience = Patience {
+        let timeouts = Timeouts {
             deadline: Duration::from_secs(10),
             tries: 2,
             backoff: Backoff::from_millis(1, 1),
@@ -64,7 +64,7 @@ impl Scripted {
             endpoint: self.url.clone(),
             ..flags(provider, "p")
         };
-        flags.open_with(&env, patience).unwrap()
+        flags.open_with(&env, timeouts).unwrap()
     }
 
     fn s3(&self) -> Location {
@@ -90,7 +90,7 @@ impl Drop for Scripted {
 /// One request, then the connection is closed.
 async fn serve(
     mut client: TcpStream,
-    answer: impl Fn(&str, usize) -> Said,
+    answer: impl Fn(&str, usize) -> Reply,
     log: &Mutex<Vec<String>>,
 ) -> std::io::Result<()> {
     let mut head = Vec::new();
@@ -118,7 +118,7 @@ async fn serve(
     client.shutdown().await
 }
 
-fn ok(body: &str) -> Said {
+fn ok(body: &str) -> Reply {
     ("200 OK", String::new(), body.to_owned())
 }
 

@@ -15,10 +15,10 @@ use tokio::task::JoinHandle;
 
 use super::flags::Provider;
 use super::location::Location;
-use super::patience::Patience;
 use super::read::{ObjectReader, store_error};
 use super::test_servers::{S3_SECRET, S3Server};
 use super::tests::{body, flags, noise, s3};
+use super::timeouts::Timeouts;
 use super::{Body, ErrorKind, Piece};
 use druid_core::backoff::Backoff;
 
@@ -36,12 +36,12 @@ pub(crate) enum Act {
 }
 
 /// One request: `PUT /backups/p/a?partNumber=1...`, and how often this very one came before.
-pub(crate) struct Seen<'a> {
+pub(crate) struct ReceivedRequest<'a> {
     pub(crate) line: &'a str,
     pub(crate) before: usize,
 }
 
-type Rule = Arc<dyn Fn(Seen<'_>) -> Act + Send + Sync>;
+type Rule = Arc<dyn Fn(ReceivedRequest<'_>) -> Act + Send + Sync>;
 
 /// The proxy, and what was asked of it.
 pub(crate) struct Proxy {
@@ -53,7 +53,7 @@ pub(crate) struct Proxy {
 impl Proxy {
     pub(crate) async fn start(
         server: &S3Server,
-        rule: impl Fn(Seen<'_>) -> Act + Send + Sync + 'static,
+        rule: impl Fn(ReceivedRequest<'_>) -> Act + Send + Sync + 'static,
     ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -89,12 +89,12 @@ impl Proxy {
     pub(crate) fn location(&self, server: &S3Server, deadline: Duration) -> Location {
         let url = format!("http://{}", self.address);
         let env = server.variables_for(&url, S3_SECRET).into_iter().collect();
-        let patience = Patience {
+        let timeouts = Timeouts {
             deadline,
             tries: 3,
             backoff: Backoff::from_millis(10, 20),
         };
-        flags(Provider::S3, "p").open_with(&env, patience).unwrap()
+        flags(Provider::S3, "p").open_with(&env, timeouts).unwrap()
     }
 }
 
@@ -132,7 +132,7 @@ async fn serve(
         log.push(line.clone());
         before
     };
-    let keep = match rule(Seen {
+    let keep = match rule(ReceivedRequest {
         line: &line,
         before,
     }) {
@@ -392,9 +392,9 @@ async fn an_upload_that_fails_leaves_neither_an_object_nor_parts() {
             }
         };
         // The time that its bytes are given is too long for a test.
-        let patience = Duration::from_secs(if matches!(fault, Act::Hang) { 2 } else { 20 });
+        let timeouts = Duration::from_secs(if matches!(fault, Act::Hang) { 2 } else { 20 });
         let ended = tokio::select! {
-            ended = tokio::time::timeout(patience, put) => ended,
+            ended = tokio::time::timeout(timeouts, put) => ended,
             () = watching => unreachable!(),
         };
         match (ended, fault) {

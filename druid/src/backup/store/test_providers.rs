@@ -9,15 +9,15 @@ use super::location::Location;
 use super::test_servers::{
     AlibabaServer, AzureServer, BUCKET, GoogleServer, OpenStack, SWIFT_PAGE,
 };
-use super::tests::{USUAL, Ways, behaves, flags};
+use super::tests::{ProviderQuirks, USUAL, behaves, flags};
 
-const AZURE: Ways = Ways {
+const AZURE: ProviderQuirks = ProviderQuirks {
     page: 5000,
     backslash: false,
     ..USUAL
 };
 
-const SWIFT: Ways = Ways {
+const SWIFT: ProviderQuirks = ProviderQuirks {
     page: SWIFT_PAGE,
     empty: None,
     ..USUAL

@@ -15,9 +15,9 @@ use tokio::sync::mpsc;
 use super::credentials::{Env, StoreRole};
 use super::flags::{Provider, StoreFlags};
 use super::location::Location;
-use super::patience::Patience;
 use super::read::{ObjectReader, store_error};
 use super::test_servers::{S3_SECRET, S3Server};
+use super::timeouts::Timeouts;
 use super::upload::Upload;
 use super::{Body, ErrorKind, Piece, Store, StoreError};
 
@@ -78,7 +78,7 @@ async fn keys(store: &dyn Store, prefix: &str) -> Vec<String> {
 
 /// Where providers differ, and may.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Ways {
+pub(super) struct ProviderQuirks {
     /// How many names are in a page of a listing.
     pub(super) page: usize,
     /// Whether a name may have a backslash in it. To Azure it is a slash.
@@ -89,14 +89,14 @@ pub(super) struct Ways {
 }
 
 /// As S3 has it.
-pub(super) const USUAL: Ways = Ways {
+pub(super) const USUAL: ProviderQuirks = ProviderQuirks {
     page: 1000,
     backslash: true,
     empty: Some(0),
 };
 
 /// Everything that the trait promises.
-pub(super) async fn behaves(store: Arc<dyn Store>, ways: Ways) {
+pub(super) async fn behaves(store: Arc<dyn Store>, ways: ProviderQuirks) {
     nothing_is_there(&*store).await;
     ranges(&*store).await;
     sizes(&*store, ways.empty).await;
@@ -409,11 +409,11 @@ async fn nobody_who_listens_is_a_store_that_is_not_available() {
     let server = S3Server::start();
     let url = format!("http://{}", super::test_servers::free_address());
     let env = server.variables_for(&url, S3_SECRET).into_iter().collect();
-    let patience = Patience {
+    let timeouts = Timeouts {
         backoff: druid_core::backoff::Backoff::from_millis(1, 8_000),
-        ..Patience::default()
+        ..Timeouts::default()
     };
-    let location = flags(Provider::S3, "p").open_with(&env, patience).unwrap();
+    let location = flags(Provider::S3, "p").open_with(&env, timeouts).unwrap();
     for error in every_verb(&*location.store).await {
         assert!(error.is_temporary(), "{error}");
         assert!(

@@ -29,22 +29,19 @@ async fn a_bucket_that_says_nothing_is_named_not_hammered_and_loses_nothing() {
     handle.lead(Leadership::Led).await;
     let mut state = handle.state();
     let based = state.wait_for(|it| it.base.is_some());
-    tokio::time::timeout(PATIENCE, based)
-        .await
-        .unwrap()
-        .unwrap();
+    tokio::time::timeout(TIMEOUT, based).await.unwrap().unwrap();
 
     mute.store(true, Ordering::SeqCst);
     for i in 0..150 {
         put(&etcd, &format!("k{i}"), &"x".repeat(100)).await;
     }
-    let Answer::Refused(denial) = handle.delta(PATIENCE).await else {
+    let Answer::Refused(denial) = handle.delta(TIMEOUT).await else {
         panic!("a delta without a store");
     };
     assert!(denial.to_string().contains("no answer"), "{denial}");
     let before = proxy.count(|_| true);
     let failing = state.wait_for(|it| matches!(it.health, Health::Failing { .. }));
-    let failing = tokio::time::timeout(PATIENCE, failing)
+    let failing = tokio::time::timeout(TIMEOUT, failing)
         .await
         .unwrap()
         .unwrap();
@@ -62,12 +59,12 @@ async fn a_bucket_that_says_nothing_is_named_not_hammered_and_loses_nothing() {
     mute.store(false, Ordering::SeqCst);
     let last = put(&etcd, "last", "x").await;
     let healthy = state.wait_for(|it| it.health.is_good());
-    tokio::time::timeout(PATIENCE, healthy)
+    tokio::time::timeout(TIMEOUT, healthy)
         .await
         .unwrap()
         .unwrap();
-    handle.stop(PATIENCE).await;
-    tokio::time::timeout(PATIENCE, task).await.unwrap().unwrap();
+    handle.stop(TIMEOUT).await;
+    tokio::time::timeout(TIMEOUT, task).await.unwrap().unwrap();
     let chain = location.listing().await.unwrap().newest().unwrap();
     assert_eq!((chain.to.get(), chain.superfluous.len()), (last, 0));
     assert_eq!(chain.base.key.name.last(), Revision::FIRST);

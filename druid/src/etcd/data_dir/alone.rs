@@ -32,8 +32,8 @@ impl DataDir {
     /// Commits all of its log and removes the others from its cluster; returns those. Nothing may run
     /// on it. To do it twice is to do it once.
     pub(crate) fn make_alone(&self) -> Result<Vec<MemberId>, AloneError> {
-        let standing = self.standing()?.ok_or(AloneError::NoData)?;
-        let addition = standing.alone()?;
+        let raft_state = self.raft_state_of()?.ok_or(AloneError::NoData)?;
+        let addition = raft_state.alone()?;
         let _held = self.hold(FlockArg::LockExclusiveNonblock)?;
         self.add(&addition)?;
         Ok(addition.removed)

@@ -66,10 +66,10 @@ impl DataDir {
         self.has_none_of(super::mount_points())?;
         self.remove_leftovers()?;
         let part = self.part()?;
-        make_dir(&part.path.join("member"))?;
-        make_dir(&snap_dir(&part.path))?;
-        make_dir(&wal_dir(&part.path))?;
-        let database = make_file(&database_of(&part.path))?;
+        create_dir(&part.path.join("member"))?;
+        create_dir(&snap_dir(&part.path))?;
+        create_dir(&wal_dir(&part.path))?;
+        let database = create_file(&database_of(&part.path))?;
         step();
         Ok(PartialDataDir { part, database })
     }
@@ -86,7 +86,7 @@ impl DataDir {
         for _ in 0..TRIES {
             let random = RandomState::new().hash_one(&self.name);
             let path = self.beside(&format!("{PART}{random:016x}"));
-            make_dir(&path)?;
+            create_dir(&path)?;
             step();
             let dir = File::open(&path).map_err(DataDirError::io(&path))?;
             let inode = dir.metadata().map_err(DataDirError::io(&path))?.ino();
@@ -217,12 +217,12 @@ impl PartialDataDir {
     }
 }
 
-fn make_dir(path: &Path) -> Result<(), DataDirError> {
-    let made = DirBuilder::new().mode(0o700).create(path);
-    made.map_err(DataDirError::io(path))
+fn create_dir(path: &Path) -> Result<(), DataDirError> {
+    let created = DirBuilder::new().mode(0o700).create(path);
+    created.map_err(DataDirError::io(path))
 }
 
-fn make_file(path: &Path) -> Result<File, DataDirError> {
+fn create_file(path: &Path) -> Result<File, DataDirError> {
     let file = OpenOptions::new()
         .read(true)
         .write(true)
@@ -234,7 +234,7 @@ fn make_file(path: &Path) -> Result<File, DataDirError> {
 
 /// `length` is with the zeros that follow.
 fn write_synced(path: &Path, bytes: &[u8], length: Option<u64>) -> Result<(), DataDirError> {
-    let mut file = make_file(path)?;
+    let mut file = create_file(path)?;
     let written = file.write_all(bytes).and_then(|()| {
         if let Some(length) = length {
             file.set_len(length)?;

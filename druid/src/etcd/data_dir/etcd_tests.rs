@@ -351,8 +351,8 @@ async fn a_survivor_goes_on_alone_with_all_that_its_log_has() {
         cluster.nodes.iter_mut().for_each(Node::kill);
 
         let dir = DataDir::new(&cluster.nodes[leader].data).unwrap();
-        let standing = dir.standing().unwrap().unwrap();
-        assert_eq!(standing.member, ids[leader]);
+        let raft_state = dir.raft_state_of().unwrap().unwrap();
+        assert_eq!(raft_state.member, ids[leader]);
         let mut expected: Vec<_> = others.iter().map(|at| ids[*at]).collect();
         expected.sort_unstable();
         assert_eq!(dir.make_alone().unwrap(), expected, "{release:?}");
@@ -409,7 +409,7 @@ async fn a_survivor_whose_log_is_torn_goes_on_alone() {
     cluster.nodes.iter_mut().for_each(Node::kill);
     let data = &cluster.nodes[1].data;
     let dir = DataDir::new(data).unwrap();
-    let clean = dir.standing().unwrap().unwrap().alone().unwrap();
+    let clean = dir.raft_state_of().unwrap().unwrap().alone().unwrap();
     let segment = data.join("member/wal").join(clean.segment.to_string());
     let file = fs::OpenOptions::new().write(true).open(segment).unwrap();
     file.set_len(clean.offset).unwrap();

@@ -10,7 +10,7 @@ use druid_core::etcd::bolt::{Reader, WalkError};
 use druid_core::etcd::data_dir::ClusterId;
 use druid_core::etcd::data_dir::alone::{RaftState, raft_state};
 use druid_core::etcd::data_dir::check::newest_revision;
-use druid_core::etcd::data_dir::facts::{Database, RowDamage, Rows};
+use druid_core::etcd::data_dir::database::{Database, RowDamage, Rows};
 use druid_core::etcd::data_dir::members::stored;
 use druid_core::etcd::data_dir::snap_file::{self, Position, position_of_name};
 use druid_core::etcd::data_dir::wal_read::{
@@ -97,14 +97,14 @@ impl DataDir {
             Err(DataDirError::Locked { .. }) => return seen(Data::Locked),
             Err(error) => return Err(error),
         };
-        match self.look(probes) {
+        match self.inspect_files(probes) {
             Ok(inspection) => Ok(inspection),
             Err(Stop::Broken(why)) => seen(Data::Broken(why)),
             Err(Stop::Failed(error)) => Err(error),
         }
     }
 
-    fn look(&self, probes: &[Probe]) -> Result<Inspection, Stop> {
+    fn inspect_files(&self, probes: &[Probe]) -> Result<Inspection, Stop> {
         let snaps = names(&snap_dir(&self.path))?;
         let segments = names(&wal_dir(&self.path))?;
         let database = read_database(&database_of(&self.path), Depth::LastRow)?;
@@ -127,18 +127,18 @@ impl DataDir {
         let found = if probes.is_empty() {
             OnDemand::NotYet
         } else {
-            looked(self.log(&segments, &snaps, &database))?
+            on_demand(self.log(&segments, &snaps, &database))?
         };
         let deep = match (probes.contains(&Probe::Deep), &found) {
             (true, OnDemand::Found(_)) => {
                 let whole = read_database(&database_of(&self.path), Depth::Whole);
-                looked(whole.map(drop))?
+                on_demand(whole.map(drop))?
             }
             (true, OnDemand::Broken(why)) => OnDemand::Broken(why.clone()),
             (true, OnDemand::NotYet) | (false, _) => OnDemand::NotYet,
         };
         let (newest, log) = match found {
-            OnDemand::Found((newest, facts)) => (OnDemand::Found(newest), Some(facts)),
+            OnDemand::Found((newest, summary)) => (OnDemand::Found(newest), Some(summary)),
             OnDemand::Broken(why) => (OnDemand::Broken(why), None),
             OnDemand::NotYet => (OnDemand::NotYet, None),
         };
@@ -165,13 +165,13 @@ impl DataDir {
         let received = snaps.contains(&format!("{:016x}.snap.db", start.index));
         let newest = newest_revision(database, &tail, received);
         let (newest, pending) = newest.map_err(|why| Stop::Broken(why.to_string()))?;
-        let facts = WalSummary {
+        let summary = WalSummary {
             member: overview.member,
             cluster: overview.cluster,
             end: overview.end,
             pending,
         };
-        Ok((newest, facts))
+        Ok((newest, summary))
     }
 
     /// Whether its member was ever part of a cluster. An etcd may run on it.
@@ -249,13 +249,13 @@ impl DataDir {
     }
 
     /// How far its log is, and who the others are; `None` if there is no data. Nothing may run on it.
-    pub(crate) fn standing(&self) -> Result<Option<RaftState>, RaftStateError> {
+    pub(crate) fn raft_state_of(&self) -> Result<Option<RaftState>, RaftStateError> {
         if !self.is_there()? {
             return Ok(None);
         }
         let _held = self.hold(FlockArg::LockSharedNonblock)?;
         match self.read_raft_state() {
-            Ok(standing) => Ok(standing),
+            Ok(state) => Ok(state),
             Err(Stop::Broken(why)) => Err(RaftStateError::Broken(why)),
             Err(Stop::Failed(error)) => Err(RaftStateError::DataDir(error)),
         }
@@ -271,8 +271,8 @@ impl DataDir {
         let overview = overview(&segments).map_err(|error| self.stop(error))?;
         let start = self.start(&snaps, &overview)?;
         let members = read_members(&database_of(&self.path), stored)?;
-        let standing = raft_state(&segments, start, &members);
-        standing.map(Some).map_err(|error| self.stop(error))
+        let state = raft_state(&segments, start, &members);
+        state.map(Some).map_err(|error| self.stop(error))
     }
 
     /// The position of the `.snap` file that etcd would start from: the newest that is whole, and
@@ -310,7 +310,7 @@ pub(crate) enum RaftStateError {
 pub(super) type OpenSegment = io::Result<(File, u64)>;
 
 /// What is broken is an answer too.
-fn looked<T>(answer: Result<T, Stop>) -> Result<OnDemand<T>, DataDirError> {
+fn on_demand<T>(answer: Result<T, Stop>) -> Result<OnDemand<T>, DataDirError> {
     match answer {
         Ok(found) => Ok(OnDemand::Found(found)),
         Err(Stop::Broken(why)) => Ok(OnDemand::Broken(why)),

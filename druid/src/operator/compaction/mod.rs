@@ -1,8 +1,8 @@
-//! The controller of snapshot compaction: hears of snapshots and of its Jobs, lets
-//! `druid_core::operator::compaction` decide, and does that one thing. A look is `look.rs`.
+//! The controller of snapshot compaction: watches the Leases of snapshots and its Jobs, lets
+//! `druid_core::operator::compaction` decide, and does that one thing. See `reconcile.rs`.
 //!
-//! What is heard costs no request but one for the Etcd. Before anything is done, all of it is asked for
-//! again. An Etcd of which no new snapshot is heard is not looked at.
+//! What a watch reports costs no request but one for the Etcd. Before anything is done, all of it is asked for
+//! again. An Etcd without a new snapshot is not reconciled.
 
 mod reconcile;
 mod snapshot_requests;
@@ -77,22 +77,22 @@ pub(crate) async fn run(
     settings: Settings,
     shutdown: impl Future<Output = ()> + Send,
 ) {
-    let (tell, told) = mpsc::unbounded_channel();
-    let snapshot_requests = Arc::new(SnapshotRequests::new(tell.clone()));
+    let (queue, changes) = mpsc::unbounded_channel();
+    let snapshot_requests = Arc::new(SnapshotRequests::new(queue.clone()));
     let most = usize::try_from(settings.config.workers.get()).unwrap_or(usize::MAX);
     let context = Arc::new(Context {
-        watches: Watches::listen(&client, &settings.namespaces, &tell),
+        watches: Watches::listen(&client, &settings.namespaces, &queue),
         apis: Apis::new(client, CONTROLLER, settings.instance.clone()),
         settings,
         _ending: AbortGuard(Arc::clone(&snapshot_requests)),
         snapshot_requests,
     });
-    let reconcile = |named, _| {
+    let reconcile = |key, _| {
         let context = Arc::clone(&context);
-        async move { Box::pin(reconcile::reconcile(&context, &named)).await }
+        async move { Box::pin(reconcile::reconcile(&context, &key)).await }
     };
     tokio::select! {
-        () = workqueue::run(told, most, |_| workqueue::Urgency::Routine, reconcile) => {}
+        () = workqueue::run(changes, most, |_| workqueue::Urgency::Routine, reconcile) => {}
         () = shutdown => {}
     }
 }

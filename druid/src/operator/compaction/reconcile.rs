@@ -27,7 +27,7 @@ use crate::operator::workqueue::Next;
 /// What people are told is about this.
 const ACTION: &str = "Compaction";
 /// When to look at a Job that somebody else was quicker to make.
-const MADE: Duration = Duration::from_secs(1);
+const RECHECK_AFTER: Duration = Duration::from_secs(1);
 
 /// What the decision needs besides the Etcd itself.
 struct CompactionState {
@@ -38,41 +38,41 @@ struct CompactionState {
 }
 
 /// Reconciles once.
-pub(super) async fn reconcile(context: &Context, named: &ObjectKey) -> Next {
+pub(super) async fn reconcile(context: &Context, key: &ObjectKey) -> Next {
     Next::of(
-        Box::pin(try_reconcile(context, named)).await,
-        named,
+        Box::pin(try_reconcile(context, key)).await,
+        key,
         "a look at its snapshots failed",
     )
 }
 
-async fn try_reconcile(context: &Context, named: &ObjectKey) -> Result<Next, ApiError> {
-    let found = context.apis.etcd(named).await?;
+async fn try_reconcile(context: &Context, key: &ObjectKey) -> Result<Next, ApiError> {
+    let found = context.apis.etcd(key).await?;
     // The controller of Etcds says why one cannot be read.
     let Some(etcd) = found.and_then(|it| it.0.ok()) else {
-        context.forget(named);
+        context.forget(key);
         return Ok(Next::Gone);
     };
     let of = Identity {
-        name: named.name.clone(),
-        namespace: named.namespace.clone(),
+        name: key.name.clone(),
+        namespace: key.namespace.clone(),
         uid: etcd.metadata.uid.clone().unwrap_or_default(),
     };
     let subject = Subject::of(&etcd, &context.settings.config);
-    let mut world = context.cached_state(named, &of);
-    let mut decision = context.decide(&subject, &world);
+    let mut inputs = context.cached_state(key, &of);
+    let mut decision = context.decide(&subject, &inputs);
     if matches!(decision, Decision::Act(_)) {
-        world = Box::pin(context.live(named, &of)).await?;
-        decision = context.decide(&subject, &world);
+        inputs = Box::pin(context.live(key, &of)).await?;
+        decision = context.decide(&subject, &inputs);
     }
-    context.count(named, &subject, &world);
+    context.count(key, &subject, &inputs);
     match decision {
         Decision::Wait { why, until } => {
             let (namespace, name) = (&of.namespace, &of.name);
             tracing::debug!(namespace, name, %why, "its snapshots are left as they are");
             Ok(until.map_or(Next::AwaitChange, |at| Next::RequeueAfter(left(at))))
         }
-        Decision::Act(act) => context.act(named, &etcd, &of, &subject, act).await,
+        Decision::Act(act) => context.act(key, &etcd, &of, &subject, act).await,
     }
 }
 
@@ -82,54 +82,54 @@ fn left(until: Timestamp) -> Duration {
 }
 
 impl Context {
-    fn forget(&self, named: &ObjectKey) {
-        self.snapshot_requests.forget(named);
-        let (namespace, name) = (&named.namespace, &named.name);
+    fn forget(&self, key: &ObjectKey) {
+        self.snapshot_requests.forget(key);
+        let (namespace, name) = (&key.namespace, &key.name);
         self.settings.metrics.with(|it| it.forget(namespace, name));
     }
 
-    fn decide(&self, subject: &Subject, world: &CompactionState) -> Decision {
+    fn decide(&self, subject: &Subject, inputs: &CompactionState) -> Decision {
         let seen = CompactionInputs {
             etcd: subject,
-            backlog: &world.backlog,
-            job: &world.job,
-            task: world.task.as_deref(),
-            work: &world.work,
+            backlog: &inputs.backlog,
+            job: &inputs.job,
+            task: inputs.task.as_deref(),
+            work: &inputs.work,
         };
         decide(&seen, &self.settings.limits, now())
     }
 
-    fn count(&self, named: &ObjectKey, subject: &Subject, world: &CompactionState) {
-        let (namespace, name) = (&named.namespace, &named.name);
+    fn count(&self, key: &ObjectKey, subject: &Subject, inputs: &CompactionState) {
+        let (namespace, name) = (&key.namespace, &key.name);
         match subject {
             Subject::Backed(_) | Subject::Unusable(_) => {
-                let runs = matches!(world.job, JobState::Runs { .. });
-                let events = world.backlog.events().ok();
+                let runs = matches!(inputs.job, JobState::Runs { .. });
+                let events = inputs.backlog.events().ok();
                 let metrics = &self.settings.metrics;
-                metrics.with(|it| it.tell(namespace, name, runs, events));
+                metrics.with(|it| it.set_etcd(namespace, name, runs, events));
             }
-            Subject::Leaves | Subject::NoBackups => self.forget(named),
+            Subject::Leaves | Subject::NoBackups => self.forget(key),
         }
     }
 
-    /// As it was last heard of.
-    fn cached_state(&self, named: &ObjectKey, of: &Identity) -> CompactionState {
+    /// As the watch last reported it.
+    fn cached_state(&self, key: &ObjectKey, of: &Identity) -> CompactionState {
         CompactionState {
             backlog: self.watches.backlog(of),
             job: self.watches.job(of),
             task: None,
-            work: self.snapshot_requests.of(named, &of.uid),
+            work: self.snapshot_requests.of(key, &of.uid),
         }
     }
 
     /// As it is now.
-    async fn live(&self, named: &ObjectKey, of: &Identity) -> Result<CompactionState, ApiError> {
+    async fn live(&self, key: &ObjectKey, of: &Identity) -> Result<CompactionState, ApiError> {
         let leases: Api<Lease> = Api::namespaced(self.apis.client.clone(), &of.namespace);
         let (full, delta) = (of.full_snapshot_lease(), of.delta_snapshot_lease());
         let (full, delta, job, tasks) = tokio::try_join!(
             within("get a Lease", leases.get_opt(&full)),
             within("get a Lease", leases.get_opt(&delta)),
-            self.job(named, of),
+            self.job(key, of),
             self.apis.tasks(&of.namespace),
         )?;
         let revision = |lease: Option<Lease>| lease.as_ref().map_or(Revision::None, Revision::of);
@@ -141,12 +141,12 @@ impl Context {
             },
             job,
             task: under_way(&of.name, &tasks).map(str::to_owned),
-            work: self.snapshot_requests.of(named, &of.uid),
+            work: self.snapshot_requests.of(key, &of.uid),
         })
     }
 
     /// Its Job, and why that failed: its pods say so.
-    async fn job(&self, named: &ObjectKey, of: &Identity) -> Result<JobState, ApiError> {
+    async fn job(&self, key: &ObjectKey, of: &Identity) -> Result<JobState, ApiError> {
         let found = within("get the Job", self.jobs(of).get_opt(&of.compaction_job())).await?;
         let Some(job) = found else {
             return Ok(JobState::None);
@@ -155,7 +155,7 @@ impl Context {
         if !matches!(seen, JobState::Ended { .. }) {
             return Ok(seen);
         }
-        let pods = self.apis.pods(named).await?;
+        let pods = self.apis.pods(key).await?;
         Ok(JobState::of(&job, &of.uid, &pods))
     }
 
@@ -165,16 +165,16 @@ impl Context {
 
     async fn act(
         &self,
-        named: &ObjectKey,
+        key: &ObjectKey,
         etcd: &Etcd,
         of: &Identity,
         subject: &Subject,
         act: Act,
     ) -> Result<Next, ApiError> {
         match (act, subject) {
-            (Act::Conclude(conclusion), _) => self.conclude(named, etcd, of, &conclusion).await,
+            (Act::Conclude(conclusion), _) => self.conclude(key, etcd, of, &conclusion).await,
             (Act::ConcludeJob { conclusion, uid }, _) => {
-                self.conclude(named, etcd, of, &conclusion).await?;
+                self.conclude(key, etcd, of, &conclusion).await?;
                 jobs::delete(&self.jobs(of), &of.compaction_job(), &uid).await?;
                 Ok(Next::AwaitChange)
             }
@@ -182,8 +182,8 @@ impl Context {
                 jobs::delete(&self.jobs(of), &of.compaction_job(), &uid).await?;
                 Ok(Next::AwaitChange)
             }
-            (Act::MakeJob { events }, Subject::Backed(backed)) => {
-                Box::pin(self.make_job(named, etcd, backed, events)).await
+            (Act::CreateJob { events }, Subject::Backed(backed)) => {
+                Box::pin(self.create_job(key, etcd, backed, events)).await
             }
             (Act::TakeFullSnapshot, Subject::Backed(backed)) => {
                 tracing::info!(
@@ -193,18 +193,18 @@ impl Context {
                 );
                 let (client, sidecars) = (self.apis.client.clone(), self.settings.sidecars.clone());
                 let asked = full_snapshot(client, sidecars, backed.as_ref().clone());
-                self.snapshot_requests.begin(named, &of.uid, asked);
+                self.snapshot_requests.begin(key, &of.uid, asked);
                 Ok(Next::AwaitChange)
             }
             // Only what has backups is compacted.
-            (Act::MakeJob { .. } | Act::TakeFullSnapshot, _) => Ok(Next::AwaitChange),
+            (Act::CreateJob { .. } | Act::TakeFullSnapshot, _) => Ok(Next::AwaitChange),
         }
     }
 
     /// Tells what came of it. The status is first: what is not written is told again.
     async fn conclude(
         &self,
-        named: &ObjectKey,
+        key: &ObjectKey,
         etcd: &Etcd,
         of: &Identity,
         conclusion: &Conclusion,
@@ -212,26 +212,26 @@ impl Context {
         let mut status = etcd.status.clone().unwrap_or_default();
         put(&mut status, conclusion, of, now());
         self.apis.write_status(etcd, &status).await?;
-        self.snapshot_requests.forget(named);
+        self.snapshot_requests.forget(key);
         let metrics = &self.settings.metrics;
         metrics.with(|it| it.concluded(&of.namespace, &of.name, conclusion));
-        self.tell(etcd, of, &conclusion.notice(of)).await;
+        self.publish_event(etcd, of, &conclusion.notice(of)).await;
         Ok(Next::RequeueAfter(Duration::ZERO))
     }
 
-    async fn tell(&self, etcd: &Etcd, of: &Identity, notice: &Notice) {
+    async fn publish_event(&self, etcd: &Etcd, of: &Identity, notice: &Notice) {
         let (namespace, name) = (&of.namespace, &of.name);
         tracing::info!(namespace, name, reason = notice.reason, "{}", notice.note);
         let kind = warning(notice.warning);
-        let told = self
+        let reported = self
             .apis
             .report(etcd, ACTION, kind, notice.reason, &notice.note);
-        told.await;
+        reported.await;
     }
 
-    async fn make_job(
+    async fn create_job(
         &self,
-        named: &ObjectKey,
+        key: &ObjectKey,
         etcd: &Etcd,
         backed: &BackedUpEtcd,
         events: u64,
@@ -253,32 +253,33 @@ impl Context {
                 tracing::warn!(namespace, name, %why, "the Job is made later");
                 return Ok(Next::Failed);
             }
-            Err(why) => return self.not_made(named, etcd, of, why).await,
+            Err(why) => return self.job_not_created(key, etcd, of, why).await,
         };
         let params = PostParams::default();
         let jobs = self.jobs(of);
         match within("create the Job", jobs.create(&params, &job)).await {
             Ok(_) => {
-                self.tell(etcd, of, &Notice::made(of, events)).await;
+                self.publish_event(etcd, of, &Notice::job_created(of, events))
+                    .await;
                 Ok(Next::AwaitChange)
             }
-            Err(error) if error.status() == Some(409) => Ok(Next::RequeueAfter(MADE)),
+            Err(error) if error.status() == Some(409) => Ok(Next::RequeueAfter(RECHECK_AFTER)),
             Err(error) if error.status().is_some_and(|it| it < 500 && it != 429) => {
                 let why = TaskFailure::JobUnmade(error.to_string());
-                self.not_made(named, etcd, of, why).await
+                self.job_not_created(key, etcd, of, why).await
             }
             Err(error) => Err(error),
         }
     }
 
-    async fn not_made(
+    async fn job_not_created(
         &self,
-        named: &ObjectKey,
+        key: &ObjectKey,
         etcd: &Etcd,
         of: &Identity,
         why: TaskFailure,
     ) -> Result<Next, ApiError> {
         let conclusion = Conclusion::NotMade(why);
-        self.conclude(named, etcd, of, &conclusion).await
+        self.conclude(key, etcd, of, &conclusion).await
     }
 }

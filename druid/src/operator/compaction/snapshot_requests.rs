@@ -18,7 +18,7 @@ use crate::operator::store::ObjectKey;
 #[derive(Debug)]
 pub(super) struct SnapshotRequests {
     entries: Mutex<HashMap<ObjectKey, Entry>>,
-    tell: mpsc::UnboundedSender<ObjectKey>,
+    queue: mpsc::UnboundedSender<ObjectKey>,
 }
 
 #[derive(Debug)]
@@ -35,11 +35,11 @@ enum State {
 }
 
 impl SnapshotRequests {
-    /// `tell`: told which Etcd to look at when there is an answer.
-    pub(super) fn new(tell: mpsc::UnboundedSender<ObjectKey>) -> Self {
+    /// `queue`: gets the Etcd to reconcile when there is an answer.
+    pub(super) fn new(queue: mpsc::UnboundedSender<ObjectKey>) -> Self {
         Self {
             entries: Mutex::default(),
-            tell,
+            queue,
         }
     }
 
@@ -48,9 +48,9 @@ impl SnapshotRequests {
     }
 
     /// What is done for an Etcd. Asking that died without a word is none.
-    pub(super) fn of(&self, named: &ObjectKey, uid: &str) -> Work {
+    pub(super) fn of(&self, key: &ObjectKey, uid: &str) -> Work {
         let entries = self.lock();
-        match entries.get(named).filter(|it| it.uid == uid) {
+        match entries.get(key).filter(|it| it.uid == uid) {
             None => Work::None,
             Some(entry) => match &entry.state {
                 State::Running(handle) if handle.is_finished() => Work::None,
@@ -63,11 +63,11 @@ impl SnapshotRequests {
     /// Asks.
     pub(super) fn begin(
         self: &Arc<Self>,
-        named: &ObjectKey,
+        key: &ObjectKey,
         uid: &str,
         work: impl Future<Output = Result<TaskOutput, TaskFailure>> + Send + 'static,
     ) {
-        let (snapshot_requests, at, of) = (Arc::clone(self), named.clone(), uid.to_owned());
+        let (snapshot_requests, at, of) = (Arc::clone(self), key.clone(), uid.to_owned());
         let mut entries = self.lock();
         // It cannot say anything before this lock is given back.
         let running = tokio::spawn(async move {
@@ -78,24 +78,24 @@ impl SnapshotRequests {
             uid: uid.to_owned(),
             state: State::Running(running.abort_handle()),
         };
-        let before = entries.insert(named.clone(), entry);
+        let before = entries.insert(key.clone(), entry);
         drop(entries);
         before.iter().for_each(Entry::abort);
     }
 
-    fn answer(&self, named: &ObjectKey, uid: &str, answer: Result<TaskOutput, TaskFailure>) {
+    fn answer(&self, key: &ObjectKey, uid: &str, answer: Result<TaskOutput, TaskFailure>) {
         let mut entries = self.lock();
-        if let Some(entry) = entries.get_mut(named).filter(|it| it.uid == uid) {
+        if let Some(entry) = entries.get_mut(key).filter(|it| it.uid == uid) {
             entry.state = State::Answered(answer);
         }
         drop(entries);
-        // Nobody looks any more when all of it ends.
-        let _ = self.tell.send(named.clone());
+        // Nothing is reconciled any more when all of it ends.
+        let _ = self.queue.send(key.clone());
     }
 
     /// The answer is told, or nobody wants it.
-    pub(super) fn forget(&self, named: &ObjectKey) {
-        let before = self.lock().remove(named);
+    pub(super) fn forget(&self, key: &ObjectKey) {
+        let before = self.lock().remove(key);
         before.iter().for_each(Entry::abort);
     }
 }
@@ -108,7 +108,7 @@ impl Entry {
     }
 }
 
-/// Whoever looks is gone: what is under way would tell nobody.
+/// The controller has ended: what is under way would tell nobody.
 pub(super) struct AbortGuard(pub(super) Arc<SnapshotRequests>);
 
 impl Drop for AbortGuard {

@@ -18,17 +18,17 @@ pub(super) struct Watches {
 }
 
 impl Watches {
-    /// Starts them. `tell`: is sent the Etcds that have changed.
+    /// Starts them. `queue`: is sent the Etcds that have changed.
     pub(super) fn listen(
         client: &Client,
         namespaces: &Namespaces,
-        tell: &mpsc::UnboundedSender<ObjectKey>,
+        queue: &mpsc::UnboundedSender<ObjectKey>,
     ) -> Self {
         let leases = labelled("etcd-snapshot-lease");
         let jobs = labelled("etcd-snapshot-compaction-job");
         Self {
-            leases: listen(namespaces.watch(client, &leases), tell),
-            jobs: listen(namespaces.watch(client, &jobs), tell),
+            leases: listen(namespaces.watch(client, &leases), queue),
+            jobs: listen(namespaces.watch(client, &jobs), queue),
         }
     }
 
@@ -45,7 +45,7 @@ impl Watches {
         }
     }
 
-    /// Its Job, as it was last heard of.
+    /// Its Job, as the watch last reported it.
     pub(super) fn job(&self, of: &Identity) -> JobState {
         match self.jobs.get(&at(of, of.compaction_job())) {
             None => JobState::None,
@@ -79,15 +79,15 @@ impl CachedObject for WatchedLease {
     type Object = Lease;
 
     fn of(lease: Lease) -> Option<(ObjectKey, Self)> {
-        let heard = Self {
+        let watched = Self {
             etcd: part_of(&lease.metadata)?,
             revision: Revision::of(&lease),
         };
-        Some((ObjectKey::of(&lease.metadata), heard))
+        Some((ObjectKey::of(&lease.metadata), watched))
     }
 
-    fn etcd(&self, named: &ObjectKey) -> ObjectKey {
-        named.sibling(&self.etcd)
+    fn etcd(&self, key: &ObjectKey) -> ObjectKey {
+        key.sibling(&self.etcd)
     }
 
     fn matters(&self, next: &Self) -> bool {
@@ -113,17 +113,17 @@ impl CachedObject for WatchedJob {
         let owners = job.metadata.owner_references.as_deref();
         let owner = owners.unwrap_or_default().first();
         let owner = owner.map(|it| it.uid.clone()).unwrap_or_default();
-        let heard = Self {
+        let watched = Self {
             etcd: part_of(&job.metadata)?,
             own: JobState::of(&job, &owner, &[]),
             other: JobState::of(&job, "", &[]),
             owner: owner.into(),
         };
-        Some((ObjectKey::of(&job.metadata), heard))
+        Some((ObjectKey::of(&job.metadata), watched))
     }
 
-    fn etcd(&self, named: &ObjectKey) -> ObjectKey {
-        named.sibling(&self.etcd)
+    fn etcd(&self, key: &ObjectKey) -> ObjectKey {
+        key.sibling(&self.etcd)
     }
 
     fn matters(&self, next: &Self) -> bool {

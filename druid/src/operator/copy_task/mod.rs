@@ -1,5 +1,5 @@
-//! The controller of `EtcdCopyBackupsTask`s: hears of tasks and of their Jobs, lets
-//! `druid_core::operator::copy_task` decide, and does that. A look is `look.rs`.
+//! The controller of `EtcdCopyBackupsTask`s: watches tasks and their Jobs, lets
+//! `druid_core::operator::copy_task` decide, and does that. See `reconcile.rs`.
 
 mod reconcile;
 #[cfg(test)]
@@ -28,7 +28,7 @@ type Object = DeserializeGuard<EtcdCopyBackupsTask>;
 /// How the controller runs.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
-    /// How many tasks are looked at at once: `controllers.etcdCopyBackupsTask.concurrentSyncs`.
+    /// How many tasks are reconciled at once: `controllers.etcdCopyBackupsTask.concurrentSyncs`.
     pub(crate) workers: NonZeroU32,
     /// What Jobs run.
     pub(crate) images: Images,
@@ -54,8 +54,8 @@ pub(crate) async fn run(
     settings: Settings,
     shutdown: impl Future<Output = ()> + Send,
 ) {
-    let (tell, told) = mpsc::unbounded_channel();
-    watches::start_watches(&client, &settings.namespaces, &tell);
+    let (queue, changes) = mpsc::unbounded_channel();
+    watches::start_watches(&client, &settings.namespaces, &queue);
     let most = usize::try_from(settings.workers.get()).unwrap_or(usize::MAX);
     let context = Arc::new(Context {
         reports: EventRecorder::new(client.clone(), CONTROLLER, settings.instance),
@@ -63,14 +63,14 @@ pub(crate) async fn run(
         host_paths: settings.host_paths,
         client,
     });
-    let reconcile = |named, _| {
+    let reconcile = |key, _| {
         let context = Arc::clone(&context);
-        async move { Box::pin(reconcile::reconcile(&context, &named)).await }
+        async move { Box::pin(reconcile::reconcile(&context, &key)).await }
     };
     // Whoever tells may be gone only at the end.
     tokio::select! {
-        () = workqueue::run(told, most, |_| workqueue::Urgency::Routine, reconcile) => {}
+        () = workqueue::run(changes, most, |_| workqueue::Urgency::Routine, reconcile) => {}
         () = shutdown => {}
     }
-    drop(tell);
+    drop(queue);
 }

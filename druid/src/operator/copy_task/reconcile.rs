@@ -25,37 +25,37 @@ use crate::operator::store::ObjectKey;
 use crate::operator::workqueue::Next;
 
 /// When to look at a Job that somebody else was quicker to make.
-const MADE: Duration = Duration::from_secs(1);
+const RECHECK_AFTER: Duration = Duration::from_secs(1);
 
 /// Reconciles once.
-pub(super) async fn reconcile(context: &Context, named: &ObjectKey) -> Next {
+pub(super) async fn reconcile(context: &Context, key: &ObjectKey) -> Next {
     Next::of(
-        Box::pin(try_reconcile(context, named)).await,
-        named,
+        Box::pin(try_reconcile(context, key)).await,
+        key,
         "a look at a task failed",
     )
 }
 
-async fn try_reconcile(context: &Context, named: &ObjectKey) -> Result<Next, ApiError> {
-    let found = within("get the task", context.tasks(named).get_opt(&named.name)).await?;
+async fn try_reconcile(context: &Context, key: &ObjectKey) -> Result<Next, ApiError> {
+    let found = within("get the task", context.tasks(key).get_opt(&key.name)).await?;
     let task = match found {
         None => return Ok(Next::Gone),
         Some(DeserializeGuard(Ok(task))) => task,
         // Its Job goes with it.
         Some(DeserializeGuard(Err(invalid))) if invalid.metadata.deletion_timestamp.is_some() => {
-            return context.finalizer(named, &invalid.metadata, false).await;
+            return context.finalizer(key, &invalid.metadata, false).await;
         }
         Some(DeserializeGuard(Err(invalid))) => {
             tracing::warn!(
-                name = named.name,
+                name = key.name,
                 why = invalid.error,
                 "no task can be read from it"
             );
             return Ok(Next::AwaitChange);
         }
     };
-    let jobs: Api<Job> = Api::namespaced(context.client.clone(), &named.namespace);
-    let name = copy_job_name(&named.name);
+    let jobs: Api<Job> = Api::namespaced(context.client.clone(), &key.namespace);
+    let name = copy_job_name(&key.name);
     let job = within("get the Job", jobs.get_opt(&name)).await?;
     let uid = task.uid().unwrap_or_default();
     let job = job.map_or(JobState::None, |it| {
@@ -63,7 +63,7 @@ async fn try_reconcile(context: &Context, named: &ObjectKey) -> Result<Next, Api
     });
     let wanted = CopySpec::parse(&task);
     let (secrets, paths) = match (&wanted, &job) {
-        (Ok(spec), JobState::None) => context.secrets(named, spec).await?,
+        (Ok(spec), JobState::None) => context.secrets(key, spec).await?,
         // A Job that is there has what it needs.
         _ => <_>::default(),
     };
@@ -74,32 +74,32 @@ async fn try_reconcile(context: &Context, named: &ObjectKey) -> Result<Next, Api
         job: &job,
     };
     let decision = decide(&seen, now());
-    let task = context.written(named, task.clone(), &decision).await?;
+    let task = context.written(key, task.clone(), &decision).await?;
     match decision.act {
         None => Ok(Next::AwaitChange),
-        Some(Act::LookAgain) => Ok(Next::Failed),
-        Some(Act::AddFinalizer) => context.finalizer(named, &task.metadata, true).await,
-        Some(Act::RemoveFinalizer) => context.finalizer(named, &task.metadata, false).await,
+        Some(Act::Retry) => Ok(Next::Failed),
+        Some(Act::AddFinalizer) => context.finalizer(key, &task.metadata, true).await,
+        Some(Act::RemoveFinalizer) => context.finalizer(key, &task.metadata, false).await,
         Some(Act::DeleteJob(uid)) => {
             jobs::delete(&jobs, &name, uid).await?;
             Ok(Next::AwaitChange)
         }
-        Some(Act::MakeJob(spec)) => Box::pin(context.make(named, &task, spec, &paths)).await,
+        Some(Act::CreateJob(spec)) => Box::pin(context.create_job(key, &task, spec, &paths)).await,
     }
 }
 
 impl Context {
-    fn tasks(&self, named: &ObjectKey) -> Api<Object> {
-        Api::namespaced(self.client.clone(), &named.namespace)
+    fn tasks(&self, key: &ObjectKey) -> Api<Object> {
+        Api::namespaced(self.client.clone(), &key.namespace)
     }
 
     /// Which Secrets there are, and what those of Local stores say.
     async fn secrets(
         &self,
-        named: &ObjectKey,
+        key: &ObjectKey,
         spec: &CopySpec,
     ) -> Result<(BTreeSet<String>, HostPaths), ApiError> {
-        let api: Api<Secret> = Api::namespaced(self.client.clone(), &named.namespace);
+        let api: Api<Secret> = Api::namespaced(self.client.clone(), &key.namespace);
         let (mut there, mut paths) = (BTreeSet::new(), self.host_paths.clone());
         for reference in spec.secrets() {
             let found = within("get a Secret", api.get_opt(&reference.name)).await?;
@@ -114,16 +114,16 @@ impl Context {
     /// Writes the status that was decided on, then tells. Returns the task as it is then.
     async fn written(
         &self,
-        named: &ObjectKey,
+        key: &ObjectKey,
         task: EtcdCopyBackupsTask,
         decision: &Decision<'_>,
     ) -> Result<EtcdCopyBackupsTask, ApiError> {
         let Some(status) = &decision.status else {
             return Ok(task);
         };
-        let task = self.write_status(named, &task, status).await?;
+        let task = self.write_status(key, &task, status).await?;
         if let Some(notice) = &decision.notice {
-            self.tell(&task, notice).await;
+            self.publish_event(&task, notice).await;
         }
         Ok(task)
     }
@@ -131,7 +131,7 @@ impl Context {
     /// If the task is as it was seen.
     async fn write_status(
         &self,
-        named: &ObjectKey,
+        key: &ObjectKey,
         task: &EtcdCopyBackupsTask,
         status: &EtcdCopyBackupsTaskStatus,
     ) -> Result<EtcdCopyBackupsTask, ApiError> {
@@ -141,15 +141,15 @@ impl Context {
             "metadata": { "resourceVersion": task.metadata.resource_version },
             "status": changes(&before, &after),
         });
-        let api: Api<EtcdCopyBackupsTask> = Api::namespaced(self.client.clone(), &named.namespace);
+        let api: Api<EtcdCopyBackupsTask> = Api::namespaced(self.client.clone(), &key.namespace);
         let (params, patch) = (PatchParams::default(), Patch::Merge(&patch));
-        let written = api.patch_status(&named.name, &params, &patch);
+        let written = api.patch_status(&key.name, &params, &patch);
         within("write the status", written).await
     }
 
     async fn finalizer(
         &self,
-        named: &ObjectKey,
+        key: &ObjectKey,
         metadata: &ObjectMeta,
         there: bool,
     ) -> Result<Next, ApiError> {
@@ -165,33 +165,34 @@ impl Context {
             "resourceVersion": metadata.resource_version, "finalizers": finalizers,
         } });
         let (params, patch) = (PatchParams::default(), Patch::Merge(&patch));
-        let tasks = self.tasks(named);
-        let written = tasks.patch(&named.name, &params, &patch);
+        let tasks = self.tasks(key);
+        let written = tasks.patch(&key.name, &params, &patch);
         gone_is_fine(within("write the finalizers", written).await.map(drop))?;
         Ok(Next::AwaitChange)
     }
 
-    async fn make(
+    async fn create_job(
         &self,
-        named: &ObjectKey,
+        key: &ObjectKey,
         task: &EtcdCopyBackupsTask,
         spec: &CopySpec,
         paths: &HostPaths,
     ) -> Result<Next, ApiError> {
         let job = match copy_job(spec, &self.images, paths) {
             Ok(job) => job,
-            Err(problems) => return self.refused(named, task, problems.to_string()).await,
+            Err(problems) => return self.refused(key, task, problems.to_string()).await,
         };
-        let jobs: Api<Job> = Api::namespaced(self.client.clone(), &named.namespace);
+        let jobs: Api<Job> = Api::namespaced(self.client.clone(), &key.namespace);
         let params = PostParams::default();
         match within("create the Job", jobs.create(&params, &job)).await {
             Ok(_) => {
-                self.tell(task, &Notice::made(&spec.job())).await;
+                self.publish_event(task, &Notice::job_created(&spec.job()))
+                    .await;
                 Ok(Next::AwaitChange)
             }
-            Err(error) if error.status() == Some(409) => Ok(Next::RequeueAfter(MADE)),
+            Err(error) if error.status() == Some(409) => Ok(Next::RequeueAfter(RECHECK_AFTER)),
             Err(error) if error.status().is_some_and(|it| it < 500 && it != 429) => {
-                self.refused(named, task, error.to_string()).await
+                self.refused(key, task, error.to_string()).await
             }
             Err(error) => Err(error),
         }
@@ -199,16 +200,16 @@ impl Context {
 
     async fn refused(
         &self,
-        named: &ObjectKey,
+        key: &ObjectKey,
         task: &EtcdCopyBackupsTask,
         why: String,
     ) -> Result<Next, ApiError> {
         let decision = refused(task, why, now());
-        self.written(named, task.clone(), &decision).await?;
+        self.written(key, task.clone(), &decision).await?;
         Ok(Next::Failed)
     }
 
-    async fn tell(&self, task: &EtcdCopyBackupsTask, notice: &Notice) {
+    async fn publish_event(&self, task: &EtcdCopyBackupsTask, notice: &Notice) {
         let (namespace, name) = (task.namespace(), task.name_any());
         tracing::info!(namespace, name, reason = notice.reason, "{}", notice.note);
         let event = Event {

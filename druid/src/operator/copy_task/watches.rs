@@ -11,14 +11,14 @@ use tokio::sync::mpsc;
 use super::Object;
 use crate::operator::store::{CachedObject, Namespaces, ObjectKey, listen, part_of};
 
-/// Starts them. `tell`: is sent the tasks that have changed.
+/// Starts them. `queue`: is sent the tasks that have changed.
 pub(super) fn start_watches(
     client: &Client,
     namespaces: &Namespaces,
-    tell: &mpsc::UnboundedSender<ObjectKey>,
+    queue: &mpsc::UnboundedSender<ObjectKey>,
 ) {
     let tasks = namespaces.watch(client, &watcher::Config::default());
-    drop(listen::<WatchedTask, _>(tasks, tell));
+    drop(listen::<WatchedTask, _>(tasks, queue));
     let labels = format!(
         "{}={},{}=etcd-copy-backups-job",
         names::MANAGED_BY,
@@ -26,7 +26,7 @@ pub(super) fn start_watches(
         names::COMPONENT
     );
     let jobs = namespaces.watch(client, &watcher::Config::default().labels(&labels));
-    drop(listen::<WatchedJob, _>(jobs, tell));
+    drop(listen::<WatchedJob, _>(jobs, queue));
 }
 
 /// Of a task: what a person writes.
@@ -44,18 +44,18 @@ impl CachedObject for WatchedTask {
 
     fn of(object: Object) -> Option<(ObjectKey, Self)> {
         let metadata = object.meta();
-        let heard = Self {
+        let watched = Self {
             uid: metadata.uid.clone().unwrap_or_default().into(),
             generation: metadata.generation.unwrap_or_default(),
             deleting: metadata.deletion_timestamp.is_some(),
             finalizers: metadata.finalizers.clone().unwrap_or_default(),
             accepts_loss: accepts_loss(metadata),
         };
-        Some((ObjectKey::of(metadata), heard))
+        Some((ObjectKey::of(metadata), watched))
     }
 
-    fn etcd(&self, named: &ObjectKey) -> ObjectKey {
-        named.clone()
+    fn etcd(&self, key: &ObjectKey) -> ObjectKey {
+        key.clone()
     }
 
     fn matters(&self, next: &Self) -> bool {
@@ -78,16 +78,16 @@ impl CachedObject for WatchedJob {
         let owners = job.metadata.owner_references.as_deref();
         let owner = owners.unwrap_or_default().first();
         let owner = owner.map(|it| it.uid.clone()).unwrap_or_default();
-        let heard = Self {
+        let watched = Self {
             task: part_of(&job.metadata)?,
             seen: JobState::of(&job, &owner, false),
             owner: owner.into(),
         };
-        Some((ObjectKey::of(&job.metadata), heard))
+        Some((ObjectKey::of(&job.metadata), watched))
     }
 
-    fn etcd(&self, named: &ObjectKey) -> ObjectKey {
-        named.sibling(&self.task)
+    fn etcd(&self, key: &ObjectKey) -> ObjectKey {
+        key.sibling(&self.task)
     }
 
     fn matters(&self, next: &Self) -> bool {

@@ -13,7 +13,7 @@ const TERMS: Terms = Terms {
     deadline: SignedDuration::from_secs(2),
     retry: SignedDuration::from_millis(200),
 };
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 struct One {
     election: Election,
@@ -35,15 +35,12 @@ impl One {
     async fn until_it_leads(&mut self) -> Duration {
         let began = Instant::now();
         let leads = self.election.leads.wait_for(|it| *it);
-        tokio::time::timeout(PATIENCE, leads)
-            .await
-            .unwrap()
-            .unwrap();
+        tokio::time::timeout(TIMEOUT, leads).await.unwrap().unwrap();
         began.elapsed()
     }
 
     async fn ended(self) -> ElectionEnd {
-        tokio::time::timeout(PATIENCE, self.election.task)
+        tokio::time::timeout(TIMEOUT, self.election.task)
             .await
             .unwrap()
             .unwrap()

@@ -70,17 +70,17 @@ impl Apis {
     /// The Etcd as it is now; `None` if there is none.
     pub(in crate::operator) async fn etcd(
         &self,
-        named: &ObjectKey,
+        key: &ObjectKey,
     ) -> Result<Option<DeserializeGuard<Etcd>>, ApiError> {
-        let api = self.of::<DeserializeGuard<Etcd>>(&named.namespace);
-        within("get the Etcd", api.get_opt(&named.name)).await
+        let api = self.of::<DeserializeGuard<Etcd>>(&key.namespace);
+        within("get the Etcd", api.get_opt(&key.name)).await
     }
 
     pub(super) async fn stateful_set(
         &self,
-        named: &ObjectKey,
+        key: &ObjectKey,
     ) -> Result<Option<StatefulSet>, ApiError> {
-        self.get("get the StatefulSet", &named.namespace, &named.name)
+        self.get("get the StatefulSet", &key.namespace, &key.name)
             .await
     }
 
@@ -327,7 +327,7 @@ impl Apis {
     }
 
     /// Makes a task; one of that name may be there already.
-    pub(super) async fn make_task(&self, task: &EtcdOpsTask) -> Result<(), ApiError> {
+    pub(super) async fn create_task(&self, task: &EtcdOpsTask) -> Result<(), ApiError> {
         let namespace = task.metadata.namespace.as_deref().unwrap_or_default();
         let api = self.of::<EtcdOpsTask>(namespace);
         let params = PostParams {
@@ -336,7 +336,7 @@ impl Apis {
         };
         match within("make the EtcdOpsTask", api.create(&params, task)).await {
             Err(error) if error.status() == Some(409) => Ok(()),
-            made => made.map(drop),
+            created => created.map(drop),
         }
     }
 
@@ -376,8 +376,8 @@ impl Apis {
         .await
     }
 
-    /// Tells people. That nobody hears it changes nothing.
-    pub(super) async fn tell(&self, etcd: &Etcd, event: &druid_core::upgrade::Event) {
+    /// Publishes an Event. A failure changes nothing.
+    pub(super) async fn publish_event(&self, etcd: &Etcd, event: &druid_core::upgrade::Event) {
         let kind = warning(event.warning);
         self.report(etcd, "Upgrade", kind, &event.reason, &event.message)
             .await;

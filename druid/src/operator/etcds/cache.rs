@@ -3,7 +3,7 @@
 use druid_core::api;
 use druid_core::operator::etcds::in_place::Patchability;
 use druid_core::operator::etcds::scale_in::ScaleInBlocker;
-use druid_core::upgrade::{Needs, Record, Step, UpgradeSummary, Want};
+use druid_core::upgrade::{DesiredState, Needs, Record, Step, UpgradeSummary};
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 
@@ -45,7 +45,7 @@ pub(super) struct Refused {
     /// Until when it is not asked again.
     pub(super) until: Timestamp,
     /// What was wanted.
-    pub(super) want: Want,
+    pub(super) want: DesiredState,
     pub(super) step: Step,
     pub(super) shown: Option<UpgradeSummary>,
 }

@@ -141,8 +141,8 @@ where
 /// Makes one of them that is most probably not there. What is there is looked at first.
 async fn new(apis: &Apis, etcd: &Identity, child: &Child) -> Option<Failure> {
     let (kind, name, rendered) = (&child.kind, &child.name, child.rendered.clone());
-    let made = apis.apply(&etcd.namespace, kind, name, rendered, None);
-    match made.await {
+    let created = apis.apply(&etcd.namespace, kind, name, rendered, None);
+    match created.await {
         Ok(()) => None,
         Err(_) => one(apis, etcd, child).await,
     }
@@ -304,14 +304,14 @@ mod tests {
         }));
         let spec = Spec::parse(&etcd.unwrap()).unwrap();
         let images = ImageVector::default().images(Release::Base).unwrap();
-        let facts = RenderInputs {
+        let inputs = RenderInputs {
             release: Release::Base,
             images: &images,
             live_images: &images,
             settings: &Settings::default(),
             host_paths: &HostPaths::default(),
         };
-        children(&objects(&spec, &facts)).unwrap()
+        children(&objects(&spec, &inputs)).unwrap()
     }
 
     #[tokio::test(flavor = "multi_thread")]
@@ -335,11 +335,11 @@ mod tests {
             let mut theirs: DynamicObject = serde_json::from_value(child.rendered.clone()).unwrap();
             (theirs.metadata.labels, theirs.metadata.owner_references) = (None, None);
             let theirs = api.create(&<_>::default(), &theirs).await.unwrap();
-            for made in [
+            for created in [
                 new(&apis, &etcd, child).await,
                 one(&apis, &etcd, child).await,
             ] {
-                let failed = made.unwrap();
+                let failed = created.unwrap();
                 assert_eq!(failed.code, Code::Sync(child.component));
                 assert!(
                     failed.cause.starts_with("somebody else made it"),

@@ -38,14 +38,14 @@ pub(super) struct ClusterObjects {
 /// Reads it from the API server.
 pub(super) async fn cluster_objects(
     apis: &Apis,
-    named: &ObjectKey,
+    key: &ObjectKey,
     spec: &Spec,
 ) -> Result<ClusterObjects, ApiError> {
     let service = spec.identity.client_service();
     let (set, pods, behind) = tokio::try_join!(
-        apis.stateful_set(named),
-        apis.pods(named),
-        apis.behind(&named.namespace, &service),
+        apis.stateful_set(key),
+        apis.pods(key),
+        apis.behind(&key.namespace, &service),
     )?;
     let set = set.filter(|it| is_its_own(&it.metadata, &spec.identity).is_ok());
     let uid = set
@@ -86,23 +86,23 @@ impl ClusterObjects {
         u16::try_from(replicas).unwrap_or_default()
     }
 
-    /// What a pod is made from. One whose image somebody has changed by hand is of no make that is asked
+    /// What a pod is made from. One whose image somebody has changed by hand has no template that is asked
     /// for. `says`: the release that its member runs.
-    pub(super) fn make(
+    pub(super) fn effective_template(
         &self,
         pod: &Pod,
         revisions: &RevisionHistory,
         template: &MemberTemplate,
         says: Option<Version>,
     ) -> MemberTemplate {
-        let made = self.made(pod, revisions, template, says);
+        let created = self.revision_template(pod, revisions, template, says);
         let newest = self.set.as_ref().filter(|_| self.newest() == revision(pod));
-        changed_by_hand(pod, newest, made.version, says).unwrap_or(made)
+        changed_by_hand(pod, newest, created.version, says).unwrap_or(created)
     }
 
     /// What a pod was made from. `template`: what the newest revision makes. Of a revision that
     /// nobody knows, the member says which release it runs, and the rest is another than is wanted.
-    pub(super) fn made(
+    pub(super) fn revision_template(
         &self,
         pod: &Pod,
         revisions: &RevisionHistory,
@@ -137,9 +137,10 @@ impl ClusterObjects {
             let pod = self.pods.get(&spec.pod(ordinal));
             let says = etcd.members.get(&name).and_then(Answer::status);
             let says = says.map(|it| it.version);
-            let make = pod.map(|it| self.make(it, revisions, template, says));
-            let make = make.unwrap_or_else(|| template.clone());
-            (name, process(pod, make, enough))
+            let member_template =
+                pod.map(|it| self.effective_template(it, revisions, template, says));
+            let member_template = member_template.unwrap_or_else(|| template.clone());
+            (name, process(pod, member_template, enough))
         });
         all.collect()
     }

@@ -27,7 +27,7 @@ pub(super) async fn why_awake(
     let why = match snapshot_work(found.as_ref(), &identity.uid).0 {
         SnapshotWork::Taken => return Ok(None),
         SnapshotWork::Absent => {
-            apis.make_task(&snapshot_task(identity, &name)).await?;
+            apis.create_task(&snapshot_task(identity, &name)).await?;
             "is being taken".to_owned()
         }
         SnapshotWork::Failed(why) | SnapshotWork::Rejected(why) => {

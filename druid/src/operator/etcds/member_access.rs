@@ -28,7 +28,7 @@ use crate::operator::store::ObjectKey;
 /// An Etcd that is asked again and again.
 pub(in crate::operator) struct Cluster {
     apis: Apis,
-    named: ObjectKey,
+    key: ObjectKey,
     clients: Clients,
 }
 
@@ -42,7 +42,7 @@ impl Cluster {
     pub(in crate::operator) fn named(client: kube::Client, namespace: &str, name: &str) -> Self {
         Self {
             apis: Apis::new(client, super::CONTROLLER, None),
-            named: ObjectKey {
+            key: ObjectKey {
                 namespace: namespace.to_owned(),
                 name: name.to_owned(),
             },
@@ -86,25 +86,25 @@ impl Cluster {
     pub(in crate::operator) async fn survivors(&mut self) -> Result<Survivors, TaskFailure> {
         let etcd = self.etcd().await?;
         let (spec, objects) = self.objects(&etcd).await?;
-        let leases = self.apis.leases(&self.named).await;
+        let leases = self.apis.leases(&self.key).await;
         let leases = leases.map_err(|error| failed(&error))?;
-        let mut places = BTreeMap::new();
+        let mut resources = BTreeMap::new();
         for ordinal in 0..spec.replicas {
             let (member, pod) = (spec.member(ordinal), spec.pod(ordinal));
             let claim = match objects.claim_of(&pod) {
                 Some(name) => {
-                    let claim = self.apis.claim(&self.named.namespace, &name).await;
+                    let claim = self.apis.claim(&self.key.namespace, &name).await;
                     claim.map_err(|error| failed(&error))?
                 }
                 None => None,
             };
             let lease = leases.iter().find(|it| it.name_any() == member);
-            let place = MemberResources::of(objects.pods.get(&pod), claim.as_ref(), lease);
-            places.insert(MemberName(member), place);
+            let owned = MemberResources::of(objects.pods.get(&pod), claim.as_ref(), lease);
+            resources.insert(MemberName(member), owned);
         }
         let (members, etcd) = Box::pin(self.reach(&spec, &objects)).await;
         Ok(Survivors {
-            places,
+            resources,
             members,
             etcd,
         })
@@ -115,17 +115,17 @@ impl Cluster {
     ///
     /// # Errors
     /// If the API server does not take it, or a lease has changed since.
-    pub(in crate::operator) async fn tell(
+    pub(in crate::operator) async fn instruct(
         &self,
         found: &Survivors,
         all: &BTreeMap<MemberName, Option<Instruction>>,
     ) -> Result<(), TaskFailure> {
         let lease = ApiResource::erase::<Lease>(&());
-        let namespace = &self.named.namespace;
-        for (member, told) in all {
-            let place = found.places.get(member);
-            let version = place.and_then(|it| it.version.as_deref());
-            let patch = Instruction::patch(told.as_ref(), version);
+        let namespace = &self.key.namespace;
+        for (member, instruction) in all {
+            let owned = found.resources.get(member);
+            let version = owned.and_then(|it| it.version.as_deref());
+            let patch = Instruction::patch(instruction.as_ref(), version);
             let changed = self.apis.change(namespace, &lease, &member.0, &patch);
             changed.await.map_err(|error| TaskFailure::Object {
                 what: format!("changing Lease {member}"),
@@ -155,9 +155,7 @@ impl Cluster {
         };
         let mut object = DynamicObject::new(&name, &kind);
         object.metadata.uid = Some(uid.clone());
-        let deleted = self
-            .apis
-            .delete_child(&self.named.namespace, &kind, &object);
+        let deleted = self.apis.delete_child(&self.key.namespace, &kind, &object);
         deleted.await.map_err(|error| TaskFailure::Object {
             what: format!("deleting {} {name}", kind.kind),
             why: error.to_string(),
@@ -172,7 +170,7 @@ impl Cluster {
         &self,
         task: &Owner,
     ) -> Result<Option<api::TaskResult>, TaskFailure> {
-        let found = self.apis.task(&self.named.namespace, &task.name).await;
+        let found = self.apis.task(&self.key.namespace, &task.name).await;
         let found = found.map_err(|error| failed(&error))?;
         let found = found.filter(|it| it.metadata.uid.as_ref() == Some(&task.uid));
         Ok(found.map(|it| it.status.and_then(|it| it.result).unwrap_or_default()))
@@ -190,11 +188,11 @@ impl Cluster {
         let etcd = self.etcd().await?;
         let (spec, objects) = self.objects(&etcd).await?;
         let set = objects.set.ok_or_else(|| {
-            TaskFailure::PodsUnknown(format!("Etcd {} has no StatefulSet", self.named.name))
+            TaskFailure::PodsUnknown(format!("Etcd {} has no StatefulSet", self.key.name))
         })?;
         let store = spec.pods.as_ref().ok().and_then(|it| it.store.as_ref());
         if let Some(Provider::Local { secret: Some(name) }) = store.map(|it| &it.provider) {
-            let secret = self.apis.secret(&self.named.namespace, name).await;
+            let secret = self.apis.secret(&self.key.namespace, name).await;
             if let Some(secret) = secret.map_err(|error| failed(&error))? {
                 paths.add(name, &secret);
             }
@@ -204,10 +202,10 @@ impl Cluster {
 
     async fn etcd(&self) -> Result<api::Etcd, TaskFailure> {
         let missing = || TaskFailure::EtcdMissing {
-            namespace: self.named.namespace.clone(),
-            name: self.named.name.clone(),
+            namespace: self.key.namespace.clone(),
+            name: self.key.name.clone(),
         };
-        let found = Box::pin(self.apis.etcd(&self.named)).await;
+        let found = Box::pin(self.apis.etcd(&self.key)).await;
         let found = found.map_err(|error| failed(&error))?;
         let read = found.ok_or_else(missing)?.0;
         read.map_err(|invalid| TaskFailure::EtcdUnreadable(invalid.error))
@@ -219,7 +217,7 @@ impl Cluster {
         let found = found.map_err(|it| TaskFailure::EtcdUnreadable(it.to_string()))?;
         let objects = Box::pin(cluster_objects::cluster_objects(
             &self.apis,
-            &self.named,
+            &self.key,
             &found.spec,
         ))
         .await;
@@ -231,7 +229,7 @@ impl Cluster {
 /// What is there while a cluster is recovered.
 pub(in crate::operator) struct Survivors {
     /// By member.
-    pub(in crate::operator) places: BTreeMap<MemberName, MemberResources>,
+    pub(in crate::operator) resources: BTreeMap<MemberName, MemberResources>,
     /// Those that have an address.
     pub(in crate::operator) members: Vec<(MemberName, Client)>,
     /// What they answer.

@@ -20,13 +20,18 @@ impl Counts {
     }
 
     /// This is so of an Etcd now. `certificates`: nothing if they were not looked at.
-    pub(super) fn tell(&self, named: &ObjectKey, told: EtcdSeries, certificates: Option<Expiries>) {
+    pub(super) fn set_etcd(
+        &self,
+        key: &ObjectKey,
+        reported: EtcdSeries,
+        certificates: Option<Expiries>,
+    ) {
         self.metrics()
-            .tell(&named.namespace, &named.name, told, certificates);
+            .set_etcd(&key.namespace, &key.name, reported, certificates);
     }
 
-    pub(super) fn forget(&self, named: &ObjectKey) {
-        self.metrics().forget(&named.namespace, &named.name);
+    pub(super) fn forget(&self, key: &ObjectKey) {
+        self.metrics().forget(&key.namespace, &key.name);
     }
 
     /// The text of now.

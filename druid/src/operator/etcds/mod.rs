@@ -65,8 +65,7 @@ use watches::WatchedEtcd;
 
 /// Who reports, as etcd-druid names itself.
 const CONTROLLER: &str = "etcd-controller";
-/// So many are looked at at once at the least: a look waits for answers most of the time, and the
-/// worker of old that did one thing after the other is none of these.
+/// So many are reconciled at once at the least: a reconcile waits for answers most of the time.
 const AT_ONCE: usize = 16;
 
 /// How the controller runs.
@@ -110,8 +109,8 @@ struct Context {
     /// Whose release is being changed: as many at once as the configuration says.
     rolling: Mutex<UpgradeSlots<ObjectKey>>,
     rollout: Option<Rollout>,
-    /// Lets somebody look.
-    tell: mpsc::UnboundedSender<ObjectKey>,
+    /// Queues a reconcile.
+    queue: mpsc::UnboundedSender<ObjectKey>,
     /// Whether the definition in the API server is older than the field of the followed spec, and drops it.
     forgets_specs: AtomicBool,
 }
@@ -122,7 +121,7 @@ impl Context {
         settings: Settings,
         releases: Releases,
         network: Network,
-        tell: mpsc::UnboundedSender<ObjectKey>,
+        queue: mpsc::UnboundedSender<ObjectKey>,
     ) -> Self {
         let most = usize::try_from(settings.config.max_upgrades).unwrap_or(usize::MAX);
         let version = |release| releases.of(release).0;
@@ -158,54 +157,54 @@ impl Context {
             network,
             limits: Limits::default(),
             rolling: Mutex::new(UpgradeSlots::new(most)),
-            tell,
+            queue,
             forgets_specs: AtomicBool::new(false),
         }
     }
 
-    /// What was remembered of an Etcd. It is with whoever looks, until it is kept again.
-    fn cache(&self, named: &ObjectKey) -> ReconcileCache {
+    /// What was remembered of an Etcd. It is with its reconcile, until it is kept again.
+    fn cache(&self, key: &ObjectKey) -> ReconcileCache {
         let unfinished = ReconcileCache {
             unfinished: true,
             ..ReconcileCache::default()
         };
         let mut caches = self.caches.lock().unwrap_or_else(PoisonError::into_inner);
-        caches.insert(named.clone(), unfinished).unwrap_or_default()
+        caches.insert(key.clone(), unfinished).unwrap_or_default()
     }
 
-    fn keep(&self, named: &ObjectKey, mut cache: ReconcileCache) {
+    fn keep(&self, key: &ObjectKey, mut cache: ReconcileCache) {
         cache.unfinished = false;
         let mut caches = self.caches.lock().unwrap_or_else(PoisonError::into_inner);
-        caches.insert(named.clone(), cache);
+        caches.insert(key.clone(), cache);
     }
 
-    /// Set if all was well with an Etcd that nobody is looking at.
-    fn idle(&self, named: &ObjectKey) -> Option<cache::Idle> {
+    /// Set if all was well with an Etcd that is not being reconciled.
+    fn idle(&self, key: &ObjectKey) -> Option<cache::Idle> {
         let caches = self.caches.lock().unwrap_or_else(PoisonError::into_inner);
-        caches.get(named).and_then(|it| it.idle.clone())
+        caches.get(key).and_then(|it| it.idle.clone())
     }
 
-    fn forget(&self, named: &ObjectKey) {
+    fn forget(&self, key: &ObjectKey) {
         let mut caches = self.caches.lock().unwrap_or_else(PoisonError::into_inner);
-        caches.remove(named);
+        caches.remove(key);
         drop(caches);
-        self.in_sync.forget(named);
-        self.metrics.forget(named);
-        self.leave(named);
+        self.in_sync.forget(key);
+        self.metrics.forget(key);
+        self.leave(key);
     }
 
     /// Whether the release of this Etcd may be changed now.
-    fn enter(&self, named: &ObjectKey, begun: UpgradeProgress) -> bool {
+    fn enter(&self, key: &ObjectKey, begun: UpgradeProgress) -> bool {
         let mut rolling = self.rolling.lock().unwrap_or_else(PoisonError::into_inner);
-        rolling.enter(named, begun)
+        rolling.enter(key, begun)
     }
 
-    /// It does not move: who waits for that is looked at.
-    fn leave(&self, named: &ObjectKey) {
+    /// It does not move: who waits for its slot is woken.
+    fn leave(&self, key: &ObjectKey) {
         let mut rolling = self.rolling.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(next) = rolling.leave(named) {
+        if let Some(next) = rolling.leave(key) {
             // Nobody listens any more at the end of the process.
-            let _ = self.tell.send(next);
+            let _ = self.queue.send(next);
         }
     }
 }
@@ -226,42 +225,42 @@ pub(crate) async fn run(
             return;
         }
     };
-    let (tell, told) = mpsc::unbounded_channel();
-    let context = Context::new(client, settings, releases, Network::Real, tell);
+    let (queue, changes) = mpsc::unbounded_channel();
+    let context = Context::new(client, settings, releases, Network::Real, queue);
     tokio::select! {
-        () = reconcile_all(Arc::new(context), told) => {}
+        () = reconcile_all(Arc::new(context), changes) => {}
         () = shutdown => {}
     }
 }
 
-/// Looks at whatever has changed, for ever.
-async fn reconcile_all(context: Arc<Context>, told: mpsc::UnboundedReceiver<ObjectKey>) {
-    let (etcds, leases) = watches::start_watches(&context, &context.tell);
+/// Reconciles whatever has changed, for ever.
+async fn reconcile_all(context: Arc<Context>, changes: mpsc::UnboundedReceiver<ObjectKey>) {
+    let (etcds, leases) = watches::start_watches(&context, &context.queue);
     let leases = Arc::new(leases);
     let most = usize::try_from(context.config.workers.get()).unwrap_or(AT_ONCE);
-    let urgency = |named: &ObjectKey| {
+    let urgency = |key: &ObjectKey| {
         let is_due = context
             .rollout
             .as_ref()
-            .is_some_and(|it| it.turn(named) != Turn::Later);
-        let urgency = etcds.get(named).map_or(Urgency::Routine, |it| it.urgency);
+            .is_some_and(|it| it.turn(key) != Turn::Later);
+        let urgency = etcds.get(key).map_or(Urgency::Routine, |it| it.urgency);
         if is_due {
             urgency.min(Urgency::Awaited)
         } else {
             urgency
         }
     };
-    let reconcile = |named: ObjectKey, changed: bool| {
+    let reconcile = |key: ObjectKey, changed: bool| {
         let (context, leases) = (Arc::clone(&context), Arc::clone(&leases));
         async move {
-            match requeue::stay_idle(&context, &leases, &named).filter(|_| !changed) {
+            match requeue::stay_idle(&context, &leases, &key).filter(|_| !changed) {
                 Some(next) => next,
-                None => Box::pin(reconcile::reconcile(&context, &named)).await,
+                None => Box::pin(reconcile::reconcile(&context, &key)).await,
             }
         }
     };
     tokio::select! {
-        () = workqueue::run(told, most.max(AT_ONCE), urgency, reconcile) => {}
+        () = workqueue::run(changes, most.max(AT_ONCE), urgency, reconcile) => {}
         () = roll_out(&context, &etcds) => {}
     }
 }
@@ -273,9 +272,9 @@ async fn roll_out(context: &Context, etcds: &Store<WatchedEtcd>) {
     };
     loop {
         if let Some(fleet) = etcds.all(|it| it.entry.clone()) {
-            for named in rollout.advance(&fleet, context.config.max_upgrades) {
+            for key in rollout.advance(&fleet, context.config.max_upgrades) {
                 // Nobody listens any more at the end of the process.
-                let _ = context.tell.send(named);
+                let _ = context.queue.send(key);
             }
         }
         tokio::time::sleep(Duration::from_secs(1)).await;

@@ -182,15 +182,15 @@ impl Network {
             #[cfg(test)]
             Self::Simulated(it) => return it.verify(&snapshot),
         }
-        let (tell, told) = watch::channel(SnapshotWork::Verifying);
+        let (sender, receiver) = watch::channel(SnapshotWork::Verifying);
         let client = client.clone();
         tokio::spawn(async move {
             let work = sidecar::verify(&client, &asked, &snapshot);
             tokio::select! {
-                work = work => drop(tell.send_replace(work)),
-                () = tell.closed() => {}
+                work = work => drop(sender.send_replace(work)),
+                () = sender.closed() => {}
             }
         });
-        told
+        receiver
     }
 }

@@ -19,12 +19,12 @@ use crate::etcd::observe::Members;
 use crate::upgrade::engine::Platform;
 
 /// A reconcile while the engine drives it.
-pub(super) struct Pods<'a, 'b> {
+pub(super) struct PodPlatform<'a, 'b> {
     pub(super) reconcile: &'a mut Reconcile<'b>,
     pub(super) progress: &'a mut Progress,
 }
 
-impl Platform for Pods<'_, '_> {
+impl Platform for PodPlatform<'_, '_> {
     type Error = ReconcileError;
 
     async fn observe(
@@ -64,8 +64,8 @@ impl Platform for Pods<'_, '_> {
             if self.reconcile.cache.logged != shown.message {
                 self.reconcile.cache.logged.clone_from(&shown.message);
                 tracing::info!(
-                    namespace = self.reconcile.named.namespace,
-                    name = self.reconcile.named.name,
+                    namespace = self.reconcile.key.namespace,
+                    name = self.reconcile.key.name,
                     phase = shown.phase.word(),
                     "{}",
                     shown.message
@@ -99,7 +99,7 @@ impl Reconcile<'_> {
         let members = self.members().members;
         let network = &self.context.network;
         let survey = self.observed.survey.clone();
-        let looked = match needs {
+        let deep_reads = match needs {
             Needs::Nothing => DeepReads::Nothing,
             Needs::Preflight => {
                 let deep = network.deep(&members, &survey);
@@ -125,7 +125,7 @@ impl Reconcile<'_> {
             snapshot_name: snapshot.to_owned(),
             snapshot: work,
             preparing: self.preparing(),
-            looked,
+            deep_reads,
         })
     }
 
@@ -133,13 +133,13 @@ impl Reconcile<'_> {
         if let Act::SetTemplate(version) = act
             && let Err(why) = self.context.releases.can_run(*version, self.own_image())
         {
-            progress.refuse(self.named, [why.to_string()]);
+            progress.refuse(self.key, [why.to_string()]);
             return Ok(());
         }
         let record = self.cache.record.as_ref();
-        let in_hand = record.is_some_and(|(_, it)| it.current.is_some());
-        if matches!(act, Act::SetTemplate(_)) && !self.desired.applies && !in_hand {
-            progress.refuse(self.named, [self.unapproved()]);
+        let is_replacing = record.is_some_and(|(_, it)| it.current.is_some());
+        if matches!(act, Act::SetTemplate(_)) && !self.desired.applies && !is_replacing {
+            progress.refuse(self.key, [self.unapproved()]);
             return Ok(());
         }
         if matches!(act, Act::Restart { .. } | Act::MoveLeader { .. }) {
@@ -147,22 +147,22 @@ impl Reconcile<'_> {
         }
         self.write_status(progress).await?;
         tracing::info!(
-            namespace = self.named.namespace,
-            name = self.named.name,
+            namespace = self.key.namespace,
+            name = self.key.name,
             "{act}"
         );
         let network = &self.context.network;
         match act {
             Act::TakeSnapshot(name) => {
                 let task = snapshot_task(&self.desired.spec.identity, name);
-                self.context.apis.make_task(&task).await?;
+                self.context.apis.create_task(&task).await?;
             }
             Act::VerifySnapshot(name) => {
                 if let Some(snapshot) = self.observed.snapshot.clone() {
                     let asked = Cluster::of(&self.desired.etcd).sidecar;
                     let client = &self.context.apis.client;
-                    let told = network.verify(client, asked, snapshot);
-                    self.cache.verified = Some((name.clone(), told));
+                    let receiver = network.verify(client, asked, snapshot);
+                    self.cache.verified = Some((name.clone(), receiver));
                 }
             }
             Act::SetTemplate(version) => self.set_template(*version, progress).await?,
@@ -244,7 +244,7 @@ impl Reconcile<'_> {
 
     async fn snapshot_work(&mut self, name: &str) -> Result<SnapshotWork, ReconcileError> {
         let task = task_name(&self.desired.spec.identity.name, name);
-        let found = self.context.apis.task(&self.named.namespace, &task).await?;
+        let found = self.context.apis.task(&self.key.namespace, &task).await?;
         let (work, snapshot) = snapshot_work(found.as_ref(), &self.desired.spec.identity.uid);
         self.observed.snapshot_task = Some(SnapshotTask {
             name: task,
@@ -252,7 +252,7 @@ impl Reconcile<'_> {
         });
         self.observed.snapshot = snapshot;
         Ok(match (&work, &self.cache.verified) {
-            (SnapshotWork::Taken, Some((of, told))) if of == name => told.borrow().clone(),
+            (SnapshotWork::Taken, Some((of, receiver))) if of == name => receiver.borrow().clone(),
             _ => work,
         })
     }

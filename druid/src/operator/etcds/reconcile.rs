@@ -38,13 +38,13 @@ pub(super) enum ReconcileError {
 }
 
 /// Reconciles once. What is remembered is kept however that ends.
-pub(super) async fn reconcile(context: &Context, named: &ObjectKey) -> Next {
-    let mut cache = context.cache(named);
-    let result = Box::pin(try_reconcile(context, named, &mut cache)).await;
+pub(super) async fn reconcile(context: &Context, key: &ObjectKey) -> Next {
+    let mut cache = context.cache(key);
+    let result = Box::pin(try_reconcile(context, key, &mut cache)).await;
     if let Ok(None) = result {
-        context.forget(named);
+        context.forget(key);
     } else {
-        context.keep(named, cache);
+        context.keep(key, cache);
     }
     match result {
         Ok(next) => {
@@ -52,13 +52,13 @@ pub(super) async fn reconcile(context: &Context, named: &ObjectKey) -> Next {
             next.unwrap_or(Next::Gone)
         }
         Err(ReconcileError::Api(error)) if error.status() == Some(409) => {
-            tracing::debug!(%error, name = named.name, "it has changed meanwhile");
+            tracing::debug!(%error, name = key.name, "it has changed meanwhile");
             Next::RequeueAfter(Duration::ZERO)
         }
         Err(ReconcileError::Behind) => Next::RequeueAfter(Duration::from_millis(100)),
         Err(error) => {
             context.metrics.reconciled(true);
-            tracing::warn!(%error, namespace = named.namespace, name = named.name, "a reconcile failed");
+            tracing::warn!(%error, namespace = key.namespace, name = key.name, "a reconcile failed");
             Next::Failed
         }
     }
@@ -67,11 +67,11 @@ pub(super) async fn reconcile(context: &Context, named: &ObjectKey) -> Next {
 /// Nothing if there is no such Etcd.
 async fn try_reconcile(
     context: &Context,
-    named: &ObjectKey,
+    key: &ObjectKey,
     cache: &mut ReconcileCache,
 ) -> Result<Option<Next>, ReconcileError> {
     cache.idle = None;
-    let Some(found) = context.apis.etcd(named).await? else {
+    let Some(found) = context.apis.etcd(key).await? else {
         return Ok(None);
     };
     let (metadata, mut etcd) = match found.0 {
@@ -81,7 +81,7 @@ async fn try_reconcile(
     let deleted = metadata.deletion_timestamp.is_some();
     if let Ok(etcd) = &mut etcd
         && deleted
-        && leaves_first(&context.apis, named, etcd).await?
+        && leaves_first(&context.apis, key, etcd).await?
     {
         etcd.spec.replicas.0 = 0;
         // They may name no member beyond `replicas`.
@@ -90,7 +90,7 @@ async fn try_reconcile(
             etcd.spec.etcd.additional_advertise_peer_urls,
         ) = (None, None);
     } else if deleted {
-        let gone = remove(&context.apis, named, &metadata, etcd.as_ref().ok()).await?;
+        let gone = remove(&context.apis, key, &metadata, etcd.as_ref().ok()).await?;
         return Ok(Some(if gone {
             Next::AwaitChange
         } else {
@@ -100,12 +100,12 @@ async fn try_reconcile(
     let etcd = match etcd {
         Ok(etcd) => etcd,
         Err(error) => {
-            tracing::warn!(name = named.name, error, "no Etcd can be read from it");
+            tracing::warn!(name = key.name, error, "no Etcd can be read from it");
             return Ok(Some(Next::AwaitChange));
         }
     };
     if std::mem::take(&mut cache.unfinished) {
-        context.in_sync.forget(named);
+        context.in_sync.forget(key);
         let event = druid_core::upgrade::Event {
             warning: true,
             reason: "ReconciliationBroke".to_owned(),
@@ -114,7 +114,7 @@ async fn try_reconcile(
                       where. It is tried again"
                     .to_owned(),
         };
-        context.apis.tell(&etcd, &event).await;
+        context.apis.publish_event(&etcd, &event).await;
     }
     let is_new = !guarded(&etcd);
     let etcd = with_finalizer(context, etcd).await?;
@@ -125,7 +125,7 @@ async fn try_reconcile(
         }
         Ok(desired) => {
             let (mut reconcile, progress) =
-                Box::pin(Reconcile::begin(context, named, desired, cache)).await?;
+                Box::pin(Reconcile::begin(context, key, desired, cache)).await?;
             Box::pin(reconcile.run(progress, is_new)).await.map(Some)
         }
     }
@@ -150,7 +150,7 @@ async fn with_finalizer(context: &Context, etcd: api::Etcd) -> Result<api::Etcd,
 /// What a reconcile knows.
 pub(super) struct Reconcile<'a> {
     pub(super) context: &'a Context,
-    pub(super) named: &'a ObjectKey,
+    pub(super) key: &'a ObjectKey,
     pub(super) cache: &'a mut ReconcileCache,
     /// The Etcd as it was last read or written, with the spec that is followed.
     pub(super) desired: EffectiveSpec,
@@ -166,11 +166,11 @@ impl<'a> Reconcile<'a> {
     /// Observes, and settles which spec is followed.
     async fn begin(
         context: &'a Context,
-        named: &'a ObjectKey,
+        key: &'a ObjectKey,
         desired: EffectiveSpec,
         cache: &'a mut ReconcileCache,
     ) -> Result<(Self, Progress), ReconcileError> {
-        let objects = cluster_objects(&context.apis, named, &desired.spec).await?;
+        let objects = cluster_objects(&context.apis, key, &desired.spec).await?;
         let mut desired = desired.with_all_members(objects.wanted());
         let awake = hibernation::why_awake(context, &desired, &objects).await?;
         if awake.is_some() {
@@ -183,7 +183,7 @@ impl<'a> Reconcile<'a> {
             .and_then(|it| it.upgrade.as_ref());
         let mut reconcile = Self {
             context,
-            named,
+            key,
             observed: ObservedCluster::of(context, &desired.spec, objects, cache).await,
             cache,
             host_paths: context.host_paths.clone(),
@@ -218,7 +218,7 @@ impl<'a> Reconcile<'a> {
     /// Reads the objects and asks the members once more.
     pub(super) async fn observe_again(&mut self) -> Result<(), ReconcileError> {
         let spec = &self.desired.spec;
-        let objects = cluster_objects(&self.context.apis, self.named, spec).await?;
+        let objects = cluster_objects(&self.context.apis, self.key, spec).await?;
         self.observed = ObservedCluster::of(self.context, spec, objects, self.cache).await;
         Ok(())
     }

@@ -24,14 +24,16 @@ impl Reconcile<'_> {
             self.desired.spec.upgrade,
             config.etcd_version,
             *gates,
-            self.made().unwrap_or_default(),
+            self.current_release().unwrap_or_default(),
         )
     }
 
     /// The release that it is to run in the end: if nobody asks for one, that which it has.
     pub(super) fn wanted(&self) -> Release {
         let asked = self.asked().unwrap_or_default();
-        asked.or_else(|| self.made().ok()?).unwrap_or(Release::Base)
+        asked
+            .or_else(|| self.current_release().ok()?)
+            .unwrap_or(Release::Base)
     }
 
     /// The release that its template is of. Only the engine changes it: of members that sleep, or whose
@@ -40,17 +42,17 @@ impl Reconcile<'_> {
         // Whoever runs the members restarts them, too: for him the template follows the feature gate at once.
         if let Ok(Some(asked @ (Release::Base | Release::Next))) = self.asked()
             && !self.desired.spec.addresses.is_empty()
-            && !matches!(self.made(), Ok(Some(Release::Later(_))))
+            && !matches!(self.current_release(), Ok(Some(Release::Later(_))))
         {
             return asked;
         }
-        self.made()
+        self.current_release()
             .unwrap_or_default()
             .unwrap_or_else(|| self.wanted())
     }
 
     /// The same, if that is known.
-    fn made(&self) -> Result<Option<Release>, NoImage> {
+    fn current_release(&self) -> Result<Option<Release>, NoImage> {
         let (set, own) = (
             self.observed.objects.set.as_ref(),
             self.own_image().is_some(),
@@ -66,7 +68,11 @@ impl Reconcile<'_> {
 
     /// No pod is made of a release that is a guess.
     pub(super) fn check_release(&self, progress: &mut Progress) {
-        let why = match (self.made(), self.asked(), &self.observed.objects.set) {
+        let why = match (
+            self.current_release(),
+            self.asked(),
+            &self.observed.objects.set,
+        ) {
             _ if self.own_image().is_some() => return,
             (Err(why), ..) => why.to_string(),
             (Ok(Some(_)), Err(problem), _) => return progress.impossible.push(problem),
@@ -76,7 +82,7 @@ impl Reconcile<'_> {
             }
             (Ok(_), Ok(_), _) => return,
         };
-        progress.refuse(self.named, [why]);
+        progress.refuse(self.key, [why]);
     }
 
     /// The latest release that a member runs.
@@ -119,7 +125,7 @@ impl Reconcile<'_> {
             .as_ref()
             .and_then(|it| it.observed_generation);
         let template = match known {
-            Some(make) => make.template.clone(),
+            Some(member_template) => member_template.template.clone(),
             // Taken over: what was there followed the spec, or nobody knows.
             None if observed == self.desired.etcd.metadata.generation => {
                 template_hash(&self.desired.etcd.spec)?
@@ -140,9 +146,9 @@ impl Reconcile<'_> {
         if !self.revisions.is_empty() || self.observed.objects.pods.is_empty() {
             return Ok(());
         }
-        let mut make = self.template.clone();
+        let mut member_template = self.template.clone();
         if let Some(runs) = self.runs() {
-            make.version = runs;
+            member_template.version = runs;
         }
         let pods = self
             .observed
@@ -150,7 +156,7 @@ impl Reconcile<'_> {
             .pods
             .values()
             .filter_map(cluster_objects::revision);
-        self.revisions.note(&newest, make, pods);
+        self.revisions.note(&newest, member_template, pods);
         self.write_status(progress).await
     }
 

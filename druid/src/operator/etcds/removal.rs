@@ -22,7 +22,7 @@ const FOREGROUND: &str = "foregroundDeletion";
 /// Whether its members have yet to leave a cluster that they have joined, which would lose its quorum with them.
 pub(super) async fn leaves_first(
     apis: &Apis,
-    named: &ObjectKey,
+    key: &ObjectKey,
     etcd: &Etcd,
 ) -> Result<bool, ApiError> {
     let has = |finalizer| etcd.finalizers().iter().any(|it| it == finalizer);
@@ -30,7 +30,7 @@ pub(super) async fn leaves_first(
     if !shares || !has(names::FINALIZER) || has(ORPHAN) || has(FOREGROUND) {
         return Ok(false);
     }
-    let set = apis.stateful_set(named).await?;
+    let set = apis.stateful_set(key).await?;
     Ok(set
         .and_then(|it| it.spec?.replicas)
         .is_some_and(|it| it > 0))
@@ -40,7 +40,7 @@ pub(super) async fn leaves_first(
 /// gone and our finalizer with it.
 pub(super) async fn remove(
     apis: &Apis,
-    named: &ObjectKey,
+    key: &ObjectKey,
     metadata: &ObjectMeta,
     etcd: Option<&Etcd>,
 ) -> Result<bool, ApiError> {
@@ -50,7 +50,7 @@ pub(super) async fn remove(
     }
     let stays = finalizers.iter().any(|it| it == ORPHAN);
     let uid = metadata.uid.as_deref().unwrap_or_default();
-    if !stays && remove_children(apis, named, uid).await? > 0 {
+    if !stays && remove_children(apis, key, uid).await? > 0 {
         if let Some(etcd) = etcd {
             let mut status = etcd.status.clone().unwrap_or_default();
             let operation = Operation {
@@ -72,19 +72,19 @@ pub(super) async fn remove(
     let patch = json!({ "metadata": {
         "resourceVersion": metadata.resource_version, "finalizers": rest,
     } });
-    let changed = apis.change(&named.namespace, &kind, &named.name, &patch);
+    let changed = apis.change(&key.namespace, &kind, &key.name, &patch);
     gone_is_fine(changed.await).map(|()| true)
 }
 
 /// Removes what belongs to it. Returns how many objects are left.
-async fn remove_children(apis: &Apis, named: &ObjectKey, uid: &str) -> Result<usize, ApiError> {
-    let labels = owner_labels(&named.name);
+async fn remove_children(apis: &Apis, key: &ObjectKey, uid: &str) -> Result<usize, ApiError> {
+    let labels = owner_labels(&key.name);
     let labels: Vec<_> = labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
     let params = ListParams::default().labels(&labels.join(","));
     let mut left = 0;
     for (_, kind) in kinds() {
         let api: Api<kube::api::DynamicObject> =
-            Api::namespaced_with(apis.client.clone(), &named.namespace, &kind);
+            Api::namespaced_with(apis.client.clone(), &key.namespace, &kind);
         let found = within("list objects", api.list(&params)).await?;
         for object in found.items {
             let ours = object.owner_references().iter().any(|it| it.uid == uid);
@@ -93,7 +93,7 @@ async fn remove_children(apis: &Apis, named: &ObjectKey, uid: &str) -> Result<us
             }
             left += 1;
             if object.metadata.deletion_timestamp.is_none() {
-                apis.delete_child(&named.namespace, &kind, &object).await?;
+                apis.delete_child(&key.namespace, &kind, &object).await?;
             }
         }
     }

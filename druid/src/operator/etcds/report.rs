@@ -44,7 +44,7 @@ pub(super) struct Reported {
 impl Reconcile<'_> {
     /// Writes what there is to write, if it is time to.
     pub(super) async fn report(&mut self, progress: &Progress) -> Result<Reported, ReconcileError> {
-        let inputs = self.status_inputs(&self.context.apis.leases(self.named).await?, progress);
+        let inputs = self.status_inputs(&self.context.apis.leases(self.key).await?, progress);
         let (status, until) = self.status(&inputs, progress)?;
         let shown_until = progress.shown.as_ref().and_then(|it| it.next_change);
         let at = now();
@@ -59,10 +59,10 @@ impl Reconcile<'_> {
         } else {
             0
         };
-        let told = EtcdSeries::new(&status, members);
+        let reported = EtcdSeries::new(&status, members);
         self.context
             .metrics
-            .tell(self.named, told, progress.expiries.clone());
+            .set_etcd(self.key, reported, progress.expiries.clone());
         let since = *self.cache.unwritten.get_or_insert(at);
         let rolling = progress.step.is_some();
         let writing = StatusWrite::of(
@@ -86,7 +86,7 @@ impl Reconcile<'_> {
 
     /// Writes everything now: what follows must not be done before it is known.
     pub(super) async fn write_status(&mut self, progress: &Progress) -> Result<(), ReconcileError> {
-        let inputs = self.status_inputs(&self.context.apis.leases(self.named).await?, progress);
+        let inputs = self.status_inputs(&self.context.apis.leases(self.key).await?, progress);
         let (status, _) = self.status(&inputs, progress)?;
         if self.desired.etcd.status.as_ref() != Some(&status) {
             Box::pin(self.put(&status, progress)).await?;
@@ -128,7 +128,10 @@ impl Reconcile<'_> {
             .as_ref()
             .and_then(|it| it.event(before.as_ref()));
         if let Some(event) = event {
-            self.context.apis.tell(&self.desired.etcd, &event).await;
+            self.context
+                .apis
+                .publish_event(&self.desired.etcd, &event)
+                .await;
         }
         if let Some(why) = not_started(status).filter(|it| kept_back.as_deref() != Some(it)) {
             let (apis, kind) = (&self.context.apis, super::warning(true));
@@ -142,7 +145,10 @@ impl Reconcile<'_> {
                 reason: "SpecHardlyMeant".to_owned(),
                 message: notice.to_string(),
             };
-            self.context.apis.tell(&self.desired.etcd, &event).await;
+            self.context
+                .apis
+                .publish_event(&self.desired.etcd, &event)
+                .await;
         }
         Ok(())
     }
@@ -154,8 +160,8 @@ impl Reconcile<'_> {
         progress: &Progress,
     ) -> Result<(EtcdStatus, Option<Timestamp>), ReconcileError> {
         let at = now();
-        let told = status(inputs, at);
-        let mut after = told.status;
+        let reported = status(inputs, at);
+        let mut after = reported.status;
         if let Some(shown) = &progress.shown {
             shown.apply(&mut after, at);
         }
@@ -184,7 +190,7 @@ impl Reconcile<'_> {
                 upgrade.longest_write_gap_milliseconds = Some(gap.milliseconds());
             }
         }
-        Ok((after, told.next_change))
+        Ok((after, reported.next_change))
     }
 
     /// What of the spec cannot be.
@@ -338,8 +344,8 @@ impl Reconcile<'_> {
         let objects = &self.observed.objects;
         let is_surveyed = !objects.pods.is_empty() || spec.has_pods() && !objects.has_orphans;
         StatusInputs {
-            namespace: self.named.namespace.clone(),
-            name: self.named.name.clone(),
+            namespace: self.key.namespace.clone(),
+            name: self.key.name.clone(),
             generation: self.desired.etcd.metadata.generation.unwrap_or_default(),
             replicas,
             scale_in: progress.scales.clone(),
@@ -377,9 +383,10 @@ impl Reconcile<'_> {
         };
         let status = set.status.clone().unwrap_or_default();
         let count = |it: Option<i32>| u16::try_from(it.unwrap_or_default()).unwrap_or_default();
-        let same = |(name, make): (&String, &druid_core::etcd::member_template::MemberTemplate)| {
-            (*make == self.template).then(|| name.clone())
-        };
+        let same = |(name, member_template): (
+            &String,
+            &druid_core::etcd::member_template::MemberTemplate,
+        )| { (*member_template == self.template).then(|| name.clone()) };
         Lookup::Found(StatefulSet {
             generation: set.metadata.generation.unwrap_or_default(),
             observed_generation: status.observed_generation.unwrap_or_default(),

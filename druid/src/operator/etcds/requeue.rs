@@ -18,7 +18,7 @@ use crate::clock::now;
 use crate::operator::store::{ObjectKey, Store};
 use crate::operator::workqueue::Next;
 
-/// For so long something that has changed is looked at often.
+/// For so long something that has changed is reconciled often.
 const NEWS: SignedDuration = SignedDuration::from_mins(1);
 
 /// When to reconcile again, if the members of an idle Etcd have renewed their Leases and nothing
@@ -26,14 +26,14 @@ const NEWS: SignedDuration = SignedDuration::from_mins(1);
 pub(super) fn stay_idle(
     context: &Context,
     leases: &Store<WatchedLease>,
-    named: &ObjectKey,
+    key: &ObjectKey,
 ) -> Option<Next> {
-    let idle = context.idle(named)?;
+    let idle = context.idle(key)?;
     let at = now();
     let mut first = idle.until;
     for name in idle.leases {
         let lease = leases.get(&ObjectKey {
-            namespace: named.namespace.clone(),
+            namespace: key.namespace.clone(),
             name,
         })?;
         let old = lease
@@ -90,14 +90,14 @@ impl Reconcile<'_> {
                 .as_ref()
                 .map_or(Pace::Often, ScaleInBlocker::pace));
         }
-        let told = match self.outcome(progress) {
+        let reported = match self.outcome(progress) {
             Outcome::Succeeded | Outcome::Approved(_) => true,
             // Whoever waits for its turn is told when it comes, and what cannot be was looked at above.
             Outcome::Waiting(_) => matches!(progress.waiting_for, Some(WaitingFor::Turn(_))),
             Outcome::Failed(_) => progress.failures.is_empty() && progress.shown.is_none(),
             Outcome::Processing(_) => false,
         };
-        if !(told && self.is_well()) && progress.step.is_none() {
+        if !(reported && self.is_well()) && progress.step.is_none() {
             pace = pace.or(if self.is_news() {
                 Pace::Often
             } else {

@@ -30,13 +30,13 @@ impl Reconcile<'_> {
     /// The pods that serve, and are of another release than the template.
     fn patchable(&self) -> impl Iterator<Item = &Pod> {
         self.observed.objects.pods.values().filter(|pod| {
-            let made = self
-                .observed
-                .objects
-                .made(pod, &self.revisions, &self.template, None);
+            let created =
+                self.observed
+                    .objects
+                    .revision_template(pod, &self.revisions, &self.template, None);
             !self.desired.spec.upgrade.replace_pods
                 && ready(pod)
-                && made.version != self.template.version
+                && created.version != self.template.version
         })
     }
 
@@ -130,7 +130,7 @@ impl Reconcile<'_> {
         };
         let apis = &self.context.apis;
         let old = apis
-            .revision(&self.named.namespace, revision(pod).unwrap_or_default())
+            .revision(&self.key.namespace, revision(pod).unwrap_or_default())
             .await?;
         if let Err(why) = in_place::check(pod, &old, set) {
             return Ok(Patchability::Never(why));
@@ -214,7 +214,7 @@ impl Reconcile<'_> {
         Ok(None)
     }
 
-    /// Replaces the pod of the member in hand if kubelet does not get on with its patch.
+    /// Replaces the pod of the member that is being replaced if kubelet does not get on with its patch.
     pub(super) async fn replace_overdue(&self, member: &MemberName) -> Result<(), ApiError> {
         match self
             .pod_of(member)
@@ -231,8 +231,8 @@ impl Reconcile<'_> {
             let message =
                 format!("{name} is not upgraded in place ({code}): {why}; for that, {remedy}");
             tracing::info!(
-                namespace = self.named.namespace,
-                name = self.named.name,
+                namespace = self.key.namespace,
+                name = self.key.name,
                 "{message}"
             );
             let event = Event {
@@ -240,7 +240,10 @@ impl Reconcile<'_> {
                 reason: "PodReplaced".to_owned(),
                 message,
             };
-            self.context.apis.tell(&self.desired.etcd, &event).await;
+            self.context
+                .apis
+                .publish_event(&self.desired.etcd, &event)
+                .await;
         }
         Ok(())
     }

@@ -10,14 +10,14 @@ use druid_core::operator::ops_task::{at_work, recovering};
 use druid_core::operator::rollout::Permit;
 use druid_core::upgrade::refusal::Refusal;
 use druid_core::upgrade::{
-    Needs, Phase, Policy, Record, Step, Wait, WaitReason, Want, member_files,
+    DesiredState, Needs, Phase, Policy, Record, Step, Wait, WaitReason, member_files,
 };
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use serde_json::json;
 
 use super::cache::{Prepared, Refused};
-use super::platform::Pods;
+use super::platform::PodPlatform;
 use super::progress::{Progress, WaitingFor};
 use super::reconcile::{Reconcile, ReconcileError};
 use super::write_gap::WriteGap;
@@ -46,7 +46,7 @@ impl Reconcile<'_> {
             .as_ref()
             .filter(|it| it.governs(&self.desired.etcd));
         rollout.map_or(Permit::Roll, |it| {
-            it.turn(self.named).permit(
+            it.turn(self.key).permit(
                 record,
                 self.version(self.release()),
                 self.next_version(record),
@@ -91,14 +91,14 @@ impl Reconcile<'_> {
     }
 
     /// What is wanted of the engine.
-    fn want(&self, record: &Record, permit: Permit) -> Want {
+    fn want(&self, record: &Record, permit: Permit) -> DesiredState {
         let version = match permit {
             Permit::KeepRelease => self.version(self.release()),
             Permit::Roll | Permit::Snapshot | Permit::Nothing => self.next_version(record),
         };
         let annotations = self.desired.etcd.metadata.annotations.as_ref();
         let acknowledged = annotations.and_then(|it| it.get(names::ACKNOWLEDGE_HALT));
-        Want {
+        DesiredState {
             target: MemberTemplate {
                 version,
                 template: self.template.template.clone(),
@@ -139,13 +139,13 @@ impl Reconcile<'_> {
             || self.desired.spec.suspended
             || !progress.failures.is_empty();
         let Some(newest) = newest.filter(|_| !scales && !held) else {
-            self.context.leave(self.named);
+            self.context.leave(self.key);
             return Ok(());
         };
         let record = match self.current_record() {
             Ok(record) => record,
             Err(cause) => {
-                progress.refuse(self.named, [cause]);
+                progress.refuse(self.key, [cause]);
                 return Ok(());
             }
         };
@@ -158,7 +158,7 @@ impl Reconcile<'_> {
         let complete = self.observed.objects.pods.len() == usize::from(self.desired.spec.replicas);
         // A cluster that is yet to come up is no roll.
         if there && (settled || record.attempt == 0) || !complete && record.attempt == 0 {
-            self.context.leave(self.named);
+            self.context.leave(self.key);
             if there {
                 self.replace_stranded(&newest, progress).await?;
             }
@@ -173,29 +173,34 @@ impl Reconcile<'_> {
             progress.waiting_for = Some(WaitingFor::Turn(why));
             return Ok(());
         }
-        // A member that is in hand comes first, unless all of them are held; the next one waits.
-        let in_hand = record.current.is_some();
-        if self.others_work(in_hand, progress).await? {
-            if !in_hand {
-                self.context.leave(self.named);
+        // A member that is being replaced comes first, unless all of them are held; the next one waits.
+        let is_replacing = record.current.is_some();
+        if self.others_work(is_replacing, progress).await? {
+            if !is_replacing {
+                self.context.leave(self.key);
             }
             return Ok(());
         }
-        tracing::debug!(name = self.named.name, newest, "a roll");
+        tracing::debug!(name = self.key.name, newest, "a roll");
         Box::pin(self.rounds(&want, record, progress)).await
     }
 
     /// Takes a slot for a change of the release, or says what is waited for. A snapshot ahead of its roll needs none.
-    fn take_turn(&self, want: &Want, record: &Record, permit: Permit) -> Result<(), String> {
+    fn take_turn(
+        &self,
+        want: &DesiredState,
+        record: &Record,
+        permit: Permit,
+    ) -> Result<(), String> {
         if permit == Permit::Nothing {
-            self.context.leave(self.named);
+            self.context.leave(self.key);
             return Err(
                 "it waits for its turn in the rollout (kubectl druid upgrade plan)".to_owned(),
             );
         }
         let crosses =
             want.target.version != record.to.version || record.direction() != Direction::Same;
-        if crosses && permit == Permit::Roll && !self.context.enter(self.named, begun(record)) {
+        if crosses && permit == Permit::Roll && !self.context.enter(self.key, begun(record)) {
             let most = self.context.config.max_upgrades;
             return Err(format!(
                 "{most} upgrades are under way, and no more at once (controllers.etcd.maxConcurrentUpgrades)"
@@ -207,7 +212,7 @@ impl Reconcile<'_> {
     /// Lets it go on for a few rounds, unless what stood against it was found out a moment ago.
     async fn rounds(
         &mut self,
-        want: &Want,
+        want: &DesiredState,
         mut record: Record,
         progress: &mut Progress,
     ) -> Result<(), ReconcileError> {
@@ -215,7 +220,7 @@ impl Reconcile<'_> {
         let refused = self.cache.refused.take().filter(|_| !repairs);
         if let Some(refused) = refused.filter(|it| it.want == *want && now() < it.until) {
             if record.current.is_none() {
-                self.context.leave(self.named);
+                self.context.leave(self.key);
             }
             progress.step = Some(refused.step.clone());
             progress.shown.clone_from(&refused.shown);
@@ -226,7 +231,7 @@ impl Reconcile<'_> {
             let needs = std::mem::take(&mut self.cache.needs);
             let attempt = record.attempt;
             let step = engine::round(
-                &mut Pods {
+                &mut PodPlatform {
                     reconcile: self,
                     progress,
                 },
@@ -236,11 +241,11 @@ impl Reconcile<'_> {
             )
             .await?;
             let again = Box::pin(self.follow_up(&step, &record, attempt)).await?;
-            if let Step::Look(needs) = &step {
+            if let Step::Observe(needs) = &step {
                 self.cache.needs.clone_from(needs);
             }
             if !moves(&step, record.current.is_some()) {
-                self.context.leave(self.named);
+                self.context.leave(self.key);
             }
             // What stands against it does not pass in a moment.
             if !progress.failures.is_empty() {
@@ -249,7 +254,7 @@ impl Reconcile<'_> {
             if let Step::Refuse(refusals) = &step
                 && repairs
             {
-                progress.step = Some(Step::Look(Needs::Nothing));
+                progress.step = Some(Step::Observe(Needs::Nothing));
                 return Box::pin(self.repair(refusals)).await;
             }
             let seldom = Pace::of(&step) == Pace::Rarely;
@@ -277,7 +282,7 @@ impl Reconcile<'_> {
         attempt_before: u32,
     ) -> Result<bool, ReconcileError> {
         match step {
-            Step::Act(_) | Step::Look(_) => {
+            Step::Act(_) | Step::Observe(_) => {
                 if record.attempt != attempt_before {
                     self.pull_ahead(record).await;
                 }
@@ -354,26 +359,27 @@ impl Reconcile<'_> {
                 .get(&name)
                 .and_then(Answer::status);
             let says = says.map(|it| it.version);
-            Some(
-                self.observed
-                    .objects
-                    .make(pod, &self.revisions, &self.template, says),
-            )
+            Some(self.observed.objects.effective_template(
+                pod,
+                &self.revisions,
+                &self.template,
+                says,
+            ))
         })
     }
 
-    /// Whether a task works on the members: no member is restarted meanwhile. With one in hand, whether
+    /// Whether a task works on the members: no member is restarted meanwhile. With one being replaced, whether
     /// that task is a recovery.
     async fn others_work(
         &self,
-        in_hand: bool,
+        is_replacing: bool,
         progress: &mut Progress,
     ) -> Result<bool, ReconcileError> {
-        let tasks = self.context.apis.tasks(&self.named.namespace).await?;
-        let task = if in_hand {
-            recovering(&self.named.name, &tasks)
+        let tasks = self.context.apis.tasks(&self.key.namespace).await?;
+        let task = if is_replacing {
+            recovering(&self.key.name, &tasks)
         } else {
-            at_work(&self.named.name, &tasks)
+            at_work(&self.key.name, &tasks)
         };
         let Some(task) = task else { return Ok(false) };
         let why = format!("EtcdOpsTask {task} is at work on the members");
@@ -396,7 +402,7 @@ impl Reconcile<'_> {
         }
         for pod in &all {
             tracing::info!(
-                namespace = self.named.namespace,
+                namespace = self.key.namespace,
                 pod = pod.name_any(),
                 "it waits for an image that is asked for no more, and is made anew"
             );
@@ -444,7 +450,7 @@ impl Reconcile<'_> {
         let of = |pod: &Pod| {
             self.observed
                 .objects
-                .made(pod, &self.revisions, &self.template, None)
+                .revision_template(pod, &self.revisions, &self.template, None)
         };
         pods.next().map_or_else(|| self.template.clone(), of)
     }
@@ -453,7 +459,7 @@ impl Reconcile<'_> {
 /// How far an attempt is.
 fn begun(record: &Record) -> UpgradeProgress {
     if record.current.is_some() {
-        UpgradeProgress::InHand
+        UpgradeProgress::Replacing
     } else if record.touched {
         UpgradeProgress::Halfway
     } else {

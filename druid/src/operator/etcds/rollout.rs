@@ -37,12 +37,8 @@ impl Rollout {
         self.target.of(etcd).is_some()
     }
 
-    pub(super) fn turn(&self, named: &ObjectKey) -> Turn {
-        self.schedule()
-            .turns
-            .get(named)
-            .copied()
-            .unwrap_or_default()
+    pub(super) fn turn(&self, key: &ObjectKey) -> Turn {
+        self.schedule().turns.get(key).copied().unwrap_or_default()
     }
 
     /// Decides anew. Returns whose turn has changed.

@@ -75,7 +75,7 @@ impl Reconcile<'_> {
             Step::TakeSnapshot => {
                 let name = self.snapshot_name();
                 let task = snapshot_task(&self.desired.spec.identity, &name);
-                self.context.apis.make_task(&task).await?;
+                self.context.apis.create_task(&task).await?;
                 progress.scales = waits(Some(ScaleInBlocker::SnapshotTaking(name)));
             }
             // From here on nobody may ask for more again; then it is looked at once more.
@@ -132,8 +132,8 @@ impl Reconcile<'_> {
         &mut self,
         members: u16,
     ) -> Result<(Step, Vec<(MemberName, Client)>), ReconcileError> {
-        let tasks = self.context.apis.tasks(&self.named.namespace).await?;
-        let task = at_work(&self.named.name, &tasks).map(str::to_owned);
+        let tasks = self.context.apis.tasks(&self.key.namespace).await?;
+        let task = at_work(&self.key.name, &tasks).map(str::to_owned);
         let name = self.snapshot_name();
         let mut seen = self.observation(&name, &Needs::Nothing).await?;
         let mut clients = Box::pin(self.with_source(&mut seen)).await;
@@ -172,7 +172,7 @@ impl Reconcile<'_> {
         };
         clients.retain(|(name, _)| votes(name));
         let hashes = self.context.network.hashes(&clients, &seen.etcd).await;
-        seen.looked = DeepReads::Data(hashes);
+        seen.deep_reads = DeepReads::Data(hashes);
         let step = next(&seen);
         self.cache.incomparable = if let Step::Wait(why) = &step {
             why.pace().after().map(|it| (now() + it, why.clone()))
@@ -219,7 +219,7 @@ impl Reconcile<'_> {
         let leases = self.member_leases().await?;
         match leases.values().find(|it| it.name_any() == member.name.0) {
             Some(lease) if leaves(lease) => {}
-            Some(lease) => self.tell(lease, true).await?,
+            Some(lease) => self.mark_leaving(lease, true).await?,
             // Somebody has deleted it: it is made first.
             None if self.desired.fewer.is_some()
                 && self.desired.spec.members().any(|it| it == member.name.0) =>
@@ -232,8 +232,8 @@ impl Reconcile<'_> {
             return Ok(Some(Pace::Often));
         };
         tracing::info!(
-            namespace = self.named.namespace,
-            name = self.named.name,
+            namespace = self.key.namespace,
+            name = self.key.name,
             member = member.name.0,
             id = %member.id,
             %through,
@@ -251,12 +251,12 @@ impl Reconcile<'_> {
     }
 
     /// Tells a member that it leaves, or that it is wanted back.
-    async fn tell(&self, lease: &Lease, to_leave: bool) -> Result<(), ReconcileError> {
+    async fn mark_leaving(&self, lease: &Lease, to_leave: bool) -> Result<(), ReconcileError> {
         let patch = lease::leave(to_leave, lease.metadata.resource_version.as_deref());
         let (kind, name) = (ApiResource::erase::<Lease>(&()), lease.name_any());
         let apis = &self.context.apis;
         Ok(apis
-            .change(&self.named.namespace, &kind, &name, &patch)
+            .change(&self.key.namespace, &kind, &name, &patch)
             .await?)
     }
 
@@ -273,7 +273,7 @@ impl Reconcile<'_> {
         let untold: Vec<_> = gone.filter(|it| !leaves(it)).collect();
         if self.desired.fewer.is_some() && !untold.is_empty() {
             for lease in untold {
-                self.tell(lease, true).await?;
+                self.mark_leaving(lease, true).await?;
             }
             return Ok(Some(Pace::Soon));
         }
@@ -284,13 +284,13 @@ impl Reconcile<'_> {
             self.template = self.template()?;
             return Ok(None);
         }
-        let told: Vec<_> = leases.iter().filter(|(_, it)| leaves(it)).collect();
-        if told.is_empty() {
+        let reported: Vec<_> = leases.iter().filter(|(_, it)| leaves(it)).collect();
+        if reported.is_empty() {
             progress.scales = None;
         }
-        for (ordinal, lease) in told {
+        for (ordinal, lease) in reported {
             if *ordinal < members {
-                self.tell(lease, false).await?;
+                self.mark_leaving(lease, false).await?;
             } else if *ordinal >= self.observed.objects.wanted() {
                 self.clear(lease, &self.desired.spec.pod(*ordinal)).await?;
             }
@@ -301,7 +301,7 @@ impl Reconcile<'_> {
     /// The Leases of members, by their numbers.
     async fn member_leases(&self) -> Result<BTreeMap<u16, Lease>, ReconcileError> {
         let mut all = BTreeMap::new();
-        for lease in self.context.apis.leases(self.named).await? {
+        for lease in self.context.apis.leases(self.key).await? {
             let name = lease.name_any();
             let ordinal = (0..MOST_MEMBERS).find(|it| self.desired.spec.member(*it) == name);
             all.extend(ordinal.map(|it| (it, lease)));
@@ -314,7 +314,7 @@ impl Reconcile<'_> {
         if self.observed.objects.pods.contains_key(pod) {
             return Ok(());
         }
-        let (apis, namespace) = (&self.context.apis, &self.named.namespace);
+        let (apis, namespace) = (&self.context.apis, &self.key.namespace);
         if let Some(name) = self
             .observed
             .objects

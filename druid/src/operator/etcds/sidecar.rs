@@ -32,11 +32,14 @@ pub(super) async fn verifier(
     sidecars: &Sidecars,
     sidecar: &Sidecar,
 ) -> Answered<Verifier> {
-    let SidecarClient { web, base } = match leading::find(client, sidecars, sidecar).await {
+    let SidecarClient { http_client, base } = match leading::find(client, sidecars, sidecar).await {
         Ok(leading) => leading,
         Err(trouble) => return Answered::Unknown(trouble.to_string()),
     };
-    match web.get(&format!("{base}/snapshot/verify"), ANSWER).await {
+    match http_client
+        .get(&format!("{base}/snapshot/verify"), ANSWER)
+        .await
+    {
         Ok(answer) => Verifier::of(answer.status.as_u16()),
         Err(error) => Answered::Unknown(unanswered(&error).to_string()),
     }
@@ -86,12 +89,12 @@ async fn ask_each<T>(
 ) -> Vec<Answered<T>> {
     let all = &leading::all(client, &Sidecars::Pods, sidecar).await;
     let asked = pods.iter().map(|pod| async move {
-        let (web, bases) = all.as_ref().map_err(ToString::to_string)?;
+        let (http_client, bases) = all.as_ref().map_err(ToString::to_string)?;
         let base = bases
             .get(pod)
             .and_then(Option::as_ref)
             .ok_or("its pod has no address")?;
-        let answer = web.get(&format!("{base}{path}"), deadline).await;
+        let answer = http_client.get(&format!("{base}{path}"), deadline).await;
         let answer = answer.map_err(|it| it.to_string())?;
         match answer.status.as_u16() {
             200 => read(&answer.body),
@@ -216,9 +219,9 @@ async fn read_once(
     left: Duration,
 ) -> Result<Read, VerifyError> {
     let leading = leading::find(client, sidecars, sidecar).await;
-    let SidecarClient { web, base } = leading.map_err(VerifyError::Trouble)?;
+    let SidecarClient { http_client, base } = leading.map_err(VerifyError::Trouble)?;
     let url = format!("{base}/snapshot/verify?name={name}");
-    let answer = web.get(&url, left).await;
+    let answer = http_client.get(&url, left).await;
     let answer = answer.map_err(|error| VerifyError::Trouble(unanswered(&error)))?;
     match answer.status.as_u16() {
         200 => serde_json::from_slice(&answer.body)
@@ -234,7 +237,7 @@ mod tests {
 
     use super::*;
     use crate::operator::ops_task::tests::Ports;
-    use crate::operator::ops_task::tests::scripted::{Does, Scripted};
+    use crate::operator::ops_task::tests::scripted::{Scripted, SnapshotBehavior};
 
     fn asked() -> (Client, Sidecar) {
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
@@ -248,7 +251,7 @@ mod tests {
     }
 
     /// What a sidecar that answers so is taken for.
-    async fn taken_for(does: Does, leads: bool) -> Answered<Verifier> {
+    async fn taken_for(does: SnapshotBehavior, leads: bool) -> Answered<Verifier> {
         let (client, sidecar) = asked();
         let scripted = Scripted::new(&[does]).await;
         scripted.leads(leads);
@@ -259,9 +262,9 @@ mod tests {
     #[tokio::test]
     async fn a_sidecar_that_reads_another_snapshot_is_waited_for() {
         let (client, sidecar) = asked();
-        let mut does = vec![Does::Says(503, "a backup is being unpacked"); 20];
+        let mut does = vec![SnapshotBehavior::Says(503, "a backup is being unpacked"); 20];
         let read_again = r#"{"lastRevision":7,"sizeBytes":1,"sha256":"ab"}"#;
-        does.push(Does::Says(200, read_again));
+        does.push(SnapshotBehavior::Says(200, read_again));
         let scripted = Scripted::new(&does).await;
         let sidecars = Sidecars::Loopback(Ports::one("n", "e", scripted.port));
         let read = read(&client, &sidecars, &sidecar, "Full-1", Duration::ZERO).await;
@@ -273,15 +276,15 @@ mod tests {
 
     #[tokio::test]
     async fn a_sidecar_that_is_not_ours_is_known_without_a_snapshot() {
-        let foreign = Does::Says(404, "404 page not found");
+        let foreign = SnapshotBehavior::Says(404, "404 page not found");
         let foreign = taken_for(foreign, true).await;
         assert_eq!(foreign, Answered::Known(Verifier::Foreign));
-        let ours = taken_for(Does::Says(400, "say which"), true).await;
+        let ours = taken_for(SnapshotBehavior::Says(400, "say which"), true).await;
         assert_eq!(ours, Answered::Known(Verifier::Able));
         for (does, leads) in [
-            (Does::Says(200, "{}"), true),
-            (Does::Says(503, ""), true),
-            (Does::Says(400, ""), false),
+            (SnapshotBehavior::Says(200, "{}"), true),
+            (SnapshotBehavior::Says(503, ""), true),
+            (SnapshotBehavior::Says(400, ""), false),
         ] {
             let found = taken_for(does, leads).await;
             assert!(matches!(found, Answered::Unknown(_)), "{found:?}");

@@ -61,7 +61,7 @@ impl Reconcile<'_> {
                 // The condition has to be there before a pod is: it keeps the source in the spec.
                 self.write_status(progress).await?;
             }
-            Err(why) => progress.refuse(self.named, [why.to_string()]),
+            Err(why) => progress.refuse(self.key, [why.to_string()]),
         }
         Ok(())
     }
@@ -96,12 +96,12 @@ impl Reconcile<'_> {
                 .into_iter()
                 .find(|(url, _)| answers.is_some_and(|it| it.0 == url));
             members.extend(found.map(|(_, client)| (member.name.clone(), client)));
-            let make = seen.template.clone();
+            let member_template = seen.template.clone();
             seen.processes.insert(
                 member.name.clone(),
                 Process::Running {
                     incarnation: 0,
-                    make,
+                    member_template,
                 },
             );
         }

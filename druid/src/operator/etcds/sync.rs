@@ -10,7 +10,7 @@ use druid_core::operator::etcds::{Growth, growth, registered_members, template_h
 use druid_core::operator::render::{self, Provider, Release, RenderInputs, SpecError};
 use druid_core::operator::status::metrics::Expiries;
 use druid_core::operator::status::operation::Component;
-use druid_core::problem::Diagnostic as _;
+use druid_core::problem::Diagnostic;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 use kube::api::ApiResource;
@@ -34,7 +34,7 @@ enum Applied {
 
 impl Reconcile<'_> {
     /// Says that members are added before any is: meanwhile, the API server lets nobody take some away.
-    async fn tell_of_scaling(&mut self, progress: &Progress) -> Result<(), ReconcileError> {
+    async fn report_scaling(&mut self, progress: &Progress) -> Result<(), ReconcileError> {
         let has = self.observed.objects.wanted();
         if has > 0 && self.desired.spec.running() > has {
             self.write_status(progress).await?;
@@ -69,7 +69,7 @@ impl Reconcile<'_> {
             return Ok(Continue(progress));
         }
         self.adopt(&progress).await?;
-        self.tell_of_scaling(&progress).await?;
+        self.report_scaling(&progress).await?;
         self.secrets(&mut progress).await?;
         if !is_new {
             self.wake(&mut progress).await?;
@@ -78,10 +78,10 @@ impl Reconcile<'_> {
         self.check_release(&mut progress);
         let release = self.release();
         let in_sync = &self.context.in_sync;
-        if in_sync.is_due(self.named, self.inputs(release), now()) {
+        if in_sync.is_due(self.key, self.inputs(release), now()) {
             let applied = Box::pin(self.apply(release, &mut progress, is_new)).await;
             if !matches!(applied, Ok(Applied::All)) || !progress.failures.is_empty() {
-                in_sync.forget(self.named);
+                in_sync.forget(self.key);
             }
             if applied? == Applied::Pods {
                 return Ok(Break(Next::RequeueAfter(Duration::ZERO)));
@@ -95,7 +95,7 @@ impl Reconcile<'_> {
                 template: template_hash(&self.desired.etcd.spec)?,
             };
             if self.template != before {
-                tracing::info!(name = self.named.name, version = %self.template.version,
+                tracing::info!(name = self.key.name, version = %self.template.version,
                     template = self.template.template.0, "another template");
             }
             self.note_revision();
@@ -132,7 +132,7 @@ impl Reconcile<'_> {
     ) -> Result<Applied, ReconcileError> {
         let objects = render::objects(&self.desired.spec, &self.render_inputs(release));
         if let Err(problems) = &objects.stateful_set {
-            progress.refuse(self.named, problems.0.iter().map(ToString::to_string));
+            progress.refuse(self.key, problems.0.iter().map(ToString::to_string));
         }
         let all = children::children(&objects)?;
         let held = !progress.failures.is_empty();
@@ -153,7 +153,7 @@ impl Reconcile<'_> {
         }
         if progress.failures.is_empty() {
             self.observed.objects =
-                cluster_objects(&self.context.apis, self.named, &self.desired.spec).await?;
+                cluster_objects(&self.context.apis, self.key, &self.desired.spec).await?;
             self.forget_addresses().await?;
             self.observed.fresh = false;
         }
@@ -175,7 +175,7 @@ impl Reconcile<'_> {
                 identity.delta_snapshot_lease(),
             ])
             .collect();
-        for lease in apis.leases(self.named).await? {
+        for lease in apis.leases(self.key).await? {
             if !wanted.contains(&lease.name_any())
                 && render::is_its_own(&lease.metadata, identity).is_ok()
             {
@@ -197,12 +197,7 @@ impl Reconcile<'_> {
             if there.contains(name) {
                 continue;
             }
-            let Some(secret) = self
-                .context
-                .apis
-                .secret(&self.named.namespace, name)
-                .await?
-            else {
+            let Some(secret) = self.context.apis.secret(&self.key.namespace, name).await? else {
                 continue;
             };
             there.insert(name.clone());
@@ -228,12 +223,12 @@ impl Reconcile<'_> {
         }
         progress.expiries = Some(expiries);
         let missing = render::missing_secrets(&self.desired.etcd, &there);
-        progress.refuse(self.named, missing.iter().map(|it| it.with_remedy()));
+        progress.refuse(self.key, missing.iter().map(Diagnostic::with_remedy));
         Ok(())
     }
 
     /// Sees that no fewer members run than the cluster has: they may have no quorum. Whoever goes from three
-    /// to none and on to one may be heard of only when it is one.
+    /// to none and on to one may be reported only when it is one.
     async fn wake(&self, progress: &mut Progress) -> Result<(), ReconcileError> {
         let scales = self.observed.objects.wanted() != self.desired.spec.replicas;
         let wakes = scales || self.observed.objects.pods.is_empty();
@@ -245,14 +240,14 @@ impl Reconcile<'_> {
         if !wakes || left || self.desired.spec.running() == 0 {
             return Ok(());
         }
-        let leases = self.context.apis.leases(self.named).await?;
+        let leases = self.context.apis.leases(self.key).await?;
         let (replicas, members) = (
             self.desired.spec.replicas,
             registered_members(&self.desired.spec, &leases),
         );
         if replicas < members {
             let problem = SpecError::FewerThanMembers { replicas, members };
-            progress.refuse(self.named, [problem.with_remedy()]);
+            progress.refuse(self.key, [problem.with_remedy()]);
         }
         Ok(())
     }
@@ -277,7 +272,7 @@ impl Reconcile<'_> {
         if self.cache.volumes.as_ref() == Some(&key) {
             return Ok(Vec::new());
         }
-        let (apis, namespace) = (&self.context.apis, &self.named.namespace);
+        let (apis, namespace) = (&self.context.apis, &self.key.namespace);
         let kind = ApiResource::erase::<PersistentVolumeClaim>(&());
         let (mut complete, mut problems) = (true, Vec::new());
         for ordinal in 0..self.desired.spec.replicas {

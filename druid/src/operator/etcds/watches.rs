@@ -34,7 +34,7 @@ const PAUSE: SignedDuration = SignedDuration::from_secs(55);
 /// Watches Etcds and everything that belongs to them. Returns the caches of Etcds and Leases.
 pub(super) fn start_watches(
     context: &Arc<Context>,
-    tell: &mpsc::UnboundedSender<ObjectKey>,
+    queue: &mpsc::UnboundedSender<ObjectKey>,
 ) -> (Store<WatchedEtcd>, Store<WatchedLease>) {
     let (client, namespaces) = (&context.apis.client, &context.namespaces);
     let all = watcher::Config::default();
@@ -64,19 +64,19 @@ pub(super) fn start_watches(
         let is_read = ["StatefulSet", "Pod"].contains(&kind.kind.as_str());
         drop(listen::<WatchedChild, _>(
             events,
-            if is_read { tell } else { drifted },
+            if is_read { queue } else { drifted },
         ));
     }
     drop(listen::<WatchedTask, _>(
         namespaces.watch(client, &all),
-        tell,
+        queue,
     ));
     let etcds = namespaces.watch(client, &all).into_iter().map(|events| {
         let context = Arc::clone(context);
         events.map_ok(move |it| with_entry(it, context.rollout.as_ref()))
     });
     (
-        listen(etcds, tell),
+        listen(etcds, queue),
         listen(namespaces.watch(client, &labelled), drifted),
     )
 }
@@ -105,9 +105,9 @@ fn with_entry(
 fn drift(context: Arc<Context>) -> mpsc::UnboundedSender<ObjectKey> {
     let (drifted, mut all) = mpsc::unbounded_channel();
     tokio::spawn(async move {
-        while let Some(named) = all.recv().await {
-            context.in_sync.forget(&named);
-            if context.tell.send(named).is_err() {
+        while let Some(key) = all.recv().await {
+            context.in_sync.forget(&key);
+            if context.queue.send(key).is_err() {
                 return;
             }
         }
@@ -133,7 +133,7 @@ impl CachedObject for WatchedEtcd {
         metadata.deletion_timestamp.is_some().hash(&mut hasher);
         metadata.finalizers.hash(&mut hasher);
         let uid = metadata.uid.clone().unwrap_or_default().into();
-        let heard = Self {
+        let watched = Self {
             written: (
                 uid,
                 metadata.generation.unwrap_or_default(),
@@ -142,11 +142,11 @@ impl CachedObject for WatchedEtcd {
             urgency: object.0.as_ref().map_or(Urgency::Routine, urgency),
             entry,
         };
-        Some((ObjectKey::of(object.meta()), heard))
+        Some((ObjectKey::of(object.meta()), watched))
     }
 
-    fn etcd(&self, named: &ObjectKey) -> ObjectKey {
-        named.clone()
+    fn etcd(&self, key: &ObjectKey) -> ObjectKey {
+        key.clone()
     }
 
     fn matters(&self, next: &Self) -> bool {
@@ -154,7 +154,7 @@ impl CachedObject for WatchedEtcd {
     }
 }
 
-/// A member that is in hand comes first: it is down, maybe. Then what somebody waits for.
+/// A member that is being replaced comes first: it is down, maybe. Then what somebody waits for.
 fn urgency(etcd: &Etcd) -> Urgency {
     let status = etcd.status.as_ref();
     let upgrade = status.and_then(|it| it.upgrade.as_ref());
@@ -186,15 +186,15 @@ impl CachedObject for WatchedChild {
 
     fn of(object: Self::Object) -> Option<(ObjectKey, Self)> {
         let etcd = part_of(&object.metadata)?;
-        let heard = Self {
+        let watched = Self {
             etcd,
             content: content(&object),
         };
-        Some((ObjectKey::of(&object.metadata), heard))
+        Some((ObjectKey::of(&object.metadata), watched))
     }
 
-    fn etcd(&self, named: &ObjectKey) -> ObjectKey {
-        named.sibling(&self.etcd)
+    fn etcd(&self, key: &ObjectKey) -> ObjectKey {
+        key.sibling(&self.etcd)
     }
 
     fn matters(&self, next: &Self) -> bool {
@@ -259,16 +259,16 @@ impl CachedObject for WatchedLease {
         let spec = lease.spec.as_ref();
         spec.and_then(|it| it.holder_identity.as_ref())
             .hash(&mut hasher);
-        let heard = Self {
+        let watched = Self {
             etcd,
             held: hasher.finish(),
             renewed: spec.and_then(|it| it.renew_time.as_ref()).map(|it| it.0),
         };
-        Some((ObjectKey::of(&lease.metadata), heard))
+        Some((ObjectKey::of(&lease.metadata), watched))
     }
 
-    fn etcd(&self, named: &ObjectKey) -> ObjectKey {
-        named.sibling(&self.etcd)
+    fn etcd(&self, key: &ObjectKey) -> ObjectKey {
+        key.sibling(&self.etcd)
     }
 
     fn matters(&self, next: &Self) -> bool {
@@ -295,15 +295,15 @@ impl CachedObject for WatchedTask {
         let owners = task.owner_references();
         let etcd = owners.iter().find(|it| it.kind == "Etcd")?.name.as_str();
         let state = task.status.as_ref().and_then(|it| it.state.as_deref());
-        let heard = Self {
+        let watched = Self {
             etcd: etcd.into(),
             state: state.map(Into::into),
         };
-        Some((ObjectKey::of(&task.metadata), heard))
+        Some((ObjectKey::of(&task.metadata), watched))
     }
 
-    fn etcd(&self, named: &ObjectKey) -> ObjectKey {
-        named.sibling(&self.etcd)
+    fn etcd(&self, key: &ObjectKey) -> ObjectKey {
+        key.sibling(&self.etcd)
     }
 
     fn matters(&self, next: &Self) -> bool {

@@ -26,8 +26,8 @@ impl WriteGap {
     /// `so_far`: what an earlier operator has measured of this upgrade, ms.
     pub(super) fn start(members: Members, so_far: i64) -> Self {
         let (members, asked) = watch::channel(members);
-        let (tell, longest) = watch::channel(so_far);
-        tokio::spawn(measure(asked, tell));
+        let (sender, longest) = watch::channel(so_far);
+        tokio::spawn(measure(asked, sender));
         Self { members, longest }
     }
 

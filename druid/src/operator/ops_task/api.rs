@@ -128,9 +128,9 @@ impl Apis {
         gone_is_fine(deleted.map(drop))
     }
 
-    /// Tells people. That nobody hears it changes nothing.
-    pub(super) async fn tell(&self, object: &Object, told: &TaskEvent) {
-        let (type_, reason) = match told.state {
+    /// Publishes an Event. A failure changes nothing.
+    pub(super) async fn publish_event(&self, object: &Object, reported: &TaskEvent) {
+        let (type_, reason) = match reported.state {
             Some(state @ (State::Failed | State::Rejected)) => (EventType::Warning, state.word()),
             Some(state @ (State::Pending | State::InProgress | State::Succeeded)) => {
                 (EventType::Normal, state.word())
@@ -143,8 +143,8 @@ impl Apis {
         let event = Event {
             type_,
             reason: reason.to_owned(),
-            note: Some(told.note.clone()),
-            action: told.phase.to_owned(),
+            note: Some(reported.note.clone()),
+            action: reported.phase.to_owned(),
             secondary: None,
         };
         self.reports.publish(event, &object.object_ref(&())).await;

@@ -19,7 +19,7 @@ pub(super) async fn attempt(
     apis: Apis,
     sidecars: Sidecars,
     attempt: Attempt,
-    tell: ProgressReporter,
+    reporter: ProgressReporter,
 ) -> Result<TaskOutput, TaskFailure> {
     let left = attempt.by.duration_since(now());
     let left = Duration::try_from(left).unwrap_or_default();
@@ -28,13 +28,16 @@ pub(super) async fn attempt(
             Kind::Snapshot(take) => snapshot(&apis, &sidecars, &attempt, *take, left).await,
             Kind::Maintenance(wanted) => {
                 let by = Instant::now() + left;
-                maintain::attempt(&apis, &sidecars, &attempt, wanted, by, &tell).await
+                maintain::attempt(&apis, &sidecars, &attempt, wanted, by, &reporter).await
             }
             Kind::Recovery(wanted) => {
-                Box::pin(recover::attempt(&apis, &sidecars, &attempt, wanted, &tell)).await
+                Box::pin(recover::attempt(
+                    &apis, &sidecars, &attempt, wanted, &reporter,
+                ))
+                .await
             }
             Kind::SnapshotCompaction => {
-                Box::pin(compaction::attempt(&apis, &sidecars, &attempt, &tell)).await
+                Box::pin(compaction::attempt(&apis, &sidecars, &attempt, &reporter)).await
             }
         }
     };

@@ -22,7 +22,7 @@ use crate::operator::leading::{self, LISTING, SidecarClient, Sidecars};
 use crate::operator::request::{ApiError, within};
 
 /// How often the Job is looked at.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// One attempt. A Job of the task that is there already is followed: an operator before this one has
 /// made it.
@@ -30,7 +30,7 @@ pub(super) async fn attempt(
     apis: &Apis,
     sidecars: &Sidecars,
     attempt: &Attempt,
-    tell: &ProgressReporter,
+    reporter: &ProgressReporter,
 ) -> Result<TaskOutput, TaskFailure> {
     let cluster = Cluster::new(apis.client.clone(), &attempt.sidecar);
     let settings = Settings {
@@ -56,10 +56,10 @@ pub(super) async fn attempt(
         match seen {
             None => {
                 let params = PostParams::default();
-                let made = within("create the Job", api.create(&params, &job)).await;
-                match made {
+                let created = within("create the Job", api.create(&params, &job)).await;
+                match created {
                     Ok(_) => {}
-                    // Somebody was quicker: it is looked at next.
+                    // Somebody was quicker: it is reconciled next.
                     Err(error) if error.status() == Some(409) => {}
                     Err(error) => return Err(unknown(error)),
                 }
@@ -73,8 +73,8 @@ pub(super) async fn attempt(
                 });
             }
             Some(JobState::Complete { began }) => {
-                let told = told(apis, sidecars, attempt, began).await;
-                return told.map(TaskOutput::Compacted);
+                let reported = reported(apis, sidecars, attempt, began).await;
+                return reported.map(TaskOutput::Compacted);
             }
             Some(JobState::Over { uid }) => {
                 jobs::delete(&api, &name, &uid).await.map_err(unknown)?;
@@ -88,29 +88,29 @@ pub(super) async fn attempt(
             }
             Some(JobState::Runs) => {}
         }
-        tell.progress(Progress {
+        reporter.progress(Progress {
             step,
             result: TaskResult::default(),
         });
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 /// What the Job has made, as the first sidecar knows it that can look. None has to lead: a Job needs no
 /// etcd.
-async fn told(
+async fn reported(
     apis: &Apis,
     sidecars: &Sidecars,
     attempt: &Attempt,
     began: Timestamp,
 ) -> Result<Snapshot, TaskFailure> {
-    let (web, bases) = leading::all(&apis.client, sidecars, &attempt.sidecar).await?;
+    let (http_client, bases) = leading::all(&apis.client, sidecars, &attempt.sidecar).await?;
     let mut result = Err(TaskFailure::BackupsUnknown(
         "no sidecar has an address".to_owned(),
     ));
     for base in bases.into_values().flatten() {
         let answer = SidecarClient {
-            web: web.clone(),
+            http_client: http_client.clone(),
             base,
         }
         .latest(LISTING)

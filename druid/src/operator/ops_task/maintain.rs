@@ -21,21 +21,21 @@ use crate::operator::leading::{self, LISTING, Sidecars};
 
 /// For an answer that costs nothing.
 const ANSWER: Duration = Duration::from_secs(5);
-/// Between two looks at members that are not well.
+/// Between two checks of members that are not well.
 const PAUSE: Duration = Duration::from_millis(500);
 /// For so long members that are not well are waited for in one attempt.
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 /// For so long the members may take to free what was compacted.
 const FREEING: Duration = Duration::from_mins(5);
 
 /// Where the members come from: asked before every step.
 pub(super) trait MemberSource {
     /// The members as they are now, and what they answer.
-    async fn look(&mut self) -> Result<(Vec<(MemberName, Client)>, ClusterState), TaskFailure>;
+    async fn observe(&mut self) -> Result<(Vec<(MemberName, Client)>, ClusterState), TaskFailure>;
 }
 
 impl MemberSource for Cluster {
-    async fn look(&mut self) -> Result<(Vec<(MemberName, Client)>, ClusterState), TaskFailure> {
+    async fn observe(&mut self) -> Result<(Vec<(MemberName, Client)>, ClusterState), TaskFailure> {
         self.ask().await
     }
 }
@@ -47,7 +47,7 @@ pub(super) async fn attempt(
     attempt: &Attempt,
     wanted: &Maintenance,
     by: Instant,
-    tell: &ProgressReporter,
+    reporter: &ProgressReporter,
 ) -> Result<TaskOutput, TaskFailure> {
     let compacts = wanted.compact.is_some() && attempt.result.compacted_revision.is_none();
     let backups = if attempt.store && compacts {
@@ -56,13 +56,13 @@ pub(super) async fn attempt(
         Backups::None
     };
     let mut work = Work {
-        place: Cluster::new(apis.client.clone(), &attempt.sidecar),
+        cluster: Cluster::new(apis.client.clone(), &attempt.sidecar),
         wanted,
         backups,
         result: attempt.result.clone(),
         by,
-        patience: PATIENCE,
-        tell: |progress| tell.progress(progress),
+        timeout: TIMEOUT,
+        reporter: |progress| reporter.progress(progress),
     };
     work.run().await?;
     Ok(TaskOutput::Maintained(Box::new(work.result)))
@@ -80,7 +80,7 @@ async fn backups(
 
 /// The steps, one after the other.
 pub(super) struct Work<'a, P, T> {
-    pub(super) place: P,
+    pub(super) cluster: P,
     pub(super) wanted: &'a Maintenance,
     pub(super) backups: Backups,
     /// What has come of it so far.
@@ -88,9 +88,9 @@ pub(super) struct Work<'a, P, T> {
     /// When it has to be over.
     pub(super) by: Instant,
     /// For so long members that are not well are waited for.
-    pub(super) patience: Duration,
+    pub(super) timeout: Duration,
     /// Told before and after each step.
-    pub(super) tell: T,
+    pub(super) reporter: T,
 }
 
 impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
@@ -98,11 +98,11 @@ impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
     pub(super) async fn run(&mut self) -> Result<(), TaskFailure> {
         let mut since = Instant::now();
         loop {
-            let (members, seen) = self.place.look().await?;
+            let (members, seen) = self.cluster.observe().await?;
             let next = self.wanted.next(&self.result, &seen, &self.backups, now());
             let next = match next {
                 Ok(next) => next,
-                Err(TaskFailure::Unwell(_)) if since.elapsed() < self.patience => {
+                Err(TaskFailure::Unwell(_)) if since.elapsed() < self.timeout => {
                     sleep(PAUSE).await;
                     continue;
                 }
@@ -124,7 +124,7 @@ impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
     }
 
     fn report(&self, next: &Next) {
-        (self.tell)(Progress {
+        (self.reporter)(Progress {
             step: next.to_string(),
             result: self.result.clone(),
         });

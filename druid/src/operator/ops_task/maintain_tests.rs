@@ -24,43 +24,42 @@ struct Fixed(Vec<(MemberName, Client)>);
 impl Fixed {
     fn of(cluster: &Members) -> Self {
         let client = |url: &str| Client::new(url.parse().unwrap(), None).unwrap();
-        let named = cluster.nodes.iter();
+        let key = cluster.nodes.iter();
         Self(
-            named
-                .map(|it| (it.name.as_str().into(), client(&it.client_url)))
+            key.map(|it| (it.name.as_str().into(), client(&it.client_url)))
                 .collect(),
         )
     }
 }
 
 impl MemberSource for Fixed {
-    async fn look(&mut self) -> Result<(Vec<(MemberName, Client)>, ClusterState), TaskFailure> {
+    async fn observe(&mut self) -> Result<(Vec<(MemberName, Client)>, ClusterState), TaskFailure> {
         Ok((self.0.clone(), observe::etcd(&self.0, D).await))
     }
 }
 
 /// The steps that were told, each once.
 async fn maintained(
-    place: Fixed,
+    target: Fixed,
     wanted: &Maintenance,
     result: TaskResult,
-    patience: Duration,
+    timeout: Duration,
 ) -> (Result<(), TaskFailure>, TaskResult, Vec<String>) {
-    let told = RefCell::new(Vec::new());
+    let reported = RefCell::new(Vec::new());
     let mut work = Work {
-        place,
+        cluster: target,
         wanted,
         backups: Backups::None,
         result,
         by: Instant::now() + Duration::from_mins(2),
-        patience,
-        tell: |progress: Progress| told.borrow_mut().push(progress.step),
+        timeout,
+        reporter: |progress: Progress| reported.borrow_mut().push(progress.step),
     };
     let done = work.run().await;
     let result = work.result;
-    let mut told = told.into_inner();
-    told.dedup();
-    (done, result, told)
+    let mut reported = reported.into_inner();
+    reported.dedup();
+    (done, result, reported)
 }
 
 async fn fill(client: &Client, pieces: u32) -> i64 {
@@ -95,7 +94,7 @@ async fn all_members_give_back_what_was_compacted_while_writes_go_on() {
         }
         written
     });
-    let (done, result, told) =
+    let (done, result, reported) =
         maintained(Fixed::of(&cluster), &BOTH, TaskResult::default(), D).await;
     ends.store(true, Ordering::Relaxed);
     assert_eq!(done, Ok(()));
@@ -106,11 +105,11 @@ async fn all_members_give_back_what_was_compacted_while_writes_go_on() {
     assert_eq!(done.len(), 3, "{done:?}");
     assert_eq!(
         done[2].name, leader.0,
-        "the leader was not the last: {told:?}"
+        "the leader was not the last: {reported:?}"
     );
     let heir = &done[0].name;
     assert_eq!(
-        told,
+        reported,
         [
             format!("Compacts the history up to revision {revision}"),
             format!("Defragments member {heir}"),
@@ -160,10 +159,10 @@ async fn an_attempt_goes_on_where_the_one_before_it_ended() {
     for (name, _) in members.iter().filter(|(name, _)| *name != leader) {
         result.defragmented(name, 2, 1);
     }
-    let (done, result, told) = maintained(Fixed::of(&cluster), &BOTH, result, D).await;
+    let (done, result, reported) = maintained(Fixed::of(&cluster), &BOTH, result, D).await;
     assert_eq!(done, Ok(()));
-    assert_eq!(told.len(), 2, "{told:?}");
-    assert_eq!(told[1], format!("Defragments member {leader}"));
+    assert_eq!(reported.len(), 2, "{reported:?}");
+    assert_eq!(reported[1], format!("Defragments member {leader}"));
     assert_eq!(result.members.unwrap().len(), 3);
 }
 
@@ -177,11 +176,11 @@ async fn a_cluster_without_space_is_one_that_writes_again() {
     let seen = observe::etcd(&members, D).await;
     assert!(seen.has_alarm(AlarmKind::NoSpace));
 
-    let (done, result, told) =
+    let (done, result, reported) =
         maintained(Fixed::of(&cluster), &BOTH, TaskResult::default(), D).await;
-    assert_eq!(done, Ok(()), "{told:?}");
-    assert!(result.cleared_alarms.is_some(), "{told:?}");
-    assert_eq!(told.last().unwrap(), "Clears the alarm NOSPACE");
+    assert_eq!(done, Ok(()), "{reported:?}");
+    assert!(result.cleared_alarms.is_some(), "{reported:?}");
+    assert_eq!(reported.last().unwrap(), "Clears the alarm NOSPACE");
     let seen = observe::etcd(&members, D).await;
     assert_eq!(seen.alarms, Answered::Known(Vec::new()));
     members[0].1.put(b"k", &value, None, D).await.unwrap();
@@ -192,22 +191,22 @@ async fn nobody_is_touched_while_a_member_is_away() {
     let mut cluster = Members::start(&[Release::V3_4_34; 3]);
     fill(&Fixed::of(&cluster).0[0].1, 4).await;
     cluster.nodes[2].stop();
-    let patience = Duration::from_secs(2);
-    let (done, result, told) =
-        maintained(Fixed::of(&cluster), &BOTH, TaskResult::default(), patience).await;
+    let timeout = Duration::from_secs(2);
+    let (done, result, reported) =
+        maintained(Fixed::of(&cluster), &BOTH, TaskResult::default(), timeout).await;
     assert!(
         matches!(&done, Err(TaskFailure::Unwell(why)) if why.starts_with("m2")),
         "{done:?}"
     );
-    assert_eq!((result, told), (TaskResult::default(), Vec::new()));
+    assert_eq!((result, reported), (TaskResult::default(), Vec::new()));
 
     // It comes back while it is waited for.
-    let place = Fixed::of(&cluster);
+    let target = Fixed::of(&cluster);
     let returns = tokio::task::spawn_blocking(move || {
         cluster.restart(2, Release::V3_4_34);
         cluster
     });
-    let waiting = maintained(place, &BOTH, TaskResult::default(), 3 * D);
+    let waiting = maintained(target, &BOTH, TaskResult::default(), 3 * D);
     let ((done, ..), _cluster) = tokio::join!(waiting, returns);
     assert_eq!(done, Ok(()));
 }

@@ -42,7 +42,7 @@ type Object = DeserializeGuard<EtcdOpsTask>;
 /// How the controller runs.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
-    /// How many tasks are looked at at once: `controllers.etcdOpsTask.concurrentSyncs`.
+    /// How many tasks are reconciled at once: `controllers.etcdOpsTask.concurrentSyncs`.
     pub(crate) concurrent_syncs: NonZeroU16,
     /// How often and how patiently a task is tried.
     pub(crate) limits: Limits,

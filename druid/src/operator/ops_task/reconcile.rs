@@ -19,7 +19,7 @@ use crate::operator::request::ApiError;
 use crate::operator::store::ObjectKey;
 use crate::operator::workqueue::Next;
 
-/// When to look again if another task has just got the turn.
+/// When to reconcile again if another task has just got the turn.
 const TAKEN: Duration = Duration::from_secs(1);
 /// Between two steps of winding a recovery up.
 const STEP: Duration = Duration::from_secs(1);
@@ -116,7 +116,7 @@ async fn carry_out(
         Some(Act::Start(what)) => {
             let (apis, sidecars) = (context.apis.clone(), context.settings.sidecars.clone());
             let number = what.number;
-            let work = |tell| attempt(apis, sidecars, *what, tell);
+            let work = |sender| attempt(apis, sidecars, *what, sender);
             context.running_tasks.start(task, number, work);
         }
         Some(Act::Note) => {
@@ -133,8 +133,8 @@ async fn carry_out(
             context.running_tasks.wake(heirs(task, &context.tasks));
         }
     }
-    if let Some(told) = &decision.told {
-        tell(object, task, told, context).await;
+    if let Some(event) = &decision.event {
+        publish_event(object, task, event, context).await;
     }
     Ok(match decision.again {
         Some(at) => Next::RequeueAfter(until(at)),
@@ -158,23 +158,23 @@ async fn wind_up(object: &Object, task: &Task, context: &Context) -> Next {
     }
 }
 
-async fn tell(object: &Object, task: &Task, told: &TaskEvent, context: &Context) {
-    let state = told.state.map_or("Cancelled", State::word);
+async fn publish_event(object: &Object, task: &Task, event: &TaskEvent, context: &Context) {
+    let state = event.state.map_or("Cancelled", State::word);
     tracing::info!(
         namespace = task.namespace,
         name = task.name,
         etcd = task.etcd,
         state,
         "{}",
-        told.note
+        event.note
     );
-    if let Some(state) = told.state.filter(|it| it.is_end()) {
+    if let Some(state) = event.state.filter(|it| it.is_end()) {
         context
             .settings
             .metrics
             .with(|it| it.ended(task, state, now()));
     }
-    context.apis.tell(object, told).await;
+    context.apis.publish_event(object, event).await;
 }
 
 fn until(at: Timestamp) -> Duration {

@@ -40,18 +40,18 @@ pub(super) async fn attempt(
     sidecars: &Sidecars,
     attempt: &Attempt,
     wanted: &Recovery,
-    tell: &ProgressReporter,
+    reporter: &ProgressReporter,
 ) -> Result<TaskOutput, TaskFailure> {
     let mut work = Work {
         apis,
         sidecars,
         attempt,
         wanted,
-        tell,
+        reporter,
         cluster: Cluster::new(apis.client.clone(), &attempt.sidecar),
         backup: None,
         phase: None,
-        patience: QUORUM,
+        timeout: QUORUM,
         hashes: None,
     };
     let mut failures = 0;
@@ -74,16 +74,16 @@ struct Work<'a> {
     sidecars: &'a Sidecars,
     attempt: &'a Attempt,
     wanted: &'a Recovery,
-    tell: &'a ProgressReporter,
+    reporter: &'a ProgressReporter,
     cluster: Cluster,
     backup: Option<Backup>,
     phase: Option<(Phase, Timestamp)>,
-    patience: Duration,
+    timeout: Duration,
     hashes: Option<Hashes>,
 }
 
 impl Work<'_> {
-    /// Looks, decides, acts.
+    /// Observes, decides, acts.
     async fn step(&mut self) -> Result<Option<TaskOutput>, TaskFailure> {
         let owner = &self.attempt.owner;
         let result = self.cluster.result(owner).await?;
@@ -92,12 +92,12 @@ impl Work<'_> {
             why: "it is gone".to_owned(),
         })?;
         let found = self.cluster.survivors().await?;
-        let serving = serving(&found.members, self.patience).await;
-        self.patience = ANSWER;
+        let serving = serving(&found.members, self.timeout).await;
+        self.timeout = ANSWER;
         let there = RecoveryCluster {
             task: &owner.uid,
             result: &result,
-            places: &found.places,
+            resources: &found.resources,
             etcd: &found.etcd,
             serving: &serving,
         };
@@ -119,7 +119,7 @@ impl Work<'_> {
         if let Recover::Record(result) = &next {
             progress.result = result.as_ref().clone();
         }
-        self.tell.progress(progress);
+        self.reporter.progress(progress);
         if next == Recover::Finished {
             return Ok(Some(TaskOutput::Recovered(Box::new(result))));
         }
@@ -151,7 +151,7 @@ impl Work<'_> {
                 }
                 self.backup = Some(self.verified(&before).await);
             }
-            Recover::Tell(all) => self.cluster.tell(found, &all).await?,
+            Recover::Instruct(all) => self.cluster.instruct(found, &all).await?,
             Recover::Delete(what) => self.cluster.delete(&what).await?,
             Recover::Compare => {
                 let hashes = observe::hashes(&found.members, &found.etcd, HASH).await;
@@ -167,7 +167,7 @@ impl Work<'_> {
     /// Lets the first sidecar that answers restore the backup on trial.
     async fn verified(&self, before: &Backup) -> Backup {
         let all = leading::all(&self.apis.client, self.sidecars, &self.attempt.sidecar).await;
-        let (web, bases) = match all {
+        let (http_client, bases) = match all {
             Ok(all) => all,
             Err(trouble) => return before.later(trouble.to_string()),
         };
@@ -178,7 +178,7 @@ impl Work<'_> {
             .filter_map(|(pod, base)| Some((pod, base?)))
         {
             let url = format!("{base}/backup/restorable");
-            let answer = match web.get(&url, TRIAL.unsigned_abs()).await {
+            let answer = match http_client.get(&url, TRIAL.unsigned_abs()).await {
                 Ok(answer) => answer,
                 Err(error) => {
                     later = format!("{pod}: {error}");

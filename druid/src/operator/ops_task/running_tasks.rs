@@ -31,7 +31,7 @@ struct Entries {
     /// What is under way has a number: what an older one says does not count.
     numbers: u64,
     /// Those of which nothing is left with members, and whether they were being deleted then: whoever
-    /// deletes one has it looked at once more.
+    /// deletes one has it reconciled once more.
     wound_up: BTreeSet<(String, bool)>,
 }
 
@@ -61,7 +61,7 @@ enum State {
 }
 
 impl RunningTasks {
-    /// `wake`: told which task to look at.
+    /// `wake`: gets the task to reconcile.
     pub(super) fn new(wake: mpsc::UnboundedSender<ObjectKey>) -> Self {
         Self {
             entries: Mutex::default(),
@@ -216,10 +216,10 @@ impl RunningTasks {
         });
     }
 
-    /// Lets tasks be looked at.
+    /// Queues reconciles of tasks.
     pub(super) fn wake(&self, objects: impl IntoIterator<Item = ObjectKey>) {
         for object in objects {
-            // Nobody looks any more when all of it ends.
+            // Nothing is reconciled any more when all of it ends.
             let _ = self.wake.send(object);
         }
     }
@@ -254,7 +254,7 @@ impl ProgressReporter {
     }
 }
 
-/// Whoever looks is gone: what is under way would tell nobody.
+/// The controller has ended: what is under way would tell nobody.
 pub(super) struct AbortGuard(pub(super) Arc<RunningTasks>);
 
 impl Drop for AbortGuard {

@@ -34,9 +34,9 @@ pub(super) async fn step(apis: &Apis, object: &Object, task: &Task) -> Result<bo
         Err(trouble) => return Err(trouble),
     };
     if found
-        .places
+        .resources
         .values()
-        .all(|it| it.told_by(&task.uid).is_none())
+        .all(|it| it.instruction_of(&task.uid).is_none())
     {
         return rest(apis, object, task).await;
     }
@@ -44,13 +44,13 @@ pub(super) async fn step(apis: &Apis, object: &Object, task: &Task) -> Result<bo
     let next = wind_up(&RecoveryCluster {
         task: &task.uid,
         result: &result,
-        places: &found.places,
+        resources: &found.resources,
         etcd: &found.etcd,
         serving: &serving(&found.members, ANSWER).await,
     });
     tracing::info!(name = task.name, etcd, "winding up: {next}");
     match next {
-        WindUp::Tell(all) => cluster.tell(&found, &all).await?,
+        WindUp::Instruct(all) => cluster.instruct(&found, &all).await?,
         WindUp::Delete(what) => cluster.delete(&what).await?,
         WindUp::Record(result) => {
             let status = task.recorded(*result);
@@ -84,10 +84,10 @@ async fn rest(apis: &Apis, object: &Object, task: &Task) -> Result<bool, TaskFai
     let api: Api<Lease> = Api::namespaced(apis.client.clone(), &task.namespace);
     let leases = within("list the Leases", api.list(&ListParams::default())).await;
     for lease in leases.map_err(|error| failed(&error))?.items {
-        let place = MemberResources::of(None, None, Some(&lease));
-        let told = place.told_by(&task.uid).map(|it| it.order);
-        if told.is_some_and(|it| it == Order::Hold || it.founds()) {
-            let nothing = Instruction::patch(None, place.version.as_deref());
+        let slot = MemberResources::of(None, None, Some(&lease));
+        let instruction = slot.instruction_of(&task.uid).map(|it| it.order);
+        if instruction.is_some_and(|it| it == Order::Hold || it.founds()) {
+            let nothing = Instruction::patch(None, slot.version.as_deref());
             let (params, patch) = (PatchParams::default(), Patch::Merge(&nothing));
             let name = lease.name_any();
             let patched = within("change a Lease", api.patch(&name, &params, &patch));

@@ -1,5 +1,5 @@
-//! The controller of the finalizers of Secrets. A namespace is looked at as a whole, live, when an Etcd in
-//! it refers to other Secrets than before, or when something is heard of a Secret that concerns one.
+//! The controller of the finalizers of Secrets. A namespace is reconciled as a whole, live, when an Etcd in
+//! it refers to other Secrets than before, or when a watch reports a Secret that concerns one.
 
 #[cfg(test)]
 mod tests;
@@ -23,7 +23,7 @@ use super::workqueue::{self, Next};
 /// How the controller runs.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
-    /// How many namespaces are looked at at once: `controllers.secret.concurrentSyncs`.
+    /// How many namespaces are reconciled at once: `controllers.secret.concurrentSyncs`.
     pub(crate) workers: NonZeroU32,
     /// In which namespaces.
     pub(crate) namespaces: Namespaces,
@@ -35,18 +35,18 @@ pub(crate) async fn run(
     settings: Settings,
     shutdown: impl Future<Output = ()> + Send,
 ) {
-    let (tell, told) = mpsc::unbounded_channel();
+    let (queue, changes) = mpsc::unbounded_channel();
     for namespace in settings.namespaces.watched() {
-        watches::start_watches(&client, namespace, &tell);
+        watches::start_watches(&client, namespace, &queue);
     }
     let most = usize::try_from(settings.workers.get()).unwrap_or(usize::MAX);
-    let reconcile = |named: super::store::ObjectKey, _| {
+    let reconcile = |key: super::store::ObjectKey, _| {
         let client = client.clone();
         async move {
-            match reconcile_namespace(&client, &named.namespace).await {
+            match reconcile_namespace(&client, &key.namespace).await {
                 Ok(()) => Next::AwaitChange,
                 Err(error) => {
-                    let namespace = named.namespace;
+                    let namespace = key.namespace;
                     tracing::warn!(%error, namespace, "the finalizers of Secrets are not as they should be");
                     Next::Failed
                 }
@@ -55,10 +55,10 @@ pub(crate) async fn run(
     };
     // Whoever tells may be gone only at the end.
     tokio::select! {
-        () = workqueue::run(told, most, |_| workqueue::Urgency::Routine, reconcile) => {}
+        () = workqueue::run(changes, most, |_| workqueue::Urgency::Routine, reconcile) => {}
         () = shutdown => {}
     }
-    drop(tell);
+    drop(queue);
 }
 
 /// Observe, decide, act. Of Secrets only the metadata is read.

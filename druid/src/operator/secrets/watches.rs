@@ -21,18 +21,18 @@ type Object = DeserializeGuard<Etcd>;
 /// What each Etcd refers to, by namespace and name.
 type References = Arc<RwLock<HashMap<String, HashMap<String, BTreeSet<String>>>>>;
 
-/// Starts them. `tell`: is sent the namespaces that have changed, without a name.
+/// Starts them. `queue`: is sent the namespaces that have changed, without a name.
 pub(super) fn start_watches(
     client: &Client,
     namespace: Option<&str>,
-    tell: &mpsc::UnboundedSender<ObjectKey>,
+    queue: &mpsc::UnboundedSender<ObjectKey>,
 ) {
     let references = References::default();
     let etcds = watcher(api::<Object>(client, namespace), watcher::Config::default());
     let etcds = of_etcds(
         etcds.default_backoff(),
         Arc::clone(&references),
-        tell.clone(),
+        queue.clone(),
     );
     tokio::spawn(etcds);
     let secrets = api::<PartialObjectMeta<Secret>>(client, namespace);
@@ -40,14 +40,14 @@ pub(super) fn start_watches(
     tokio::spawn(of_secrets(
         secrets.default_backoff(),
         references,
-        tell.clone(),
+        queue.clone(),
     ));
 }
 
 async fn of_etcds(
     events: impl Stream<Item = watcher::Result<Event<Object>>>,
     references: References,
-    tell: mpsc::UnboundedSender<ObjectKey>,
+    queue: mpsc::UnboundedSender<ObjectKey>,
 ) {
     let mut events = std::pin::pin!(events);
     let mut listed = BTreeSet::new();
@@ -56,7 +56,7 @@ async fn of_etcds(
             Ok(Event::Init) => listed.clear(),
             Ok(Event::InitApply(object)) => {
                 listed.insert(ObjectKey::of(object.meta()));
-                refers(&references, &object, &tell);
+                refers(&references, &object, &queue);
             }
             Ok(Event::InitDone) => {
                 let mut known = references.write().unwrap_or_else(PoisonError::into_inner);
@@ -67,19 +67,19 @@ async fn of_etcds(
                         listed.contains(&ObjectKey { namespace, name })
                     });
                     if etcds.len() < before {
-                        enqueue(&tell, namespace);
+                        enqueue(&queue, namespace);
                     }
                 }
             }
-            Ok(Event::Apply(object)) => refers(&references, &object, &tell),
+            Ok(Event::Apply(object)) => refers(&references, &object, &queue),
             Ok(Event::Delete(object)) => {
-                let named = ObjectKey::of(object.meta());
+                let key = ObjectKey::of(object.meta());
                 let mut known = references.write().unwrap_or_else(PoisonError::into_inner);
-                if let Some(etcds) = known.get_mut(&named.namespace) {
-                    etcds.remove(&named.name);
+                if let Some(etcds) = known.get_mut(&key.namespace) {
+                    etcds.remove(&key.name);
                 }
                 drop(known);
-                enqueue(&tell, &named.namespace);
+                enqueue(&queue, &key.namespace);
             }
             Err(error) => tracing::debug!(%error, "Etcds are listened to again"),
         }
@@ -87,37 +87,37 @@ async fn of_etcds(
 }
 
 /// One that cannot be read refers to what it did before.
-fn refers(references: &References, object: &Object, tell: &mpsc::UnboundedSender<ObjectKey>) {
+fn refers(references: &References, object: &Object, queue: &mpsc::UnboundedSender<ObjectKey>) {
     let Ok(etcd) = &object.0 else { return };
-    let named = ObjectKey::of(&etcd.metadata);
+    let key = ObjectKey::of(&etcd.metadata);
     let all: BTreeSet<String> = secret_references(etcd)
         .into_iter()
         .map(|it| it.name)
         .collect();
     let mut known = references.write().unwrap_or_else(PoisonError::into_inner);
-    let etcds = known.entry(named.namespace.clone()).or_default();
-    let before = etcds.insert(named.name, all.clone());
+    let etcds = known.entry(key.namespace.clone()).or_default();
+    let before = etcds.insert(key.name, all.clone());
     drop(known);
     if before.as_ref() != Some(&all) {
-        enqueue(tell, &named.namespace);
+        enqueue(queue, &key.namespace);
     }
 }
 
 async fn of_secrets(
     events: impl Stream<Item = watcher::Result<Event<PartialObjectMeta<Secret>>>>,
     references: References,
-    tell: mpsc::UnboundedSender<ObjectKey>,
+    queue: mpsc::UnboundedSender<ObjectKey>,
 ) {
     let mut events = std::pin::pin!(events);
     while let Some(event) = events.next().await {
         match event {
             Ok(Event::InitApply(secret) | Event::Apply(secret)) => {
                 let held = secret.finalizers().iter().any(|it| it == names::FINALIZER);
-                let named = ObjectKey::of(&secret.metadata);
+                let key = ObjectKey::of(&secret.metadata);
                 // What is as it should be concerns nobody, as long as it stays.
                 let leaves = secret.metadata.deletion_timestamp.is_some();
-                if held != is_needed(&references, &named) || (held && leaves) {
-                    enqueue(&tell, &named.namespace);
+                if held != is_needed(&references, &key) || (held && leaves) {
+                    enqueue(&queue, &key.namespace);
                 }
             }
             Ok(Event::Init | Event::InitDone | Event::Delete(_)) => {}
@@ -133,9 +133,9 @@ fn is_needed(references: &References, secret: &ObjectKey) -> bool {
     all.any(|it| it.contains(&secret.name))
 }
 
-fn enqueue(tell: &mpsc::UnboundedSender<ObjectKey>, namespace: &str) {
+fn enqueue(queue: &mpsc::UnboundedSender<ObjectKey>, namespace: &str) {
     // Nobody listens any more at the end of the process.
-    let _ = tell.send(ObjectKey {
+    let _ = queue.send(ObjectKey {
         namespace: namespace.to_owned(),
         name: String::new(),
     });

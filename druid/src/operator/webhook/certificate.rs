@@ -1,6 +1,6 @@
 //! Keeps a certificate of the operator's own: looks at the Secret and at how API servers call, does what is
 //! to be done next, and serves with what is kept when that is trusted. What has been done is seen in the
-//! two objects alone, so that whoever looks next goes on from there.
+//! two objects alone, so that the next reconcile goes on from there.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,11 +27,11 @@ use super::{Settings, callers, pair};
 use crate::clock;
 use crate::operator::request::{ApiError, within};
 
-/// After something was written; it is heard of at once.
+/// After something was written; a watch reports that at once.
 const WRITTEN: Duration = Duration::from_millis(500);
 /// After something went wrong.
 const FAILED: Duration = Duration::from_secs(5);
-/// Whatever is heard.
+/// Whatever watches report.
 const OFTEN: Duration = Duration::from_mins(10);
 
 /// Why something is not done.
@@ -53,12 +53,12 @@ pub(super) async fn keep(
     let gvk = GroupVersionKind::gvk(gvk.0, gvk.1, "ValidatingWebhookConfiguration");
     let configurations = Api::all_with(client.clone(), &ApiResource::from_gvk(&gvk));
     let secrets = Api::<Secret>::namespaced(client, &settings.namespace);
-    let heard = Arc::new(Notify::new());
+    let changed = Arc::new(Notify::new());
     let only = |name: &str| watcher::Config::default().fields(&format!("metadata.name={name}"));
     let events = watcher(configurations.clone(), only(&settings.configuration));
-    tokio::spawn(listen(events.default_backoff(), Arc::clone(&heard)));
+    tokio::spawn(listen(events.default_backoff(), Arc::clone(&changed)));
     let events = watcher(secrets.clone(), only(&settings.secret));
-    tokio::spawn(listen(events.default_backoff(), Arc::clone(&heard)));
+    tokio::spawn(listen(events.default_backoff(), Arc::clone(&changed)));
     let (give, mut given) = watch::channel(None);
     let keeper = CertificateRenewer {
         configurations,
@@ -70,7 +70,7 @@ pub(super) async fn keep(
         trusted: None,
         trouble: None,
     };
-    tokio::spawn(keeper.run(heard));
+    tokio::spawn(keeper.run(changed));
     let first = loop {
         if let Some(acceptor) = given.borrow_and_update().clone() {
             break acceptor;
@@ -80,25 +80,25 @@ pub(super) async fn keep(
             std::future::pending::<()>().await;
         }
     };
-    let (tell, told) = watch::channel(first);
+    let (sender, reported) = watch::channel(first);
     tokio::spawn(async move {
         while given.changed().await.is_ok() {
             if let Some(acceptor) = given.borrow_and_update().clone() {
-                tell.send_replace(acceptor);
+                sender.send_replace(acceptor);
             }
         }
     });
-    told
+    reported
 }
 
 async fn listen<K>(
     events: impl futures_util::Stream<Item = watcher::Result<watcher::Event<K>>>,
-    heard: Arc<Notify>,
+    changed: Arc<Notify>,
 ) {
     let mut events = std::pin::pin!(events);
     while let Some(event) = events.next().await {
         match event {
-            Ok(_) => heard.notify_one(),
+            Ok(_) => changed.notify_one(),
             Err(error) => tracing::debug!(%error, "the webhook's objects are listened to again"),
         }
     }
@@ -119,7 +119,7 @@ struct CertificateRenewer {
 }
 
 impl CertificateRenewer {
-    async fn run(mut self, heard: Arc<Notify>) {
+    async fn run(mut self, changed: Arc<Notify>) {
         loop {
             let wait = match self.reconcile().await {
                 Ok(wait) => wait.min(OFTEN),
@@ -133,7 +133,7 @@ impl CertificateRenewer {
                 }
             };
             tokio::select! {
-                () = heard.notified() => {}
+                () = changed.notified() => {}
                 () = tokio::time::sleep(wait) => {}
             }
         }
@@ -153,7 +153,7 @@ impl CertificateRenewer {
         let (kept, acceptor) = pair::read(secret.as_ref(), &names, now);
         let changes = self.serve(&kept, acceptor, &callers, now);
         let step = next(&kept, &callers, now, self.settings.terms);
-        self.tell_of_trouble(&step);
+        self.report_problem(&step);
         let until = match step {
             Step::Make { why, names, before } => {
                 self.make(secret, &why, &names, &before, now).await?;
@@ -161,7 +161,7 @@ impl CertificateRenewer {
             }
             Step::Tell(trusted) => {
                 if let Some(configuration) = configuration {
-                    self.tell(configuration, &trusted).await?;
+                    self.write_ca_bundle(configuration, &trusted).await?;
                 }
                 return Ok(WRITTEN);
             }
@@ -225,7 +225,7 @@ impl CertificateRenewer {
     }
 
     /// Once, until it is over.
-    fn tell_of_trouble(&mut self, step: &Step) {
+    fn report_problem(&mut self, step: &Step) {
         let trouble = match step {
             Step::Stuck(trouble) => Some(*trouble),
             Step::Make { .. } | Step::Tell(_) | Step::Rest(_) => None,
@@ -251,7 +251,7 @@ impl CertificateRenewer {
         before: &[Authority],
         now: Timestamp,
     ) -> Result<(), KeepError> {
-        let data = pair::make(names, before, now, self.settings.terms)?;
+        let data = pair::issue(names, before, now, self.settings.terms)?;
         let name = &self.settings.secret;
         let mark = names::WEBHOOK_CERTIFICATE.to_owned();
         let says = "made and renewed by the operator".to_owned();
@@ -284,15 +284,15 @@ impl CertificateRenewer {
     }
 
     /// If it is as it was seen.
-    async fn tell(
+    async fn write_ca_bundle(
         &self,
         configuration: DynamicObject,
         trusted: &[Authority],
     ) -> Result<(), KeepError> {
         let name = &self.settings.configuration;
-        let told = callers::with_ca_bundle(configuration, trusted);
+        let reported = callers::with_ca_bundle(configuration, trusted);
         let params = PostParams::default();
-        let replaced = self.configurations.replace(name, &params, &told);
+        let replaced = self.configurations.replace(name, &params, &reported);
         within("tell the API server which authorities to trust", replaced).await?;
         let authorities = trusted.len();
         tracing::info!(authorities, "told the API server whom to trust");

@@ -29,7 +29,7 @@ use crate::web::serve;
 use crate::web::serve::tls::Certificates;
 
 /// How often files with a certificate are looked at.
-const LOOK: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How the webhook runs.
 #[derive(Clone, Debug)]
@@ -151,7 +151,7 @@ async fn from_files(
                  tls.key there, or remove the directory for a certificate of the operator's own"
             ),
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     };
     ready.send_replace(true);
     let metrics = metrics.clone();
@@ -163,7 +163,7 @@ async fn from_files(
             if let Some(expires) = expiry(CertificateUsage::Own, each) {
                 metrics.with(|it| it.serves_until(expires));
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     });
     certificates

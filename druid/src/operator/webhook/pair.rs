@@ -32,7 +32,7 @@ const KEY: &str = "tls.key";
 const TRUSTED: &str = "ca.crt";
 
 /// The data of a Secret with a new certificate, of an authority of its own whose key nobody keeps.
-pub(super) fn make(
+pub(super) fn issue(
     names: &BTreeSet<String>,
     before: &[Authority],
     now: Timestamp,

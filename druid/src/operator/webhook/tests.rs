@@ -23,14 +23,14 @@ use tokio::task::JoinHandle;
 
 use super::{Counts, End, Settings, pair, run};
 use crate::clock;
-use crate::operator::ops_task::tests::bed::Bed;
+use crate::operator::ops_task::tests::fixture::Fixture;
 
 #[path = "../../../tests/common_balancer/mod.rs"]
 mod common_balancer;
 
 use common_balancer::Balancer;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Ends with its process when dropped, as far as a task can.
 struct Replica {
@@ -57,7 +57,7 @@ fn rules() -> Protection {
     }
 }
 
-async fn replica(bed: &Bed, name: &str, seconds: i64) -> Replica {
+async fn replica(fixture: &Fixture, name: &str, seconds: i64) -> Replica {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let metrics = Counts::default();
@@ -70,7 +70,7 @@ async fn replica(bed: &Bed, name: &str, seconds: i64) -> Replica {
             },
             certificates: "/nowhere".to_owned(),
         },
-        namespace: bed.namespace.clone(),
+        namespace: fixture.namespace.clone(),
         configuration: name.to_owned(),
         secret: name.to_owned(),
         terms: Terms {
@@ -78,13 +78,13 @@ async fn replica(bed: &Bed, name: &str, seconds: i64) -> Replica {
         },
         metrics: metrics.clone(),
     };
-    let (tell, ready) = watch::channel(false);
+    let (sender, ready) = watch::channel(false);
     let (stop, stopped) = watch::channel(false);
     let end = End {
         leaves: stopped.clone(),
         stop: stopped,
     };
-    let task = tokio::spawn(run(bed.client.clone(), settings, listener, tell, end));
+    let task = tokio::spawn(run(fixture.client.clone(), settings, listener, sender, end));
     Replica {
         port,
         metrics,
@@ -95,26 +95,26 @@ async fn replica(bed: &Bed, name: &str, seconds: i64) -> Replica {
 }
 
 /// Maps of the namespace are asked about at this port.
-async fn configure(bed: &Bed, name: &str, port: u16) {
+async fn configure(fixture: &Fixture, name: &str, port: u16) {
     let object = json!({
         "metadata": { "name": name },
         "webhooks": [{
             "name": "maps.druid.example", "admissionReviewVersions": ["v1"], "sideEffects": "None",
             "clientConfig": { "url": format!("https://127.0.0.1:{port}{PATH}") },
             "failurePolicy": "Fail", "timeoutSeconds": 5,
-            "namespaceSelector": { "matchLabels": { "kubernetes.io/metadata.name": bed.namespace } },
+            "namespaceSelector": { "matchLabels": { "kubernetes.io/metadata.name": fixture.namespace } },
             "rules": [{ "apiGroups": [""], "apiVersions": ["v1"], "resources": ["configmaps"],
                 "operations": ["UPDATE"] }],
         }],
     });
     let object: ValidatingWebhookConfiguration = serde_json::from_value(object).unwrap();
-    let api: Api<ValidatingWebhookConfiguration> = Api::all(bed.client.clone());
+    let api: Api<ValidatingWebhookConfiguration> = Api::all(fixture.client.clone());
     api.create(&PostParams::default(), &object).await.unwrap();
 }
 
 /// Whom the API server is told to trust.
-async fn trusted(bed: &Bed, name: &str) -> Vec<Vec<u8>> {
-    let api: Api<ValidatingWebhookConfiguration> = Api::all(bed.client.clone());
+async fn trusted(fixture: &Fixture, name: &str) -> Vec<Vec<u8>> {
+    let api: Api<ValidatingWebhookConfiguration> = Api::all(fixture.client.clone());
     let object = api.get(name).await.unwrap();
     let webhook = &object.webhooks.unwrap()[0];
     let pem = webhook.client_config.ca_bundle.clone().unwrap_or_default();
@@ -141,35 +141,35 @@ async fn handshake(port: u16, trusted: &[Vec<u8>]) -> Result<Vec<u8>, String> {
 }
 
 /// A map of an Etcd that there is.
-async fn protected(bed: &Bed) {
+async fn protected(fixture: &Fixture) {
     let store = json!({ "store": { "prefix": "p", "provider": "Local" } });
-    bed.etcd_with("a", 1, store).await;
+    fixture.etcd_with("a", 1, store).await;
     let map: ConfigMap = serde_json::from_value(json!({ "metadata": { "name": "map", "labels": {
         "app.kubernetes.io/managed-by": "etcd-druid", "app.kubernetes.io/part-of": "a",
     } } }))
     .unwrap();
-    let api: Api<ConfigMap> = bed.api();
+    let api: Api<ConfigMap> = fixture.api();
     api.create(&PostParams::default(), &map).await.unwrap();
 }
 
 /// What the API server says to somebody who changes it.
-async fn said(bed: &Bed) -> String {
+async fn said(fixture: &Fixture) -> String {
     let patch = Patch::Merge(json!({ "data": { "a": "b" } }));
-    let api: Api<ConfigMap> = bed.api();
+    let api: Api<ConfigMap> = fixture.api();
     match api.patch("map", &PatchParams::default(), &patch).await {
         Ok(_) => "changed".to_owned(),
         Err(error) => error.to_string(),
     }
 }
 
-async fn until_asked(bed: &Bed) {
+async fn until_asked(fixture: &Fixture) {
     let began = Instant::now();
     loop {
-        let said = said(bed).await;
+        let said = said(fixture).await;
         if said.contains("belongs to Etcd") {
             return;
         }
-        assert!(began.elapsed() < PATIENCE, "{said}");
+        assert!(began.elapsed() < TIMEOUT, "{said}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
@@ -177,15 +177,18 @@ async fn until_asked(bed: &Bed) {
 #[tokio::test(flavor = "multi_thread")]
 async fn certificates_are_renewed_and_every_request_is_answered_meanwhile() {
     const NAME: &str = "rotation";
-    let bed = Bed::new(NAME).await;
-    protected(&bed).await;
-    let replicas = [replica(&bed, NAME, 12).await, replica(&bed, NAME, 12).await];
+    let fixture = Fixture::new(NAME).await;
+    protected(&fixture).await;
+    let replicas = [
+        replica(&fixture, NAME, 12).await,
+        replica(&fixture, NAME, 12).await,
+    ];
     let balancer = Balancer::before(replicas.iter().map(|it| it.port).collect(), |_| true);
-    configure(&bed, NAME, balancer.port).await;
-    until_asked(&bed).await;
+    configure(&fixture, NAME, balancer.port).await;
+    until_asked(&fixture).await;
     for replica in &replicas {
         let mut ready = replica.ready.clone();
-        tokio::time::timeout(PATIENCE, ready.wait_for(|it| *it))
+        tokio::time::timeout(TIMEOUT, ready.wait_for(|it| *it))
             .await
             .unwrap()
             .unwrap();
@@ -195,9 +198,9 @@ async fn certificates_are_renewed_and_every_request_is_answered_meanwhile() {
     let began = Instant::now();
     // One is renewed after 8 s, and gone after 12 s; then so is the one after it.
     while began.elapsed() < Duration::from_secs(22) {
-        let said = said(&bed).await;
+        let said = said(&fixture).await;
         assert!(said.contains("belongs to Etcd"), "{said}");
-        let trusted = trusted(&bed, NAME).await;
+        let trusted = trusted(&fixture, NAME).await;
         most = most.max(trusted.len());
         for (replica, served) in replicas.iter().zip(&mut served) {
             served.insert(handshake(replica.port, &trusted).await.unwrap());
@@ -216,23 +219,23 @@ async fn certificates_are_renewed_and_every_request_is_answered_meanwhile() {
         .find_map(|it| it.strip_prefix(expires))
         .unwrap();
     assert!(expires.parse::<i64>().unwrap() > clock::now().as_second());
-    remove(&bed, NAME).await;
+    remove(&fixture, NAME).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn whoever_removes_or_spoils_something_sees_it_mended_and_nothing_is_written_without_need() {
     const NAME: &str = "mended";
-    let bed = Bed::new(NAME).await;
-    protected(&bed).await;
+    let fixture = Fixture::new(NAME).await;
+    protected(&fixture).await;
     let replicas = [
-        replica(&bed, NAME, 3600).await,
-        replica(&bed, NAME, 3600).await,
+        replica(&fixture, NAME, 3600).await,
+        replica(&fixture, NAME, 3600).await,
     ];
     let balancer = Balancer::before(replicas.iter().map(|it| it.port).collect(), |_| true);
-    configure(&bed, NAME, balancer.port).await;
-    until_asked(&bed).await;
-    let secrets: Api<Secret> = bed.api();
-    let all: Api<ValidatingWebhookConfiguration> = Api::all(bed.client.clone());
+    configure(&fixture, NAME, balancer.port).await;
+    until_asked(&fixture).await;
+    let secrets: Api<Secret> = fixture.api();
+    let all: Api<ValidatingWebhookConfiguration> = Api::all(fixture.client.clone());
     let versions = async || {
         tokio::time::sleep(Duration::from_secs(1)).await;
         let secret = secrets.get(NAME).await.unwrap().metadata;
@@ -248,11 +251,11 @@ async fn whoever_removes_or_spoils_something_sees_it_mended_and_nothing_is_writt
     all.patch(NAME, &PatchParams::default(), &nobody)
         .await
         .unwrap();
-    until_asked(&bed).await;
+    until_asked(&fixture).await;
 
     // The Secret is deleted, and then spoilt: another one is made, and those before it are trusted.
     let data = json!({ "tls.crt": STANDARD.encode("nonsense") });
-    let spoil = Patch::Merge(json!({ "data": data }));
+    let mutate = Patch::Merge(json!({ "data": data }));
     let params = PatchParams::default();
     for times in 1..=2 {
         if times == 1 {
@@ -261,12 +264,12 @@ async fn whoever_removes_or_spoils_something_sees_it_mended_and_nothing_is_writt
                 .await
                 .unwrap();
         } else {
-            secrets.patch(NAME, &params, &spoil).await.unwrap();
+            secrets.patch(NAME, &params, &mutate).await.unwrap();
         }
         let began = Instant::now();
-        while trusted(&bed, NAME).await.len() <= times {
-            assert!(began.elapsed() < PATIENCE, "{times}");
-            let said = said(&bed).await;
+        while trusted(&fixture, NAME).await.len() <= times {
+            assert!(began.elapsed() < TIMEOUT, "{times}");
+            let said = said(&fixture).await;
             assert!(said.contains("belongs to Etcd"), "{said}");
         }
         let secret = secrets.get(NAME).await.unwrap();
@@ -277,28 +280,28 @@ async fn whoever_removes_or_spoils_something_sees_it_mended_and_nothing_is_writt
             panic!("{kept:?}");
         };
         assert_eq!(kept.names, names);
-        until_asked(&bed).await;
+        until_asked(&fixture).await;
     }
-    remove(&bed, NAME).await;
+    remove(&fixture, NAME).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_secret_of_somebody_else_is_left_alone() {
     const NAME: &str = "secret-of-another";
-    let bed = Bed::new(NAME).await;
+    let fixture = Fixture::new(NAME).await;
     let secret = json!({ "metadata": { "name": NAME }, "stringData": { "tls.crt": "mine" } });
     let secret: Secret = serde_json::from_value(secret).unwrap();
-    let secrets: Api<Secret> = bed.api();
-    let made = secrets
+    let secrets: Api<Secret> = fixture.api();
+    let created = secrets
         .create(&PostParams::default(), &secret)
         .await
         .unwrap();
-    let replica = replica(&bed, NAME, 3600).await;
-    configure(&bed, NAME, replica.port).await;
+    let replica = replica(&fixture, NAME, 3600).await;
+    configure(&fixture, NAME, replica.port).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
-    assert_eq!(secrets.get(NAME).await.unwrap(), made);
+    assert_eq!(secrets.get(NAME).await.unwrap(), created);
     assert!(!*replica.ready.borrow());
-    assert!(trusted(&bed, NAME).await.is_empty());
+    assert!(trusted(&fixture, NAME).await.is_empty());
     // It goes, and all is well.
     secrets
         .delete(NAME, &DeleteParams::default())
@@ -306,16 +309,13 @@ async fn a_secret_of_somebody_else_is_left_alone() {
         .unwrap();
     let mut ready = replica.ready.clone();
     let ready = ready.wait_for(|it| *it);
-    tokio::time::timeout(PATIENCE, ready)
-        .await
-        .unwrap()
-        .unwrap();
-    remove(&bed, NAME).await;
+    tokio::time::timeout(TIMEOUT, ready).await.unwrap().unwrap();
+    remove(&fixture, NAME).await;
 }
 
 /// Nobody else is to be asked about at a port where nobody is.
-async fn remove(bed: &Bed, name: &str) {
-    let api: Api<ValidatingWebhookConfiguration> = Api::all(bed.client.clone());
+async fn remove(fixture: &Fixture, name: &str) {
+    let api: Api<ValidatingWebhookConfiguration> = Api::all(fixture.client.clone());
     api.delete(name, &DeleteParams::default()).await.unwrap();
 }
 

@@ -20,7 +20,7 @@ use thiserror::Error;
 use tokio::time::{Instant, sleep};
 
 use super::binaries::{Binaries, BinaryError};
-use super::config::{Config, Joins, TOKEN, Tuning};
+use super::config::{Config, InitialClusterState, TOKEN, Tuning};
 use super::events::{Event, EventKind, Events};
 use super::ports::{Addresses, ReservedPorts};
 use super::seed::{Seed, SeedError, Seeded};
@@ -233,7 +233,7 @@ impl Lab {
     ) -> Result<Self, LabError> {
         let program = spec.binaries.resolve(spec.version).await?;
         let image = Image {
-            make: MemberTemplate::plain(spec.version),
+            member_template: MemberTemplate::plain(spec.version),
             program,
         };
         let mut attempt = 0;
@@ -290,7 +290,13 @@ impl Lab {
         };
         let cluster = initial_cluster(founders.iter().map(|(name, (at, _))| (name, at)));
         for (name, (addresses, held)) in founders {
-            let plan = lab.plan(&name, &addresses, &cluster, Joins::New, &tuning)?;
+            let plan = lab.plan(
+                &name,
+                &addresses,
+                &cluster,
+                InitialClusterState::New,
+                &tuning,
+            )?;
             drop(held);
             let supervisor = Supervisor::start(plan, image.clone(), lab.shared.clone());
             let member = Member {
@@ -308,7 +314,7 @@ impl Lab {
         name: &MemberName,
         addresses: &Addresses,
         cluster: &str,
-        joins: Joins,
+        joins: InitialClusterState,
         tuning: &Tuning,
     ) -> Result<Plan, LabError> {
         let home = self.dir.path().join(&name.0);
@@ -337,7 +343,14 @@ impl Lab {
         for (name, addresses) in members {
             let home = self.dir.path().join(&name.0);
             let (data, tuning) = (home.join("data"), &self.spec.tuning);
-            let config = Config::new(name, &data, addresses, &cluster, Joins::New, tuning);
+            let config = Config::new(
+                name,
+                &data,
+                addresses,
+                &cluster,
+                InitialClusterState::New,
+                tuning,
+            );
             write(&config, &home.join("etcd.yaml"))?;
         }
         Ok(())
@@ -454,13 +467,13 @@ impl Lab {
 
     /// What the next demanded restart brings.
     pub(crate) fn template(&self) -> MemberTemplate {
-        lock(&self.shared.template).make.clone()
+        lock(&self.shared.template).member_template.clone()
     }
 
     /// Changes all of it but the release; touches no process.
     #[cfg(test)]
     pub(crate) fn ask_for(&self, template: TemplateHash) {
-        lock(&self.shared.template).make.template = template;
+        lock(&self.shared.template).member_template.template = template;
     }
 
     /// Changes the release of it; touches no process.
@@ -471,7 +484,7 @@ impl Lab {
         let program = self.spec.binaries.resolve(version).await?;
         {
             let mut image = lock(&self.shared.template);
-            image.make.version = version;
+            image.member_template.version = version;
             image.program = program;
         }
         self.shared.events.push(EventKind::TemplateSet { version });
@@ -556,7 +569,13 @@ impl Lab {
         let members = self.members.iter().map(|(name, m)| (name, &m.addresses));
         let cluster = initial_cluster(members.chain([(&name, &addresses)]));
         let tuning = &self.spec.tuning;
-        let plan = self.plan(&name, &addresses, &cluster, Joins::Existing, tuning)?;
+        let plan = self.plan(
+            &name,
+            &addresses,
+            &cluster,
+            InitialClusterState::Existing,
+            tuning,
+        )?;
         let image = lock(&self.shared.template).clone();
         drop(held);
         let supervisor = Supervisor::start(plan, image, self.shared.clone());

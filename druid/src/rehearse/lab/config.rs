@@ -43,7 +43,7 @@ impl Default for Tuning {
 /// How a member comes to its cluster.
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Joins {
+pub(crate) enum InitialClusterState {
     /// It is one of the founders.
     New,
     /// It was added to the member list of a running one.
@@ -65,7 +65,7 @@ pub(crate) struct Config<'a> {
     listen_peer_urls: String,
     initial_advertise_peer_urls: String,
     initial_cluster: &'a str,
-    initial_cluster_state: Joins,
+    initial_cluster_state: InitialClusterState,
     initial_cluster_token: &'static str,
     heartbeat_interval: u64,
     election_timeout: u64,
@@ -91,7 +91,7 @@ impl<'a> Config<'a> {
         data_dir: &'a Path,
         addresses: &Addresses,
         initial_cluster: &'a str,
-        joins: Joins,
+        joins: InitialClusterState,
         tuning: &Tuning,
     ) -> Self {
         Self {

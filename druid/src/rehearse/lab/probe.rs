@@ -4,13 +4,13 @@ use std::io;
 use std::net::SocketAddrV4;
 use std::time::Duration;
 
-use crate::web::Web;
+use crate::web::HttpClient;
 
 const DEADLINE: Duration = Duration::from_secs(1);
 
 /// The body of a 200 answer.
 pub(crate) async fn get(address: SocketAddrV4, path: &str) -> io::Result<String> {
-    let client = Web::plain().map_err(io::Error::other)?;
+    let client = HttpClient::plain().map_err(io::Error::other)?;
     let answer = client
         .get(&format!("http://{address}{path}"), DEADLINE)
         .await;

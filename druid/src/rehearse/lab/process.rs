@@ -56,7 +56,7 @@ impl Process {
             .open(&launch.log)?;
         let log_start = log.seek(SeekFrom::End(0))?;
         let mut command = command(launch, log)?;
-        let (tell, started) = std::sync::mpsc::sync_channel(1);
+        let (sender, started) = std::sync::mpsc::sync_channel(1);
         let (tell_end, ended) = watch::channel(None);
         let log = launch.log.clone();
         thread::Builder::new()
@@ -65,7 +65,7 @@ impl Process {
                 let mut child = match command.spawn() {
                     Ok(child) => child,
                     Err(error) => {
-                        let _ = tell.send(Err(error));
+                        let _ = sender.send(Err(error));
                         return;
                     }
                 };
@@ -77,7 +77,7 @@ impl Process {
                     target: Mutex::new(Some(pid)),
                     ended,
                 });
-                let _ = tell.send(Ok(Arc::clone(&process)));
+                let _ = sender.send(Ok(Arc::clone(&process)));
                 // Reaping frees the number, and must not happen while somebody sends a signal.
                 let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
                 while waitid(Id::Pid(pid), flags) == Err(Errno::EINTR) {}
@@ -205,8 +205,8 @@ impl Processes {
         Ok(process)
     }
 
-    /// Starts no more, kills all, and waits (blocking) until they are gone or `patience` is over.
-    pub(crate) fn close(&self, patience: Duration) {
+    /// Starts no more, kills all, and waits (blocking) until they are gone or `timeout` is over.
+    pub(crate) fn close(&self, timeout: Duration) {
         let running = {
             let mut table = lock(&self.0);
             table.closed = true;
@@ -215,7 +215,7 @@ impl Processes {
         for process in &running {
             process.signal(Signal::SIGKILL);
         }
-        let until = Instant::now() + patience;
+        let until = Instant::now() + timeout;
         while running.iter().any(|process| !process.has_ended()) && Instant::now() < until {
             thread::sleep(Duration::from_millis(2));
         }

@@ -170,9 +170,9 @@ impl Snapshots {
         };
         match read::base(runtime, &location, object, &self.0.dir, |_| ()) {
             Ok(base) => SnapshotWork::Verified {
-                revision: base.facts.revision,
-                bytes: base.facts.bytes,
-                sha256: base.facts.sha256,
+                revision: base.summary.revision,
+                bytes: base.summary.bytes,
+                sha256: base.summary.sha256,
             },
             Err(error) => SnapshotWork::Damaged(format!("{}: {error}", object.key)),
         }

@@ -36,7 +36,7 @@ const BACKOFF: Backoff = Backoff::from_millis(200, 2_000);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Image {
     /// The release. The rest of the template changes nothing here.
-    pub(crate) make: MemberTemplate,
+    pub(crate) member_template: MemberTemplate,
     /// The binary.
     pub(crate) program: PathBuf,
 }
@@ -119,7 +119,7 @@ enum SupervisorCommand {
 #[derive(Debug)]
 pub(crate) struct Supervisor {
     name: MemberName,
-    wishes: mpsc::UnboundedSender<SupervisorCommand>,
+    commands: mpsc::UnboundedSender<SupervisorCommand>,
     seen: watch::Receiver<ProcessStatus>,
     task: JoinHandle<()>,
 }
@@ -140,7 +140,7 @@ impl Supervisor {
     /// Starts the member's first process.
     pub(crate) fn start(plan: Plan, image: Image, shared: Shared) -> Self {
         let name = plan.name.clone();
-        let (wishes, inbox) = mpsc::unbounded_channel();
+        let (commands, inbox) = mpsc::unbounded_channel();
         let mut member = Member {
             plan,
             image,
@@ -156,7 +156,7 @@ impl Supervisor {
         let task = tokio::spawn(member.run(inbox, publish));
         Self {
             name,
-            wishes,
+            commands,
             seen,
             task,
         }
@@ -181,7 +181,7 @@ impl Supervisor {
 
     /// Sends a signal to its process. It does not matter if there is none.
     pub(crate) fn signal(&self, signal: Signal) {
-        let _ = self.wishes.send(SupervisorCommand::Signal(signal));
+        let _ = self.commands.send(SupervisorCommand::Signal(signal));
     }
 
     /// Stops it and keeps it stopped. Returns when it is down.
@@ -211,7 +211,7 @@ impl Supervisor {
     ) -> oneshot::Receiver<Result<(), MemberError>> {
         let (reply, answer) = oneshot::channel();
         // If the task is gone, it has dropped the reply.
-        let _ = self.wishes.send(request(reply));
+        let _ = self.commands.send(request(reply));
         answer
     }
 
@@ -315,16 +315,19 @@ impl Member {
     }
 
     fn seen(&self) -> ProcessStatus {
-        let (incarnation, make) = (self.incarnation, self.image.make.clone());
+        let (incarnation, member_template) = (self.incarnation, self.image.member_template.clone());
         let process = match &self.phase {
             Phase::Held | Phase::Over => cluster::Process::Absent,
             Phase::Up { .. } | Phase::Stopping { .. } if self.exits == 0 => {
-                cluster::Process::Running { incarnation, make }
+                cluster::Process::Running {
+                    incarnation,
+                    member_template,
+                }
             }
             Phase::Up { .. } | Phase::Stopping { .. } | Phase::Waiting { .. } => {
                 cluster::Process::Failing {
                     incarnation,
-                    make,
+                    member_template,
                     exits: self.exits,
                     last_words: self.last_words.clone(),
                 }
@@ -339,7 +342,7 @@ impl Member {
         let launch = Launch {
             shim: self.plan.shim.clone(),
             program: self.image.program.clone(),
-            broken: self.plan.broken == Some(self.image.make.version),
+            broken: self.plan.broken == Some(self.image.member_template.version),
             config: self.plan.config.clone(),
             log: self.plan.log.clone(),
         };
@@ -347,7 +350,7 @@ impl Member {
             Ok(process) => {
                 self.shared.events.push(EventKind::Started {
                     member: self.plan.name.clone(),
-                    version: self.image.make.version,
+                    version: self.image.member_template.version,
                     incarnation: self.incarnation,
                     pid: process.pid,
                     cause,
@@ -363,7 +366,7 @@ impl Member {
     fn failed(&mut self, how: &str, last_words: String) {
         self.shared.events.push(EventKind::Exited {
             member: self.plan.name.clone(),
-            version: self.image.make.version,
+            version: self.image.member_template.version,
             how: how.to_owned(),
             last_words: last_words.clone(),
         });
@@ -393,7 +396,7 @@ impl Member {
             Phase::Stopping { then, .. } => {
                 self.shared.events.push(EventKind::Stopped {
                     member: self.plan.name.clone(),
-                    version: self.image.make.version,
+                    version: self.image.member_template.version,
                     how: how.to_owned(),
                 });
                 self.carry_on(then);

@@ -122,7 +122,7 @@ async fn process(lab: &Lab, member: usize, wanted: impl Fn(&Process) -> bool) ->
 fn running(incarnation: u64, version: Version) -> Process {
     Process::Running {
         incarnation,
-        make: MemberTemplate::plain(version),
+        member_template: MemberTemplate::plain(version),
     }
 }
 
@@ -230,14 +230,14 @@ async fn a_release_that_cannot_start_fails_with_its_last_words_and_can_be_put_ba
     let often = |seen: &Process| matches!(seen, Process::Failing { exits: 2.., .. });
     let Process::Failing {
         incarnation,
-        make,
+        member_template,
         last_words,
         ..
     } = process(&lab, 0, often).await
     else {
         unreachable!()
     };
-    assert_eq!((incarnation, make.version), (2, V35));
+    assert_eq!((incarnation, member_template.version), (2, V35));
     assert!(last_words.contains("bad-image"), "{last_words}");
 
     lab.set_template(V34).await.unwrap();
@@ -256,14 +256,14 @@ async fn a_killed_member_comes_back_as_it_was() {
     let failing = process(&lab, 0, |seen| matches!(seen, Process::Failing { .. })).await;
     let Process::Failing {
         incarnation,
-        make,
+        member_template,
         exits,
         ..
     } = failing
     else {
         unreachable!()
     };
-    assert_eq!((incarnation, make.version, exits), (1, V34, 1));
+    assert_eq!((incarnation, member_template.version, exits), (1, V34, 1));
     assert!(
         get(&lab, 0, "/version")
             .await

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::log::{Answer, DELETE_EVERY, Effect, Running, is_deleted_later};
 use super::roster::RosterMember;
-use super::{PATIENCE, Shared};
+use super::{Shared, TIMEOUT};
 use crate::etcd::{Error, Keys, Kv};
 
 /// How long a client waits before it tries something else after a failure.
@@ -85,7 +85,7 @@ impl Session {
         let value = tag.encode(self.shared.spec.value_size);
         let name = key.to_string();
         self.begin(key, Some(Effect::Put(tag)));
-        let answer = seat.client.put(name.as_bytes(), &value, None, PATIENCE);
+        let answer = seat.client.put(name.as_bytes(), &value, None, TIMEOUT);
         let answer = match answer.await {
             Ok(revision) => Answer::Done { revision },
             Err(error) => self.failed(seat, &error),
@@ -98,7 +98,7 @@ impl Session {
     async fn delete(&mut self, seat: &RosterMember, key: &Key) {
         let name = key.to_string();
         self.begin(key, Some(Effect::Delete));
-        let answer = seat.client.delete(Keys::One(name.as_bytes()), PATIENCE);
+        let answer = seat.client.delete(Keys::One(name.as_bytes()), TIMEOUT);
         let answer = match answer.await {
             Ok((1.., revision)) => Answer::Done { revision },
             // It was gone already: then its acknowledged write is lost, and will be found to be.
@@ -122,7 +122,7 @@ impl Session {
         self.begin(key, Some(Effect::Swap { expect, new }));
         let answer = seat
             .client
-            .txn_cas(name.as_bytes(), old.as_deref(), &value, PATIENCE)
+            .txn_cas(name.as_bytes(), old.as_deref(), &value, TIMEOUT)
             .await;
         let (answer, known) = match answer {
             Ok(cas) if cas.succeeded => {
@@ -143,7 +143,7 @@ impl Session {
     async fn read(&mut self, seat: &RosterMember, key: &Key) -> Option<Option<Tag>> {
         let name = key.to_string();
         self.begin(key, None);
-        let (answer, known) = match seat.client.get(name.as_bytes(), true, PATIENCE).await {
+        let (answer, known) = match seat.client.get(name.as_bytes(), true, TIMEOUT).await {
             Ok((kv, _)) => {
                 let found = kv.map(|kv| Tag::decode(&kv.value));
                 (Answer::Found(found), Some(found))
@@ -160,7 +160,7 @@ impl Session {
         let name = key.to_string();
         let call = self.shared.now();
         self.begin(&key, None);
-        let answer = match seat.client.get(name.as_bytes(), true, PATIENCE).await {
+        let answer = match seat.client.get(name.as_bytes(), true, TIMEOUT).await {
             Ok((kv, _)) => {
                 let found = kv.as_ref().map(held);
                 let stale = (found != Some(KeyState { tag, revision })).then_some(StaleRead {

@@ -99,7 +99,7 @@ pub(super) enum LoadError {
 /// The load under way, and who looks at the members meanwhile.
 struct Running {
     load: Load,
-    looking: MemberPoller,
+    poller: MemberPoller,
     members: Vec<(MemberName, Client)>,
     origin: Timestamp,
     seed: u64,
@@ -211,12 +211,12 @@ impl Running {
             .ok()
             .and_then(|age| Instant::now().checked_sub(age))
             .ok_or(LoadError::Origin(args.origin))?;
-        let looking = MemberPoller::start(members.clone(), MemberTimeline::note_all);
+        let poller = MemberPoller::start(members.clone(), MemberTimeline::note_all);
         let spec = LoadSpec::with_seed(args.seed);
         let load = Load::start(members.clone(), spec, origin).await?;
         Ok(Self {
             load,
-            looking,
+            poller,
             members,
             origin: args.origin,
             seed: args.seed,
@@ -244,7 +244,7 @@ impl Running {
         broken.extend(findings.faults());
         Ok(ClientObservations {
             gaps,
-            leader_changes: self.looking.seen().leader_changes(from, to),
+            leader_changes: self.poller.seen().leader_changes(from, to),
             hash_kv: checked.hash_kv,
             broken,
         })
@@ -255,7 +255,7 @@ impl Running {
         let ended = clock::now();
         let checked = check(&self.members, None, NAMES).await;
         let (findings, evidence) = judge(evidence).await?;
-        let seen = self.looking.seen();
+        let seen = self.poller.seen();
         let since = |moment: Timestamp| {
             let since = moment.as_millisecond() - self.origin.as_millisecond();
             u64::try_from(since).unwrap_or(0)

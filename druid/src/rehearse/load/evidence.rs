@@ -16,7 +16,7 @@ use super::{DEADLINE, Error, Shared};
 use crate::etcd::{self, Client, Keys, Kv, RangeOptions};
 
 /// How long one page of a read may take.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long to wait before asking again.
 const BREATH: Duration = Duration::from_millis(20);
@@ -27,16 +27,16 @@ const TRIES: u32 = 5;
 /// About how many bytes a page may have.
 const PAGE: usize = 1 << 20;
 
-/// Everything up to now; `told` is when the load was told to stop, if it was.
+/// Everything up to now; `reported` is when the load was told to stop, if it was.
 pub(super) async fn gather(
     shared: &Shared,
     filled: Option<&Filled>,
-    told: Option<u64>,
+    reported: Option<u64>,
 ) -> Result<Evidence, Error> {
     let (_, until) = current(&shared.roster).await?;
     catch_up(shared, until).await?;
     let mut evidence = Evidence {
-        record: shared.log.cut(told.unwrap_or_else(|| shared.now())),
+        record: shared.log.cut(reported.unwrap_or_else(|| shared.now())),
         until,
         contents: BTreeMap::new(),
         unread: BTreeMap::new(),
@@ -108,7 +108,7 @@ async fn current(roster: &Roster) -> Result<(i64, i64), Error> {
     let mut member = 0;
     loop {
         let client = &roster.pick(member).client;
-        match client.range(keys, options, super::PATIENCE).await {
+        match client.range(keys, options, super::TIMEOUT).await {
             Ok(range) => return Ok((range.count, range.revision)),
             Err(why) if Instant::now() > give_up => {
                 let waited = DEADLINE;
@@ -164,7 +164,7 @@ async fn verify(client: &Client, filled: &Filled, at: i64) -> Result<FillFinding
     .await?;
     let mut alive = Vec::new();
     for lease in &filled.leases {
-        if client.lease_keep_alive_once(*lease, PATIENCE).await? > 0 {
+        if client.lease_keep_alive_once(*lease, TIMEOUT).await? > 0 {
             alive.push(*lease);
         }
     }
@@ -206,10 +206,10 @@ async fn read_page(
     options: RangeOptions,
 ) -> Result<etcd::Range, etcd::Error> {
     for _ in 1..TRIES {
-        match client.range(keys, options, PATIENCE).await {
-            Err(error) if error.is_retryable() => sleep(PATIENCE / 20).await,
+        match client.range(keys, options, TIMEOUT).await {
+            Err(error) if error.is_retryable() => sleep(TIMEOUT / 20).await,
             done => return done,
         }
     }
-    client.range(keys, options, PATIENCE).await
+    client.range(keys, options, TIMEOUT).await
 }

@@ -9,7 +9,7 @@ use super::Error;
 use crate::etcd::{self, Client, Keys};
 
 /// How long one write may take.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How many of them are under way at once.
 const AT_ONCE: usize = 32;
@@ -48,7 +48,7 @@ pub(crate) async fn fill(
     let first = clients.first().ok_or(Error::NoMembers)?;
     let mut leases = Vec::new();
     for _ in 0..LEASES {
-        let granted = first.lease_grant(LEASE_TTL, PATIENCE).await;
+        let granted = first.lease_grant(LEASE_TTL, TIMEOUT).await;
         leases.push(granted.map_err(|why| failed("a lease", why))?);
     }
     let total = (0..spec.keys).map(|number| writes(spec, number)).sum();
@@ -129,17 +129,17 @@ async fn run(client: Client, spec: FillSpec, job: Job) -> Result<FilledBatch, Er
         Job::Batch { write, keys } => {
             let pair = |number: &u32| (spec.key(*number).into_bytes(), spec.value(*number, write));
             let pairs: Vec<_> = keys.iter().map(pair).collect();
-            let written = client.txn_put(&pairs, PATIENCE).await;
+            let written = client.txn_put(&pairs, TIMEOUT).await;
             (keys, written)
         }
         Job::Leased { number, lease } => {
             let (key, value) = (spec.key(number), spec.value(number, 0));
-            let written = client.put(key.as_bytes(), &value, Some(lease), PATIENCE);
+            let written = client.put(key.as_bytes(), &value, Some(lease), TIMEOUT);
             (vec![number], written.await)
         }
         Job::Deleted(number) => {
             let key = spec.key(number);
-            let deleted = client.delete(Keys::One(key.as_bytes()), PATIENCE).await;
+            let deleted = client.delete(Keys::One(key.as_bytes()), TIMEOUT).await;
             (vec![number], deleted.map(|(_, revision)| revision))
         }
     };

@@ -34,7 +34,7 @@ use log::Log;
 use roster::Roster;
 
 /// How long a client waits for an answer.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long the load may take to start, to catch up, or to read what is there.
 const DEADLINE: Duration = Duration::from_secs(20);
@@ -67,7 +67,7 @@ pub(crate) struct LoadSpec {
 impl LoadSpec {
     /// About 450 writes a second: plenty to notice a gap of 10 ms, and it leaves a processor of
     /// two to the members. Many slow writers rather than a few fast ones: at a change of leader
-    /// those with a write under way may all wait for [`PATIENCE`], and the gap is to be measured
+    /// those with a write under way may all wait for [`TIMEOUT`], and the gap is to be measured
     /// by the others.
     pub(crate) fn with_seed(seed: u64) -> Self {
         Self {
@@ -162,7 +162,7 @@ pub(crate) struct Load {
     /// Those that end by themselves when told to stop.
     clients: JoinSet<()>,
     /// Those that go on until they are aborted: the watchers, and whoever looks after the roster.
-    attendants: JoinSet<()>,
+    background: JoinSet<()>,
 }
 
 impl Load {
@@ -185,10 +185,10 @@ impl Load {
             roster,
             stopping: AtomicBool::new(false),
         });
-        let mut attendants = JoinSet::new();
-        attendants.spawn(roster::monitor(Arc::clone(&shared)));
+        let mut background = JoinSet::new();
+        background.spawn(roster::monitor(Arc::clone(&shared)));
         for index in 0..spec.watchers {
-            attendants.spawn(watcher::run(Arc::clone(&shared), index, after));
+            background.spawn(watcher::run(Arc::clone(&shared), index, after));
         }
         let mut clients = JoinSet::new();
         let mut ids = 0..;
@@ -204,7 +204,7 @@ impl Load {
         Ok(Self {
             shared,
             clients,
-            attendants,
+            background,
         })
     }
 
@@ -228,13 +228,13 @@ impl Load {
     /// Ends the load: each client finishes what it is about, the watchers catch up, and the
     /// whole record is checked against what is there.
     pub(crate) async fn stop(mut self, filled: Option<&Filled>) -> Result<Evidence, Error> {
-        let told = self.now();
+        let reported = self.now();
         self.shared.stopping.store(true, Ordering::Relaxed);
         while let Some(ended) = self.clients.join_next().await {
             ended.map_err(Error::ClientDied)?;
         }
-        let evidence = evidence::gather(&self.shared, filled, Some(told)).await?;
-        self.attendants.shutdown().await;
+        let evidence = evidence::gather(&self.shared, filled, Some(reported)).await?;
+        self.background.shutdown().await;
         Ok(evidence)
     }
 }

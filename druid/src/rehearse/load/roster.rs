@@ -14,7 +14,7 @@ use crate::etcd::Client;
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long it may take to say so.
-const PROBE_PATIENCE: Duration = Duration::from_millis(300);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The members in a fixed order.
 #[derive(Debug)]
@@ -80,7 +80,7 @@ pub(super) async fn monitor(shared: Arc<Shared>) {
             if seat.up.load(Ordering::Relaxed) {
                 continue;
             }
-            let answer = seat.client.get(key.as_bytes(), true, PROBE_PATIENCE).await;
+            let answer = seat.client.get(key.as_bytes(), true, PROBE_TIMEOUT).await;
             if answer.is_ok() {
                 seat.up.store(true, Ordering::Relaxed);
             }

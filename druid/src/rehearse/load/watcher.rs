@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use druid_core::rehearse::oracle::{Change, Key, LOAD_PREFIX, Tag, watch};
 
-use super::{PATIENCE, Shared};
+use super::{Shared, TIMEOUT};
 use crate::etcd::{Error, Event, Kind, Watch};
 
 /// How long a stream may be silent before it is asked where it is.
@@ -27,7 +27,7 @@ pub(super) async fn run(shared: Arc<Shared>, index: u16, after: i64) {
     let mut next = after + 1;
     for member in usize::from(index).. {
         let seat = shared.roster.pick(member);
-        let opened = seat.client.watch(LOAD_PREFIX.as_bytes(), next, PATIENCE);
+        let opened = seat.client.watch(LOAD_PREFIX.as_bytes(), next, TIMEOUT);
         let ended = match opened.await {
             Ok(watch) => follow(&shared, index, watch, &mut next).await,
             Err(error) => Err(error),

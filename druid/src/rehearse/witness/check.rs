@@ -23,14 +23,14 @@ pub(crate) struct CheckResult {
 }
 
 /// Looks, while load may go on. `version`: what all should run and have agreed on, if that is known.
-/// `patience`: for so long a member that does not answer is asked again; where members are known by a
+/// `timeout`: for so long a member that does not answer is asked again; where members are known by a
 /// name, the name server takes a while to learn that one has another address.
 pub(crate) async fn check(
     members: &Members,
     version: Option<Version>,
-    patience: Duration,
+    timeout: Duration,
 ) -> CheckResult {
-    let etcd = answered(members, patience).await;
+    let etcd = answered(members, timeout).await;
     let mut broken = Vec::new();
     for (name, answer) in &etcd.members {
         let status = match answer {
@@ -73,12 +73,12 @@ pub(crate) async fn check(
 }
 
 /// What all of them say, or those that do after so long.
-async fn answered(members: &Members, patience: Duration) -> ClusterState {
+async fn answered(members: &Members, timeout: Duration) -> ClusterState {
     let began = Instant::now();
     loop {
         let etcd = observe::etcd(members, DEADLINE).await;
         let silent = etcd.members.values().any(|it| it.status().is_none());
-        if !silent || began.elapsed() >= patience {
+        if !silent || began.elapsed() >= timeout {
             return etcd;
         }
         tokio::time::sleep(AGAIN).await;

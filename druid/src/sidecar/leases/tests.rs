@@ -16,7 +16,7 @@ use super::*;
 use crate::web::serve::{self, Answer, Service};
 
 #[derive(Debug, Default)]
-struct Keeper {
+struct FakeLeases {
     leases: Mutex<BTreeMap<String, Value>>,
     /// So many patches to come are refused, as another was faster.
     conflicts: Mutex<u32>,
@@ -25,16 +25,16 @@ struct Keeper {
     asked: AtomicU32,
 }
 
-impl Keeper {
+impl FakeLeases {
     fn of(&self, name: &str) -> Value {
         let leases = self.leases.lock().unwrap_or_else(PoisonError::into_inner);
         leases.get(name).cloned().unwrap_or_default()
     }
 }
 
-fn merge(into: &mut Value, wish: &Value) {
-    let Value::Object(fields) = wish else {
-        *into = wish.clone();
+fn merge(into: &mut Value, requested: &Value) {
+    let Value::Object(fields) = requested else {
+        *into = requested.clone();
         return;
     };
     if !into.is_object() {
@@ -45,7 +45,7 @@ fn merge(into: &mut Value, wish: &Value) {
     }
 }
 
-struct Api(Arc<Keeper>);
+struct Api(Arc<FakeLeases>);
 
 impl Service for Api {
     async fn answer(&self, request: Request<Incoming>) -> Answer {
@@ -75,8 +75,8 @@ impl Service for Api {
             if head.headers["content-type"] != "application/merge-patch+json" {
                 return serve::empty(StatusCode::UNSUPPORTED_MEDIA_TYPE);
             }
-            let wish: Value = serde_json::from_slice(&body).unwrap();
-            let wanted = &wish["metadata"]["resourceVersion"];
+            let requested: Value = serde_json::from_slice(&body).unwrap();
+            let wanted = &requested["metadata"]["resourceVersion"];
             let mut conflicts = self.0.conflicts.lock().unwrap();
             if *conflicts > 0
                 || (!wanted.is_null() && *wanted != lease["metadata"]["resourceVersion"])
@@ -84,14 +84,17 @@ impl Service for Api {
                 *conflicts = conflicts.saturating_sub(1);
                 return serve::empty(StatusCode::CONFLICT);
             }
-            merge(lease, &wish);
+            merge(lease, &requested);
         }
         serve::reply(StatusCode::OK, "application/json", lease.to_string())
     }
 }
 
-async fn api(dir: &Path, leases: &[(&str, Value)]) -> (Leases, Arc<Keeper>, watch::Sender<bool>) {
-    let keeper = Arc::new(Keeper::default());
+async fn api(
+    dir: &Path,
+    leases: &[(&str, Value)],
+) -> (Leases, Arc<FakeLeases>, watch::Sender<bool>) {
+    let keeper = Arc::new(FakeLeases::default());
     let named = leases
         .iter()
         .map(|(name, lease)| ((*name).to_owned(), lease.clone()));
@@ -159,9 +162,9 @@ async fn an_api_server_that_fails_is_named_with_the_lease() {
     let expected = "GET of lease delta: 500 Internal Server Error: etcdserver: request timed out";
     assert_eq!(error, expected);
     // Not to know is neither yes nor no.
-    let (ran, told) = leases.read(&"m".into()).await;
+    let (ran, reported) = leases.read(&"m".into()).await;
     assert!(matches!(
-        (ran, told),
+        (ran, reported),
         (RunHistory::Unknown(_), LeaseInstruction::Unknown(_))
     ));
 }
@@ -177,7 +180,7 @@ async fn an_api_server_that_says_nothing_is_given_up_and_tried_again_later() {
         error.ends_with("/leases/delta: no answer within 100ms"),
         "{error}"
     );
-    let (tell, progress) = watch::channel(Progress {
+    let (sender, progress) = watch::channel(Progress {
         tick: 1,
         full: None,
         delta: None,
@@ -196,7 +199,7 @@ async fn an_api_server_that_says_nothing_is_given_up_and_tried_again_later() {
     let _ = tokio::time::timeout(Duration::from_secs(1), counting).await;
     // The one above, and one of those that follow.
     assert_eq!(open.len(), 2);
-    drop(tell);
+    drop(sender);
     let ended = tokio::time::timeout(Duration::from_secs(5), following).await;
     ended.unwrap().unwrap();
 }

@@ -40,7 +40,7 @@ impl Child {
             .stdin(Stdio::null())
             // Ctrl-C in a terminal is for us: we stop it in order.
             .process_group(0);
-        let (tell, started) = std::sync::mpsc::sync_channel(1);
+        let (sender, started) = std::sync::mpsc::sync_channel(1);
         let (tell_end, ended) = watch::channel(None);
         thread::Builder::new()
             .name("etcd".to_owned())
@@ -48,12 +48,12 @@ impl Child {
                 let pid = match command.spawn() {
                     Ok(child) => Pid::from_raw(child.id().cast_signed()),
                     Err(error) => {
-                        let _ = tell.send(Err(error));
+                        let _ = sender.send(Err(error));
                         return;
                     }
                 };
                 let target = Arc::new(Mutex::new(Some(pid)));
-                let _ = tell.send(Ok((pid, Arc::clone(&target))));
+                let _ = sender.send(Ok((pid, Arc::clone(&target))));
                 tell_end.send_replace(Some(bury_until(pid, &target)));
             })?;
         let (pid, target) = started.recv().map_err(io::Error::other)??;

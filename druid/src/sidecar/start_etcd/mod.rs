@@ -24,7 +24,7 @@ use tokio::sync::{mpsc, watch};
 
 pub(crate) use args::Args;
 
-use crate::web::WebError;
+use crate::web::HttpError;
 use crate::web::serve;
 use crate::web::serve::certificate_error::CertificateError;
 use crate::web::serve::tls::Certificates;
@@ -38,7 +38,7 @@ use sidecar::Sidecar;
 #[derive(Debug, Error)]
 enum StartError {
     #[error(transparent)]
-    Web(#[from] WebError),
+    HttpClient(#[from] HttpError),
     #[error(transparent)]
     File(#[from] FileError),
     #[error("the configuration that the sidecar gave: {0}")]
@@ -143,7 +143,7 @@ async fn start(args: &Args) -> Result<u8, StartError> {
         certificates,
         asks,
     };
-    attend(args, &files, &child, probe, serving, asked).await
+    supervise(args, &files, &child, probe, serving, asked).await
 }
 
 struct Serving {
@@ -153,7 +153,7 @@ struct Serving {
 }
 
 /// Until etcd has ended.
-async fn attend(
+async fn supervise(
     args: &Args,
     files: &Files,
     child: &Child,
@@ -170,16 +170,16 @@ async fn attend(
         stopped,
     ));
     let mut how = None;
-    let patience = args.etcd_ready_timeout.0;
-    let mut late = std::pin::pin!(tokio::time::sleep(patience));
-    let mut waiting = !patience.is_zero();
+    let limit = args.etcd_ready_timeout.0;
+    let mut late = std::pin::pin!(tokio::time::sleep(limit));
+    let mut waiting = !limit.is_zero();
     let end = loop {
         tokio::select! {
             end = child.ended() => break end,
             () = &mut late, if waiting => {
                 waiting = false;
                 if !probe.was_ready() {
-                    tracing::error!(?patience, "etcd is not ready; it is waited for further");
+                    tracing::error!(patience = ?limit, "etcd is not ready; it is waited for further");
                 }
             }
             Some(ask) = asked.recv() => match (how, ask) {
@@ -208,12 +208,12 @@ fn finish(files: &Files, end: End, how: Option<StopRequest>, ready: bool) -> Res
         StopRequest::Signal(signal) => signal,
         StopRequest::Stop => Signal::Terminate,
     });
-    let farewell = marker::farewell(end, asked, ready);
-    if let Some(signal) = farewell.marker {
+    let exit_record = marker::exit_record(end, asked, ready);
+    if let Some(signal) = exit_record.marker {
         files.write_marker(signal)?;
     }
-    tracing::info!(?end, code = farewell.code, "etcd has ended");
-    Ok(farewell.code)
+    tracing::info!(?end, code = exit_record.code, "etcd has ended");
+    Ok(exit_record.code)
 }
 
 fn listen_to_signals(asks: mpsc::Sender<StopRequest>) -> std::io::Result<()> {

@@ -10,19 +10,19 @@ use druid_core::sidecar::marker;
 use http::StatusCode;
 
 use super::Args;
-use crate::web::{Answer, Trust, Web, WebError};
+use crate::web::{Answer, HttpClient, HttpError, Trust};
 
 /// For an answer that costs nothing.
 const QUICK: Duration = Duration::from_secs(10);
 /// `/config` asks the other members, and etcd-backup-restore takes its time over it.
 const SLOW: Duration = Duration::from_secs(90);
 /// How often the same trouble is told.
-const TELL_EVERY: Duration = Duration::from_secs(30);
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(crate) struct Sidecar {
     url: String,
-    web: Web,
+    http_client: HttpClient,
 }
 
 /// Tells each trouble once, and again from time to time.
@@ -38,7 +38,7 @@ impl ThrottledLog {
         let old = self
             .last
             .as_ref()
-            .is_some_and(|(said, when)| *said == why && when.elapsed() < TELL_EVERY);
+            .is_some_and(|(said, when)| *said == why && when.elapsed() < LOG_INTERVAL);
         if !old {
             tracing::warn!(why, "{what}; it is tried again");
             self.last = Some((why, Instant::now()));
@@ -53,14 +53,14 @@ impl ThrottledLog {
 }
 
 impl Sidecar {
-    pub(crate) fn new(args: &Args) -> Result<Self, WebError> {
+    pub(crate) fn new(args: &Args) -> Result<Self, HttpError> {
         let trust = match &args.backup_restore_ca_cert_bundle_path {
             Some(path) => Trust::of_file(path)?,
             None => Trust::default(),
         };
         Ok(Self {
             url: args.sidecar_url(),
-            web: Web::new(&trust)?,
+            http_client: HttpClient::new(&trust)?,
         })
     }
 
@@ -139,7 +139,7 @@ impl Sidecar {
     async fn ok(&self, path: &str, deadline: Duration) -> Result<Answer, String> {
         let url = format!("{}{path}", self.url);
         let answer = self
-            .web
+            .http_client
             .get(&url, deadline)
             .await
             .map_err(|error| error.to_string())?;

@@ -98,8 +98,8 @@ pub(crate) async fn serve(
             let (service, stop) = (Arc::clone(&service), stop.clone());
             let response_budget = response_budget.clone();
             connections.begin(peer, |busy| async move {
-                let room = (busy, response_budget);
-                connection((stream, peer), acceptor, service, stop, room).await;
+                let limits = (busy, response_budget);
+                connection((stream, peer), acceptor, service, stop, limits).await;
             });
         }
     };
@@ -118,7 +118,7 @@ async fn connection(
     acceptor: Option<Acceptor>,
     service: Arc<impl Service>,
     stop: watch::Receiver<bool>,
-    room: (Busy, ResponseBudget),
+    limits: (Busy, ResponseBudget),
 ) {
     let _ = stream.set_nodelay(true);
     let mut caller = Caller {
@@ -126,13 +126,13 @@ async fn connection(
         known: None,
     };
     let Some(Acceptor { tls, clients }) = acceptor else {
-        return requests(stream, service, stop, room, (caller, false)).await;
+        return requests(stream, service, stop, limits, (caller, false)).await;
     };
     // A handshake that fails is the client's to tell: probes of ports are common.
     if let Ok(Ok(stream)) = tokio::time::timeout(HEAD, tls.accept(stream)).await {
         let shown = stream.get_ref().1.peer_certificates();
         caller.known = clients.map(|it| it.know(shown));
-        requests(stream, service, stop, room, (caller, true)).await;
+        requests(stream, service, stop, limits, (caller, true)).await;
     }
 }
 
@@ -144,10 +144,10 @@ async fn requests<S: Service>(
     (caller, tls): (Caller, bool),
 ) {
     let late = Arc::new(Notify::new());
-    let told = Arc::clone(&late);
+    let reported = Arc::clone(&late);
     let answer = service_fn(move |mut request: Request<Incoming>| {
         let (service, busy) = (Arc::clone(&service), busy.clone());
-        let (response_budget, late) = (response_budget.clone(), Arc::clone(&told));
+        let (response_budget, late) = (response_budget.clone(), Arc::clone(&reported));
         async move {
             request.extensions_mut().insert(busy.clone());
             request.extensions_mut().insert(caller);

@@ -29,7 +29,7 @@ impl Default for ResponseBudget {
 /// An answer that has room until it is taken.
 struct BudgetedBody {
     bytes: Bytes,
-    _room: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
     _taken: Arc<()>,
 }
 
@@ -49,8 +49,8 @@ impl ResponseBudget {
         if bytes.len() <= SMALL {
             return Answer::from_parts(head, Full::new(bytes));
         }
-        let room = Arc::clone(&self.0).acquire_many_owned(kib(bytes.len()));
-        let Ok(Ok(room)) = tokio::time::timeout(WAITS, room).await else {
+        let permit = Arc::clone(&self.0).acquire_many_owned(kib(bytes.len()));
+        let Ok(Ok(permit)) = tokio::time::timeout(WAITS, permit).await else {
             let why = "others take their answers too slowly: try again\n";
             return text(StatusCode::SERVICE_UNAVAILABLE, why);
         };
@@ -64,7 +64,7 @@ impl ResponseBudget {
         });
         let held = BudgetedBody {
             bytes,
-            _room: room,
+            _permit: permit,
             _taken: taken,
         };
         Answer::from_parts(head, Full::new(Bytes::from_owner(held)))

@@ -5,7 +5,7 @@ use std::time::Instant;
 use rcgen::{CertifiedKey, generate_simple_self_signed};
 
 use super::*;
-use crate::web::{Trust, Web};
+use crate::web::{HttpClient, Trust};
 
 struct Echo;
 
@@ -15,7 +15,7 @@ impl Service for Echo {
         match path.as_str() {
             "/slow" => tokio::time::sleep(Duration::from_millis(300)).await,
             "/large" => return text(StatusCode::OK, "x".repeat(LARGE)),
-            "/read" => match body(request, LARGE, PATIENCE).await {
+            "/read" => match body(request, LARGE, TIMEOUT).await {
                 Ok(body) => return text(StatusCode::OK, body.len().to_string()),
                 Err(why) => return text(StatusCode::BAD_REQUEST, why),
             },
@@ -26,7 +26,7 @@ impl Service for Echo {
 }
 
 const LARGE: usize = 4 << 20;
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 async fn start(
     certificates: Option<Certificates>,
@@ -41,9 +41,10 @@ async fn start(
 #[tokio::test]
 async fn a_request_under_way_is_answered_when_serving_ends() {
     let (port, stop, served) = start(None).await;
-    let web = Web::new(&Trust::default()).unwrap();
+    let http_client = HttpClient::new(&Trust::default()).unwrap();
     let slow = tokio::spawn(async move {
-        web.get(&format!("http://127.0.0.1:{port}/slow"), PATIENCE)
+        http_client
+            .get(&format!("http://127.0.0.1:{port}/slow"), TIMEOUT)
             .await
     });
     tokio::time::sleep(Duration::from_millis(100)).await;
@@ -97,15 +98,18 @@ async fn a_thousand_clients_that_say_nothing_keep_nobody_waiting() {
         (0..1000).map(connect).collect::<Vec<_>>()
     });
     let silent = silent.await.unwrap();
-    let web = Web::new(&Trust::default()).unwrap();
+    let http_client = HttpClient::new(&Trust::default()).unwrap();
     let began = Instant::now();
     let url = format!("http://127.0.0.1:{port}/healthz");
-    let answer = web.get(&url, Duration::from_secs(1)).await.unwrap();
+    let answer = http_client.get(&url, Duration::from_secs(1)).await.unwrap();
     assert_eq!(&answer.body[..], b"/healthz");
     assert!(began.elapsed() < Duration::from_secs(1));
     let post = Request::post(format!("http://127.0.0.1:{port}/read"));
     let post = post.body(Full::new("whole".into())).unwrap();
-    let answer = web.send(post, Duration::from_secs(1)).await.unwrap();
+    let answer = http_client
+        .send(post, Duration::from_secs(1))
+        .await
+        .unwrap();
     assert_eq!(&answer.body[..], b"5");
     drop(silent);
 }
@@ -117,15 +121,15 @@ async fn a_renewed_certificate_is_used_and_a_broken_one_is_not() {
     let (cert, key) = (dir.path().join("tls.crt"), dir.path().join("tls.key"));
     let renew = || -> String {
         let CertifiedKey {
-            cert: made,
+            cert: created,
             signing_key,
         } = generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-        std::fs::write(&cert, made.pem()).unwrap();
+        std::fs::write(&cert, created.pem()).unwrap();
         std::fs::write(&key, signing_key.serialize_pem()).unwrap();
-        made.pem()
+        created.pem()
     };
-    let web = |pem: &str| {
-        Web::new(&Trust {
+    let http_client = |pem: &str| {
+        HttpClient::new(&Trust {
             ca: pem.as_bytes().to_vec(),
             pair: None,
         })
@@ -134,22 +138,22 @@ async fn a_renewed_certificate_is_used_and_a_broken_one_is_not() {
     let first = renew();
     let (port, _stop, _served) = start(Some(Certificates::read(&cert, &key).unwrap())).await;
     let url = format!("https://localhost:{port}/x");
-    let answer = web(&first).get(&url, PATIENCE).await.unwrap();
+    let answer = http_client(&first).get(&url, TIMEOUT).await.unwrap();
     assert_eq!(&answer.body[..], b"/x");
     let second = renew();
     tokio::time::sleep(EVERY_AND_A_BIT).await;
     assert!(
-        web(&second).get(&url, PATIENCE).await.is_ok(),
+        http_client(&second).get(&url, TIMEOUT).await.is_ok(),
         "the new one is served"
     );
     assert!(
-        web(&first).get(&url, PATIENCE).await.is_err(),
+        http_client(&first).get(&url, TIMEOUT).await.is_err(),
         "the old one is not"
     );
     std::fs::write(&key, "nonsense").unwrap();
     tokio::time::sleep(EVERY_AND_A_BIT).await;
     assert!(
-        web(&second).get(&url, PATIENCE).await.is_ok(),
+        http_client(&second).get(&url, TIMEOUT).await.is_ok(),
         "the last good one stays"
     );
 }

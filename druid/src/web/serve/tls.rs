@@ -83,7 +83,7 @@ struct Paths {
 struct State {
     acceptor: Acceptor,
     stamp: Stamps,
-    looked: Instant,
+    checked_at: Instant,
 }
 
 /// Of all files.
@@ -104,7 +104,7 @@ impl Files {
         let state = State {
             acceptor: paths.load()?,
             stamp,
-            looked: Instant::now(),
+            checked_at: Instant::now(),
         };
         let state = Mutex::new(state);
         Ok(Self { paths, state })
@@ -113,8 +113,8 @@ impl Files {
     /// Files that have become unusable leave the old ones in use.
     fn acceptor(&self) -> Acceptor {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        if state.looked.elapsed() >= EVERY {
-            state.looked = Instant::now();
+        if state.checked_at.elapsed() >= EVERY {
+            state.checked_at = Instant::now();
             self.refresh(&mut state);
         }
         state.acceptor.clone()

@@ -4,7 +4,7 @@
 use serde_json::json;
 
 use crate::common_operator::etcd::Address;
-use crate::common_operator::space::{Space, text};
+use crate::common_operator::namespace::{Namespace, text};
 use crate::common_operator::writer::Writer;
 use crate::common_operator::{Operator, eventually};
 use crate::recovery::{
@@ -14,7 +14,7 @@ use crate::tasks::await_success;
 
 /// A node that the API server knows, and that nobody works on.
 struct Dead<'a> {
-    space: &'a Space,
+    ns: &'a Namespace,
     /// The one that works.
     other: String,
 }
@@ -23,18 +23,18 @@ const NAME: &str = "dead";
 
 impl<'a> Dead<'a> {
     /// It is the only one that takes pods.
-    fn new(space: &'a Space) -> Self {
-        let all = space.list("nodes");
+    fn new(ns: &'a Namespace) -> Self {
+        let all = ns.list("nodes");
         let other = text(&all[0]["metadata"]["name"]);
-        let dead = Self { space, other };
-        dead.space.kubectl(&["cordon", &dead.other]);
+        let dead = Self { ns, other };
+        dead.ns.kubectl(&["cordon", &dead.other]);
         let node = json!({
             "apiVersion": "v1", "kind": "Node", "metadata": { "name": NAME },
         });
-        space.operator.cluster.apply(&[node]);
-        let room = json!({ "cpu": "8", "memory": "16Gi", "pods": "100" });
+        ns.operator.cluster.apply(&[node]);
+        let capacity = json!({ "cpu": "8", "memory": "16Gi", "pods": "100" });
         let status = json!({ "status": {
-            "capacity": room, "allocatable": room,
+            "capacity": capacity, "allocatable": capacity,
             "conditions": [{ "type": "Ready", "status": "True" }],
         } });
         let patch = [
@@ -44,30 +44,30 @@ impl<'a> Dead<'a> {
             "--subresource=status",
             "--type=merge",
         ];
-        space.kubectl(&[&patch[..], &["--patch", &status.to_string()]].concat());
+        ns.kubectl(&[&patch[..], &["--patch", &status.to_string()]].concat());
         dead
     }
 
     /// A pod that is made anew is there, and never runs.
     fn takes(&self, pod: &str) {
-        self.space.kubectl(&["delete", "pod", pod]);
+        self.ns.kubectl(&["delete", "pod", pod]);
         eventually("the pod is on the dead node", || {
-            let pods = self.space.member_pods();
+            let pods = self.ns.member_pods();
             let pod = pods.iter().find(|it| it["metadata"]["name"] == pod)?;
             (pod["spec"]["nodeName"] == NAME).then_some(())
         });
-        self.space.kubectl(&["uncordon", &self.other]);
+        self.ns.kubectl(&["uncordon", &self.other]);
     }
 
     /// Somebody says that it does not come back.
     fn is_given_up(&self) {
-        self.space.kubectl(&["delete", "node", NAME]);
+        self.ns.kubectl(&["delete", "node", NAME]);
     }
 }
 
 impl Drop for Dead<'_> {
     fn drop(&mut self) {
-        let cluster = &self.space.operator.cluster;
+        let cluster = &self.ns.operator.cluster;
         let _ = cluster.try_kubectl(&["uncordon", &self.other]);
         let _ = cluster.try_kubectl(&["delete", "node", NAME, "--ignore-not-found"]);
     }
@@ -79,30 +79,30 @@ fn a_pod_on_a_node_that_does_not_answer_ends_a_recovery_until_the_node_is_given_
         return;
     };
     let _alone = Operator::alone();
-    let space = Space::new(operator, "deadnode");
-    space.ready("main", &space.spec("main"));
-    let writer = Writer::start(Address::plain(space.client("main")));
-    let survivor = leader(&space);
+    let ns = Namespace::new(operator, "deadnode");
+    ns.ready("main", &ns.spec("main"));
+    let writer = Writer::start(Address::plain(ns.client("main")));
+    let survivor = leader(&ns);
     let lost = others(&survivor);
-    destroy(&space, &lost);
-    await_loss(&space);
-    let dead = Dead::new(&space);
+    destroy(&ns, &lost);
+    await_loss(&ns);
+    let dead = Dead::new(&ns);
     dead.takes(lost[0]);
 
-    recover(&space, "early", &json!({ "scaleDownTimeout": "45s" }));
-    let said = await_end(&space, "early", "Failed", "ERR_MEMBERS_NOT_HELD");
+    recover(&ns, "early", &json!({ "scaleDownTimeout": "45s" }));
+    let said = await_end(&ns, "early", "Failed", "ERR_MEMBERS_NOT_HELD");
     assert!(said.contains(lost[0]) && said.contains("Node"), "{said}");
     assert!(!said.contains(&survivor), "{said}");
-    await_free(&space);
+    await_free(&ns);
 
     dead.is_given_up();
-    recover(&space, "recover", &json!({}));
-    let status = await_success(&space, "recover");
+    recover(&ns, "recover", &json!({}));
+    let status = await_success(&ns, "recover");
     assert_eq!(
         text(&status["result"]["recoveredFrom"]),
         survivor,
         "{status:#}"
     );
-    is_whole(&space);
+    is_whole(&ns);
     writer.finish();
 }

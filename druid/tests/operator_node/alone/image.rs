@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::common_operator::etcd::Address;
-use crate::common_operator::space::{Space, condition, enabled, text};
+use crate::common_operator::namespace::{Namespace, condition, enabled, text};
 use crate::common_operator::writer::Writer;
 use crate::common_operator::{NEW, OLD, Operator, eventually};
 
@@ -37,27 +37,26 @@ fn an_image_that_cannot_be_had_costs_one_member_a_restart_and_no_more() {
         return;
     };
     let _alone = Operator::alone();
-    let space = Space::new(operator, "image");
-    space.ready("main", &space.spec("main"));
-    let (before, since) = (space.pods("main"), space.mark());
-    let writer = Writer::start(Address::plain(space.client("main")));
-    space
-        .operator
+    let ns = Namespace::new(operator, "image");
+    ns.ready("main", &ns.spec("main"));
+    let (before, since) = (ns.pods("main"), ns.mark());
+    let writer = Writer::start(Address::plain(ns.client("main")));
+    ns.operator
         .install_with(false, |all| nowhere(all, "etcd-wrapper-next"));
-    space.patch("main", &enabled(true));
-    let upgrade = space.await_phase("main", 1, NEW, "RolledBack");
+    ns.patch("main", &enabled(true));
+    let upgrade = ns.await_phase("main", 1, NEW, "RolledBack");
     assert!(
         text(&upgrade["message"]).contains("ErrImagePull")
             || text(&upgrade["message"]).contains("ImagePullBackOff"),
         "{upgrade}"
     );
-    space.await_event("Warning", "UpgradeRolledBack");
-    let replaced = space.await_event("Normal", "PodReplaced");
+    ns.await_event("Warning", "UpgradeRolledBack");
+    let replaced = ns.await_event("Normal", "PodReplaced");
     assert!(
         text(&replaced["note"]).contains("ImageCheckFailed"),
         "{replaced}"
     );
-    let after = space.pods("main");
+    let after = ns.pods("main");
     let other: Vec<_> = after
         .iter()
         .filter(|(name, it)| before[*name] != **it)
@@ -68,13 +67,13 @@ fn an_image_that_cannot_be_had_costs_one_member_a_restart_and_no_more() {
         "{after:?}"
     );
     // Once for the new release, once back.
-    assert_eq!(space.made(since).get(other[0].0), Some(&2));
-    assert_eq!(condition(&space.etcd("main"), "UpgradeComplete"), "False");
+    assert_eq!(ns.restarts_since(since).get(other[0].0), Some(&2));
+    assert_eq!(condition(&ns.etcd("main"), "UpgradeComplete"), "False");
     eventually("it is well", || {
-        (condition(&space.etcd("main"), "AllMembersReady") == "True").then_some(())
+        (condition(&ns.etcd("main"), "AllMembersReady") == "True").then_some(())
     });
     writer.finish();
-    space.operator.install(false);
+    ns.operator.install(false);
 }
 
 #[test]
@@ -83,13 +82,12 @@ fn pods_that_wait_for_an_image_are_made_anew_once_another_is_named() {
         return;
     };
     let _alone = Operator::alone();
-    let space = Space::new(operator, "stranded");
-    space
-        .operator
+    let ns = Namespace::new(operator, "stranded");
+    ns.operator
         .install_with(false, |all| nowhere(all, "etcd-wrapper"));
-    space.create("main", &space.spec("main"));
+    ns.create("main", &ns.spec("main"));
     eventually("its pods wait for their image", || {
-        let pods = space.list("pods");
+        let pods = ns.list("pods");
         let waits = |pod: &Value| {
             let all = pod["status"]["containerStatuses"].as_array();
             let mut all = all.into_iter().flatten();
@@ -97,13 +95,13 @@ fn pods_that_wait_for_an_image_are_made_anew_once_another_is_named() {
         };
         (pods.len() == 3 && pods.iter().all(waits)).then_some(())
     });
-    let before = space.pods("main");
-    space.operator.install(false);
-    space.await_ready("main");
-    let after = space.pods("main");
+    let before = ns.pods("main");
+    ns.operator.install(false);
+    ns.await_ready("main");
+    let after = ns.pods("main");
     assert!(
         after.iter().all(|(name, it)| it.uid != before[name].uid),
         "{after:?}"
     );
-    assert_eq!(space.versions("main", None), [OLD.to_owned()].into());
+    assert_eq!(ns.versions("main", None), [OLD.to_owned()].into());
 }

@@ -6,12 +6,12 @@ use serde_json::{Value, json};
 
 use crate::common_operator::Operator;
 use crate::common_operator::etcd::Address;
-use crate::common_operator::space::{Space, text};
+use crate::common_operator::namespace::{Namespace, text};
 use crate::common_operator::writer::Writer;
 use crate::maintenance::{both, fragment, is_whole};
 use crate::tasks::{create, task};
 
-const PATIENCE: Duration = Duration::from_mins(4);
+const TIMEOUT: Duration = Duration::from_mins(4);
 
 #[test]
 fn an_operator_that_dies_at_every_step_leaves_maintenance_to_the_next_one() {
@@ -19,19 +19,19 @@ fn an_operator_that_dies_at_every_step_leaves_maintenance_to_the_next_one() {
         return;
     };
     let _alone = Operator::alone();
-    let space = Space::new(operator, "resumed");
-    let mut spec = space.spec("main");
+    let ns = Namespace::new(operator, "resumed");
+    let mut spec = ns.spec("main");
     // Without backups, the history is not needed by anybody.
     spec["backup"] = json!({});
-    space.ready("main", &spec);
-    let address = Address::plain(space.client("main"));
+    ns.ready("main", &spec);
+    let address = Address::plain(ns.client("main"));
     fragment(&address);
     let writer = Writer::start(address.clone());
     // On a quick disk it is over before anybody has looked: then once more.
     let status = (0..5).find_map(|round| {
         let name = format!("both-{round}");
-        create(&space, &name, &both());
-        let (status, deaths) = with_deaths(&space, &name);
+        create(&ns, &name, &both());
+        let (status, deaths) = with_deaths(&ns, &name);
         is_whole(&status, false);
         if deaths == 0 {
             fragment(&address);
@@ -43,22 +43,22 @@ fn an_operator_that_dies_at_every_step_leaves_maintenance_to_the_next_one() {
 }
 
 /// The status of a task once it has succeeded, and how often the operator died meanwhile: at each step.
-fn with_deaths(space: &Space, name: &str) -> (Value, usize) {
+fn with_deaths(ns: &Namespace, name: &str) -> (Value, usize) {
     let mut seen = Vec::new();
     let began = Instant::now();
     loop {
-        let status = task(space, name)["status"].clone();
+        let status = task(ns, name)["status"].clone();
         let says = text(&status["lastOperation"]["description"]);
         if text(&status["state"]) == "Succeeded" {
             return (status, seen.len());
         }
         assert_ne!(text(&status["state"]), "Failed", "{status:#}");
-        assert!(began.elapsed() < PATIENCE, "{status:#}");
+        assert!(began.elapsed() < TIMEOUT, "{status:#}");
         // Once for the compaction: each new operator names a newer revision.
         let step = says.split(" up to revision").next().unwrap_or_default();
         let works = step.starts_with("Compacts") || step.starts_with("Defragments");
         if works && !seen.iter().any(|it| it == step) {
-            space.operator.replace();
+            ns.operator.replace();
             seen.push(step.to_owned());
         }
     }

@@ -7,10 +7,10 @@ use nix::sys::signal::Signal;
 use serde_json::json;
 
 use crate::common_operator::etcd::Address;
-use crate::common_operator::space::{Space, text};
+use crate::common_operator::namespace::{Namespace, text};
 use crate::common_operator::writer::Writer;
 use crate::common_operator::{Operator, eventually};
-use crate::recovery::{PATIENCE, await_loss, destroy, is_whole, leader, others, recover};
+use crate::recovery::{TIMEOUT, await_loss, destroy, is_whole, leader, others, recover};
 use crate::tasks::{await_success, create, task};
 
 /// What is said of each kind of step.
@@ -24,46 +24,46 @@ fn the_backup_is_restored_over_a_survivor_that_is_behind_it_whoever_dies_at_ever
         return;
     };
     let _alone = Operator::alone();
-    let space = Space::new(operator, "behind");
-    space.ready("main", &space.spec("main"));
-    let writer = Writer::start(Address::plain(space.client("main")));
-    let leads = leader(&space);
+    let ns = Namespace::new(operator, "behind");
+    ns.ready("main", &ns.spec("main"));
+    let writer = Writer::start(Address::plain(ns.client("main")));
+    let leads = leader(&ns);
     let survivor = others(&leads)[0].to_owned();
-    space.signal_etcd(&survivor, Signal::SIGSTOP);
+    ns.signal_etcd(&survivor, Signal::SIGSTOP);
     let before = writer.count();
     eventually("the survivor is far behind", || {
         (writer.count() > before + 200).then_some(())
     });
     create(
-        &space,
+        &ns,
         "full",
         &json!({ "onDemandSnapshot": { "type": "full" } }),
     );
-    let covered = await_success(&space, "full")["result"]["snapshot"]["revision"].as_i64();
+    let covered = await_success(&ns, "full")["result"]["snapshot"]["revision"].as_i64();
     let covered = covered.unwrap();
     writer.await_more();
-    destroy(&space, &others(&survivor));
+    destroy(&ns, &others(&survivor));
     // If it went on, it would read what the leader had sent it meanwhile.
-    space.signal_etcd(&survivor, Signal::SIGKILL);
-    await_loss(&space);
+    ns.signal_etcd(&survivor, Signal::SIGKILL);
+    await_loss(&ns);
 
     let last = writer.last();
-    recover(&space, "recover", &json!({ "removeVolumes": true }));
+    recover(&ns, "recover", &json!({ "removeVolumes": true }));
     let mut died = BTreeSet::new();
     let began = Instant::now();
     let status = loop {
-        let status = task(&space, "recover")["status"].clone();
+        let status = task(&ns, "recover")["status"].clone();
         let state = text(&status["state"]);
         if state == "Succeeded" {
             break status;
         }
         assert!(state != "Failed" && state != "Rejected", "{status:#}");
-        assert!(began.elapsed() < PATIENCE, "{status:#}");
+        assert!(began.elapsed() < TIMEOUT, "{status:#}");
         // What kind of step it is.
         let says = text(&status["lastOperation"]["description"]);
         let verb = says.split(' ').next().unwrap_or_default().to_owned();
         if state == "InProgress" && STEPS.contains(&verb.as_str()) && died.insert(verb) {
-            space.operator.replace();
+            ns.operator.replace();
         }
         std::thread::sleep(Duration::from_millis(100));
     };
@@ -74,7 +74,7 @@ fn the_backup_is_restored_over_a_survivor_that_is_behind_it_whoever_dies_at_ever
     assert_ne!(text(&result["recoveredFrom"]), survivor, "{status:#}");
     let revision = result["recoveredRevision"].as_i64().unwrap();
     assert!(revision >= covered, "{status:#}");
-    is_whole(&space);
+    is_whole(&ns);
     // What the backup covers is there, and what was written since the cluster serves again.
     writer.finish_but(Some(&(revision, last)));
 }

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::image::nowhere;
 use crate::common_manual::blocks;
-use crate::common_operator::space::Space;
+use crate::common_operator::namespace::Namespace;
 use crate::common_operator::{NEW, Operator};
 use crate::docs::Shell;
 
@@ -27,38 +27,35 @@ fn a_wave_with_a_bad_image_stops_the_rest_until_it_is_acknowledged() {
         return;
     };
     let _alone = Operator::alone();
-    let space = Space::new(operator, "fleet");
+    let ns = Namespace::new(operator, "fleet");
     for (etcd, replicas) in [("main", 3), ("other", 1)] {
-        let mut spec = space.spec(etcd);
+        let mut spec = ns.spec(etcd);
         (spec["upgrade"], spec["replicas"]) = (json!({}), json!(replicas));
-        space.create(etcd, &spec);
+        ns.create(etcd, &spec);
     }
-    space.await_ready("main");
-    space.await_ready("other");
-    let (shell, mut guide) = (Shell::new(&space), blocks("fleet.md").into_iter());
+    ns.await_ready("main");
+    ns.await_ready("other");
+    let (shell, mut guide) = (Shell::new(&ns), blocks("fleet.md").into_iter());
     shell.follow(guide.next());
-    let untouched = space.pods("other");
+    let untouched = ns.pods("other");
 
-    space.operator.install_with(true, |all| {
+    ns.operator.install_with(true, |all| {
         in_waves(all);
         nowhere(all, "etcd-wrapper-next");
     });
-    space.await_phase("main", 1, NEW, "RolledBack");
+    ns.await_phase("main", 1, NEW, "RolledBack");
     shell.run(
         "kubectl druid upgrade status -A | grep 'stopped: 1 failed'",
         0,
     );
     shell.run("kubectl druid upgrade plan", 1);
-    space.operator.install_with(true, |all| in_waves(all));
-    assert_eq!(
-        space.etcd("other")["status"]["upgrade"]["pendingVersion"],
-        NEW
-    );
-    assert_eq!(space.pods("other"), untouched);
+    ns.operator.install_with(true, |all| in_waves(all));
+    assert_eq!(ns.etcd("other")["status"]["upgrade"]["pendingVersion"], NEW);
+    assert_eq!(ns.pods("other"), untouched);
 
     shell.run("kubectl druid upgrade acknowledge main", 0);
-    let first = space.await_phase("main", 2, NEW, "Succeeded");
-    let second = space.await_phase("other", 1, NEW, "Succeeded");
+    let first = ns.await_phase("main", 2, NEW, "Succeeded");
+    let second = ns.await_phase("other", 1, NEW, "Succeeded");
     assert!(
         first["finishedAt"].as_str() <= second["startedAt"].as_str(),
         "{first} {second}"
@@ -68,7 +65,7 @@ fn a_wave_with_a_bad_image_stops_the_rest_until_it_is_acknowledged() {
         "{first}"
     );
     shell.follow(guide);
-    let operator = std::sync::Arc::clone(&space.operator);
-    drop(space);
+    let operator = std::sync::Arc::clone(&ns.operator);
+    drop(ns);
     operator.install(false);
 }

@@ -6,7 +6,7 @@ use super::image::change_images;
 use crate::common_cluster::Cluster;
 use crate::common_operator::Operator;
 use crate::common_operator::etcd::Address;
-use crate::common_operator::space::Space;
+use crate::common_operator::namespace::Namespace;
 use crate::common_operator::writer::Writer;
 
 const LATER: [&str; 2] = ["3.5.34", "3.6.15"];
@@ -21,23 +21,23 @@ fn a_cluster_goes_to_3_6_and_back_and_no_write_is_lost() {
     let later =
         LATER.map(|it| json!({ "name": format!("etcd-wrapper-{it}"), "ref": Cluster::image(it) }));
     operator.install_with(false, |all| change_images(all, |all| all.extend(later)));
-    let space = Space::new(operator, "series");
-    let mut spec = space.spec("main");
+    let ns = Namespace::new(operator, "series");
+    let mut spec = ns.spec("main");
     spec["upgrade"]["version"] = json!("3.5");
-    space.ready("main", &spec);
-    let writer = Writer::start(Address::plain(space.client("main")));
+    ns.ready("main", &spec);
+    let writer = Writer::start(Address::plain(ns.client("main")));
     for (series, attempt, release) in [("3.6", 1, LATER[1]), ("3.5", 2, LATER[0])] {
-        space.patch(
+        ns.patch(
             "main",
             &json!({ "spec": { "upgrade": { "version": series } } }),
         );
-        space.await_phase("main", attempt, release, "Succeeded");
-        assert_eq!(space.versions("main", None), [release.to_owned()].into());
-        let tasks: Vec<_> = space.tasks().into_keys().collect();
+        ns.await_phase("main", attempt, release, "Succeeded");
+        assert_eq!(ns.versions("main", None), [release.to_owned()].into());
+        let tasks: Vec<_> = ns.tasks().into_keys().collect();
         assert_eq!(tasks, ["main-upgrade-1-try-1"]);
         writer.await_more();
         writer.check_gap(&format!("to {release}"));
     }
     writer.finish();
-    space.operator.install(false);
+    ns.operator.install(false);
 }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::common_cluster::Cluster;
 use crate::common_manual::blocks;
-use crate::common_operator::space::{Space, condition};
+use crate::common_operator::namespace::{Namespace, condition};
 use crate::common_operator::{NEW, OLD, Operator, eventually};
 use crate::docs::Shell;
 
@@ -21,58 +21,58 @@ fn a_cluster_that_etcd_druid_made_is_taken_over_without_a_restart_and_given_back
     let Some(operator) = Operator::shared() else {
         return;
     };
-    let space = Space::new(operator, SPACE);
-    let shell = Shell::new(&space);
+    let ns = Namespace::new(operator, SPACE);
+    let shell = Shell::new(&ns);
     let mut guide = blocks("migration.md").into_iter().map(|it| it.about(NAME));
     // All the time: others name the gate, which would be a wish.
     let _alone = Operator::alone();
-    space.operator.install(None);
-    space.operator.stop();
-    make(&space);
+    ns.operator.install(None);
+    ns.operator.stop();
+    set_up(&ns);
     let set = format!("statefulset/{NAME}");
-    space.operator.cluster.await_rollout(SPACE, &set);
-    etcd_druid(&space);
+    ns.operator.cluster.await_rollout(SPACE, &set);
+    etcd_druid(&ns);
     shell.follow(guide.by_ref().take(3));
     shell.run(
         "kubectl druid takeover --stop garden/etcd-druid --start druid-system/druid",
         0,
     );
-    let before = space.pods(NAME);
+    let before = ns.pods(NAME);
     assert_eq!(before.len(), 3);
-    space.until(NAME, "is taken over", |it| {
+    ns.until(NAME, "is taken over", |it| {
         (condition(it, "AllMembersReady") == "True").then_some(())
     });
     shell.follow(guide.by_ref().take(1));
-    space.is_idle();
-    assert_eq!(space.pods(NAME), before);
+    ns.is_idle();
+    assert_eq!(ns.pods(NAME), before);
     // It has become the operator's own.
-    let set = space.operator.cluster.get(SPACE, "statefulset", NAME);
+    let set = ns.operator.cluster.get(SPACE, "statefulset", NAME);
     assert_eq!(set["spec"]["updateStrategy"]["type"], "OnDelete");
 
     // A wish restarts each member, once.
-    let since = space.mark();
+    let since = ns.mark();
     let resources = json!({ "requests": { "cpu": "40m", "memory": "100Mi" } });
-    space.patch(
+    ns.patch(
         NAME,
         &json!({ "spec": { "etcd": { "resources": resources } } }),
     );
     eventually("all members are others", || {
-        let after = space.pods(NAME);
+        let after = ns.pods(NAME);
         let fresh = after
             .iter()
             .filter(|(name, it)| before[*name].uid != it.uid);
         (after.len() == 3 && fresh.count() == 3).then_some(())
     });
-    space.await_ready(NAME);
-    space.restarted_once(NAME, &before, since);
-    assert_eq!(space.versions(NAME, None), [NEW.to_owned()].into());
-    assert!(space.tasks().is_empty());
+    ns.await_ready(NAME);
+    ns.restarted_once(NAME, &before, since);
+    assert_eq!(ns.versions(NAME, None), [NEW.to_owned()].into());
+    assert!(ns.tasks().is_empty());
 
-    protect(&space);
+    protect(&ns);
     shell.follow(guide);
-    assert!(space.operator.pods().is_empty());
+    assert!(ns.operator.pods().is_empty());
     // Nobody is asked any more.
-    space.kubectl(&["annotate", "statefulset", NAME, "note=changed"]);
+    ns.kubectl(&["annotate", "statefulset", NAME, "note=changed"]);
     let run = [
         "get",
         "deployment",
@@ -80,31 +80,28 @@ fn a_cluster_that_etcd_druid_made_is_taken_over_without_a_restart_and_given_back
         "--output=jsonpath={.spec.replicas}",
     ];
     let its = ["--namespace", "garden"];
-    assert_eq!(
-        space.operator.cluster.kubectl(&[&its[..], &run].concat()),
-        "1"
-    );
+    assert_eq!(ns.operator.cluster.kubectl(&[&its[..], &run].concat()), "1");
     let delete = ["delete", "namespace", "garden", "--wait=false"];
-    space.operator.cluster.kubectl(&delete);
-    space.operator.install(false);
+    ns.operator.cluster.kubectl(&delete);
+    ns.operator.install(false);
 }
 
 /// The webhook as somebody has it who has switched it on, for the objects of this test.
-fn protect(space: &Space) {
+fn protect(ns: &Namespace) {
     let objects = testbed::deploy::webhook_objects();
     let kind = "ValidatingWebhookConfiguration";
     let mut webhook = objects.into_iter().find(|it| it["kind"] == kind).unwrap();
     for webhook in webhook["webhooks"].as_array_mut().unwrap() {
         webhook["namespaceSelector"] =
-            json!({ "matchLabels": { "kubernetes.io/metadata.name": space.name } });
+            json!({ "matchLabels": { "kubernetes.io/metadata.name": ns.name } });
     }
-    space.operator.cluster.apply(&[webhook]);
+    ns.operator.cluster.apply(&[webhook]);
 }
 
 /// Where etcd-druid would be: what is told to stop and to start, and does nothing.
-fn etcd_druid(space: &Space) {
+fn etcd_druid(ns: &Namespace) {
     let labels = json!({ "app.kubernetes.io/name": "etcd-druid" });
-    space.operator.cluster.apply(&[
+    ns.operator.cluster.apply(&[
         json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": "garden" } }),
         json!({
             "apiVersion": "apps/v1", "kind": "Deployment",
@@ -127,7 +124,7 @@ fn etcd_druid(space: &Space) {
 }
 
 /// All objects as they were captured, with images of ours, and as etcd-druid leaves them.
-fn make(space: &Space) {
+fn set_up(ns: &Namespace) {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../core/tests/goldens/gate-on");
     let directory = directory.join("03-three-replicas");
     let mut objects: Vec<Value> = std::fs::read_dir(directory)
@@ -139,8 +136,8 @@ fn make(space: &Space) {
     let etcd = objects.iter().position(|it| it["kind"] == "Etcd").unwrap();
     let mut etcd = objects.swap_remove(etcd);
     let status = etcd.as_object_mut().unwrap().remove("status").unwrap();
-    create(&space.operator.cluster, &[etcd]);
-    let uid = space.etcd(NAME)["metadata"]["uid"].clone();
+    create(&ns.operator.cluster, &[etcd]);
+    let uid = ns.etcd(NAME)["metadata"]["uid"].clone();
     for object in &mut objects {
         object["metadata"]["ownerReferences"][0]["uid"] = uid.clone();
         if object["kind"] == "Service" && object["spec"]["clusterIP"] != "None" {
@@ -155,11 +152,11 @@ fn make(space: &Space) {
             }
         }
     }
-    create(&space.operator.cluster, &objects);
+    create(&ns.operator.cluster, &objects);
     let patch = json!({ "status": status }).to_string();
     let of = ["patch", "etcds.druid.gardener.cloud", NAME];
     let how = ["--subresource=status", "--type=merge", "--patch", &patch];
-    space.kubectl(&[&of[..], &how].concat());
+    ns.kubectl(&[&of[..], &how].concat());
 }
 
 /// Not applied: that leaves an annotation.

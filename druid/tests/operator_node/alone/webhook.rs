@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use testbed::deploy;
 
 use crate::common_operator::etcd::Address;
-use crate::common_operator::space::{Space, enabled};
+use crate::common_operator::namespace::{Namespace, enabled};
 use crate::common_operator::writer::Writer;
 use crate::common_operator::{NEW, Operator, eventually};
 
@@ -31,9 +31,9 @@ fn switch_on(objects: &mut Vec<Value>) {
 }
 
 /// Nobody is asked any more once it is dropped.
-struct Asked(Arc<Operator>);
+struct WebhookGuard(Arc<Operator>);
 
-impl Drop for Asked {
+impl Drop for WebhookGuard {
     fn drop(&mut self) {
         let delete = ["delete", "validatingwebhookconfiguration", "druid-webhook"];
         let _ = self.0.cluster.try_kubectl(&delete);
@@ -41,12 +41,9 @@ impl Drop for Asked {
 }
 
 /// Whether kubectl is told that this belongs to the Etcd.
-fn is_denied(space: &Space, args: &[&str]) -> bool {
-    let of = ["--namespace", space.name];
-    let output = space
-        .operator
-        .cluster
-        .try_kubectl(&[&of[..], args].concat());
+fn is_denied(ns: &Namespace, args: &[&str]) -> bool {
+    let of = ["--namespace", ns.name];
+    let output = ns.operator.cluster.try_kubectl(&[&of[..], args].concat());
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success(), "{args:?} was done");
     let denied = said.contains("denied the request") && said.contains("belongs to Etcd");
@@ -62,35 +59,33 @@ fn through_its_service_it_lets_kubernetes_work_and_nobody_else() {
         return;
     };
     let _alone = Operator::alone();
-    let space = Space::new(operator, "protected");
-    let asked = Asked(Arc::clone(&space.operator));
-    space.operator.install_with(false, switch_on);
-    space.ready("main", &space.spec("main"));
+    let ns = Namespace::new(operator, "protected");
+    let asked = WebhookGuard(Arc::clone(&ns.operator));
+    ns.operator.install_with(false, switch_on);
+    ns.ready("main", &ns.spec("main"));
     let forbidden = [
         ["delete", "statefulset", "main"],
         ["delete", "service", "main-client"],
         ["delete", "persistentvolumeclaim", "main-main-0"],
     ];
     for args in forbidden {
-        assert!(is_denied(&space, &args), "{args:?}");
+        assert!(is_denied(&ns, &args), "{args:?}");
     }
     // A roll, with all that Kubernetes does for it.
-    let writer = Writer::start(Address::plain(space.client("main")));
-    space.patch("main", &enabled(true));
-    space.await_phase("main", 1, NEW, "Succeeded");
+    let writer = Writer::start(Address::plain(ns.client("main")));
+    ns.patch("main", &enabled(true));
+    ns.await_phase("main", 1, NEW, "Succeeded");
     writer.finish();
     // Another pod answers.
-    space.operator.replace();
+    ns.operator.replace();
     for args in forbidden {
-        eventually("it is denied again", || {
-            is_denied(&space, &args).then_some(())
-        });
+        eventually("it is denied again", || is_denied(&ns, &args).then_some(()));
     }
     // The operator and the garbage collector take away what is theirs.
-    space.kubectl(&["delete", "etcds.druid.gardener.cloud", "main"]);
+    ns.kubectl(&["delete", "etcds.druid.gardener.cloud", "main"]);
     for kind in ["statefulsets", "services", "poddisruptionbudgets", "leases"] {
-        eventually(kind, || space.list(kind).is_empty().then_some(()));
+        eventually(kind, || ns.list(kind).is_empty().then_some(()));
     }
     drop(asked);
-    space.operator.install(false);
+    ns.operator.install(false);
 }

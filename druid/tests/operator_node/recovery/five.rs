@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::{PATIENCE, are_free, await_end, await_loss, destroy, is_whole, leader_by, recover};
+use super::{TIMEOUT, are_free, await_end, await_loss, destroy, is_whole, leader_by, recover};
 use crate::common_cluster::within;
 use crate::common_operator::etcd::Address;
-use crate::common_operator::space::{Space, TASKS, text};
+use crate::common_operator::namespace::{Namespace, TASKS, text};
 use crate::common_operator::writer::Writer;
 use crate::common_operator::{Operator, eventually};
 use crate::tasks::{succeeded, task};
@@ -33,62 +33,57 @@ fn without_a_backup_two_of_five_go_on_if_that_is_allowed_also_after_a_task_that_
     let Some(operator) = Operator::shared() else {
         return;
     };
-    let _works = Operator::works();
-    let space = Space::new(operator, "five");
-    let mut spec = space.spec("main");
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "five");
+    let mut spec = ns.spec("main");
     spec["replicas"] = json!(5);
-    let (_, tls) = on_all_paths(&space, &mut spec);
-    space.ready("main", &spec);
+    let (_, tls) = on_all_paths(&ns, &mut spec);
+    ns.ready("main", &spec);
     let writer = Writer::start(Address {
-        ip: space.client("main"),
+        ip: ns.client("main"),
         tls: Some(tls.clone()),
     });
-    let survivor = leader_by(&space, Some(&tls));
-    let before = space.pods("main");
+    let survivor = leader_by(&ns, Some(&tls));
+    let before = ns.pods("main");
     let rest: Vec<&str> = before.keys().map(String::as_str).collect();
     let lost: Vec<&str> = rest
         .into_iter()
         .filter(|it| *it != survivor)
         .take(3)
         .collect();
-    destroy(&space, &lost);
-    damage(&space.bucket("main"));
-    await_loss(&space);
+    destroy(&ns, &lost);
+    damage(&ns.bucket("main"));
+    await_loss(&ns);
 
     // Nobody has said yet that something may be lost.
-    let uids = || {
-        space
-            .pods("main")
-            .into_iter()
-            .map(|(name, it)| (name, it.uid))
-    };
+    let uids = || ns.pods("main").into_iter().map(|(name, it)| (name, it.uid));
     let pods: Vec<_> = uids().collect();
-    recover(&space, "careful", &json!({}));
-    await_end(&space, "careful", "Rejected", "ERR_BACKUP_NOT_VERIFIED");
+    recover(&ns, "careful", &json!({}));
+    await_end(&ns, "careful", "Rejected", "ERR_BACKUP_NOT_VERIFIED");
     assert_eq!(uids().collect::<Vec<_>>(), pods);
 
     let allowed = json!({ "allowDataLoss": true });
-    recover(&space, "deleted", &allowed);
+    recover(&ns, "deleted", &allowed);
     eventually("members are told to hold", || {
-        let status = task(&space, "deleted")["status"].clone();
+        let status = task(&ns, "deleted")["status"].clone();
         let says = text(&status["lastOperation"]["description"]);
         says.starts_with("Replaces").then_some(())
     });
-    space.kubectl(&["delete", TASKS, "deleted", "--timeout=180s"]);
-    assert!(are_free(&space));
+    ns.kubectl(&["delete", TASKS, "deleted", "--timeout=180s"]);
+    assert!(are_free(&ns));
 
-    recover(&space, "recover", &allowed);
+    recover(&ns, "recover", &allowed);
     // One whose pod came while it was told is told again, after scaleDownTimeout.
-    let status = within(PATIENCE, "the second task is over", || {
+    let status = within(TIMEOUT, "the second task is over", || {
         std::thread::sleep(Duration::from_millis(300));
-        succeeded(&space, "recover")
+        succeeded(&ns, "recover")
     });
     let result = &status["result"];
     assert_eq!(text(&result["recoveredFrom"]), survivor, "{status:#}");
     assert_eq!(result["recoveredWith"], "Member", "{status:#}");
     assert!(result["backupRevision"].is_null(), "{status:#}");
     assert!(!text(&result["possibleLoss"]).is_empty(), "{status:#}");
-    is_whole(&space);
+    is_whole(&ns);
     // Who led had every write that was acknowledged.
     writer.finish();
 }

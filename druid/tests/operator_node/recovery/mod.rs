@@ -10,19 +10,19 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use crate::common_operator::etcd::{self, Address, Tls};
-use crate::common_operator::space::{Space, condition, text};
+use crate::common_operator::namespace::{Namespace, condition, text};
 use crate::common_operator::writer::Writer;
 use crate::common_operator::{Operator, eventually};
 use crate::tasks::{await_success, create, create_with, task};
 
 /// For a recovery in which the operator dies at every step, and another one is elected each time, or in which
 /// a member is told twice.
-pub(crate) const PATIENCE: Duration = Duration::from_mins(8);
+pub(crate) const TIMEOUT: Duration = Duration::from_mins(8);
 
-pub(crate) fn recover(space: &Space, name: &str, config: &Value) {
+pub(crate) fn recover(ns: &Namespace, name: &str, config: &Value) {
     let confirmed = json!({ "druid.gardener.cloud/confirm-recovery": "true" });
     create_with(
-        space,
+        ns,
         name,
         &confirmed,
         &json!({ "recoverFromQuorumLoss": config }),
@@ -30,9 +30,9 @@ pub(crate) fn recover(space: &Space, name: &str, config: &Value) {
 }
 
 /// Waits until a task has ended so, for this reason; what it says of it.
-pub(crate) fn await_end(space: &Space, name: &str, state: &str, code: &str) -> String {
+pub(crate) fn await_end(ns: &Namespace, name: &str, state: &str, code: &str) -> String {
     let status = eventually(&format!("task {name} is {state}"), || {
-        let status = task(space, name)["status"].clone();
+        let status = task(ns, name)["status"].clone();
         let is = text(&status["state"]);
         assert!(is != "Succeeded", "{status:#}");
         (is == state).then_some(status)
@@ -43,27 +43,27 @@ pub(crate) fn await_end(space: &Space, name: &str, state: &str, code: &str) -> S
 }
 
 /// The directory behind a pod's volume, on this machine.
-fn volume(space: &Space, pod: &str) -> PathBuf {
-    let claim = space
+fn volume(ns: &Namespace, pod: &str) -> PathBuf {
+    let claim = ns
         .operator
         .cluster
-        .get(space.name, "pvc", &format!("main-{pod}"));
+        .get(ns.name, "pvc", &format!("main-{pod}"));
     let name = text(&claim["spec"]["volumeName"]);
-    let volume = space.kubectl(&["get", "pv", &name, "-o", "json"]);
+    let volume = ns.kubectl(&["get", "pv", &name, "-o", "json"]);
     let volume: Value = serde_json::from_str(&volume).unwrap();
     let path = text(&volume["spec"]["hostPath"]["path"]);
-    let layout = space.operator.cluster.layout();
+    let layout = ns.operator.cluster.layout();
     layout.directory().join(path.trim_start_matches('/'))
 }
 
 /// Destroys what these members have, all of it at one moment: no one is left that another could still
 /// write to.
-pub(crate) fn destroy(space: &Space, pods: &[&str]) {
+pub(crate) fn destroy(ns: &Namespace, pods: &[&str]) {
     for pod in pods {
-        space.signal_etcd(pod, Signal::SIGSTOP);
+        ns.signal_etcd(pod, Signal::SIGSTOP);
     }
     for pod in pods {
-        let volume = volume(space, pod);
+        let volume = volume(ns, pod);
         for entry in std::fs::read_dir(&volume).unwrap() {
             let path = entry.unwrap().path();
             if path.is_dir() {
@@ -74,20 +74,20 @@ pub(crate) fn destroy(space: &Space, pods: &[&str]) {
         }
     }
     for pod in pods {
-        space.signal_etcd(pod, Signal::SIGKILL);
+        ns.signal_etcd(pod, Signal::SIGKILL);
     }
 }
 
-pub(crate) fn leader(space: &Space) -> String {
-    leader_by(space, None)
+pub(crate) fn leader(ns: &Namespace) -> String {
+    leader_by(ns, None)
 }
 
-fn leader_by(space: &Space, tls: Option<&Tls>) -> String {
+fn leader_by(ns: &Namespace, tls: Option<&Tls>) -> String {
     eventually("somebody leads", || {
-        let mut pods = space.pods("main").into_keys();
+        let mut pods = ns.pods("main").into_keys();
         pods.find(|it| {
             let address = Address {
-                ip: space.operator.cluster.pod(space.name, it),
+                ip: ns.operator.cluster.pod(ns.name, it),
                 tls: tls.cloned(),
             };
             etcd::leads(&address).is_ok_and(|leads| leads)
@@ -100,31 +100,31 @@ pub(crate) fn others<'a>(of: &str) -> Vec<&'a str> {
     all.into_iter().filter(|it| *it != of).collect()
 }
 
-pub(crate) fn await_loss(space: &Space) {
-    space.until("main", "has no quorum", |it| {
+pub(crate) fn await_loss(ns: &Namespace) {
+    ns.until("main", "has no quorum", |it| {
         (condition(it, "Ready") == "False").then_some(())
     });
 }
 
 /// Whether no member is told anything.
-fn are_free(space: &Space) -> bool {
-    let told = |lease: &Value| {
+fn are_free(ns: &Namespace) -> bool {
+    let reported = |lease: &Value| {
         let annotations = lease["metadata"]["annotations"].to_string();
         annotations.contains("recovery")
     };
-    !space.list("leases").iter().any(told)
+    !ns.list("leases").iter().any(reported)
 }
 
-pub(crate) fn await_free(space: &Space) {
+pub(crate) fn await_free(ns: &Namespace) {
     eventually("no member is told anything any more", || {
-        are_free(space).then_some(())
+        are_free(ns).then_some(())
     });
 }
 
 /// Three voters that hold the same are what the task says; that all are ready is seen here.
-pub(crate) fn is_whole(space: &Space) {
-    space.await_ready("main");
-    await_free(space);
+pub(crate) fn is_whole(ns: &Namespace) {
+    ns.await_ready("main");
+    await_free(ns);
 }
 
 #[test]
@@ -132,28 +132,24 @@ fn the_survivor_of_two_destroyed_volumes_goes_on_and_the_others_join_it() {
     let Some(operator) = Operator::shared() else {
         return;
     };
-    let _works = Operator::works();
-    let space = Space::new(operator, "survivor");
-    space.ready("main", &space.spec("main"));
-    let writer = Writer::start(Address::plain(space.client("main")));
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "survivor");
+    ns.ready("main", &ns.spec("main"));
+    let writer = Writer::start(Address::plain(ns.client("main")));
 
     // Nothing is changed while there is a quorum.
-    let pods = space.pods("main");
-    recover(&space, "early", &json!({}));
-    await_end(&space, "early", "Rejected", "ERR_QUORUM_NOT_LOST");
-    assert_eq!(space.pods("main"), pods);
+    let pods = ns.pods("main");
+    recover(&ns, "early", &json!({}));
+    await_end(&ns, "early", "Rejected", "ERR_QUORUM_NOT_LOST");
+    assert_eq!(ns.pods("main"), pods);
     writer.await_more();
 
-    let survivor = leader(&space);
-    destroy(&space, &others(&survivor));
-    await_loss(&space);
+    let survivor = leader(&ns);
+    destroy(&ns, &others(&survivor));
+    await_loss(&ns);
     // Somebody has to confirm it.
-    create(
-        &space,
-        "unconfirmed",
-        &json!({ "recoverFromQuorumLoss": {} }),
-    );
-    let said = await_end(&space, "unconfirmed", "Rejected", "ERR_UNSUPPORTED_CONFIG");
+    create(&ns, "unconfirmed", &json!({ "recoverFromQuorumLoss": {} }));
+    let said = await_end(&ns, "unconfirmed", "Rejected", "ERR_UNSUPPORTED_CONFIG");
     assert!(
         said.contains("druid.gardener.cloud/confirm-recovery"),
         "{said}"
@@ -161,8 +157,8 @@ fn the_survivor_of_two_destroyed_volumes_goes_on_and_the_others_join_it() {
 
     writer.gap();
     let began = Instant::now();
-    recover(&space, "recover", &json!({}));
-    let status = await_success(&space, "recover");
+    recover(&ns, "recover", &json!({}));
+    let status = await_success(&ns, "recover");
     println!(
         "recovered within {:?}; no write was acknowledged for {:?}",
         began.elapsed(),
@@ -175,10 +171,10 @@ fn the_survivor_of_two_destroyed_volumes_goes_on_and_the_others_join_it() {
         result["backupRevision"].as_i64().unwrap() >= 1,
         "{status:#}"
     );
-    is_whole(&space);
+    is_whole(&ns);
     // Who led had every write that was acknowledged.
     writer.finish();
-    let volume = volume(&space, &survivor);
+    let volume = volume(&ns, &survivor);
     let aside = std::fs::read_dir(volume).unwrap();
     let aside = aside.filter(|it| {
         let name = it.as_ref().unwrap().file_name();

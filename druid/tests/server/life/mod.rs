@@ -10,15 +10,15 @@
 //! It lives one seed after the other, and ends with the first that fails, with the shortest sequence of its steps
 //! that still does. What that has left stays in the directory that it names.
 
+mod cluster;
 mod operator;
 mod plan;
-mod world;
 mod writer;
 
 use std::time::{Duration, Instant};
 
+use cluster::TestCluster;
 use plan::{Life, Step, shortest};
-use world::World;
 
 /// How often a sequence is lived before it is said not to fail.
 const TRIES: usize = 2;
@@ -34,7 +34,7 @@ fn kind(why: &str) -> &str {
 
 /// Lives a seed. Returns how many writes were acknowledged.
 fn lives(seed: u64, life: &Life) -> u64 {
-    let why = match World::live(life) {
+    let why = match TestCluster::live(life) {
         Ok(acknowledged) => return acknowledged,
         Err(why) => why,
     };
@@ -48,7 +48,7 @@ fn lives(seed: u64, life: &Life) -> u64 {
             ..life.clone()
         };
         let same = |it: &String| kind(it) == kind(&why);
-        (0..TRIES).any(|_| World::live(&fewer).is_err_and(|it| same(&it)))
+        (0..TRIES).any(|_| TestCluster::live(&fewer).is_err_and(|it| same(&it)))
     };
     let steps = shortest(life.steps.clone(), fails);
     panic!(

@@ -3,9 +3,9 @@
 
 use druid_core::sidecar::recovery::{Instruction, MemberData, Order, OrderProgress, Report};
 
-use super::world::World;
+use super::cluster::TestCluster;
 
-impl World {
+impl TestCluster {
     /// One member becomes three. `late`: who starts last.
     pub(super) fn grow(&mut self, late: usize) -> Result<(), String> {
         // Three members that have nothing do not restore a backup by themselves.
@@ -59,11 +59,11 @@ impl World {
         }
         let seed = self.found(self.covered())?;
         for member in (0..self.size).filter(|it| *it != seed) {
-            self.tell(member, Some(Order::Join));
+            self.instruct(member, Some(Order::Join));
         }
         self.writer.pause(false);
         self.check()?;
-        self.each(|it, member| it.tell(member, None));
+        self.each(|it, member| it.instruct(member, None));
         Ok(())
     }
 
@@ -71,7 +71,7 @@ impl World {
     /// reaches. Returns who.
     fn found(&mut self, covered: Option<i64>) -> Result<usize, String> {
         self.tasks += 1;
-        self.each(|it, member| it.tell(member, Some(Order::Hold)));
+        self.each(|it, member| it.instruct(member, Some(Order::Hold)));
         self.each(Self::start);
         let mut all = Vec::new();
         self.until("all say what they hold", |it| {
@@ -88,7 +88,7 @@ impl World {
             Order::Alone
         };
         self.writer.lose_after(covered.unwrap_or(0).max(*revision));
-        self.tell(seed, Some(order));
+        self.instruct(seed, Some(order));
         self.until("the first serves", |it| {
             let course = it.course(seed);
             let serves = course == Some(OrderProgress::Done) && it.pods.members[seed].is_ready();
@@ -96,14 +96,15 @@ impl World {
                 .then_some(())
                 .ok_or_else(|| format!("{order}: {course:?}"))
         })?;
-        self.tell(seed, None);
+        self.instruct(seed, None);
         Ok(seed)
     }
 
     /// `None`: nothing any more.
-    fn tell(&self, member: usize, order: Option<Order>) {
-        let told = order.map(|order| Instruction::new(&format!("t{}", self.tasks), order));
-        self.leases.instruct(&format!("a-{member}"), told.as_ref());
+    fn instruct(&self, member: usize, order: Option<Order>) {
+        let instruction = order.map(|order| Instruction::new(&format!("t{}", self.tasks), order));
+        self.leases
+            .instruct(&format!("a-{member}"), instruction.as_ref());
     }
 
     fn course(&self, member: usize) -> Option<OrderProgress> {

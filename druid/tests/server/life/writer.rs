@@ -174,10 +174,10 @@ pub(crate) fn keys(port: u16) -> Result<BTreeSet<String>, String> {
 }
 
 /// The answer of an etcd, unless it says no or nothing.
-pub(crate) fn ask(port: u16, path: &str, body: &Value, patience: Duration) -> Option<Value> {
+pub(crate) fn ask(port: u16, path: &str, body: &Value, timeout: Duration) -> Option<Value> {
     let address = SocketAddr::from(([127, 0, 0, 1], port));
-    let mut stream = TcpStream::connect_timeout(&address, patience).ok()?;
-    stream.set_read_timeout(Some(patience)).ok()?;
+    let mut stream = TcpStream::connect_timeout(&address, timeout).ok()?;
+    stream.set_read_timeout(Some(timeout)).ok()?;
     let body = body.to_string();
     write!(
         stream,

@@ -65,18 +65,18 @@ fn a_cluster_comes_up_once_and_leaves_nothing_behind() {
 fn taking_a_cluster_down_spares_a_process_that_got_a_number_of_it() {
     let (_dir, clusters) = clusters();
     let name = ClusterName::default();
-    let mut stranger = Command::new("sleep").arg("60").spawn().unwrap();
+    let mut unknown_member = Command::new("sleep").arg("60").spawn().unwrap();
     let layout = clusters.layout(&name);
     std::fs::create_dir_all(layout.directory()).unwrap();
     let record = format!(
         r#"{{"kind":"control-plane","server":"x","processes":[{{"name":"etcd","pid":{},"started":1,"boot":"b"}}]}}"#,
-        stranger.id()
+        unknown_member.id()
     );
     std::fs::write(record::path(&layout), record).unwrap();
     assert!(clusters.down(&name).unwrap());
-    assert!(stranger.try_wait().unwrap().is_none());
-    stranger.kill().unwrap();
-    stranger.wait().unwrap();
+    assert!(unknown_member.try_wait().unwrap().is_none());
+    unknown_member.kill().unwrap();
+    unknown_member.wait().unwrap();
 }
 
 #[test]

@@ -61,7 +61,7 @@ fn is_unified() -> bool {
 }
 
 /// Makes the groups of a node.
-pub(crate) fn make(init: &Identity) -> Result<(), CgroupError> {
+pub(crate) fn create(init: &Identity) -> Result<(), CgroupError> {
     if is_unified() {
         let control = Path::new(MOUNTED).join("cgroup.subtree_control");
         for controller in CONTROLLERS {

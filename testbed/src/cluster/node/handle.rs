@@ -12,8 +12,8 @@ use super::super::control_plane::kubectl;
 use super::super::layout::Layout;
 use super::super::process::Identity;
 use super::super::tools::Tools;
+use super::namespaces::Hold;
 use super::plan::file;
-use super::room::Hold;
 use super::{NodeError, Started, Traces, load, machine, start};
 
 /// A Kubernetes of its own with one node that runs pods. It ends when it is dropped, and also when
@@ -31,15 +31,15 @@ impl Node {
     /// it is built.
     ///
     /// # Errors
-    /// [`NodeError::Unable`] if the machine cannot run containers, whatever one does here.
+    /// [`NodeError::NoContainerSupport`] if the machine cannot run containers, whatever one does here.
     pub fn start() -> Result<Self, NodeError> {
         machine::prepare()?;
         let tools = Tools::find()?;
         let layout = Layout::new(&fresh_directory()?);
         let mut server = String::new();
-        let started = start(&layout, &tools, Hold::WhileWeRun, &mut |facts| {
-            for fact in facts {
-                if let super::Fact::Server(it) = fact {
+        let started = start(&layout, &tools, Hold::WhileWeRun, &mut |resources| {
+            for resource in resources {
+                if let super::NodeResource::Server(it) = resource {
                     server.clone_from(it);
                 }
             }
@@ -70,7 +70,7 @@ impl Node {
 
     /// Gives it the images of an archive that [`crate::image`] or `docker save` wrote.
     pub fn load(&self, archive: &Path) -> Result<(), NodeError> {
-        load(&self.started.room, archive)
+        load(&self.started.namespaces, archive)
     }
 
     /// The node's own address: its name server answers there, on port 53.
@@ -90,7 +90,7 @@ impl Node {
 
     /// A command that runs in it, as its root.
     pub fn command(&self, program: &str) -> Command {
-        self.started.room.command(program)
+        self.started.namespaces.command(program)
     }
 
     /// Tells the process of a component something: `kube-apiserver`, for example.
@@ -98,8 +98,8 @@ impl Node {
     /// # Errors
     /// The system refuses.
     pub fn signal(&self, component: &str, signal: Signal) -> Result<(), NodeError> {
-        let told = self.started.signal(component, signal);
-        told.map_err(file(Path::new("/proc")))
+        let reported = self.started.signal(component, signal);
+        reported.map_err(file(Path::new("/proc")))
     }
 
     /// Starts a component again that has ended. Its log begins anew.
@@ -116,7 +116,7 @@ impl Node {
     /// It has ended.
     pub fn traces(&self) -> io::Result<Traces> {
         let device = self.started.network.device();
-        let init = self.started.room.init().pid();
+        let init = self.started.namespaces.init().pid();
         Traces::of(init, Some(&device), self.layout.directory())
     }
 }

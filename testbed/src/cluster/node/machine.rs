@@ -28,7 +28,7 @@ const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 
 /// Why this machine cannot run containers. Tests that need them are skipped for it.
 #[derive(Debug, Error)]
-pub enum Unable {
+pub enum NoContainerSupport {
     /// Not root.
     #[error(
         "only root can make the namespaces and devices of a node; run this as root, or use \
@@ -68,32 +68,32 @@ pub(crate) fn cni_plugins() -> Option<PathBuf> {
 }
 
 /// Nothing if it can. Installs what is missing, and says so.
-pub(crate) fn prepare() -> Result<(), Unable> {
+pub(crate) fn prepare() -> Result<(), NoContainerSupport> {
     if !rustix::process::geteuid().is_root() {
-        return Err(Unable::NotRoot);
+        return Err(NoContainerSupport::NotRoot);
     }
     let missing = missing();
     if !missing.is_empty() {
         install(missing)?;
         let still = self::missing();
         if !still.is_empty() {
-            return Err(Unable::Packages(still));
+            return Err(NoContainerSupport::Packages(still));
         }
     }
     let kinds = std::fs::read_to_string("/proc/filesystems").unwrap_or_default();
     // A module that is not loaded yet is not listed; mounting loads it.
     if !kinds.lines().any(|it| it.ends_with("\toverlay")) && run("modprobe", &["overlay"]).is_err()
     {
-        return Err(Unable::Overlay);
+        return Err(NoContainerSupport::Overlay);
     }
     if let Some(controller) = CONTROLLERS.into_iter().find(|it| !has_controller(it)) {
-        return Err(Unable::Cgroup(controller));
+        return Err(NoContainerSupport::Cgroup(controller));
     }
     // As a node is made, with what it then does first.
     let probe = "mount -t tmpfs none /tmp && mount -t proc proc /proc && ip link set lo up";
     let words = "--fork --pid --mount --net --uts --ipc --propagation=private sh -ec";
     let words: Vec<_> = words.split(' ').chain([probe]).collect();
-    run("unshare", &words).map_err(Unable::Namespaces)
+    run("unshare", &words).map_err(NoContainerSupport::Namespaces)
 }
 
 fn has_controller(controller: &str) -> bool {
@@ -119,14 +119,14 @@ fn missing() -> Vec<&'static str> {
     packages
 }
 
-fn install(packages: Vec<&'static str>) -> Result<(), Unable> {
+fn install(packages: Vec<&'static str>) -> Result<(), NoContainerSupport> {
     if !debian::has_packages() {
-        return Err(Unable::Packages(packages));
+        return Err(NoContainerSupport::Packages(packages));
     }
     eprintln!("installing {}", packages.join(", "));
     let failed = |line, packages: &[_]| {
         let packages = packages.to_vec();
-        move |why| Unable::Install {
+        move |why| NoContainerSupport::Install {
             line,
             why,
             packages,
@@ -145,7 +145,7 @@ mod tests {
 
     #[test]
     fn a_machine_that_cannot_says_why_and_what_to_do() {
-        let refusal = Unable::Packages(vec!["runc", "iptables"]).to_string();
+        let refusal = NoContainerSupport::Packages(vec!["runc", "iptables"]).to_string();
         assert!(refusal.ends_with(": runc, iptables"), "{refusal}");
     }
 }

@@ -1,16 +1,16 @@
 //! A Kubernetes that runs pods: one node in namespaces of its own, with everything that a cluster
 //! has. Pods, services and the API server are reached from this machine and from nowhere else.
 //!
-//! `machine` says whether that is possible, `room` makes the namespaces, `network` and `cgroup`
+//! `machine` says whether that is possible, `namespaces` makes the namespaces, `network` and `cgroup`
 //! what the kernel keeps outside of them, `plan` says what runs.
 
 pub(crate) mod cgroup;
 mod handle;
 pub(crate) mod machine;
+pub(crate) mod namespaces;
 pub(crate) mod network;
 pub(crate) mod plan;
 pub(crate) mod ready;
-pub(crate) mod room;
 mod traces;
 
 use std::fs::File;
@@ -29,10 +29,10 @@ use super::tools::{Tools, ToolsError};
 use crate::image::{self, ImageError};
 use cgroup::CgroupError;
 pub use handle::Node;
-pub use machine::Unable;
+pub use machine::NoContainerSupport;
+use namespaces::{Hold, Namespaces, NamespacesError};
 use network::{Network, NetworkError};
 use plan::{PAUSE_IMAGE, Plan, file};
-use room::{Hold, Room, RoomError};
 pub use traces::Traces;
 
 /// Why there is no node.
@@ -40,7 +40,7 @@ pub use traces::Traces;
 pub enum NodeError {
     /// Not here. Whoever can do without should go on.
     #[error("this machine cannot run containers: {0}")]
-    Unable(#[from] Unable),
+    NoContainerSupport(#[from] NoContainerSupport),
     /// The components could not be built.
     #[error(transparent)]
     Tools(#[from] ToolsError),
@@ -52,7 +52,7 @@ pub enum NodeError {
     Process(#[from] ProcessError),
     /// There are no namespaces.
     #[error(transparent)]
-    Room(#[from] RoomError),
+    Namespaces(#[from] NamespacesError),
     /// There are no addresses.
     #[error(transparent)]
     Network(#[from] NetworkError),
@@ -126,7 +126,7 @@ pub enum NodeError {
 
 /// What is to be remembered of a node, as soon as it is known.
 #[derive(Debug)]
-pub(crate) enum Fact {
+pub(crate) enum NodeResource {
     /// A process of it runs.
     Process(&'static str, Identity),
     /// It has addresses.
@@ -142,29 +142,29 @@ pub(crate) struct Started {
     running: Vec<(&'static str, Child)>,
     /// How each component was started.
     components: Vec<Component>,
-    room: Room,
+    namespaces: Namespaces,
     network: Network,
 }
 
 /// What is told to whoever removes the node later, before more is done.
-pub(crate) type Remember<'a> = dyn FnMut(&[Fact]) -> Result<(), String> + 'a;
+pub(crate) type ResourceRecorder<'a> = dyn FnMut(&[NodeResource]) -> Result<(), String> + 'a;
 
 impl Started {
     fn begin(
         &mut self,
         component: Component,
         layout: &Layout,
-        remember: &mut Remember<'_>,
+        remember: &mut ResourceRecorder<'_>,
     ) -> Result<(), NodeError> {
         let name = component.name;
         self.components.push(component.clone());
-        let group = cgroup::system(self.room.init())?;
-        let component = self.room.inside(component, group.as_deref());
+        let group = cgroup::system(self.namespaces.init())?;
+        let component = self.namespaces.inside(component, group.as_deref());
         let child = component.detached(layout)?;
         let identity = Identity::of(&child);
         self.running.push((name, child));
         let identity = identity.map_err(file(Path::new("/proc")))?;
-        remember(&[Fact::Process(name, identity)]).map_err(NodeError::Record)
+        remember(&[NodeResource::Process(name, identity)]).map_err(NodeError::Record)
     }
 
     /// Tells a component something. What entered the namespaces for it stops when it is stopped, and has to
@@ -215,7 +215,11 @@ impl Started {
 
     /// Ends it and waits until nothing is left of it.
     fn end(&mut self) -> Result<(), NodeError> {
-        end(&mut self.running, self.room.init(), Some(self.network))
+        end(
+            &mut self.running,
+            self.namespaces.init(),
+            Some(self.network),
+        )
     }
 }
 
@@ -249,33 +253,34 @@ pub(crate) fn start(
     layout: &Layout,
     tools: &Tools,
     hold: Hold,
-    remember: &mut Remember<'_>,
+    remember: &mut ResourceRecorder<'_>,
 ) -> Result<Started, NodeError> {
-    let cni_plugins = machine::cni_plugins().ok_or(Unable::Packages(vec![machine::CNI_PACKAGE]))?;
+    let cni_plugins =
+        machine::cni_plugins().ok_or(NoContainerSupport::Packages(vec![machine::CNI_PACKAGE]))?;
     cgroup::sweep();
-    let waiting = room::make(layout, tools, &etcd()?, hold)?;
-    let outer = Identity::of(&waiting.outer).map_err(RoomError::First)?;
+    let waiting = namespaces::create(layout, tools, &etcd()?, hold)?;
+    let outer = Identity::of(&waiting.outer).map_err(NamespacesError::First)?;
     remember(&[
-        Fact::Process("node", outer),
-        Fact::Process("init", waiting.init.clone()),
+        NodeResource::Process("node", outer),
+        NodeResource::Process("init", waiting.init.clone()),
     ])
     .map_err(NodeError::Record)?;
-    let (outer, room) = waiting.enter()?;
+    let (outer, namespaces) = waiting.enter()?;
     // From here on only what is outside of the namespaces has to be removed by hand.
-    let connected = cgroup::make(room.init())
+    let connected = cgroup::create(namespaces.init())
         .map_err(NodeError::from)
-        .and_then(|()| Ok(Network::connect(&room)?));
+        .and_then(|()| Ok(Network::connect(&namespaces)?));
     let network = match connected {
         Ok(network) => network,
         Err(error) => {
-            let _ = end(&mut [("node", outer)], room.init(), None);
+            let _ = end(&mut [("node", outer)], namespaces.init(), None);
             return Err(error);
         }
     };
     let mut started = Started {
         running: vec![("node", outer)],
         components: Vec::new(),
-        room,
+        namespaces,
         network,
     };
     match bring_up(&mut started, layout, tools, &cni_plugins, remember) {
@@ -292,18 +297,21 @@ fn bring_up(
     layout: &Layout,
     tools: &Tools,
     cni_plugins: &Path,
-    remember: &mut Remember<'_>,
+    remember: &mut ResourceRecorder<'_>,
 ) -> Result<(), NodeError> {
     let site = Site::Node(started.network);
     let api = control_plane::Plan::prepare(layout.clone(), tools.clone(), site)?;
     let server = api.server();
-    let facts = [Fact::Network(started.network), Fact::Server(server.clone())];
-    remember(&facts).map_err(NodeError::Record)?;
+    let resources = [
+        NodeResource::Network(started.network),
+        NodeResource::Server(server.clone()),
+    ];
+    remember(&resources).map_err(NodeError::Record)?;
     let plan = Plan {
         layout,
         network: started.network,
         server: &server,
-        cgroup: &cgroup::name(started.room.init()),
+        cgroup: &cgroup::name(started.namespaces.init()),
         cni_plugins,
     };
     plan.write()?;
@@ -314,7 +322,7 @@ fn bring_up(
     let pause = layout.directory().join("pause.tar");
     image::pause(&tools.pause(), PAUSE_IMAGE, &pause)?;
     ready::await_containerd(started, layout)?;
-    load(&started.room, &pause)?;
+    load(&started.namespaces, &pause)?;
     api.await_ready(&mut started.running)?;
     for component in plan.components() {
         started.begin(component, layout, remember)?;
@@ -350,17 +358,17 @@ fn succeeded(output: io::Result<Output>) -> Result<(), String> {
 }
 
 /// Gives the node the images of an archive, as `docker save` or [`crate::image`] write it.
-pub(crate) fn load(room: &Room, archive: &Path) -> Result<(), NodeError> {
+pub(crate) fn load(namespaces: &Namespaces, archive: &Path) -> Result<(), NodeError> {
     let failed = |why: String| NodeError::Load {
         archive: archive.to_owned(),
         why,
     };
     let bytes = File::open(archive).map_err(file(archive))?;
-    let output = room
+    let output = namespaces
         .command("ctr")
         .arg(format!(
             "--address={}",
-            room::seen().containerd_socket().display()
+            namespaces::seen().containerd_socket().display()
         ))
         .args(["--namespace=k8s.io", "images", "import", "-"])
         .stdin(bytes)
@@ -369,12 +377,12 @@ pub(crate) fn load(room: &Room, archive: &Path) -> Result<(), NodeError> {
 }
 
 /// Removes a directory of the node, if it is there.
-pub(crate) fn remove_directory(room: &Room, directory: &Path) -> Result<(), NodeError> {
+pub(crate) fn remove_directory(namespaces: &Namespaces, directory: &Path) -> Result<(), NodeError> {
     let failed = |why: String| NodeError::Remove {
         directory: directory.to_owned(),
         why,
     };
-    let output = room
+    let output = namespaces
         .command("rm")
         .args(["-r", "-f", "--"])
         .arg(directory)

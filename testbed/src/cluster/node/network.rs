@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::room::Room;
+use super::namespaces::Namespaces;
 use crate::debian::search_path;
 
 /// So many nodes can be up at once.
@@ -82,19 +82,19 @@ impl Network {
     }
 
     /// Connects a node to this machine: the first network that nobody has.
-    pub(crate) fn connect(room: &Room) -> Result<Self, NetworkError> {
-        let node = room.init().pid().to_string();
+    pub(crate) fn connect(namespaces: &Namespaces) -> Result<Self, NetworkError> {
+        let node = namespaces.init().pid().to_string();
         for index in 0..MOST {
             let network = Self { index };
             let device = network.device();
             if network.is_there() {
                 continue;
             }
-            let made = ip(&[
+            let created = ip(&[
                 "link", "add", &device, "type", "veth", "peer", "name", "machine", "netns", &node,
             ]);
-            match made {
-                Ok(()) => return network.set_up(room).map(|()| network),
+            match created {
+                Ok(()) => return network.set_up(namespaces).map(|()| network),
                 // Somebody else was faster.
                 Err(NetworkError::Ip { .. }) if network.is_there() => {}
                 Err(error) => return Err(error),
@@ -103,15 +103,15 @@ impl Network {
         Err(NetworkError::Taken)
     }
 
-    fn set_up(self, room: &Room) -> Result<(), NetworkError> {
+    fn set_up(self, namespaces: &Namespaces) -> Result<(), NetworkError> {
         let device = self.device();
         let (machine, node) = (self.machine().to_string(), self.node().to_string());
         ip(&["addr", "add", &format!("{machine}/30"), "dev", &device])?;
         ip(&["link", "set", &device, "up"])?;
-        let mut inside = room.command("ip");
+        let mut inside = namespaces.command("ip");
         inside.args(["addr", "add", &format!("{node}/30"), "dev", "machine"]);
         run(inside)?;
-        let mut inside = room.command("ip");
+        let mut inside = namespaces.command("ip");
         inside.args(["link", "set", "machine", "up"]);
         run(inside)?;
         for addresses in [self.pods(), self.services()] {
@@ -119,7 +119,7 @@ impl Network {
         }
         // What runs on the node itself, such as the API server, asks for services, too. They are turned to
         // pods only once there is a way for them.
-        let mut inside = room.command("ip");
+        let mut inside = namespaces.command("ip");
         inside.args(["route", "add", &self.services(), "via", &machine]);
         run(inside)?;
         Ok(())

@@ -10,8 +10,8 @@ use super::super::layout::{Layout, write_private};
 use super::super::pki;
 use super::super::process::Component;
 use super::NodeError;
+use super::namespaces::{component, helper, seen};
 use super::network::Network;
-use super::room::{component, helper, seen};
 
 /// The name of the node.
 pub(crate) const NODE: &str = "node-0";

@@ -11,7 +11,7 @@ use super::super::control_plane::{kubectl, last_lines};
 use super::super::layout::Layout;
 use super::super::tools::Tools;
 use super::plan::NODE;
-use super::{NodeError, Started, room};
+use super::{NodeError, Started, namespaces};
 
 /// From the start of the kubelet. It takes 5 s on two idle cores.
 pub(super) const WITHIN: Duration = Duration::from_mins(3);
@@ -20,8 +20,8 @@ const POLL_EVERY: Duration = Duration::from_millis(100);
 pub(super) fn await_containerd(started: &mut Started, layout: &Layout) -> Result<(), NodeError> {
     let start = Instant::now();
     // From outside its path may be too long for a socket.
-    let root = PathBuf::from(format!("/proc/{}/root", started.room.init().pid()));
-    let socket = room::seen().containerd_socket();
+    let root = PathBuf::from(format!("/proc/{}/root", started.namespaces.init().pid()));
+    let socket = namespaces::seen().containerd_socket();
     let socket = root.join(socket.strip_prefix("/").unwrap_or(&socket));
     while UnixStream::connect(&socket).is_err() {
         started.check(layout)?;

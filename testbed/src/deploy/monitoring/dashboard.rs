@@ -17,7 +17,7 @@ const CHOSEN: &str = "etcd_namespace=~\"$etcd_namespace\",etcd=~\"$etcd\"";
 
 /// How numbers are shown.
 #[derive(Clone, Copy, Debug)]
-enum Shown {
+enum Visualization {
     /// The last one of each series, large.
     Number,
     /// All over time.
@@ -28,7 +28,7 @@ enum Shown {
 
 struct Panel {
     title: &'static str,
-    shown: Shown,
+    shown: Visualization,
     /// As Grafana calls it.
     unit: &'static str,
     /// Expressions, and how each series is called. `CHOSEN` stands for what selects the Etcds, `OF` for the
@@ -37,7 +37,7 @@ struct Panel {
 }
 
 fn panel(
-    shown: Shown,
+    shown: Visualization,
     title: &'static str,
     unit: &'static str,
     series: &[(&'static str, &'static str)],
@@ -56,7 +56,7 @@ const MEMBER: &str = "{{etcd_namespace}}/{{pod}}";
 fn fleet() -> Vec<Panel> {
     vec![
         panel(
-            Shown::Number,
+            Visualization::Number,
             "Etcds",
             "none",
             &[
@@ -71,7 +71,7 @@ fn fleet() -> Vec<Panel> {
             ],
         ),
         panel(
-            Shown::Number,
+            Visualization::Number,
             "Not as they should be",
             "none",
             &[
@@ -94,7 +94,7 @@ fn fleet() -> Vec<Panel> {
             ],
         ),
         panel(
-            Shown::Number,
+            Visualization::Number,
             "Operator",
             "none",
             &[
@@ -108,7 +108,7 @@ fn fleet() -> Vec<Panel> {
 fn of_the_operator() -> Vec<Panel> {
     vec![
         panel(
-            Shown::Lines,
+            Visualization::Lines,
             "Looks of the operator per second",
             "ops",
             &[
@@ -123,7 +123,7 @@ fn of_the_operator() -> Vec<Panel> {
             ],
         ),
         panel(
-            Shown::Table,
+            Visualization::Table,
             "Conditions that are not True",
             "none",
             &[(
@@ -133,7 +133,7 @@ fn of_the_operator() -> Vec<Panel> {
             )],
         ),
         panel(
-            Shown::Table,
+            Visualization::Table,
             "Feature gates that are on",
             "none",
             &[("max by (name, stage) (kubernetes_feature_enabled) == 1", "")],
@@ -144,7 +144,7 @@ fn of_the_operator() -> Vec<Panel> {
 fn upgrades() -> Vec<Panel> {
     vec![
         panel(
-            Shown::Lines,
+            Visualization::Lines,
             "Etcds by the phase of their upgrade",
             "none",
             &[(
@@ -153,7 +153,7 @@ fn upgrades() -> Vec<Panel> {
             )],
         ),
         panel(
-            Shown::Table,
+            Visualization::Table,
             "Under way",
             "none",
             &[(
@@ -162,7 +162,7 @@ fn upgrades() -> Vec<Panel> {
             )],
         ),
         panel(
-            Shown::Lines,
+            Visualization::Lines,
             "Halted",
             "none",
             &[("max by (OF) (druid_upgrade_halted{CHOSEN})", ETCD)],
@@ -173,7 +173,7 @@ fn upgrades() -> Vec<Panel> {
 fn members() -> Vec<Panel> {
     vec![
         panel(
-            Shown::Lines,
+            Visualization::Lines,
             "Ready members beyond the quorum",
             "none",
             &[(
@@ -183,7 +183,7 @@ fn members() -> Vec<Panel> {
             )],
         ),
         panel(
-            Shown::Lines,
+            Visualization::Lines,
             "Members that are not ready",
             "none",
             &[(
@@ -193,13 +193,13 @@ fn members() -> Vec<Panel> {
             )],
         ),
         panel(
-            Shown::Lines,
+            Visualization::Lines,
             "Members without a leader",
             "none",
             &[("sum by (OF) (1 - etcd_server_has_leader{CHOSEN})", ETCD)],
         ),
         panel(
-            Shown::Lines,
+            Visualization::Lines,
             "Changes of the leader within an hour",
             "none",
             &[(
@@ -208,7 +208,7 @@ fn members() -> Vec<Panel> {
             )],
         ),
         panel(
-            Shown::Lines,
+            Visualization::Lines,
             "Slowest fsync of the log (99 %)",
             "s",
             &[(
@@ -218,7 +218,7 @@ fn members() -> Vec<Panel> {
             )],
         ),
         panel(
-            Shown::Lines,
+            Visualization::Lines,
             "Proposals that failed, per second",
             "ops",
             &[(
@@ -233,7 +233,7 @@ fn members() -> Vec<Panel> {
 fn backups() -> Vec<Panel> {
     vec![
         panel(
-            Shown::Lines,
+            Visualization::Lines,
             "Age of the newest state in the store",
             "s",
             &[(
@@ -242,13 +242,13 @@ fn backups() -> Vec<Panel> {
             )],
         ),
         panel(
-            Shown::Lines,
+            Visualization::Lines,
             "Backups as they were promised",
             "none",
             &[("min by (OF) (druid_backup_healthy{CHOSEN})", ETCD)],
         ),
         panel(
-            Shown::Lines,
+            Visualization::Lines,
             "Age of the newest full snapshot",
             "s",
             &[(
@@ -257,7 +257,7 @@ fn backups() -> Vec<Panel> {
             )],
         ),
         panel(
-            Shown::Lines,
+            Visualization::Lines,
             "Time that a full snapshot takes (90 %)",
             "s",
             &[(
@@ -267,7 +267,7 @@ fn backups() -> Vec<Panel> {
             )],
         ),
         panel(
-            Shown::Lines,
+            Visualization::Lines,
             "Failures within an hour, by what failed",
             "none",
             &[(
@@ -276,7 +276,7 @@ fn backups() -> Vec<Panel> {
             )],
         ),
         panel(
-            Shown::Lines,
+            Visualization::Lines,
             "Deltas after the newest full snapshot",
             "none",
             &[(
@@ -290,7 +290,7 @@ fn backups() -> Vec<Panel> {
 fn databases() -> Vec<Panel> {
     vec![
         panel(
-            Shown::Lines,
+            Visualization::Lines,
             "Size of the database",
             "bytes",
             &[(
@@ -299,7 +299,7 @@ fn databases() -> Vec<Panel> {
             )],
         ),
         panel(
-            Shown::Lines,
+            Visualization::Lines,
             "Share of the quota",
             "percentunit",
             &[(
@@ -309,7 +309,7 @@ fn databases() -> Vec<Panel> {
             )],
         ),
         panel(
-            Shown::Lines,
+            Visualization::Lines,
             "Share of it that is free",
             "percentunit",
             &[(
@@ -320,13 +320,13 @@ fn databases() -> Vec<Panel> {
             )],
         ),
         panel(
-            Shown::Lines,
+            Visualization::Lines,
             "Keys",
             "none",
             &[("max by (OF) (etcd_debugging_mvcc_keys_total{CHOSEN})", ETCD)],
         ),
         panel(
-            Shown::Lines,
+            Visualization::Lines,
             "Defragmentations within a day",
             "none",
             &[(
@@ -336,7 +336,7 @@ fn databases() -> Vec<Panel> {
             )],
         ),
         panel(
-            Shown::Lines,
+            Visualization::Lines,
             "Slowest commit of the database (99 %)",
             "s",
             &[(
@@ -351,7 +351,7 @@ fn databases() -> Vec<Panel> {
 fn tasks() -> Vec<Panel> {
     vec![
         panel(
-            Shown::Lines,
+            Visualization::Lines,
             "Tasks that ended within an hour",
             "none",
             &[(
@@ -360,7 +360,7 @@ fn tasks() -> Vec<Panel> {
             )],
         ),
         panel(
-            Shown::Lines,
+            Visualization::Lines,
             "Time that a task takes (90 %)",
             "s",
             &[(
@@ -370,7 +370,7 @@ fn tasks() -> Vec<Panel> {
             )],
         ),
         panel(
-            Shown::Table,
+            Visualization::Table,
             "Tasks that did not succeed within a day",
             "none",
             &[(
@@ -387,7 +387,7 @@ fn certificates() -> Vec<Panel> {
     let left = "sort(min by (OF, secret, key) \
         (druid_certificate_expiry_timestamp_seconds{CHOSEN}) - time())";
     vec![panel(
-        Shown::Table,
+        Visualization::Table,
         "Time until certificates expire",
         "s",
         &[(left, "")],
@@ -397,7 +397,7 @@ fn certificates() -> Vec<Panel> {
 fn compaction() -> Vec<Panel> {
     vec![
         panel(
-            Shown::Lines,
+            Visualization::Lines,
             "Events since the last full snapshot",
             "none",
             &[(
@@ -406,7 +406,7 @@ fn compaction() -> Vec<Panel> {
             )],
         ),
         panel(
-            Shown::Lines,
+            Visualization::Lines,
             "Compactions that ended within an hour",
             "none",
             &[
@@ -423,7 +423,7 @@ fn compaction() -> Vec<Panel> {
             ],
         ),
         panel(
-            Shown::Lines,
+            Visualization::Lines,
             "Time that a compaction takes (90 %)",
             "s",
             &[(
@@ -439,7 +439,7 @@ fn compaction() -> Vec<Panel> {
 fn webhook() -> Vec<Panel> {
     vec![
         panel(
-            Shown::Lines,
+            Visualization::Lines,
             "Requests per second, by the answer",
             "ops",
             &[(
@@ -449,7 +449,7 @@ fn webhook() -> Vec<Panel> {
             )],
         ),
         panel(
-            Shown::Number,
+            Visualization::Number,
             "Time until its certificate expires",
             "s",
             &[(
@@ -534,19 +534,19 @@ fn datasource() -> Value {
 impl Panel {
     fn json(&self, id: usize, x: u32, y: u32) -> Value {
         let kind = match self.shown {
-            Shown::Number => "stat",
-            Shown::Lines => "timeseries",
-            Shown::Table => "table",
+            Visualization::Number => "stat",
+            Visualization::Lines => "timeseries",
+            Visualization::Table => "table",
         };
-        let is_table = matches!(self.shown, Shown::Table);
+        let is_table = matches!(self.shown, Visualization::Table);
         let targets: Vec<_> = ('A'..)
             .zip(&self.series)
             .map(|(name, (expression, legend))| {
                 json!({
                     "refId": name.to_string(), "datasource": datasource(),
                     "expr": expression.replace("OF", OF_ETCD).replace("CHOSEN", CHOSEN), "legendFormat": legend,
-                    "instant": !matches!(self.shown, Shown::Lines),
-                    "range": matches!(self.shown, Shown::Lines),
+                    "instant": !matches!(self.shown, Visualization::Lines),
+                    "range": matches!(self.shown, Visualization::Lines),
                     "format": if is_table { "table" } else { "time_series" },
                 })
             })

@@ -80,14 +80,14 @@ mod tests {
         etcd.metadata.uid = Some("u".to_owned());
         let spec = Spec::parse(&etcd).unwrap();
         let images = ImageVector::default().images(Release::Base).unwrap();
-        let facts = RenderInputs {
+        let inputs = RenderInputs {
             release: Release::Base,
             images: &images,
             live_images: &images,
             settings: &Settings::default(),
             host_paths: &HostPaths::default(),
         };
-        let set = json!(stateful_set(&spec, &facts).unwrap());
+        let set = json!(stateful_set(&spec, &inputs).unwrap());
         let template = &set["spec"]["template"];
         let monitor = &monitors()[1]["spec"];
         let wanted = monitor["selector"]["matchLabels"].as_object().unwrap();

@@ -1,6 +1,6 @@
 //! Random events against a model of etcd, the watch and the store. What is searched: whatever happens,
 //! the store restores what etcd had at some time, all of it, and never parts of two histories.
-//! It has to fail without each of the guards in [`Without`].
+//! It has to fail without each of the guards in [`DisabledGuard`].
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,7 +14,7 @@ use crate::backup::names::Kind;
 
 /// What keeps the store whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Without {
+enum DisabledGuard {
     Nothing,
     /// A delta is named for the time of its upload, and not for that of its cut.
     Cut,
@@ -98,8 +98,8 @@ struct Full {
     upper: Option<i64>,
 }
 
-struct World {
-    without: Without,
+struct ModelState {
+    without: DisabledGuard,
     machine: Snapshotter<Hourly>,
     /// What the machine is still to hear.
     events: VecDeque<Event>,
@@ -143,8 +143,8 @@ struct World {
     other_wrote: bool,
 }
 
-impl World {
-    fn new(without: Without) -> Self {
+impl ModelState {
+    fn new(without: DisabledGuard) -> Self {
         Self {
             without,
             machine: Snapshotter::new(config(), Hourly),
@@ -287,7 +287,7 @@ impl World {
     /// What etcd says of a revision, compared with a write that was there.
     fn compare(&self, (revision, write): (i64, Write)) -> History {
         match self.history.get(usize::try_from(revision).unwrap()) {
-            _ if self.without == Without::History => History::Same,
+            _ if self.without == DisabledGuard::History => History::Same,
             Some(_) if revision < self.compacted => History::Unknown,
             Some(found) if *found == write => History::Same,
             Some(_) => History::Other,
@@ -468,8 +468,8 @@ impl World {
                     }
                 }
                 let created = match self.without {
-                    Without::Cut => at(self.now),
-                    Without::Nothing | Without::History => self.created,
+                    DisabledGuard::Cut => at(self.now),
+                    DisabledGuard::Nothing | DisabledGuard::History => self.created,
                 };
                 let object = delta(sealed.start.get(), sealed.last.get(), created);
                 let content = self.cut.remove(&id).unwrap();
@@ -681,39 +681,42 @@ fn bounded(times: &[i64], most: usize) -> bool {
     })
 }
 
-fn live(ops: &[Op], without: Without) {
-    let mut world = World::new(without);
-    world.send(Event::Led);
+fn live(ops: &[Op], without: DisabledGuard) {
+    let mut model = ModelState::new(without);
+    model.send(Event::Led);
     for op in ops {
-        world.run(op);
+        model.run(op);
     }
     // A leader that is left alone covers everything, and then at the end, too.
-    world.send(Event::Led);
+    model.send(Event::Led);
     for _ in 0..300 {
         // Until etcd has passed what the store has of another history, nothing is written.
-        while world.reach() >= Some(world.revision) && world.restored != world.history {
-            world.write();
+        while model.reach() >= Some(model.revision) && model.restored != model.history {
+            model.write();
         }
-        (0..20).for_each(|_| world.pump());
-        world.reply(0);
-        world.pass(1);
+        (0..20).for_each(|_| model.pump());
+        model.reply(0);
+        model.pass(1);
     }
-    world.settle_writes();
-    assert_eq!(world.restored, world.history);
-    world.run(&Op::Write(5));
-    let by = at(world.now + 30);
-    world.send(Event::Stop { by });
-    world.settle();
-    assert!(world.finished);
-    assert_eq!(world.restored, world.history);
-    assert!(world.asked.is_empty());
+    model.settle_writes();
+    assert_eq!(model.restored, model.history);
+    model.run(&Op::Write(5));
+    let by = at(model.now + 30);
+    model.send(Event::Stop { by });
+    model.settle();
+    assert!(model.finished);
+    assert_eq!(model.restored, model.history);
+    assert!(model.asked.is_empty());
 }
 
 #[test]
 fn the_search_finds_what_each_guard_is_for() {
     for (without, fault) in [
-        (Without::Cut, "taken for another history"),
-        (Without::History, "parts of two histories are restored"),
+        (DisabledGuard::Cut, "taken for another history"),
+        (
+            DisabledGuard::History,
+            "parts of two histories are restored",
+        ),
     ] {
         let config = ProptestConfig {
             cases: 1000,
@@ -741,46 +744,46 @@ proptest! {
     fn whatever_happens_the_chain_is_whole_and_every_request_is_answered(
         ops in proptest::collection::vec(op(), 1..220)
     ) {
-        live(&ops, Without::Nothing);
+        live(&ops, DisabledGuard::Nothing);
     }
 
     #[test]
     fn what_always_fails_is_tried_a_bounded_number_of_times(
         ops in proptest::collection::vec(op(), 1..60), only in 0usize..4
     ) {
-        let mut world = World::new(Without::Nothing);
-        world.send(Event::Led);
+        let mut model = ModelState::new(DisabledGuard::Nothing);
+        model.send(Event::Led);
         for op in &ops {
-            world.run(op);
+            model.run(op);
         }
-        world.failures.clear();
-        world.opened.clear();
+        model.failures.clear();
+        model.opened.clear();
         let bad = [Job::Survey, Job::Revision, Job::Full, Job::Upload][only];
-        world.send(Event::Deposed);
-        world.send(Event::Led);
+        model.send(Event::Deposed);
+        model.send(Event::Led);
         for second in 0..400 {
             if second % 7 == 0 {
-                world.run(&Op::Write(1));
-                world.run(&Op::BreakWatch);
+                model.run(&Op::Write(1));
+                model.run(&Op::BreakWatch);
             }
-            (0..20).for_each(|_| world.pump());
-            while let Some(index) = world.jobs.keys().position(|it| *it != bad) {
-                world.reply(u8::try_from(index).unwrap());
-                (0..20).for_each(|_| world.pump());
+            (0..20).for_each(|_| model.pump());
+            while let Some(index) = model.jobs.keys().position(|it| *it != bad) {
+                model.reply(u8::try_from(index).unwrap());
+                (0..20).for_each(|_| model.pump());
             }
-            if world.jobs.contains_key(&bad) {
-                world.fail(0);
+            if model.jobs.contains_key(&bad) {
+                model.fail(0);
             }
-            world.pass(1);
+            model.pass(1);
         }
-        for (job, times) in &world.failures {
+        for (job, times) in &model.failures {
             prop_assert!(bounded(times, 9), "{:?}: {:?}", job, times);
         }
-        prop_assert!(bounded(&world.opened, 30), "{:?}", world.opened);
+        prop_assert!(bounded(&model.opened, 30), "{:?}", model.opened);
     }
 }
 
-impl World {
+impl ModelState {
     /// Until a delta was cut after the last write.
     fn settle_writes(&mut self) {
         for _ in 0..400 {

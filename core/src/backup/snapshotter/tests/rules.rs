@@ -325,8 +325,8 @@ fn an_etcd_without_what_was_only_seen_is_noticed_too() {
         it.on(Event::FullBegan { named: revision }, at(3), 0);
         it.on(Event::FullBound { upper: revision }, at(3), 0);
         it.on(Event::FullDone(full(etcd, at(3), false)), at(4), 0);
-        let told = it.on(Event::AtRevision(revision), at(4), 0);
-        assert_eq!(answers(&told), [(1, Answer::Nothing)]);
+        let reported = it.on(Event::AtRevision(revision), at(4), 0);
+        assert_eq!(answers(&reported), [(1, Answer::Nothing)]);
     }
 }
 

@@ -2,29 +2,29 @@ use super::*;
 
 #[test]
 fn the_numbers_have_etcd_druids_names() {
-    let mut numbers = CompactionMetrics::default();
-    assert_eq!(numbers.text(), "");
+    let mut metrics = CompactionMetrics::default();
+    assert_eq!(metrics.text(), "");
     let took = |seconds, failure| {
         Conclusion::Job(Outcome {
             took: Some(std::time::Duration::from_secs(seconds)),
             ..outcome(failure)
         })
     };
-    numbers.concluded("n", "a", &took(30, None));
-    numbers.concluded("n", "a", &took(400, Some(Failure::EvictionByEvictionApi)));
-    numbers.concluded("n", "a", &took(400, Some(Failure::TerminationByKubelet)));
-    numbers.concluded("n", "a", &Conclusion::NotMade(TaskFailure::Rolling));
-    numbers.concluded("n", "a", &Conclusion::FullSnapshot(Ok(snapshot())));
-    numbers.concluded(
+    metrics.concluded("n", "a", &took(30, None));
+    metrics.concluded("n", "a", &took(400, Some(Failure::EvictionByEvictionApi)));
+    metrics.concluded("n", "a", &took(400, Some(Failure::TerminationByKubelet)));
+    metrics.concluded("n", "a", &Conclusion::NotMade(TaskFailure::Rolling));
+    metrics.concluded("n", "a", &Conclusion::FullSnapshot(Ok(snapshot())));
+    metrics.concluded(
         "n",
         "a",
         &Conclusion::FullSnapshot(Err(TaskFailure::Rolling)),
     );
-    numbers.concluded("n", "b", &took(30, None));
-    numbers.tell("n", "a", true, Some(7));
-    numbers.tell("n", "b", true, Some(8));
-    numbers.tell("n", "c", false, None);
-    let text = numbers.text();
+    metrics.concluded("n", "b", &took(30, None));
+    metrics.set_etcd("n", "a", true, Some(7));
+    metrics.set_etcd("n", "b", true, Some(8));
+    metrics.set_etcd("n", "c", false, None);
+    let text = metrics.text();
     let none = "succeeded=\"true\",failureReason=\"none\",etcd_namespace=\"n\",etcd=\"a\"";
     let evicted = "succeeded=\"false\",failureReason=\"evicted\",etcd_namespace=\"n\",etcd=\"a\"";
     for line in [
@@ -44,10 +44,10 @@ fn the_numbers_have_etcd_druids_names() {
     }
     assert_eq!(text.matches("# TYPE").count(), 5, "{text}");
     assert_eq!(text.matches("jobs_total{").count(), 3, "{text}");
-    numbers.forget("n", "a");
-    let text = numbers.text();
+    metrics.forget("n", "a");
+    let text = metrics.text();
     assert!(!text.contains("etcd=\"a\"") && text.contains("jobs_total{"));
-    numbers.forget("n", "b");
-    numbers.forget("n", "c");
-    assert_eq!(numbers.text(), "");
+    metrics.forget("n", "b");
+    metrics.forget("n", "c");
+    assert_eq!(metrics.text(), "");
 }

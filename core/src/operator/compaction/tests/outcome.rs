@@ -5,9 +5,9 @@ use super::*;
 use crate::api::EtcdStatus;
 
 /// What the condition says of conclusions that come second by second.
-fn told(conclusions: &[Conclusion]) -> Vec<(String, String, String, i64)> {
+fn reported(conclusions: &[Conclusion]) -> Vec<(String, String, String, i64)> {
     let mut status = EtcdStatus::default();
-    let told = conclusions.iter().zip(1..).map(|(conclusion, second)| {
+    let reported = conclusions.iter().zip(1..).map(|(conclusion, second)| {
         put(&mut status, conclusion, &identity(), at(second));
         let all = status.conditions.clone().unwrap();
         assert_eq!(all.len(), 1);
@@ -21,7 +21,7 @@ fn told(conclusions: &[Conclusion]) -> Vec<(String, String, String, i64)> {
         let since = since.as_second() - at(0).as_second();
         (it.status, it.reason, it.message, since)
     });
-    told.collect()
+    reported.collect()
 }
 
 #[test]
@@ -33,7 +33,7 @@ fn the_condition_says_what_etcd_druid_says() {
             ..outcome(failure)
         })
     };
-    let told = told(&[
+    let reported = reported(&[
         of("CompletionsReached", None),
         Conclusion::FullSnapshot(Ok(snapshot())),
         of("BackoffLimitExceeded", Some(Failure::ProcessFailure)),
@@ -79,7 +79,7 @@ fn the_condition_says_what_etcd_druid_says() {
         ),
     ]
     .map(|(status, reason, message, since)| (status.to_owned(), reason.to_owned(), message, since));
-    assert_eq!(told, expected);
+    assert_eq!(reported, expected);
 }
 
 #[test]

@@ -50,7 +50,7 @@ proptest! {
             ..Case::of(object, events)
         };
         match case.decide() {
-            Decision::Act(Act::MakeJob { .. }) => {
+            Decision::Act(Act::CreateJob { .. }) => {
                 prop_assert_eq!(job, JobState::None);
                 prop_assert!(task.is_none() && !rolling && !asked);
             }

@@ -10,8 +10,8 @@ fn few_events_are_left_alone_many_are_compacted_and_too_many_are_snapshotted() {
         "99 events since the last full snapshot, 100 make a compaction"
     );
     assert_eq!(until, None, "an idle Etcd is looked at again by time alone");
-    assert_eq!(Case::new(100).act(), Act::MakeJob { events: 100 });
-    assert_eq!(Case::new(299).act(), Act::MakeJob { events: 299 });
+    assert_eq!(Case::new(100).act(), Act::CreateJob { events: 100 });
+    assert_eq!(Case::new(299).act(), Act::CreateJob { events: 299 });
     assert_eq!(Case::new(300).act(), Act::TakeFullSnapshot);
 }
 
@@ -20,7 +20,10 @@ fn the_thresholds_of_an_etcd_go_before_those_of_the_operator() {
     let own = json!({ "eventsThreshold": 10, "triggerFullSnapshotThreshold": 20 });
     let own = with(&etcd(), "/spec/backup/snapshotCompaction", own);
     assert!(Case::of(own.clone(), 9).why().0.contains("10 make"));
-    assert_eq!(Case::of(own.clone(), 10).act(), Act::MakeJob { events: 10 });
+    assert_eq!(
+        Case::of(own.clone(), 10).act(),
+        Act::CreateJob { events: 10 }
+    );
     assert_eq!(Case::of(own, 20).act(), Act::TakeFullSnapshot);
     for none in [0, -5] {
         let odd = json!({ "eventsThreshold": none, "triggerFullSnapshotThreshold": none });
@@ -138,7 +141,7 @@ fn a_hibernated_etcd_is_compacted_and_not_asked_for_a_snapshot() {
     let none = with(&etcd(), "/spec/replicas", json!(0));
     assert_eq!(
         Case::of(none.clone(), 100).act(),
-        Act::MakeJob { events: 100 }
+        Act::CreateJob { events: 100 }
     );
     let (why, until) = Case::of(none, 300).why();
     assert!(why.contains("no members"), "{why}");
@@ -194,11 +197,11 @@ fn what_a_job_has_come_to_is_told_and_then_it_is_deleted() {
             task: Some("t"),
             ..Case::of(etcd, 1000)
         };
-        let told = Act::ConcludeJob {
+        let reported = Act::ConcludeJob {
             conclusion: Conclusion::Job(outcome(failure)),
             uid: "j".to_owned(),
         };
-        assert_eq!(case.act(), told);
+        assert_eq!(case.act(), reported);
     }
 }
 
@@ -208,7 +211,7 @@ fn a_failure_is_repeated_later_and_later() {
         now: at(now),
         ..Case::of(after("False", "ProcessFailure", since, updated), 100)
     };
-    let again = Act::MakeJob { events: 100 };
+    let again = Act::CreateJob { events: 100 };
     for (since, updated, wait) in [
         (0, 0, 10),
         (0, 15, 15),
@@ -267,6 +270,6 @@ fn the_answer_of_a_sidecar_is_told() {
         work: Work::Answered(Ok(snapshot())),
         ..Case::new(1000)
     };
-    let told = Act::Conclude(Conclusion::FullSnapshot(Ok(snapshot())));
-    assert_eq!(case.act(), told);
+    let reported = Act::Conclude(Conclusion::FullSnapshot(Ok(snapshot())));
+    assert_eq!(case.act(), reported);
 }

@@ -17,7 +17,7 @@ use crate::sidecar::lease::RunHistory;
 
 /// What is relied on. Without any of them the search has to find a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Without {
+enum DisabledGuard {
     Nothing,
     /// Every member passes for well.
     Health,
@@ -30,11 +30,11 @@ enum Without {
     /// Members that join are configured as those of a new cluster.
     Origin,
     /// Members join whoever else is in the cluster.
-    Strangers,
+    UnknownMembers,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Seat {
+enum MemberRole {
     None,
     Learner,
     Voter,
@@ -52,15 +52,15 @@ enum Disk {
 struct Member {
     runs: bool,
     disk: Disk,
-    seat: Seat,
+    role: MemberRole,
     /// Whether its Lease says that it has left.
-    told: bool,
+    is_leaving: bool,
 }
 
 const MEMBERS: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct World {
+struct ModelState {
     members: [Member; MEMBERS],
     leader: Option<usize>,
     /// How many members people want, how many the last spec that was followed had, and how many pods there are
@@ -82,13 +82,13 @@ fn name(member: usize) -> MemberName {
     MemberName(format!("m{member}"))
 }
 
-impl World {
+impl ModelState {
     fn new() -> Self {
         let member = Member {
             runs: true,
             disk: Disk::Whole,
-            seat: Seat::Voter,
-            told: false,
+            role: MemberRole::Voter,
+            is_leaving: false,
         };
         Self {
             members: [member; MEMBERS],
@@ -103,7 +103,10 @@ impl World {
     }
 
     fn serves(&self) -> bool {
-        let voters = self.members.iter().filter(|it| it.seat == Seat::Voter);
+        let voters = self
+            .members
+            .iter()
+            .filter(|it| it.role == MemberRole::Voter);
         let (all, running) = voters.fold((0, 0), |(all, running), it| {
             (all + 1, running + usize::from(it.runs))
         });
@@ -112,7 +115,7 @@ impl World {
 
     /// What the cluster does by itself.
     fn settle(mut self) -> Result<Self, Fault> {
-        let votes = |it: &Member| it.runs && it.seat == Seat::Voter;
+        let votes = |it: &Member| it.runs && it.role == MemberRole::Voter;
         if !self.serves() {
             self.leader = None;
             return Ok(self);
@@ -128,7 +131,7 @@ impl World {
             self.leader = self.members.iter().position(votes);
         }
         for member in &mut self.members {
-            member.disk = match (member.runs && member.seat != Seat::None, member.disk) {
+            member.disk = match (member.runs && member.role != MemberRole::None, member.disk) {
                 (true, _) => Disk::Whole,
                 (false, Disk::Whole) => Disk::Behind,
                 (false, disk) => disk,
@@ -137,15 +140,15 @@ impl World {
         Ok(self)
     }
 
-    fn seen(&self, without: Without) -> Observation {
-        let blind = without == Without::Health;
+    fn seen(&self, without: DisabledGuard) -> Observation {
+        let blind = without == DisabledGuard::Health;
         let runs = |it: usize| blind || self.members[it].runs;
         let version = Version::new(3, 5, 27);
-        let make = || MemberTemplate::plain(version);
-        let leader = self.leader.filter(|_| without != Without::Leader);
+        let member_template = || MemberTemplate::plain(version);
+        let leader = self.leader.filter(|_| without != DisabledGuard::Leader);
         let answer = |it: usize| {
             let member = &self.members[it];
-            if !runs(it) || member.seat == Seat::None {
+            if !runs(it) || member.role == MemberRole::None {
                 return Answer::Silent(String::new());
             }
             Answer::Status(Status {
@@ -162,22 +165,22 @@ impl World {
                 quota: None,
                 storage_version: None,
                 downgrade: None,
-                learner: member.seat == Seat::Learner,
+                learner: member.role == MemberRole::Learner,
                 ready: Ok(()),
                 errors: Vec::new(),
             })
         };
-        let listed = (0..MEMBERS).filter(|it| self.members[*it].seat != Seat::None);
+        let listed = (0..MEMBERS).filter(|it| self.members[*it].role != MemberRole::None);
         let listed = listed.map(|it| Listed {
             id: MemberId(it as u64 + 1),
             name: name(it),
-            learner: self.members[it].seat == Seat::Learner,
+            learner: self.members[it].role == MemberRole::Learner,
         });
         let process = |it: usize| {
             if runs(it) {
                 Process::Running {
                     incarnation: 1,
-                    make: make(),
+                    member_template: member_template(),
                 }
             } else {
                 Process::Absent
@@ -186,7 +189,7 @@ impl World {
         let asked = 0..self.followed;
         Observation {
             preparing: None,
-            template: make(),
+            template: member_template(),
             processes: asked.clone().map(|it| (name(it), process(it))).collect(),
             etcd: ClusterState {
                 members: asked.map(|it| (name(it), answer(it))).collect(),
@@ -199,14 +202,14 @@ impl World {
             },
             snapshot_name: String::new(),
             snapshot: SnapshotWork::Absent,
-            looked: hashes(true),
+            deep_reads: hashes(true),
         }
     }
 
     /// The next thing that the operator does.
-    fn operates(mut self, without: Without) -> Result<Self, Fault> {
+    fn operates(mut self, without: DisabledGuard) -> Result<Self, Fault> {
         if self.left {
-            if (self.wanted..MEMBERS).any(|it| self.members[it].seat == Seat::Voter) {
+            if (self.wanted..MEMBERS).any(|it| self.members[it].role == MemberRole::Voter) {
                 return Err("the pod of a voter goes");
             }
             (self.pods, self.followed, self.left) = (self.wanted, self.wanted, false);
@@ -215,8 +218,8 @@ impl World {
             }
             return Ok(self);
         }
-        let told = self.members.iter().any(|it| it.told);
-        if self.wanted >= self.followed && !told && !self.said {
+        let is_leaving = self.members.iter().any(|it| it.is_leaving);
+        if self.wanted >= self.followed && !is_leaving && !self.said {
             (self.pods, self.followed) = (self.wanted, self.wanted);
             return Ok(self);
         }
@@ -236,14 +239,18 @@ impl World {
             Step::Done if self.wanted < self.followed => {
                 // One that was wanted back for a moment may be about to join.
                 let leaving = &mut self.members[self.wanted..];
-                self.left = without == Without::Telling || leaving.iter().all(|it| it.told);
-                for member in leaving.iter_mut().filter(|_| without != Without::Telling) {
-                    member.told = true;
+                self.left =
+                    without == DisabledGuard::Telling || leaving.iter().all(|it| it.is_leaving);
+                for member in leaving
+                    .iter_mut()
+                    .filter(|_| without != DisabledGuard::Telling)
+                {
+                    member.is_leaving = true;
                 }
             }
             Step::Done => {
                 self.tidies();
-                self.said = self.members.iter().any(|it| it.told);
+                self.said = self.members.iter().any(|it| it.is_leaving);
             }
             // Nobody may ask for more from here on.
             Step::MoveLeader { .. } | Step::Remove(_) if !self.said => self.said = true,
@@ -253,15 +260,15 @@ impl World {
             Step::Remove(member) => {
                 let at = (0..MEMBERS).find(|it| name(*it) == member.name);
                 let at = at.ok_or("somebody else's member is removed")?;
-                if !self.members[at].told && without != Without::Telling {
-                    self.members[at].told = true;
+                if !self.members[at].is_leaving && without != DisabledGuard::Telling {
+                    self.members[at].is_leaving = true;
                     return Ok(self);
                 }
                 if self.leader == Some(at) {
                     return Err("the leader is removed");
                 }
                 let served = self.serves();
-                self.members[at].seat = Seat::None;
+                self.members[at].role = MemberRole::None;
                 if served && !self.serves() {
                     return Err("the quorum is lost");
                 }
@@ -274,17 +281,17 @@ impl World {
     /// Takes back what members are told that stay, or whose pods are gone.
     fn tidies(&mut self) {
         for (at, member) in self.members.iter_mut().enumerate() {
-            let gone = at >= self.pods && !member.runs && member.seat == Seat::None;
+            let gone = at >= self.pods && !member.runs && member.role == MemberRole::None;
             if at < self.wanted.min(self.followed) || gone {
-                member.told = false;
+                member.is_leaving = false;
             }
         }
     }
 
     /// What a member finds before it starts. `api`: whether it can read its Lease.
-    fn inputs(&self, at: usize, api: bool, without: Without) -> start::StartInputs {
+    fn inputs(&self, at: usize, api: bool, without: DisabledGuard) -> start::StartInputs {
         let member = self.members[at];
-        let unread = !api && without != Without::Lease;
+        let unread = !api && without != DisabledGuard::Lease;
         start::StartInputs {
             volume: start::Volume::Ours,
             data: match member.disk {
@@ -303,28 +310,28 @@ impl World {
             } else {
                 RunHistory::Before
             },
-            told: match (unread, api && member.told) {
+            instruction: match (unread, api && member.is_leaving) {
                 (true, _) => start::LeaseInstruction::Unknown(String::new()),
                 (false, true) => start::LeaseInstruction::Leave,
                 (false, false) => start::LeaseInstruction::Nothing,
             },
             store: start::Store::None,
             continued: OnDemand::NotYet,
-            cluster: match (self.serves(), member.seat) {
+            cluster: match (self.serves(), member.role) {
                 (false, _) => Cluster::Silent,
-                (true, Seat::None) => Cluster::NotListed,
-                (true, Seat::Learner | Seat::Voter) => Cluster::Listed,
+                (true, MemberRole::None) => Cluster::NotListed,
+                (true, MemberRole::Learner | MemberRole::Voter) => Cluster::Listed,
             },
             others: PeerHistory::Ran(name(0)),
             several: self.followed > 1,
             origin: start::Origin::New,
-            stranger: None,
+            unknown_member: None,
             mode: start::Mode::Full,
             accept_empty_store: false,
         }
     }
 
-    fn starts(self, at: usize, api: bool, without: Without) -> Self {
+    fn starts(self, at: usize, api: bool, without: DisabledGuard) -> Self {
         self.starts_with(at, &self.inputs(at, api, without))
     }
 
@@ -333,7 +340,7 @@ impl World {
             Ok(Decision::Do(Action::Keep)) => self.members[at].runs = true,
             Ok(Decision::Do(Action::Join | Action::Rejoin)) => {
                 let member = &mut self.members[at];
-                (member.runs, member.seat, member.disk) = (true, Seat::Learner, Disk::Empty);
+                (member.runs, member.role, member.disk) = (true, MemberRole::Learner, Disk::Empty);
             }
             Ok(_) | Err(_) => {}
         }
@@ -341,7 +348,7 @@ impl World {
     }
 
     /// Everything that can happen next.
-    fn next(self, without: Without) -> Result<Vec<Self>, Fault> {
+    fn next(self, without: DisabledGuard) -> Result<Vec<Self>, Fault> {
         let mut next = vec![self.operates(without)?];
         for wanted in [1, MEMBERS] {
             // What the API server lets people ask for.
@@ -352,19 +359,21 @@ impl World {
         for at in 0..self.pods {
             let member = self.members[at];
             let with = |change: &dyn Fn(&mut Member)| {
-                let mut world = self;
-                change(&mut world.members[at]);
-                world
+                let mut model = self;
+                change(&mut model.members[at]);
+                model
             };
             if member.runs {
                 next.push(with(&|it| it.runs = false));
-                match member.seat {
-                    Seat::Learner if self.serves() => next.push(with(&|it| it.seat = Seat::Voter)),
-                    Seat::Voter if self.serves() => next.push(Self {
+                match member.role {
+                    MemberRole::Learner if self.serves() => {
+                        next.push(with(&|it| it.role = MemberRole::Voter));
+                    }
+                    MemberRole::Voter if self.serves() => next.push(Self {
                         leader: Some(at),
                         ..self
                     }),
-                    Seat::None | Seat::Learner | Seat::Voter => {}
+                    MemberRole::None | MemberRole::Learner | MemberRole::Voter => {}
                 }
                 continue;
             }
@@ -380,36 +389,38 @@ impl World {
     }
 
     fn is_done(&self) -> bool {
-        let seat = |at: usize| {
+        let role = |at: usize| {
             if at < self.wanted {
-                Seat::Voter
+                MemberRole::Voter
             } else {
-                Seat::None
+                MemberRole::None
             }
         };
         let mut all = self.members.iter().enumerate();
-        let seated = all.all(|(at, it)| it.seat == seat(at) && !it.told);
+        let seated = all.all(|(at, it)| it.role == role(at) && !it.is_leaving);
         seated && !self.said && (self.pods, self.followed) == (self.wanted, self.wanted)
     }
 
     /// Nothing goes wrong any more, and nobody changes his mind: the members are as many as are asked for.
-    fn ends(mut self, without: Without) -> Result<(), Fault> {
+    fn ends(mut self, without: DisabledGuard) -> Result<(), Fault> {
         for _ in 0..30 {
             if self.is_done() {
                 return Ok(());
             }
             for at in 0..self.pods {
                 let member = &mut self.members[at];
-                if member.runs && member.seat == Seat::None {
+                if member.runs && member.role == MemberRole::None {
                     member.runs = false;
                 }
                 if !member.runs {
                     self = self.starts(at, true, without);
                 }
                 self = self.settle()?;
-                if self.serves() && self.members[at].runs && self.members[at].seat == Seat::Learner
+                if self.serves()
+                    && self.members[at].runs
+                    && self.members[at].role == MemberRole::Learner
                 {
-                    self.members[at].seat = Seat::Voter;
+                    self.members[at].role = MemberRole::Voter;
                 }
             }
             self = self.operates(without)?.settle()?;
@@ -419,13 +430,13 @@ impl World {
 }
 
 /// Goes everywhere. `Err`: the first fault; else how many states there are.
-fn search(without: Without) -> Result<usize, String> {
-    let start = World::new();
+fn search(without: DisabledGuard) -> Result<usize, String> {
+    let start = ModelState::new();
     let (mut seen, mut todo) = (HashSet::from([start]), vec![start]);
-    while let Some(world) = todo.pop() {
-        let fault = |why: Fault| format!("{why} after {world:?}");
-        world.ends(without).map_err(fault)?;
-        for next in world.next(without).map_err(fault)? {
+    while let Some(model) = todo.pop() {
+        let fault = |why: Fault| format!("{why} after {model:?}");
+        model.ends(without).map_err(fault)?;
+        for next in model.next(without).map_err(fault)? {
             if seen.insert(next) {
                 todo.push(next);
             }
@@ -436,7 +447,7 @@ fn search(without: Without) -> Result<usize, String> {
 
 #[test]
 fn members_leave_and_come_back_and_those_that_are_left_always_have_a_quorum() {
-    let states = search(Without::Nothing).unwrap();
+    let states = search(DisabledGuard::Nothing).unwrap();
     println!("{states} states");
     assert!(states > 1000, "{states}");
 }
@@ -444,10 +455,10 @@ fn members_leave_and_come_back_and_those_that_are_left_always_have_a_quorum() {
 #[test]
 fn the_search_finds_what_each_guard_is_for() {
     for (without, fault) in [
-        (Without::Health, "the quorum is lost"),
-        (Without::Leader, "the leader is removed"),
-        (Without::Telling, "it never ends"),
-        (Without::Lease, "the pod of a voter goes"),
+        (DisabledGuard::Health, "the quorum is lost"),
+        (DisabledGuard::Leader, "the leader is removed"),
+        (DisabledGuard::Telling, "it never ends"),
+        (DisabledGuard::Lease, "the pod of a voter goes"),
     ] {
         let found = search(without).unwrap_err();
         assert!(found.starts_with(fault), "{without:?}: {found}");

@@ -21,7 +21,7 @@ pub(super) fn hashes(same: bool) -> DeepReads {
 /// Three members that are well, of which `m1` leads, and the data was compared.
 fn seen() -> Observation {
     Observation {
-        looked: hashes(true),
+        deep_reads: hashes(true),
         snapshot: SnapshotWork::Taken,
         ..examples::seen(OLD)
     }
@@ -97,9 +97,9 @@ fn nobody_leaves_as_long_as_anything_stands_against_it() {
         of(&|it| it.etcd.membership = Answered::Unknown(no())),
         "MembersUnknown"
     );
-    assert_eq!(of(&|it| it.looked = hashes(false)), "DataDiffers");
+    assert_eq!(of(&|it| it.deep_reads = hashes(false)), "DataDiffers");
     let silent = || DeepReads::Data(Hashes::Unknown(no()));
-    assert_eq!(of(&|it| it.looked = silent()), "DataNotComparable");
+    assert_eq!(of(&|it| it.deep_reads = silent()), "DataNotComparable");
     assert_eq!(
         of(&|it| it.snapshot = SnapshotWork::Taking),
         "SnapshotTaking"
@@ -117,11 +117,11 @@ fn nobody_leaves_as_long_as_anything_stands_against_it() {
     seen.snapshot = SnapshotWork::Absent;
     assert_eq!(next(&seen, &[1]), Step::TakeSnapshot);
     seen.snapshot = SnapshotWork::Taken;
-    seen.looked = DeepReads::Nothing;
+    seen.deep_reads = DeepReads::Nothing;
     assert_eq!(next(&seen, &[1]), Step::Compare);
     // One that is silent, and stays no more, would leave a quorum of one of two.
     let (stay, leave) = ([name(1)].into(), [name(3)].into());
-    seen.looked = hashes(true);
+    seen.deep_reads = hashes(true);
     seen.silent(2);
     let mut inputs = ScaleInInputs {
         seen: &seen,

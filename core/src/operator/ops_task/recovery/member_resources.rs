@@ -18,7 +18,7 @@ pub struct MemberResources {
     /// Why its volume cannot be had, if that is known: its data is lost.
     pub lost: Option<String>,
     /// What it is told.
-    pub told: Option<Instruction>,
+    pub instruction: Option<Instruction>,
     /// What it reports.
     pub says: Option<Report>,
     /// The resource version of the lease that says so.
@@ -57,28 +57,31 @@ impl MemberResources {
             }),
             claim: claim.map(|it| RemovableObject::of(&it.metadata)),
             lost: (phase == Some("Lost")).then(|| "its claim has lost its volume".to_owned()),
-            told: Instruction::of(&lease).ok().flatten(),
+            instruction: Instruction::of(&lease).ok().flatten(),
             says: Report::of(&lease),
             version,
         }
     }
 
     /// What it is told for this task.
-    pub fn told_by(&self, task: &str) -> Option<&Instruction> {
-        self.told.as_ref().filter(|it| it.task == task)
+    pub fn instruction_of(&self, task: &str) -> Option<&Instruction> {
+        self.instruction.as_ref().filter(|it| it.task == task)
     }
 
     /// With what it was told to make a cluster of its own, also if that is being taken back.
     pub fn founds(&self, task: &str) -> Option<Order> {
-        let told = self.told_by(task)?;
-        told.revokes.or(Some(told.order)).filter(|it| it.founds())
+        let instruction = self.instruction_of(task)?;
+        instruction
+            .revokes
+            .or(Some(instruction.order))
+            .filter(|it| it.founds())
     }
 
     /// What it answers to what it is told for this task.
     pub fn answer(&self, task: &str) -> Option<&OrderProgress> {
-        let (told, says) = (self.told_by(task)?, self.says.as_ref()?);
-        let to_that =
-            (&says.task, says.order, says.revokes) == (&told.task, told.order, told.revokes);
+        let (instruction, says) = (self.instruction_of(task)?, self.says.as_ref()?);
+        let to_that = (&says.task, says.order, says.revokes)
+            == (&instruction.task, instruction.order, instruction.revokes);
         to_that.then_some(&says.course)
     }
 
@@ -97,15 +100,15 @@ impl MemberResources {
 
     /// Whether the volume or the pod that has to go is still there.
     pub(super) fn is_being_replaced(&self, task: &str) -> bool {
-        let told = self.told_by(task).and_then(|it| it.volume.as_ref());
+        let instruction = self.instruction_of(task).and_then(|it| it.volume.as_ref());
         let claim = uid(self.claim.as_ref());
-        self.is_stopping(task) || (told.is_some() && claim.as_ref() == told)
+        self.is_stopping(task) || (instruction.is_some() && claim.as_ref() == instruction)
     }
 
     /// Whether the pod that has to go is still there.
     pub(super) fn is_stopping(&self, task: &str) -> bool {
-        let told = self.told_by(task).and_then(|it| it.pod.as_ref());
-        told.is_some() && uid(self.pod.as_ref()).as_ref() == told
+        let instruction = self.instruction_of(task).and_then(|it| it.pod.as_ref());
+        instruction.is_some() && uid(self.pod.as_ref()).as_ref() == instruction
     }
 }
 

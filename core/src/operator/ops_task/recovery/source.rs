@@ -14,48 +14,48 @@ struct Survivor<'a> {
     cluster: &'a str,
     /// Raft's own order: whoever is first in it has every entry that was ever committed, as far as any of
     /// them has it.
-    standing: (u64, u64),
+    log_position: (u64, u64),
     revision: i64,
-    made: Option<&'a Memory>,
+    recovered_by: Option<&'a Memory>,
 }
 
 /// Who becomes the seed, and with what.
 pub(super) fn source(
     task: &str,
-    places: &BTreeMap<MemberName, MemberResources>,
+    resources: &BTreeMap<MemberName, MemberResources>,
     backup: &Backup,
 ) -> Result<(MemberName, Order), RecoveryBlocker> {
-    let heard: Vec<_> = places
+    let answered: Vec<_> = resources
         .iter()
-        .filter_map(|(name, place)| heard(name, place.holding(task)?))
+        .filter_map(|(name, slot)| survivor(name, slot.holding(task)?))
         .collect();
-    let heard = of_one_history(&heard)?;
+    let answered = of_one_history(&answered)?;
     // Of equals the first.
-    let best = heard.iter().rev().max_by_key(|it| it.standing);
+    let best = answered.iter().rev().max_by_key(|it| it.log_position);
     match (best, backup.restorable()) {
         (Some(best), Some((revision, _))) if best.revision < revision => {
-            Ok((restorer(task, places)?, Order::Restore))
+            Ok((restorer(task, resources)?, Order::Restore))
         }
         (Some(best), _) => Ok((best.name.clone(), Order::Alone)),
-        (None, Some(_)) => Ok((restorer(task, places)?, Order::Restore)),
+        (None, Some(_)) => Ok((restorer(task, resources)?, Order::Restore)),
         (None, None) => Err(RecoveryBlocker::NothingLeft),
     }
 }
 
-fn heard<'a>(name: &'a MemberName, holding: &'a MemberData) -> Option<Survivor<'a>> {
+fn survivor<'a>(name: &'a MemberName, holding: &'a MemberData) -> Option<Survivor<'a>> {
     match holding {
         MemberData::Data {
             cluster,
             term,
             index,
             revision,
-            made,
+            recovered_by,
         } => Some(Survivor {
             name,
             cluster,
-            standing: (*term, *index),
+            log_position: (*term, *index),
             revision: *revision,
-            made: made.as_ref(),
+            recovered_by: recovered_by.as_ref(),
         }),
         MemberData::Nothing | MemberData::Broken { .. } => None,
     }
@@ -63,9 +63,9 @@ fn heard<'a>(name: &'a MemberName, holding: &'a MemberData) -> Option<Survivor<'
 
 /// Those that belong together. What an earlier recovery restored has replaced what was before it, and may
 /// have been written to since; what it had only begun to restore was never started.
-fn of_one_history<'a>(heard: &[Survivor<'a>]) -> Result<Vec<Survivor<'a>>, RecoveryBlocker> {
+fn of_one_history<'a>(answered: &[Survivor<'a>]) -> Result<Vec<Survivor<'a>>, RecoveryBlocker> {
     let of = |which: &dyn Fn(&Survivor<'a>) -> bool| -> Vec<Survivor<'a>> {
-        heard.iter().copied().filter(|it| which(it)).collect()
+        answered.iter().copied().filter(|it| which(it)).collect()
     };
     let replaced: BTreeSet<_> = of(&Survivor::was_restored)
         .iter()
@@ -75,8 +75,8 @@ fn of_one_history<'a>(heard: &[Survivor<'a>]) -> Result<Vec<Survivor<'a>>, Recov
     let started = of(&|it| it.restored().is_none());
     let counts = if !newer.is_empty() {
         newer
-    } else if are_one(heard) || started.is_empty() {
-        heard.to_vec()
+    } else if are_one(answered) || started.is_empty() {
+        answered.to_vec()
     } else {
         started
     };
@@ -93,35 +93,39 @@ fn of_one_history<'a>(heard: &[Survivor<'a>]) -> Result<Vec<Survivor<'a>>, Recov
     }
 }
 
-fn are_one(heard: &[Survivor<'_>]) -> bool {
-    let clusters: BTreeSet<_> = heard.iter().map(|it| it.cluster).collect();
+fn are_one(answered: &[Survivor<'_>]) -> bool {
+    let clusters: BTreeSet<_> = answered.iter().map(|it| it.cluster).collect();
     clusters.len() <= 1
 }
 
 impl<'a> Survivor<'a> {
     /// What an earlier recovery restored here, or began to.
     fn restored(&self) -> Option<&'a Memory> {
-        self.made.filter(|made| made.order == Order::Restore)
+        self.recovered_by
+            .filter(|recovered_by| recovered_by.order == Order::Restore)
     }
 
     fn was_restored(&self) -> bool {
-        self.restored().is_some_and(|made| !made.begun)
+        self.restored()
+            .is_some_and(|recovered_by| !recovered_by.begun)
     }
 }
 
 /// Who restores: one that has nothing to put aside, if there is one.
 fn restorer(
     task: &str,
-    places: &BTreeMap<MemberName, MemberResources>,
+    resources: &BTreeMap<MemberName, MemberResources>,
 ) -> Result<MemberName, RecoveryBlocker> {
-    let heard: Vec<_> = places
+    let answered: Vec<_> = resources
         .iter()
-        .filter_map(|(name, place)| Some((name, place.holding(task)?)))
+        .filter_map(|(name, slot)| Some((name, slot.holding(task)?)))
         .collect();
-    let empty = heard.iter().find(|(_, held)| **held == MemberData::Nothing);
-    if let Some((name, _)) = empty.or(heard.first()) {
+    let empty = answered
+        .iter()
+        .find(|(_, held)| **held == MemberData::Nothing);
+    if let Some((name, _)) = empty.or(answered.first()) {
         return Ok((*name).clone());
     }
-    let all: Vec<_> = places.keys().map(|it| it.0.as_str()).collect();
+    let all: Vec<_> = resources.keys().map(|it| it.0.as_str()).collect();
     Err(RecoveryBlocker::Unheard(all.join(", ")))
 }

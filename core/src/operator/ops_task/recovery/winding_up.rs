@@ -18,12 +18,12 @@ use crate::sidecar::recovery::{Instruction, Order, OrderProgress};
 #[derive(Clone, Debug, PartialEq)]
 pub enum WindUp {
     /// Write these into the leases; `None` takes away what is there.
-    Tell(BTreeMap<MemberName, Option<Instruction>>),
+    Instruct(BTreeMap<MemberName, Option<Instruction>>),
     /// Delete a pod or a claim.
     Delete(Deletion),
     /// Let the status say this before anything else is done.
     Record(Box<TaskResult>),
-    /// Look again soon; what it waits for.
+    /// Reconcile again soon; what it waits for.
     Wait(String),
     /// Nothing is left.
     Done,
@@ -35,7 +35,7 @@ pub fn wind_up(there: &RecoveryCluster<'_>) -> WindUp {
         return joining(there);
     }
     match there.seed() {
-        Some((name, place)) => founding(there, name, place),
+        Some((name, slot)) => founding(there, name, slot),
         None => release(there),
     }
 }
@@ -46,24 +46,24 @@ fn joining(there: &RecoveryCluster<'_>) -> WindUp {
     if let Some(deletion) = deletion(there, |_| true) {
         return WindUp::Delete(deletion);
     }
-    let mut tell = BTreeMap::new();
+    let mut instructions = BTreeMap::new();
     let mut replaced = Vec::new();
-    for (name, place) in there.places {
-        let Some(told) = place.told_by(there.task) else {
+    for (name, slot) in there.resources {
+        let Some(instruction) = slot.instruction_of(there.task) else {
             continue;
         };
-        let done = place.answer(there.task) == Some(&OrderProgress::Done);
-        if place.founds(there.task).is_some() || (told.order == Order::Join && done) {
-            tell.insert(name.clone(), None);
-        } else if told.order == Order::Hold && place.is_being_replaced(there.task) {
+        let done = slot.answer(there.task) == Some(&OrderProgress::Done);
+        if slot.founds(there.task).is_some() || (instruction.order == Order::Join && done) {
+            instructions.insert(name.clone(), None);
+        } else if instruction.order == Order::Hold && slot.is_being_replaced(there.task) {
             replaced.push(name.0.as_str());
-        } else if told.order == Order::Hold {
+        } else if instruction.order == Order::Hold {
             let join = Instruction::new(there.task, Order::Join);
-            tell.insert(name.clone(), Some(join));
+            instructions.insert(name.clone(), Some(join));
         }
     }
-    if !tell.is_empty() {
-        return WindUp::Tell(tell);
+    if !instructions.is_empty() {
+        return WindUp::Instruct(instructions);
     }
     if replaced.is_empty() {
         return WindUp::Done;
@@ -74,25 +74,25 @@ fn joining(there: &RecoveryCluster<'_>) -> WindUp {
     ))
 }
 
-fn founding(there: &RecoveryCluster<'_>, seed: &MemberName, place: &MemberResources) -> WindUp {
-    if let Some(revision) = seeded(there, seed, place) {
-        return WindUp::Record(Box::new(result(there, seed, place, revision, None)));
+fn founding(there: &RecoveryCluster<'_>, seed: &MemberName, slot: &MemberResources) -> WindUp {
+    if let Some(revision) = seeded(there, seed, slot) {
+        return WindUp::Record(Box::new(result(there, seed, slot, revision, None)));
     }
-    let answer = place.answer(there.task);
+    let answer = slot.answer(there.task);
     if answer == Some(&OrderProgress::Done) {
         return WindUp::Wait(format!("{seed} to serve"));
     }
-    let Some(told) = place.told_by(there.task) else {
+    let Some(instruction) = slot.instruction_of(there.task) else {
         return release(there);
     };
-    if told.revokes.is_none() {
-        let revoking = Instruction::revoking(there.task, told.order, uid(place.pod.as_ref()));
-        return WindUp::Tell(BTreeMap::from([(seed.clone(), Some(revoking))]));
+    if instruction.revokes.is_none() {
+        let revoking = Instruction::revoking(there.task, instruction.order, uid(slot.pod.as_ref()));
+        return WindUp::Instruct(BTreeMap::from([(seed.clone(), Some(revoking))]));
     }
     if let Some(deletion) = deletion(there, |name| name == seed) {
         return WindUp::Delete(deletion);
     }
-    if place.is_stopping(there.task) {
+    if slot.is_stopping(there.task) {
         return WindUp::Wait(format!("the pod of {seed} to stop"));
     }
     match answer {
@@ -108,20 +108,20 @@ fn founding(there: &RecoveryCluster<'_>, seed: &MemberName, place: &MemberResour
 
 /// All start as they were.
 fn release(there: &RecoveryCluster<'_>) -> WindUp {
-    let told = |place: &MemberResources| place.told_by(there.task).is_some();
-    let all = there.places.iter().filter(|(_, place)| told(place));
+    let instruction = |slot: &MemberResources| slot.instruction_of(there.task).is_some();
+    let all = there.resources.iter().filter(|(_, slot)| instruction(slot));
     let nothing: BTreeMap<_, _> = all.map(|(name, _)| (name.clone(), None)).collect();
     if nothing.is_empty() {
         WindUp::Done
     } else {
-        WindUp::Tell(nothing)
+        WindUp::Instruct(nothing)
     }
 }
 
 impl fmt::Display for WindUp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Tell(all) => super::tells(f, all),
+            Self::Instruct(all) => super::fmt_instructions(f, all),
             Self::Delete(deletion) => fmt::Display::fmt(deletion, f),
             Self::Record(result) => super::records(f, result),
             Self::Wait(what) => write!(f, "Waits for {what}"),

@@ -27,7 +27,7 @@ enum Runs {
 
 #[derive(Clone, Debug, Default)]
 struct Member {
-    told: Option<Instruction>,
+    instruction: Option<Instruction>,
     says: Option<Report>,
     /// What it has to report, and nobody has heard.
     unheard: Option<Report>,
@@ -39,7 +39,7 @@ struct Member {
 }
 
 #[derive(Clone, Debug)]
-struct World {
+struct ModelState {
     members: [Member; 2],
     result: TaskResult,
     ended: bool,
@@ -56,7 +56,7 @@ enum Move {
     /// The task is deleted, or late.
     Ends,
     /// A sidecar does the next thing; what it reports may be lost.
-    Acts { member: usize, heard: bool },
+    Acts { member: usize, answered: bool },
     /// A pod is killed.
     Restarts { member: usize },
 }
@@ -71,17 +71,17 @@ impl Member {
         let Some(report) = self.unheard.take() else {
             return;
         };
-        let told = self
-            .told
+        let instruction = self
+            .instruction
             .as_ref()
             .map(|it| it.report(report.course.clone()));
-        if told.as_ref() == Some(&report) {
-            self.says = told;
+        if instruction.as_ref() == Some(&report) {
+            self.says = instruction;
         }
     }
 }
 
-impl World {
+impl ModelState {
     fn new(backup: i64) -> Self {
         Self {
             members: Default::default(),
@@ -97,8 +97,8 @@ impl World {
         old || self.members[at].runs == Some(Runs::Founded)
     }
 
-    fn places(&self) -> BTreeMap<MemberName, MemberResources> {
-        let place = |member: &Member| MemberResources {
+    fn resources(&self) -> BTreeMap<MemberName, MemberResources> {
+        let slot = |member: &Member| MemberResources {
             pod: Some(RemovableObject {
                 uid: format!("pod-{}", member.pod),
                 leaves: false,
@@ -107,12 +107,12 @@ impl World {
             }),
             claim: None,
             lost: None,
-            told: member.told.clone(),
+            instruction: member.instruction.clone(),
             says: member.says.clone(),
             version: None,
         };
         let all = self.members.iter().enumerate();
-        all.map(|(at, it)| (name(at), place(it))).collect()
+        all.map(|(at, it)| (name(at), slot(it))).collect()
     }
 
     fn etcd(&self) -> ClusterState {
@@ -139,26 +139,26 @@ impl World {
 
     /// What the operator does next; nothing if that is no step of this model.
     fn decided(&self) -> Option<WindUp> {
-        let (places, etcd) = (self.places(), self.etcd());
+        let (resources, etcd) = (self.resources(), self.etcd());
         let all = (0..2).filter(|at| self.serves(*at));
         let serving = all.map(|at| (name(at), 7)).collect();
         let there = RecoveryCluster {
             task: TASK,
             result: &self.result,
-            places: &places,
+            resources: &resources,
             etcd: &etcd,
             serving: &serving,
         };
         if self.ended {
             return Some(wind_up(&there));
         }
-        let patience = SignedDuration::from_secs(60);
+        let timeout = SignedDuration::from_secs(60);
         let wanted = Recovery {
             allow_data_loss: false,
             remove_volumes: false,
-            stop: patience,
-            pod: patience,
-            whole: patience,
+            stop: timeout,
+            pod: timeout,
+            whole: timeout,
         };
         let next = wanted.next(&RecoveryInputs {
             there,
@@ -171,7 +171,7 @@ impl World {
             hashes: None,
         });
         match next.ok()? {
-            Next::Tell(all) => Some(WindUp::Tell(all)),
+            Next::Instruct(all) => Some(WindUp::Instruct(all)),
             Next::Delete(deletion) => Some(WindUp::Delete(deletion)),
             Next::Record(result) => Some(WindUp::Record(result)),
             Next::Wait(what) => Some(WindUp::Wait(what)),
@@ -182,11 +182,11 @@ impl World {
     fn operates(&mut self, whole: bool) {
         match self.decided() {
             None => self.ended = true,
-            Some(WindUp::Tell(all)) => {
+            Some(WindUp::Instruct(all)) => {
                 let some = if whole { all.len() } else { 1 };
-                for (name, told) in all.into_iter().take(some) {
+                for (name, instruction) in all.into_iter().take(some) {
                     let at = usize::from(name.0 == "m-1");
-                    self.members[at].told = told;
+                    self.members[at].instruction = instruction;
                     self.members[at].says = None;
                 }
             }
@@ -206,11 +206,11 @@ impl World {
     }
 
     /// As `druid server` does it.
-    fn acts(&mut self, at: usize, heard: bool) {
+    fn acts(&mut self, at: usize, answered: bool) {
         let serves = self.members.iter().any(|it| it.runs == Some(Runs::Founded));
         let member = &mut self.members[at];
         if member.runs.is_some() {
-            if heard {
+            if answered {
                 member.tells();
             }
             return;
@@ -220,8 +220,10 @@ impl World {
             Some(Order::Join) => Runs::Joined,
             Some(Order::Hold) | None => Runs::Old,
         };
-        let told = member.told.clone();
-        let follow = told.as_ref().map(|it| it.follow(member.memory.as_ref()));
+        let instruction = member.instruction.clone();
+        let follow = instruction
+            .as_ref()
+            .map(|it| it.follow(member.memory.as_ref()));
         let course = match follow {
             None => {
                 let begun = member.memory.as_ref().is_some_and(|it| it.begun);
@@ -235,7 +237,7 @@ impl World {
                     term: 1,
                     index: at.try_into().unwrap(),
                     revision: 7,
-                    made: None,
+                    recovered_by: None,
                 },
             },
             Some(InstructionAction::Done) => {
@@ -248,15 +250,15 @@ impl World {
                 return;
             }
             Some(InstructionAction::Obey(Order::Join) | InstructionAction::End(Order::Join)) => {
-                let told = told.clone().unwrap();
-                member.memory = Some(told.begin(Order::Join).done());
+                let instruction = instruction.clone().unwrap();
+                member.memory = Some(instruction.begin(Order::Join).done());
                 member.runs = Some(Runs::Joined);
                 OrderProgress::Done
             }
             Some(InstructionAction::Obey(order) | InstructionAction::End(order))
                 if !member.midway =>
             {
-                member.memory = Some(told.unwrap().begin(order));
+                member.memory = Some(instruction.unwrap().begin(order));
                 member.midway = true;
                 return;
             }
@@ -267,34 +269,34 @@ impl World {
                 OrderProgress::Done
             }
         };
-        member.unheard = told.map(|it| it.report(course));
-        if heard {
+        member.unheard = instruction.map(|it| it.report(course));
+        if answered {
             member.tells();
         }
     }
 
     fn after(&self, step: Move) -> Option<Self> {
-        let mut world = self.clone();
+        let mut model = self.clone();
         let goes_wrong = match step {
             Move::Operates { whole } => {
-                world.operates(whole);
+                model.operates(whole);
                 !whole
             }
             Move::Ends => {
-                world.ended = true;
+                model.ended = true;
                 false
             }
-            Move::Acts { member, heard } => {
-                world.acts(member, heard);
-                !heard
+            Move::Acts { member, answered } => {
+                model.acts(member, answered);
+                !answered
             }
             Move::Restarts { member } => {
-                world.restart(member);
+                model.restart(member);
                 true
             }
         };
-        world.faults = world.faults.checked_sub(goes_wrong.into())?;
-        Some(world)
+        model.faults = model.faults.checked_sub(goes_wrong.into())?;
+        Some(model)
     }
 
     #[track_caller]
@@ -312,31 +314,34 @@ impl World {
     /// If nothing more goes wrong.
     #[track_caller]
     fn winds_up(&self) {
-        let mut world = self.clone();
-        world.ended = true;
+        let mut model = self.clone();
+        model.ended = true;
         for _ in 0..30 {
-            world.operates(true);
+            model.operates(true);
             for at in 0..2 {
-                world.acts(at, true);
-                world.holds_together();
+                model.acts(at, true);
+                model.holds_together();
             }
         }
-        assert_eq!(world.decided(), Some(WindUp::Done), "{self:#?} {world:#?}");
-        let founded = world
+        assert_eq!(model.decided(), Some(WindUp::Done), "{self:#?} {model:#?}");
+        let founded = model
             .members
             .iter()
             .any(|it| it.runs == Some(Runs::Founded));
-        for member in &world.members {
+        for member in &model.members {
             // Who was not heard to have joined is told so still.
-            let told = member.told.as_ref().map(|it| it.order);
-            assert!(matches!(told, None | Some(Order::Join)), "{world:#?}");
+            let instruction = member.instruction.as_ref().map(|it| it.order);
+            assert!(
+                matches!(instruction, None | Some(Order::Join)),
+                "{model:#?}"
+            );
             assert!(
                 member.runs.is_some_and(|it| (it == Runs::Old) != founded),
-                "{world:#?}"
+                "{model:#?}"
             );
         }
         // It is told where it goes on from, even if the task had failed by then.
-        assert_eq!(world.result.recovered_from.is_some(), founded, "{world:#?}");
+        assert_eq!(model.result.recovered_from.is_some(), founded, "{model:#?}");
     }
 }
 
@@ -344,22 +349,22 @@ fn search(backup: i64) -> usize {
     let moves = || {
         let both = [true, false];
         let operates = both.map(|whole| Move::Operates { whole });
-        let acts = both.map(|heard| [0, 1].map(|member| Move::Acts { member, heard }));
+        let acts = both.map(|answered| [0, 1].map(|member| Move::Acts { member, answered }));
         let restarts = [0, 1].map(|member| Move::Restarts { member });
         let all = operates.into_iter().chain(acts.into_iter().flatten());
         all.chain(restarts).chain([Move::Ends])
     };
     let mut known = HashSet::new();
-    let mut open = vec![World::new(backup)];
+    let mut open = vec![ModelState::new(backup)];
     let mut founded = 0;
-    while let Some(world) = open.pop() {
-        if !known.insert(format!("{world:?}")) {
+    while let Some(model) = open.pop() {
+        if !known.insert(format!("{model:?}")) {
             continue;
         }
-        world.holds_together();
-        world.winds_up();
-        founded += usize::from(world.result.recovered_from.is_some());
-        open.extend(moves().filter_map(|it| world.after(it)));
+        model.holds_together();
+        model.winds_up();
+        founded += usize::from(model.result.recovered_from.is_some());
+        open.extend(moves().filter_map(|it| model.after(it)));
     }
     assert!(founded > 100, "the model gets nowhere");
     known.len()
@@ -380,7 +385,7 @@ fn what_it_does_reads_well() {
     let pod = Deletion::Pod(name(), "p".to_owned());
     for (step, expected) in [
         (
-            WindUp::Tell(BTreeMap::from([(name(), None)])),
+            WindUp::Instruct(BTreeMap::from([(name(), None)])),
             "Tells m-0 that it is free",
         ),
         (WindUp::Delete(pod), "Replaces the pod of m-0"),
@@ -395,23 +400,26 @@ fn what_it_does_reads_well() {
 }
 
 /// Two members, of which the first serves what it has begun.
-fn begun() -> World {
-    let mut world = World::new(5);
-    world.ended = true;
-    world.members[0].runs = Some(Runs::Founded);
-    world.result.recovered_from = Some("m-0".to_owned());
-    world
+fn begun() -> ModelState {
+    let mut model = ModelState::new(5);
+    model.ended = true;
+    model.members[0].runs = Some(Runs::Founded);
+    model.result.recovered_from = Some("m-0".to_owned());
+    model
 }
 
-fn next(world: &World, change: impl FnOnce(&mut BTreeMap<MemberName, MemberResources>)) -> WindUp {
-    let mut places = world.places();
-    change(&mut places);
+fn next(
+    model: &ModelState,
+    change: impl FnOnce(&mut BTreeMap<MemberName, MemberResources>),
+) -> WindUp {
+    let mut resources = model.resources();
+    change(&mut resources);
     let serving = BTreeMap::from([(name(0), 7)]);
     wind_up(&RecoveryCluster {
         task: TASK,
-        result: &world.result,
-        places: &places,
-        etcd: &world.etcd(),
+        result: &model.result,
+        resources: &resources,
+        etcd: &model.etcd(),
         serving: &serving,
     })
 }
@@ -419,8 +427,8 @@ fn next(world: &World, change: impl FnOnce(&mut BTreeMap<MemberName, MemberResou
 /// A vote that is lost with its volume would cost the quorum again.
 #[test]
 fn a_volume_that_goes_is_replaced_before_its_member_joins() {
-    let mut world = begun();
-    world.members[1].told = Some(Instruction {
+    let mut model = begun();
+    model.members[1].instruction = Some(Instruction {
         pod: Some("pod-0".to_owned()),
         volume: Some("claim".to_owned()),
         ..Instruction::new(TASK, Order::Hold)
@@ -434,17 +442,17 @@ fn a_volume_that_goes_is_replaced_before_its_member_joins() {
         })
     };
     let at = |claim: Option<RemovableObject>, pod: &str, leaves| {
-        next(&world, |places| {
-            let place = places.get_mut(&name(1)).unwrap();
-            place.claim = claim;
-            let held = place.pod.as_mut().unwrap();
+        next(&model, |resources| {
+            let slot = resources.get_mut(&name(1)).unwrap();
+            slot.claim = claim;
+            let held = slot.pod.as_mut().unwrap();
             (held.uid, held.leaves) = (pod.to_owned(), leaves);
         })
     };
     let goes = |deletion| WindUp::Delete(deletion);
     let waits = WindUp::Wait("the volumes of m-1 to be replaced".to_owned());
     let joins = Instruction::new(TASK, Order::Join);
-    let joins = WindUp::Tell(BTreeMap::from([(name(1), Some(joins))]));
+    let joins = WindUp::Instruct(BTreeMap::from([(name(1), Some(joins))]));
     for (claim, pod, leaves, expected) in [
         (
             claim(false),
@@ -468,43 +476,43 @@ fn a_volume_that_goes_is_replaced_before_its_member_joins() {
 
 #[test]
 fn who_has_joined_is_told_nothing_any_more_and_who_has_not_joins_when_it_can() {
-    let mut world = begun();
+    let mut model = begun();
     let join = Instruction::new(TASK, Order::Join);
-    world.members[1].told = Some(join.clone());
-    assert_eq!(next(&world, |_| {}), WindUp::Done);
+    model.members[1].instruction = Some(join.clone());
+    assert_eq!(next(&model, |_| {}), WindUp::Done);
     let why = "x".to_owned();
-    world.members[1].says = Some(join.report(OrderProgress::Failed { why }));
-    assert_eq!(next(&world, |_| {}), WindUp::Done);
-    world.members[1].says = Some(join.report(OrderProgress::Done));
-    let free = WindUp::Tell(BTreeMap::from([(name(1), None)]));
-    assert_eq!(next(&world, |_| {}), free);
+    model.members[1].says = Some(join.report(OrderProgress::Failed { why }));
+    assert_eq!(next(&model, |_| {}), WindUp::Done);
+    model.members[1].says = Some(join.report(OrderProgress::Done));
+    let free = WindUp::Instruct(BTreeMap::from([(name(1), None)]));
+    assert_eq!(next(&model, |_| {}), free);
     // Another task's are none of ours.
-    world.members[1].told = Some(Instruction::new("other", Order::Hold));
-    assert_eq!(next(&world, |_| {}), WindUp::Done);
+    model.members[1].instruction = Some(Instruction::new("other", Order::Hold));
+    assert_eq!(next(&model, |_| {}), WindUp::Done);
 }
 
 #[test]
 fn what_the_seed_is_waited_for_is_told() {
-    let mut world = World::new(5);
-    world.ended = true;
+    let mut model = ModelState::new(5);
+    model.ended = true;
     let alone = Instruction::new(TASK, Order::Alone);
     let revoking = Instruction::revoking(TASK, Order::Alone, Some("pod-0".to_owned()));
-    let failed = |told: &Instruction| {
-        told.report(OrderProgress::Failed {
+    let failed = |instruction: &Instruction| {
+        instruction.report(OrderProgress::Failed {
             why: "no space".to_owned(),
         })
     };
     let waits = |what: &str| WindUp::Wait(what.to_owned());
-    world.members[0].told = Some(alone.clone());
-    world.members[0].says = Some(alone.report(OrderProgress::Done));
-    assert_eq!(next(&world, |_| {}), waits("m-0 to serve"));
+    model.members[0].instruction = Some(alone.clone());
+    model.members[0].says = Some(alone.report(OrderProgress::Done));
+    assert_eq!(next(&model, |_| {}), waits("m-0 to serve"));
     // Whether it is told to begin or has failed to: it is asked.
-    world.members[0].says = Some(failed(&alone));
-    let asked = WindUp::Tell(BTreeMap::from([(name(0), Some(revoking.clone()))]));
-    assert_eq!(next(&world, |_| {}), asked);
-    world.members[0].told = Some(revoking.clone());
-    let stops = next(&world, |places| {
-        places
+    model.members[0].says = Some(failed(&alone));
+    let asked = WindUp::Instruct(BTreeMap::from([(name(0), Some(revoking.clone()))]));
+    assert_eq!(next(&model, |_| {}), asked);
+    model.members[0].instruction = Some(revoking.clone());
+    let stops = next(&model, |resources| {
+        resources
             .get_mut(&name(0))
             .unwrap()
             .pod
@@ -513,8 +521,8 @@ fn what_the_seed_is_waited_for_is_told() {
             .leaves = true;
     });
     assert_eq!(stops, waits("the pod of m-0 to stop"));
-    world.members[0].pod = 1;
-    world.members[0].says = Some(failed(&revoking));
+    model.members[0].pod = 1;
+    model.members[0].says = Some(failed(&revoking));
     let said = waits("m-0, which cannot start: no space");
-    assert_eq!(next(&world, |_| {}), said);
+    assert_eq!(next(&model, |_| {}), said);
 }

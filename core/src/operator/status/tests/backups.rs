@@ -35,9 +35,9 @@ fn lease(renewed: Option<i64>) -> SnapshotLease {
 fn backup_ready(backup: Backup, second: i64) -> (String, Option<Timestamp>) {
     let mut inputs = inputs();
     inputs.backup = Some(backup);
-    let told = status(&inputs, at(second));
-    let condition = find(&told.status, Kind::BackupReady).unwrap();
-    let next = told
+    let reported = status(&inputs, at(second));
+    let condition = find(&reported.status, Kind::BackupReady).unwrap();
+    let next = reported
         .next_change
         .filter(|next| *next != at(60) && *next != at(360));
     (format!("{} {}", condition.status, condition.message), next)

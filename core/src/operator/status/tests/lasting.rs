@@ -108,7 +108,7 @@ fn some_conditions() -> impl Strategy<Value = Vec<Condition>> {
 }
 
 prop_compose! {
-    fn any_facts()(
+    fn any_inputs()(
         replicas in 0..4_u16,
         backup in some_backup(),
         leases in vec(a_lease(), 3),
@@ -116,7 +116,7 @@ prop_compose! {
         pods in vec(a_pod(), 3),
         answers in option::of((an_answer(0), an_answer(1), an_answer(2))),
         conditions in some_conditions(),
-        told in option::of(1..3_i64),
+        reported in option::of(1..3_i64),
     ) -> StatusInputs {
         let named = |ordinal: usize| format!("e-{ordinal}");
         let leases = leases.into_iter().enumerate();
@@ -130,7 +130,7 @@ prop_compose! {
             live: answers.map(|(a, b, c)| live([a, b, c])),
             previous: EtcdStatus {
                 conditions: Some(conditions),
-                observed_generation: told,
+                observed_generation: reported,
                 ..EtcdStatus::default()
             },
             ..inputs()
@@ -167,14 +167,14 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
     #[test]
-    fn a_status_holds_until_the_moment_that_it_names(inputs in any_facts(), wait in 0..1000_i64) {
-        let told = status(&inputs, at(0));
-        let inputs = StatusInputs { previous: told.status.clone(), ..inputs };
+    fn a_status_holds_until_the_moment_that_it_names(inputs in any_inputs(), wait in 0..1000_i64) {
+        let reported = status(&inputs, at(0));
+        let inputs = StatusInputs { previous: reported.status.clone(), ..inputs };
         let again = status(&inputs, at(0));
-        prop_assert_eq!(&again.status, &told.status);
+        prop_assert_eq!(&again.status, &reported.status);
         let later = at(wait);
         if again.next_change.is_none_or(|next| later < next) {
-            prop_assert_eq!(&status(&inputs, later).status, &told.status);
+            prop_assert_eq!(&status(&inputs, later).status, &reported.status);
         }
         if let Some(next) = again.next_change {
             prop_assert!(next > at(0));
@@ -182,7 +182,7 @@ proptest! {
     }
 
     #[test]
-    fn a_time_of_transition_is_that_of_another_status(inputs in any_facts(), wait in 0..1000_i64) {
+    fn a_time_of_transition_is_that_of_another_status(inputs in any_inputs(), wait in 0..1000_i64) {
         let before = status(&inputs, at(0)).status;
         let inputs = StatusInputs { previous: before.clone(), ..inputs };
         let after = status(&inputs, at(wait)).status;
@@ -197,7 +197,7 @@ proptest! {
 
     #[test]
     fn a_renewed_lease_changes_nothing_while_it_is_fresh(
-        inputs in any_facts(),
+        inputs in any_inputs(),
         renewals in vec(0..40_i64, 3),
     ) {
         let mut inputs = inputs;
@@ -205,20 +205,20 @@ proptest! {
             lease.renewed = lease.renewed.map(|_| at(0));
         }
         inputs.backup = None;
-        let told = status(&inputs, at(1)).status;
-        inputs.previous = told.clone();
+        let reported = status(&inputs, at(1)).status;
+        inputs.previous = reported.clone();
         // An election is known to last.
-        let election = find(&told, Kind::Ready).is_some_and(|it| it.reason == "NoLeader");
+        let election = find(&reported, Kind::Ready).is_some_and(|it| it.reason == "NoLeader");
         for (lease, renewal) in inputs.leases.values_mut().zip(renewals) {
             lease.renewed = lease.renewed.map(|_| at(renewal));
         }
         let again = status(&inputs, at(41)).status;
-        prop_assert_eq!(election || again == told, true, "{:?}", again);
+        prop_assert_eq!(election || again == reported, true, "{:?}", again);
     }
 
     #[test]
     fn what_was_said_before_does_not_change_what_leases_say(
-        inputs in any_facts(),
+        inputs in any_inputs(),
         conditions in some_conditions(),
     ) {
         let inputs = StatusInputs { live: None, ..inputs };

@@ -171,16 +171,16 @@ fn a_member_whose_sidecar_is_gone_is_not_ready_though_it_serves() {
 fn if_nobody_answers_the_pods_tell_whether_it_is_the_network() {
     let mut inputs = was_ready();
     inputs.live = Some(live([silent(), silent(), silent()]));
-    let told = status(&inputs, at(1)).status;
-    assert_eq!(reasons(&told), [("Ready", "LeaseSucceeded"); 3]);
-    assert_eq!(condition(&told, Kind::Ready).0, "True");
+    let reported = status(&inputs, at(1)).status;
+    assert_eq!(reasons(&reported), [("Ready", "LeaseSucceeded"); 3]);
+    assert_eq!(condition(&reported, Kind::Ready).0, "True");
     for pod in ["e-0", "e-1"] {
         inputs.pods.get_mut(pod).unwrap().containers_ready = false;
     }
-    let told = status(&inputs, at(1)).status;
+    let reported = status(&inputs, at(1)).status;
     assert_eq!(
-        reasons(&told)[1..],
+        reasons(&reported)[1..],
         [("NotReady", "NotAnswering"), ("Ready", "LeaseSucceeded")]
     );
-    assert_eq!(condition(&told, Kind::Ready), ("False", "QuorumLost"));
+    assert_eq!(condition(&reported, Kind::Ready), ("False", "QuorumLost"));
 }

@@ -214,18 +214,18 @@ impl Serialize for Linearizability {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         #[derive(Serialize)]
         #[serde(rename_all = "snake_case", tag = "verdict")]
-        enum Shown<'a> {
+        enum LinearizabilityJson<'a> {
             Linearizable,
             NotLinearizable { witness: &'a Witness, text: String },
             Undecided { register: String, after: u64 },
         }
         match self {
-            Self::Linearizable => Shown::Linearizable,
-            Self::NotLinearizable(witness) => Shown::NotLinearizable {
+            Self::Linearizable => LinearizabilityJson::Linearizable,
+            Self::NotLinearizable(witness) => LinearizabilityJson::NotLinearizable {
                 witness,
                 text: witness.to_string(),
             },
-            Self::Undecided { register, after } => Shown::Undecided {
+            Self::Undecided { register, after } => LinearizabilityJson::Undecided {
                 register: Key::Register(*register).to_string(),
                 after: *after,
             },

@@ -75,7 +75,7 @@ struct Search {
     /// Per value, how many operations that have not returned need to find it.
     observers: Vec<u32>,
     explanations: Vec<Explanation>,
-    looked_at: u64,
+    visits: u64,
     bound: u64,
 }
 
@@ -94,7 +94,7 @@ pub(super) fn explain(operations: &[Operation], bound: u64) -> Outcome {
             done: 0,
             spent: Vec::new(),
         }],
-        looked_at: 0,
+        visits: 0,
         bound,
     };
     for step in &steps {
@@ -110,7 +110,7 @@ pub(super) fn explain(operations: &[Operation], bound: u64) -> Outcome {
             let before = search.states();
             if search.leave(slot, step).is_err() {
                 return Outcome::TooMany {
-                    after: search.looked_at,
+                    after: search.visits,
                 };
             }
             if search.explanations.is_empty() {
@@ -124,7 +124,7 @@ pub(super) fn explain(operations: &[Operation], bound: u64) -> Outcome {
         } else {
             let Some(slot) = search.free_slot() else {
                 return Outcome::TooMany {
-                    after: search.looked_at,
+                    after: search.visits,
                 };
             };
             slots.insert(index, slot);
@@ -254,8 +254,8 @@ impl Search {
             if !seen.insert((explanation.clone(), unseen)) {
                 continue;
             }
-            self.looked_at += 1;
-            if self.looked_at > self.bound {
+            self.visits += 1;
+            if self.visits > self.bound {
                 return Err(TooMany);
             }
             for next in self.answered_next(&explanation, unseen) {

@@ -1,25 +1,25 @@
 //! What must never happen.
 
 use druid_upgrade::etcd::version::Direction;
-use druid_upgrade::upgrade::{Halt, MemberProblem, Record, Want};
+use druid_upgrade::upgrade::{DesiredState, Halt, MemberProblem, Record};
 
-use super::World;
+use super::ModelState;
 use super::cluster::{Cluster, Member, Snap, State, number};
 
-impl World {
-    /// The safety of a restart: `again` if it is in hand, has not been seen well since, and goes
+impl ModelState {
+    /// The safety of a restart: `again` if it is being replaced, has not been seen well since, and goes
     /// once more.
     pub(super) fn check_restart(
         &self,
         m: usize,
         incarnation: u64,
         again: bool,
-        want: &Want,
+        want: &DesiredState,
     ) -> Result<(), String> {
         let Self {
             cluster,
             record,
-            books,
+            audit,
             ..
         } = self;
         let broken = |promise: &str| Err(format!("restart of m{m}: {promise}"));
@@ -36,7 +36,7 @@ impl World {
         if !alone && !failing && others < cluster.quorum() {
             return broken("below quorum by our hand");
         }
-        let two = (0..cluster.members.len()).any(|other| other != m && books.disrupted[other]);
+        let two = (0..cluster.members.len()).any(|other| other != m && audit.disrupted[other]);
         let lost = same && failing && cluster.leader.is_none();
         if two && !lost {
             return broken("two disrupted at once");
@@ -71,20 +71,20 @@ impl World {
             return broken("no verified snapshot of this attempt");
         }
         let checked = up || (same && cluster.up(m) && !again);
-        if books.began_diverged && checked {
+        if audit.began_diverged && checked {
             return broken("the members differ");
         }
         if cluster.alarm && up {
             return broken("an alarm is raised");
         }
-        if !books.faults && books.restarts[m] > 0 {
+        if !audit.faults && audit.restarts[m] > 0 {
             return broken("a second time");
         }
         self.check_policy(m, want)
     }
 
     /// What a person wants to look at first: only ever a change of the release.
-    fn check_policy(&self, m: usize, want: &Want) -> Result<(), String> {
+    fn check_policy(&self, m: usize, want: &DesiredState) -> Result<(), String> {
         let broken = |promise: &str| Err(format!("restart of m{m}: {promise}"));
         let member = &self.cluster.members[m];
         if self.putting_back() || member.kind.version == self.cluster.template.version {
@@ -97,7 +97,7 @@ impl World {
             return broken("the last one is held");
         }
         let limit = want.policy.pause_after;
-        if limit.is_some_and(|limit| arrived >= limit) && !self.books.faults {
+        if limit.is_some_and(|limit| arrived >= limit) && !self.audit.faults {
             return broken("it is paused after fewer");
         }
         Ok(())
@@ -108,7 +108,12 @@ impl World {
         members.filter(|member| member.kind.version != self.target.version)
     }
 
-    pub(super) fn check_move(&self, from: usize, to: usize, want: &Want) -> Result<(), String> {
+    pub(super) fn check_move(
+        &self,
+        from: usize,
+        to: usize,
+        want: &DesiredState,
+    ) -> Result<(), String> {
         let cluster = &self.cluster;
         let broken = |promise: &str| Err(format!("leadership from m{from} to m{to}: {promise}"));
         if cluster.leader != Some(from) {
@@ -132,18 +137,18 @@ impl World {
         if off.filter(|member| !held(member)).count() != 1 {
             return broken("followers go first");
         }
-        if self.books.moves > self.books.leader_faults {
+        if self.audit.moves > self.audit.leader_faults {
             return broken("a second time");
         }
         Ok(())
     }
 
-    pub(super) fn check_snapshots(&self, want: &Want) -> Result<(), String> {
+    pub(super) fn check_snapshots(&self, want: &DesiredState) -> Result<(), String> {
         let up = self.goes_up() && self.on_another_release().next().is_some();
         if !want.snapshot || !up {
             return Err("takes a snapshot that nobody asked for".to_owned());
         }
-        if self.books.snapshots > 1 + self.books.snapshot_faults {
+        if self.audit.snapshots > 1 + self.audit.snapshot_faults {
             return Err("takes a snapshot again for no reason".to_owned());
         }
         if self.record.snapshot.failures >= 3 {
@@ -169,13 +174,13 @@ impl World {
         let now = blamed(next).filter(|it| blamed(&self.record).as_ref() != Some(it));
         if let Some(member) = now.as_ref().or(halted) {
             let m = number(member);
-            if self.cluster.members[m].state != State::Failing && !self.books.had_time[m] {
+            if self.cluster.members[m].state != State::Failing && !self.audit.had_time[m] {
                 return Err(format!("{member} is blamed before it had its time"));
             }
         }
         let failed = next.snapshot.failures > self.record.snapshot.failures;
         let spoilt = [Snap::Failed, Snap::Damaged, Snap::TooOld].contains(&self.cluster.snapshot);
-        if failed && !spoilt && !self.books.snapshot_had_time {
+        if failed && !spoilt && !self.audit.snapshot_had_time {
             return Err("a snapshot has failed before it had its time".to_owned());
         }
         Ok(())

@@ -23,7 +23,7 @@ pub(crate) struct Kind {
 }
 
 impl Kind {
-    pub(crate) fn make(self) -> MemberTemplate {
+    pub(crate) fn member_template(self) -> MemberTemplate {
         MemberTemplate {
             version: self.version,
             template: TemplateHash(self.template.to_string()),
@@ -183,18 +183,21 @@ impl Cluster {
     }
 
     fn process(member: &Member) -> Process {
-        let (incarnation, make) = (member.incarnation, member.kind.make());
+        let (incarnation, member_template) = (member.incarnation, member.kind.member_template());
         match member.state {
             State::Gone => Process::Absent,
             State::Waiting => Process::NotStarted {
                 incarnation,
-                make,
+                member_template,
                 why: "no volume".to_owned(),
             },
-            State::Up | State::Starting | State::Down => Process::Running { incarnation, make },
+            State::Up | State::Starting | State::Down => Process::Running {
+                incarnation,
+                member_template,
+            },
             State::Failing => Process::Failing {
                 incarnation,
-                make,
+                member_template,
                 exits: 2,
                 last_words: "fatal".to_owned(),
             },
@@ -216,7 +219,7 @@ impl Cluster {
         }
     }
 
-    fn look(&self, needs: &Needs) -> DeepReads {
+    fn observe_once(&self, needs: &Needs) -> DeepReads {
         let job = if self.job { Switch::On } else { Switch::Off };
         match needs {
             Needs::Nothing => DeepReads::Nothing,
@@ -282,7 +285,7 @@ impl Cluster {
         };
         Observation {
             preparing: None,
-            template: self.template.make(),
+            template: self.template.member_template(),
             processes: all()
                 .map(|m| (name(m), Self::process(&self.members[m])))
                 .collect(),
@@ -297,7 +300,7 @@ impl Cluster {
             },
             snapshot_name,
             snapshot,
-            looked: self.look(needs),
+            deep_reads: self.observe_once(needs),
         }
     }
 }

@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 use std::collections::HashMap;
 
-use druid_upgrade::upgrade::{Decision, Needs, Record, Want};
+use druid_upgrade::upgrade::{Decision, DesiredState, Needs, Record};
 
 use super::NOW;
 use super::cluster::Cluster;
@@ -19,7 +19,7 @@ thread_local! {
 
 /// `snapshot`: which was looked for, if not the record's.
 pub(super) fn decide(
-    want: &Want,
+    want: &DesiredState,
     record: &Record,
     cluster: &Cluster,
     snapshot: Option<&String>,

@@ -4,7 +4,7 @@ use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::{Bed, History, gz};
+use super::{Fixture, History, gz};
 use crate::backup::restore::carry::{CarryError, carry};
 use crate::backup::restore::read::ReadError;
 use crate::backup::tests::store::Failing;
@@ -15,7 +15,7 @@ const NAME: &str = "Full-00000000-00000010-100.gz";
 fn large() -> Vec<u8> {
     let mut history = History::puts(10);
     let noise = (0_u32..4 << 20).map(|at| at.wrapping_mul(2_654_435_761).to_be_bytes()[0]);
-    history.0.push(vec![super::Do::Put(
+    history.0.push(vec![super::Operation::Put(
         b"large".into(),
         noise.collect(),
         0,
@@ -25,7 +25,7 @@ fn large() -> Vec<u8> {
 }
 
 /// Carries the one object of a store into another that fails so many writes. What comes of it.
-fn carried(from: &Bed, to: &Bed, failures: i64) -> Result<u64, CarryError> {
+fn carried(from: &Fixture, to: &Fixture, failures: i64) -> Result<u64, CarryError> {
     let mut destination = to.location();
     let failing = Failing::new(destination.store);
     failing.writes.store(failures, Ordering::SeqCst);
@@ -40,7 +40,7 @@ fn carried(from: &Bed, to: &Bed, failures: i64) -> Result<u64, CarryError> {
 
 #[test]
 fn an_object_arrives_as_it_was() {
-    let (from, to) = (Bed::new(), Bed::new());
+    let (from, to) = (Fixture::new(), Fixture::new());
     let bytes = large();
     from.put(NAME, &bytes);
     assert_eq!(carried(&from, &to, 0).unwrap(), bytes.len() as u64);
@@ -49,7 +49,7 @@ fn an_object_arrives_as_it_was() {
 
 #[test]
 fn a_damaged_object_does_not_arrive() {
-    let (from, to) = (Bed::new(), Bed::new());
+    let (from, to) = (Fixture::new(), Fixture::new());
     let mut bytes = large();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
@@ -66,7 +66,7 @@ fn a_damaged_object_does_not_arrive() {
 
 #[test]
 fn a_destination_that_fails_is_not_taken_for_damage_of_the_source() {
-    let (from, to) = (Bed::new(), Bed::new());
+    let (from, to) = (Fixture::new(), Fixture::new());
     from.put(NAME, &large());
     let error = carried(&from, &to, 1).unwrap_err();
     assert!(matches!(error, CarryError::Write(_)), "{error}");

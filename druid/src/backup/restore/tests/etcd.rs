@@ -16,7 +16,7 @@ use crate::etcd::tests::common::{Cluster, Node, Release};
 use crate::etcd::{Client, HashKv, Keys, Kind, Login, RangeOptions};
 
 pub(super) const D: Duration = Duration::from_secs(10);
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 /// Longer than writing and backing up takes, and short enough to wait for.
 const SHORT_LEASE: i64 = 8;
 
@@ -65,25 +65,22 @@ async fn back_up(release: Release) -> Backup {
     handle.lead(Leadership::Led).await;
     let mut state = handle.state();
     let based = state.wait_for(|it| it.base.is_some());
-    tokio::time::timeout(PATIENCE, based)
-        .await
-        .unwrap()
-        .unwrap();
+    tokio::time::timeout(TIMEOUT, based).await.unwrap().unwrap();
     write(&etcd, 1).await;
     let taken = |it| assert!(matches!(it, Answer::Taken(_)), "{it:?}");
-    taken(handle.delta(PATIENCE).await);
+    taken(handle.delta(TIMEOUT).await);
     // A delta does not tell of compactions: it has to be in the full one.
     etcd.compact(50, true, D).await.unwrap();
     let long_lease = etcd.lease_grant(600, D).await.unwrap();
     etcd.put(b"long", b"1", Some(long_lease), D).await.unwrap();
-    taken(handle.full(false, PATIENCE).await);
+    taken(handle.full(false, TIMEOUT).await);
     write(&etcd, 2).await;
-    taken(handle.delta(PATIENCE).await);
+    taken(handle.delta(TIMEOUT).await);
     let short = etcd.lease_grant(SHORT_LEASE, D).await.unwrap();
     etcd.put(b"long", b"2", Some(long_lease), D).await.unwrap();
     etcd.put(b"short/1", b"1", Some(short), D).await.unwrap();
     let last = etcd.put(b"short/2", b"2", Some(short), D).await.unwrap();
-    taken(handle.delta(PATIENCE).await);
+    taken(handle.delta(TIMEOUT).await);
     let hash = etcd.hash_kv(last, D).await.unwrap();
     assert_eq!(hash.revision, last, "the lease lived too short");
     let keys = keys(&etcd).await;
@@ -119,19 +116,19 @@ fn restored(root: &TempDir, cluster: &Cluster, node: &Node, options: Options) ->
         let identity = whole.member(&node.name.as_str().into(), &node.peer_url);
         let dir = DataDir::new(&node.data).unwrap();
         let now = Timestamp::UNIX_EPOCH;
-        let made = restore(&source, &identity.unwrap(), options, &dir, now, &mut |_| ());
-        let made = made.map_err(|it| it.to_string()).unwrap();
-        assert_eq!(made.aside, None);
-        made
+        let result = restore(&source, &identity.unwrap(), options, &dir, now, &mut |_| ());
+        let result = result.map_err(|it| it.to_string()).unwrap();
+        assert_eq!(result.aside, None);
+        result
     })
 }
 
 /// The same for a [`Backup`]. Returns the revision.
 fn restored_backup(backup: &Backup, cluster: &Cluster, node: &Node, options: Options) -> i64 {
-    let made = restored(&backup.root, cluster, node, options);
-    assert_eq!(made.replayed.report.leases_added, 1);
-    assert_eq!(made.replayed.chain.deltas.len(), 2);
-    made.replayed.report.revision.get()
+    let result = restored(&backup.root, cluster, node, options);
+    assert_eq!(result.replayed.report.leases_added, 1);
+    assert_eq!(result.replayed.chain.deltas.len(), 2);
+    result.replayed.report.revision.get()
 }
 
 async fn everything_is_there(backup: &Backup, release: Release, count: usize) {
@@ -159,7 +156,7 @@ async fn everything_is_there(backup: &Backup, release: Release, count: usize) {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, expired).await.unwrap();
+    tokio::time::timeout(TIMEOUT, expired).await.unwrap();
     let left = keys(&etcd).await;
     assert!(left.contains_key(b"long".as_slice()) && !left.contains_key(b"short/2".as_slice()));
     let last = etcd.put(b"after", b"1", None, D).await.unwrap();
@@ -250,18 +247,18 @@ async fn authentication_stays_on(release: Release) {
     let store = Arc::new(Local::new(root.path().join("store")));
     let (handle, task) = snapshots::start(options, always(&etcd), store);
     handle.lead(Leadership::Led).await;
-    let full = handle.full(false, PATIENCE).await;
+    let full = handle.full(false, TIMEOUT).await;
     assert!(matches!(full, Answer::Taken(_)), "{full:?}");
     let last = etcd.put(b"after", b"2", None, D).await.unwrap();
-    let delta = handle.delta(PATIENCE).await;
+    let delta = handle.delta(TIMEOUT).await;
     assert!(matches!(delta, Answer::Taken(_)), "{delta:?}");
     let hash = etcd.hash_kv(last, D).await.unwrap();
     cluster.nodes[0].kill();
     task.abort();
 
     let mut cluster = Cluster::prepare(&[release], "http", &[]);
-    let made = restored(&root, &cluster, &cluster.nodes[0], Options::default());
-    assert_eq!(made.replayed.report.revision.get(), last);
+    let result = restored(&root, &cluster, &cluster.nodes[0], Options::default());
+    assert_eq!(result.replayed.report.revision.get(), last);
     cluster.spawn_all();
     cluster.await_health();
     let etcd = client(&cluster.nodes[0]);

@@ -16,10 +16,12 @@ fn genuine(name: &str) -> Vec<u8> {
     fs::read(PathBuf::from(store).join(name)).unwrap()
 }
 
-fn bed() -> Bed {
-    let bed = Bed::new();
-    bed.put(FULL, &genuine(FULL)).put(DELTA, &genuine(DELTA));
-    bed
+fn fixture() -> Fixture {
+    let fixture = Fixture::new();
+    fixture
+        .put(FULL, &genuine(FULL))
+        .put(DELTA, &genuine(DELTA));
+    fixture
 }
 
 fn content(packed: &[u8]) -> Vec<u8> {
@@ -33,29 +35,29 @@ fn content(packed: &[u8]) -> Vec<u8> {
 const NO_CONTENT: std::ops::Range<usize> = 3..10;
 
 /// Whether both commands find a changed object. If not, its content is what it was.
-fn is_found(bed: &Bed, name: &str, at: usize, changed: &[u8], whole: &[u8]) -> bool {
-    bed.put(name, changed);
-    let known = bed.survey();
-    let found = inventory::of(&bed.listing(), &known, Read::Everything);
+fn is_found(fixture: &Fixture, name: &str, at: usize, changed: &[u8], whole: &[u8]) -> bool {
+    fixture.put(name, changed);
+    let known = fixture.survey();
+    let found = inventory::of(&fixture.listing(), &known, Read::Everything);
     if found.is_whole() {
         assert!(content(changed) == whole, "{name}: byte {at}");
         return false;
     }
     let damaged: Vec<String> = known.damaged.keys().map(|it| it.name.to_string()).collect();
     assert_eq!(damaged, [name], "{name}: byte {at} is {:#x}", changed[at]);
-    let refused = bed.refused();
+    let refused = fixture.refused();
     assert!(refused.contains(name), "{name}: byte {at}: {refused}");
     true
 }
 
 /// Each byte of an object, changed in all of its bits.
 fn every_byte_is_found(name: &str) {
-    let (bed, original) = (bed(), genuine(name));
+    let (fixture, original) = (fixture(), genuine(name));
     let whole = content(&original);
     for at in 0..original.len() {
         let mut changed = original.clone();
         changed[at] = !changed[at];
-        let found = is_found(&bed, name, at, &changed, &whole);
+        let found = is_found(&fixture, name, at, &changed, &whole);
         assert!(found || NO_CONTENT.contains(&at), "{name}: byte {at}");
     }
 }
@@ -63,13 +65,13 @@ fn every_byte_is_found(name: &str) {
 /// Some bits of each byte. Deflate has a few on which no content depends, for example those that fill
 /// up the byte before a block that is stored (RFC 1951, 3.2.4): what is unpacked is what was packed.
 fn every_bit_is_found(name: &str, bits: impl Fn(usize) -> std::ops::Range<usize>) {
-    let (bed, original) = (bed(), genuine(name));
+    let (fixture, original) = (fixture(), genuine(name));
     let whole = content(&original);
     let mut ignored = std::collections::BTreeSet::new();
     for (at, bit) in (0..original.len()).flat_map(|at| bits(at).map(move |bit| (at, bit))) {
         let mut changed = original.clone();
         changed[at] ^= 1 << bit;
-        if !is_found(&bed, name, at, &changed, &whole) && !NO_CONTENT.contains(&at) {
+        if !is_found(&fixture, name, at, &changed, &whole) && !NO_CONTENT.contains(&at) {
             ignored.insert(at);
         }
     }
@@ -101,7 +103,7 @@ fn every_changed_bit_of_a_delta_is_found() {
 
 #[test]
 fn a_cut_at_any_byte_is_found_and_so_is_what_is_appended() {
-    let bed = bed();
+    let fixture = fixture();
     for (name, step) in [(FULL, 97), (DELTA, 1)] {
         let original = genuine(name);
         let mut changes: Vec<Vec<u8>> = Vec::new();
@@ -122,27 +124,27 @@ fn a_cut_at_any_byte_is_found_and_so_is_what_is_appended() {
                 // A member without content is gzip's, and changes nothing.
                 continue;
             }
-            bed.put(name, &changed);
-            let known = bed.survey();
+            fixture.put(name, &changed);
+            let known = fixture.survey();
             let damaged: Vec<_> = known.damaged.keys().map(|it| it.name.to_string()).collect();
             assert_eq!(damaged, [name], "{} bytes", changed.len());
-            let refused = bed.refused();
+            let refused = fixture.refused();
             assert!(refused.contains(name), "{} bytes: {refused}", changed.len());
         }
-        bed.put(name, &original);
+        fixture.put(name, &original);
     }
-    assert!(bed.restore().is_ok());
+    assert!(fixture.restore().is_ok());
 }
 
 #[test]
 fn damage_that_no_restore_needs_is_found_too() {
-    let bed = bed();
+    let fixture = fixture();
     let history = History::puts(50);
     let mut old = gz(&history.full(50, &[]));
     let middle = old.len() / 2;
     old[middle] ^= 1;
-    bed.put("Full-00000000-00000050-1795355000.gz", &old);
-    assert_eq!(bed.restore().unwrap().revision(), 102);
-    let found = inventory::of(&bed.listing(), &bed.survey(), Read::Everything);
+    fixture.put("Full-00000000-00000050-1795355000.gz", &old);
+    assert_eq!(fixture.restore().unwrap().revision(), 102);
+    let found = inventory::of(&fixture.listing(), &fixture.survey(), Read::Everything);
     assert!(found.restore.is_whole() && !found.is_whole());
 }

@@ -8,7 +8,7 @@ use jiff::SignedDuration;
 use tokio::task::JoinHandle;
 
 use super::super::data_dir::{Options, restore};
-use super::etcd::{D, PATIENCE, always, client, keys};
+use super::etcd::{D, TIMEOUT, always, client, keys};
 use super::*;
 use crate::backup::snapshots::{self, Handle, Leadership};
 use crate::backup::tests::options;
@@ -53,9 +53,9 @@ async fn two_that_write_at_once_leave_a_store_with_everything() {
     let (new, new_task) = writer(&second, &root, "new").await;
     let both = async |handle: &Handle| {
         for round in 0..4 {
-            not_refused(&handle.delta(PATIENCE).await);
+            not_refused(&handle.delta(TIMEOUT).await);
             if round % 2 == 0 {
-                not_refused(&handle.full(false, PATIENCE).await);
+                not_refused(&handle.full(false, TIMEOUT).await);
             }
         }
     };
@@ -70,13 +70,13 @@ async fn two_that_write_at_once_leave_a_store_with_everything() {
         tokio::time::sleep(Duration::from_millis(5)).await;
         old.lead(Leadership::Deposed).await;
     };
-    let (answer, ()) = tokio::join!(old.full(false, PATIENCE), deposed);
+    let (answer, ()) = tokio::join!(old.full(false, TIMEOUT), deposed);
     not_refused(&answer);
     write(&second, 400).await;
     let last = second.put(b"last", b"1", None, D).await.unwrap();
     for (handle, task) in [(old, old_task), (new, new_task)] {
-        handle.stop(PATIENCE).await;
-        tokio::time::timeout(PATIENCE, task).await.unwrap().unwrap();
+        handle.stop(TIMEOUT).await;
+        tokio::time::timeout(TIMEOUT, task).await.unwrap().unwrap();
     }
     let (expected, hash) = (keys(&second).await, second.hash_kv(last, D).await.unwrap());
     cluster.nodes.iter_mut().for_each(Node::kill);
@@ -114,7 +114,7 @@ fn restored(root: &TempDir, cluster: &Cluster) -> ReadSoFar {
     let dir = DataDir::new(&node.data).unwrap();
     let now = Timestamp::UNIX_EPOCH;
     let options = Options::default();
-    let made = restore(&source, &identity.unwrap(), options, &dir, now, &mut |_| ());
-    made.map_err(|it| it.to_string()).unwrap();
+    let result = restore(&source, &identity.unwrap(), options, &dir, now, &mut |_| ());
+    result.map_err(|it| it.to_string()).unwrap();
     survey::survey(&runtime, &location, &listing, root.path(), &|_| ()).unwrap()
 }

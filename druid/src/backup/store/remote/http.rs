@@ -22,7 +22,7 @@ use super::causes::causes;
 use super::keystone::Keystone;
 use super::{pages, redact, refused, response_metadata};
 use crate::backup::store::ErrorKind;
-use crate::backup::store::patience::Patience;
+use crate::backup::store::timeouts::Timeouts;
 use crate::clock;
 
 /// A link that carries fewer bytes a second than this has failed.
@@ -36,7 +36,7 @@ const LONGEST: u64 = 16 << 20;
 #[derive(Clone, Debug)]
 pub(crate) struct Transport {
     client: reqwest::Client,
-    patience: Patience,
+    timeouts: Timeouts,
     container: String,
     keystone: Option<Arc<Keystone>>,
     signer: Option<Arc<Signer>>,
@@ -50,10 +50,10 @@ enum AttemptOutcome {
 
 impl Transport {
     /// Connects when first used.
-    pub(crate) fn new(client: reqwest::Client, container: String, patience: Patience) -> Self {
+    pub(crate) fn new(client: reqwest::Client, container: String, timeouts: Timeouts) -> Self {
         Self {
             client,
-            patience,
+            timeouts,
             container,
             keystone: None,
             signer: None,
@@ -77,7 +77,7 @@ impl Transport {
         &self,
         request: &Request<Buffer>,
     ) -> Result<Response<Bytes>, ErrorKind> {
-        let deadline = self.patience.deadline + allowance(request);
+        let deadline = self.timeouts.deadline + allowance(request);
         let mut failed = 0;
         loop {
             let tried = tokio::time::timeout(deadline, self.once(request)).await;
@@ -90,7 +90,7 @@ impl Transport {
                 Ok(Err(kind)) => return Err(kind),
                 Err(_) => None,
             };
-            match self.patience.pause(failed) {
+            match self.timeouts.pause(failed) {
                 Some(pause) => {
                     tracing::debug!(
                         method = %request.method(),
@@ -151,8 +151,8 @@ impl Transport {
             &Method::HEAD => None,
             _ => got.content_length(),
         };
-        let room = length.unwrap_or(0).min(longest);
-        let mut body = BytesMut::with_capacity(usize::try_from(room).unwrap_or(0));
+        let capacity = length.unwrap_or(0).min(longest);
+        let mut body = BytesMut::with_capacity(usize::try_from(capacity).unwrap_or(0));
         loop {
             match got.chunk().await {
                 Ok(Some(piece)) if (body.len() + piece.len()) as u64 > longest => {

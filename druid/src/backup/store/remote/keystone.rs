@@ -50,11 +50,11 @@ impl Token {
 
 #[derive(Deserialize)]
 struct Answer {
-    token: Granted,
+    token: TokenResponse,
 }
 
 #[derive(Deserialize)]
-struct Granted {
+struct TokenResponse {
     #[serde(default)]
     catalog: Vec<Service>,
 }

@@ -50,8 +50,8 @@ use self::swift::Deletes;
 use self::tags::Tags;
 use self::versions::Versions;
 use super::parts::{Limits, Plan};
-use super::patience::Patience;
 use super::site::{Site, SiteError};
+use super::timeouts::Timeouts;
 use super::{Answer, Body, ErrorKind, Listed, Piece, Store, StoreError};
 
 /// How long a server is given to notice that a connection was cut.
@@ -60,10 +60,10 @@ const SETTLE: Duration = Duration::from_millis(500);
 /// A client of it. Nothing is sent yet.
 pub(super) fn connect(
     site: &Site,
-    patience: Patience,
+    timeouts: Timeouts,
     limits: Limits,
 ) -> Result<Arc<dyn Store>, SiteError> {
-    let client = site.connect(patience)?;
+    let client = site.connect(timeouts)?;
     Ok(Arc::new(Remote::new(site, client, limits)))
 }
 
@@ -463,14 +463,14 @@ async fn fill(
     part: usize,
 ) -> Result<Buffer, ErrorKind> {
     let mut held = Vec::new();
-    let mut room = part;
+    let mut capacity = part;
     loop {
-        let fits = rest.split_to(rest.len().min(room));
-        room -= fits.len();
+        let fits = rest.split_to(rest.len().min(capacity));
+        capacity -= fits.len();
         if !fits.is_empty() {
             held.push(fits);
         }
-        if room == 0 {
+        if capacity == 0 {
             return Ok(Buffer::from(held));
         }
         match pieces.recv().await {

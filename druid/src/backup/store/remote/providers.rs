@@ -22,8 +22,8 @@ use super::tags::Tags;
 use crate::backup::store::credentials::{
     AbsAccount, AbsLogin, GcsAccount, GcsLogin, S3Account, S3Login, SseKey, is_ip,
 };
-use crate::backup::store::patience::Patience;
 use crate::backup::store::site::{Account, Site, SiteError};
+use crate::backup::store::timeouts::Timeouts;
 use crate::web::certificates::{self, certificates};
 
 /// A client.
@@ -118,10 +118,10 @@ fn trusting(pem: &str) -> Result<rustls::ClientConfig, SiteError> {
 
 impl Site {
     /// A client. Nothing is sent yet.
-    pub(crate) fn connect(&self, patience: Patience) -> Result<ProviderClients, SiteError> {
+    pub(crate) fn connect(&self, timeouts: Timeouts) -> Result<ProviderClients, SiteError> {
         let refused = |error: opendal::Error| SiteError::Refused(error.to_string());
         let client = self.client()?;
-        let mut transport = Transport::new(client, self.container.clone(), patience);
+        let mut transport = Transport::new(client, self.container.clone(), timeouts);
         let anonymous = (!matches!(&self.account, Account::Swift(_))).then(|| AnonymousClient {
             transport: transport.clone(),
             google: matches!(&self.account, Account::Gcs(_)),

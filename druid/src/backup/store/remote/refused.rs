@@ -74,7 +74,7 @@ pub(super) fn kind(
     container: &str,
     now: Timestamp,
 ) -> Option<ErrorKind> {
-    if let Some(elsewhere) = elsewhere(status, headers) {
+    if let Some(elsewhere) = redirect_target(status, headers) {
         return Some(ErrorKind::Other(format!(
             "it sends us to {elsewhere}, where no credentials go: set that address, or the region, of the store"
         )));
@@ -112,7 +112,7 @@ pub(super) fn kind(
 
 /// Where a redirection leads, without its path: that may have a signature. Google has a 308 of its own, which leads
 /// nowhere.
-fn elsewhere(status: StatusCode, headers: &HeaderMap) -> Option<String> {
+fn redirect_target(status: StatusCode, headers: &HeaderMap) -> Option<String> {
     let location = headers.get(LOCATION).and_then(|it| it.to_str().ok());
     if !matches!(status.as_u16(), 301 | 302 | 303 | 307 | 308) {
         return None;

@@ -2,6 +2,6 @@
 //! controller of Jobs does. The node tests run one.
 
 mod jobs;
+pub(in crate::operator) mod namespace;
 mod quiet;
-pub(in crate::operator) mod room;
 mod snapshots;

@@ -5,7 +5,7 @@ use druid_core::etcd::version::Version;
 use druid_core::operator::etcds::{BASE, NEXT};
 use serde_json::{Value, json};
 
-use super::{Node, Simulation, What, rustls_provider, seconds};
+use super::{Action, Node, Simulation, rustls_provider, seconds};
 
 /// Plays a case with an operator that follows changes by itself, or with one that waits for approval.
 fn case(approved: bool, steps: impl AsyncFnOnce(&mut Simulation)) {
@@ -22,8 +22,8 @@ impl Simulation {
     async fn wait(&mut self, long: u16) {
         let until = self.now + seconds(long);
         while self.now < until {
-            if let Err(why) = self.goes_on(until).await {
-                let writes = self.operator.line.writes();
+            if let Err(why) = self.advance(until).await {
+                let writes = self.operator.connection.writes();
                 let last = writes.get(writes.len().saturating_sub(9)..);
                 panic!("{why}, after {last:#?}");
             }
@@ -32,14 +32,14 @@ impl Simulation {
 
     /// The releases of the members that are up.
     fn versions(&self, etcd: &str) -> Vec<Version> {
-        let world = self.world();
-        let pods = world.members.iter().filter(|(pod, _)| world.up(pod));
+        let cluster = self.cluster();
+        let pods = cluster.members.iter().filter(|(pod, _)| cluster.up(pod));
         let its = pods.filter(|(pod, _)| pod.starts_with(&format!("{etcd}-")));
         its.map(|(_, it)| it.version).collect()
     }
 
     fn get(&self, kind: &str, name: &str) -> Value {
-        self.world()
+        self.cluster()
             .server
             .get(kind, name)
             .cloned()
@@ -52,12 +52,12 @@ impl Simulation {
 
     /// What its members are made of: their configuration, and each with the name and the uid of its pod.
     fn members(&self, etcd: &str) -> (Value, Vec<(String, Value)>) {
-        let world = self.world();
-        let pods = world.server.all("pods");
+        let cluster = self.cluster();
+        let pods = cluster.server.all("pods");
         let its = pods.filter(|(pod, _)| pod.starts_with(&format!("{etcd}-")));
         let its = its.map(|(pod, it)| (pod.clone(), it["metadata"]["uid"].clone()));
         let its = its.collect();
-        drop(world);
+        drop(cluster);
         let config = self.get("configmaps", &format!("{etcd}-config"));
         (config["data"].clone(), its)
     }
@@ -77,9 +77,9 @@ impl Simulation {
     /// knows nothing of ours.
     fn left_by_etcd_druid(&mut self, etcd: &str) {
         let now = self.now;
-        let mut world = self.world();
-        world.older_pods_stay.insert(etcd.to_owned());
-        world.server.edit("statefulsets", etcd, now, |it| {
+        let mut cluster = self.cluster();
+        cluster.older_pods_stay.insert(etcd.to_owned());
+        cluster.server.edit("statefulsets", etcd, now, |it| {
             it["spec"]["updateStrategy"] = json!({ "type": "RollingUpdate" });
             let containers = &mut it["spec"]["template"]["spec"]["containers"];
             containers[0]["image"] = json!("registry.example/etcd-wrapper:v0.8.2");
@@ -88,27 +88,27 @@ impl Simulation {
             let env = containers[1]["env"].as_array_mut().unwrap();
             env.push(json!({ "name": "GOOGLE_APPLICATION_CREDENTIALS", "value": "/none" }));
         });
-        world.goes_on(now);
-        let set = world.server.get("statefulsets", etcd).unwrap();
+        cluster.advance(now);
+        let set = cluster.server.get("statefulsets", etcd).unwrap();
         let revision = set["status"]["updateRevision"].clone();
-        let pods = world.server.all("pods").map(|(pod, _)| pod.clone());
+        let pods = cluster.server.all("pods").map(|(pod, _)| pod.clone());
         let pods: Vec<_> = pods
             .filter(|it| it.starts_with(&format!("{etcd}-")))
             .collect();
         for pod in pods {
-            world.server.edit("pods", &pod, now, |it| {
+            cluster.server.edit("pods", &pod, now, |it| {
                 it["metadata"]["labels"]["controller-revision-hash"] = revision.clone();
             });
         }
-        world.server.edit("etcds", etcd, now, |it| {
+        cluster.server.edit("etcds", etcd, now, |it| {
             it["spec"].as_object_mut().unwrap().remove("upgrade");
         });
-        world.server.edit("etcds", etcd, now, |it| {
+        cluster.server.edit("etcds", etcd, now, |it| {
             it["status"]["observedGeneration"] = it["metadata"]["generation"].clone();
             let status = it["status"].as_object_mut().unwrap();
             status.retain(|key, _| !["upgrade", "observedSpec"].contains(&key.as_str()));
         });
-        drop(world);
+        drop(cluster);
         self.restart();
     }
 
@@ -120,19 +120,19 @@ impl Simulation {
 #[test]
 fn members_that_wake_up_run_what_they_ran_until_the_upgrade_may_go_on() {
     case(true, async |it| {
-        it.happens(What::Pause(0, true));
-        it.happens(What::Upgrade(0, true));
+        it.perform(Action::Pause(0, true));
+        it.perform(Action::Upgrade(0, true));
         it.wait(10).await;
-        it.happens(What::Sleep(0));
+        it.perform(Action::Sleep(0));
         it.wait(30).await;
         assert!(it.versions("a").is_empty());
         it.replicas(0, 3);
         it.wait(30).await;
         assert_eq!(it.versions("a"), [BASE; 3]);
-        it.happens(What::DeleteSet(0));
+        it.perform(Action::DeleteSet(0));
         it.wait(30).await;
         assert_eq!(it.versions("a"), [BASE; 3]);
-        it.happens(What::Pause(0, false));
+        it.perform(Action::Pause(0, false));
         it.wait(60).await;
         assert_eq!(it.versions("a"), [NEXT; 3]);
     });
@@ -146,7 +146,7 @@ fn members_without_pods_are_not_ready_however_fresh_their_leases() {
         });
         it.wait(1).await;
         assert_eq!(it.condition("a", "AllMembersReady")["status"], "True");
-        it.happens(What::DeleteSet(0));
+        it.perform(Action::DeleteSet(0));
         it.wait(1).await;
         assert_eq!(it.condition("a", "Ready")["status"], "False");
         assert_eq!(it.condition("a", "AllMembersReady")["status"], "False");
@@ -156,7 +156,7 @@ fn members_without_pods_are_not_ready_however_fresh_their_leases() {
 #[test]
 fn a_cluster_does_not_wake_up_without_its_quorum() {
     case(true, async |it| {
-        it.happens(What::Sleep(0));
+        it.perform(Action::Sleep(0));
         it.wait(30).await;
         it.replicas(0, 1);
         it.wait(30).await;
@@ -180,7 +180,7 @@ fn members_are_added_and_leave_again() {
     case(true, async |it| {
         assert_eq!(scaled(it), "null null");
         let long = it.now + seconds(30);
-        it.world().volumes_from = long;
+        it.cluster().volumes_from = long;
         it.scale(1, 3);
         it.wait(20).await;
         assert_eq!(scaled(it), "False ScalingOut");
@@ -222,9 +222,9 @@ fn members_leave_when_nothing_else_is_under_way_and_may_be_wanted_back() {
         it.scale(1, 3);
         it.wait(60).await;
         let long = it.now + seconds(60);
-        it.world().volumes_from = long;
+        it.cluster().volumes_from = long;
         it.edit(1, |it| it["spec"]["upgrade"]["replacePods"] = json!(true));
-        it.happens(What::Upgrade(1, true));
+        it.perform(Action::Upgrade(1, true));
         it.wait(20).await;
         it.scale(1, 1);
         it.wait(20).await;
@@ -235,7 +235,7 @@ fn members_leave_when_nothing_else_is_under_way_and_may_be_wanted_back() {
         assert_eq!(scaled(it), "True NoScaleOperation");
         assert_eq!(it.versions("b"), [NEXT; 3]);
         // Whoever stays has to be well.
-        it.happens(What::Fail(1, 0));
+        it.perform(Action::Fail(1, 0));
         it.scale(1, 1);
         it.wait(20).await;
         assert_eq!(scaled(it), "False MemberUnwell");
@@ -248,7 +248,7 @@ fn members_leave_when_nothing_else_is_under_way_and_may_be_wanted_back() {
 #[test]
 fn what_etcd_druid_made_goes_on_as_it_is() {
     case(true, async |it| {
-        it.happens(What::Upgrade(0, true));
+        it.perform(Action::Upgrade(0, true));
         it.edit(0, |it| {
             it["spec"]["volumes"] = json!([{ "name": "more", "emptyDir": {} }]);
             it["spec"]["backup"]["env"] = json!([{ "name": "MORE", "value": "" }]);
@@ -267,7 +267,7 @@ fn what_etcd_druid_made_goes_on_as_it_is() {
         let set = it.get("statefulsets", "a");
         assert_eq!(set["spec"]["updateStrategy"]["type"], "OnDelete");
         // Its own template comes with the next restart that somebody wants.
-        it.happens(What::Edit(0));
+        it.perform(Action::Edit(0));
         it.wait(60).await;
         assert!(it.members("a").1.iter().all(|pod| !before.1.contains(pod)));
     });
@@ -296,7 +296,7 @@ fn an_etcd_that_shares_its_cluster_keeps_its_members_as_they_are() {
         );
         // They are looked at all the same.
         for member in 0..2 {
-            it.happens(What::Fail(0, member));
+            it.perform(Action::Fail(0, member));
         }
         it.wait(45).await;
         assert_eq!(it.condition("a", "Ready")["status"], "False");
@@ -307,9 +307,9 @@ fn an_etcd_that_shares_its_cluster_keeps_its_members_as_they_are() {
 fn a_volume_that_takes_minutes_is_no_failed_release() {
     case(true, async |it| {
         let until = it.now + seconds(400);
-        it.world().volumes_from = until;
+        it.cluster().volumes_from = until;
         it.edit(0, |it| it["spec"]["upgrade"]["replacePods"] = json!(true));
-        it.happens(What::Upgrade(0, true));
+        it.perform(Action::Upgrade(0, true));
         it.wait(300).await;
         let upgrade = it.get("etcds", "a")["status"]["upgrade"].clone();
         let message = upgrade["message"].as_str().unwrap();
@@ -323,13 +323,13 @@ fn a_volume_that_takes_minutes_is_no_failed_release() {
 #[test]
 fn tls_is_switched_on_whoever_goes_on_with_it() {
     case(true, async |it| {
-        it.happens(What::Tls(0));
+        it.perform(Action::Tls(0));
         for _ in 0..8 {
             it.wait(1).await;
             it.restart();
         }
         it.wait(30).await;
-        assert!(it.world().members.values().filter(|it| it.tls).count() == 3);
+        assert!(it.cluster().members.values().filter(|it| it.tls).count() == 3);
         assert_eq!(it.operation("a")["state"], "Succeeded");
     });
 }
@@ -337,11 +337,11 @@ fn tls_is_switched_on_whoever_goes_on_with_it() {
 #[test]
 fn an_etcd_whose_spec_cannot_be_is_looked_at_all_the_same() {
     case(true, async |it| {
-        it.happens(What::EditWrong(0));
+        it.perform(Action::EditWrong(0));
         it.wait(5).await;
         assert_eq!(it.operation("a")["state"], "Error");
         for member in 0..2 {
-            it.happens(What::Fail(0, member));
+            it.perform(Action::Fail(0, member));
         }
         // That the loss of the quorum is told is looked after with every step.
         it.wait(45).await;
@@ -356,17 +356,17 @@ fn an_etcd_whose_spec_cannot_be_is_looked_at_all_the_same() {
 fn nobody_gets_what_was_not_approved_and_what_was_heals() {
     let quota = |it: &Simulation| {
         let config = it.get("configmaps", "a-config")["data"]["etcd.conf.yaml"].clone();
-        let line = config.as_str().map(str::to_owned).unwrap_or_default();
-        let mut lines = line.lines().map(str::to_owned);
+        let connection = config.as_str().map(str::to_owned).unwrap_or_default();
+        let mut lines = connection.lines().map(str::to_owned);
         lines.find(|it| it.starts_with("quota-backend-bytes"))
     };
     case(false, async |it| {
         let before = quota(it).unwrap();
-        it.happens(What::Edit(0));
-        it.happens(What::Upgrade(0, true));
+        it.perform(Action::Edit(0));
+        it.perform(Action::Upgrade(0, true));
         it.wait(60).await;
         assert_eq!(it.versions("a"), [NEXT; 3]);
-        it.happens(What::DeleteConfig(0));
+        it.perform(Action::DeleteConfig(0));
         it.wait(5).await;
         assert_eq!(quota(it), Some(before.clone()));
         let said = it.operation("a");
@@ -382,8 +382,8 @@ fn nobody_gets_what_was_not_approved_and_what_was_heals() {
 #[test]
 fn volumes_grow_and_nothing_else_stops() {
     case(true, async |it| {
-        it.happens(What::Grow(0));
-        it.happens(What::Edit(0));
+        it.perform(Action::Grow(0));
+        it.perform(Action::Edit(0));
         it.wait(60).await;
         let claim = it.get("persistentvolumeclaims", "a-a-0");
         assert_eq!(claim["spec"]["resources"]["requests"]["storage"], "32Gi");
@@ -416,10 +416,10 @@ fn what_is_orphaned_stays() {
 #[test]
 fn one_that_is_paused_holds_up_nobody() {
     case(true, async |it| {
-        it.happens(What::Pause(0, true));
-        it.happens(What::Upgrade(0, true));
+        it.perform(Action::Pause(0, true));
+        it.perform(Action::Upgrade(0, true));
         it.wait(5).await;
-        it.happens(What::Upgrade(1, true));
+        it.perform(Action::Upgrade(1, true));
         it.wait(30).await;
         assert_eq!(it.versions("a"), [BASE; 3]);
         assert_eq!(it.versions("b"), [NEXT]);
@@ -430,8 +430,8 @@ fn one_that_is_paused_holds_up_nobody() {
 fn a_snapshot_that_waits_for_others_has_not_failed() {
     case(true, async |it| {
         let until = it.now + seconds(600);
-        it.world().snapshots_from = until;
-        it.happens(What::Upgrade(0, true));
+        it.cluster().snapshots_from = until;
+        it.perform(Action::Upgrade(0, true));
         it.wait(500).await;
         let upgrade = it.get("etcds", "a")["status"]["upgrade"].clone();
         assert_eq!(upgrade["reason"], "SnapshotQueued", "{upgrade}");
@@ -444,14 +444,14 @@ fn a_snapshot_that_waits_for_others_has_not_failed() {
 #[test]
 fn a_snapshot_is_read_once_although_requests_fail() {
     case(true, async |it| {
-        it.happens(What::Upgrade(0, true));
-        while it.world().reads.is_empty() {
+        it.perform(Action::Upgrade(0, true));
+        while it.cluster().reads.is_empty() {
             it.wait(1).await;
         }
-        it.happens(What::Trouble(3));
+        it.perform(Action::ApiErrors(3));
         it.wait(60).await;
         assert_eq!(it.versions("a"), [NEXT; 3]);
-        let reads: Vec<_> = it.world().reads.values().copied().collect();
+        let reads: Vec<_> = it.cluster().reads.values().copied().collect();
         assert_eq!(reads, [1]);
     });
 }
@@ -470,17 +470,17 @@ fn one_that_cannot_be_read_can_be_deleted() {
 #[test]
 fn an_image_that_somebody_changed_is_told_and_put_back() {
     case(true, async |it| {
-        it.happens(What::Upgrade(0, true));
+        it.perform(Action::Upgrade(0, true));
         it.wait(60).await;
-        it.happens(What::Upgrade(0, false));
+        it.perform(Action::Upgrade(0, false));
         it.wait(60).await;
         assert_eq!(it.versions("a"), [BASE; 3]);
-        it.happens(What::Pause(0, true));
-        it.happens(What::ChangeImage(0, 1));
+        it.perform(Action::Pause(0, true));
+        it.perform(Action::ChangeImage(0, 1));
         it.wait(10).await;
         let upgrade = it.get("etcds", "a")["status"]["upgrade"].clone();
         assert_eq!(upgrade["members"][1]["version"], "3.5.27", "{upgrade}");
-        it.happens(What::Pause(0, false));
+        it.perform(Action::Pause(0, false));
         it.wait(60).await;
         assert_eq!(it.versions("a"), [BASE; 3]);
         let upgrade = it.get("etcds", "a")["status"]["upgrade"].clone();
@@ -492,16 +492,16 @@ fn an_image_that_somebody_changed_is_told_and_put_back() {
 fn a_snapshot_is_taken_before_it_sleeps() {
     case(true, async |it| {
         let until = it.now + seconds(20);
-        it.world().snapshots_from = until;
-        it.happens(What::Sleep(0));
+        it.cluster().snapshots_from = until;
+        it.perform(Action::Sleep(0));
         it.wait(15).await;
         assert_eq!(it.versions("a"), [BASE; 3]);
         let said = it.operation("a");
         assert!(said.to_string().contains("hibernated"), "{said}");
         it.wait(30).await;
         assert!(it.versions("a").is_empty());
-        let world = it.world();
-        let mut tasks = world.server.all("etcdopstasks");
+        let cluster = it.cluster();
+        let mut tasks = cluster.server.all("etcdopstasks");
         assert!(tasks.any(|(name, it)| {
             name.starts_with("a-sleep") && it["status"]["state"] == "Succeeded"
         }));
@@ -511,23 +511,23 @@ fn a_snapshot_is_taken_before_it_sleeps() {
 #[test]
 fn a_refused_upgrade_seldom_reads_all_data() {
     case(true, async |it| {
-        it.happens(What::Auth);
-        it.happens(What::Upgrade(0, true));
+        it.perform(Action::Auth);
+        it.perform(Action::Upgrade(0, true));
         it.wait(3600).await;
-        let dear = it.world().dear;
-        assert!((30..=70).contains(&dear), "{dear}");
+        let deep_reads = it.cluster().deep_reads;
+        assert!((30..=70).contains(&deep_reads), "{deep_reads}");
     });
 }
 
 #[test]
 fn one_that_waits_for_its_turn_costs_next_to_nothing() {
     case(true, async |it| {
-        it.happens(What::Upgrade(0, true));
+        it.perform(Action::Upgrade(0, true));
         it.wait(1).await;
         let until = it.now + seconds(700);
-        it.world().volumes_from = until;
+        it.cluster().volumes_from = until;
         it.wait(30).await;
-        it.happens(What::Upgrade(1, true));
+        it.perform(Action::Upgrade(1, true));
         it.wait(30).await;
         let before = it.reconciles_of("b");
         it.wait(600).await;
@@ -542,7 +542,7 @@ impl Simulation {
     fn create(&self, name: &str, mut spec: Value) {
         (spec["labels"], spec["backup"]) = (json!({}), json!({}));
         let object = json!({ "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "Etcd", "metadata": {}, "spec": spec });
-        self.world()
+        self.cluster()
             .server
             .put(("etcds".to_owned(), name.to_owned()), object, self.now);
     }
@@ -565,7 +565,7 @@ fn no_pod_is_made_while_the_cluster_to_join_is_silent_nor_when_it_is_named_no_mo
             condition.to_string().contains("SourceUnreachable"),
             "{condition}"
         );
-        it.world()
+        it.cluster()
             .server
             .edit("etcds", "c", it.now, |it| it["spec"]["etcd"] = json!({}));
         it.wait(3).await;
@@ -577,7 +577,7 @@ fn no_pod_is_made_while_the_cluster_to_join_is_silent_nor_when_it_is_named_no_mo
 #[test]
 fn members_that_somebody_else_runs_are_known_by_their_leases() {
     case(true, async |it| {
-        it.world().older_pods_stay.insert("c".to_owned());
+        it.cluster().older_pods_stay.insert("c".to_owned());
         it.create(
             "c",
             json!({ "replicas": 2, "etcd": {}, "externallyManagedMemberAddresses": ["x", "y"] }),
@@ -586,12 +586,12 @@ fn members_that_somebody_else_runs_are_known_by_their_leases() {
         assert_eq!(it.get("services", "c-client"), Value::Null);
         assert_ne!(it.get("leases", "c-y"), Value::Null);
         let held = json!({ "holderIdentity": "1:Leader", "renewTime": format!("{:.6}", it.now) });
-        it.world()
+        it.cluster()
             .server
             .edit("leases", "c-x", it.now, |it| it["spec"] = held);
         it.wait(3).await;
         assert_eq!(it.get("etcds", "c")["status"]["ready"], false);
-        it.world().server.edit("etcds", "c", it.now, |it| {
+        it.cluster().server.edit("etcds", "c", it.now, |it| {
             it["spec"]["replicas"] = json!(1);
             it["spec"]["externallyManagedMemberAddresses"] = json!(["x"]);
         });
@@ -606,8 +606,8 @@ fn members_that_somebody_else_runs_are_known_by_their_leases() {
 #[test]
 fn the_way_to_3_7_stops_before_3_6_until_a_repair_is_asked_for_and_leads_back() {
     case(true, async |it| {
-        it.world().v2_data = true;
-        it.happens(What::Series(1, 7));
+        it.cluster().v2_data = true;
+        it.perform(Action::Series(1, 7));
         it.wait(20).await;
         assert_eq!(it.versions("b"), [Version::new(3, 5, 34)]);
         assert_eq!(
@@ -620,10 +620,10 @@ fn the_way_to_3_7_stops_before_3_6_until_a_repair_is_asked_for_and_leads_back() 
         it.wait(20).await;
         assert_eq!(it.versions("b"), [Version::new(3, 7, 2)]);
         assert_eq!(it.get("etcds", "b")["metadata"]["annotations"], json!({}));
-        it.happens(What::Series(1, 8));
+        it.perform(Action::Series(1, 8));
         it.wait(2).await;
         assert!(it.errors("b").contains("etcd-wrapper-3.8.PATCH"));
-        it.happens(What::Series(1, 4));
+        it.perform(Action::Series(1, 4));
         it.wait(20).await;
         assert_eq!(it.versions("b"), [BASE]);
     });
@@ -634,7 +634,7 @@ fn members_keep_their_pods_on_the_way_up_and_back_unless_somebody_asks_for_new_o
     case(true, async |it| {
         let (_, pods) = it.members("a");
         for (up, release) in [(true, NEXT), (false, BASE)] {
-            it.happens(What::Upgrade(0, up));
+            it.perform(Action::Upgrade(0, up));
             it.wait(20).await;
             assert_eq!(it.versions("a"), [release; 3]);
             assert_eq!(it.members("a").1, pods);
@@ -653,15 +653,15 @@ fn a_pod_that_cannot_be_patched_is_replaced_and_people_are_told_why() {
     for (fault, code) in Node::FAULTS {
         case(true, async |it| {
             let (_, pods) = it.members("b");
-            it.happens(What::Node(fault));
-            it.happens(What::Upgrade(1, true));
+            it.perform(Action::Node(fault));
+            it.perform(Action::Upgrade(1, true));
             it.wait(110).await;
             assert_eq!(it.versions("b"), [NEXT], "{fault:?}");
             assert_ne!(it.members("b").1, pods, "{fault:?}");
-            let told = it.world().server.events.concat();
+            let reported = it.cluster().server.events.concat();
             assert!(
-                told.contains(&format!("b-0 is not upgraded in place ({code})")),
-                "{told}"
+                reported.contains(&format!("b-0 is not upgraded in place ({code})")),
+                "{reported}"
             );
         });
     }
@@ -671,9 +671,9 @@ fn a_pod_that_cannot_be_patched_is_replaced_and_people_are_told_why() {
 fn a_wave_waits_for_the_one_before_and_its_spec_is_followed_meanwhile() {
     case(true, async |it| {
         let now = it.now;
-        it.world().fail("a-1", now + seconds(60));
-        it.happens(What::Rollout(0, 100));
-        it.happens(What::Edit(1));
+        it.cluster().fail("a-1", now + seconds(60));
+        it.perform(Action::Rollout(0, 100));
+        it.perform(Action::Edit(1));
         let (_, pods) = it.members("b");
         it.wait(50).await;
         assert_eq!(
@@ -703,17 +703,17 @@ fn a_wave_waits_for_the_one_before_and_its_spec_is_followed_meanwhile() {
 #[test]
 fn the_next_of_a_wave_has_its_snapshot_before_its_turn() {
     case(true, async |it| {
-        it.happens(What::Node(Node::IgnoresPatches));
+        it.perform(Action::Node(Node::IgnoresPatches));
         // Neither is of the first wave.
-        it.happens(What::Rollout(2, 0));
+        it.perform(Action::Rollout(2, 0));
         it.wait(20).await;
         let upgrade = it.get("etcds", "b")["status"]["upgrade"].take();
         assert!(upgrade["snapshot"]["verifiedAt"].is_string(), "{upgrade}");
         assert_ne!(upgrade["record"]["touched"], true);
-        it.happens(What::Node(Node::Well));
+        it.perform(Action::Node(Node::Well));
         it.wait(110).await;
         assert_eq!(it.versions("b"), [NEXT]);
-        assert_eq!(it.world().reads.len(), 2);
+        assert_eq!(it.cluster().reads.len(), 2);
     });
 }
 
@@ -721,9 +721,9 @@ fn the_next_of_a_wave_has_its_snapshot_before_its_turn() {
 fn an_approval_in_the_middle_of_a_roll_is_not_lost() {
     rustls_provider();
     let events = [
-        (1, What::Upgrade(0, true)),
-        (0, What::Node(Node::IgnoresPatches)),
-        (3, What::Grow(0)),
+        (1, Action::Upgrade(0, true)),
+        (0, Action::Node(Node::IgnoresPatches)),
+        (3, Action::Grow(0)),
     ];
     super::run(114, &events).unwrap();
 }

@@ -1,13 +1,13 @@
 //! The whole controller of Etcds under a simulated API server, run from seeds: watches that are lost, a death
 //! after any write, conflicts and refusals, slow volumes, edits and deletions by people at any moment, sleep
-//! and wake, two operators at a hand-over. What is in `server.rs` and `world.rs` does all that it may; here is
+//! and wake, two operators at a hand-over. What is in `server.rs` and `cluster.rs` does all that it may; here is
 //! what must never follow. A seed that fails prints the shortest sequence that fails as well.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "all of it is a test")]
 
 mod cases;
-mod line;
+mod cluster;
+mod connection;
 mod server;
-mod world;
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -25,10 +25,10 @@ use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-use self::line::Line;
-pub(super) use self::line::secrets;
-pub(super) use self::world::Members;
-use self::world::{Node, World};
+pub(super) use self::cluster::Members;
+use self::cluster::{FakeCluster, Node};
+use self::connection::ApiConnection;
+pub(super) use self::connection::secrets;
 use super::network::Network;
 use super::{Context, Settings, reconcile};
 use crate::clock::SIMULATED;
@@ -40,11 +40,11 @@ const ETCDS: [(&str, u16); 2] = [("a", 3), ("b", 1)];
 /// Whatever can go on has come to its end by then.
 const BOUND: SignedDuration = SignedDuration::from_mins(20);
 /// What is so for this long is told.
-const TOLD: SignedDuration = SignedDuration::from_secs(20);
+const STATUS_LAG: SignedDuration = SignedDuration::from_secs(20);
 
 /// What people and machines do.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum What {
+enum Action {
     /// Asks for the next release, or the old one.
     Upgrade(usize, bool),
     /// Asks for 3.4, 3.5 and so on.
@@ -77,9 +77,9 @@ enum What {
     /// Something stands against restarts in place.
     Node(Node),
     /// No watch tells anything.
-    Deaf(u16),
+    WatchOutage(u16),
     /// So many requests are refused.
-    Trouble(u8),
+    ApiErrors(u8),
     /// After so many writes.
     Die(u8),
     /// It hangs after so many requests while another takes over, and then makes so many more.
@@ -87,56 +87,56 @@ enum What {
 }
 
 /// Something that happens so many seconds after what was before it.
-type Event = (u16, What);
+type Event = (u16, Action);
 
 fn events(seed: u64) -> Vec<Event> {
-    let mut chance = SmallRng::seed_from_u64(seed);
-    let many = chance.random_range(2..7);
+    let mut rng = SmallRng::seed_from_u64(seed);
+    let many = rng.random_range(2..7);
     // Every fourth seed goes beyond the feature gate.
     let far = seed % 4 == 3;
     let mut all = vec![(
         1,
         if far {
-            What::Series(0, 6)
+            Action::Series(0, 6)
         } else if seed % 7 == 1 {
-            What::Rollout(0, 10)
+            Action::Rollout(0, 10)
         } else {
-            What::Upgrade(0, true)
+            Action::Upgrade(0, true)
         },
     )];
     // Half of the seeds replace pods, for one reason or another.
     let fault = Node::FAULTS.get(usize::try_from(seed % 10).unwrap());
-    all.extend(fault.map(|(it, _)| (0, What::Node(*it))));
+    all.extend(fault.map(|(it, _)| (0, Action::Node(*it))));
     for _ in 0..many {
-        let of = usize::from(chance.random_ratio(1, 4));
-        let member = chance.random_range(0..ETCDS[of].1);
-        let long = [5, 60, 400][chance.random_range(0..3)];
-        let what = match chance.random_range(0..23) {
-            0 | 1 | 4 | 13 | 17 if far => What::Series(of, chance.random_range(4..8)),
-            0 | 1 => What::Upgrade(of, chance.random()),
-            2 | 3 => What::Pause(of, chance.random()),
-            4 => What::Edit(of),
-            5 => What::EditWrong(of),
-            6 => What::Tls(of),
-            7 => What::Sleep(of),
-            8 => What::Wake(of),
-            9 => What::Grow(of),
-            10 => What::DeleteSet(of),
-            11 => What::DeleteConfig(of),
-            12 => What::DeletePod(of, member),
-            13 => What::ChangeImage(of, member),
-            14 => What::Fail(of, member),
-            15 => What::SlowVolumes(long),
-            16 => What::Busy(long),
-            17 => What::Auth,
-            18 => What::Deaf(long),
-            19 => What::Trouble(chance.random_range(1..20)),
-            20 => What::Die(chance.random_range(1..8)),
-            21 => What::Shrink(of),
-            _ => What::Hang(chance.random_range(1..40), chance.random_range(1..4)),
+        let of = usize::from(rng.random_ratio(1, 4));
+        let member = rng.random_range(0..ETCDS[of].1);
+        let long = [5, 60, 400][rng.random_range(0..3)];
+        let action = match rng.random_range(0..23) {
+            0 | 1 | 4 | 13 | 17 if far => Action::Series(of, rng.random_range(4..8)),
+            0 | 1 => Action::Upgrade(of, rng.random()),
+            2 | 3 => Action::Pause(of, rng.random()),
+            4 => Action::Edit(of),
+            5 => Action::EditWrong(of),
+            6 => Action::Tls(of),
+            7 => Action::Sleep(of),
+            8 => Action::Wake(of),
+            9 => Action::Grow(of),
+            10 => Action::DeleteSet(of),
+            11 => Action::DeleteConfig(of),
+            12 => Action::DeletePod(of, member),
+            13 => Action::ChangeImage(of, member),
+            14 => Action::Fail(of, member),
+            15 => Action::SlowVolumes(long),
+            16 => Action::Busy(long),
+            17 => Action::Auth,
+            18 => Action::WatchOutage(long),
+            19 => Action::ApiErrors(rng.random_range(1..20)),
+            20 => Action::Die(rng.random_range(1..8)),
+            21 => Action::Shrink(of),
+            _ => Action::Hang(rng.random_range(1..40), rng.random_range(1..4)),
         };
-        let after = [0, 1, 2, 3, 30][chance.random_range(0..5)];
-        all.push((after, what));
+        let after = [0, 1, 2, 3, 30][rng.random_range(0..5)];
+        all.push((after, action));
     }
     all
 }
@@ -146,22 +146,22 @@ type Reconciling = Pin<Box<dyn Future<Output = Next>>>;
 /// One run of the operator.
 struct Operator {
     context: Arc<Context>,
-    told: mpsc::UnboundedReceiver<ObjectKey>,
-    line: Arc<Line>,
+    changes: mpsc::UnboundedReceiver<ObjectKey>,
+    connection: Arc<ApiConnection>,
     due: BTreeMap<String, Timestamp>,
     failures: u32,
 }
 
 impl Operator {
     /// Snapshots are given up after a minute, as nothing in here is large.
-    fn start(world: &Arc<Mutex<World>>, approved: bool) -> Self {
-        let line = Arc::new(Line::new(Arc::clone(world)));
-        let (tell, told) = mpsc::unbounded_channel();
+    fn start(cluster: &Arc<Mutex<FakeCluster>>, approved: bool) -> Self {
+        let connection = Arc::new(ApiConnection::new(Arc::clone(cluster)));
+        let (queue, changes) = mpsc::unbounded_channel();
         let later = ["3.5.34", "3.6.15", "3.7.2"]
             .map(|it| json!({ "name": format!("etcd-wrapper-{it}"), "ref": it }));
         let images = ImageVector::default()
             .overridden_by(ImageVector::parse(&json!({ "images": later })).unwrap());
-        let rollout = world.lock().unwrap().rollout.clone();
+        let rollout = cluster.lock().unwrap().rollout.clone();
         let gates = rollout
             .iter()
             .map(|_| ("UpgradeEtcdVersion".to_owned(), true));
@@ -184,28 +184,28 @@ impl Operator {
             instance: None,
             metrics: <_>::default(),
         };
-        let network = Network::Simulated(Members(Arc::clone(world)));
-        let client = line::client(&line);
+        let network = Network::Simulated(Members(Arc::clone(cluster)));
+        let client = connection::client(&connection);
         let releases = Releases::new(&images).unwrap();
-        let now = world.lock().unwrap().now;
-        let mut context = Context::new(client, settings, releases, network, tell);
+        let now = cluster.lock().unwrap().now;
+        let mut context = Context::new(client, settings, releases, network, queue);
         context.limits.snapshot = SignedDuration::from_mins(1);
         Self {
             context: Arc::new(context),
-            told,
-            line,
+            changes,
+            connection,
             due: ETCDS.map(|(etcd, _)| (etcd.to_owned(), now)).into(),
             failures: 0,
         }
     }
 
     fn reconcile(&self, etcd: &str) -> Reconciling {
-        let (context, named) = (Arc::clone(&self.context), named(etcd));
-        Box::pin(async move { reconcile::reconcile(&context, &named).await })
+        let (context, key) = (Arc::clone(&self.context), object_key(etcd));
+        Box::pin(async move { reconcile::reconcile(&context, &key).await })
     }
 }
 
-fn named(etcd: &str) -> ObjectKey {
+fn object_key(etcd: &str) -> ObjectKey {
     ObjectKey {
         namespace: "n".to_owned(),
         name: etcd.to_owned(),
@@ -217,14 +217,14 @@ fn seconds(it: u16) -> SignedDuration {
 }
 
 struct Simulation {
-    world: Arc<Mutex<World>>,
+    cluster: Arc<Mutex<FakeCluster>>,
     now: Timestamp,
     operator: Operator,
     /// One that hangs in the middle of a reconcile, until when.
-    ghost: Option<(Reconciling, Arc<Line>, Timestamp, u8)>,
+    old_leader: Option<(Reconciling, Arc<ApiConnection>, Timestamp, u8)>,
     approved: bool,
     /// Until when no watch tells anything.
-    deaf: Timestamp,
+    watch_outage: Timestamp,
     /// Since when each Etcd has a quorum, or has none, and the operator could have told.
     quorum: BTreeMap<&'static str, (bool, Timestamp)>,
     reconciles: BTreeMap<String, u32>,
@@ -236,7 +236,7 @@ impl Simulation {
         static SECRETS: OnceLock<[(&str, Value); 3]> = OnceLock::new();
         let now = Timestamp::from_second(1_800_000_000).unwrap();
         SIMULATED.set(Some(now));
-        let mut world = World::new(seed, now);
+        let mut cluster = FakeCluster::new(seed, now);
         for (etcd, replicas) in ETCDS {
             let spec = json!({
                 "replicas": replicas, "labels": { "app": "etcd" }, "etcd": { "quota": "8Gi" },
@@ -246,97 +246,101 @@ impl Simulation {
             let object = json!({
                 "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "Etcd", "metadata": {}, "spec": spec,
             });
-            world
+            cluster
                 .server
                 .put(("etcds".to_owned(), etcd.to_owned()), object, now);
         }
         for (name, data) in SECRETS.get_or_init(secrets) {
             let secret = json!({ "metadata": {}, "data": data });
-            world
+            cluster
                 .server
                 .put(("secrets".to_owned(), (*name).to_owned()), secret, now);
         }
-        let world = Arc::new(Mutex::new(world));
+        let cluster = Arc::new(Mutex::new(cluster));
         Self {
-            operator: Operator::start(&world, approved),
-            world,
+            operator: Operator::start(&cluster, approved),
+            cluster,
             now,
-            ghost: None,
+            old_leader: None,
             approved,
-            deaf: now,
+            watch_outage: now,
             quorum: BTreeMap::new(),
             reconciles: BTreeMap::new(),
         }
     }
 
-    fn world(&self) -> MutexGuard<'_, World> {
-        self.world.lock().unwrap()
+    fn cluster(&self) -> MutexGuard<'_, FakeCluster> {
+        self.cluster.lock().unwrap()
     }
 
     fn edit(&self, of: usize, edit: impl FnOnce(&mut Value)) {
         let now = self.now;
-        self.world().server.edit("etcds", ETCDS[of].0, now, edit);
+        self.cluster().server.edit("etcds", ETCDS[of].0, now, edit);
     }
 
     fn delete(&self, kind: &str, name: String) {
         let now = self.now;
-        self.world().server.delete(&(kind.to_owned(), name), now);
+        self.cluster().server.delete(&(kind.to_owned(), name), now);
     }
 
-    fn happens(&mut self, what: What) {
+    fn perform(&mut self, action: Action) {
         let now = self.now;
         let etcd = |of: usize| ETCDS[of].0;
-        match what {
-            What::Upgrade(of, on) => {
+        match action {
+            Action::Upgrade(of, on) => {
                 self.edit(of, |it| it["spec"]["upgrade"]["enabled"] = json!(on));
             }
-            What::Series(of, minor) => self.edit(of, |it| {
+            Action::Series(of, minor) => self.edit(of, |it| {
                 it["spec"]["upgrade"]["version"] = json!(format!("3.{minor}"));
             }),
-            What::Pause(of, on) => self.edit(of, |it| it["spec"]["upgrade"]["paused"] = json!(on)),
-            What::Edit(of) => self.edit(of, |it| {
+            Action::Pause(of, on) => {
+                self.edit(of, |it| it["spec"]["upgrade"]["paused"] = json!(on));
+            }
+            Action::Edit(of) => self.edit(of, |it| {
                 let other = it["spec"]["etcd"]["quota"] == "8Gi";
                 it["spec"]["etcd"]["quota"] = json!(if other { "7Gi" } else { "8Gi" });
             }),
-            What::EditWrong(of) => self.edit(of, |it| it["spec"]["etcd"]["quota"] = json!("-1")),
-            What::Tls(of) => self.edit(of, |it| {
+            Action::EditWrong(of) => self.edit(of, |it| it["spec"]["etcd"]["quota"] = json!("-1")),
+            Action::Tls(of) => self.edit(of, |it| {
                 let tls = &mut it["spec"]["etcd"]["clientUrlTls"];
                 *tls = if tls.is_null() {
-                    line::tls()
+                    connection::tls()
                 } else {
                     Value::Null
                 };
             }),
-            What::Sleep(of) => self.scale(of, 0),
-            What::Wake(of) => self.edit(of, |it| {
+            Action::Sleep(of) => self.scale(of, 0),
+            Action::Wake(of) => self.edit(of, |it| {
                 if it["spec"]["replicas"] == 0 {
                     it["spec"]["replicas"] = json!(1);
                 }
             }),
-            What::Shrink(of) => self.scale(of, 1),
-            What::Grow(of) => self.edit(of, |it| it["spec"]["storageCapacity"] = json!("32Gi")),
-            What::DeleteSet(of) => self.delete("statefulsets", etcd(of).to_owned()),
-            What::DeleteConfig(of) => self.delete("configmaps", format!("{}-config", etcd(of))),
-            What::DeletePod(of, member) => self.delete("pods", format!("{}-{member}", etcd(of))),
-            What::ChangeImage(of, member) => {
-                self.world().change_image(&format!("{}-{member}", etcd(of)));
+            Action::Shrink(of) => self.scale(of, 1),
+            Action::Grow(of) => self.edit(of, |it| it["spec"]["storageCapacity"] = json!("32Gi")),
+            Action::DeleteSet(of) => self.delete("statefulsets", etcd(of).to_owned()),
+            Action::DeleteConfig(of) => self.delete("configmaps", format!("{}-config", etcd(of))),
+            Action::DeletePod(of, member) => self.delete("pods", format!("{}-{member}", etcd(of))),
+            Action::ChangeImage(of, member) => {
+                self.cluster()
+                    .change_image(&format!("{}-{member}", etcd(of)));
             }
-            What::Fail(of, member) => {
+            Action::Fail(of, member) => {
                 let until = now + seconds(50);
-                self.world().fail(&format!("{}-{member}", etcd(of)), until);
+                self.cluster()
+                    .fail(&format!("{}-{member}", etcd(of)), until);
             }
-            What::SlowVolumes(long) => self.world().volumes_from = now + seconds(long),
-            What::Busy(long) => self.world().snapshots_from = now + seconds(long),
-            What::Node(fault) => self.world().node = fault,
-            What::Rollout(first, pause) => self.roll_out(first, pause),
-            What::Auth => self.world().auth = Some(now),
-            What::Deaf(long) => self.deaf = now + seconds(long),
-            What::Trouble(many) => self.operator.line.refuse(many),
-            What::Die(writes) => self.operator.line.die_after(writes),
-            What::Hang(requests, more) => {
-                self.operator.line.hang_after(requests);
+            Action::SlowVolumes(long) => self.cluster().volumes_from = now + seconds(long),
+            Action::Busy(long) => self.cluster().snapshots_from = now + seconds(long),
+            Action::Node(fault) => self.cluster().node = fault,
+            Action::Rollout(first, pause) => self.roll_out(first, pause),
+            Action::Auth => self.cluster().auth = Some(now),
+            Action::WatchOutage(long) => self.watch_outage = now + seconds(long),
+            Action::ApiErrors(many) => self.operator.connection.refuse(many),
+            Action::Die(writes) => self.operator.connection.die_after(writes),
+            Action::Hang(requests, more) => {
+                self.operator.connection.hang_after(requests);
                 // It is known by its line who hangs.
-                self.operator.line.goes_on_with(more);
+                self.operator.connection.goes_on_with(more);
             }
         }
     }
@@ -350,7 +354,7 @@ impl Simulation {
         }
         let waves =
             json!([{ "name": "first", "selector": { "matchLabels": { "first": "true" } } }]);
-        self.world().rollout = Some(Policy {
+        self.cluster().rollout = Some(Policy {
             waves: serde_json::from_value(waves).unwrap(),
             pause: seconds(pause),
             max_failures: Some(1),
@@ -374,12 +378,14 @@ impl Simulation {
             }
         });
         if scales {
-            self.world().older_pods_stay.insert(ETCDS[of].0.to_owned());
+            self.cluster()
+                .older_pods_stay
+                .insert(ETCDS[of].0.to_owned());
         }
     }
 
     /// All troubles end, and people want what can be.
-    fn calm(&mut self) {
+    fn end_faults(&mut self) {
         for of in 0..ETCDS.len() {
             self.edit(of, |it| {
                 it["spec"]["upgrade"]["paused"] = json!(false);
@@ -390,30 +396,33 @@ impl Simulation {
                     json!("reconcile");
             });
         }
-        let mut world = self.world();
-        world.auth = None;
-        world.node = Node::Well;
-        (world.volumes_from, world.snapshots_from) = (self.now, self.now);
-        drop(world);
-        self.operator.line.calm();
-        self.deaf = self.now;
+        let mut cluster = self.cluster();
+        cluster.auth = None;
+        cluster.node = Node::Well;
+        (cluster.volumes_from, cluster.snapshots_from) = (self.now, self.now);
+        drop(cluster);
+        self.operator.connection.end_faults();
+        self.watch_outage = self.now;
     }
 
     /// Until the next thing happens, and no later than `until`.
-    async fn goes_on(&mut self, until: Timestamp) -> Result<(), String> {
+    async fn advance(&mut self, until: Timestamp) -> Result<(), String> {
         // What follows from what was written last.
-        self.world().goes_on(self.now);
-        self.hear();
-        let next = self.world().next();
+        self.cluster().advance(self.now);
+        self.deliver_watch_events();
+        let next = self.cluster().next();
         let due = self.operator.due.values().min().copied();
-        let ghost = self.ghost.as_ref().map(|it| it.2);
-        let deaf = Some(self.deaf).filter(|it| *it > self.now);
-        let next = [next, due, ghost, deaf].into_iter().flatten().min();
+        let old_leader = self.old_leader.as_ref().map(|it| it.2);
+        let watch_outage = Some(self.watch_outage).filter(|it| *it > self.now);
+        let next = [next, due, old_leader, watch_outage]
+            .into_iter()
+            .flatten()
+            .min();
         self.now = next.unwrap_or(until).clamp(self.now, until);
         SIMULATED.set(Some(self.now));
-        self.world().goes_on(self.now);
-        self.hear();
-        self.ghost_acts().await;
+        self.cluster().advance(self.now);
+        self.deliver_watch_events();
+        self.old_leader_acts().await;
         let due = self.operator.due.iter().filter(|(_, at)| **at <= self.now);
         let due: Vec<String> = due.map(|(etcd, _)| etcd.clone()).collect();
         for etcd in due {
@@ -422,28 +431,28 @@ impl Simulation {
         self.check()
     }
 
-    fn hear(&mut self) {
-        if self.now < self.deaf {
+    fn deliver_watch_events(&mut self) {
+        if self.now < self.watch_outage {
             return;
         }
-        for etcd in std::mem::take(&mut self.world().server.drifted) {
-            self.operator.context.in_sync.forget(&named(&etcd));
+        for etcd in std::mem::take(&mut self.cluster().server.drifted) {
+            self.operator.context.in_sync.forget(&object_key(&etcd));
         }
-        let mut heard = std::mem::take(&mut self.world().server.heard);
+        let mut changed = std::mem::take(&mut self.cluster().server.changed);
         if let Some(rollout) = &self.operator.context.rollout {
             let entry = |(name, etcd): (&String, &Value)| {
                 (
-                    named(name),
+                    object_key(name),
                     rollout.entry(&serde_json::from_value(etcd.clone()).unwrap()),
                 )
             };
-            let fleet = self.world().server.all("etcds").map(entry).collect();
-            heard.extend(rollout.advance(&fleet, 1).into_iter().map(|it| it.name));
+            let fleet = self.cluster().server.all("etcds").map(entry).collect();
+            changed.extend(rollout.advance(&fleet, 1).into_iter().map(|it| it.name));
         }
-        while let Ok(named) = self.operator.told.try_recv() {
-            heard.insert(named.name);
+        while let Ok(key) = self.operator.changes.try_recv() {
+            changed.insert(key.name);
         }
-        for etcd in heard {
+        for etcd in changed {
             let at = self.now + SignedDuration::from_millis(20);
             let due = self.operator.due.entry(etcd).or_insert(at);
             *due = at.min(*due);
@@ -456,23 +465,23 @@ impl Simulation {
 
     /// Another operator takes over, and knows nothing.
     fn restart(&mut self) {
-        self.operator = Operator::start(&self.world, self.approved);
+        self.operator = Operator::start(&self.cluster, self.approved);
     }
 
     async fn reconcile(&mut self, etcd: &str) {
         self.operator.due.remove(etcd);
         *self.reconciles.entry(etcd.to_owned()).or_default() += 1;
         let mut reconciling = self.operator.reconcile(etcd);
-        let line = Arc::clone(&self.operator.line);
+        let connection = Arc::clone(&self.operator.connection);
         let next = tokio::select! {
             biased;
             next = &mut reconciling => next,
-            hangs = line.stops() => {
-                let more = line.more();
+            hangs = connection.stops() => {
+                let more = connection.more();
                 self.restart();
                 if hangs {
                     let until = self.now + SignedDuration::from_secs(15);
-                    self.ghost = Some((reconciling, line, until, more));
+                    self.old_leader = Some((reconciling, connection, until, more));
                 }
                 return;
             }
@@ -493,13 +502,15 @@ impl Simulation {
     }
 
     /// The one that hung wakes up, and does a little before it knows that others have taken over.
-    async fn ghost_acts(&mut self) {
-        if let Some((reconciling, line, _, more)) = self.ghost.take_if(|it| it.2 <= self.now) {
-            line.wake(more);
+    async fn old_leader_acts(&mut self) {
+        if let Some((reconciling, connection, _, more)) =
+            self.old_leader.take_if(|it| it.2 <= self.now)
+        {
+            connection.wake(more);
             tokio::select! {
                 biased;
                 _ = reconciling => {}
-                _ = line.stops() => {}
+                _ = connection.stops() => {}
             }
         }
     }
@@ -507,23 +518,23 @@ impl Simulation {
     fn check(&mut self) -> Result<(), String> {
         let now = self.now;
         // Who is refused tries again later and later.
-        let deaf = now < self.deaf || self.operator.failures > 0;
-        let mut world = self.world.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(broken) = world.broken.take() {
+        let watch_outage = now < self.watch_outage || self.operator.failures > 0;
+        let mut cluster = self.cluster.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(broken) = cluster.broken.take() {
             return Err(broken);
         }
         for (etcd, _) in ETCDS {
-            let set = world.server.get("statefulsets", etcd);
+            let set = cluster.server.get("statefulsets", etcd);
             let sleeps = set.is_none_or(|it| it["spec"]["replicas"] == 0);
-            let leads = world.leader(etcd).is_some();
+            let leads = cluster.leader(etcd).is_some();
             let since = self.quorum.entry(etcd).or_insert((leads, now));
-            if since.0 != leads || deaf || sleeps {
+            if since.0 != leads || watch_outage || sleeps {
                 *since = (leads, now);
             }
-            if now.duration_since(since.1) < TOLD {
+            if now.duration_since(since.1) < STATUS_LAG {
                 continue;
             }
-            let object = world.server.get("etcds", etcd).unwrap();
+            let object = cluster.server.get("etcds", etcd).unwrap();
             let conditions = object["status"]["conditions"].as_array();
             let ready = conditions
                 .into_iter()
@@ -541,11 +552,11 @@ impl Simulation {
 
     /// What is not as it should be in the end; nothing if all is.
     fn open(&self) -> Option<String> {
-        let world = self.world();
+        let cluster = self.cluster();
         for (etcd, replicas) in ETCDS {
-            let object = world.server.get("etcds", etcd)?;
+            let object = cluster.server.get("etcds", etcd)?;
             let status = &object["status"];
-            let says = |what: &str| Some(format!("{etcd} {what}: {}", status["lastOperation"]));
+            let says = |action: &str| Some(format!("{etcd} {action}: {}", status["lastOperation"]));
             if status["observedGeneration"] != object["metadata"]["generation"] {
                 return says("is not followed");
             }
@@ -554,33 +565,34 @@ impl Simulation {
             {
                 return says("is not whole");
             }
-            let wish = &object["spec"]["upgrade"];
-            let wanted = wish["version"]
-                .as_str()
-                .unwrap_or(if wish["enabled"] == false {
-                    "3.4"
-                } else {
-                    "3.5"
-                });
+            let requested = &object["spec"]["upgrade"];
+            let wanted =
+                requested["version"]
+                    .as_str()
+                    .unwrap_or(if requested["enabled"] == false {
+                        "3.4"
+                    } else {
+                        "3.5"
+                    });
             let pods: Vec<_> = (0..replicas).map(|it| format!("{etcd}-{it}")).collect();
-            if pods.iter().any(|it| !world.up(it)) {
+            if pods.iter().any(|it| !cluster.up(it)) {
                 return says("has members that are away");
             }
             if pods
                 .iter()
-                .any(|it| world.members[it].version.minor.to_string() != wanted)
+                .any(|it| cluster.members[it].version.minor.to_string() != wanted)
             {
                 return says("runs another release");
             }
             let revision =
-                world.server.get("statefulsets", etcd)?["status"]["updateRevision"].clone();
+                cluster.server.get("statefulsets", etcd)?["status"]["updateRevision"].clone();
             let old = |it: &String| {
-                let pod = world.server.get("pods", it);
+                let pod = cluster.server.get("pods", it);
                 pod.is_none_or(|it| {
                     it["metadata"]["labels"]["controller-revision-hash"] != revision
                 })
             };
-            if pods.iter().any(old) && !world.older_pods_stay.contains(etcd) {
+            if pods.iter().any(old) && !cluster.older_pods_stay.contains(etcd) {
                 return says("has pods of an old template");
             }
         }
@@ -592,25 +604,25 @@ impl Simulation {
 async fn play(seed: u64, events: &[Event]) -> Result<u32, String> {
     let mut it = Simulation::new(seed, !seed.is_multiple_of(3));
     let mut at = it.now + seconds(5);
-    for (after, what) in events {
+    for (after, action) in events {
         at += seconds(*after);
         while it.now < at {
-            it.goes_on(at).await?;
+            it.advance(at).await?;
         }
-        it.happens(*what);
+        it.perform(*action);
     }
     // What is slow may take longer than anybody waits for what is not.
-    let slow = |it: &World| it.volumes_from.max(it.snapshots_from);
-    let calm = (at + seconds(90)).max(slow(&it.world()) + seconds(30));
-    while it.now < calm {
-        it.goes_on(calm).await?;
+    let slow = |it: &FakeCluster| it.volumes_from.max(it.snapshots_from);
+    let end_faults = (at + seconds(90)).max(slow(&it.cluster()) + seconds(30));
+    while it.now < end_faults {
+        it.advance(end_faults).await?;
     }
-    it.calm();
+    it.end_faults();
     let bound = it.now + BOUND;
     while let Some(open) = it.open() {
         for (of, (etcd, replicas)) in ETCDS.into_iter().enumerate() {
             if it
-                .world()
+                .cluster()
                 .server
                 .get("etcds", etcd)
                 .is_some_and(|it| it["spec"]["replicas"] != replicas)
@@ -621,26 +633,26 @@ async fn play(seed: u64, events: &[Event]) -> Result<u32, String> {
         if it.now >= bound {
             return Err(format!("it never comes to an end: {open}"));
         }
-        it.goes_on(bound).await?;
+        it.advance(bound).await?;
     }
     // What was gathered is written, and then nothing is.
     let quiet = it.now + seconds(70);
     while it.now < quiet {
-        it.goes_on(quiet).await?;
+        it.advance(quiet).await?;
     }
-    let writes = it.operator.line.writes();
+    let writes = it.operator.connection.writes();
     let idle = it.now + seconds(600);
     while it.now < idle {
-        it.goes_on(idle).await?;
+        it.advance(idle).await?;
     }
-    let more = it.operator.line.writes().split_off(writes.len());
+    let more = it.operator.connection.writes().split_off(writes.len());
     if !more.is_empty() {
         return Err(format!("nothing changes, and it writes {more:?}"));
     }
-    let reads = it.world().reads.clone();
+    let reads = it.cluster().reads.clone();
     let deaths = events
         .iter()
-        .filter(|(_, it)| matches!(it, What::Die(_) | What::Hang(..)));
+        .filter(|(_, it)| matches!(it, Action::Die(_) | Action::Hang(..)));
     let most = 1 + u32::try_from(deaths.count()).unwrap();
     if let Some((snapshot, _)) = reads.into_iter().find(|(_, times)| *times > most) {
         return Err(format!("{snapshot} is verified again and again"));
@@ -680,7 +692,7 @@ fn shortest(seed: u64, mut events: Vec<Event>, mut why: String) -> String {
     }
     let lines: Vec<_> = events
         .iter()
-        .map(|(after, what)| format!("  +{after} s {what:?}"))
+        .map(|(after, action)| format!("  +{after} s {action:?}"))
         .collect();
     format!("seed {seed}: {why}, after\n{}", lines.join("\n"))
 }

@@ -19,7 +19,7 @@ pub(super) struct Server {
     /// What people were told.
     pub(super) events: Vec<String>,
     /// The Etcds that a watch would tell of.
-    pub(super) heard: BTreeSet<String>,
+    pub(super) changed: BTreeSet<String>,
     /// Those of them whose change is of an object that a reconcile does not always read.
     pub(super) drifted: BTreeSet<String>,
 }
@@ -68,7 +68,7 @@ impl Request {
 }
 
 /// A no, with its status.
-pub(super) type No = (u16, &'static str);
+pub(super) type Rejection = (u16, &'static str);
 
 impl Server {
     pub(super) fn get(&self, kind: &str, name: &str) -> Option<&Value> {
@@ -99,7 +99,7 @@ impl Server {
     }
 
     /// Answers a GET.
-    pub(super) fn read(&mut self, request: &Request) -> Result<String, No> {
+    pub(super) fn read(&mut self, request: &Request) -> Result<String, Rejection> {
         if let Some(name) = &request.name {
             return self.text((request.kind.clone(), name.clone()));
         }
@@ -124,7 +124,7 @@ impl Server {
         ))
     }
 
-    fn text(&mut self, key: Key) -> Result<String, No> {
+    fn text(&mut self, key: Key) -> Result<String, Rejection> {
         let object = self.objects.get(&key).ok_or((404, "NotFound"))?;
         Ok(self
             .texts
@@ -134,7 +134,7 @@ impl Server {
     }
 
     /// Answers any other request.
-    pub(super) fn write(&mut self, request: Request, now: Timestamp) -> Result<Value, No> {
+    pub(super) fn write(&mut self, request: Request, now: Timestamp) -> Result<Value, Rejection> {
         let Request { kind, body, .. } = request;
         if kind == "events" {
             self.events.push(body["note"].to_string());
@@ -217,7 +217,7 @@ impl Server {
             return;
         };
         self.version += 1;
-        self.tell(key, &object);
+        self.notify(key, &object);
         let uid = &object["metadata"]["uid"];
         let owned = |it: &Value| {
             let owners = it["metadata"]["ownerReferences"].as_array();
@@ -268,7 +268,7 @@ impl Server {
         self.texts.remove(&key);
         object["metadata"]["resourceVersion"] = json!(self.version.to_string());
         if !silent {
-            self.tell(&key, &object);
+            self.notify(&key, &object);
         }
         let finalizers = object["metadata"]["finalizers"].as_array();
         let goes = !object["metadata"]["deletionTimestamp"].is_null() && key.0 != "pods";
@@ -282,7 +282,7 @@ impl Server {
         object
     }
 
-    fn tell(&mut self, key: &Key, object: &Value) {
+    fn notify(&mut self, key: &Key, object: &Value) {
         let part_of = object["metadata"]["labels"]["app.kubernetes.io/part-of"].as_str();
         let owner = object["metadata"]["ownerReferences"][0]["name"].as_str();
         let etcd = match key.0.as_str() {
@@ -290,7 +290,7 @@ impl Server {
             "etcdopstasks" => owner,
             _ => part_of,
         };
-        self.heard.extend(etcd.map(str::to_owned));
+        self.changed.extend(etcd.map(str::to_owned));
         if !["etcds", "etcdopstasks", "statefulsets", "pods"].contains(&key.0.as_str()) {
             self.drifted.extend(etcd.map(str::to_owned));
         }
@@ -304,8 +304,8 @@ fn is_for_another(applied: &Value, there: Option<&Value>) -> bool {
         return applied.get("uid").is_some();
     };
     ["uid", "resourceVersion"].iter().any(|field| {
-        let named = applied.get(field);
-        named.is_some_and(|it| *it != there["metadata"][field])
+        let key = applied.get(field);
+        key.is_some_and(|it| *it != there["metadata"][field])
     })
 }
 

@@ -1,9 +1,9 @@
 //! The controller against a genuine API server, and sidecars on loopback: `druid server` beside
 //! genuine etcd, and scripts of what a sidecar may do.
 
-pub(in crate::operator) mod bed;
 mod compaction;
 mod failures;
+pub(in crate::operator) mod fixture;
 mod kinds;
 mod queueing;
 mod recovery;
@@ -13,4 +13,4 @@ mod sidecar;
 mod snapshots;
 mod tls;
 
-pub(crate) use bed::Ports;
+pub(crate) use fixture::Ports;

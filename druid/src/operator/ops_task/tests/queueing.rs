@@ -2,28 +2,30 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::bed::Bed;
-use super::scripted::{Does, Scripted};
+use super::fixture::Fixture;
+use super::scripted::{Scripted, SnapshotBehavior};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tasks_of_one_etcd_run_one_after_the_other_in_the_order_they_came() {
-    let bed = Bed::new("fifo").await;
-    let sidecar = Scripted::new(&[Does::Takes(Duration::from_secs(1))]).await;
-    bed.etcd("main", sidecar.port).await;
-    let _operator = bed.operator();
+    let fixture = Fixture::new("fifo").await;
+    let sidecar = Scripted::new(&[SnapshotBehavior::Takes(Duration::from_secs(1))]).await;
+    fixture.etcd("main", sidecar.port).await;
+    let _operator = fixture.operator();
     let names = ["a", "b", "c"];
     for name in names {
-        bed.snapshot(name, "main", json!({ "type": "full" })).await;
+        fixture
+            .snapshot(name, "main", json!({ "type": "full" }))
+            .await;
     }
-    let second = bed.state("b", "Pending").await;
+    let second = fixture.state("b", "Pending").await;
     let text = second["lastOperation"]["description"].as_str().unwrap();
     assert!(text.starts_with("Waits behind EtcdOpsTask a,"), "{text}");
-    let third = bed.state("c", "Pending").await;
+    let third = fixture.state("c", "Pending").await;
     let text = third["lastOperation"]["description"].as_str().unwrap();
     assert!(text.starts_with("Waits behind EtcdOpsTask b,"), "{text}");
     let mut began = Vec::new();
     for name in names {
-        let status = bed.state(name, "Succeeded").await;
+        let status = fixture.state(name, "Succeeded").await;
         began.push(status["startedAt"].as_str().unwrap().to_owned());
         assert_eq!(status.get("lastErrors"), None);
     }
@@ -33,57 +35,63 @@ async fn tasks_of_one_etcd_run_one_after_the_other_in_the_order_they_came() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_that_is_deleted_while_it_waits_lets_the_next_one_pass() {
-    let bed = Bed::new("leaves").await;
-    let sidecar = Scripted::new(&[Does::Takes(Duration::from_secs(2))]).await;
-    bed.etcd("main", sidecar.port).await;
-    let _operator = bed.operator();
+    let fixture = Fixture::new("leaves").await;
+    let sidecar = Scripted::new(&[SnapshotBehavior::Takes(Duration::from_secs(2))]).await;
+    fixture.etcd("main", sidecar.port).await;
+    let _operator = fixture.operator();
     for name in ["a", "b", "c"] {
-        bed.snapshot(name, "main", json!({ "type": "full" })).await;
+        fixture
+            .snapshot(name, "main", json!({ "type": "full" }))
+            .await;
     }
-    bed.state("b", "Pending").await;
-    bed.state("c", "Pending").await;
-    bed.delete("b").await;
-    bed.gone("b").await;
-    bed.when("c", |it| {
-        let text = it["status"]["lastOperation"]["description"]
-            .as_str()
-            .unwrap();
-        text.starts_with("Waits behind EtcdOpsTask a,")
-    })
-    .await;
-    bed.state("c", "Succeeded").await;
+    fixture.state("b", "Pending").await;
+    fixture.state("c", "Pending").await;
+    fixture.delete("b").await;
+    fixture.gone("b").await;
+    fixture
+        .when("c", |it| {
+            let text = it["status"]["lastOperation"]["description"]
+                .as_str()
+                .unwrap();
+            text.starts_with("Waits behind EtcdOpsTask a,")
+        })
+        .await;
+    fixture.state("c", "Succeeded").await;
     assert_eq!((sidecar.posts(), sidecar.at_once()), (2, 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_snapshots_of_many_etcds_do_not_wait_for_each_other_nor_hold_up_others() {
-    let mut bed = Bed::new("many").await;
-    bed.workers = 1;
-    let slow = Scripted::new(&[Does::Takes(Duration::from_secs(5))]).await;
-    let quick = Scripted::new(&[Does::Takes(Duration::ZERO)]).await;
+    let mut fixture = Fixture::new("many").await;
+    fixture.workers = 1;
+    let slow = Scripted::new(&[SnapshotBehavior::Takes(Duration::from_secs(5))]).await;
+    let quick = Scripted::new(&[SnapshotBehavior::Takes(Duration::ZERO)]).await;
     let etcds: Vec<String> = (0..12).map(|it| format!("slow{it}")).collect();
     for etcd in &etcds {
-        bed.etcd(etcd, slow.port).await;
+        fixture.etcd(etcd, slow.port).await;
     }
-    bed.etcd("quick", quick.port).await;
-    let _operator = bed.operator();
+    fixture.etcd("quick", quick.port).await;
+    let _operator = fixture.operator();
     for etcd in &etcds {
-        bed.snapshot(etcd, etcd, json!({ "type": "full" })).await;
+        fixture
+            .snapshot(etcd, etcd, json!({ "type": "full" }))
+            .await;
     }
     for etcd in &etcds {
-        bed.state(etcd, "InProgress").await;
+        fixture.state(etcd, "InProgress").await;
     }
     let began = Instant::now();
-    bed.snapshot("quick", "quick", json!({ "type": "full" }))
+    fixture
+        .snapshot("quick", "quick", json!({ "type": "full" }))
         .await;
-    bed.state("quick", "Succeeded").await;
+    fixture.state("quick", "Succeeded").await;
     assert!(
         began.elapsed() < Duration::from_secs(3),
         "{:?}",
         began.elapsed()
     );
     for etcd in &etcds {
-        bed.state(etcd, "Succeeded").await;
+        fixture.state(etcd, "Succeeded").await;
     }
     assert!(
         began.elapsed() < Duration::from_secs(12),

@@ -16,7 +16,7 @@ use crate::web::serve::{self, Answer, Service};
 
 /// How a request for a snapshot is answered.
 #[derive(Clone, Debug)]
-pub(in crate::operator) enum Does {
+pub(in crate::operator) enum SnapshotBehavior {
     /// With a snapshot, after a while.
     Takes(Duration),
     /// Never; the snapshot is there all the same after a while.
@@ -30,7 +30,7 @@ pub(in crate::operator) enum Does {
 #[derive(Debug)]
 struct Script {
     leads: AtomicBool,
-    does: Mutex<Vec<Does>>,
+    does: Mutex<Vec<SnapshotBehavior>>,
     asked: Mutex<Vec<String>>,
     newest: Mutex<Value>,
     under_way: AtomicUsize,
@@ -52,7 +52,7 @@ impl Drop for Scripted {
 
 impl Scripted {
     /// Each answer is for one request; the last one is for all that follow.
-    pub(in crate::operator) async fn new(does: &[Does]) -> Self {
+    pub(in crate::operator) async fn new(does: &[SnapshotBehavior]) -> Self {
         Self::at("127.0.0.1:0", None, true, does).await
     }
 
@@ -61,7 +61,7 @@ impl Scripted {
         address: &str,
         certificates: Option<Certificates>,
         leads: bool,
-        does: &[Does],
+        does: &[SnapshotBehavior],
     ) -> Self {
         let listener = tokio::net::TcpListener::bind(address).await.unwrap();
         let port = listener.local_addr().unwrap().port();
@@ -126,9 +126,9 @@ impl Scripted {
 }
 
 /// Counts a request as long as its client waits.
-struct UnderWay(Arc<Script>);
+struct InFlightGuard(Arc<Script>);
 
-impl UnderWay {
+impl InFlightGuard {
     fn new(script: Arc<Script>) -> Self {
         let now = script.under_way.fetch_add(1, Ordering::SeqCst) + 1;
         script.at_once.fetch_max(now, Ordering::SeqCst);
@@ -136,7 +136,7 @@ impl UnderWay {
     }
 }
 
-impl Drop for UnderWay {
+impl Drop for InFlightGuard {
     fn drop(&mut self) {
         self.0.under_way.fetch_sub(1, Ordering::SeqCst);
     }
@@ -172,18 +172,18 @@ impl Service for Script {
             next
         };
         match does {
-            Does::Takes(after) => {
+            SnapshotBehavior::Takes(after) => {
                 tokio::time::sleep(after).await;
                 self.take();
                 json(&newest())
             }
-            Does::TakesInSilence(after) => {
+            SnapshotBehavior::TakesInSilence(after) => {
                 tokio::time::sleep(after).await;
                 self.take();
                 std::future::pending().await
             }
-            Does::Hangs => std::future::pending().await,
-            Does::Says(status, body) => serve::reply(
+            SnapshotBehavior::Hangs => std::future::pending().await,
+            SnapshotBehavior::Says(status, body) => serve::reply(
                 StatusCode::from_u16(status).unwrap(),
                 "application/json",
                 body,
@@ -210,7 +210,7 @@ fn json(body: &Value) -> Answer {
 /// So that requests are counted while they are under way.
 impl Service for Arc<Script> {
     async fn answer(&self, request: Request<Incoming>) -> Answer {
-        let _counted = (request.method() == "POST").then(|| UnderWay::new(Arc::clone(self)));
+        let _counted = (request.method() == "POST").then(|| InFlightGuard::new(Arc::clone(self)));
         Script::answer(self, request).await
     }
 }

@@ -11,10 +11,10 @@ use tokio::task::JoinHandle;
 use crate::etcd::Client;
 use crate::etcd::tests::common::{Cluster, Release, free_ports};
 use crate::sidecar;
-use crate::web::{Trust, Web};
+use crate::web::{HttpClient, Trust};
 
 const D: Duration = Duration::from_secs(10);
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(clap::Parser)]
 struct Line {
@@ -40,12 +40,12 @@ impl Drop for Sidecar {
 impl Sidecar {
     /// One without TLS that leads and has taken its first full snapshot.
     pub(super) async fn plain(extra: &[String]) -> Self {
-        let web = Web::new(&Trust::default()).unwrap();
-        Self::start(&web, "http", extra).await
+        let http_client = HttpClient::new(&Trust::default()).unwrap();
+        Self::start(&http_client, "http", extra).await
     }
 
-    /// The same; `web` reaches it.
-    pub(super) async fn start(web: &Web, scheme: &str, extra: &[String]) -> Self {
+    /// The same; `http_client` reaches it.
+    pub(super) async fn start(http_client: &HttpClient, scheme: &str, extra: &[String]) -> Self {
         let cluster = tokio::task::spawn_blocking(|| Cluster::start(&[Release::V3_5_27]));
         let cluster = cluster.await.unwrap();
         let root = tempfile::tempdir().unwrap();
@@ -81,12 +81,12 @@ impl Sidecar {
         let health = format!("{scheme}://127.0.0.1:{port}/healthz");
         let began = Instant::now();
         loop {
-            let leads = web.get(&health, D).await;
+            let leads = http_client.get(&health, D).await;
             let leads = leads.is_ok_and(|it| it.status == StatusCode::OK);
             if leads && sidecar.fulls().len() == 1 {
                 return sidecar;
             }
-            assert!(began.elapsed() < PATIENCE, "the sidecar does not lead");
+            assert!(began.elapsed() < TIMEOUT, "the sidecar does not lead");
             tokio::time::sleep(Duration::from_millis(30)).await;
         }
     }

@@ -3,7 +3,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use super::bed::{Bed, codes};
+use super::fixture::{Fixture, codes};
 use super::sidecar::Sidecar;
 use crate::backup::store::digests::hex;
 
@@ -17,15 +17,16 @@ fn is_stored(sidecar: &Sidecar, snapshot: &Value) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn full_delta_and_final_snapshots_are_taken_and_told_in_status() {
-    let bed = Bed::new("taken").await;
+    let fixture = Fixture::new("taken").await;
     let sidecar = Sidecar::plain(&[]).await;
-    bed.etcd("main", sidecar.port).await;
-    let _operator = bed.operator();
+    fixture.etcd("main", sidecar.port).await;
+    let _operator = fixture.operator();
 
     let revision = sidecar.write(3).await;
-    bed.snapshot("full", "main", json!({ "type": "full" }))
+    fixture
+        .snapshot("full", "main", json!({ "type": "full" }))
         .await;
-    let status = bed.state("full", "Succeeded").await;
+    let status = fixture.state("full", "Succeeded").await;
     let snapshot = &status["result"]["snapshot"];
     assert_eq!(snapshot["revision"], json!(revision));
     assert_eq!(
@@ -42,9 +43,10 @@ async fn full_delta_and_final_snapshots_are_taken_and_told_in_status() {
     assert!(status["startedAt"].is_string() && codes(&status).is_empty());
 
     let revision = sidecar.write(2).await;
-    bed.snapshot("delta", "main", json!({ "type": "delta" }))
+    fixture
+        .snapshot("delta", "main", json!({ "type": "delta" }))
         .await;
-    let status = bed.state("delta", "Succeeded").await;
+    let status = fixture.state("delta", "Succeeded").await;
     let snapshot = &status["result"]["snapshot"];
     assert_eq!(snapshot["revision"], json!(revision));
     assert_eq!(
@@ -54,9 +56,10 @@ async fn full_delta_and_final_snapshots_are_taken_and_told_in_status() {
     is_stored(&sidecar, snapshot);
 
     let deltas = sidecar.deltas();
-    bed.snapshot("nothing-new", "main", json!({ "type": "delta" }))
+    fixture
+        .snapshot("nothing-new", "main", json!({ "type": "delta" }))
         .await;
-    let status = bed.state("nothing-new", "Succeeded").await;
+    let status = fixture.state("nothing-new", "Succeeded").await;
     assert_eq!(
         status["lastOperation"]["description"],
         "Delta snapshot was skipped by backup-restore server"
@@ -64,24 +67,25 @@ async fn full_delta_and_final_snapshots_are_taken_and_told_in_status() {
     assert_eq!(status.get("result"), None);
     assert_eq!(sidecar.deltas(), deltas);
 
-    bed.snapshot("final", "main", json!({ "type": "full", "isFinal": true }))
+    fixture
+        .snapshot("final", "main", json!({ "type": "full", "isFinal": true }))
         .await;
-    let status = bed.state("final", "Succeeded").await;
+    let status = fixture.state("final", "Succeeded").await;
     let name = status["result"]["snapshot"]["name"].as_str().unwrap();
     assert!(name.contains(".final"), "{name}");
     is_stored(&sidecar, &status["result"]["snapshot"]);
 
     let pair = |kind: &str, reason: &str| (kind.to_owned(), reason.to_owned());
-    let told = [pair("Normal", "InProgress"), pair("Normal", "Succeeded")];
+    let reported = [pair("Normal", "InProgress"), pair("Normal", "Succeeded")];
     for task in ["full", "delta", "nothing-new", "final"] {
-        assert_eq!(bed.events(task, "Succeeded").await, told);
+        assert_eq!(fixture.await_event(task, "Succeeded").await, reported);
     }
     // The finalizer, the beginning, the end.
-    let patches = bed.requests("patch", "/etcdopstasks/full");
-    assert_eq!((patches, bed.requests("create", "/events")), (3, 8));
+    let patches = fixture.requests("patch", "/etcdopstasks/full");
+    assert_eq!((patches, fixture.requests("create", "/events")), (3, 8));
     let labels =
         "type=\"onDemandSnapshot\",state=\"Succeeded\",etcd=\"main\",etcd_namespace=\"taken\"";
-    let text = bed.counts.text();
+    let text = fixture.counts.text();
     for line in [
         format!("etcddruid_operator_tasks_total{{{labels}}} 4"),
         format!("etcddruid_operator_task_duration_seconds_count{{{labels}}} 4"),
@@ -92,18 +96,18 @@ async fn full_delta_and_final_snapshots_are_taken_and_told_in_status() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_task_is_kept_as_long_as_it_says_and_nothing_is_written_meanwhile() {
-    let bed = Bed::new("kept").await;
+    let fixture = Fixture::new("kept").await;
     let sidecar = Sidecar::plain(&[]).await;
-    bed.etcd("main", sidecar.port).await;
-    let _operator = bed.operator();
+    fixture.etcd("main", sidecar.port).await;
+    let _operator = fixture.operator();
     let full = json!({ "onDemandSnapshot": { "type": "full" } });
-    bed.task("short", "main", full.clone(), 4).await;
-    bed.task("long", "main", full, 3600).await;
-    bed.state("short", "Succeeded").await;
-    bed.state("long", "Succeeded").await;
-    let before = bed.read("long").await;
+    fixture.task("short", "main", full.clone(), 4).await;
+    fixture.task("long", "main", full, 3600).await;
+    fixture.state("short", "Succeeded").await;
+    fixture.state("long", "Succeeded").await;
+    let before = fixture.read("long").await;
     tokio::time::sleep(Duration::from_millis(1500)).await;
-    assert!(bed.read("short").await.is_object());
-    bed.gone("short").await;
-    assert_eq!(bed.read("long").await, before);
+    assert!(fixture.read("short").await.is_object());
+    fixture.gone("short").await;
+    assert_eq!(fixture.read("long").await, before);
 }

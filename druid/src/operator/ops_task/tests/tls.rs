@@ -10,13 +10,13 @@ use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use serde_json::json;
 
-use super::bed::{Bed, codes};
-use super::scripted::{Does, Scripted};
+use super::fixture::{Fixture, codes};
+use super::scripted::{Scripted, SnapshotBehavior};
 use super::sidecar::Sidecar;
 use crate::etcd::tests::common::free_ports;
 use crate::operator::leading::Sidecars;
 use crate::web::serve::tls::Certificates;
-use crate::web::{Trust, Web};
+use crate::web::{HttpClient, Trust};
 
 /// The CA in PEM, and a certificate of it for `name`, and its key.
 fn certificates(directory: &Path, name: &str) -> (String, [PathBuf; 2]) {
@@ -34,7 +34,7 @@ fn certificates(directory: &Path, name: &str) -> (String, [PathBuf; 2]) {
     (pem, [cert, private])
 }
 
-async fn stateful_set(bed: &Bed, volumes: serde_json::Value) {
+async fn stateful_set(fixture: &Fixture, volumes: serde_json::Value) {
     let object: StatefulSet = serde_json::from_value(json!({
         "metadata": { "name": "main" },
         "spec": {
@@ -48,12 +48,12 @@ async fn stateful_set(bed: &Bed, volumes: serde_json::Value) {
         },
     }))
     .unwrap();
-    let api = bed.api::<StatefulSet>();
+    let api = fixture.api::<StatefulSet>();
     let _ = api.delete("main", &DeleteParams::default()).await;
     api.create(&PostParams::default(), &object).await.unwrap();
 }
 
-async fn secret(bed: &Bed, name: &str, data: &[(&str, &str)]) {
+async fn secret(fixture: &Fixture, name: &str, data: &[(&str, &str)]) {
     let data: serde_json::Map<_, _> = data
         .iter()
         .map(|(key, value)| ((*key).to_owned(), json!(value)))
@@ -62,13 +62,13 @@ async fn secret(bed: &Bed, name: &str, data: &[(&str, &str)]) {
         "metadata": { "name": name }, "stringData": data,
     }))
     .unwrap();
-    let api = bed.api::<Secret>();
+    let api = fixture.api::<Secret>();
     api.create(&PostParams::default(), &object).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sidecar_with_tls_is_trusted_by_the_ca_that_its_pods_have() {
-    let bed = Bed::new("tls").await;
+    let fixture = Fixture::new("tls").await;
     let directory = tempfile::tempdir().unwrap();
     let (ca, [cert, key]) = certificates(directory.path(), "main-client.tls");
     let flags = [
@@ -79,8 +79,8 @@ async fn a_sidecar_with_tls_is_trusted_by_the_ca_that_its_pods_have() {
         ca: ca.clone().into_bytes(),
         pair: None,
     };
-    let web = Web::for_server(&trust, "main-client.tls").unwrap();
-    let sidecar = Sidecar::start(&web, "https", &flags).await;
+    let http_client = HttpClient::for_server(&trust, "main-client.tls").unwrap();
+    let sidecar = Sidecar::start(&http_client, "https", &flags).await;
     let backup = json!({
         "store": { "prefix": "p" },
         "tls": {
@@ -88,14 +88,14 @@ async fn a_sidecar_with_tls_is_trusted_by_the_ca_that_its_pods_have() {
             "serverTLSSecretRef": { "name": "server" },
         },
     });
-    bed.etcd_with("main", sidecar.port, backup).await;
-    let _operator = bed.operator();
+    fixture.etcd_with("main", sidecar.port, backup).await;
+    let _operator = fixture.operator();
     let elsewhere = tempfile::tempdir().unwrap();
     let (other, _) = certificates(elsewhere.path(), "main-client.tls");
-    secret(&bed, "live", &[("ca.crt", &ca)]).await;
-    secret(&bed, "odd", &[("bundle.crt", "no certificate")]).await;
-    secret(&bed, "keyless", &[("tls.crt", &ca)]).await;
-    secret(&bed, "others", &[("bundle.crt", &other)]).await;
+    secret(&fixture, "live", &[("ca.crt", &ca)]).await;
+    secret(&fixture, "odd", &[("bundle.crt", "no certificate")]).await;
+    secret(&fixture, "keyless", &[("tls.crt", &ca)]).await;
+    secret(&fixture, "others", &[("bundle.crt", &other)]).await;
     let of =
         |name: &str| json!([{ "name": "backup-restore-ca", "secret": { "secretName": name } }]);
 
@@ -122,16 +122,21 @@ async fn a_sidecar_with_tls_is_trusted_by_the_ca_that_its_pods_have() {
         ),
         ("live", of("live"), "Succeeded", None),
     ] {
-        stateful_set(&bed, volumes).await;
-        bed.snapshot(name, "main", json!({ "type": "full" })).await;
-        let status = bed.when(name, |it| it["status"]["state"] == state).await["status"].clone();
+        stateful_set(&fixture, volumes).await;
+        fixture
+            .snapshot(name, "main", json!({ "type": "full" }))
+            .await;
+        let status = fixture
+            .when(name, |it| it["status"]["state"] == state)
+            .await["status"]
+            .clone();
         assert_eq!(codes(&status).last().copied(), code, "{name}: {status:#}");
     }
 }
 
 /// A pod of the StatefulSet, as far as anybody who looks for its sidecar can see.
-async fn pod(bed: &Bed, name: &str, address: &str) {
-    let set = bed.api::<StatefulSet>().get("main").await.unwrap();
+async fn pod(fixture: &Fixture, name: &str, address: &str) {
+    let set = fixture.api::<StatefulSet>().get("main").await.unwrap();
     let template = set.spec.as_ref().unwrap().template.spec.as_ref();
     let object: Pod = serde_json::from_value(json!({
         "metadata": {
@@ -151,7 +156,7 @@ async fn pod(bed: &Bed, name: &str, address: &str) {
         },
     }))
     .unwrap();
-    let api = bed.api::<Pod>();
+    let api = fixture.api::<Pod>();
     api.create(&PostParams::default(), &object).await.unwrap();
     let status = json!({ "status": { "podIP": address, "podIPs": [{ "ip": address }] } });
     let (params, patch) = (PatchParams::default(), Patch::Merge(&status));
@@ -160,13 +165,13 @@ async fn pod(bed: &Bed, name: &str, address: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn of_sidecars_with_a_ca_of_their_own_only_the_leader_s_is_asked() {
-    let bed = Bed::new("leading").await;
+    let fixture = Fixture::new("leading").await;
     let directory = tempfile::tempdir().unwrap();
     let (ca, [cert, key]) = certificates(directory.path(), "main-client.leading");
     let port = free_ports(1)[0];
     // What a sidecar answers that has to ask another one, and does not trust it.
-    let no = [Does::Says(405, "BadSignature")];
-    let takes = [Does::Takes(Duration::ZERO)];
+    let no = [SnapshotBehavior::Says(405, "BadSignature")];
+    let takes = [SnapshotBehavior::Takes(Duration::ZERO)];
     let sidecar = |address: &str, leads, does| {
         let certificates = Certificates::read(&cert, &key).unwrap();
         let address = format!("{address}:{port}");
@@ -180,25 +185,28 @@ async fn of_sidecars_with_a_ca_of_their_own_only_the_leader_s_is_asked() {
             "tlsCASecretRef": { "name": "own" }, "serverTLSSecretRef": { "name": "server" },
         },
     });
-    bed.etcd_with("main", port, backup).await;
-    secret(&bed, "own", &[("ca.crt", &ca)]).await;
+    fixture.etcd_with("main", port, backup).await;
+    secret(&fixture, "own", &[("ca.crt", &ca)]).await;
     let own = json!([{ "name": "backup-restore-ca", "secret": { "secretName": "own" } }]);
-    stateful_set(&bed, own).await;
-    pod(&bed, "main-0", "127.0.0.2").await;
-    pod(&bed, "main-1", "127.0.0.3").await;
-    let _operator = bed.operator_that_finds(Sidecars::Pods);
+    stateful_set(&fixture, own).await;
+    pod(&fixture, "main-0", "127.0.0.2").await;
+    pod(&fixture, "main-1", "127.0.0.3").await;
+    let _operator = fixture.operator_that_finds(Sidecars::Pods);
     for name in ["one", "two", "three"] {
-        bed.snapshot(name, "main", json!({ "type": "full" })).await;
-        let status = bed.state(name, "Succeeded").await;
+        fixture
+            .snapshot(name, "main", json!({ "type": "full" }))
+            .await;
+        let status = fixture.state(name, "Succeeded").await;
         assert_eq!(codes(&status), Vec::<&str>::new(), "{status:#}");
     }
     assert_eq!((leader.posts(), follower.posts()), (3, 0));
 
     // Nobody is asked as long as nobody leads, and the task says whom it has heard.
     leader.leads(false);
-    bed.snapshot("nobody", "main", json!({ "type": "full" }))
+    fixture
+        .snapshot("nobody", "main", json!({ "type": "full" }))
         .await;
-    let status = bed
+    let status = fixture
         .when("nobody", |it| it["status"]["failedAttempts"] == 1)
         .await;
     let text = status["status"]["lastErrors"][0]["description"].as_str();
@@ -208,13 +216,13 @@ async fn of_sidecars_with_a_ca_of_their_own_only_the_leader_s_is_asked() {
         "{text}"
     );
     leader.leads(true);
-    bed.state("nobody", "Succeeded").await;
+    fixture.state("nobody", "Succeeded").await;
     assert_eq!((leader.posts(), follower.posts()), (4, 0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sidecar_that_asks_for_a_certificate_takes_snapshots_for_the_operator_and_no_stranger() {
-    let bed = Bed::new("known").await;
+    let fixture = Fixture::new("known").await;
     let directory = tempfile::tempdir().unwrap();
     let (ca, [cert, key]) = certificates(directory.path(), "main-client.known");
     let clients = directory.path().join("ca.crt");
@@ -227,14 +235,17 @@ async fn a_sidecar_that_asks_for_a_certificate_takes_snapshots_for_the_operator_
     let elsewhere = tempfile::tempdir().unwrap();
     let (_, [other, its_key]) = certificates(elsewhere.path(), "main-client.known");
     let read = |path: &Path| std::fs::read(path).unwrap();
-    let stranger = |pair| {
+    let unknown_member = |pair| {
         let ca = ca.clone().into_bytes();
-        Web::for_server(&Trust { ca, pair }, "main-client.known").unwrap()
+        HttpClient::for_server(&Trust { ca, pair }, "main-client.known").unwrap()
     };
-    let nobody = stranger(None);
+    let nobody = unknown_member(None);
     let sidecar = Sidecar::start(&nobody, "https", &flags).await;
     let base = format!("https://127.0.0.1:{}", sidecar.port);
-    for web in [&nobody, &stranger(Some((read(&other), read(&its_key))))] {
+    for http_client in [
+        &nobody,
+        &unknown_member(Some((read(&other), read(&its_key)))),
+    ] {
         for (path, status) in [
             ("/snapshot/full", StatusCode::FORBIDDEN),
             ("/snapshot/delta", StatusCode::FORBIDDEN),
@@ -242,7 +253,7 @@ async fn a_sidecar_that_asks_for_a_certificate_takes_snapshots_for_the_operator_
             // The program that starts etcd is in the same pod, and has no certificate.
             ("/initialization/status", StatusCode::OK),
         ] {
-            let answer = web
+            let answer = http_client
                 .get(&format!("{base}{path}"), Duration::from_secs(10))
                 .await;
             assert_eq!(answer.unwrap().status, status, "{path}");
@@ -257,18 +268,20 @@ async fn a_sidecar_that_asks_for_a_certificate_takes_snapshots_for_the_operator_
             "clientTLSSecretRef": { "name": "client" },
         },
     });
-    bed.etcd_with("main", sidecar.port, backup).await;
-    secret(&bed, "own", &[("ca.crt", &ca)]).await;
+    fixture.etcd_with("main", sidecar.port, backup).await;
+    secret(&fixture, "own", &[("ca.crt", &ca)]).await;
     let [cert, key] = [&cert, &key].map(|it| String::from_utf8(read(it)).unwrap());
-    secret(&bed, "client", &[("tls.crt", &cert), ("tls.key", &key)]).await;
+    secret(&fixture, "client", &[("tls.crt", &cert), ("tls.key", &key)]).await;
     let volume = |name: &str, of: &str| json!({ "name": name, "secret": { "secretName": of } });
     let volumes = [
         volume("backup-restore-ca", "own"),
         volume("backup-restore-client-tls", "client"),
     ];
-    stateful_set(&bed, json!(volumes)).await;
-    pod(&bed, "main-0", "127.0.0.2").await;
-    let _operator = bed.operator_that_finds(Sidecars::Pods);
-    bed.snapshot("one", "main", json!({ "type": "full" })).await;
-    bed.state("one", "Succeeded").await;
+    stateful_set(&fixture, json!(volumes)).await;
+    pod(&fixture, "main-0", "127.0.0.2").await;
+    let _operator = fixture.operator_that_finds(Sidecars::Pods);
+    fixture
+        .snapshot("one", "main", json!({ "type": "full" }))
+        .await;
+    fixture.state("one", "Succeeded").await;
 }

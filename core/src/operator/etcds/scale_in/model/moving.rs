@@ -4,7 +4,7 @@
 use super::*;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Wish {
+enum MoveRequest {
     Join,
     Finish,
     Back,
@@ -12,49 +12,49 @@ enum Wish {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Move {
-    world: World,
+    model: ModelState,
     /// How many members join.
     own: usize,
-    wish: Wish,
+    request: MoveRequest,
 }
 
 impl Move {
     fn new(own: usize) -> Self {
-        let mut world = World::new();
-        world.members[..own].fill(Member {
+        let mut model = ModelState::new();
+        model.members[..own].fill(Member {
             runs: false,
             disk: Disk::Empty,
-            seat: Seat::None,
-            told: false,
+            role: MemberRole::None,
+            is_leaving: false,
         });
-        world.leader = Some(own);
+        model.leader = Some(own);
         Self {
-            world,
+            model,
             own,
-            wish: Wish::Join,
+            request: MoveRequest::Join,
         }
     }
 
     fn leaves(&self, at: usize) -> bool {
-        match self.wish {
-            Wish::Join => false,
-            Wish::Finish => at >= self.own,
-            Wish::Back => at < self.own,
+        match self.request {
+            MoveRequest::Join => false,
+            MoveRequest::Finish => at >= self.own,
+            MoveRequest::Back => at < self.own,
         }
     }
 
     /// `reached`: whether the member gets an answer from a cluster that serves.
-    fn starts(mut self, at: usize, reached: bool, without: Without) -> Result<Self, Fault> {
-        let mut inputs = self.world.inputs(at, true, without);
+    fn starts(mut self, at: usize, reached: bool, without: DisabledGuard) -> Result<Self, Fault> {
+        let mut inputs = self.model.inputs(at, true, without);
         if at < self.own {
             // The worst that it can find: nothing says that anybody ever ran.
             (inputs.ran, inputs.others) = (RunHistory::Never, PeerHistory::NeverRan);
-            if without != Without::Origin {
+            if without != DisabledGuard::Origin {
                 inputs.origin = start::Origin::Existing;
             }
-        } else if without != Without::Strangers {
-            inputs.stranger = (0..self.own)
-                .find(|it| self.world.members[*it].seat != Seat::None)
+        } else if without != DisabledGuard::UnknownMembers {
+            inputs.unknown_member = (0..self.own)
+                .find(|it| self.model.members[*it].role != MemberRole::None)
                 .map(name);
         }
         if !reached {
@@ -63,11 +63,11 @@ impl Move {
         if let Ok(Decision::Do(Action::Begin | Action::Restore)) = start::decide(&inputs) {
             return Err("a second cluster begins");
         }
-        self.world = self.world.starts_with(at, &inputs);
+        self.model = self.model.starts_with(at, &inputs);
         Ok(self)
     }
 
-    fn operates(mut self, without: Without) -> Result<Self, Fault> {
+    fn operates(mut self, without: DisabledGuard) -> Result<Self, Fault> {
         let named = |leaves| {
             (0..MEMBERS)
                 .filter(|it| self.leaves(*it) == leaves)
@@ -75,7 +75,7 @@ impl Move {
                 .collect()
         };
         let step = decide(&ScaleInInputs {
-            seen: &self.world.seen(without),
+            seen: &self.model.seen(without),
             stay: &named(false),
             leave: &named(true),
             suspended: false,
@@ -85,13 +85,15 @@ impl Move {
         });
         let number = |of: &MemberName| (0..MEMBERS).find(|it| name(*it) == *of).unwrap();
         match step {
-            Step::MoveLeader { to, .. } => self.world.leader = Some(number(&to)),
+            Step::MoveLeader { to, .. } => self.model.leader = Some(number(&to)),
             Step::Remove(member) => {
                 let at = number(&member.name);
                 // The Leases of the source are out of the operator's reach.
-                (self.world.members[at].seat, self.world.members[at].told) =
-                    (Seat::None, at < self.own);
-                if !self.world.serves() {
+                (
+                    self.model.members[at].role,
+                    self.model.members[at].is_leaving,
+                ) = (MemberRole::None, at < self.own);
+                if !self.model.serves() {
                     return Err("the quorum is lost");
                 }
             }
@@ -101,31 +103,33 @@ impl Move {
     }
 
     /// What a member does by itself: it starts, is promoted, or ends because it was removed.
-    fn goes_on(mut self, at: usize, without: Without) -> Result<Self, Fault> {
-        let serves = self.world.serves();
-        let member = &mut self.world.members[at];
-        match (member.runs, member.seat) {
+    fn goes_on(mut self, at: usize, without: DisabledGuard) -> Result<Self, Fault> {
+        let serves = self.model.serves();
+        let member = &mut self.model.members[at];
+        match (member.runs, member.role) {
             (false, _) => return self.starts(at, true, without),
-            (true, Seat::None) => member.runs = false,
-            (true, Seat::Learner) if serves => member.seat = Seat::Voter,
-            (true, Seat::Learner | Seat::Voter) => {}
+            (true, MemberRole::None) => member.runs = false,
+            (true, MemberRole::Learner) if serves => member.role = MemberRole::Voter,
+            (true, MemberRole::Learner | MemberRole::Voter) => {}
         }
         Ok(self)
     }
 
     fn settle(mut self) -> Result<Self, Fault> {
-        self.world = self.world.settle()?;
+        self.model = self.model.settle()?;
         Ok(self)
     }
 
-    fn next(self, without: Without) -> Result<Vec<Self>, Fault> {
+    fn next(self, without: DisabledGuard) -> Result<Vec<Self>, Fault> {
         let mut next = vec![self.operates(without)?];
-        if self.wish == Wish::Join {
-            next.extend([Wish::Finish, Wish::Back].map(|wish| Self { wish, ..self }));
+        if self.request == MoveRequest::Join {
+            next.extend(
+                [MoveRequest::Finish, MoveRequest::Back].map(|request| Self { request, ..self }),
+            );
         }
         for at in 0..MEMBERS {
             let mut dies = self;
-            dies.world.members[at].runs = false;
+            dies.model.members[at].runs = false;
             next.extend([
                 dies,
                 dies.starts(at, false, without)?,
@@ -136,7 +140,7 @@ impl Move {
     }
 
     /// Nothing goes wrong any more: those that stay vote, and the others are gone for good.
-    fn ends(mut self, without: Without) -> Result<(), Fault> {
+    fn ends(mut self, without: DisabledGuard) -> Result<(), Fault> {
         for _ in 0..12 {
             self = self.operates(without)?.settle()?;
             for at in (0..MEMBERS).flat_map(|at| [at, at]) {
@@ -144,11 +148,11 @@ impl Move {
             }
         }
         let seated = |at: usize| {
-            self.world.members[at].seat
+            self.model.members[at].role
                 == if self.leaves(at) {
-                    Seat::None
+                    MemberRole::None
                 } else {
-                    Seat::Voter
+                    MemberRole::Voter
                 }
         };
         (0..MEMBERS)
@@ -158,7 +162,7 @@ impl Move {
     }
 }
 
-fn search(without: Without) -> Result<usize, Fault> {
+fn search(without: DisabledGuard) -> Result<usize, Fault> {
     let mut todo = vec![Move::new(1), Move::new(2)];
     let mut seen: HashSet<_> = todo.iter().copied().collect();
     while let Some(state) = todo.pop() {
@@ -175,12 +179,12 @@ fn search(without: Without) -> Result<usize, Fault> {
 
 #[test]
 fn a_cluster_moves_or_comes_back_and_is_always_one() {
-    let states = search(Without::Nothing).unwrap();
+    let states = search(DisabledGuard::Nothing).unwrap();
     assert!(states > 300, "{states}");
     for (without, fault) in [
-        (Without::Origin, "a second cluster begins"),
-        (Without::Strangers, "it never ends"),
-        (Without::Health, "the quorum is lost"),
+        (DisabledGuard::Origin, "a second cluster begins"),
+        (DisabledGuard::UnknownMembers, "it never ends"),
+        (DisabledGuard::Health, "the quorum is lost"),
     ] {
         assert_eq!(search(without), Err(fault), "{without:?}");
     }
@@ -197,7 +201,7 @@ fn only_the_cluster_that_the_spec_describes_is_joined() {
     };
     let (one, two) = ([member("a")], [member("a"), member("b")]);
     let version = Version::new(3, 5, 27);
-    let mut source = World::new().seen(Without::Nothing).etcd;
+    let mut source = ModelState::new().seen(DisabledGuard::Nothing).etcd;
     assert_eq!(check(&one, &source, &one, |_| true), Err(Refusal::Changes));
     for answer in source.members.values_mut() {
         if let Answer::Status(status) = answer {

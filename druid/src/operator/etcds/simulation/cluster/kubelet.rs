@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use rand::Rng as _;
 use serde_json::{Value, json};
 
-use super::{World, millis, version};
+use super::{FakeCluster, millis, version};
 
 /// What is wrong with the node, or with admission on the way to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ impl Node {
     ];
 }
 
-impl World {
+impl FakeCluster {
     /// One that is patched may be stopped any moment.
     pub(super) fn stays_up(&self, pod: &str) -> bool {
         self.up(pod) && self.members[pod].restarts_at.is_none()
@@ -52,7 +52,7 @@ impl World {
             return;
         };
         if images {
-            let soon = self.now + millis(self.chance.random_range(50..1500));
+            let soon = self.now + millis(self.rng.random_range(50..1500));
             member.restarts_at = Some(if self.node == Node::IgnoresPatches {
                 Timestamp::MAX
             } else {

@@ -27,7 +27,7 @@ pub(crate) struct Pod {
     pub(crate) image: String,
 }
 
-pub(crate) struct Space {
+pub(crate) struct Namespace {
     pub(crate) operator: Arc<Operator>,
     pub(crate) name: &'static str,
 }
@@ -37,7 +37,7 @@ pub(crate) fn enabled(yes: bool) -> Value {
     json!({ "spec": { "upgrade": { "enabled": yes } } })
 }
 
-impl Space {
+impl Namespace {
     pub(crate) fn new(operator: Arc<Operator>, name: &'static str) -> Self {
         let namespace = json!({
             "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": name },
@@ -248,17 +248,17 @@ impl Space {
     }
 
     /// How often each pod of a member was made since then, or got other images.
-    pub(crate) fn made(&self, since: Mark) -> BTreeMap<String, usize> {
-        let mut made = BTreeMap::new();
+    pub(crate) fn restarts_since(&self, since: Mark) -> BTreeMap<String, usize> {
+        let mut created = BTreeMap::new();
         for it in audit::writes(self.cluster(), since, self.name) {
             let pod = it.resource == "pods" && it.subresource.is_empty();
             // Those of Jobs have no name yet when they are asked for.
             let member = pod && !it.name.is_empty() && !it.name.contains("-images-");
             if it.patches_images || member && it.verb == "create" && it.code == 201 {
-                *made.entry(it.name).or_default() += 1;
+                *created.entry(it.name).or_default() += 1;
             }
         }
-        made
+        created
     }
 
     /// When the operator first restarted a member.
@@ -283,7 +283,7 @@ impl Space {
     pub(crate) fn restarted_once(&self, etcd: &str, before: &BTreeMap<String, Pod>, since: Mark) {
         let after = self.pods(etcd);
         assert!(after.keys().eq(before.keys()), "{after:?}");
-        let made = self.made(since);
+        let created = self.restarts_since(since);
         for (name, pod) in &after {
             let in_place = pod.uid == before[name].uid;
             let restarts = if in_place {
@@ -292,7 +292,7 @@ impl Space {
                 0
             };
             assert_eq!(pod.restarts, restarts, "{name}: {pod:?}");
-            assert_eq!(made.get(name), Some(&1), "{name}: {made:?}");
+            assert_eq!(created.get(name), Some(&1), "{name}: {created:?}");
         }
     }
 
@@ -324,7 +324,7 @@ impl Space {
     }
 }
 
-impl Drop for Space {
+impl Drop for Namespace {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let of = ["--namespace", self.name, "get"];

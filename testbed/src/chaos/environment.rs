@@ -13,7 +13,7 @@ use testbed::cluster::Node;
 use testbed::deploy::{self, Build};
 use testbed::{debian, image};
 
-use super::seen::{ETCD, NAMESPACE, Seen};
+use super::observed::{ETCD, NAMESPACE, ObservedObjects};
 use super::store::{BUCKET, Store};
 use crate::demo::now;
 use xtask::command::{Profile, build_druid, output};
@@ -46,14 +46,14 @@ const READY: Duration = Duration::from_mins(3);
 const REQUEST: &str = "--request-timeout=3s";
 
 /// All of it. It ends when it is dropped.
-pub(super) struct Stage {
+pub(super) struct Environment {
     pub(super) node: Node,
     pub(super) store: Store,
     /// The druid on this machine.
     pub(super) druid: PathBuf,
 }
 
-impl Stage {
+impl Environment {
     /// A node and a store that nobody uses yet.
     pub(super) fn start(druid: Option<&Path>, debug: bool) -> Result<Self, Box<dyn Error>> {
         let druid = match druid {
@@ -67,7 +67,7 @@ impl Stage {
     }
 
     /// Makes the operator and the Etcd, and waits until all members are ready.
-    pub(super) fn make(&mut self) -> Result<(), Box<dyn Error>> {
+    pub(super) fn create(&mut self) -> Result<(), Box<dyn Error>> {
         self.prepare_node(&fake_clock()?)?;
         let archive = self.node.layout().directory().join("druid.tar");
         image::druid(&self.druid, &image::RELEASES, &archive)?;
@@ -180,7 +180,7 @@ impl Stage {
     }
 
     /// All that there is to see; an error if the API server does not answer.
-    pub(super) fn look(&self) -> Result<Seen, Box<dyn Error>> {
+    pub(super) fn observe(&self) -> Result<ObservedObjects, Box<dyn Error>> {
         let mut kubectl = self.node.kubectl();
         kubectl.args([
             "get",
@@ -189,7 +189,7 @@ impl Stage {
             REQUEST,
         ]);
         let text = said(kubectl.arg("--output=json").stdin(Stdio::null()))?;
-        Ok(Seen::of(&serde_json::from_str(&text)?))
+        Ok(ObservedObjects::of(&serde_json::from_str(&text)?))
     }
 
     fn await_operator(&self) -> Result<(), Box<dyn Error>> {
@@ -237,7 +237,7 @@ impl Stage {
     fn await_members(&self) -> Result<(), Box<dyn Error>> {
         let start = Instant::now();
         loop {
-            let missing = match self.look() {
+            let missing = match self.observe() {
                 Ok(seen) => seen.missing(),
                 Err(error) => Some(error.to_string()),
             };

@@ -7,10 +7,10 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::may::Health;
-use super::verdict::TaskSeen;
+use super::verdict::TaskResult;
 
 /// How long a member may take to say how it is.
-const PATIENCE: Duration = Duration::from_millis(700);
+const TIMEOUT: Duration = Duration::from_millis(700);
 /// So many entries are on their way to a member that is well.
 const ON_THEIR_WAY: f64 = 2_000.0;
 /// Where clients go.
@@ -18,7 +18,7 @@ const CLIENT_PORT: u16 = 2379;
 
 /// Objects at one moment.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Seen {
+pub(super) struct ObservedObjects {
     pub(super) etcd: Value,
     pub(super) tasks: Vec<Value>,
     pods: Vec<Value>,
@@ -43,7 +43,7 @@ pub(super) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-impl Seen {
+impl ObservedObjects {
     /// From a list of objects of several kinds and namespaces.
     pub(super) fn of(list: &Value) -> Self {
         let mut seen = Self::default();
@@ -146,7 +146,7 @@ impl Seen {
     }
 
     /// Everything about tasks that a verdict is made of.
-    pub(super) fn tasks(&self) -> Vec<TaskSeen> {
+    pub(super) fn tasks(&self) -> Vec<TaskResult> {
         self.tasks.iter().map(task).collect()
     }
 
@@ -158,7 +158,7 @@ impl Seen {
     }
 }
 
-fn task(task: &Value) -> TaskSeen {
+fn task(task: &Value) -> TaskResult {
     let status = &task["status"];
     let errors = status["lastErrors"].as_array();
     let error = errors.and_then(|it| it.last()).map(|it| &it["description"]);
@@ -167,7 +167,7 @@ fn task(task: &Value) -> TaskSeen {
     let mut reasons = reasons
         .filter_map(Value::as_str)
         .filter(|it| !it.is_empty());
-    TaskSeen {
+    TaskResult {
         name: text(&task["metadata"]["name"]).to_owned(),
         state: text(&status["state"]).to_owned(),
         reason: reasons.next().map(str::to_owned),
@@ -190,8 +190,8 @@ struct Answer {
 /// By its metrics: an etcd with a configuration file has no gateway for JSON.
 fn ask(ip: IpAddr) -> Option<Answer> {
     let address = SocketAddr::new(ip, CLIENT_PORT);
-    let mut stream = TcpStream::connect_timeout(&address, PATIENCE).ok()?;
-    stream.set_read_timeout(Some(PATIENCE)).ok()?;
+    let mut stream = TcpStream::connect_timeout(&address, TIMEOUT).ok()?;
+    stream.set_read_timeout(Some(TIMEOUT)).ok()?;
     write!(stream, "GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n").ok()?;
     let mut all = std::collections::BTreeMap::new();
     for line in BufReader::new(stream).lines().map_while(Result::ok) {
@@ -292,7 +292,7 @@ mod tests {
     #[test]
     fn a_plan_counts_members_around() {
         let pod = |name: &str| json!({ "kind": "Pod", "metadata": { "name": name, "namespace": NAMESPACE, "uid": name } });
-        let seen = Seen::of(&json!({ "items": [
+        let seen = ObservedObjects::of(&json!({ "items": [
             { "kind": "Etcd", "metadata": { "name": ETCD }, "spec": { "replicas": 3 } },
             pod("main-2"), pod("main-0"), pod("load"),
         ] }));

@@ -14,15 +14,15 @@ use kube::client::Body;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 
-use super::server::{No, Request};
-use super::world::{Node, World};
+use super::cluster::{FakeCluster, Node};
+use super::server::{Rejection, Request};
 
 #[path = "../../../../tests/common_authority/mod.rs"]
 mod common_authority;
 
 /// How one operator reaches the API server.
-pub(super) struct Line {
-    world: Arc<Mutex<World>>,
+pub(super) struct ApiConnection {
+    cluster: Arc<Mutex<FakeCluster>>,
     state: Mutex<State>,
     stops: Notify,
     wakes: Notify,
@@ -43,10 +43,10 @@ struct State {
     hung: bool,
 }
 
-impl Line {
-    pub(super) fn new(world: Arc<Mutex<World>>) -> Self {
+impl ApiConnection {
+    pub(super) fn new(cluster: Arc<Mutex<FakeCluster>>) -> Self {
         Self {
-            world,
+            cluster,
             state: Mutex::default(),
             stops: Notify::new(),
             wakes: Notify::new(),
@@ -77,7 +77,7 @@ impl Line {
         self.state().more
     }
 
-    pub(super) fn calm(&self) {
+    pub(super) fn end_faults(&self) {
         let mut state = self.state();
         (state.refused, state.dies, state.hangs) = (0, None, None);
     }
@@ -119,7 +119,7 @@ impl Line {
         }
     }
 
-    async fn answer(&self, request: Request) -> Result<String, No> {
+    async fn answer(&self, request: Request) -> Result<String, Rejection> {
         self.hang_or_end().await;
         let is_write = request.is_write();
         let patches_pod = request.kind == "pods" && request.method == Method::PATCH;
@@ -135,7 +135,7 @@ impl Line {
                     (500, "InternalError"),
                 ][usize::from(state.refused % 3)]);
             }
-            let mut world = self.world.lock().unwrap();
+            let mut cluster = self.cluster.lock().unwrap();
             if is_write {
                 let Request {
                     method, kind, name, ..
@@ -145,28 +145,28 @@ impl Line {
                     .writes
                     .push(format!("{method} {kind}/{name} {}", request.body));
                 if kind == "pods" && (*method == Method::DELETE || patches_images) {
-                    world.check_restart(name);
+                    cluster.check_restart(name);
                 }
             }
-            if patches_images && world.node == Node::RefusesPatches {
+            if patches_images && cluster.node == Node::RefusesPatches {
                 return Err((403, "Forbidden"));
             }
             if request.kind == "endpointslices" {
-                return Ok(world.behind(&request).to_string());
+                return Ok(cluster.behind(&request).to_string());
             }
             if request.method == Method::GET {
-                return world.server.read(&request);
+                return cluster.server.read(&request);
             }
-            let now = world.now;
-            let told = request.status && request.kind == "etcds";
-            let mut answer = world.server.write(request, now);
+            let now = cluster.now;
+            let reported = request.status && request.kind == "etcds";
+            let mut answer = cluster.server.write(request, now);
             if let (Ok(pod), true) = (&mut answer, patches_pod) {
-                world.patched(pod, patches_images, is_write);
+                cluster.patched(pod, patches_images, is_write);
             }
             if let Ok(etcd) = &answer
-                && told
+                && reported
             {
-                world.check_status(etcd);
+                cluster.check_status(etcd);
             }
             answer.map(|it| it.to_string())
         };
@@ -185,11 +185,11 @@ impl Line {
     }
 }
 
-pub(super) fn client(line: &Arc<Line>) -> kube::Client {
-    kube::Client::new(Service(Arc::clone(line)), "n")
+pub(super) fn client(connection: &Arc<ApiConnection>) -> kube::Client {
+    kube::Client::new(Service(Arc::clone(connection)), "n")
 }
 
-struct Service(Arc<Line>);
+struct Service(Arc<ApiConnection>);
 
 impl tower::Service<http::Request<Body>> for Service {
     type Response = Response<Full<Bytes>>;
@@ -201,7 +201,7 @@ impl tower::Service<http::Request<Body>> for Service {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let line = Arc::clone(&self.0);
+        let connection = Arc::clone(&self.0);
         Box::pin(async move {
             let (parts, body) = request.into_parts();
             let body = body.collect().await.unwrap().to_bytes();
@@ -209,7 +209,7 @@ impl tower::Service<http::Request<Body>> for Service {
             let kind = parts.headers.get(http::header::CONTENT_TYPE);
             let apply = kind.is_some_and(|it| it.to_str().unwrap().contains("apply"));
             let request = Request::new(parts.method, &parts.uri, apply, body);
-            let (status, body) = match line.answer(request).await {
+            let (status, body) = match connection.answer(request).await {
                 Ok(body) => (200, body),
                 Err((code, reason)) => (
                     code,

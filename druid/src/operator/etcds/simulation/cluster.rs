@@ -78,10 +78,10 @@ impl Member {
 }
 
 /// Everything but the operator.
-pub(super) struct World {
+pub(super) struct FakeCluster {
     pub(super) server: Server,
     pub(super) now: Timestamp,
-    chance: SmallRng,
+    rng: SmallRng,
     pub(super) node: Node,
     /// With one, operators start with the feature gate on.
     pub(super) rollout: Option<Policy>,
@@ -98,7 +98,7 @@ pub(super) struct World {
     /// Etcds with a verified snapshot, since all of their members ran the old release, and which release it is of.
     verified: BTreeMap<String, Version>,
     /// How often all data of an etcd were read.
-    pub(super) dear: u32,
+    pub(super) deep_reads: u32,
     /// How often each snapshot was read again.
     pub(super) reads: BTreeMap<String, u32>,
     reading: Vec<(Timestamp, watch::Sender<SnapshotWork>, SnapshotWork, String)>,
@@ -127,12 +127,12 @@ fn ordinal(pod: &str) -> u16 {
         .unwrap_or_default()
 }
 
-impl World {
+impl FakeCluster {
     pub(super) fn new(seed: u64, now: Timestamp) -> Self {
         Self {
             server: Server::default(),
             now,
-            chance: SmallRng::seed_from_u64(seed),
+            rng: SmallRng::seed_from_u64(seed),
             node: Node::Well,
             rollout: None,
             members: BTreeMap::new(),
@@ -142,7 +142,7 @@ impl World {
             jobs: BTreeMap::new(),
             v2_data: false,
             verified: BTreeMap::new(),
-            dear: 0,
+            deep_reads: 0,
             reads: BTreeMap::new(),
             reading: Vec::new(),
             volumes_from: now,
@@ -277,7 +277,7 @@ impl World {
     }
 
     /// Lets happen what happens by itself until now.
-    pub(super) fn goes_on(&mut self, now: Timestamp) {
+    pub(super) fn advance(&mut self, now: Timestamp) {
         self.now = now;
         self.pods_leave();
         let sets: Vec<_> = self
@@ -300,11 +300,11 @@ impl World {
             .partition(|it| it.0 <= now);
         self.reading = rest;
         let done: Vec<_> = done;
-        for (_, tell, work, etcd) in done {
-            if tell.send(work).is_ok() {
+        for (_, sender, work, etcd) in done {
+            if sender.send(work).is_ok() {
                 let of = self.listed(&etcd).iter().map(|it| self.data[it]).min();
                 self.verified.insert(etcd.clone(), of.unwrap_or(BASE));
-                self.server.heard.insert(etcd);
+                self.server.changed.insert(etcd);
             }
         }
     }
@@ -387,7 +387,7 @@ impl World {
         let image = object["spec"]["containers"][0]["image"].clone();
         let key: Key = ("pods".to_owned(), pod.to_owned());
         self.server.put(key, object, now);
-        let mounted = (now + millis(self.chance.random_range(20..200))).max(self.volumes_from);
+        let mounted = (now + millis(self.rng.random_range(20..200))).max(self.volumes_from);
         let index = etcd
             .bytes()
             .fold(0_u64, |number, byte| number * 31 + u64::from(byte));
@@ -399,7 +399,7 @@ impl World {
                 version,
                 tls,
                 mounted,
-                up: mounted + millis(self.chance.random_range(100..700)),
+                up: mounted + millis(self.rng.random_range(100..700)),
                 number: index * 100 + u64::from(ordinal(pod)) + 1,
                 shown: None,
                 restarts_at: None,
@@ -407,7 +407,7 @@ impl World {
                 config: self.config(etcd),
             },
         );
-        if self.told_to_leave(pod) {
+        if self.is_marked_as_leaving(pod) {
             self.fail(pod, Timestamp::MAX);
         } else {
             self.starts(pod, version);
@@ -426,7 +426,7 @@ impl World {
     }
 
     /// Whether a member is told not to join again.
-    fn told_to_leave(&self, pod: &str) -> bool {
+    fn is_marked_as_leaving(&self, pod: &str) -> bool {
         let lease = self.server.get("leases", pod);
         lease.is_some_and(|it| !it["metadata"]["annotations"][LEAVES].is_null())
     }
@@ -437,7 +437,7 @@ impl World {
             .members
             .iter()
             .filter(|(_, it)| it.up == Timestamp::MAX);
-        let held = held.filter(|(pod, _)| !self.told_to_leave(pod));
+        let held = held.filter(|(pod, _)| !self.is_marked_as_leaving(pod));
         let back: Vec<_> = held.map(|(pod, it)| (pod.clone(), it.version)).collect();
         for (pod, version) in back {
             self.starts(&pod, version);
@@ -638,7 +638,7 @@ pub(super) fn version(image: &Value) -> Version {
 
 /// The members, as the operator asks them.
 #[derive(Clone)]
-pub(in super::super) struct Members(pub(super) Arc<Mutex<World>>);
+pub(in super::super) struct Members(pub(super) Arc<Mutex<FakeCluster>>);
 
 fn etcd_of(members: &[(MemberName, Client)]) -> String {
     let first = members
@@ -648,36 +648,36 @@ fn etcd_of(members: &[(MemberName, Client)]) -> String {
 }
 
 impl Members {
-    fn world(&self) -> MutexGuard<'_, World> {
+    fn cluster(&self) -> MutexGuard<'_, FakeCluster> {
         self.0.lock().expect("nobody has panicked")
     }
 
     pub(in super::super) fn survey(&self, members: &[(MemberName, Client)]) -> Survey {
-        let mut world = self.world();
-        world.asked = world.now;
+        let mut cluster = self.cluster();
+        cluster.asked = cluster.now;
         let etcd = etcd_of(members);
-        let leader = world.leader(&etcd).cloned();
-        let number = |pod: &String| MemberId(world.members[pod].number);
+        let leader = cluster.leader(&etcd).cloned();
+        let number = |pod: &String| MemberId(cluster.members[pod].number);
         let leads = leader.as_ref().map_or(MemberId::NOBODY, number);
         let answer = |(name, client): &(MemberName, Client)| {
-            let member = world.members.get(&name.0).filter(|_| world.up(&name.0));
+            let member = cluster.members.get(&name.0).filter(|_| cluster.up(&name.0));
             let Some(member) = member.filter(|it| it.tls == client.endpoint().is_tls()) else {
                 return (name.clone(), Answer::Silent("no answer".to_owned()));
             };
             let status = Status {
                 id: MemberId(member.number),
                 version: member.version,
-                cluster_version: world.agreed.get(&etcd).copied(),
+                cluster_version: cluster.agreed.get(&etcd).copied(),
                 leader: leads,
                 term: 1,
                 raft_index: 100,
                 raft_applied_index: 100,
-                revision: world.revision(),
+                revision: cluster.revision(),
                 db_size: 1,
                 db_size_in_use: 1,
                 quota: Some(1000),
-                storage_version: world.agreed.get(&etcd).copied(),
-                downgrade: world.jobs.get(&etcd).copied(),
+                storage_version: cluster.agreed.get(&etcd).copied(),
+                downgrade: cluster.jobs.get(&etcd).copied(),
                 learner: false,
                 ready: Ok(()),
                 errors: Vec::new(),
@@ -685,9 +685,9 @@ impl Members {
             (name.clone(), Answer::Status(status))
         };
         let answers: BTreeMap<_, _> = members.iter().map(answer).collect();
-        let heard = answers.values().any(|it| it.status().is_some());
-        let listed = world.listed(&etcd).into_iter().map(|pod| Listed {
-            id: world
+        let changed = answers.values().any(|it| it.status().is_some());
+        let listed = cluster.listed(&etcd).into_iter().map(|pod| Listed {
+            id: cluster
                 .members
                 .get(&pod)
                 .map_or(MemberId(7), |it| MemberId(it.number)),
@@ -695,7 +695,7 @@ impl Members {
             learner: false,
         });
         let unknown = "nobody answers".to_owned();
-        let known = leader.is_some() && heard;
+        let known = leader.is_some() && changed;
         Survey {
             etcd: ClusterState {
                 members: answers,
@@ -715,12 +715,12 @@ impl Members {
     }
 
     pub(in super::super) fn deep(&self, members: &[(MemberName, Client)]) -> PreflightReads {
-        let mut world = self.world();
-        world.dear += 1;
+        let mut cluster = self.cluster();
+        cluster.deep_reads += 1;
         let off = |(name, _): &(MemberName, Client)| (name.clone(), Answered::Known(Switch::Off));
         PreflightReads {
             hashes: Self::hashes(),
-            auth: Answered::Known(if world.auth.is_some() {
+            auth: Answered::Known(if cluster.auth.is_some() {
                 Switch::On
             } else {
                 Switch::Off
@@ -753,16 +753,16 @@ impl Members {
         members: &[(MemberName, Client)],
         to: Option<Minor>,
     ) {
-        let (mut world, etcd) = (self.world(), etcd_of(members));
-        world.jobs.remove(&etcd);
-        world.jobs.extend(to.map(|to| (etcd, to)));
+        let (mut cluster, etcd) = (self.cluster(), etcd_of(members));
+        cluster.jobs.remove(&etcd);
+        cluster.jobs.extend(to.map(|to| (etcd, to)));
     }
 
     pub(in super::super) fn member_files(&self, pods: &[String]) -> Vec<Answered<MemberFiles>> {
-        let world = self.world();
+        let cluster = self.cluster();
         let ids = || {
             pods.iter()
-                .filter_map(|it| world.members.get(it))
+                .filter_map(|it| cluster.members.get(it))
                 .map(|it| MemberId(it.number))
         };
         let files = ids().map(|member| MemberFiles {
@@ -770,15 +770,15 @@ impl Members {
             database: ConfState::of(ids().map(|id| (id, true))),
             raft: None,
             v2_in_snapshot: false,
-            v2_in_log: world.v2_data,
+            v2_in_log: cluster.v2_data,
         });
         files.map(Answered::Known).collect()
     }
 
     pub(in super::super) fn mounted_configs(&self, pods: &[String]) -> Vec<Answered<String>> {
-        let world = self.world();
+        let cluster = self.cluster();
         let file = |pod| {
-            world
+            cluster
                 .members
                 .get(pod)
                 .map(|it| it.config.clone())
@@ -788,37 +788,37 @@ impl Members {
     }
 
     pub(in super::super) fn repair(&self, what: &Repair) {
-        self.world().v2_data &= *what != Repair::RaftSnapshot;
+        self.cluster().v2_data &= *what != Repair::RaftSnapshot;
     }
 
     pub(in super::super) fn move_leader(&self, to: MemberId) {
-        let mut world = self.world();
-        let found = world.members.iter().find(|(_, it)| it.number == to.0);
+        let mut cluster = self.cluster();
+        let found = cluster.members.iter().find(|(_, it)| it.number == to.0);
         let found = found.map(|(pod, it)| (it.etcd.clone(), pod.clone()));
-        world.leaders.extend(found);
+        cluster.leaders.extend(found);
     }
 
     /// A member leaves. Its pod stays, and what is on its volume is nobody's.
     pub(in super::super) fn remove(&self, member: MemberId) {
-        let mut world = self.world();
-        let found = world.members.iter().find(|(_, it)| it.number == member.0);
+        let mut cluster = self.cluster();
+        let found = cluster.members.iter().find(|(_, it)| it.number == member.0);
         let Some((pod, etcd)) = found.map(|(pod, it)| (pod.clone(), it.etcd.clone())) else {
             return;
         };
-        if !world.told_to_leave(&pod) {
-            world.breaks(format!("{pod} is removed, and may join again"));
+        if !cluster.is_marked_as_leaving(&pod) {
+            cluster.breaks(format!("{pod} is removed, and may join again"));
         }
-        if world.leader(&etcd) == Some(&pod) {
-            world.breaks(format!("{pod} is removed, and leads"));
+        if cluster.leader(&etcd) == Some(&pod) {
+            cluster.breaks(format!("{pod} is removed, and leads"));
         }
-        let now = world.now;
-        world.data.remove(&pod);
-        if let Some(member) = world.members.get_mut(&pod) {
+        let now = cluster.now;
+        cluster.data.remove(&pod);
+        if let Some(member) = cluster.members.get_mut(&pod) {
             member.up = Timestamp::MAX;
         }
-        world.goes_on(now);
-        if world.leader(&etcd).is_none() {
-            world.breaks(format!("{etcd} has no quorum without {pod}"));
+        cluster.advance(now);
+        if cluster.leader(&etcd).is_none() {
+            cluster.breaks(format!("{etcd} has no quorum without {pod}"));
         }
     }
 
@@ -826,9 +826,9 @@ impl Members {
         &self,
         snapshot: &TaskSnapshot,
     ) -> watch::Receiver<SnapshotWork> {
-        let mut world = self.world();
-        let (tell, told) = watch::channel(SnapshotWork::Verifying);
-        *world.reads.entry(snapshot.name.clone()).or_default() += 1;
+        let mut cluster = self.cluster();
+        let (sender, receiver) = watch::channel(SnapshotWork::Verifying);
+        *cluster.reads.entry(snapshot.name.clone()).or_default() += 1;
         let etcd = snapshot
             .name
             .strip_prefix("Full-")
@@ -839,8 +839,8 @@ impl Members {
             bytes: 1,
             sha256: "00".to_owned(),
         };
-        let at = world.now + millis(600);
-        world.reading.push((at, tell, work, etcd));
-        told
+        let at = cluster.now + millis(600);
+        cluster.reading.push((at, sender, work, etcd));
+        receiver
     }
 }

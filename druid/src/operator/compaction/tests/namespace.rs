@@ -20,13 +20,13 @@ use tokio::task::JoinHandle;
 
 use crate::clock::now;
 use crate::operator::compaction::{Counts, Settings, run};
-use crate::operator::ops_task::tests::bed::Bed;
+use crate::operator::ops_task::tests::fixture::Fixture;
 use crate::operator::store::Namespaces;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
-pub(in crate::operator) struct Room {
-    pub(in crate::operator) bed: Bed,
+pub(in crate::operator) struct TestNamespace {
+    pub(in crate::operator) fixture: Fixture,
     pub(in crate::operator) counts: Counts,
     pub(in crate::operator) limits: Limits,
 }
@@ -52,11 +52,11 @@ fn config() -> Compaction {
     Config::read(file).unwrap().config.compaction.unwrap()
 }
 
-impl Room {
+impl TestNamespace {
     pub(in crate::operator) async fn new(namespace: &str) -> Self {
         let short = SignedDuration::from_millis(300);
         Self {
-            bed: Bed::new(namespace).await,
+            fixture: Fixture::new(namespace).await,
             counts: Counts::default(),
             limits: Limits {
                 backoff: Backoff {
@@ -73,13 +73,13 @@ impl Room {
         let settings = Settings {
             config: config(),
             limits: self.limits,
-            namespaces: Namespaces(vec![self.bed.namespace.clone()]),
+            namespaces: Namespaces(vec![self.fixture.namespace.clone()]),
             host_paths: <_>::default(),
             instance: Some("test".to_owned()),
-            sidecars: self.bed.sidecars(),
+            sidecars: self.fixture.sidecars(),
             metrics: self.counts.clone(),
         };
-        let client = self.bed.client.clone();
+        let client = self.fixture.client.clone();
         Operator(tokio::spawn(run(client, settings, std::future::pending())))
     }
 
@@ -98,7 +98,7 @@ impl Room {
         backup: Value,
         events: u64,
     ) -> Value {
-        let etcd = self.bed.etcd_with(name, port, backup).await;
+        let etcd = self.fixture.etcd_with(name, port, backup).await;
         let labels = json!({ "app": name });
         let container =
             |container: &str| json!({ "name": container, "image": format!("i/{container}:live") });
@@ -134,7 +134,7 @@ impl Room {
         K: Clone + std::fmt::Debug + DeserializeOwned + serde::Serialize,
     {
         let object = serde_json::from_value(object).unwrap();
-        let api = self.bed.api::<K>();
+        let api = self.fixture.api::<K>();
         api.create(&PostParams::default(), &object).await.unwrap()
     }
 
@@ -143,7 +143,7 @@ impl Room {
         let spec = json!({ "holderIdentity": revision.to_string(),
             "renewTime": format!("{:.6}", now()) });
         let patch = json!({ "spec": spec });
-        let api = self.bed.api::<Lease>();
+        let api = self.fixture.api::<Lease>();
         let (name, params) = (format!("{etcd}-{kind}-snap"), PatchParams::default());
         api.patch(&name, &params, &Patch::Merge(&patch))
             .await
@@ -155,7 +155,7 @@ impl Room {
         K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
         K: Clone + std::fmt::Debug + DeserializeOwned,
     {
-        let api = self.bed.api::<K>();
+        let api = self.fixture.api::<K>();
         let (params, patch) = (PatchParams::default(), Patch::Merge(&patch));
         api.patch(name, &params, &patch).await.unwrap();
     }
@@ -165,7 +165,7 @@ impl Room {
         K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
         K: Clone + std::fmt::Debug + DeserializeOwned,
     {
-        let api = self.bed.api::<K>();
+        let api = self.fixture.api::<K>();
         let patch = json!({ "status": patch });
         let (params, patch) = (PatchParams::default(), Patch::Merge(&patch));
         api.patch_status(name, &params, &patch).await.unwrap();
@@ -177,7 +177,7 @@ impl Room {
         K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
         K: Clone + std::fmt::Debug + DeserializeOwned + serde::Serialize,
     {
-        let found = self.bed.api::<K>().get_opt(name).await.unwrap();
+        let found = self.fixture.api::<K>().get_opt(name).await.unwrap();
         serde_json::to_value(found).unwrap()
     }
 
@@ -198,7 +198,7 @@ impl Room {
                 return object;
             }
             assert!(
-                began.elapsed() < PATIENCE,
+                began.elapsed() < TIMEOUT,
                 "{name} is not as expected: {object:#}\n{}",
                 self.counts.text()
             );
@@ -278,7 +278,7 @@ impl Room {
     }
 
     /// The condition, once it has this reason.
-    pub(in crate::operator) async fn told(&self, etcd: &str, reason: &str) -> Value {
+    pub(in crate::operator) async fn await_event(&self, etcd: &str, reason: &str) -> Value {
         let found =
             self.when::<druid_core::api::Etcd>(etcd, |it| condition(it)["reason"] == reason);
         condition(&found.await)

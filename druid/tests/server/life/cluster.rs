@@ -17,14 +17,14 @@ use super::writer::{Writer, ask, keys};
 use crate::common_agent::{Pod, Pods, get, is_alive};
 use crate::leases::Leases;
 
-/// Between two looks at what runs.
-const LOOK: Duration = Duration::from_millis(100);
+/// Between two checks of what runs.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// For everything to become well.
-const PATIENCE: Duration = Duration::from_mins(4);
+const TIMEOUT: Duration = Duration::from_mins(4);
 /// For a pod to stop in good order.
 const GRACE: Duration = Duration::from_secs(3);
 
-pub(crate) struct World {
+pub(crate) struct TestCluster {
     pub(super) pods: Pods,
     pub(super) leases: Leases,
     pub(super) writer: Writer,
@@ -62,17 +62,17 @@ fn flags(member: &Pod, store: Option<&str>) -> Vec<String> {
     flags
 }
 
-impl World {
+impl TestCluster {
     /// Lives it. Returns how many writes were acknowledged.
     pub(crate) fn live(life: &Life) -> Result<u64, String> {
-        let mut world = Self::new(life);
-        let done = world.all(&life.steps);
-        let said = done.map_err(|why| format!("{why}\n{}", world.said()));
+        let mut cluster = Self::new(life);
+        let done = cluster.all(&life.steps);
+        let said = done.map_err(|why| format!("{why}\n{}", cluster.said()));
         if said.is_err() {
-            world.pods.dir.disable_cleanup(true);
+            cluster.pods.dir.disable_cleanup(true);
         }
         said?;
-        let count = world.writer.acknowledged().count;
+        let count = cluster.writer.acknowledged().count;
         Ok(count)
     }
 
@@ -87,7 +87,7 @@ impl World {
             member.server_args = flags(member, life.stored.then_some(&shared));
         }
         let ports = pods.members.iter().map(|it| it.client).collect();
-        let mut world = Self {
+        let mut cluster = Self {
             pods,
             leases,
             writer: Writer::start(ports),
@@ -98,9 +98,9 @@ impl World {
             intact: [true; 3],
             tasks: 0,
         };
-        world.mount();
-        world.each(Self::start);
-        world
+        cluster.mount();
+        cluster.each(Self::start);
+        cluster
     }
 
     fn all(&mut self, steps: &[Step]) -> Result<(), String> {
@@ -146,8 +146,8 @@ impl World {
 
     fn pass(&mut self, tenths: u8) {
         for _ in 0..tenths {
-            self.tend();
-            std::thread::sleep(LOOK);
+            self.run_kubelet();
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -164,11 +164,11 @@ impl World {
     pub(super) fn start(&mut self, member: usize) {
         self.on[member] = true;
         self.hang(member, false);
-        self.tend();
+        self.run_kubelet();
     }
 
     /// Starts the containers of pods that run and have ended, as a kubelet does.
-    pub(super) fn tend(&mut self) {
+    pub(super) fn run_kubelet(&mut self) {
         for (member, on) in self.pods.members.iter_mut().zip(self.on) {
             let over = |child: &mut Option<Child>| {
                 let running = child.as_mut().map(|it| it.try_wait().unwrap());
@@ -302,19 +302,19 @@ impl World {
         what: &str,
         mut so: impl FnMut(&mut Self) -> Result<(), String>,
     ) -> Result<(), String> {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         loop {
-            self.tend();
+            self.run_kubelet();
             let Err(why) = so(self) else { return Ok(()) };
             if Instant::now() > end {
-                return Err(format!("{what}: not after {PATIENCE:?}: {why}"));
+                return Err(format!("{what}: not after {TIMEOUT:?}: {why}"));
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
     /// Everything is there again, and nobody has a reason not to be well.
-    pub(super) fn mend(&mut self) {
+    pub(super) fn repair(&mut self) {
         self.leases.go_away(false);
         self.store(true);
         self.each(Self::start);
@@ -322,7 +322,7 @@ impl World {
 
     /// All is made well, and everything that was acknowledged has to be there.
     pub(super) fn check(&mut self) -> Result<(), String> {
-        self.mend();
+        self.repair();
         self.until("all are members of one cluster", |it| it.whole())?;
         let paused = self.writer.pause(true);
         let compared = self.compare();

@@ -41,7 +41,7 @@ pub(crate) fn helper(name: &str) -> PathBuf {
 
 /// Why there are no namespaces.
 #[derive(Debug, Error)]
-pub enum RoomError {
+pub enum NamespacesError {
     /// The process that makes them did not start.
     #[error(transparent)]
     Process(#[from] ProcessError),
@@ -69,7 +69,7 @@ pub(crate) enum Hold {
 
 /// The namespaces of a node.
 #[derive(Debug)]
-pub(crate) struct Room {
+pub(crate) struct Namespaces {
     init: Identity,
 }
 
@@ -85,14 +85,14 @@ pub(crate) struct Waiting {
 }
 
 /// Makes namespaces.
-pub(crate) fn make(
+pub(crate) fn create(
     layout: &Layout,
     tools: &Tools,
     etcd: &Path,
     hold: Hold,
-) -> Result<Waiting, RoomError> {
+) -> Result<Waiting, NamespacesError> {
     let script = layout.directory().join("enter.sh");
-    write_private(&script, ENTER).map_err(RoomError::First)?;
+    write_private(&script, ENTER).map_err(NamespacesError::First)?;
     let words = [
         "--fork",
         "--pid",
@@ -143,13 +143,15 @@ pub(crate) fn make(
     }
 }
 
-fn first(outer: &mut Child, layout: &Layout) -> Result<Identity, RoomError> {
-    let it = Identity::of(outer).map_err(RoomError::First)?;
+fn first(outer: &mut Child, layout: &Layout) -> Result<Identity, NamespacesError> {
+    let it = Identity::of(outer).map_err(NamespacesError::First)?;
     let start = Instant::now();
     loop {
         match it.child() {
             Ok(Some(init)) => return Ok(init),
-            Err(error) if start.elapsed() > ENTERED_WITHIN => return Err(RoomError::First(error)),
+            Err(error) if start.elapsed() > ENTERED_WITHIN => {
+                return Err(NamespacesError::First(error));
+            }
             Ok(None) | Err(_) => {}
         }
         if start.elapsed() > ENTERED_WITHIN || !matches!(outer.try_wait(), Ok(None)) {
@@ -159,21 +161,21 @@ fn first(outer: &mut Child, layout: &Layout) -> Result<Identity, RoomError> {
     }
 }
 
-fn not_entered(layout: &Layout) -> RoomError {
+fn not_entered(layout: &Layout) -> NamespacesError {
     let log = layout.log("node");
     let last = last_lines(&log);
-    RoomError::NotEntered { log, last }
+    NamespacesError::NotEntered { log, last }
 }
 
 impl Waiting {
     /// Lets it go on, after it was written down, and waits until it has a root of its own. The
     /// child holds it as [`Hold`] says.
-    pub(crate) fn enter(mut self) -> Result<(Child, Room), RoomError> {
-        let room = Room {
+    pub(crate) fn enter(mut self) -> Result<(Child, Namespaces), NamespacesError> {
+        let namespaces = Namespaces {
             init: self.init.clone(),
         };
-        match self.go_on(&room) {
-            Ok(()) => Ok((self.outer, room)),
+        match self.go_on(&namespaces) {
+            Ok(()) => Ok((self.outer, namespaces)),
             Err(error) => {
                 let _ = self.outer.kill();
                 let _ = self.outer.wait();
@@ -182,16 +184,16 @@ impl Waiting {
         }
     }
 
-    fn go_on(&mut self, room: &Room) -> Result<(), RoomError> {
+    fn go_on(&mut self, namespaces: &Namespaces) -> Result<(), NamespacesError> {
         if let Some(stdin) = &mut self.outer.stdin {
-            stdin.write_all(b"go\n").map_err(RoomError::First)?;
+            stdin.write_all(b"go\n").map_err(NamespacesError::First)?;
         }
         match self.hold {
             Hold::WhileWeRun => {}
             Hold::UntilDown => drop(self.outer.stdin.take()),
         }
         // Its root, which is another one only when all is done.
-        let ready = PathBuf::from(format!("/proc/{}/root/run/entered", room.init.pid()));
+        let ready = PathBuf::from(format!("/proc/{}/root/run/entered", namespaces.init.pid()));
         let start = Instant::now();
         while !ready.exists() {
             if start.elapsed() > ENTERED_WITHIN || !matches!(self.outer.try_wait(), Ok(None)) {
@@ -203,7 +205,7 @@ impl Waiting {
     }
 }
 
-impl Room {
+impl Namespaces {
     /// That of a node that was started before.
     pub(crate) fn of(init: Identity) -> Self {
         Self { init }

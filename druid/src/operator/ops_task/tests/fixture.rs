@@ -27,7 +27,7 @@ use crate::operator::leading::Sidecars;
 use crate::operator::ops_task::{Counts, Settings, run};
 
 /// How long anything may take to become so.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Where sidecars are on this machine, by namespace and Etcd.
 #[derive(Clone, Debug, Default)]
@@ -52,7 +52,7 @@ impl Ports {
     }
 }
 
-pub(in crate::operator) struct Bed {
+pub(in crate::operator) struct Fixture {
     pub(in crate::operator) client: Client,
     pub(in crate::operator) namespace: String,
     pub(super) counts: Counts,
@@ -71,7 +71,7 @@ impl Drop for Operator {
     }
 }
 
-impl Bed {
+impl Fixture {
     pub(in crate::operator) async fn new(namespace: &str) -> Self {
         // Another test may have done so.
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
@@ -163,9 +163,9 @@ impl Bed {
         }))
         .unwrap();
         let api = self.api::<Etcd>();
-        let made = api.create(&PostParams::default(), &object).await.unwrap();
+        let created = api.create(&PostParams::default(), &object).await.unwrap();
         self.ready(name, "True").await;
-        serde_json::to_value(made).unwrap()
+        serde_json::to_value(created).unwrap()
     }
 
     pub(super) async fn ready(&self, name: &str, status: &str) {
@@ -218,7 +218,7 @@ impl Bed {
                 return task;
             }
             assert!(
-                began.elapsed() < PATIENCE,
+                began.elapsed() < TIMEOUT,
                 "{name} is not as expected: {task:#}"
             );
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -247,23 +247,23 @@ impl Bed {
 
     /// Type and reason of the Events of a task, in order.
     /// People are told once the status is written: waits until they were of this.
-    pub(in crate::operator) async fn events(
+    pub(in crate::operator) async fn await_event(
         &self,
         name: &str,
         last: &str,
     ) -> Vec<(String, String)> {
         let began = Instant::now();
         loop {
-            let events = self.told(name).await;
+            let events = self.events(name).await;
             if events.last().is_some_and(|(_, reason)| reason == last) {
                 return events;
             }
-            assert!(began.elapsed() < PATIENCE, "{name} {last}: {events:?}");
+            assert!(began.elapsed() < TIMEOUT, "{name} {last}: {events:?}");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
 
-    async fn told(&self, name: &str) -> Vec<(String, String)> {
+    async fn events(&self, name: &str) -> Vec<(String, String)> {
         let (api, all) = (self.api::<Event>(), ListParams::default());
         let mut events = api.list(&all).await.unwrap().items;
         let of_it =
@@ -312,7 +312,7 @@ async fn define(client: &Client) {
             if conditions.unwrap_or_default().iter().any(served) {
                 break;
             }
-            assert!(began.elapsed() < PATIENCE, "{name} is not served");
+            assert!(began.elapsed() < TIMEOUT, "{name} is not served");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }

@@ -14,7 +14,7 @@ use thiserror::Error;
 
 use super::MEMBERS;
 use super::audit;
-use crate::install::{self, By, Installed};
+use crate::install::{self, Installed, Installer};
 use crate::target::Target;
 use xtask::command::output;
 use xtask::root;
@@ -32,7 +32,7 @@ const REQUEST: &str = "--request-timeout=20s";
 
 /// Why nothing is made.
 #[derive(Debug, Error)]
-enum StageError {
+enum SetupError {
     /// The gate is for all.
     #[error(
         "the cluster has other Etcds, which the gate would upgrade too: {}; delete them, or bring up \
@@ -61,9 +61,9 @@ enum StageError {
 }
 
 /// What was made.
-pub(super) struct Stage {
+pub(super) struct Setup {
     cluster: Target,
-    by: By,
+    by: Installer,
     installed: Option<Installed>,
     namespace: bool,
     bucket: Option<String>,
@@ -75,9 +75,9 @@ pub(super) fn releases() -> Result<[Version; 2], Box<dyn Error>> {
     Ok([old.parse()?, new.parse()?])
 }
 
-impl Stage {
+impl Setup {
     /// Nothing, in a cluster that is up.
-    pub(super) fn new(cluster: Target, by: By) -> Result<Self, Box<dyn Error>> {
+    pub(super) fn new(cluster: Target, by: Installer) -> Result<Self, Box<dyn Error>> {
         cluster.kubectl()?;
         Ok(Self {
             cluster,
@@ -115,7 +115,7 @@ impl Stage {
         // Before the first thing is changed.
         let others = self.etcds()?;
         if !others.is_empty() {
-            return Err(StageError::Others(others).into());
+            return Err(SetupError::Others(others).into());
         }
         let installed = install::install(
             &self.cluster,
@@ -125,7 +125,7 @@ impl Stage {
             &mut self.installed,
         )?;
         if !installed {
-            return Err(StageError::NotReady.into());
+            return Err(SetupError::NotReady.into());
         }
         Ok(())
     }
@@ -148,7 +148,7 @@ impl Stage {
     }
 
     /// Makes the namespace. One that is left of a demo that was killed is removed first.
-    pub(super) fn make_namespace(&mut self) -> Result<(), Box<dyn Error>> {
+    pub(super) fn create_namespace(&mut self) -> Result<(), Box<dyn Error>> {
         let find = |selector: &[&str]| -> Result<bool, Box<dyn Error>> {
             let mut kubectl = self.kubectl()?;
             kubectl.args(["get", "namespaces", "--output=name", REQUEST]);
@@ -161,7 +161,7 @@ impl Stage {
             self.namespace = true;
             self.remove_namespace()?;
         } else if find(&[])? {
-            return Err(StageError::Namespace.into());
+            return Err(SetupError::Namespace.into());
         }
         let (key, value) = LABEL.split_once('=').unwrap_or((LABEL, ""));
         let namespace = json!({
@@ -174,7 +174,7 @@ impl Stage {
 
     /// Makes the Etcd: that of `deploy/example.yaml`, with a directory of its own for backups, or what
     /// is in a file.
-    pub(super) fn make_etcd(
+    pub(super) fn create_etcd(
         &mut self,
         file: Option<&Path>,
         started: Timestamp,
@@ -191,10 +191,10 @@ impl Stage {
                 object["metadata"]["name"] = ETCD.into();
                 etcds += 1;
                 if object["spec"]["replicas"] != MEMBERS {
-                    return Err(StageError::Replicas(path).into());
+                    return Err(SetupError::Replicas(path).into());
                 }
                 if object["spec"]["backup"]["store"].is_null() {
-                    return Err(StageError::Store(path).into());
+                    return Err(SetupError::Store(path).into());
                 }
                 if file.is_none() {
                     let bucket = format!("{NAMESPACE}-{}", started.as_millisecond());
@@ -206,20 +206,20 @@ impl Stage {
             }
         }
         if etcds != 1 {
-            return Err(StageError::Etcds(path, etcds).into());
+            return Err(SetupError::Etcds(path, etcds).into());
         }
         install::apply(&self.cluster, &objects)
     }
 
     /// Makes the pod of the load, and returns the command that talks to it.
-    pub(super) fn make_load(&self, started: Timestamp) -> Result<Command, Box<dyn Error>> {
+    pub(super) fn create_load(&self, started: Timestamp) -> Result<Command, Box<dyn Error>> {
         let members = (0..MEMBERS)
             .map(|it| format!("{ETCD}-{it}=http://{ETCD}-{it}.{ETCD}-peer.{NAMESPACE}.svc:2379"));
         let members: Vec<_> = members.collect();
         let build = &self
             .installed
             .as_ref()
-            .ok_or(StageError::NotInstalled)?
+            .ok_or(SetupError::NotInstalled)?
             .build;
         let seed = started.subsec_nanosecond().unsigned_abs();
         let pod = json!({
@@ -262,7 +262,7 @@ impl Stage {
 
     /// Switches the gate: its configuration, and what makes the operator read it.
     pub(super) fn switch(&self, gate: bool) -> Result<(), Box<dyn Error>> {
-        let installed = self.installed.as_ref().ok_or(StageError::NotInstalled)?;
+        let installed = self.installed.as_ref().ok_or(SetupError::NotInstalled)?;
         install::switch(&self.cluster, Some(gate), installed)
     }
 

@@ -80,23 +80,23 @@ pub(crate) fn verified(store: &Path) -> serde_json::Value {
 }
 
 /// A directory with a store in it, and room for a data directory.
-pub(crate) struct Place(TempDir);
+pub(crate) struct Workdir(TempDir);
 
-impl Place {
+impl Workdir {
     pub(crate) fn new() -> Self {
-        let place = Self(tempfile::tempdir().unwrap());
-        fs::create_dir_all(place.path("store/v2")).unwrap();
-        fs::create_dir_all(place.path("volume")).unwrap();
-        place
+        let workdir = Self(tempfile::tempdir().unwrap());
+        fs::create_dir_all(workdir.path("store/v2")).unwrap();
+        fs::create_dir_all(workdir.path("volume")).unwrap();
+        workdir
     }
 
     /// With a store that etcd-backup-restore wrote.
     pub(crate) fn genuine() -> Self {
-        let place = Self::new();
+        let workdir = Self::new();
         for name in [FULL, DELTA] {
-            place.put(name, &genuine(name));
+            workdir.put(name, &genuine(name));
         }
-        place
+        workdir
     }
 
     pub(crate) fn path(&self, below: &str) -> PathBuf {
@@ -163,7 +163,7 @@ pub(crate) fn value(of: i64) -> Vec<u8> {
 }
 
 /// A base of so many revisions and a delta of half as many, with values of 1 KiB.
-pub(crate) fn large(place: &Place, base: i64) {
+pub(crate) fn large(workdir: &Workdir, base: i64) {
     let mut writer = Writer::new(PageSize::DEFAULT);
     writer.bucket(bucket::KEY).unwrap();
     for at in 2..=base {
@@ -186,7 +186,7 @@ pub(crate) fn large(place: &Place, base: i64) {
     full.append(writer.out());
     let digest = Sha256::digest(&full);
     full.extend_from_slice(&digest);
-    place.put(
+    workdir.put(
         &format!("Full-00000000-{base:08}-1795360000.gz"),
         &gz(&full),
     );
@@ -209,7 +209,7 @@ pub(crate) fn large(place: &Place, base: i64) {
         encoder.push(&event, &mut delta).unwrap();
     }
     encoder.finish(&mut delta).unwrap();
-    place.put(
+    workdir.put(
         &format!("Incr-{:08}-{last:08}-1795360001.gz", base + 1),
         &gz(&delta),
     );
