@@ -1,5 +1,5 @@
 //! Generates the etcd client from its proto file, with compilers written in Rust: building druid
-//! takes no `protoc`. Tells the linker which functions a sidecar that is idle has called, and
+//! takes no `protoc`. Tells the linker which functions a sidecar and the operator call, and
 //! `druid-etcd` where its copies of etcd are.
 
 use std::env;
@@ -20,7 +20,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Puts the functions that a sidecar calls next to each other (`cargo xtask order` writes the list).
+/// Puts the functions that a sidecar and the operator call next to each other (`cargo xtask order` writes the list).
 /// The kernel maps sixteen pages for each one that is touched: scattered over the program, a megabyte
 /// and a half of functions take eleven to twelve, and together they take three. A name has a hash of the
 /// crates that it is made from, and one that is not there any more is passed over: after another release of

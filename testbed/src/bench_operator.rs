@@ -17,6 +17,8 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, ListParams, ObjectMeta, Patch, PatchParams, PostParams};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config, ResourceExt as _};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::{Value, json};
 use testbed::cluster::{ControlPlane, ControlPlaneError};
 use thiserror::Error;
@@ -64,28 +66,60 @@ const AT_ONCE: usize = 16;
 /// How often members renew their leases.
 const RENEWED: Duration = Duration::from_secs(10);
 /// Where everything is.
-const SPACE: &str = "default";
+const NAMESPACE: &str = "default";
 /// For anything to come about.
-const PATIENCE: u64 = 600;
+const TIMEOUT: u64 = 600;
 
 /// Runs it.
 pub(crate) fn run(options: &Operator) -> Result<ExitCode, Box<dyn std::error::Error>> {
     let druid = build_druid(Profile::Release)?;
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    let dir = tempfile::Builder::new().prefix("druid-bench-").tempdir()?;
-    let control_plane = ControlPlane::start(dir.path()).map_err(BenchError::from)?;
-    crds(&druid, &control_plane)?;
-    let operator = Running::start(&druid, &control_plane, dir.path())?;
-    let measured = runtime.block_on(measure(options, &control_plane, &operator));
-    drop(operator);
-    let rows = measured?;
+    let rows = with_operator(&druid, Command::new(&druid), async |on, operator| {
+        measure(options, on, operator).await
+    })?;
     println!("\n| work | measured | gate | etcd-druid |\n|---|---|---|---|");
     for row in rows {
         println!("{row}");
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Lets the operator that `command` starts bring a few Etcds up and keep them, and ends it in order.
+pub(crate) fn exercise(druid: &Path, command: Command) -> Result<(), Box<dyn std::error::Error>> {
+    const ETCDS: usize = 3;
+    const MEMBERS: usize = 3;
+    with_operator(druid, command, async |on, operator| {
+        let client = client(on).await?;
+        create(&client, 0..ETCDS, MEMBERS).await?;
+        sets(&client, ETCDS).await?;
+        tokio::spawn(renew(client.clone(), ETCDS, MEMBERS));
+        play(&client, MEMBERS).await?;
+        well(&client, ETCDS).await?;
+        tokio::time::sleep(3 * RENEWED).await;
+        operator
+            .terminate()
+            .map_err(|it| BenchError::Io("druid operator", it))
+    })
+}
+
+fn with_operator<T>(
+    druid: &Path,
+    command: Command,
+    work: impl AsyncFnOnce(&ControlPlane, &mut Running) -> Result<T, BenchError>,
+) -> Result<T, Box<dyn std::error::Error>> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let dir = tempfile::Builder::new().prefix("druid-bench-").tempdir()?;
+    let control_plane = ControlPlane::start(dir.path()).map_err(BenchError::from)?;
+    crds(druid, &control_plane)?;
+    let mut operator = Running::start(command, &control_plane, dir.path())?;
+    Ok(runtime.block_on(work(&control_plane, &mut operator))?)
+}
+
+async fn client(on: &ControlPlane) -> Result<Client, BenchError> {
+    let file = Kubeconfig::read_from(on.layout().kubeconfig())?;
+    let config = Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
+    Ok(Client::try_from(config)?)
 }
 
 /// The operator, for as long as it is measured.
@@ -95,7 +129,7 @@ struct Running {
 }
 
 impl Running {
-    fn start(druid: &Path, on: &ControlPlane, dir: &Path) -> Result<Self, BenchError> {
+    fn start(mut druid: Command, on: &ControlPlane, dir: &Path) -> Result<Self, BenchError> {
         let config = dir.join("operator.yaml");
         let text = json!({
             "apiVersion": "config.druid.gardener.cloud/v1alpha1",
@@ -103,12 +137,13 @@ impl Running {
             "clientConnection": { "qps": -1 },
             "leaderElection": { "enabled": true },
             "server": { "metrics": { "bindAddress": "127.0.0.1", "port": 18_080 } },
-            "controllers": { "etcd": { "enableEtcdSpecAutoReconcile": true } },
+            // There are no members to upgrade: whoever asks for it waits for a slot.
+            "controllers": { "etcd": { "enableEtcdSpecAutoReconcile": true, "maxConcurrentUpgrades": 0 } },
         });
         std::fs::write(&config, text.to_string()).map_err(|it| BenchError::Io("file", it))?;
         let log = dir.join("operator.log");
         let file = File::create(&log).map_err(|it| BenchError::Io("file", it))?;
-        let child = Command::new(druid)
+        let child = druid
             .arg("operator")
             .arg("--config")
             .arg(config)
@@ -121,6 +156,12 @@ impl Running {
             .spawn();
         let child = child.map_err(|it| BenchError::Io("druid operator", it))?;
         Ok(Self { child, log })
+    }
+
+    fn terminate(&mut self) -> std::io::Result<()> {
+        let id = self.child.id().try_into().map_err(std::io::Error::other)?;
+        kill(Pid::from_raw(id), Signal::SIGTERM)?;
+        self.child.wait().map(drop)
     }
 
     /// A line of `/proc/PID/status`, KiB.
@@ -173,9 +214,7 @@ async fn measure(
     on: &ControlPlane,
     operator: &Running,
 ) -> Result<Vec<String>, BenchError> {
-    let file = Kubeconfig::read_from(on.layout().kubeconfig())?;
-    let config = Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
-    let client = Client::try_from(config)?;
+    let client = client(on).await?;
     let audit = on.layout().audit_log();
     let mut rows = Vec::new();
 
@@ -189,7 +228,7 @@ async fn measure(
 
     let second = (2 * first).min(options.etcds);
     let began = Instant::now();
-    make(&client, first..second, options.members).await?;
+    create(&client, first..second, options.members).await?;
     let took = began.elapsed().as_secs_f64();
     sets(&client, second).await?;
     let late = lateness(&audit)?;
@@ -198,32 +237,44 @@ async fn measure(
         second - first,
     ));
 
-    make(&client, second..options.etcds, options.members).await?;
+    create(&client, second..options.etcds, options.members).await?;
     sets(&client, options.etcds).await?;
     println!(
         "{} Etcds with {} members each are made",
         options.etcds, options.members
     );
     let renewing = tokio::spawn(renew(client.clone(), options.etcds, options.members));
-    play(&client, options).await?;
+    play(&client, options.members).await?;
     well(&client, options.etcds).await?;
     println!("all are well; nothing happens from now on");
     tokio::time::sleep(Duration::from_secs(75)).await;
 
-    let before = writes(&audit)?;
+    rows.extend(idle(options, &audit, operator).await?);
+    rows.push(waiting(options, &audit, &client).await?);
+    renewing.abort();
+    Ok(rows)
+}
+
+async fn idle(
+    options: &Operator,
+    audit: &Path,
+    operator: &Running,
+) -> Result<Vec<String>, BenchError> {
+    let before = writes(audit)?;
     let cpu = cpu(operator);
     tokio::time::sleep(Duration::from_secs(options.idle)).await;
-    let written = writes(&audit)? - before;
+    let written = writes(audit)? - before;
     let busy = self::cpu(operator) - cpu;
-    renewing.abort();
+    let mut rows = Vec::new();
     let per_minute = written * 60 / usize::try_from(options.idle.max(1)).unwrap_or(60);
     rows.push(format!(
         "| {} idle Etcds of {} members, leases renewed every {} s: API writes of the operator | {per_minute} per minute | 0 | 4727 (of 200) |",
         options.etcds, options.members, RENEWED.as_secs(),
     ));
     rows.push(format!(
-        "| the same: memory (RSS; most it ever had) | {} MiB; {} MiB | <= 64 MB | 77 MB (of 200) |",
+        "| the same: memory (RSS; of it not of a file; most it ever had) | {} MiB; {} MiB; {} MiB | <= 40 MiB | 77 MB (of 200) |",
         operator.kib("VmRSS:") / 1024,
+        operator.kib("RssAnon:") / 1024,
         operator.kib("VmHWM:") / 1024,
     ));
     rows.push(format!(
@@ -231,6 +282,33 @@ async fn measure(
         100.0 * busy / f64::from(u32::try_from(options.idle.max(1)).unwrap_or(60)),
     ));
     Ok(rows)
+}
+
+/// Asks all for an upgrade, and counts what the operator reads while they wait for a slot.
+async fn waiting(options: &Operator, audit: &Path, client: &Client) -> Result<String, BenchError> {
+    let api: Api<Etcd> = Api::namespaced(client.clone(), NAMESPACE);
+    let (params, upgrade) = (
+        PatchParams::default(),
+        Patch::Merge(json!({ "spec": { "upgrade": { "enabled": true } } })),
+    );
+    for number in 0..options.etcds {
+        api.patch(&format!("e{number}"), &params, &upgrade).await?;
+    }
+    until("that all Etcds wait for a slot", || async {
+        let all = api.list(&ListParams::default()).await?;
+        Ok(all.items.iter().all(|it| {
+            let operation = it.status.as_ref().and_then(|it| it.last_operation.as_ref());
+            operation.is_some_and(|it| it.description.contains("maxConcurrentUpgrades"))
+        }))
+    })
+    .await?;
+    let before = reads(audit)?;
+    tokio::time::sleep(Duration::from_secs(options.idle)).await;
+    let read = reads(audit)? - before;
+    Ok(format!(
+        "| all of them wait for a slot to upgrade in: API reads of the operator | {read} in {} s | < 50 a second | - |",
+        options.idle
+    ))
 }
 
 /// Seconds of CPU that the operator has used.
@@ -271,16 +349,16 @@ fn etcd(number: usize, members: usize) -> Result<Etcd, serde_json::Error> {
         "replicas": members, "labels": { "app": "bench" }, "etcd": {}, "backup": {},
     }))?;
     let mut etcd = Etcd::new(&format!("e{number}"), spec);
-    etcd.metadata.namespace = Some(SPACE.to_owned());
+    etcd.metadata.namespace = Some(NAMESPACE.to_owned());
     Ok(etcd)
 }
 
-async fn make(
+async fn create(
     client: &Client,
     which: std::ops::Range<usize>,
     members: usize,
 ) -> Result<(), BenchError> {
-    let api: Api<Etcd> = Api::namespaced(client.clone(), SPACE);
+    let api: Api<Etcd> = Api::namespaced(client.clone(), NAMESPACE);
     let etcds = which
         .map(|number| etcd(number, members))
         .collect::<Result<Vec<_>, _>>()?;
@@ -300,8 +378,8 @@ where
 {
     let began = Instant::now();
     while !ask().await? {
-        if began.elapsed() > Duration::from_secs(PATIENCE) {
-            return Err(BenchError::Late(what, PATIENCE));
+        if began.elapsed() > Duration::from_secs(TIMEOUT) {
+            return Err(BenchError::Late(what, TIMEOUT));
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
@@ -309,7 +387,7 @@ where
 }
 
 async fn sets(client: &Client, count: usize) -> Result<(), BenchError> {
-    let api: Api<StatefulSet> = Api::namespaced(client.clone(), SPACE);
+    let api: Api<StatefulSet> = Api::namespaced(client.clone(), NAMESPACE);
     until("a StatefulSet for each Etcd", || async {
         Ok(api.list_metadata(&ListParams::default()).await?.items.len() >= count)
     })
@@ -318,7 +396,7 @@ async fn sets(client: &Client, count: usize) -> Result<(), BenchError> {
 
 /// Until every Etcd says that all its members are ready.
 async fn well(client: &Client, count: usize) -> Result<(), BenchError> {
-    let api: Api<Etcd> = Api::namespaced(client.clone(), SPACE);
+    let api: Api<Etcd> = Api::namespaced(client.clone(), NAMESPACE);
     until("that all Etcds are well", || async {
         let all = api.list(&ListParams::default()).await?;
         let well = all.items.iter().filter(|it| {
@@ -332,18 +410,18 @@ async fn well(client: &Client, count: usize) -> Result<(), BenchError> {
 }
 
 /// Plays the controller of `StatefulSets` and the kubelets.
-async fn play(client: &Client, options: &Operator) -> Result<(), BenchError> {
-    let sets: Api<StatefulSet> = Api::namespaced(client.clone(), SPACE);
+async fn play(client: &Client, members: usize) -> Result<(), BenchError> {
+    let sets: Api<StatefulSet> = Api::namespaced(client.clone(), NAMESPACE);
     let all = sets.list(&ListParams::default()).await?;
-    let each = stream::iter(all.items).map(|set| play_one(client, set, options.members));
+    let each = stream::iter(all.items).map(|set| play_one(client, set, members));
     each.buffer_unordered(AT_ONCE)
         .try_for_each(|()| async { Ok(()) })
         .await
 }
 
 async fn play_one(client: &Client, set: StatefulSet, members: usize) -> Result<(), BenchError> {
-    let sets: Api<StatefulSet> = Api::namespaced(client.clone(), SPACE);
-    let pods: Api<Pod> = Api::namespaced(client.clone(), SPACE);
+    let sets: Api<StatefulSet> = Api::namespaced(client.clone(), NAMESPACE);
+    let pods: Api<Pod> = Api::namespaced(client.clone(), NAMESPACE);
     let name = set.name_any();
     let labels = set
         .spec
@@ -410,7 +488,7 @@ fn now() -> jiff::Timestamp {
 
 /// Plays the sidecars: every lease of a member, again and again.
 async fn renew(client: Client, etcds: usize, members: usize) {
-    let api: Api<Lease> = Api::namespaced(client, SPACE);
+    let api: Api<Lease> = Api::namespaced(client, NAMESPACE);
     loop {
         let began = Instant::now();
         let names =
@@ -436,16 +514,27 @@ async fn renew(client: Client, etcds: usize, members: usize) {
     }
 }
 
-/// The lines of the audit log that are about what the operator wrote, the election aside.
-fn events(audit: &Path) -> Result<impl Iterator<Item = Value>, BenchError> {
+/// The lines of the audit log, the election aside.
+fn requests(audit: &Path) -> Result<impl Iterator<Item = Value>, BenchError> {
     let file = File::open(audit).map_err(|it| BenchError::Io("audit log", it))?;
     let lines = BufReader::new(file).lines().map_while(Result::ok);
-    let events = lines.filter_map(|it| serde_json::from_str::<Value>(&it).ok());
-    Ok(events.filter(|it| {
-        let verb = it["verb"].as_str().unwrap_or_default();
-        !matches!(verb, "get" | "list" | "watch")
-            && it["objectRef"]["name"] != "druid-leader-election"
-    }))
+    let all = lines.filter_map(|it| serde_json::from_str::<Value>(&it).ok());
+    Ok(all.filter(|it| it["objectRef"]["name"] != "druid-leader-election"))
+}
+
+fn is_read(request: &Value) -> bool {
+    matches!(request["verb"].as_str(), Some("get" | "list" | "watch"))
+}
+
+/// Those that are about writes.
+fn events(audit: &Path) -> Result<impl Iterator<Item = Value>, BenchError> {
+    Ok(requests(audit)?.filter(|it| !is_read(it)))
+}
+
+/// Reads of all but the API server itself.
+fn reads(audit: &Path) -> Result<usize, BenchError> {
+    let counts = |it: &Value| is_read(it) && it["user"]["username"] != "system:apiserver";
+    Ok(requests(audit)?.filter(counts).count())
 }
 
 /// Writes of the operator, told by how it calls itself.
@@ -472,7 +561,7 @@ fn is_ours(event: &Value) -> bool {
 
 /// From the last Etcd that was made to the last `StatefulSet` that was, seconds.
 fn lateness(audit: &Path) -> Result<f64, BenchError> {
-    let (mut made, mut last) = (None, None);
+    let (mut created, mut last) = (None, None);
     for event in events(audit)? {
         let at = event["stageTimestamp"]
             .as_str()
@@ -483,13 +572,13 @@ fn lateness(audit: &Path) -> Result<f64, BenchError> {
             event["verb"].as_str(),
             event["objectRef"]["resource"].as_str(),
         ) {
-            (Some("create"), Some("etcds")) => made = made.max(at),
+            (Some("create"), Some("etcds")) => created = created.max(at),
             (Some("patch"), Some("statefulsets")) => last = last.max(at),
             _ => {}
         }
     }
-    let (Some(made), Some(last)) = (made, last) else {
+    let (Some(created), Some(last)) = (created, last) else {
         return Err(BenchError::Late("a StatefulSet", 0));
     };
-    Ok(last.duration_since(made).as_secs_f64())
+    Ok(last.duration_since(created).as_secs_f64())
 }

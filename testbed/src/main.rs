@@ -71,9 +71,10 @@ enum Task {
     /// `kubectl apply --server-side --kustomize deploy` installs the operator anywhere, and so does Helm.
     /// A test says when they are not what the code says.
     Manifests,
-    /// Find out which functions an idle `druid server` has called, and write druid/functions.txt anew
+    /// Find out which functions an idle sidecar and the operator have called, and write druid/functions.txt anew
     ///
-    /// The linker puts them next to each other, which is half of the memory of a sidecar. A list that is
+    /// The linker puts them next to each other, which is half of the memory of a sidecar, and a quarter of
+    /// the operator's. A list that is
     /// out of date costs memory and nothing else; `cargo xtask bench backup` shows how much. Needs
     /// valgrind (`apt-get install valgrind`), and takes some minutes.
     Order,

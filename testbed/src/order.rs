@@ -1,4 +1,4 @@
-//! `cargo xtask order`: which functions an idle sidecar has called, for the linker.
+//! `cargo xtask order`: which functions an idle sidecar and the operator have called, for the linker.
 #![expect(clippy::print_stdout, reason = "what a developer command says")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +11,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::bench_backup::{BenchError, Etcd, Running, free_port, sidecar};
+use crate::bench_operator;
 use xtask::command::{Profile, build_druid};
 use xtask::{etcd, root};
 
@@ -19,22 +20,52 @@ const LIST: &str = "druid/functions.txt";
 /// For a sidecar that is a hundred times slower than otherwise to have done everything once.
 const WORK: Duration = Duration::from_mins(2);
 
-/// Runs the sidecar under callgrind through a start, a full snapshot, deltas and its paths.
+/// Writes the list: the functions of a sidecar first, as there is one for each member, then those of the operator.
 pub(crate) fn run() -> Result<ExitCode, Box<dyn std::error::Error>> {
     let druid = build_druid(Profile::Release)?;
-    let [_, (_, program)] = etcd::of_the_graph()?;
     let dir = tempfile::Builder::new().prefix("druid-order-").tempdir()?;
-    let etcd = Etcd::start(&program, &dir.path().join("etcd"))?;
-    let port = free_port()?;
-    let found = dir.path().join("callgrind.out");
+    let profile = dir.path().join("callgrind.out");
+    let called = || -> Result<_, Box<dyn std::error::Error>> {
+        let names = functions(&fs::read_to_string(&profile)?, &druid);
+        fs::remove_file(&profile)?;
+        if names.is_empty() {
+            let line = "valgrind".to_owned();
+            return Err(BenchError::Failed { line }.into());
+        }
+        Ok(names)
+    };
+    exercise_sidecar(callgrind(&druid, &profile), dir.path())?;
+    let sidecar = called()?;
+    bench_operator::exercise(&druid, callgrind(&druid, &profile))?;
+    let operator = called()?;
+    let names: Vec<_> = sidecar
+        .iter()
+        .chain(operator.difference(&sidecar))
+        .cloned()
+        .collect();
+    let list = root().join(LIST);
+    fs::write(&list, names.join("\n") + "\n")?;
+    println!("{} functions: {}", names.len(), list.display());
+    Ok(ExitCode::SUCCESS)
+}
+
+fn callgrind(druid: &Path, profile: &Path) -> Command {
     let mut command = Command::new("valgrind");
     command
         .args(["--tool=callgrind", "--demangle=no"])
-        .arg(format!("--callgrind-out-file={}", found.display()))
-        .arg(&druid);
-    sidecar(&mut command, dir.path(), &etcd, port);
+        .arg(format!("--callgrind-out-file={}", profile.display()))
+        .arg(druid);
     // It begins itself anew without this, and valgrind would lose it.
     command.env("GLIBC_TUNABLES", "glibc.malloc.arena_max=1");
+    command
+}
+
+/// Leads the sidecar through a start, a full snapshot, deltas and its paths.
+fn exercise_sidecar(mut command: Command, dir: &Path) -> Result<(), Box<dyn std::error::Error>> {
+    let [_, (_, program)] = etcd::of_the_graph()?;
+    let etcd = Etcd::start(&program, &dir.join("etcd"))?;
+    let port = free_port()?;
+    sidecar(&mut command, dir, &etcd, port);
     let mut server = Running::start(command.stdout(Stdio::null()).stderr(Stdio::null()))?;
     let began = Instant::now();
     while began.elapsed() < WORK {
@@ -50,16 +81,7 @@ pub(crate) fn run() -> Result<ExitCode, Box<dyn std::error::Error>> {
     }
     kill(Pid::from_raw(server.id().try_into()?), Signal::SIGTERM)?;
     server.wait()?;
-    let names = Vec::from_iter(functions(&fs::read_to_string(&found)?, &druid));
-    if names.is_empty() {
-        return Err(Box::new(BenchError::Failed {
-            line: "valgrind".to_owned(),
-        }));
-    }
-    let list = root().join(LIST);
-    fs::write(&list, names.join("\n") + "\n")?;
-    println!("{} functions: {}", names.len(), list.display());
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// What it answers does not matter.

@@ -90,7 +90,7 @@ enum Task {
     Chaos(Rest),
     /// Write the manifests in deploy/ anew, and the chart in charts/ but for its templates
     Manifests(Rest),
-    /// Find out which functions an idle `druid server` has called, and write druid/functions.txt anew
+    /// Find out which functions an idle sidecar and the operator have called, and write druid/functions.txt anew
     Order(Rest),
     /// Compare what we render with what etcd-druid v0.37.1 rendered for the same objects
     Goldens(Rest),
