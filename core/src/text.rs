@@ -48,13 +48,13 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, NotText> {
 
 /// Where JSON cannot be read, and nothing of what is written there: it may be a secret.
 pub fn place_in_json(error: &serde_json::Error) -> String {
-    let said = error.to_string();
+    let message = error.to_string();
     // These name a field of ours.
     let ours = ["missing field `", "duplicate field `"];
-    let field = ours.iter().any(|it| said.starts_with(it));
+    let field = ours.iter().any(|it| message.starts_with(it));
     let why = match error.classify() {
         Category::Syntax | Category::Io => "this is no JSON",
-        Category::Data if field => said.split(" at line ").next().unwrap_or_default(),
+        Category::Data if field => message.split(" at line ").next().unwrap_or_default(),
         Category::Data => "this is not what belongs there",
         Category::Eof => "its end is missing",
     };

@@ -294,7 +294,7 @@ fn an_upgrade_is_a_bar_and_what_it_waits_for() {
 fn lines_say_what_is_new_and_nothing_twice() {
     let found = |upgrade: Value| [EtcdObject::from(with("main", upgrade))];
     let mut changes = Changes::default();
-    let mut said = Vec::new();
+    let mut message = Vec::new();
     for seen in [
         found(upgrade("Rolling", None, ROLLING, ["done", "now", "old"])),
         found(upgrade("Rolling", None, ROLLING, ["done", "now", "old"])),
@@ -306,10 +306,10 @@ fn lines_say_what_is_new_and_nothing_twice() {
         )),
         found(upgrade("Succeeded", None, "all", ["done", "done", "done"])),
     ] {
-        said.extend(changes.next(&Progress::all(&seen), now()));
+        message.extend(changes.next(&Progress::all(&seen), now()));
     }
-    said.extend(changes.next(&[], now()));
-    golden("kubectl-watch.txt", &Lines::from_iter(said));
+    message.extend(changes.next(&[], now()));
+    golden("kubectl-watch.txt", &Lines::from_iter(message));
 }
 
 #[test]

@@ -270,18 +270,18 @@ fn without_a_backup_there_is_nothing_to_restore() {
 
 #[test]
 fn the_commands_fit_the_cluster_and_its_store() {
-    let mut said = String::new();
+    let mut message = String::new();
     for replicas in [1, 3] {
         let mut seen = seen(StoreReport::Listed(read(&reported(&DELTAS, SIZE))));
         seen.etcd = etcd(replicas);
         for act in plan(&seen, now()).commands {
-            writeln!(said, "{replicas} {}", act.command.unwrap_or_default()).unwrap();
+            writeln!(message, "{replicas} {}", act.command.unwrap_or_default()).unwrap();
         }
     }
     let both = "druid verify s3://backups/shoot--main";
     let restore = "druid restore s3://backups/shoot--main --data-dir restored.etcd";
     assert_eq!(
-        said,
+        message,
         format!(
             "1 \n1 {both}\n1 {restore}\n\
              3 kubectl druid recover main -n shoot --confirm --wait\n3 {both}\n3 {restore}\n"

@@ -260,7 +260,7 @@ fn steady(message: &str) -> String {
     format!("Warning{}", claims.join("; Warning"))
 }
 
-fn said(case: &str, ours: bool, condition: &Condition) -> [String; 4] {
+fn fields_of(case: &str, ours: bool, condition: &Condition) -> [String; 4] {
     let Condition {
         kind,
         status,
@@ -289,7 +289,7 @@ fn said(case: &str, ours: bool, condition: &Condition) -> [String; 4] {
 fn compare(case: &str, golden: &EtcdStatus, ours: &EtcdStatus) {
     let conditions = |status: &EtcdStatus, is_ours| -> Vec<_> {
         let all = status.conditions.iter().flatten();
-        all.map(|it| said(case, is_ours, it)).collect()
+        all.map(|it| fields_of(case, is_ours, it)).collect()
     };
     assert_eq!(conditions(ours, true), conditions(golden, false), "{case}");
     assert_eq!(members(ours), members(golden), "{case}");

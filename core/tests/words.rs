@@ -130,7 +130,7 @@ fn refusals() -> Vec<Refusal> {
     ]
 }
 
-fn troubles() -> Vec<MemberProblem> {
+fn problems() -> Vec<MemberProblem> {
     vec![
         MemberProblem::Absent,
         MemberProblem::Failing {
@@ -178,11 +178,11 @@ fn whys() -> Vec<WaitReason> {
         WaitReason::ComingUp {
             member: m1(),
             version: NEW,
-            trouble: MemberProblem::NoLeader,
+            problem: MemberProblem::NoLeader,
         },
         WaitReason::Unhealthy {
             member: m1(),
-            trouble: MemberProblem::NoLeader,
+            problem: MemberProblem::NoLeader,
         },
         WaitReason::NotComparable("compacted".to_owned()),
         WaitReason::MembershipUnknown("refused".to_owned()),
@@ -213,7 +213,7 @@ fn whys() -> Vec<WaitReason> {
 }
 
 fn halts() -> Vec<Halt> {
-    let trouble = MemberProblem::NoLeader;
+    let problem = MemberProblem::NoLeader;
     vec![
         Halt::SnapshotFailed {
             failures: 3,
@@ -223,16 +223,16 @@ fn halts() -> Vec<Halt> {
             member: m1(),
             version: NEW,
             back: OLD,
-            trouble: trouble.clone(),
+            problem: problem.clone(),
         },
         Halt::StaysDown {
             member: m1(),
-            trouble: trouble.clone(),
+            problem: problem.clone(),
         },
         Halt::PutBackFailed {
             member: m1(),
             version: OLD,
-            trouble,
+            problem,
         },
         Halt::HashMismatch {
             revision: 5,
@@ -292,8 +292,8 @@ fn every_sentence_is_the_agreed_one() {
         line(format!("refusal {} [{member}] {}", report, report.remedy));
         assert_eq!(report.code, refusal.code());
     }
-    for trouble in troubles() {
-        line(format!("trouble m1 {trouble}"));
+    for problem in problems() {
+        line(format!("trouble m1 {problem}"));
     }
     for why in whys() {
         line(format!(

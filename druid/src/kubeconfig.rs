@@ -26,8 +26,8 @@ pub(crate) fn with_valid_token(mut config: Config) -> Result<Config, kube::Error
 /// An error and its causes, each said once.
 pub(crate) fn why(error: &(dyn Error + 'static)) -> String {
     let causes = || successors(Some(error), |it| (**it).source());
-    if let Some(said) = causes().find_map(discreet) {
-        return said;
+    if let Some(message) = causes().find_map(discreet) {
+        return message;
     }
     let mut text = String::new();
     for cause in causes().map(ToString::to_string) {
@@ -74,8 +74,8 @@ fn discreet(error: &(dyn Error + 'static)) -> Option<String> {
 
 fn of_login(error: &AuthError) -> Option<String> {
     if let AuthError::AuthExecRun { cmd, out } = error {
-        let said = String::from_utf8_lossy(&out.stderr);
-        let last = said.lines().map(str::trim).rfind(|it| !it.is_empty());
+        let message = String::from_utf8_lossy(&out.stderr);
+        let last = message.lines().map(str::trim).rfind(|it| !it.is_empty());
         let last = last.map_or_else(String::new, |it| format!(": {it}"));
         // Its arguments may be secrets, too.
         let mut words = cmd.split_whitespace();
@@ -112,7 +112,7 @@ mod tests {
                  command: sh, args: ['-c', '{script}']}}"
             )
         };
-        for (user, said) in [
+        for (user, message) in [
             ("token: SECRET: SECRET".to_owned(), "line 9"),
             (r#"token: "SEC\nSECRET""#.to_owned(), "invalid bearer token"),
             (exec("echo SECRET; exit 3"), "sh failed with exit status: 3"),
@@ -126,7 +126,7 @@ mod tests {
                 Ok::<_, Box<dyn Error>>(())
             };
             let why = why(&*created.await.unwrap_err());
-            assert!(why.contains(said), "{user}: {why}");
+            assert!(why.contains(message), "{user}: {why}");
             assert!(!why.contains("SECRET"), "{why}");
         }
     }

@@ -89,17 +89,17 @@ fn call(pods: &Pods, ca: &Authority, path: &str, body: &Value) -> Value {
     let dir = pods.dir.path();
     let own = (dir.join("client.crt"), dir.join("client.key"));
     let port = pods.members[0].client;
-    let said = exchange(
+    let reply = exchange(
         ca,
         Some(&own),
         port,
         &format!("POST {path}"),
         &body.to_string(),
     );
-    let said = said.unwrap();
-    let (_, body) = said.split_once("\r\n\r\n").unwrap();
+    let reply = reply.unwrap();
+    let (_, body) = reply.split_once("\r\n\r\n").unwrap();
     let body = body.trim_matches(|it| it != '{' && it != '}');
-    serde_json::from_str(body).unwrap_or_else(|error| panic!("{error}: {said}"))
+    serde_json::from_str(body).unwrap_or_else(|error| panic!("{error}: {reply}"))
 }
 
 /// Writes, and takes a delta with it. Returns all that is there then.

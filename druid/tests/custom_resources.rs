@@ -167,7 +167,7 @@ async fn answer(client: &Client, case: &Value) -> Value {
     }
     match answered {
         Ok(()) => json!({ "code": code, "message": null, "causes": [] }),
-        Err(said) => said,
+        Err(output) => output,
     }
 }
 
@@ -296,8 +296,8 @@ async fn check(client: &Client, object: &Value, refused: Option<&str>) {
             let api = resources(client, "rules", kind);
             api.delete("main", &DeleteParams::default()).await.unwrap();
         }
-        (Err(said), Some(refused)) => {
-            let message = said["message"].as_str().unwrap();
+        (Err(output), Some(refused)) => {
+            let message = output["message"].as_str().unwrap();
             assert!(message.contains(refused), "{message}");
         }
         (answer, refused) => panic!("{object}: {answer:?}, expected {refused:?}"),

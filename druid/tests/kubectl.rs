@@ -778,8 +778,8 @@ async fn maintenance_is_asked_for_as_its_definition_takes_it_and_is_listed() {
         &["recover", "main", "--confirm", "--remove-volumes"],
     ];
     for args in asked {
-        let said = succeeds(druid(&cluster, space, args));
-        assert!(said.contains("is created"), "{args:?}: {said}");
+        let output = succeeds(druid(&cluster, space, args));
+        assert!(output.contains("is created"), "{args:?}: {output}");
     }
     let error = fails(druid(&cluster, space, &["defrag", "absent"]));
     assert!(error.contains("absent"), "{error}");

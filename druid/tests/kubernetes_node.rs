@@ -111,11 +111,11 @@ fn etcd_of_our_image_runs_on_volumes_and_is_reached_by_name_and_by_service() {
     let all = ["etcd-0", "etcd-1", "etcd-2"].map(of).join(",");
     let flags = ["--to", "3.5.27", "--endpoints"];
     let asked = [&["druid", "preflight"], &flags[..], &[&all]].concat();
-    let said = cluster.exec(SPACE, "etcd-0", "etcd", &asked);
-    let said = String::from_utf8(said.stdout).unwrap();
+    let output = cluster.exec(SPACE, "etcd-0", "etcd", &asked);
+    let output = String::from_utf8(output.stdout).unwrap();
     for member in ["etcd-0", "etcd-1", "etcd-2"] {
-        let line = said.lines().find(|it| it.trim().starts_with(member));
-        assert!(line.is_some_and(|it| it.contains("3.5.27")), "{said}");
+        let line = output.lines().find(|it| it.trim().starts_with(member));
+        assert!(line.is_some_and(|it| it.contains("3.5.27")), "{output}");
     }
     pods_reach_this_machine(&cluster);
     members_keep_their_data(&cluster);

@@ -243,23 +243,23 @@ impl Fixture {
             namespace,
         ];
         let output = self.cluster.try_kubectl(&[&who[..], args].concat());
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        (output.status.success(), said)
+        let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+        (output.status.success(), printed)
     }
 
     #[track_caller]
     fn allows(&self, user: &str, namespace: &str, args: &[&str]) -> String {
-        let (done, said) = self.asked(user, namespace, args);
-        assert!(done, "{user}: {args:?}: {said}");
-        said
+        let (done, printed) = self.asked(user, namespace, args);
+        assert!(done, "{user}: {args:?}: {printed}");
+        printed
     }
 
     #[track_caller]
     fn denies(&self, user: &str, namespace: &str, args: &[&str], why: &str) {
-        let (done, said) = self.asked(user, namespace, args);
+        let (done, printed) = self.asked(user, namespace, args);
         assert!(!done, "{user}: {args:?} is allowed");
-        assert!(said.contains("denied the request"), "{said}");
-        assert!(said.contains(why), "{args:?}: {said}");
+        assert!(printed.contains("denied the request"), "{printed}");
+        assert!(printed.contains(why), "{args:?}: {printed}");
     }
 
     fn apply(&self, namespace: &str, mut objects: Vec<Value>) {
@@ -454,9 +454,9 @@ fn the_etcd_says_who_else_may() {
     the_exempt_wait(&fixture, &change, &delete);
 
     // What belongs to nobody may be changed by everybody, who are told.
-    let said = fixture.allows(PERSON, "apart", &["annotate", "configmap/lost", "a=b"]);
+    let printed = fixture.allows(PERSON, "apart", &["annotate", "configmap/lost", "a=b"]);
     let reported = "Warning: ConfigMap apart/lost belongs to Etcd apart/nobody, which there is not";
-    assert!(said.contains(reported), "{said}");
+    assert!(printed.contains(reported), "{printed}");
 
     // An Etcd that leaves takes all with it in its turn.
     let hold = r#"{ "metadata": { "finalizers": ["a.test/hold"] } }"#;
@@ -527,8 +527,11 @@ fn a_replica_that_ends_leaves_the_other_to_answer_and_files_are_read_again() {
     second.child.kill().unwrap();
     second.child.wait().unwrap();
     let delete = ["delete", "configmap/d", "--wait=false"];
-    let (done, said) = fixture.asked(PERSON, "apart", &delete);
-    assert!(!done && said.contains("failed calling webhook"), "{said}");
+    let (done, printed) = fixture.asked(PERSON, "apart", &delete);
+    assert!(
+        !done && printed.contains("failed calling webhook"),
+        "{printed}"
+    );
 
     // With a certificate of somebody else's, as etcd-druid has one.
     let files = fixture.dir.path().join("files");
@@ -555,8 +558,8 @@ fn a_replica_that_ends_leaves_the_other_to_answer_and_files_are_read_again() {
             .cluster
             .apply(&webhook(port, |it| it["caBundle"] = bundle.clone().into()));
         eventually("it is asked", || {
-            let (_, said) = fixture.asked(PERSON, "apart", &change);
-            said.contains(why).then_some(())
+            let (_, printed) = fixture.asked(PERSON, "apart", &change);
+            printed.contains(why).then_some(())
         });
         eventually("it is ready", || third.is_ready());
     }

@@ -238,8 +238,8 @@ impl StoreAccess {
 
     /// The names of what is listed.
     fn listed(&self) -> Vec<String> {
-        let said = json(&succeed(&mut self.druid(&["inspect", "--output=json"])));
-        let snapshots = said["snapshots"].as_array().unwrap();
+        let output = json(&succeed(&mut self.druid(&["inspect", "--output=json"])));
+        let snapshots = output["snapshots"].as_array().unwrap();
         let key = |it: &Value| it["key"].as_str().unwrap().to_owned();
         let name = |it: &Value| key(it).rsplit('/').next().unwrap().to_owned();
         snapshots.iter().map(name).collect()
@@ -285,11 +285,11 @@ fn goes_there_and_back(server: &dyn Server, release: Release) {
     assert_eq!(verified["restore"]["revision"], last, "{verified}");
 
     is_patient(&store, &relay);
-    if let Some((variables, said)) = &store.denied {
+    if let Some((variables, output)) = &store.denied {
         let mut inspect = store.druid(&["inspect"]);
         inspect.envs(variables.iter().map(|(name, it)| (name, it)));
         refused(&mut inspect, "access denied");
-        refused(&mut inspect, said);
+        refused(&mut inspect, output);
     }
     let restored = restored_by(store.druid(&["restore"]), release);
     assert_same(&etcd, &restored, last);

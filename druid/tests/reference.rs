@@ -305,8 +305,8 @@ fn codes_of(source: &str, of: &str) -> Vec<(String, String)> {
     let variants = after(&text, &format!("pub enum {of} {{\n"), "\n}\n");
     let (mut remarks, mut remark) = (BTreeMap::new(), String::new());
     for line in variants.lines().filter_map(|it| it.strip_prefix("    ")) {
-        if let Some(said) = line.strip_prefix("/// ") {
-            remark = format!("{remark} {said}");
+        if let Some(output) = line.strip_prefix("/// ") {
+            remark = format!("{remark} {output}");
         } else if line.starts_with(char::is_uppercase) {
             let name = line.split(|it: char| !it.is_alphanumeric()).next().unwrap();
             remarks.insert(name.to_owned(), std::mem::take(&mut remark));
@@ -415,9 +415,9 @@ fn every_reason_is_described() {
     let words = golden("words.txt");
     for line in words.iter().filter_map(|it| it.strip_prefix("refusal ")) {
         let (name, rest) = line.split_once(": ").unwrap();
-        let (said, remedy) = rest.rsplit_once("] ").unwrap();
-        let (said, _) = said.rsplit_once(" [").unwrap();
-        row(&mut text, &[&code(name), said, remedy]);
+        let (output, remedy) = rest.rsplit_once("] ").unwrap();
+        let (output, _) = output.rsplit_once(" [").unwrap();
+        row(&mut text, &[&code(name), output, remedy]);
     }
     text.push_str("\n## Why it waits (`Waiting`, `Paused`)\n");
     head(
@@ -426,27 +426,27 @@ fn every_reason_is_described() {
     );
     for line in words.iter().filter_map(|it| it.strip_prefix("wait ")) {
         let (name, rest) = line.split_once(" for a person: ").unwrap();
-        let (person, said) = rest.split_once(": ").unwrap();
+        let (person, output) = rest.split_once(": ").unwrap();
         let person = if person == "true" { "yes" } else { "" };
-        row(&mut text, &[&code(name), said, person]);
+        row(&mut text, &[&code(name), output, person]);
     }
     text.push_str("\n## Why it halts (`Blocked`, `RolledBack`)\n");
     head(&mut text, &["code", "for example", "what to do"]);
     for line in words.iter().filter_map(|it| it.strip_prefix("halt ")) {
         let (name, rest) = line.split_once(": ").unwrap();
-        let (said, remedy) = rest.rsplit_once(" [").unwrap();
+        let (output, remedy) = rest.rsplit_once(" [").unwrap();
         row(
             &mut text,
-            &[&code(name), said, remedy.trim_end_matches(']')],
+            &[&code(name), output, remedy.trim_end_matches(']')],
         );
     }
     text.push_str("\n## Why an attempt at an `EtcdOpsTask` fails, in `status.lastErrors[].code`\n");
     head(&mut text, &["code", "for example", "tried again"]);
     for line in golden("task-words.txt") {
         let (name, rest) = line.split_once(' ').unwrap();
-        let (again, said) = rest.split_once(": ").unwrap();
+        let (again, output) = rest.split_once(": ").unwrap();
         let again = if again == "again" { "yes" } else { "" };
-        row(&mut text, &[&code(name), said, again]);
+        row(&mut text, &[&code(name), output, again]);
     }
     errors(&mut text);
     text.push_str("\n## Why `druid copy`, and so an `EtcdCopyBackupsTask`, copies nothing\n");
@@ -456,8 +456,8 @@ fn every_reason_is_described() {
         count: 3,
         newest: Box::new(Key::new(&Prefix::parse("etcd-main").unwrap(), newest)),
     };
-    let (name, said) = (code(DestinationInUse::CODE), in_use.to_string());
-    row(&mut text, &[&name, &said, DestinationInUse::REMEDY]);
+    let (name, output) = (code(DestinationInUse::CODE), in_use.to_string());
+    row(&mut text, &[&name, &output, DestinationInUse::REMEDY]);
     people(&mut text);
     is("codes.md", &text);
 }
@@ -479,11 +479,11 @@ fn days(rules: &Value, alert: &str) -> String {
 fn the_threat_model_says_when_an_expiring_certificate_is_told_of() {
     let rules = testbed::deploy::monitoring::rules();
     let [soon, urgent] = ["EtcdCertificateExpiresSoon", "EtcdCertificateExpires"];
-    let said = format!(
+    let output = format!(
         "say so {} days before, and call it critical from {} days on",
         days(&rules, soon),
         days(&rules, urgent)
     );
     let text = std::fs::read_to_string(repository().join("docs/threat-model.md")).unwrap();
-    assert!(text.contains(&said), "{said}");
+    assert!(text.contains(&output), "{output}");
 }

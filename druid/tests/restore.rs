@@ -89,8 +89,8 @@ fn a_changed_byte_is_named_by_both_commands_and_nothing_is_left() {
             );
             let restored = workdir.restore(&[]);
             assert_eq!(restored.status.code(), Some(1), "{name} {at}: {restored:?}");
-            let said = stderr(&restored);
-            assert!(said.lines().last().unwrap().contains(name), "{said}");
+            let text = stderr(&restored);
+            assert!(text.lines().last().unwrap().contains(name), "{text}");
             assert_eq!(workdir.volume(), Vec::<String>::new());
         }
         workdir.put(name, &original);
@@ -272,14 +272,14 @@ fn initialize_restores_a_member_without_data_and_leaves_one_that_has_it() {
 fn the_name_of_an_object_moves_no_cursor_and_forges_no_line() {
     let workdir = Workdir::genuine();
     workdir.put("Full-1\u{1b}[2J\nNOT RESTORABLE: forged", b"");
-    let said = stdout(&run(&["inspect", &workdir.text("store")]));
+    let text = stdout(&run(&["inspect", &workdir.text("store")]));
     assert!(
-        said.contains("forged") && !said.contains('\u{1b}'),
-        "{said}"
+        text.contains("forged") && !text.contains('\u{1b}'),
+        "{text}"
     );
     assert!(
-        !said.lines().any(|it| it.starts_with("NOT RESTORABLE")),
-        "{said}"
+        !text.lines().any(|it| it.starts_with("NOT RESTORABLE")),
+        "{text}"
     );
 }
 
@@ -334,13 +334,13 @@ fn what_cannot_be_found_out_is_exit_code_1_and_one_line() {
         (vec!["verify", &store, "--temp-dir", &missing], "nothing"),
     ] {
         let output = run(&args);
-        let said = stderr(&output);
+        let text = stderr(&output);
         assert_eq!(output.status.code(), Some(1), "{args:?}: {output:?}");
-        assert!(said.contains(expected), "{args:?}: {said}");
-        assert_eq!(said.trim_end().lines().count(), 1, "{args:?}: {said}");
+        assert!(text.contains(expected), "{args:?}: {text}");
+        assert_eq!(text.trim_end().lines().count(), 1, "{args:?}: {text}");
         assert!(
-            !said.contains("Custom {") && !said.contains("Os {"),
-            "{said}"
+            !text.contains("Custom {") && !text.contains("Os {"),
+            "{text}"
         );
     }
     for args in [
@@ -381,9 +381,9 @@ fn what_may_not_be_read_is_not_damage() {
 /// One clear line, and the data directory is the old one.
 fn nothing_was_replaced(workdir: &Workdir, output: &Output, expected: &[&str]) {
     assert_eq!(output.status.code(), Some(1), "{output:?}");
-    let said = stderr(output);
-    assert!(expected.iter().any(|it| said.contains(it)), "{said}");
-    assert_eq!(said.trim_end().lines().count(), 1, "{said}");
+    let text = stderr(output);
+    assert!(expected.iter().any(|it| text.contains(it)), "{text}");
+    assert_eq!(text.trim_end().lines().count(), 1, "{text}");
     assert_eq!(workdir.volume(), ["data"]);
 }
 
@@ -435,9 +435,9 @@ fn a_full_disk_replaces_nothing() {
     for size in ["1m", "4m", "9m"] {
         let output = isolated(size, script).unwrap();
         assert_eq!(stdout(&output), "1\ndata\nold\n", "{size}: {output:?}");
-        let said = stderr(&output);
-        assert!(said.contains("free some space"), "{size}: {said}");
-        assert_eq!(said.trim_end().lines().count(), 1, "{said}");
+        let text = stderr(&output);
+        assert!(text.contains("free some space"), "{size}: {text}");
+        assert_eq!(text.trim_end().lines().count(), 1, "{text}");
     }
 }
 

@@ -39,10 +39,10 @@ fn running(release: Release, count: usize) -> Pods {
 }
 
 fn config_line(member: &Pod, key: &str) -> String {
-    let said = member.ask("/config");
-    assert_eq!(said.status, 200, "{}", said.body);
+    let reply = member.ask("/config");
+    assert_eq!(reply.status, 200, "{}", reply.body);
     let wanted = format!("{key}: ");
-    let line = said
+    let line = reply
         .body
         .lines()
         .find_map(|line| line.strip_prefix(&wanted));
@@ -118,13 +118,13 @@ fn the_paths_answer_as_etcd_backup_restore_does() {
     is_silent(member);
     member.start_etcd();
     member.await_ready();
-    let said = said_of(member);
-    let status = said.members[&"main-0".into()].status().unwrap();
+    let reply = said_of(member);
+    let status = reply.members[&"main-0".into()].status().unwrap();
     assert_eq!(status.version.to_string(), "3.5.27");
     assert!(status.db_size > 0 && status.revision > 0, "{status:?}");
-    assert_eq!(said.alarms, Answered::Known(Vec::new()));
-    let Answered::Known(listed) = &said.membership else {
-        panic!("{said:?}");
+    assert_eq!(reply.alarms, Answered::Known(Vec::new()));
+    let Answered::Known(listed) = &reply.membership else {
+        panic!("{reply:?}");
     };
     assert_eq!(listed.len(), 1, "{listed:?}");
     until("it leads", || member.leads());
@@ -148,16 +148,19 @@ fn the_paths_answer_as_etcd_backup_restore_does() {
 
 /// What the sidecar says of its member.
 fn said_of(member: &Pod) -> ClusterState {
-    let said = member.ask("/member");
-    let reported = parse_answer(said.status, said.body.as_bytes()).unwrap();
+    let reply = member.ask("/member");
+    let reported = parse_answer(reply.status, reply.body.as_bytes()).unwrap();
     joined([("main-0".into(), reported)].into()).unwrap()
 }
 
 fn is_silent(member: &Pod) {
-    let said = said_of(member);
-    let answer = &said.members[&"main-0".into()];
-    assert!(matches!(answer, Answer::Silent(_)), "{said:?}");
-    assert!(matches!(said.membership, Answered::Unknown(_)), "{said:?}");
+    let reply = said_of(member);
+    let answer = &reply.members[&"main-0".into()];
+    assert!(matches!(answer, Answer::Silent(_)), "{reply:?}");
+    assert!(
+        matches!(reply.membership, Answered::Unknown(_)),
+        "{reply:?}"
+    );
 }
 
 #[test]
@@ -209,12 +212,12 @@ fn the_configuration_is_that_of_this_member_alone() {
         .unwrap()
         .remove("a-1");
     pods.write_mounted();
-    let said = pods.members[1].ask("/config");
-    assert_eq!(said.status, 500);
+    let reply = pods.members[1].ask("/config");
+    assert_eq!(reply.status, 500);
     assert!(
-        said.body.contains("advertise-client-urls") && said.body.contains("a-1"),
+        reply.body.contains("advertise-client-urls") && reply.body.contains("a-1"),
         "{}",
-        said.body
+        reply.body
     );
 }
 
@@ -439,10 +442,10 @@ fn a_command_line_that_makes_no_sense_is_refused_with_the_flag() {
             .args(["server", arg])
             .output()
             .unwrap();
-        let said = String::from_utf8(output.stderr).unwrap();
+        let reply = String::from_utf8(output.stderr).unwrap();
         assert!(
-            !output.status.success() && said.contains(says),
-            "{arg}: {said}"
+            !output.status.success() && reply.contains(says),
+            "{arg}: {reply}"
         );
     }
 }

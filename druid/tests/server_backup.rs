@@ -403,11 +403,15 @@ fn a_snapshot_is_read_again_all_of_it() {
     let mut flipped = stored.clone();
     flipped[stored.len() / 2] ^= 1;
     fs::write(&path, flipped).unwrap();
-    let said = member.ask(&asked);
-    assert_eq!(said.status, 500, "{}", said.body);
-    assert!(said.body.contains(name), "{}", said.body);
-    let said = member.ask("/snapshot/verify?name=Full-00000000-00000001-1.gz");
-    assert_eq!(said.status, 500);
-    assert!(said.body.contains("there is no snapshot"), "{}", said.body);
+    let reply = member.ask(&asked);
+    assert_eq!(reply.status, 500, "{}", reply.body);
+    assert!(reply.body.contains(name), "{}", reply.body);
+    let reply = member.ask("/snapshot/verify?name=Full-00000000-00000001-1.gz");
+    assert_eq!(reply.status, 500);
+    assert!(
+        reply.body.contains("there is no snapshot"),
+        "{}",
+        reply.body
+    );
     assert_eq!(member.ask("/snapshot/verify").status, 400);
 }

@@ -69,10 +69,10 @@ impl Namespace {
 
     /// All leases by name.
     fn leases(&self) -> BTreeMap<String, Value> {
-        let said = self
+        let reply = self
             .cluster
             .kubectl(&["get", "leases", "-n", self.name, "-o", "json"]);
-        let list: Value = serde_json::from_str(&said).unwrap();
+        let list: Value = serde_json::from_str(&reply).unwrap();
         let items = list["items"].as_array().unwrap().iter();
         items
             .map(|it| {
@@ -428,14 +428,14 @@ fn a_compaction_tells_of_its_snapshot() {
     namespace.make(&["a-full-snap", "a-delta-snap"], home);
     let run = |command: &mut Command| {
         let output = command.output().unwrap();
-        let said = String::from_utf8(output.stderr).unwrap();
-        assert_eq!(output.status.code(), Some(0), "{said}");
+        let reply = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(0), "{reply}");
         let report: Value = serde_json::from_slice(&output.stdout).unwrap();
-        (report, said)
+        (report, reply)
     };
-    let (report, said) = run(&mut compact(home, &namespace, "a-full-snap"));
+    let (report, reply) = run(&mut compact(home, &namespace, "a-full-snap"));
     assert_eq!(
-        (said.as_str(), &report["lease_renewed"]),
+        (reply.as_str(), &report["lease_renewed"]),
         ("", &json!(true))
     );
     let leases = namespace.leases();
@@ -449,16 +449,19 @@ fn a_compaction_tells_of_its_snapshot() {
     assert_eq!(leases["a-delta-snap"]["spec"], json!({}));
 
     // The snapshot is what counts: a lease that is not there is told.
-    let (report, said) = run(&mut compact(home, &namespace, "another"));
+    let (report, reply) = run(&mut compact(home, &namespace, "another"));
     assert_eq!(report["lease_renewed"], false);
-    assert!(said.contains("there is no lease compact/another"), "{said}");
-    let (_, said) = run(compact(home, &namespace, "a-full-snap").env_remove("POD_NAMESPACE"));
-    assert!(said.contains("there is no API server"), "{said}");
+    assert!(
+        reply.contains("there is no lease compact/another"),
+        "{reply}"
+    );
+    let (_, reply) = run(compact(home, &namespace, "a-full-snap").env_remove("POD_NAMESPACE"));
+    assert!(reply.contains("there is no API server"), "{reply}");
     let refused = compact(home, &namespace, "a-full-snap")
         .env("KUBECONFIG", home.join("nowhere"))
         .output()
         .unwrap();
     assert_eq!(refused.status.code(), Some(1));
-    let said = String::from_utf8(refused.stderr).unwrap();
-    assert!(said.contains("--enable-snapshot-lease-renewal") && said.contains("nowhere"));
+    let reply = String::from_utf8(refused.stderr).unwrap();
+    assert!(reply.contains("--enable-snapshot-lease-renewal") && reply.contains("nowhere"));
 }

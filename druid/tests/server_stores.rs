@@ -118,12 +118,12 @@ fn a_bucket_that_is_away_or_busy_is_named_and_nothing_is_lost() {
     relay.become_so(Mode::Busy);
     put(member, "b", "2");
     let began = Instant::now();
-    let said = member.ask("/snapshot/delta");
-    assert_eq!(said.status, 500);
-    assert!(said.body.contains("503"), "{}", said.body);
+    let reply = member.ask("/snapshot/delta");
+    assert_eq!(reply.status, 500);
+    assert!(reply.body.contains("503"), "{}", reply.body);
     until("its health says so", || {
-        let said = member.ask("/backup/healthz");
-        said.status == 503 && said.body.contains("503")
+        let reply = member.ask("/backup/healthz");
+        reply.status == 503 && reply.body.contains("503")
     });
     let (requests, took) = (relay.refused(), began.elapsed());
     // Each upload is tried five times with pauses.
@@ -184,8 +184,8 @@ fn an_etcd_that_wants_a_password_is_backed_up_and_comes_back_with_it() {
         member.server_args.push(right.replace("secret", "wrong"));
         member.start_server();
         until("it says so", || {
-            get(member.sidecar, "/backup/healthz").is_some_and(|said| {
-                said.status == 503 && said.body.contains("invalid user ID or password")
+            get(member.sidecar, "/backup/healthz").is_some_and(|reply| {
+                reply.status == 503 && reply.body.contains("invalid user ID or password")
             })
         });
     }
@@ -212,16 +212,16 @@ fn an_etcd_that_is_behind_its_store_is_told_and_nothing_is_written() {
     let says = "etcd is at revision 1 and the store has 102";
     until("its health says so", || {
         get(member.sidecar, "/backup/healthz")
-            .is_some_and(|said| said.status == 503 && said.body.contains(says))
+            .is_some_and(|reply| reply.status == 503 && reply.body.contains(says))
     });
     for path in [
         "/snapshot/full",
         "/snapshot/delta",
         "/snapshot/full?final=true",
     ] {
-        let said = member.ask(path);
-        assert_eq!(said.status, 500, "{path}");
-        assert!(said.body.contains(says), "{path}: {}", said.body);
+        let reply = member.ask(path);
+        assert_eq!(reply.status, 500, "{path}");
+        assert!(reply.body.contains(says), "{path}: {}", reply.body);
     }
     put(member, "a", "1");
     terminate_server(member);

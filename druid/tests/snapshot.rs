@@ -50,8 +50,8 @@ fn a_snapshot_and_a_delta_of_a_live_etcd_restore_to_what_it_has() {
         let expected = format!("v2/Incr-{:08}-{last:08}-", 302);
         assert!(delta.as_ref().unwrap().starts_with(&expected), "{delta:?}");
         assert_eq!(covered, Some(last));
-        let said = stdout(&succeed(&mut live.snapshot(&["--once", "delta"])));
-        assert_eq!(said, "nothing happened\n");
+        let text = stdout(&succeed(&mut live.snapshot(&["--once", "delta"])));
+        assert_eq!(text, "nothing happened\n");
 
         let (full, covered) = once("full");
         let expected = format!("v2/Full-00000000-{last:08}-");
@@ -60,10 +60,10 @@ fn a_snapshot_and_a_delta_of_a_live_etcd_restore_to_what_it_has() {
         let last = gateway::delete(live.url(), "k7");
         // Also where none is taken by the clock.
         let asked_for = ["--once", "delta", "--delta-snapshot-period=0s"];
-        let said = stdout(&succeed(&mut live.snapshot(&asked_for)));
-        let object = said.trim_end();
-        assert!(object.starts_with("v2/Incr-"), "{said}");
-        assert!(live.store().join(object).is_file(), "{said}");
+        let text = stdout(&succeed(&mut live.snapshot(&asked_for)));
+        let object = text.trim_end();
+        assert!(object.starts_with("v2/Incr-"), "{text}");
+        assert!(live.store().join(object).is_file(), "{text}");
 
         let found = verified(&live.store());
         assert_eq!(found["restore"]["revision"], last);
@@ -77,8 +77,8 @@ fn a_snapshot_and_a_delta_of_a_live_etcd_restore_to_what_it_has() {
         assert_eq!(verified(&live.store())["restore"]["deltas"], 2);
         assert_same(&live.etcd, &restored(&live.store(), release), last);
 
-        let said = stdout(&succeed(&mut live.snapshot(&["--once=full", "--final"])));
-        assert!(said.trim_end().ends_with(".gz.final"), "{said}");
+        let text = stdout(&succeed(&mut live.snapshot(&["--once=full", "--final"])));
+        assert!(text.trim_end().ends_with(".gz.final"), "{text}");
     }
 }
 
@@ -151,10 +151,10 @@ fn the_flags_of_etcdbrctl_are_taken_and_those_without_an_effect_named() {
         "30s",
         "--once=full",
     ]));
-    let said = stderr(&output);
-    assert_eq!(said.trim_end().lines().count(), 1, "{said}");
+    let text = stderr(&output);
+    assert_eq!(text.trim_end().lines().count(), 1, "{text}");
     for flag in ["--insecure-transport", "--defragmentation-schedule"] {
-        assert!(said.contains(flag), "{said}");
+        assert!(text.contains(flag), "{text}");
     }
     assert_eq!(verified(&live.store())["restore"]["revision"], 301);
 }

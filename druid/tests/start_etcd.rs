@@ -40,7 +40,7 @@ fn bare(release: Release) -> Duration {
         .spawn()
         .unwrap();
     until("etcd is healthy", || {
-        get(member.client, "/health").is_some_and(|said| said.body.contains("true"))
+        get(member.client, "/health").is_some_and(|output| output.body.contains("true"))
     });
     let took = began.elapsed();
     etcd.kill().unwrap();

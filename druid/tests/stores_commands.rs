@@ -92,15 +92,15 @@ fn compact_says_what_it_made_and_writes_over_nothing() {
     let workdir = Workdir::genuine();
     let store = workdir.path("store");
     let mut before = files(&store);
-    let said = stdout(&succeed(&mut compact(&workdir)));
+    let text = stdout(&succeed(&mut compact(&workdir)));
     let expected = format!("Compacted {FULL} and 1 delta into v2/Full-00000000-00000102-");
-    assert!(said.starts_with(&expected), "{said}");
+    assert!(text.starts_with(&expected), "{text}");
     assert!(
-        said.contains(": revision 102, 101 of 101 rows are left, "),
-        "{said}"
+        text.contains(": revision 102, 101 of 101 rows are left, "),
+        "{text}"
     );
     // Within a second, too, each is another one, and begins with the one before.
-    let mut base = said
+    let mut base = text
         .split(' ')
         .nth(6)
         .unwrap()
@@ -143,10 +143,10 @@ fn what_cannot_be_compacted_is_left_as_it_is() {
     let before = files(&workdir.path("store"));
     let output = compact(&workdir).output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{output:?}");
-    let said = stderr(&output);
-    let last = said.lines().last().unwrap();
-    assert!(last.contains(DELTA) && last.contains("only 101"), "{said}");
-    assert!(last.ends_with("restore with --accept-loss"), "{said}");
+    let text = stderr(&output);
+    let last = text.lines().last().unwrap();
+    assert!(last.contains(DELTA) && last.contains("only 101"), "{text}");
+    assert!(last.ends_with("restore with --accept-loss"), "{text}");
     workdir.put(DELTA, &genuine(DELTA));
     for (args, expected) in [
         (vec!["compact", &workdir.text("nothing")], "is no directory"),
@@ -228,9 +228,9 @@ fn inodes(root: &Path) -> BTreeMap<PathBuf, u64> {
 fn a_store_is_copied_as_it_is_and_nothing_twice() {
     let workdir = Workdir::genuine();
     let (from, to) = (workdir.path("store"), workdir.path("to/here"));
-    let said = stdout(&succeed(&mut copy(&from, &to, &[])));
+    let text = stdout(&succeed(&mut copy(&from, &to, &[])));
     assert_eq!(
-        said,
+        text,
         "Copied 2 objects, 4.8 kB; 0 there already, 0 left out.\n"
     );
     assert!(objects(&to) == files(&from));
@@ -269,9 +269,9 @@ fn a_store_that_a_cluster_uses_is_no_destination() {
     let before = files(&to);
     refused(&mut copy(&from, &to, &[]), "DestinationInUse: ");
     let output = copy(&from, &to, &["--output=json"]).output().unwrap();
-    let said = stderr(&output);
+    let text = stderr(&output);
     for part in [own.as_str(), "--store-prefix", "--accept-loss"] {
-        assert!(said.contains(part), "{part}: {said}");
+        assert!(text.contains(part), "{part}: {text}");
     }
     assert!(files(&to) == before, "nothing was written or deleted");
     // It may be lost, and is not asked for again.
@@ -317,9 +317,9 @@ fn what_is_damaged_is_not_copied_and_all_else_is() {
     workdir.put(FULL, &damaged);
     let output = copy(&from, &to, &[]).output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{output:?}");
-    let said = stdout(&output);
+    let text = stdout(&output);
     let named = format!("NOT COPIED: v2/{FULL}: ");
-    assert!(said.lines().any(|it| it.starts_with(&named)), "{said}");
+    assert!(text.lines().any(|it| it.starts_with(&named)), "{text}");
     let mut expected = files(&from);
     expected.remove(Path::new(&format!("v2/{FULL}"))).unwrap();
     assert!(
@@ -364,10 +364,10 @@ fn limits_and_the_wait_for_a_final_snapshot_are_kept() {
     ];
     let began = Instant::now();
     let there = workdir.path("there");
-    let said = stdout(&succeed(&mut copy(&from, &there, &wait)));
+    let text = stdout(&succeed(&mut copy(&from, &there, &wait)));
     assert!(
-        said.contains("no final full snapshot after 500ms"),
-        "{said}"
+        text.contains("no final full snapshot after 500ms"),
+        "{text}"
     );
     assert!(objects(&there) == files(&from));
     assert!(began.elapsed() < Duration::from_secs(5));
@@ -424,22 +424,22 @@ fn what_cannot_be_copied_is_said_with_a_remedy() {
     for blocked in [workdir.path("file"), PathBuf::from("/proc/x")] {
         let output = copy(&from, &blocked, &[]).output().unwrap();
         assert_eq!(output.status.code(), Some(1), "{output:?}");
-        let said = stdout(&output);
-        let failed = said.lines().filter(|it| it.starts_with("NOT COPIED: "));
-        assert_eq!(failed.count(), 2, "{said}");
+        let text = stdout(&output);
+        let failed = text.lines().filter(|it| it.starts_with("NOT COPIED: "));
+        assert_eq!(failed.count(), 2, "{text}");
         let why = format!("the directory {}/copied cannot be made", blocked.display());
         assert!(
-            said.contains(&why) && said.contains("--store-container"),
-            "{said}"
+            text.contains(&why) && text.contains("--store-container"),
+            "{text}"
         );
     }
 
     // An empty source is copied, but hardly meant.
     let empty = workdir.path("volume");
-    let said = stdout(&succeed(&mut copy(&empty, &to, &[])));
+    let text = stdout(&succeed(&mut copy(&empty, &to, &[])));
     assert!(
-        said.contains("warning: the source has no snapshots"),
-        "{said}"
+        text.contains("warning: the source has no snapshots"),
+        "{text}"
     );
     let report = json(&succeed(&mut copy(&empty, &to, &["--output=json"])));
     let warning = report["warning"].as_str().unwrap();

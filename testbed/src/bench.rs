@@ -35,11 +35,11 @@ pub(crate) struct Upgrade {
 #[derive(Debug, Error)]
 enum BenchError {
     /// A run ended without a roll, or not well.
-    #[error("`{line}` did not finish a roll ({outcome}):\n{said}")]
+    #[error("`{line}` did not finish a roll ({outcome}):\n{output}")]
     NoRoll {
         line: String,
         outcome: String,
-        said: String,
+        output: String,
     },
     /// The report is not what we know.
     #[error("{}: {source}", path.display())]
@@ -159,7 +159,7 @@ fn measure(rehearse: &mut Command, into: &Path) -> Result<Roll, BenchError> {
     let no_roll = |outcome: String| BenchError::NoRoll {
         line: command::line(rehearse),
         outcome,
-        said: String::from_utf8_lossy(&output.stderr).into_owned()
+        output: String::from_utf8_lossy(&output.stderr).into_owned()
             + &String::from_utf8_lossy(&output.stdout),
     };
     let path = into.join("report.json");

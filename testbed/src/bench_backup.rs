@@ -235,8 +235,8 @@ impl Bench {
     fn holds(&self, store: &Path, revision: u64) -> Result<(), BenchError> {
         let mut verify = Command::new(&self.druid);
         verify.args(["verify", "--output", "json"]).arg(store);
-        let said: serde_json::Value = serde_json::from_str(&command::output(&mut verify)?)?;
-        let found = said
+        let text: serde_json::Value = serde_json::from_str(&command::output(&mut verify)?)?;
+        let found = text
             .pointer("/restore/revision")
             .and_then(serde_json::Value::as_u64);
         if found == Some(revision) {
@@ -275,8 +275,8 @@ impl Bench {
             .arg(format!("--puts={}", puts / self.divide))
             .arg(format!("--keys={}", (keys / self.divide).max(1)))
             .arg(format!("--rate={rate}"));
-        let said = command::output(&mut bulk)?;
-        let words = said.split(", ").nth(1).unwrap_or_default();
+        let text = command::output(&mut bulk)?;
+        let words = text.split(", ").nth(1).unwrap_or_default();
         Ok(words.replace("a second", "puts/s"))
     }
 

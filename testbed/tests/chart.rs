@@ -241,9 +241,9 @@ fn the_texts_of_alerts_name_the_namespace_of_the_release() {
     let watched = "monitoring.enabled=true";
     let template = ["template", NAME, deploy::CHART, "--set", watched];
     let output = helm_in("elsewhere", &template);
-    let said = String::from_utf8(output.stdout).unwrap();
-    assert!(said.contains("kubectl logs -n elsewhere deployment/druid"));
-    assert!(!said.contains(NAMESPACE));
+    let text = String::from_utf8(output.stdout).unwrap();
+    assert!(text.contains("kubectl logs -n elsewhere deployment/druid"));
+    assert!(!text.contains(NAMESPACE));
 }
 
 #[test]
@@ -315,11 +315,11 @@ fn network_policies_let_in_who_is_listed_and_are_there_when_they_are_asked_for()
 #[test]
 fn lint_finds_nothing() {
     let output = helm(&["lint", deploy::CHART, "--strict"]);
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{said}");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{text}");
     assert!(
-        !said.contains("[WARNING]") && !said.contains("[ERROR]"),
-        "{said}"
+        !text.contains("[WARNING]") && !text.contains("[ERROR]"),
+        "{text}"
     );
 }
 
@@ -515,8 +515,8 @@ fn what_is_misspelt_or_cannot_be_is_refused_by_name() {
             "'/operatorConfig/server/metrics/port'",
         ),
     ] {
-        let said = refusal(set);
-        assert!(said.contains(why), "{set}: {said}");
+        let text = refusal(set);
+        assert!(text.contains(why), "{set}: {text}");
     }
 }
 

@@ -99,8 +99,8 @@ fn the_demo_loses_nothing_restarts_each_member_once_and_leaves_nothing_behind() 
     interrupted(&cluster, &place);
 
     let output = demo(&cluster, &place).output().unwrap();
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{said}{output:?}");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{printed}{output:?}");
     let text = std::fs::read_to_string(place.join("report.json")).unwrap();
     let report: Report = serde_json::from_str(&text).unwrap();
     assert_eq!(report.outcome, Outcome::Passed, "{}", report.reason);
@@ -126,8 +126,8 @@ fn the_demo_loses_nothing_restarts_each_member_once_and_leaves_nothing_behind() 
     let writes = report.operator_writes.unwrap();
     assert!(writes.upgrade["patch pods"] >= 3, "{writes:?}");
     assert!(
-        said.contains("Passed: a cluster of 3 members went 3.4.34"),
-        "{said}"
+        printed.contains("Passed: a cluster of 3 members went 3.4.34"),
+        "{printed}"
     );
     leaves(&cluster, &BTreeSet::new());
     as_somebody_elses(&cluster, directory.path());
@@ -172,8 +172,8 @@ fn as_somebody_elses(cluster: &Named, directory: &Path) {
         .stdin(Stdio::null())
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{said}{output:?}");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{printed}{output:?}");
     let text = std::fs::read_to_string(report.join("report.json")).unwrap();
     let report: Report = serde_json::from_str(&text).unwrap();
     assert_eq!(report.outcome, Outcome::Passed, "{}", report.reason);

@@ -119,8 +119,8 @@ pub fn run_in(directory: &Path, program: &str, arguments: &[&str]) -> Result<(),
     if output.status.success() {
         return Ok(());
     }
-    let said = String::from_utf8_lossy(&output.stderr);
-    let last = said.lines().rfind(|line| !line.trim().is_empty());
+    let text = String::from_utf8_lossy(&output.stderr);
+    let last = text.lines().rfind(|line| !line.trim().is_empty());
     Err(last.map_or_else(|| output.status.to_string(), str::to_owned))
 }
 

@@ -99,10 +99,10 @@ mod tests {
     fn each_binary_is_what_it_is_named_for() {
         for (version, path) in of_the_graph().unwrap() {
             let output = Command::new(path).arg("--version").output().unwrap();
-            let said = String::from_utf8_lossy(&output.stdout).into_owned();
+            let text = String::from_utf8_lossy(&output.stdout).into_owned();
             assert!(
-                said.starts_with(&format!("etcd Version: {version}\n")),
-                "{said}"
+                text.starts_with(&format!("etcd Version: {version}\n")),
+                "{text}"
             );
         }
     }

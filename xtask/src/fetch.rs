@@ -23,7 +23,7 @@ pub fn download(url: &str, to: &Path, megabytes: u64) -> Result<(), String> {
 }
 
 fn download_within(url: &str, to: &Path, megabytes: u64, stalled: &str) -> Result<(), String> {
-    let said = |error: io::Error| error.to_string();
+    let text = |error: io::Error| error.to_string();
     let mut curl = Command::new("curl")
         .args(["--fail", "--location", "--silent", "--show-error"])
         .args(["--retry", "3", "--connect-timeout", "20"])
@@ -34,9 +34,9 @@ fn download_within(url: &str, to: &Path, megabytes: u64, stalled: &str) -> Resul
         .stdin(Stdio::null())
         .stderr(Stdio::piped())
         .spawn()
-        .map_err(said)?;
+        .map_err(text)?;
     let mut next = Instant::now() + PRINT_INTERVAL;
-    while curl.try_wait().map_err(said)?.is_none() {
+    while curl.try_wait().map_err(text)?.is_none() {
         std::thread::sleep(POLL_EVERY);
         if Instant::now() > next {
             let has = fs::metadata(to).map_or(0, |it| it.len()) / 1_000_000;
@@ -44,7 +44,7 @@ fn download_within(url: &str, to: &Path, megabytes: u64, stalled: &str) -> Resul
             next += PRINT_INTERVAL;
         }
     }
-    let output = curl.wait_with_output().map_err(said)?;
+    let output = curl.wait_with_output().map_err(text)?;
     if output.status.success() {
         return Ok(());
     }

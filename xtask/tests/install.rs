@@ -17,10 +17,10 @@ const PACKAGES: [&str; 3] = ["druid-upgrade", "druid-core", "druid"];
 /// Runs it to its end; it has to succeed. What it printed, errors first.
 fn run(command: &mut Command) -> String {
     let output = command.output().unwrap();
-    let said = [output.stderr, output.stdout].concat();
-    let said = String::from_utf8_lossy(&said).into_owned();
-    assert!(output.status.success(), "{command:?}:\n{said}");
-    said
+    let text = [output.stderr, output.stdout].concat();
+    let text = String::from_utf8_lossy(&text).into_owned();
+    assert!(output.status.success(), "{command:?}:\n{text}");
+    text
 }
 
 /// That of `cargo xtask test`, which has compiled druid there, the same way: the features of all that it depends on
@@ -57,10 +57,10 @@ fn install_and_rehearse(source: &[&str]) {
         .env("PATH", &home)
         .env("HOME", &home)
         .env("TMPDIR", &temporary);
-    let said = run(&mut rehearse);
+    let text = run(&mut rehearse);
     let from = "etcd: 3.4.34 from druid-etcd, 3.5.27 from druid-etcd";
-    assert!(said.contains(from), "{said}");
-    assert!(said.contains("no acknowledged write was lost"), "{said}");
+    assert!(text.contains(from), "{text}");
+    assert!(text.contains("no acknowledged write was lost"), "{text}");
     assert!(here.join("report/report.html").is_file());
     for left in [home, temporary] {
         assert_eq!(fs::read_dir(left).unwrap().count(), 0);

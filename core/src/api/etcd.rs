@@ -29,7 +29,7 @@ pub use self::external::{
 };
 pub use self::member::{AdditionalPeerUrls, ClientService, EtcdConfig};
 pub use self::record::{
-    HaltRecord, MemberRecord, ReplacementRecord, SnapshotRecord, TroubleRecord, UpgradeRecord,
+    HaltRecord, MemberRecord, ProblemRecord, ReplacementRecord, SnapshotRecord, UpgradeRecord,
     WaitRecord,
 };
 pub(super) use self::rules::ROOT_RULES;

@@ -31,8 +31,8 @@ pub use etcd::{
     AdditionalPeerUrls, AdvertisedUrls, Backup, CaReference, ClientService, Compression,
     CrossVersionObjectReference, Etcd, EtcdConfig, EtcdMember, EtcdSpec, EtcdStatus,
     ExistingCluster, ExistingMember, HaltRecord, JoinedCluster, JoinedMember, LeaderElection,
-    MOST_MEMBERS, MemberRecord, MemberUrls, PeerTls, ReplacementRecord, RevisionRecord,
-    SchedulingConstraints, SharedConfig, SnapshotCompaction, SnapshotRecord, Tls, TroubleRecord,
+    MOST_MEMBERS, MemberRecord, MemberUrls, PeerTls, ProblemRecord, ReplacementRecord,
+    RevisionRecord, SchedulingConstraints, SharedConfig, SnapshotCompaction, SnapshotRecord, Tls,
     Upgrade, UpgradeMember, UpgradeRecord, UpgradeSnapshot, UpgradeStatus, UrlsOfMembers,
     WaitRecord,
 };

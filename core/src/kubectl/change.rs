@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use thiserror::Error;
 
 use super::etcd_object::{annotation, is_acknowledged, is_paused};
-use super::target::{Key, said};
+use super::target::{Key, qualified_name};
 use crate::api::{Etcd, names};
 use crate::upgrade::ShownPhase;
 
@@ -203,11 +203,11 @@ fn acknowledge(etcd: &Etcd) -> Result<PlannedChange, NotHalted> {
         return Ok(PlannedChange::Already(already.to_owned()));
     }
     let attempt = record.attempt.to_string();
-    let said = upgrade.message.as_ref().or(upgrade.reason.as_ref());
-    let said = said.map_or(phase, String::as_str);
+    let message = upgrade.message.as_ref().or(upgrade.reason.as_ref());
+    let message = message.map_or(phase, String::as_str);
     Ok(PlannedChange::Write {
         patch: annotate(names::ACKNOWLEDGE_HALT, &json!(attempt)),
-        says: format!("has its halt acknowledged: {said}"),
+        says: format!("has its halt acknowledged: {message}"),
     })
 }
 
@@ -265,7 +265,7 @@ impl Outcome {
             PlannedChange::Write { says, .. } => (ChangeResult::Changed, says),
             PlannedChange::Already(says) => (ChangeResult::Unchanged, says),
         };
-        Self::of(key, outcome, format!("Etcd {} {says}", said(key)))
+        Self::of(key, outcome, format!("Etcd {} {says}", qualified_name(key)))
     }
 
     /// Of one that came to nothing.

@@ -59,7 +59,7 @@ mod tests {
             .unwrap()
         };
         let digest = "quay.io/coreos/etcd@sha256:0123456789abcdef0123456789abcdef";
-        for (image, said) in [
+        for (image, message) in [
             (
                 "europe-docker.pkg.dev/gardener-project/public/gardener/etcd-wrapper:v0.6.2",
                 "3.4.34",
@@ -70,7 +70,7 @@ mod tests {
             (digest, "sha256:0123456789abcdef"),
             ("localhost:5000/etcd", "latest"),
         ] {
-            assert_eq!(of(image), said, "{image}");
+            assert_eq!(of(image), message, "{image}");
         }
         assert_eq!(version(&PodSpec::default()), None);
     }

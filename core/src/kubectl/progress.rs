@@ -267,7 +267,7 @@ pub fn bars(all: &[Progress], now: Timestamp, colours: Colours) -> Lines {
 /// Turns what is seen, one time after the other, into lines that say what is new.
 #[derive(Clone, Debug, Default)]
 pub struct Changes {
-    said: BTreeMap<(String, String), Line>,
+    printed: BTreeMap<(String, String), Line>,
 }
 
 impl Changes {
@@ -278,17 +278,18 @@ impl Changes {
             .iter()
             .map(|it| ((it.namespace.clone(), it.name.clone()), it.line()))
             .collect();
-        let is_new = |(key, line): &(&(String, String), &Line)| self.said.get(*key) != Some(line);
+        let is_new =
+            |(key, line): &(&(String, String), &Line)| self.printed.get(*key) != Some(line);
         let mut new: Vec<_> = current
             .iter()
             .filter(is_new)
             .map(|(_, line)| Line::new(format_args!("{now}  {line}")))
             .collect();
-        let gone = self.said.keys().filter(|it| !current.contains_key(it));
+        let gone = self.printed.keys().filter(|it| !current.contains_key(it));
         new.extend(gone.map(|(namespace, name)| {
             Line::new(format_args!("{now}  {namespace}/{name}  deleted"))
         }));
-        self.said = current;
+        self.printed = current;
         new
     }
 }

@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::colour::{Colours, Tone};
 use super::etcd_object::annotation;
 use super::table::{Cell, lines};
-use super::target::{Key, said};
+use super::target::{Key, qualified_name};
 use crate::api::conditions::{self, Kind};
 use crate::api::{Etcd, names};
 use crate::lines::{Line, Lines};
@@ -172,7 +172,10 @@ impl Reconciliation {
         };
         let seconds = self.seconds.map(|it| format!("{it}s"));
         [
-            Cell::plain(&said(&(self.namespace.clone(), self.name.clone()))),
+            Cell::plain(&qualified_name(&(
+                self.namespace.clone(),
+                self.name.clone(),
+            ))),
             yes(Some(self.triggered)),
             yes(self.pods_up_to_date),
             Cell::known(seconds.as_deref()),

@@ -11,7 +11,7 @@ use thiserror::Error;
 use super::age::age_of;
 use super::colour::Colours;
 use super::table::{Cell, lines};
-use super::target::{Key, said};
+use super::target::{Key, qualified_name};
 use crate::api::{Time, names};
 use crate::lines::Lines;
 
@@ -247,7 +247,7 @@ pub fn owned_objects(all: &[OwnedObjects], now: Timestamp, colours: Colours) -> 
         if !text.is_empty() {
             text.add("");
         }
-        let etcd = said(&(one.namespace.clone(), one.name.clone()));
+        let etcd = qualified_name(&(one.namespace.clone(), one.name.clone()));
         text.add(format_args!("Etcd {etcd}"));
         let row = |it: &OwnedObject| {
             [
@@ -325,8 +325,8 @@ mod tests {
             ])
         );
         for bad in ["", "nodes", "pods,"] {
-            let said = of(bad).unwrap_err().to_string();
-            assert!(said.contains("persistentvolumeclaims"), "{said}");
+            let message = of(bad).unwrap_err().to_string();
+            assert!(message.contains("persistentvolumeclaims"), "{message}");
         }
     }
 

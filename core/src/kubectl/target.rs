@@ -178,7 +178,7 @@ pub fn consent(
     if yes || !found {
         return Ok(Consent::Given);
     }
-    let mut names: Vec<_> = keys.iter().take(NAMED).map(said).collect();
+    let mut names: Vec<_> = keys.iter().take(NAMED).map(qualified_name).collect();
     if keys.len() > NAMED {
         names.push(format!("and {} more", keys.len() - NAMED));
     }
@@ -200,7 +200,7 @@ pub fn is_yes(answer: &str) -> bool {
 }
 
 /// `NAMESPACE/NAME`.
-pub(crate) fn said((namespace, name): &Key) -> String {
+pub(crate) fn qualified_name((namespace, name): &Key) -> String {
     format!("{namespace}/{name}")
 }
 

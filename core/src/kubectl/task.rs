@@ -46,8 +46,8 @@ impl TaskSummary {
             return Self::Unseen;
         };
         let operation = status.last_operation.as_ref();
-        let said = operation.map_or("", |it| it.description.as_str());
-        let mut line = format!("{word}: {said}");
+        let message = operation.map_or("", |it| it.description.as_str());
+        let mut line = format!("{word}: {message}");
         match State::parse(word) {
             None | Some(State::Pending | State::InProgress) => Self::Going(Line::new(line)),
             Some(State::Succeeded) => {
@@ -55,11 +55,11 @@ impl TaskSummary {
                 Self::Succeeded(match (&result.snapshot, &result.members) {
                     (Some(snapshot), _) => taken(snapshot),
                     (None, Some(members)) => {
-                        let mut text = Lines::from_iter([Line::new(said), Line::default()]);
+                        let mut text = Lines::from_iter([Line::new(message), Line::default()]);
                         text.append(&defragmented(members));
                         text
                     }
-                    (None, None) => Line::new(said).into(),
+                    (None, None) => Line::new(message).into(),
                 })
             }
             Some(State::Failed | State::Rejected) => {

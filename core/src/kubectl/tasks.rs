@@ -124,11 +124,11 @@ pub struct TaskChanges {
 impl TaskChanges {
     /// The lines for what is new.
     pub fn next(&mut self, rows: Vec<TaskRow>) -> Vec<Line> {
-        let said = |row: &TaskRow| (row.state.clone(), row.says.clone());
+        let message = |row: &TaskRow| (row.state.clone(), row.says.clone());
         let news = rows.iter().filter(|row| {
             let mut known = self.known.iter();
             let before = known.find(|it| (&it.namespace, &it.name) == (&row.namespace, &row.name));
-            before.map(said) != Some(said(row))
+            before.map(message) != Some(message(row))
         });
         let line = |row: &TaskRow| {
             let state = row.state.as_deref().unwrap_or("-");

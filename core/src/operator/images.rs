@@ -412,15 +412,15 @@ mod tests {
         ]});
         let warnings = ImageVector::warnings(&file);
         let warnings: Vec<_> = warnings.iter().map(ToString::to_string).collect();
-        let said = [
+        let message = [
             "image `etcd-wrapper` in the image vector has `reff`",
             "`etcd-wrapper` in the image vector names no image",
             "the image vector has `etcd-wraper-next`",
             "`etcd-backup-restore` in the image vector names no image",
         ];
-        assert_eq!(warnings.len(), said.len(), "{warnings:?}");
-        for (warning, said) in warnings.iter().zip(said) {
-            assert!(warning.starts_with(said), "{warning}");
+        assert_eq!(warnings.len(), message.len(), "{warnings:?}");
+        for (warning, message) in warnings.iter().zip(message) {
+            assert!(warning.starts_with(message), "{warning}");
         }
         // It runs what is built in, and not an image without a name.
         let vector = ImageVector::default().overridden_by(ImageVector::parse(&file).unwrap());
@@ -431,7 +431,7 @@ mod tests {
 
     #[test]
     fn what_is_no_image_vector_is_refused() {
-        for (file, said) in [
+        for (file, message) in [
             (json!({}), "no list `images`"),
             (json!({ "images": {} }), "no list `images`"),
             (
@@ -452,7 +452,7 @@ mod tests {
             ),
         ] {
             let error = ImageVector::parse(&file).unwrap_err().to_string();
-            assert!(error.contains(said), "{error}");
+            assert!(error.contains(message), "{error}");
         }
         let without = ImageVector::parse(&json!({ "images": [] })).unwrap();
         let error = without.images(Release::Base).unwrap_err();

@@ -51,8 +51,8 @@ pub fn parse_answer(status: u16, body: &[u8]) -> Result<MemberAnswer, String> {
 }
 
 /// What all of them say. `None` if none could be asked.
-pub fn joined(said: BTreeMap<MemberName, MemberAnswer>) -> Option<ClusterState> {
-    let mut all = said.into_iter();
+pub fn joined(message: BTreeMap<MemberName, MemberAnswer>) -> Option<ClusterState> {
+    let mut all = message.into_iter();
     let (name, first) = all.next()?;
     let mut joined = ClusterState {
         members: BTreeMap::from([(name, first.member)]),
@@ -162,12 +162,12 @@ mod tests {
     #[test]
     fn several_are_put_together_and_who_knows_counts() {
         assert_eq!(joined(BTreeMap::new()), None);
-        let said = [
+        let message = [
             (name("main-0"), over_http(&silent("first"))),
             (name("main-1"), over_http(&knowing(&[1]))),
             (name("main-2"), over_http(&silent("last"))),
         ];
-        let all = joined(said.into()).unwrap();
+        let all = joined(message.into()).unwrap();
         assert_eq!(all.membership, knowing(&[]).membership);
         assert_eq!(all.alarms, Answered::Known(vec![alarm(1)]));
         let names: Vec<_> = all.members.keys().map(|it| it.0.as_str()).collect();
@@ -180,11 +180,11 @@ mod tests {
 
     #[test]
     fn alarms_of_all_are_told_once() {
-        let said = [
+        let message = [
             (name("main-0"), over_http(&knowing(&[1, 2]))),
             (name("main-1"), over_http(&knowing(&[2, 3]))),
         ];
-        let all = joined(said.into()).unwrap();
+        let all = joined(message.into()).unwrap();
         assert_eq!(
             all.alarms,
             Answered::Known(vec![alarm(1), alarm(2), alarm(3)])

@@ -204,27 +204,27 @@ impl api::ReplacementRecord {
     }
 }
 
-impl From<&MemberProblem> for api::TroubleRecord {
-    fn from(trouble: &MemberProblem) -> Self {
+impl From<&MemberProblem> for api::ProblemRecord {
+    fn from(problem: &MemberProblem) -> Self {
         let of = |code: &str| Self {
             code: code.to_owned(),
             ..Self::default()
         };
-        let said = |code: &str, text: &str| Self {
+        let message = |code: &str, text: &str| Self {
             text: Some(text.to_owned()),
             ..of(code)
         };
-        match trouble {
+        match problem {
             MemberProblem::Absent => of("Absent"),
             MemberProblem::Failing { exits, last_words } => Self {
                 exits: Some((*exits).into()),
-                ..said("Failing", last_words)
+                ..message("Failing", last_words)
             },
-            MemberProblem::NotStarted(text) => said("NotStarted", text),
-            MemberProblem::Silent(text) => said("Silent", text),
+            MemberProblem::NotStarted(text) => message("NotStarted", text),
+            MemberProblem::Silent(text) => message("Silent", text),
             MemberProblem::Learner => of("Learner"),
             MemberProblem::NotListed => of("NotListed"),
-            MemberProblem::NotReady(text) => said("NotReady", text),
+            MemberProblem::NotReady(text) => message("NotReady", text),
             MemberProblem::NoLeader => of("NoLeader"),
             MemberProblem::Behind(entries) => Self {
                 behind: Some(i64::try_from(*entries).unwrap_or(i64::MAX)),
@@ -234,16 +234,16 @@ impl From<&MemberProblem> for api::TroubleRecord {
                 version: Some(version.to_string()),
                 ..of("OtherVersion")
             },
-            MemberProblem::NoWrites(text) => said("NoWrites", text),
+            MemberProblem::NoWrites(text) => message("NoWrites", text),
             MemberProblem::TargetChanged => of("TargetChanged"),
         }
     }
 }
 
-impl TryFrom<&api::TroubleRecord> for MemberProblem {
+impl TryFrom<&api::ProblemRecord> for MemberProblem {
     type Error = StoredError;
 
-    fn try_from(stored: &api::TroubleRecord) -> Result<Self, StoredError> {
+    fn try_from(stored: &api::ProblemRecord) -> Result<Self, StoredError> {
         let text = || needed(stored.text.clone(), "trouble.text");
         Ok(match stored.code.as_str() {
             "Absent" => Self::Absent,
@@ -289,27 +289,27 @@ impl From<&Halt> for api::HaltRecord {
                 member,
                 version,
                 back,
-                trouble,
+                problem,
             } => Self {
                 member: Some(member.0.clone()),
                 version: Some(version.to_string()),
                 back: Some(back.to_string()),
-                trouble: Some(trouble.into()),
+                problem: Some(problem.into()),
                 ..of
             },
-            Halt::StaysDown { member, trouble } => Self {
+            Halt::StaysDown { member, problem } => Self {
                 member: Some(member.0.clone()),
-                trouble: Some(trouble.into()),
+                problem: Some(problem.into()),
                 ..of
             },
             Halt::PutBackFailed {
                 member,
                 version,
-                trouble,
+                problem,
             } => Self {
                 member: Some(member.0.clone()),
                 version: Some(version.to_string()),
-                trouble: Some(trouble.into()),
+                problem: Some(problem.into()),
                 ..of
             },
             Halt::HashMismatch { revision, hashes } => Self {
@@ -332,7 +332,7 @@ impl TryFrom<&api::HaltRecord> for Halt {
             let text = needed(stored.version.as_deref(), "halt.version")?;
             version(text, "halt.version")
         };
-        let trouble = || MemberProblem::try_from(needed(stored.trouble.as_ref(), "halt.trouble")?);
+        let problem = || MemberProblem::try_from(needed(stored.problem.as_ref(), "halt.trouble")?);
         Ok(match stored.code.as_str() {
             "SnapshotFailed" => Self::SnapshotFailed {
                 failures: number(needed(stored.failures, "halt.failures")?, "halt.failures")?,
@@ -342,16 +342,16 @@ impl TryFrom<&api::HaltRecord> for Halt {
                 member: member()?,
                 version: of_version()?,
                 back: version(needed(stored.back.as_deref(), "halt.back")?, "halt.back")?,
-                trouble: trouble()?,
+                problem: problem()?,
             },
             "StaysDown" => Self::StaysDown {
                 member: member()?,
-                trouble: trouble()?,
+                problem: problem()?,
             },
             "PutBackFailed" => Self::PutBackFailed {
                 member: member()?,
                 version: of_version()?,
-                trouble: trouble()?,
+                problem: problem()?,
             },
             "HashMismatch" => Self::HashMismatch {
                 revision: needed(stored.revision, "halt.revision")?,

@@ -51,7 +51,7 @@ fn etcd(name: &str, ready: &str, store: bool) -> EtcdLookup {
     EtcdLookup::There(Cluster::of(&object))
 }
 
-fn trouble() -> TaskFailure {
+fn problem() -> TaskFailure {
     TaskFailure::Unreached("http://ops-unreachable-client.golden:8080: no such host".to_owned())
 }
 
@@ -97,10 +97,10 @@ fn play(object: &mut Value, mut cluster: EtcdLookup, others: &[Queued], meets: &
             Some(Act::Start(attempt)) => {
                 let result = match meets.next().unwrap() {
                     AttemptCase::Says(status, body) => answered(&attempt, *status, body),
-                    AttemptCase::Nobody => Err(trouble()),
+                    AttemptCase::Nobody => Err(problem()),
                     AttemptCase::Outage => {
                         cluster = etcd("any", "False", true);
-                        Err(trouble())
+                        Err(problem())
                     }
                     AttemptCase::Silence => return,
                 };

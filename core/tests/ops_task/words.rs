@@ -176,19 +176,19 @@ fn after() -> Vec<TaskFailure> {
 
 #[test]
 fn every_code_has_its_words() {
-    let mut said = String::new();
-    for trouble in [before(), meanwhile(), without_quorum(), after()].concat() {
-        let again = if trouble.may_pass() { "again" } else { "final" };
-        let (code, message) = (trouble.code(), trouble.message());
-        writeln!(said, "{code} {again}: {message}: {trouble}").unwrap();
+    let mut text = String::new();
+    for problem in [before(), meanwhile(), without_quorum(), after()].concat() {
+        let again = if problem.may_pass() { "again" } else { "final" };
+        let (code, message) = (problem.code(), problem.message());
+        writeln!(text, "{code} {again}: {message}: {problem}").unwrap();
     }
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/task-words.txt");
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(&path, &said).unwrap();
+        std::fs::write(&path, &text).unwrap();
     }
     let golden = std::fs::read_to_string(&path).unwrap();
     assert_eq!(
-        said,
+        text,
         golden,
         "{}: UPDATE_GOLDEN=1 rewrites it",
         path.display()

@@ -191,16 +191,16 @@ pub(super) enum KubectlError {
     #[error("nothing was changed")]
     Declined,
     /// The task came to nothing.
-    #[error("EtcdOpsTask {task}: {said}")]
+    #[error("EtcdOpsTask {task}: {message}")]
     Task {
         /// Its name.
         task: String,
         /// What its status says.
-        said: String,
+        message: String,
     },
     /// The task did not end in time.
     #[error(
-        "EtcdOpsTask {task} is not over after {} s ({said}); it goes on: kubectl get eot {task} -n {namespace}",
+        "EtcdOpsTask {task} is not over after {} s ({message}); it goes on: kubectl get eot {task} -n {namespace}",
         limit.as_secs()
     )]
     TaskDeadline {
@@ -209,7 +209,7 @@ pub(super) enum KubectlError {
         /// Its namespace.
         namespace: String,
         /// How it is.
-        said: String,
+        message: String,
         /// How long it was waited for.
         limit: Duration,
     },

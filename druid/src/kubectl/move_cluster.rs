@@ -55,7 +55,7 @@ async fn drive(from: &Side, to: &Side, args: &MoveArgs) -> Result<(), KubectlErr
         (_, true) => Goal::Back,
         (false, false) => Goal::Joined,
     };
-    let (began, mut said) = (Instant::now(), String::new());
+    let (began, mut message) = (Instant::now(), String::new());
     while began.elapsed() <= args.timeout.0 {
         let source = from.cluster.readable(&from.name).await?;
         let target = to
@@ -101,13 +101,13 @@ async fn drive(from: &Side, to: &Side, args: &MoveArgs) -> Result<(), KubectlErr
                 return Ok(());
             }
         };
-        if says != said {
+        if says != message {
             eprint_line(format_args!("{:4} s  {says}", began.elapsed().as_secs()));
-            said = says;
+            message = says;
         }
         tokio::time::sleep(PAUSE).await;
     }
-    Err(KubectlError::Unfinished(said))
+    Err(KubectlError::Unfinished(message))
 }
 
 fn done(goal: Goal, source: &str, target: &str) -> String {

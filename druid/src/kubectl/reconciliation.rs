@@ -63,7 +63,7 @@ async fn follow(
     rows: &mut [Reconciliation],
 ) -> io::Result<()> {
     let began = Instant::now();
-    let mut said = Documents::default();
+    let mut message = Documents::default();
     loop {
         let waiting = rows.iter_mut().filter(|it| !it.is_over());
         let looks = waiting.map(async |row| {
@@ -79,7 +79,7 @@ async fn follow(
             .collect()
             .await;
         if args.watch {
-            print_changes(&mut said, rows, args.change.output)?;
+            print_changes(&mut message, rows, args.change.output)?;
         }
         if rows.iter().all(Reconciliation::is_over) || began.elapsed() >= args.timeout.0 {
             return Ok(());
@@ -90,11 +90,11 @@ async fn follow(
 
 /// A line or a document for each that stands otherwise than before.
 fn print_changes(
-    said: &mut Documents<Reconciliation>,
+    message: &mut Documents<Reconciliation>,
     rows: &[Reconciliation],
     format: Format,
 ) -> io::Result<()> {
-    for news in said.next(rows) {
+    for news in message.next(rows) {
         match (format, &news) {
             (Format::Text, Document::Now(row)) => say(row.line())?,
             (Format::Text, Document::Gone { .. }) => {}

@@ -73,18 +73,19 @@ impl Cluster {
             let reported = async {
                 let client = client.as_ref().map_err(Clone::clone)?;
                 let pod = spec.pod(at);
-                let said = self.ask(client, spec, &pod, "member", MEMBER);
-                said.await
+                let message = self.ask(client, spec, &pod, "member", MEMBER);
+                message
+                    .await
                     .and_then(|(status, body)| parse_answer(status, &body))
             };
             (MemberName(spec.member(at)), reported.await)
         });
-        let mut said = BTreeMap::new();
+        let mut message = BTreeMap::new();
         let mut unasked = BTreeMap::new();
         for (name, reported) in join_all(each).await {
             match reported {
                 Ok(reported) => {
-                    said.insert(name, reported);
+                    message.insert(name, reported);
                 }
                 Err(why) => {
                     unasked.insert(name, why);
@@ -92,7 +93,7 @@ impl Cluster {
             }
         }
         MemberAnswers {
-            live: joined(said),
+            live: joined(message),
             unasked,
         }
     }
@@ -110,8 +111,8 @@ impl Cluster {
         };
         for at in 0..spec.running() {
             let pod = spec.pod(at);
-            let said = self.ask(&client, &spec, &pod, "backup/access", LISTING);
-            if let Ok((200, body)) = said.await
+            let message = self.ask(&client, &spec, &pod, "backup/access", LISTING);
+            if let Ok((200, body)) = message.await
                 && let Ok(access) = serde_json::from_slice(&body)
             {
                 return access;
@@ -135,13 +136,13 @@ impl Cluster {
             };
             (pod, says)
         });
-        let said: BTreeMap<_, _> = join_all(asked).await.into_iter().collect();
-        let why = match self.listed_by(&client, spec, leading(&said)).await {
+        let message: BTreeMap<_, _> = join_all(asked).await.into_iter().collect();
+        let why = match self.listed_by(&client, spec, leading(&message)).await {
             Ok(latest) => return StoreReport::Listed(latest),
-            Err(trouble) => trouble.to_string(),
+            Err(problem) => problem.to_string(),
         };
         let mut all = why.clone();
-        for pod in answering(&said) {
+        for pod in answering(&message) {
             eprint_line(format_args!(
                 "no leading sidecar has listed the store; that of {pod} restores the newest backup on trial"
             ));

@@ -32,18 +32,18 @@ pub(super) async fn run(
         eprint_line(format_args!("EtcdOpsTask {name} is created"));
         follow(cluster, &name, waiting.timeout.0, &mut now).await
     } else {
-        let said = format!(
+        let message = format!(
             "EtcdOpsTask {name} is created; to see what came of it: kubectl get eot {name} -n {namespace} -o yaml"
         );
-        Ok(Line::new(said).into())
+        Ok(Line::new(message).into())
     };
     if waiting.output != Format::Text {
         show(&TaskRow::of(&now), waiting.output, Lines::default);
     }
-    let said = ended?;
+    let message = ended?;
     if waiting.output == Format::Text {
         // Nobody reads it: the exit code still tells.
-        let _ = say(said);
+        let _ = say(message);
     }
     Ok(())
 }
@@ -64,21 +64,21 @@ async fn follow(
         }
     };
     loop {
-        let said = match cluster.task(task).await {
+        let message = match cluster.task(task).await {
             Ok(None) => {
                 return Err(KubectlError::Task {
                     task: task.to_owned(),
-                    said: "it was deleted before it was over; ask for another".to_owned(),
+                    message: "it was deleted before it was over; ask for another".to_owned(),
                 });
             }
             Ok(Some(now)) => {
                 *seen = now;
                 match TaskSummary::of(seen) {
                     TaskSummary::Succeeded(text) => return Ok(text),
-                    TaskSummary::Ended(said) => {
+                    TaskSummary::Ended(message) => {
                         return Err(KubectlError::Task {
                             task: task.to_owned(),
-                            said: said.into(),
+                            message: message.into(),
                         });
                     }
                     TaskSummary::Going(line) => {
@@ -103,7 +103,7 @@ async fn follow(
             return Err(KubectlError::TaskDeadline {
                 task: task.to_owned(),
                 namespace: cluster.namespace.clone(),
-                said,
+                message,
                 limit,
             });
         }

@@ -52,20 +52,20 @@ async fn rows(cluster: &Cluster, targets: &Targets) -> Result<Vec<TaskRow>, Kube
 /// A line or a document for each change, until nobody reads on.
 async fn watch(cluster: &Cluster, targets: &Targets, format: Format) -> Result<(), KubectlError> {
     let mut news = PrintedTasks::default();
-    let mut trouble = String::new();
+    let mut problem = String::new();
     loop {
         match rows(cluster, targets).await {
             Ok(rows) => {
-                trouble.clear();
+                problem.clear();
                 if news.eprint_line(rows, format).is_err() {
                     return Ok(());
                 }
             }
             Err(error) if error.may_pass() => {
-                let said = format!("warning: {error}; trying again");
-                if said != trouble {
-                    eprint_line(&said);
-                    trouble = said;
+                let message = format!("warning: {error}; trying again");
+                if message != problem {
+                    eprint_line(&message);
+                    problem = message;
                 }
             }
             Err(error) => return Err(error),

@@ -68,7 +68,7 @@ async fn follow(
                 Some((at, Ok(event))) => if etcds.apply(at, event) {
                     screen.show(&etcds)?;
                 },
-                Some((_, Err(error))) => screen.trouble(&meaning(cluster, error)),
+                Some((_, Err(error))) => screen.problem(&meaning(cluster, error)),
                 None => return Ok(()),
             },
             _ = tick.tick() => screen.tick(&etcds),
@@ -179,7 +179,7 @@ enum Screen {
     Live(ProgressBar),
     Lines {
         changes: Changes,
-        trouble: String,
+        problem: String,
     },
     Documents {
         changes: Documents<Progress>,
@@ -198,7 +198,7 @@ impl Screen {
         if !is_live() {
             return Self::Lines {
                 changes: Changes::default(),
-                trouble: String::new(),
+                problem: String::new(),
             };
         }
         let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stdout())
@@ -213,8 +213,8 @@ impl Screen {
         let all = etcds.progress();
         match self {
             Self::Live(bar) => draw(bar, &all),
-            Self::Lines { changes, trouble } => {
-                trouble.clear();
+            Self::Lines { changes, problem } => {
+                problem.clear();
                 for line in changes.next(&all, clock::now()) {
                     say(line)?;
                 }
@@ -237,15 +237,15 @@ impl Screen {
     }
 
     /// What is shown may be old; the watch begins anew by itself.
-    fn trouble(&mut self, error: &str) {
-        let said = format!("warning: the watch broke off and begins anew: {error}");
+    fn problem(&mut self, error: &str) {
+        let message = format!("warning: the watch broke off and begins anew: {error}");
         match self {
-            Self::Live(bar) => bar.suspend(|| eprint_line(&said)),
-            Self::Documents { .. } => eprint_line(&said),
-            Self::Lines { trouble, .. } if *trouble == said => {}
-            Self::Lines { trouble, .. } => {
-                eprint_line(&said);
-                *trouble = said;
+            Self::Live(bar) => bar.suspend(|| eprint_line(&message)),
+            Self::Documents { .. } => eprint_line(&message),
+            Self::Lines { problem, .. } if *problem == message => {}
+            Self::Lines { problem, .. } => {
+                eprint_line(&message);
+                *problem = message;
             }
         }
     }

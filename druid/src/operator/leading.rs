@@ -85,8 +85,8 @@ pub(super) async fn find(
     let asked = bases
         .iter()
         .map(|(pod, base)| async { (pod.clone(), says(&http_client, base.as_deref()).await) });
-    let said: BTreeMap<_, _> = join_all(asked).await.into_iter().collect();
-    let base = bases.get(leading(&said)?).cloned().flatten();
+    let message: BTreeMap<_, _> = join_all(asked).await.into_iter().collect();
+    let base = bases.get(leading(&message)?).cloned().flatten();
     let base = base.unwrap_or_default();
     Ok(SidecarClient { http_client, base })
 }

@@ -11,7 +11,7 @@ const DEADLINE: Duration = Duration::from_secs(10);
 #[derive(Debug, Error)]
 pub(crate) enum ApiError {
     /// The API server says no, or was not reached.
-    #[error("{what}: {}", said(source))]
+    #[error("{what}: {}", describe(source))]
     Kube {
         /// What was asked for.
         what: &'static str,
@@ -38,7 +38,7 @@ impl ApiError {
 }
 
 /// What the API server says, and not all that it sends.
-fn said(error: &kube::Error) -> String {
+fn describe(error: &kube::Error) -> String {
     if let kube::Error::Api(status) = error {
         format!("{} ({})", status.message, status.code)
     } else {

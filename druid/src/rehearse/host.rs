@@ -97,13 +97,13 @@ impl Host {
         let lives = async {
             loop {
                 let mut on_event = |what: EngineEvent| {
-                    if let EngineEvent::Said(said) = &what {
-                        last.clone_from(&said.step);
+                    if let EngineEvent::Said(message) = &what {
+                        last.clone_from(&message.step);
                     }
                     on_event(what);
                 };
                 match self.life(&plan, &mut crossed, &mut on_event).await? {
-                    EngineExit::Final(said) => return Ok(*said),
+                    EngineExit::Final(message) => return Ok(*message),
                     EngineExit::Killed => {}
                 }
             }
@@ -126,11 +126,11 @@ impl Host {
                 Request::Plan => Reply::Plan(plan.clone()),
                 Request::Platform { snapshot } => Reply::Platform(self.view(&snapshot)),
                 Request::Act(act) => self.act(&act).await,
-                Request::Said(said) => {
-                    on_event(EngineEvent::Said(&said));
-                    if said.kind.is_final() {
+                Request::Said(message) => {
+                    on_event(EngineEvent::Said(&message));
+                    if message.kind.is_final() {
                         let _ = child.kill().await;
-                        return Ok(EngineExit::Final(said));
+                        return Ok(EngineExit::Final(message));
                     }
                     Reply::Done
                 }

@@ -82,10 +82,10 @@ impl Rehearsal {
         let touched = listener.touched;
         killer.abort();
         drop(slow);
-        let said = end?;
+        let message = end?;
         Ok(PassEnd {
-            kind: said.kind,
-            words: said.step,
+            kind: message.kind,
+            words: message.step,
             began,
             from: touched.unwrap_or(began),
             to: clock::now(),
@@ -191,7 +191,7 @@ impl PassListener<'_> {
     fn on_event(&mut self, event: EngineEvent) {
         self.rehearsal.show_counters();
         match event {
-            EngineEvent::Said(said) => self.on_decision(said),
+            EngineEvent::Said(message) => self.on_decision(message),
             EngineEvent::Killed(label) => {
                 self.rehearsal
                     .journal
@@ -200,8 +200,8 @@ impl PassListener<'_> {
         }
     }
 
-    fn on_decision(&mut self, said: &DecisionSummary) {
-        let record = &said.record;
+    fn on_decision(&mut self, message: &DecisionSummary) {
+        let record = &message.record;
         self.rehearsal.note_snapshot(record);
         let name = match record.phase {
             Phase::Preflight => "preflight".to_owned(),
@@ -235,7 +235,7 @@ impl PassListener<'_> {
         if record.phase == Phase::Rolling {
             journal.progress(replaced as u64);
         }
-        if let Kind::Acts(Act::Restart { .. } | Act::MoveLeader { .. }) = said.kind {
+        if let Kind::Acts(Act::Restart { .. } | Act::MoveLeader { .. }) = message.kind {
             self.touched.get_or_insert_with(clock::now);
         }
         let alone = self.rehearsal.host.clients.len() == 1;
@@ -245,9 +245,9 @@ impl PassListener<'_> {
             journal.say("fault: the leader is killed");
             let _ = sender.send(());
         }
-        if said.step != self.last && said.kind != Kind::Observes {
-            self.last.clone_from(&said.step);
-            journal.say(&said.step);
+        if message.step != self.last && message.kind != Kind::Observes {
+            self.last.clone_from(&message.step);
+            journal.say(&message.step);
         }
     }
 }

@@ -274,7 +274,7 @@ useEtcdWrapper: true
             assert!(args.secondary_backup_sync_enabled);
         }
         let missing = ["druid", "server", "--config-file=/nonexistent"];
-        let said = super::super::argv(missing.map(Into::into).into()).unwrap_err();
-        assert!(said.contains("/nonexistent"), "{said}");
+        let message = super::super::argv(missing.map(Into::into).into()).unwrap_err();
+        assert!(message.contains("/nonexistent"), "{message}");
     }
 }

@@ -162,7 +162,7 @@ impl Initialization {
 impl Parts {
     async fn run(&self, mode: Mode) -> Result<(), InitError> {
         let began = Instant::now();
-        let mut said = None;
+        let mut message = None;
         loop {
             // It may name other members by now.
             let ours = self.source.ours()?;
@@ -193,10 +193,10 @@ impl Parts {
                 self.hold(&inputs.instruction, &ours).await?;
             }
             let pause = wait.pause(began.elapsed());
-            if said.as_ref() != Some(&wait) {
+            if message.as_ref() != Some(&wait) {
                 tracing::warn!(%wait, "etcd may not start yet");
                 self.report_start(&wait.to_string()).await;
-                said = Some(wait);
+                message = Some(wait);
             }
             tokio::time::sleep(pause).await;
         }

@@ -256,10 +256,10 @@ mod tests {
             .env(CRAMPED, spool.path())
             .output()
             .unwrap();
-        let said = String::from_utf8_lossy(&output.stdout);
+        let message = String::from_utf8_lossy(&output.stdout);
         assert!(
-            output.status.success() && said.contains("1 passed"),
-            "{said}"
+            output.status.success() && message.contains("1 passed"),
+            "{message}"
         );
     }
 

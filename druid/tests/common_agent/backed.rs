@@ -138,9 +138,9 @@ pub(crate) fn everything(member: &Pod) -> BTreeMap<String, String> {
 }
 
 pub(crate) fn ask(member: &Pod, path: &str) -> Value {
-    let said = member.ask(path);
-    assert_eq!(said.status, 200, "{path}: {}", said.body);
-    serde_json::from_str(&said.body).unwrap()
+    let reply = member.ask(path);
+    assert_eq!(reply.status, 200, "{path}: {}", reply.body);
+    serde_json::from_str(&reply.body).unwrap()
 }
 
 /// Until the first full snapshot is in the store.

@@ -262,11 +262,11 @@ impl Pod {
     }
 
     pub(crate) fn is_ready(&self) -> bool {
-        get(self.wrapper, "/readyz").is_some_and(|said| said.status == 200)
+        get(self.wrapper, "/readyz").is_some_and(|reply| reply.status == 200)
     }
 
     pub(crate) fn leads(&self) -> bool {
-        get(self.sidecar, "/healthz").is_some_and(|said| said.status == 200)
+        get(self.sidecar, "/healthz").is_some_and(|reply| reply.status == 200)
     }
 
     pub(crate) fn ask(&self, path: &str) -> Reply {

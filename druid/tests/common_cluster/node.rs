@@ -102,10 +102,10 @@ impl Cluster {
         // Longer than a request may take.
         let output = self.try_kubectl(&[&wait[..], &["--request-timeout=0"]].concat());
         if !output.status.success() {
-            let said = String::from_utf8_lossy(&output.stderr);
+            let text = String::from_utf8_lossy(&output.stderr);
             let pods = self.kubectl(&["--namespace", namespace, "get", "pods", "-o", "wide"]);
             let events = self.kubectl(&["--namespace", namespace, "get", "events"]);
-            panic!("{of} is not ready: {said}\n{pods}\n{events}");
+            panic!("{of} is not ready: {text}\n{pods}\n{events}");
         }
     }
 

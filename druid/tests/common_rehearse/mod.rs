@@ -68,7 +68,7 @@ pub(crate) fn rehearse_in(
     no_orphans(labs.path());
     let left: Vec<_> = std::fs::read_dir(labs.path()).unwrap().collect();
     assert!(left.is_empty(), "left behind: {left:?}");
-    let text = [output.stderr, output.stdout].map(|said| String::from_utf8(said).unwrap());
+    let text = [output.stderr, output.stdout].map(|printed| String::from_utf8(printed).unwrap());
     RehearsalRun {
         code: output.status.code().unwrap(),
         text: text.concat(),

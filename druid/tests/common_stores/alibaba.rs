@@ -65,8 +65,8 @@ impl AlibabaServer {
         let mut copy = Command::new(&self.program);
         copy.args(["copy", &format!("http://{}", self.address()), from, to]);
         let output = copy.output().unwrap();
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{said}");
+        let text = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{text}");
         let names = String::from_utf8(output.stdout).unwrap();
         names.lines().map(str::to_owned).collect()
     }

@@ -58,13 +58,13 @@ pub(crate) fn succeed(command: &mut Command) -> Output {
 /// Exit code 1, and one line that says why.
 pub(crate) fn refused(command: &mut Command, expected: &str) {
     let output = command.output().unwrap();
-    let said = stderr(&output);
+    let text = stderr(&output);
     assert_eq!(output.status.code(), Some(1), "{command:?}: {output:?}");
-    assert!(said.contains(expected), "{command:?}: {said}");
-    assert_eq!(said.trim_end().lines().count(), 1, "{said}");
+    assert!(text.contains(expected), "{command:?}: {text}");
+    assert_eq!(text.trim_end().lines().count(), 1, "{text}");
     assert!(
-        !said.contains("Custom {") && !said.contains("Os {"),
-        "{said}"
+        !text.contains("Custom {") && !text.contains("Os {"),
+        "{text}"
     );
 }
 

@@ -47,14 +47,14 @@ impl Shell {
             .current_dir(self.dir.path())
             .output()
             .unwrap();
-        let said = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
-        eprintln!("$ {commands}\n{}{}", said[0], said[1]);
+        let text = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+        eprintln!("$ {commands}\n{}{}", text[0], text[1]);
         assert_eq!(
             output.status.code(),
             Some(code),
             "{commands}\n{}{}",
-            said[0],
-            said[1]
+            text[0],
+            text[1]
         );
     }
 

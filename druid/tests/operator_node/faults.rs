@@ -202,8 +202,8 @@ fn a_quorum_that_is_lost_and_comes_back_is_told_at_once_and_not_before() {
     ns.ready("main", &ns.spec("main"));
     let reported = |all: &str, quorum: &str| {
         ns.until("main", "tells of its members", |it| {
-            let said = [condition(it, "AllMembersReady"), condition(it, "Ready")];
-            (said == [all, quorum]).then_some(())
+            let output = [condition(it, "AllMembersReady"), condition(it, "Ready")];
+            (output == [all, quorum]).then_some(())
         });
     };
     ns.signal_etcd("main-2", Signal::SIGSTOP);

@@ -33,8 +33,8 @@ fn the_gate_takes_a_written_cluster_up_and_down_and_an_idle_one_costs_nothing() 
         let pods = ns.member_pods();
         let agreed = |pod: &Value| {
             let ip = pod["status"]["podIP"].as_str()?.parse().ok()?;
-            let said = get(ip, 2379, "/version")?;
-            said.contains("\"etcdcluster\":\"3.5.0\"").then_some(())
+            let output = get(ip, 2379, "/version")?;
+            output.contains("\"etcdcluster\":\"3.5.0\"").then_some(())
         };
         (pods.len() == 3 && pods.iter().all(|it| agreed(it).is_some())).then_some(())
     });

@@ -47,14 +47,14 @@ fn a_member_whose_new_etcd_keeps_ending_is_put_back_in_a_new_pod() {
 fn until_all_say(ns: &Namespace, what: &str, began: Instant) -> f32 {
     loop {
         let pods = ns.member_pods().into_iter();
-        let said = pods.filter_map(|it| {
+        let output = pods.filter_map(|it| {
             get(
                 it["status"]["podIP"].as_str()?.parse().ok()?,
                 2379,
                 "/version",
             )
         });
-        if said.filter(|it| it.contains(what)).count() == 3 {
+        if output.filter(|it| it.contains(what)).count() == 3 {
             return began.elapsed().as_secs_f32();
         }
         assert!(began.elapsed() < Duration::from_mins(3), "{what}");

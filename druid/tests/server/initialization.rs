@@ -43,8 +43,8 @@ fn mount(pods: &mut Pods, count: usize) {
 
 fn keys(member: &Pod) -> u64 {
     let all = json!({"key": "AA==", "range_end": "AA==", "count_only": true});
-    let said = call(member, "/v3/kv/range", &all);
-    said["count"].as_str().map_or(0, |it| it.parse().unwrap())
+    let reply = call(member, "/v3/kv/range", &all);
+    reply["count"].as_str().map_or(0, |it| it.parse().unwrap())
 }
 
 fn starts(member: &Pod) -> usize {
@@ -192,8 +192,8 @@ fn a_volume_that_is_full_or_read_only_is_told_of_and_waited_for() {
     let instruction = |what: &str| {
         until(&format!("its Lease says: {what}"), || {
             let lease = leases.of("a-0");
-            let said = &lease["metadata"]["annotations"]["druid.gardener.cloud/start"];
-            said.as_str().is_some_and(|it| it.contains(what))
+            let reply = &lease["metadata"]["annotations"]["druid.gardener.cloud/start"];
+            reply.as_str().is_some_and(|it| it.contains(what))
         });
     };
     instruction("No space left on device");

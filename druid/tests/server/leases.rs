@@ -133,7 +133,7 @@ fn answer(stream: &TcpStream, state: &Mutex<State>) -> io::Result<()> {
     let name = path.rsplit('/').next().unwrap_or_default();
     let name = name.split('?').next().unwrap_or_default();
     let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
-    let (status, said) = match (state.away, state.leases.get_mut(name)) {
+    let (status, reply) = match (state.away, state.leases.get_mut(name)) {
         (true, _) => (503, json!({"message": "away"})),
         (false, None) => (404, json!({"message": "no such lease"})),
         (false, Some(lease)) => {
@@ -143,12 +143,12 @@ fn answer(stream: &TcpStream, state: &Mutex<State>) -> io::Result<()> {
             (200, lease.clone())
         }
     };
-    let said = said.to_string();
-    let length = said.len();
+    let reply = reply.to_string();
+    let length = reply.len();
     let mut stream = stream;
     write!(
         stream,
         "HTTP/1.1 {status} x\r\nContent-Type: application/json\r\nContent-Length: {length}\r\n\
-         Connection: close\r\n\r\n{said}"
+         Connection: close\r\n\r\n{reply}"
     )
 }

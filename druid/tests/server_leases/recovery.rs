@@ -110,12 +110,12 @@ fn a_member_that_is_told_to_hold_waits_and_then_does_as_it_is_told_once() {
     // No etcd runs, and whoever is asked can tell what the backup is good for.
     let now: Vec<usize> = pods.members.iter().map(starts).collect();
     assert_eq!(now, started);
-    let said = get(pods.members[others[0]].sidecar, "/backup/restorable").unwrap();
-    let restorable: Value = serde_json::from_str(&said.body).unwrap();
+    let reply = get(pods.members[others[0]].sidecar, "/backup/restorable").unwrap();
+    let restorable: Value = serde_json::from_str(&reply.body).unwrap();
     assert_eq!(restorable["revision"], covered, "{restorable}");
     assert_eq!(restorable["deltas"], 0);
-    let said = get(pods.members[others[0]].sidecar, "/snapshot/latest").unwrap();
-    assert!(said.body.contains(&format!("\"lastRevision\":{covered}")));
+    let reply = get(pods.members[others[0]].sidecar, "/snapshot/latest").unwrap();
+    assert!(reply.body.contains(&format!("\"lastRevision\":{covered}")));
 
     namespace.instruct(all[first], "Alone");
     pods.members[first].await_ready();

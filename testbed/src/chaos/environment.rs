@@ -136,7 +136,7 @@ impl Environment {
         let mut kubectl = self.node.kubectl();
         kubectl.args(["--namespace", deploy::NAMESPACE, "get", "lease", LEASE]);
         kubectl.arg("--output=jsonpath={.spec.renewTime}");
-        let renewed: Timestamp = said(kubectl.stdin(Stdio::null()))?.parse()?;
+        let renewed: Timestamp = output_of(kubectl.stdin(Stdio::null()))?.parse()?;
         Ok(renewed.as_second() - now().as_second())
     }
 
@@ -150,7 +150,7 @@ impl Environment {
     pub(super) fn kubectl(&self, args: &[&str]) -> Result<String, Box<dyn Error>> {
         let mut kubectl = self.node.kubectl();
         kubectl.args(["--namespace", NAMESPACE, REQUEST]).args(args);
-        said(kubectl.stdin(Stdio::null()))
+        output_of(kubectl.stdin(Stdio::null()))
     }
 
     /// Makes objects, or changes them to what they should be.
@@ -188,7 +188,7 @@ impl Environment {
             "--all-namespaces",
             REQUEST,
         ]);
-        let text = said(kubectl.arg("--output=json").stdin(Stdio::null()))?;
+        let text = output_of(kubectl.arg("--output=json").stdin(Stdio::null()))?;
         Ok(ObservedObjects::of(&serde_json::from_str(&text)?))
     }
 
@@ -196,7 +196,7 @@ impl Environment {
         let mut kubectl = self.node.kubectl();
         kubectl.args(["--namespace", deploy::NAMESPACE, "rollout", "status"]);
         kubectl.args(["deployment/druid", "--timeout=120s"]);
-        said(kubectl.stdin(Stdio::null())).map(|_| ())
+        output_of(kubectl.stdin(Stdio::null())).map(|_| ())
     }
 
     fn etcd(&self) -> Vec<Value> {
@@ -253,7 +253,7 @@ impl Environment {
 
     /// Reads every byte of the backups. An error says what is wrong with them.
     pub(super) fn verify(&self) -> Result<String, Box<dyn Error>> {
-        said(&mut self.on_backups("verify")?)
+        output_of(&mut self.on_backups("verify")?)
     }
 
     /// A command of druid about the backups.
@@ -308,7 +308,7 @@ impl Environment {
 }
 
 /// What a program printed. If it fails, what it complained of.
-pub(super) fn said(command: &mut Command) -> Result<String, Box<dyn Error>> {
+pub(super) fn output_of(command: &mut Command) -> Result<String, Box<dyn Error>> {
     let output = command
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())

@@ -308,10 +308,10 @@ fn inflict_around(
             fill.args(["if=/dev/zero", &of, "bs=1M"])
                 .stdin(Stdio::null());
             let output = fill.env("LC_ALL", "C").output()?;
-            let said = String::from_utf8_lossy(&output.stderr);
-            if !said.contains("No space left") {
+            let text = String::from_utf8_lossy(&output.stderr);
+            if !text.contains("No space left") {
                 heal_room(environment)?;
-                return Err(format!("they do not become full: {}", said.trim()).into());
+                return Err(format!("they do not become full: {}", text.trim()).into());
             }
             Some(Undo::Room)
         }

@@ -24,7 +24,7 @@ const WITH_NAMES: &str = r#"mount --bind "$1" /etc/resolv.conf; shift; exec "$@"
 pub(super) struct Load {
     child: Child,
     ask: ChildStdin,
-    said: Receiver<LoadResponse>,
+    responses: Receiver<LoadResponse>,
 }
 
 impl Load {
@@ -58,31 +58,35 @@ impl Load {
         let (Some(ask), Some(output)) = (child.stdin.take(), child.stdout.take()) else {
             return Err("the load has no pipes; please report this".into());
         };
-        let (sender, said) = channel();
+        let (sender, responses) = channel();
         std::thread::spawn(move || {
             for line in BufReader::new(output).lines().map_while(Result::ok) {
-                let said = serde_json::from_str(&line)
+                let responses = serde_json::from_str(&line)
                     .unwrap_or_else(|error| LoadResponse::Failed(format!("{error}: {line}")));
-                if sender.send(said).is_err() {
+                if sender.send(responses).is_err() {
                     return;
                 }
             }
         });
-        let mut load = Self { child, ask, said };
+        let mut load = Self {
+            child,
+            ask,
+            responses,
+        };
         match load.ask(&LoadRequest::Start, BEGINS)? {
             LoadResponse::Started => Ok(load),
-            said @ (LoadResponse::Passed(_)
+            responses @ (LoadResponse::Passed(_)
             | LoadResponse::Ended(_)
             | LoadResponse::Reread(_)
-            | LoadResponse::Failed(_)) => Err(other(&said)),
+            | LoadResponse::Failed(_)) => Err(other(&responses)),
         }
     }
 
     fn ask(&mut self, ask: &LoadRequest, within: Duration) -> Result<LoadResponse, Box<dyn Error>> {
         writeln!(self.ask, "{}", serde_json::to_string(ask)?)?;
         self.ask.flush()?;
-        match self.said.recv_timeout(within) {
-            Ok(said) => Ok(said),
+        match self.responses.recv_timeout(within) {
+            Ok(responses) => Ok(responses),
             Err(RecvTimeoutError::Timeout) => {
                 Err(format!("the load does not answer within {} s", within.as_secs()).into())
             }
@@ -92,14 +96,14 @@ impl Load {
 
     /// Why it could not go on, if it could not.
     pub(super) fn failed(&self) -> Option<String> {
-        match self.said.try_recv() {
+        match self.responses.try_recv() {
             Ok(LoadResponse::Failed(why)) => Some(why),
             Ok(
-                said @ (LoadResponse::Started
+                responses @ (LoadResponse::Started
                 | LoadResponse::Passed(_)
                 | LoadResponse::Ended(_)
                 | LoadResponse::Reread(_)),
-            ) => Some(other(&said).to_string()),
+            ) => Some(other(&responses).to_string()),
             Err(TryRecvError::Disconnected) => Some("it has ended".to_owned()),
             Err(TryRecvError::Empty) => None,
         }
@@ -110,11 +114,11 @@ impl Load {
         let account = match self.ask(&LoadRequest::Stop, JUDGES) {
             Ok(LoadResponse::Ended(account)) => Ok(*account),
             Ok(
-                said @ (LoadResponse::Started
+                responses @ (LoadResponse::Started
                 | LoadResponse::Passed(_)
                 | LoadResponse::Reread(_)
                 | LoadResponse::Failed(_)),
-            ) => Err(other(&said)),
+            ) => Err(other(&responses)),
             Err(error) => Err(error),
         };
         account.unwrap_or_else(|why| silent(&why.to_string()))
@@ -125,10 +129,10 @@ impl Load {
         let url = url.to_owned();
         match self.ask(&LoadRequest::Reread { url }, JUDGES)? {
             LoadResponse::Reread(broken) => Ok(broken),
-            said @ (LoadResponse::Started
+            responses @ (LoadResponse::Started
             | LoadResponse::Passed(_)
             | LoadResponse::Ended(_)
-            | LoadResponse::Failed(_)) => Err(other(&said)),
+            | LoadResponse::Failed(_)) => Err(other(&responses)),
         }
     }
 }
@@ -141,8 +145,8 @@ fn silent(why: &str) -> Account {
     }
 }
 
-fn other(said: &LoadResponse) -> Box<dyn Error> {
-    match said {
+fn other(responses: &LoadResponse) -> Box<dyn Error> {
+    match responses {
         LoadResponse::Failed(why) => format!("the load: {why}").into(),
         LoadResponse::Started
         | LoadResponse::Passed(_)

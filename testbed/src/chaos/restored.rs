@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use testbed::cluster::ports;
 
-use super::environment::{Environment, said};
+use super::environment::{Environment, output_of};
 use xtask::etcd;
 
 /// How long it may take until it serves.
@@ -42,7 +42,7 @@ impl Restored {
         ];
         let mut restore = environment.on_backups("restore")?;
         restore.arg("--data-dir").arg(&data).args(&cluster);
-        said(&mut restore)?;
+        output_of(&mut restore)?;
         let [_, (_, program)] = etcd::of_the_graph()?;
         let log = File::create(directory.join("restored-etcd.log"))?;
         // It ends with us, in whatever way we end.

@@ -249,7 +249,7 @@ mod tests {
         }
     }
 
-    fn said(plan: &Plan, result: &RunResult) -> Vec<String> {
+    fn output_of(plan: &Plan, result: &RunResult) -> Vec<String> {
         judge(plan, result).iter().map(Finding::to_string).collect()
     }
 
@@ -321,7 +321,7 @@ mod tests {
         for (damage, expected) in table {
             let mut result = good();
             damage(&mut result);
-            assert_eq!(said(&plan(), &result), [*expected]);
+            assert_eq!(output_of(&plan(), &result), [*expected]);
         }
     }
 
@@ -335,15 +335,15 @@ mod tests {
         }
         let expected = "a fault was planned and never took place: the operator is killed (the last \
             one: it has no pod)";
-        assert_eq!(said(&plan(), &result), [expected]);
+        assert_eq!(output_of(&plan(), &result), [expected]);
         // A short run does not come to everything.
-        assert_eq!(said(&Plan::new(1, EVERY_KIND - 1), &result), [""; 0]);
+        assert_eq!(output_of(&Plan::new(1, EVERY_KIND - 1), &result), [""; 0]);
         // Once is enough.
         result.faults.push(FaultResult {
             fault: Fault::KillOperator,
             skipped: None,
         });
-        assert_eq!(said(&plan(), &result), [""; 0]);
+        assert_eq!(output_of(&plan(), &result), [""; 0]);
     }
 
     #[test]
@@ -362,6 +362,6 @@ mod tests {
         let mut result = good();
         result.tasks = tasks.all();
         let expected = "the task b is gone, and was InProgress when it was last seen";
-        assert_eq!(said(&plan(), &result), [expected]);
+        assert_eq!(output_of(&plan(), &result), [expected]);
     }
 }

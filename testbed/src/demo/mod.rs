@@ -279,11 +279,11 @@ fn one_pass(
     };
     let seen = match load.ask(&ask, witnesses, ANSWER)? {
         LoadResponse::Passed(seen) => *seen,
-        said @ (LoadResponse::Started
+        output @ (LoadResponse::Started
         | LoadResponse::Ended(_)
         | LoadResponse::Reread(_)
         | LoadResponse::Failed(_)) => {
-            return Err(unexpected(&said).into());
+            return Err(unexpected(&output).into());
         }
     };
     announce(&seen, pass);
@@ -314,15 +314,15 @@ fn announce(seen: &ClientObservations, pass: Pass) {
 fn end(load: &mut Load, witnesses: &mut Witnesses) -> Result<Account, DemoError> {
     match load.ask(&LoadRequest::End, witnesses, ANSWER)? {
         LoadResponse::Ended(account) => Ok(*account),
-        said @ (LoadResponse::Started
+        output @ (LoadResponse::Started
         | LoadResponse::Passed(_)
         | LoadResponse::Reread(_)
-        | LoadResponse::Failed(_)) => Err(unexpected(&said)),
+        | LoadResponse::Failed(_)) => Err(unexpected(&output)),
     }
 }
 
-fn unexpected(said: &LoadResponse) -> DemoError {
-    DemoError::Load(match said {
+fn unexpected(output: &LoadResponse) -> DemoError {
+    DemoError::Load(match output {
         LoadResponse::Failed(why) => why.clone(),
         LoadResponse::Started
         | LoadResponse::Passed(_)

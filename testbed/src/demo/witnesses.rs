@@ -216,14 +216,14 @@ impl Witnesses {
         mut done: impl FnMut(&Self, Option<&LoadResponse>) -> Option<T>,
     ) -> Result<T, DemoError> {
         let until = Instant::now() + within;
-        let mut said = None;
+        let mut text = None;
         loop {
-            if let Some(done) = done(self, said.as_ref()) {
+            if let Some(done) = done(self, text.as_ref()) {
                 return Ok(done);
             }
-            said = match self.next(until)? {
+            text = match self.next(until)? {
                 Next::Object => None,
-                Next::Load(said) => Some(said),
+                Next::Load(text) => Some(text),
                 Next::Late => {
                     let last = self.reported.clone();
                     return Err(DemoError::Late { what, within, last });
@@ -241,7 +241,7 @@ impl Witnesses {
                 Ok(Next::Object)
             }
             Ok(WitnessEvent::Load(LoadResponse::Failed(why))) => Err(DemoError::Load(why)),
-            Ok(WitnessEvent::Load(said)) => Ok(Next::Load(said)),
+            Ok(WitnessEvent::Load(text)) => Ok(Next::Load(text)),
             Ok(WitnessEvent::Silent(who)) => Err(DemoError::Silent(who)),
             Ok(WitnessEvent::Interrupted) => Err(DemoError::Interrupted),
             Err(RecvTimeoutError::Timeout) => Ok(Next::Late),
@@ -345,13 +345,13 @@ impl Load {
         let sender = witnesses.sender.clone();
         std::thread::spawn(move || {
             for line in BufReader::new(output).lines().map_while(Result::ok) {
-                let said = match serde_json::from_str::<LoadResponse>(&line) {
-                    Ok(said) => said,
+                let text = match serde_json::from_str::<LoadResponse>(&line) {
+                    Ok(text) => text,
                     Err(_) if line.trim().is_empty() => continue,
                     Err(error) => LoadResponse::Failed(format!("{error}: {line}")),
                 };
-                let last = matches!(said, LoadResponse::Ended(_));
-                if sender.send(WitnessEvent::Load(said)).is_err() || last {
+                let last = matches!(text, LoadResponse::Ended(_));
+                if sender.send(WitnessEvent::Load(text)).is_err() || last {
                     return;
                 }
             }
@@ -364,10 +364,10 @@ impl Load {
         };
         match load.ask(&LoadRequest::Start, witnesses, ANSWER)? {
             LoadResponse::Started => Ok(load),
-            said @ (LoadResponse::Passed(_)
+            text @ (LoadResponse::Passed(_)
             | LoadResponse::Ended(_)
             | LoadResponse::Reread(_)
-            | LoadResponse::Failed(_)) => Err(super::unexpected(&said).into()),
+            | LoadResponse::Failed(_)) => Err(super::unexpected(&text).into()),
         }
     }
 
@@ -382,7 +382,7 @@ impl Load {
         writeln!(self.ask, "{line}")
             .and_then(|()| self.ask.flush())
             .map_err(|error| DemoError::Load(error.to_string()))?;
-        witnesses.until("the load does not answer", within, |_, said| said.cloned())
+        witnesses.until("the load does not answer", within, |_, text| text.cloned())
     }
 }
 

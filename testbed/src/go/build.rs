@@ -133,11 +133,11 @@ fn compile(recipe: &Recipe, packages: &[&str], to: &Path, what: &str) -> Result<
     if build.wait().map_err(GoError::Run)?.success() {
         return Ok(());
     }
-    let said = progress.said();
+    let output = progress.other_output();
     Err(GoError::Build {
         what: what.to_owned(),
-        remedy: remedy(&said),
-        said,
+        remedy: remedy(&output),
+        output,
     })
 }
 
@@ -150,7 +150,7 @@ fn count(recipe: &Recipe, packages: &[&str]) -> Result<usize, GoError> {
 }
 
 /// What helps, by what Go said.
-fn remedy(said: &str) -> &'static str {
+fn remedy(output: &str) -> &'static str {
     const NETWORK: [&str; 5] = [
         "dial tcp",
         "proxyconnect",
@@ -158,9 +158,9 @@ fn remedy(said: &str) -> &'static str {
         "no such host",
         "module lookup disabled",
     ];
-    if said.contains("no space left on device") {
+    if output.contains("no space left on device") {
         "free some GB where `go env GOCACHE GOMODCACHE` and TMPDIR are, or have them elsewhere"
-    } else if NETWORK.iter().any(|it| said.contains(it)) {
+    } else if NETWORK.iter().any(|it| output.contains(it)) {
         "modules come from where `go env GOPROXY` says; see that it is reached"
     } else {
         "try again; what was compiled is not compiled anew"

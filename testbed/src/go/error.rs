@@ -36,14 +36,14 @@ pub enum GoError {
     #[error("cannot run go: {0}")]
     Run(io::Error),
     /// Go did not build them.
-    #[error("go could not build {what}: {remedy}. What it said:\n{said}")]
+    #[error("go could not build {what}: {remedy}. What it said:\n{output}")]
     Build {
         /// What was to be built.
         what: String,
         /// What to do.
         remedy: &'static str,
         /// The end of what it said.
-        said: String,
+        output: String,
     },
     /// The cache, or the module.
     #[error(transparent)]

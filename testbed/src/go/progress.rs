@@ -80,7 +80,7 @@ impl Progress {
     }
 
     /// What was neither a package nor a download.
-    pub(super) fn said(self) -> String {
+    pub(super) fn other_output(self) -> String {
         Vec::from(self.others).join("\n")
     }
 }
@@ -99,7 +99,10 @@ mod tests {
         assert_eq!(progress.words(), "1 of at most 2 packages compiled");
         progress.follow(&b"k8s.io/api\n"[..]);
         assert_eq!(progress.words(), "all packages compiled, linking");
-        assert_eq!(progress.said(), "# k8s.io/api\na.go:1:2: no such thing");
+        assert_eq!(
+            progress.other_output(),
+            "# k8s.io/api\na.go:1:2: no such thing"
+        );
     }
 
     #[test]
@@ -108,10 +111,10 @@ mod tests {
         for number in 0..100 {
             progress.read_line(format!("error {number}"));
         }
-        let said = progress.said();
+        let output = progress.other_output();
         assert!(
-            said.starts_with("error 70\n") && said.ends_with("error 99"),
-            "{said}"
+            output.starts_with("error 70\n") && output.ends_with("error 99"),
+            "{output}"
         );
     }
 }

@@ -170,7 +170,7 @@ fn host_paths(secret: Option<&str>) -> HostPaths {
         Some(name) if name.starts_with("absent") => {}
         Some(name) => {
             let path = (name == "local-secret").then(|| "/var/lib/golden-buckets".to_owned());
-            paths.said.insert(name.to_owned(), path);
+            paths.by_secret.insert(name.to_owned(), path);
         }
     }
     paths
@@ -241,8 +241,8 @@ fn of_task(case: &mut Case, task: Value, release: Release) -> Result<(), Goldens
     };
     let mut paths = host_paths(spec.source.store.secret());
     paths
-        .said
-        .extend(host_paths(spec.target.store.secret()).said);
+        .by_secret
+        .extend(host_paths(spec.target.store.secret()).by_secret);
     let job = render::copy_job(&spec, &images(&case.name, release)?, &paths);
     add(&mut case.ours, job.map(Some));
     if [&spec.source, &spec.target]

@@ -211,9 +211,9 @@ fn taken(
         .output()
         .map_err(file(Path::new("tar")))?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
+        let text = String::from_utf8_lossy(&output.stderr);
         return Err(EtcdError::Unpack {
-            why: said.lines().next().unwrap_or_default().to_owned(),
+            why: text.lines().next().unwrap_or_default().to_owned(),
             path: archive,
         });
     }

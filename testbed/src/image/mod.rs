@@ -242,12 +242,12 @@ fn libraries(program: &Path) -> Result<Layer, ImageError> {
         .stdin(Stdio::null())
         .output()
         .map_err(|error| failed(format!("ldd: {error}")))?;
-    let said = String::from_utf8_lossy(&output.stdout).into_owned()
+    let text = String::from_utf8_lossy(&output.stdout).into_owned()
         + &String::from_utf8_lossy(&output.stderr);
-    if said.contains("not a dynamic executable") {
+    if text.contains("not a dynamic executable") {
         return Ok(Vec::new());
     }
-    let mut paths = loaded(&said).map_err(failed)?;
+    let mut paths = loaded(&text).map_err(failed)?;
     // Older C libraries load these by name, when a name is to be looked up.
     for path in paths.clone() {
         let Some(directory) = path.parent().filter(|_| path.ends_with("libc.so.6")) else {
@@ -274,9 +274,9 @@ fn libraries(program: &Path) -> Result<Layer, ImageError> {
 }
 
 /// The files that `ldd` lists: `NAME => PATH (ADDRESS)`, and `PATH (ADDRESS)` for the loader.
-fn loaded(said: &str) -> Result<BTreeSet<PathBuf>, String> {
+fn loaded(text: &str) -> Result<BTreeSet<PathBuf>, String> {
     let mut paths = BTreeSet::new();
-    for line in said.lines().map(str::trim) {
+    for line in text.lines().map(str::trim) {
         let path = line.split(" => ").last().unwrap_or(line);
         let path = path.split(" (").next().unwrap_or(path);
         if path.starts_with('/') {
@@ -286,7 +286,7 @@ fn loaded(said: &str) -> Result<BTreeSet<PathBuf>, String> {
         }
     }
     if paths.is_empty() {
-        return Err(said.trim().to_owned());
+        return Err(text.trim().to_owned());
     }
     Ok(paths)
 }

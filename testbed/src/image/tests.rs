@@ -15,10 +15,10 @@ const PROGRAM: &str = "/bin/ls";
 
 #[test]
 fn libraries_are_read_from_what_ldd_says() {
-    let said =
+    let text =
         "\tlinux-vdso.so.1 (0x1)\n\tlibc.so.6 => /lib/x/libc.so.6 (0x2)\n\t/lib64/ld.so (0x3)\n";
     let expected = ["/lib/x/libc.so.6", "/lib64/ld.so"].map(PathBuf::from);
-    assert_eq!(loaded(said).unwrap(), BTreeSet::from(expected));
+    assert_eq!(loaded(text).unwrap(), BTreeSet::from(expected));
     let missing = "\tliba.so => not found\n\t/lib64/ld.so (0x3)\n";
     assert_eq!(loaded(missing).unwrap_err(), "liba.so => not found");
     assert_eq!(loaded("nothing\n").unwrap_err(), "nothing");
@@ -147,8 +147,8 @@ fn the_programs_of_an_image_run_with_nothing_but_its_files() {
             .args([&format!("/usr/local/bin/{program}"), argument])
             .output()
             .unwrap();
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
-        assert!(said.starts_with(expected), "{output:?}");
+        let text = String::from_utf8_lossy(&output.stdout).into_owned();
+        assert!(text.starts_with(expected), "{output:?}");
     }
     let link = std::fs::read_link(root.join("usr/local/bin/chown")).unwrap();
     assert_eq!(link, Path::new("druid"));

@@ -78,8 +78,8 @@ mod tests {
 
     #[test]
     fn what_a_process_has_waited_for_is_its_own() {
-        let said = "7 (a) b) S 1 7 7 0 -1 4194304 100 200 0 0 150 50 900 100 20 0 1 0 5 6 7";
-        assert_eq!(read_used(said), Some(Duration::from_secs(12)));
+        let output = "7 (a) b) S 1 7 7 0 -1 4194304 100 200 0 0 150 50 900 100 20 0 1 0 5 6 7";
+        assert_eq!(read_used(output), Some(Duration::from_secs(12)));
         assert_eq!(read_used("7"), None);
     }
 }

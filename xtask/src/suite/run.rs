@@ -62,10 +62,10 @@ pub(crate) fn all(jobs: Vec<Job>, table: &mut Table) -> io::Result<Vec<(Job, Str
         let named = (!tests.is_empty()).then_some(tests.as_slice());
         let mut alone = start(job, named)?;
         let passed = alone.wait()?;
-        let (job, said) = alone.end(table)?;
+        let (job, output) = alone.end(table)?;
         if !passed {
-            println!("{}", why(&said));
-            failed.push((job, panics(&said)));
+            println!("{}", why(&output));
+            failed.push((job, panics(&output)));
         }
     }
     Ok(failed)
@@ -143,10 +143,10 @@ fn together(jobs: Vec<Job>, table: &mut Table) -> io::Result<Vec<(Job, Vec<Strin
         std::thread::sleep(Duration::from_millis(100));
         for index in (0..running.len()).rev() {
             if let Some(passed) = running[index].has_ended()? {
-                let (job, said) = running.swap_remove(index).end(table)?;
+                let (job, output) = running.swap_remove(index).end(table)?;
                 if !passed {
-                    println!("{}", why(&said));
-                    failed.push((job, failures(&said)));
+                    println!("{}", why(&output));
+                    failed.push((job, failures(&output)));
                 }
             }
         }
@@ -165,7 +165,7 @@ fn start(job: Job, tests: Option<&[String]>) -> io::Result<Running> {
     fs::create_dir_all(&logs)?;
     let log = logs.join(format!("{}.log", job.name().replace(' ', "-")));
     // Not a pipe: what a test leaves running must not hold us up.
-    let said = File::create(&log)?;
+    let output = File::create(&log)?;
     let command = job.command(tests);
     let mut command = if job.only_computes() {
         yielding(&command)
@@ -174,8 +174,8 @@ fn start(job: Job, tests: Option<&[String]>) -> io::Result<Running> {
     };
     let child = command
         .stdin(Stdio::null())
-        .stdout(said.try_clone()?)
-        .stderr(said)
+        .stdout(output.try_clone()?)
+        .stderr(output)
         .spawn()?;
     Ok(Running {
         job,
@@ -204,23 +204,25 @@ impl Running {
 
     /// It has ended: how, and what it said.
     fn end(self, table: &mut Table) -> io::Result<(Job, String)> {
-        let said = String::from_utf8_lossy(&fs::read(&self.log)?).into_owned();
+        let output = String::from_utf8_lossy(&fs::read(&self.log)?).into_owned();
         let took = Timing {
             all: self.began.elapsed(),
             busy: self.busy,
         };
         let name = self.job.name();
-        let counts = matches!(self.job, Job::Tests(_)).then(|| Counts::read(&said));
+        let counts = matches!(self.job, Job::Tests(_)).then(|| Counts::read(&output));
         let result = counts.map(|it| format!(": {it}")).unwrap_or_default();
         println!("{:5.0} s  {name}{result}", took.all.as_secs_f64());
         table.tests_of(name, took, counts.unwrap_or_default());
-        Ok((self.job, said))
+        Ok((self.job, output))
     }
 }
 
 /// The part that is about failures, if there is one.
-fn why(said: &str) -> &str {
-    said.find("\nfailures:\n").map_or(said, |at| &said[at..])
+fn why(output: &str) -> &str {
+    output
+        .find("\nfailures:\n")
+        .map_or(output, |at| &output[at..])
 }
 
 /// Where each test panicked, and the first line of why.
@@ -237,8 +239,8 @@ fn panics(output: &str) -> String {
 }
 
 /// The tests that failed.
-fn failures(said: &str) -> Vec<String> {
-    let list = said.rsplit("\nfailures:\n").next().unwrap_or_default();
+fn failures(output: &str) -> Vec<String> {
+    let list = output.rsplit("\nfailures:\n").next().unwrap_or_default();
     let names = list.lines().map_while(|line| line.strip_prefix("    "));
     names.map(str::to_owned).collect()
 }
@@ -267,9 +269,9 @@ mod tests {
 
     #[test]
     fn the_tests_that_failed_are_those_of_the_last_list() {
-        let said = "test a ... ok\n\nfailures:\n\n---- b::c stdout ----\n    text\n\nfailures:\n    \
+        let output = "test a ... ok\n\nfailures:\n\n---- b::c stdout ----\n    text\n\nfailures:\n    \
                     b::c\n    d\n\ntest result: FAILED. 1 passed; 2 failed\n";
-        assert_eq!(failures(said), ["b::c", "d"]);
+        assert_eq!(failures(output), ["b::c", "d"]);
         assert_eq!(failures("it died"), Vec::<String>::new());
     }
 }

@@ -14,8 +14,8 @@ pub(crate) struct Counts {
 
 impl Counts {
     /// Of what a test program said. One that ended before its last line counts as a failure.
-    pub(crate) fn read(said: &str) -> Self {
-        let Some(result) = said
+    pub(crate) fn read(output: &str) -> Self {
+        let Some(result) = output
             .lines()
             .rev()
             .find(|it| it.starts_with("test result: "))
@@ -126,9 +126,9 @@ mod tests {
 
     #[test]
     fn tests_are_counted_by_their_last_line() {
-        let said = "running 3 tests\ntest result: ok. 3 passed; 0 failed; 1 ignored; 0 measured; 2 \
+        let output = "running 3 tests\ntest result: ok. 3 passed; 0 failed; 1 ignored; 0 measured; 2 \
                     filtered out; finished in 1.00s\n";
-        let counts = Counts::read(said);
+        let counts = Counts::read(output);
         assert_eq!(counts.to_string(), "3 passed, 0 failed, 1 skipped");
         let failed = Counts::read("test result: FAILED. 2 passed; 1 failed; 0 ignored; 0 measured");
         assert_eq!(failed.to_string(), "2 passed, 1 failed");

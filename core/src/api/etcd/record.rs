@@ -90,7 +90,7 @@ pub struct ReplacementRecord {
     pub since: Time,
     /// Why it is to be put back.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub failed: Option<TroubleRecord>,
+    pub failed: Option<ProblemRecord>,
 }
 
 /// How far a member is.
@@ -116,7 +116,7 @@ pub struct WaitRecord {
 /// What is wrong with a member. Which fields there are depends on the code.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct TroubleRecord {
+pub struct ProblemRecord {
     /// What, as a word.
     pub code: String,
     /// What was said.
@@ -155,8 +155,8 @@ pub struct HaltRecord {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub back: Option<String>,
     /// How it failed.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub trouble: Option<TroubleRecord>,
+    #[serde(rename = "trouble", skip_serializing_if = "Option::is_none")]
+    pub problem: Option<ProblemRecord>,
     /// Where the data was compared.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<i64>,

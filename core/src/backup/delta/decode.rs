@@ -37,7 +37,7 @@ enum DecoderState {
 
 /// What [`Decoder::advance`] found.
 enum DecodeStep {
-    Element { said: RawEventHeader, end: usize },
+    Element { claimed: RawEventHeader, end: usize },
     NotYet,
 }
 
@@ -114,10 +114,10 @@ impl Decoder {
     }
 
     fn element(&mut self) -> Result<Option<EventHeader>, DeltaDamage> {
-        let DecodeStep::Element { said, end } = self.advance()? else {
+        let DecodeStep::Element { claimed, end } = self.advance()? else {
             return Ok(None);
         };
-        let meant = said.meaning(&self.key);
+        let meant = claimed.meaning(&self.key);
         let meant = meant.map_err(|why| self.bad_event(why))?;
         self.sequence.admit(meant.revision)?;
         self.consume(end);
@@ -162,11 +162,11 @@ impl Decoder {
         let at = self.read;
         let json = self.buffer.get(at..self.json_end()).unwrap_or_default();
         if self.scan.at == 0
-            && let Some((said, length)) = element::plain(json, &mut self.key, &mut self.value)
+            && let Some((claimed, length)) = element::plain(json, &mut self.key, &mut self.value)
             && length <= self.limit
         {
             let end = at + length;
-            return Ok(DecodeStep::Element { said, end });
+            return Ok(DecodeStep::Element { claimed, end });
         }
         let length = match self.scan.object_length(json) {
             Some(length) if length <= self.limit => length,
@@ -180,12 +180,12 @@ impl Decoder {
         };
         self.scan = Scan::default();
         let json = json.get(..length).unwrap_or_default();
-        let said = match element::plain(json, &mut self.key, &mut self.value) {
-            Some((said, _)) => Ok(said),
+        let claimed = match element::plain(json, &mut self.key, &mut self.value) {
+            Some((claimed, _)) => Ok(claimed),
             None => element::any(json, &mut self.key, &mut self.value),
         };
         Ok(DecodeStep::Element {
-            said: said.map_err(|why| self.bad_event(why))?,
+            claimed: claimed.map_err(|why| self.bad_event(why))?,
             end: at + length,
         })
     }

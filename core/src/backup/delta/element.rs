@@ -131,7 +131,7 @@ pub(super) fn plain(
         None
     };
     rest.literal(b"}")?;
-    let said = RawEventHeader {
+    let message = RawEventHeader {
         kind,
         create_revision,
         mod_revision,
@@ -140,7 +140,7 @@ pub(super) fn plain(
         lease_ttl,
         time,
     };
-    Some((said, json.len() - rest.0.len()))
+    Some((message, json.len() - rest.0.len()))
 }
 
 /// What is not read yet.

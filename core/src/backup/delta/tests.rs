@@ -300,20 +300,24 @@ fn the_time_of_a_lease_stands_beside_the_event_and_only_there() {
 
 /// Both ways of reading one element.
 fn both_ways(json: &[u8]) -> (Option<Read>, Result<Read, String>) {
-    let read = |said, key, value| Read { said, key, value };
+    let read = |claimed, key, value| Read {
+        claimed,
+        key,
+        value,
+    };
     let (mut key, mut value) = (b"old".to_vec(), b"old".to_vec());
     let plain = element::plain(json, &mut key, &mut value);
     let plain = plain
         .filter(|(_, length)| *length == json.len())
-        .map(|(said, _)| read(said, key, value));
+        .map(|(claimed, _)| read(claimed, key, value));
     let (mut key, mut value) = (b"old".to_vec(), b"old".to_vec());
     let any = element::any(json, &mut key, &mut value);
-    (plain, any.map(|said| read(said, key, value)))
+    (plain, any.map(|claimed| read(claimed, key, value)))
 }
 
 #[derive(Debug, PartialEq)]
 struct Read {
-    said: element::RawEventHeader,
+    claimed: element::RawEventHeader,
     key: Vec<u8>,
     value: Vec<u8>,
 }

@@ -149,8 +149,8 @@ fn snapshots_that_are_not_where_they_belong_are_told() {
         ("v2/.DS_Store", "name one of the files itself"),
     ] {
         let listing = Listing::read(&Prefix::default(), [(key, None)]);
-        let said = listing.newest().unwrap_err().to_string();
-        assert!(said.contains(remedy), "{key}: {said}");
+        let message = listing.newest().unwrap_err().to_string();
+        assert!(message.contains(remedy), "{key}: {message}");
     }
     let nothing = Listing::default().newest().unwrap_err().to_string();
     assert!(nothing.ends_with("--store-prefix"), "{nothing}");

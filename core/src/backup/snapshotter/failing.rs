@@ -31,12 +31,12 @@ impl FailingOps {
     pub(super) fn note(&mut self, op: Op, why: String, moment: Moment, backoff: &Backoff) {
         let failures = self.0.get(&op).map_or(0, |it| it.failures) + 1;
         let wait = backoff.wait(failures, moment.chance);
-        let trouble = FailingOp {
+        let problem = FailingOp {
             failures,
             again: moment.now.saturating_add(wait).unwrap_or(Timestamp::MAX),
             why,
         };
-        self.0.insert(op, trouble);
+        self.0.insert(op, problem);
     }
 
     pub(super) fn over(&mut self, op: Op) {
@@ -48,8 +48,8 @@ impl FailingOps {
     }
 
     pub(super) fn at_once(&mut self, op: Op, now: Timestamp) {
-        if let Some(trouble) = self.0.get_mut(&op) {
-            trouble.again = now;
+        if let Some(problem) = self.0.get_mut(&op) {
+            problem.again = now;
         }
     }
 }

@@ -129,8 +129,8 @@ impl<S: Schedule> Snapshotter<S> {
             Phase::Running(running) => (running.as_of, running.started),
         };
         let failing = |it: &&super::failing::FailingOp| it.failures >= FAILING;
-        if let Some(trouble) = self.shared.failing.0.values().find(failing) {
-            let why = trouble.why.clone();
+        if let Some(problem) = self.shared.failing.0.values().find(failing) {
+            let why = problem.why.clone();
             return Health::Failing { why };
         }
         let age = |it: Timestamp| now.duration_since(it).max(SignedDuration::ZERO);

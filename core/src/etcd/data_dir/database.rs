@@ -171,7 +171,7 @@ mod tests {
 
     #[test]
     fn a_malformed_row_is_named() {
-        for (bucket, key, said) in [
+        for (bucket, key, message) in [
             (
                 &b"key"[..],
                 &b"abc"[..],
@@ -204,7 +204,7 @@ mod tests {
             ),
         ] {
             let damage = Rows::default().row(bucket, key, b"x").unwrap_err();
-            assert_eq!(damage.to_string(), said);
+            assert_eq!(damage.to_string(), message);
         }
         Rows::default().row(b"meta", b"confState", b"x").unwrap();
     }

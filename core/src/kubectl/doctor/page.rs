@@ -52,7 +52,7 @@ impl Report {
             let all = self.findings.iter();
             all.filter(|it| it.severity == severity).count()
         };
-        let mut said = match self.verdict {
+        let mut message = match self.verdict {
             OverallHealth::Healthy => format!("{namespace}/{name} is healthy: nothing to do"),
             OverallHealth::Unknown => format!(
                 "{namespace}/{name}: nothing to do was found, but not everything could be looked at"
@@ -72,11 +72,11 @@ impl Report {
             }
         };
         if self.replicas == 0 {
-            said.push_str("; it is hibernated");
+            message.push_str("; it is hibernated");
         } else if !self.members_asked {
-            said.push_str("; no member could be asked, so alarms and databases are not known");
+            message.push_str("; no member could be asked, so alarms and databases are not known");
         }
-        said
+        message
     }
 }
 
@@ -169,25 +169,28 @@ impl Page<'_> {
             return;
         }
         let yes = |it: &bool| if *it { "yes" } else { "no" }.to_owned();
-        let quorum = said(&cluster.quorum, yes);
+        let quorum = describe(&cluster.quorum, yes);
         self.fact("quorum", &format!("{quorum}; by {}", cluster.how));
         self.fact(
             "cluster version",
-            &said(&cluster.cluster_version, String::clone),
+            &describe(&cluster.cluster_version, String::clone),
         );
         let alarms = |it: &Vec<String>| match it.as_slice() {
             [] => "none".to_owned(),
             some => some.join(", "),
         };
-        self.fact("alarms", &said(&cluster.alarms, alarms));
-        self.fact("revision", &said(&cluster.revision, ToString::to_string));
+        self.fact("alarms", &describe(&cluster.alarms, alarms));
+        self.fact(
+            "revision",
+            &describe(&cluster.revision, ToString::to_string),
+        );
         let list = |it: &bool| match it {
             true => "works: kube-apiserver can answer consistent lists from its cache".to_owned(),
             false => "does not work: kube-apiserver asks etcd for each consistent list".to_owned(),
         };
         self.fact(
             "list from cache",
-            &said(&cluster.consistent_list_from_cache, list),
+            &describe(&cluster.consistent_list_from_cache, list),
         );
     }
 
@@ -207,11 +210,11 @@ impl Page<'_> {
                 age_of(it.at.as_ref(), now)
             ),
         };
-        self.fact("full", &said(&backups.full, snapshot));
-        self.fact("delta", &said(&backups.delta, snapshot));
+        self.fact("full", &describe(&backups.full, snapshot));
+        self.fact("delta", &describe(&backups.delta, snapshot));
         let covered =
             |it: &Option<i64>| it.map_or("nothing".to_owned(), |it| format!("revision {it}"));
-        let text = said(&backups.covered_revision, covered);
+        let text = describe(&backups.covered_revision, covered);
         let behind = match (&backups.covered_revision, &backups.revisions_behind) {
             (Answered::Known(None) | Answered::Unknown(_), _) => String::new(),
             (_, Answered::Known(0)) => ", which is the present one".to_owned(),
@@ -267,7 +270,7 @@ impl Page<'_> {
             expires,
         } in all
         {
-            let when = said(expires, |at: &Time| match at.at() {
+            let when = describe(expires, |at: &Time| match at.at() {
                 Some(it) if it <= now => format!("expired {at}"),
                 Some(it) => format!("expires in {}, {at}", age_of(Some(&Time::seconds(now)), it)),
                 None => at.to_string(),
@@ -348,7 +351,7 @@ impl Page<'_> {
     }
 }
 
-pub(crate) fn said<T>(answered: &Answered<T>, words: impl Fn(&T) -> String) -> String {
+pub(crate) fn describe<T>(answered: &Answered<T>, words: impl Fn(&T) -> String) -> String {
     match answered {
         Answered::Known(it) => words(it),
         Answered::Unknown(why) => format!("not known: {why}"),

@@ -8,7 +8,7 @@ use super::{Deltas, Estimate, Plan, Restorability, Snapshot, Source};
 use crate::api::Time;
 use crate::etcd::cluster::Answered;
 use crate::kubectl::age::age_of;
-use crate::kubectl::doctor::page::{bytes, said};
+use crate::kubectl::doctor::page::{bytes, describe};
 use crate::lines::Lines;
 
 impl Plan {
@@ -26,8 +26,8 @@ impl Plan {
             it.as_ref()
                 .map_or_else(|| "none".to_owned(), |it| it.words(now))
         };
-        fact("full", &said(&self.full, full));
-        fact("deltas", &said(&self.deltas, |it| it.words(now)));
+        fact("full", &describe(&self.full, full));
+        fact("deltas", &describe(&self.deltas, |it| it.words(now)));
         if let Some(hole) = &self.hole {
             let (from, to, next) = (hole.from, hole.to, &hole.next);
             fact(
@@ -38,12 +38,12 @@ impl Plan {
             );
         }
         let revision = |it: &Option<i64>| it.map_or_else(|| "none".to_owned(), |it| it.to_string());
-        fact("up to revision", &said(&self.revision, revision));
-        fact("to be read", &said(&self.size, |it| bytes(*it)));
-        fact("takes", &said(&self.estimate, Estimate::words));
+        fact("up to revision", &describe(&self.revision, revision));
+        fact("to be read", &describe(&self.size, |it| bytes(*it)));
+        fact("takes", &describe(&self.estimate, Estimate::words));
         fact(
             "present",
-            &said(&self.present_revision, |it| format!("revision {it}")),
+            &describe(&self.present_revision, |it| format!("revision {it}")),
         );
         fact("would be lost", &self.lost(now));
         for act in &self.commands {

@@ -113,10 +113,10 @@ mod tests {
         let secret = json!({ "store": {
             "provider": "Local", "container": "c", "prefix": "p", "secretRef": { "name": "gone" },
         } });
-        let trouble = made(&secret).unwrap_err();
+        let problem = made(&secret).unwrap_err();
         assert!(
-            matches!(&trouble, TaskFailure::JobUnmade(why) if why.contains("gone")),
-            "{trouble}"
+            matches!(&problem, TaskFailure::JobUnmade(why) if why.contains("gone")),
+            "{problem}"
         );
     }
 }

@@ -208,12 +208,12 @@ fn paths(of: &Value, schema: bool, above: &str, into: &mut BTreeSet<String>) {
 
 #[test]
 fn the_schema_has_each_field_and_no_other() {
-    let (mut said, mut known) = (BTreeSet::new(), BTreeSet::new());
-    paths(&everything(), false, "", &mut said);
+    let (mut message, mut known) = (BTreeSet::new(), BTreeSet::new());
+    paths(&everything(), false, "", &mut message);
     // It and `serviceAccountInfo` exclude each other.
     let protection = ".webhooks.etcdComponentProtection";
-    said.insert(format!("{protection}.reconcilerServiceAccountFQDN"));
-    said.insert(".clientConnection.acceptContentTypes".to_owned());
+    message.insert(format!("{protection}.reconcilerServiceAccountFQDN"));
+    message.insert(".clientConnection.acceptContentTypes".to_owned());
     // The tests of `rollout` read these.
     let rollout = [
         "waves",
@@ -222,10 +222,10 @@ fn the_schema_has_each_field_and_no_other() {
         "stop.failures",
         "stop.writeGap",
     ];
-    said.extend(rollout.map(|it| format!(".rollout.{it}")));
+    message.extend(rollout.map(|it| format!(".rollout.{it}")));
     let schema = Config::schema();
     paths(&schema, true, "", &mut known);
-    assert_eq!(known, said);
+    assert_eq!(known, message);
     assert_eq!(schema["additionalProperties"], false);
     let etcd = &schema["properties"]["controllers"]["properties"]["etcd"];
     assert_eq!(etcd["additionalProperties"], false);

@@ -157,8 +157,8 @@ pub fn decide<'a>(seen: &CopyTaskInputs<'a>, now: Timestamp) -> Decision<'a> {
     if !marked {
         return Decision::of(Some(Act::AddFinalizer));
     }
-    let (act, trouble) = next(seen);
-    reported_of(task, seen.job, trouble.as_ref(), act, now)
+    let (act, problem) = next(seen);
+    reported_of(task, seen.job, problem.as_ref(), act, now)
 }
 
 /// The finalizer stays until the Job is gone.
@@ -195,8 +195,8 @@ fn next<'a>(seen: &CopyTaskInputs<'a>) -> (Option<Act<'a>>, Option<CopyBlocker>)
     if missing.is_empty() {
         (Some(Act::CreateJob(spec)), None)
     } else {
-        let trouble = CopyBlocker::SpecErrors(SpecErrors(missing));
-        (Some(Act::Retry), Some(trouble))
+        let problem = CopyBlocker::SpecErrors(SpecErrors(missing));
+        (Some(Act::Retry), Some(problem))
     }
 }
 
@@ -212,24 +212,24 @@ fn missing(spec: &CopySpec, there: &BTreeSet<String>) -> Vec<SpecError> {
 
 /// The status after the API server has said no to a Job.
 pub fn refused(task: &EtcdCopyBackupsTask, why: String, now: Timestamp) -> Decision<'static> {
-    let trouble = CopyBlocker::Refused(why);
-    reported_of(task, &JobState::None, Some(&trouble), Some(Act::Retry), now)
+    let problem = CopyBlocker::Refused(why);
+    reported_of(task, &JobState::None, Some(&problem), Some(Act::Retry), now)
 }
 
 fn reported_of<'a>(
     task: &EtcdCopyBackupsTask,
     job: &JobState,
-    trouble: Option<&CopyBlocker>,
+    problem: Option<&CopyBlocker>,
     act: Option<Act<'a>>,
     now: Timestamp,
 ) -> Decision<'a> {
-    let status = mirrored(task, job, trouble, now);
+    let status = mirrored(task, job, problem, now);
     let before = task.status.clone().unwrap_or_default();
     if status == before {
         return Decision::of(act);
     }
     Decision {
-        notice: Notice::of(&before, job, trouble),
+        notice: Notice::of(&before, job, problem),
         status: Some(status),
         act,
     }

@@ -23,7 +23,7 @@ pub(super) fn succeeded(task: &EtcdCopyBackupsTask) -> bool {
 pub(super) fn mirrored(
     task: &EtcdCopyBackupsTask,
     job: &JobState,
-    trouble: Option<&CopyBlocker>,
+    problem: Option<&CopyBlocker>,
     now: Timestamp,
 ) -> EtcdCopyBackupsTaskStatus {
     let before = task.status.clone().unwrap_or_default();
@@ -37,7 +37,7 @@ pub(super) fn mirrored(
     EtcdCopyBackupsTaskStatus {
         conditions,
         observed_generation: task.metadata.generation,
-        last_error: trouble.map(ToString::to_string),
+        last_error: problem.map(ToString::to_string),
     }
 }
 
@@ -88,10 +88,10 @@ impl Notice {
     pub(super) fn of(
         before: &EtcdCopyBackupsTaskStatus,
         job: &JobState,
-        trouble: Option<&CopyBlocker>,
+        problem: Option<&CopyBlocker>,
     ) -> Option<Self> {
-        if let Some(trouble) = trouble {
-            let note = trouble.to_string();
+        if let Some(problem) = problem {
+            let note = problem.to_string();
             return (before.last_error.as_ref() != Some(&note)).then_some(Self {
                 warning: true,
                 reason: "NotStarted",

@@ -173,7 +173,7 @@ mod tests {
         Timestamp::from_millisecond(1_800_000_000_000 + milliseconds).unwrap()
     }
 
-    fn said(quorum: &str, phase: &str, ready: i64) -> EtcdStatus {
+    fn status_with(quorum: &str, phase: &str, ready: i64) -> EtcdStatus {
         let time = || Time::seconds(at(0));
         EtcdStatus {
             conditions: Some(vec![Condition {
@@ -195,7 +195,7 @@ mod tests {
 
     #[test]
     fn what_is_the_same_is_not_written() {
-        let same = said("True", "Rolling", 3);
+        let same = status_with("True", "Rolling", 3);
         for rolling in [true, false] {
             let writing = StatusWrite::of(Some(&same), &same, rolling, at(0), at(60_000));
             assert_eq!(writing, StatusWrite::Nothing);
@@ -204,7 +204,10 @@ mod tests {
 
     #[test]
     fn during_a_roll_changes_are_gathered_for_less_than_five_seconds() {
-        let (before, after) = (said("True", "Rolling", 3), said("True", "Rolling", 2));
+        let (before, after) = (
+            status_with("True", "Rolling", 3),
+            said("True", "Rolling", 2),
+        );
         let of = |rolling, now| StatusWrite::of(Some(&before), &after, rolling, at(0), at(now));
         let StatusWrite::At(until) = of(true, 0) else {
             panic!("it is written at once");
@@ -217,27 +220,27 @@ mod tests {
 
     #[test]
     fn a_quorum_that_is_lost_or_back_and_an_end_are_told_at_once() {
-        let before = said("True", "Rolling", 3);
+        let before = status_with("True", "Rolling", 3);
         let of = |before: &EtcdStatus, after: &EtcdStatus| {
             StatusWrite::of(Some(before), after, true, at(0), at(0))
         };
         for phase in ENDS {
             assert_eq!(
-                of(&before, &said("True", phase, 3)),
+                of(&before, &status_with("True", phase, 3)),
                 StatusWrite::Now,
                 "{phase}"
             );
             assert_eq!(
-                of(&said("True", phase, 3), &before),
+                of(&status_with("True", phase, 3), &before),
                 StatusWrite::Now,
                 "{phase}"
             );
         }
-        let lost = said("False", "Rolling", 3);
+        let lost = status_with("False", "Rolling", 3);
         assert_eq!(of(&before, &lost), StatusWrite::Now);
         assert_eq!(of(&lost, &before), StatusWrite::Now);
         assert!(matches!(
-            of(&before, &said("True", "Finalizing", 3)),
+            of(&before, &status_with("True", "Finalizing", 3)),
             StatusWrite::At(_)
         ));
         assert_eq!(

@@ -327,8 +327,8 @@ mod tests {
         let full = json!({ "conditions": [{
             "type": "PodScheduled", "status": "False", "message": "0/1 nodes are available",
         }] });
-        let said = "no node takes its pod: 0/1 nodes are available".to_owned();
-        assert_eq!(why(&full), Some(said));
+        let message = "no node takes its pod: 0/1 nodes are available".to_owned();
+        assert_eq!(why(&full), Some(message));
         assert_eq!(why(&never(&json!({ "running": {} }))), None);
         // It ran before.
         let again = json!({ "containerStatuses": [container("etcd", 0, &creating)] });

@@ -104,9 +104,9 @@ fn agreed(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<Step> {
 
 /// Whoever stays has to be well: all that is written is in their hands then.
 fn well(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<Step> {
-    let trouble = |name: &MemberName| Some((name.clone(), inputs.seen.trouble(name)?));
-    let (member, trouble) = inputs.stay.iter().find_map(trouble)?;
-    Some(Step::Wait(ScaleInBlocker::Unwell { member, trouble }))
+    let problem = |name: &MemberName| Some((name.clone(), inputs.seen.problem(name)?));
+    let (member, problem) = inputs.stay.iter().find_map(problem)?;
+    Some(Step::Wait(ScaleInBlocker::Unwell { member, problem }))
 }
 
 fn snapshotted(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<Step> {
@@ -145,7 +145,7 @@ fn compared(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<Step> {
 
 /// Who serves nobody leaves first, and the leader last. Whoever is left has a quorum of members that are well.
 fn next(inputs: &ScaleInInputs<'_>, listed: &[Listed]) -> Step {
-    let well = |it: &Listed| inputs.seen.trouble(&it.name).is_none();
+    let well = |it: &Listed| inputs.seen.problem(&it.name).is_none();
     let rank = |it: &&Listed| {
         let name = Reverse(it.name.clone());
         (leads(inputs, it.id), !it.learner, well(it), name)

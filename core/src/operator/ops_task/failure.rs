@@ -257,7 +257,7 @@ pub enum TaskFailure {
     /// The sidecar says no.
     #[error(
         "failed to create snapshot, status code: {status}{}; see the log of the container \
-         backup-restore of the leading member", said(.text)
+         backup-restore of the leading member", describe(.text)
     )]
     NotTaken {
         /// The HTTP status.
@@ -424,7 +424,7 @@ pub fn no_may_pass(status: u16) -> bool {
     matches!(status, 405 | 502 | 503 | 504)
 }
 
-fn said(text: &str) -> String {
+fn describe(text: &str) -> String {
     if text.is_empty() {
         String::new()
     } else {

@@ -41,8 +41,8 @@ impl SidecarRole {
             return Self::of(status);
         }
         let text = String::from_utf8_lossy(body);
-        let said = json["message"].as_str().unwrap_or(text.trim());
-        Self::Unknown(format!("{status}: {said}"))
+        let message = json["message"].as_str().unwrap_or(text.trim());
+        Self::Unknown(format!("{status}: {message}"))
     }
 }
 
@@ -71,35 +71,35 @@ pub fn pod_addresses(set: &StatefulSet, pods: &[Pod]) -> BTreeMap<String, Option
     pods.iter().filter(owned).filter_map(place).collect()
 }
 
-/// The pod whose sidecar leads. `said`: by pod.
+/// The pod whose sidecar leads. `message`: by pod.
 ///
 /// # Errors
 /// If none says that it leads, or more than one: who leads has just changed, or is not heard.
-pub fn leading(said: &BTreeMap<String, SidecarRole>) -> Result<&str, TaskFailure> {
-    let mut leaders = said.iter().filter(|(_, it)| **it == SidecarRole::Leads);
+pub fn leading(message: &BTreeMap<String, SidecarRole>) -> Result<&str, TaskFailure> {
+    let mut leaders = message.iter().filter(|(_, it)| **it == SidecarRole::Leads);
     match (leaders.next(), leaders.next()) {
         (Some((pod, _)), None) => Ok(pod),
-        (None, _) | (Some(_), Some(_)) => Err(TaskFailure::LeaderUnknown(words(said))),
+        (None, _) | (Some(_), Some(_)) => Err(TaskFailure::LeaderUnknown(words(message))),
     }
 }
 
 /// The pods whose sidecars answer, whether they lead or not: one of them can restore a backup on trial.
-pub fn answering(said: &BTreeMap<String, SidecarRole>) -> Vec<&str> {
+pub fn answering(message: &BTreeMap<String, SidecarRole>) -> Vec<&str> {
     let answers = |says: &SidecarRole| match says {
         SidecarRole::Leads | SidecarRole::Follows => true,
         SidecarRole::Unknown(_) => false,
     };
-    let answering = said.iter().filter(|(_, says)| answers(says));
+    let answering = message.iter().filter(|(_, says)| answers(says));
     answering.map(|(pod, _)| pod.as_str()).collect()
 }
 
-fn words(said: &BTreeMap<String, SidecarRole>) -> String {
+fn words(message: &BTreeMap<String, SidecarRole>) -> String {
     let word = |(pod, says): (&String, &SidecarRole)| match says {
         SidecarRole::Leads => format!("{pod} says that it leads"),
         SidecarRole::Follows => format!("{pod} says that it does not lead"),
         SidecarRole::Unknown(why) => format!("{pod}: {why}"),
     };
-    let words: Vec<_> = said.iter().map(word).collect();
+    let words: Vec<_> = message.iter().map(word).collect();
     if words.is_empty() {
         "there is no pod".to_owned()
     } else {
@@ -113,7 +113,7 @@ mod tests {
 
     use super::*;
 
-    fn said(all: &[SidecarRole]) -> BTreeMap<String, SidecarRole> {
+    fn roles(all: &[SidecarRole]) -> BTreeMap<String, SidecarRole> {
         let named = |(at, it): (usize, &SidecarRole)| (format!("main-{at}"), it.clone());
         all.iter().enumerate().map(named).collect()
     }
@@ -140,7 +140,7 @@ mod tests {
                 None,
             ),
         ] {
-            let all = said(&all);
+            let all = roles(&all);
             assert_eq!(leading(&all).ok(), leader, "{all:?}");
         }
     }
@@ -148,7 +148,7 @@ mod tests {
     #[test]
     fn whoever_answers_can_try_a_restore() {
         let silent = SidecarRole::Unknown("refused".to_owned());
-        let all = said(&[SidecarRole::Follows, silent, SidecarRole::Leads]);
+        let all = roles(&[SidecarRole::Follows, silent, SidecarRole::Leads]);
         assert_eq!(answering(&all), ["main-0", "main-2"]);
     }
 
@@ -162,30 +162,30 @@ mod tests {
         );
         let unreached =
             br#"{"kind":"Status","code":503,"message":"error trying to reach service"}"#;
-        for (status, body, said) in [
+        for (status, body, message) in [
             (503, &unreached[..], "503: error trying to reach service"),
             (503, b"no\n", "503: no"),
             (200, b"", "200: "),
         ] {
             assert_eq!(
                 SidecarRole::through(status, body),
-                SidecarRole::Unknown(said.to_owned())
+                SidecarRole::Unknown(message.to_owned())
             );
         }
     }
 
     #[test]
     fn that_nobody_leads_is_told_in_full_and_may_pass() {
-        let all = said(&[
+        let all = roles(&[
             SidecarRole::Follows,
             SidecarRole::Unknown("refused".to_owned()),
         ]);
-        let trouble = leading(&all).unwrap_err();
-        assert!(trouble.may_pass());
-        let text = trouble.to_string();
+        let problem = leading(&all).unwrap_err();
+        assert!(problem.may_pass());
+        let text = problem.to_string();
         assert!(text.contains("main-0 says that it does not lead"), "{text}");
         assert!(text.contains("main-1: refused"), "{text}");
-        let none = leading(&said(&[])).unwrap_err().to_string();
+        let none = leading(&roles(&[])).unwrap_err().to_string();
         assert!(none.contains("there is no pod"), "{none}");
     }
 

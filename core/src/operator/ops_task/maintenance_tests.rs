@@ -149,8 +149,8 @@ fn nothing_is_done_unless_all_members_are_well() {
     for (change, why) in unwell {
         let seen = seen(change);
         for wanted in [&DEFRAGMENT, &COMPACT] {
-            let trouble = next(wanted, &TaskResult::default(), &seen).unwrap_err();
-            assert_eq!(trouble, TaskFailure::Unwell(why.to_owned()));
+            let problem = next(wanted, &TaskResult::default(), &seen).unwrap_err();
+            assert_eq!(problem, TaskFailure::Unwell(why.to_owned()));
         }
     }
     let enough = seen(|all| all[2].raft_applied_index = 900 - MAX_RAFT_LAG);
@@ -168,14 +168,14 @@ fn nothing_is_done_unless_all_members_are_well() {
         (unknown, "the alarms are not known: no answer"),
         (nobody, "nobody was asked"),
     ] {
-        let trouble = next(&DEFRAGMENT, &TaskResult::default(), &seen).unwrap_err();
-        assert_eq!(trouble, TaskFailure::Unwell(why.to_owned()));
-        assert!(trouble.may_pass());
+        let problem = next(&DEFRAGMENT, &TaskResult::default(), &seen).unwrap_err();
+        assert_eq!(problem, TaskFailure::Unwell(why.to_owned()));
+        assert!(problem.may_pass());
     }
     let corrupt = alarmed(AlarmKind::Corrupt, |_| {});
-    let trouble = next(&DEFRAGMENT, &TaskResult::default(), &corrupt).unwrap_err();
-    assert_eq!(trouble, TaskFailure::Corrupt);
-    assert!(!trouble.may_pass());
+    let problem = next(&DEFRAGMENT, &TaskResult::default(), &corrupt).unwrap_err();
+    assert_eq!(problem, TaskFailure::Corrupt);
+    assert!(!problem.may_pass());
 }
 
 fn alarmed(kind: AlarmKind, change: impl FnOnce(&mut [Status; 3])) -> ClusterState {

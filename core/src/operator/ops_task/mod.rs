@@ -304,23 +304,23 @@ impl Round<'_> {
             Ok(done) => Some(self.end(&Change::succeeded(done))),
             // It does already, and only the answer to writing it was lost.
             Err(_) if *attempt <= failed => Some(act(Act::Note)),
-            Err(trouble) => {
+            Err(problem) => {
                 let next = later(self.now, self.pause(*attempt));
-                if *attempt == 1 && trouble.rejects() {
-                    return Some(self.end(&Change::rejected(trouble)));
+                if *attempt == 1 && problem.rejects() {
+                    return Some(self.end(&Change::rejected(problem)));
                 }
-                let worth_it = trouble.may_pass()
+                let worth_it = problem.may_pass()
                     && *attempt < self.limits.attempts
                     && next < later(started, operation.limit);
                 Some(if worth_it {
-                    let change = Change::again(trouble, *attempt);
+                    let change = Change::again(problem, *attempt);
                     Decision {
                         act: Some(Act::Note),
                         again: Some(next),
                         ..self.write(&change)
                     }
                 } else {
-                    self.end(&Change::failed(trouble, *attempt))
+                    self.end(&Change::failed(problem, *attempt))
                 })
             }
         }
@@ -363,7 +363,7 @@ impl Round<'_> {
         };
         let cluster = match etcd.fit_for(operation) {
             Ok(cluster) => cluster,
-            Err(trouble) => return Some(self.refuse(&trouble)),
+            Err(problem) => return Some(self.refuse(&problem)),
         };
         if started.is_none() && cluster.rolling && !operation.is_for_the_broken() {
             return Some(Decision {
@@ -431,10 +431,10 @@ impl Round<'_> {
     }
 
     /// Ends a task that cannot be done as things are: rejected if it has not begun.
-    fn refuse(&self, trouble: &TaskFailure) -> Decision {
+    fn refuse(&self, problem: &TaskFailure) -> Decision {
         self.end(&match self.seen.task.stage {
-            Stage::InProgress { failed, .. } => Change::failed(trouble, failed),
-            Stage::Waiting | Stage::Over { .. } | Stage::Unreadable => Change::rejected(trouble),
+            Stage::InProgress { failed, .. } => Change::failed(problem, failed),
+            Stage::Waiting | Stage::Over { .. } | Stage::Unreadable => Change::rejected(problem),
         })
     }
 

@@ -381,12 +381,12 @@ fn the_backup_is_restored_if_no_member_reaches_it() {
     assert_eq!(result.recovered_with.as_deref(), Some("Backup"));
     assert_eq!(result.recovered_revision, Some(100));
     assert_eq!(result.backup_revision, Some(100));
-    let said = result.recovered();
+    let message = result.recovered();
     assert!(
-        said.starts_with("Recovered from m-1 with the backup, at revision 100"),
-        "{said}"
+        message.starts_with("Recovered from m-1 with the backup, at revision 100"),
+        "{message}"
     );
-    assert!(said.contains("after revision 100"), "{said}");
+    assert!(message.contains("after revision 100"), "{message}");
     // As new as the backup is enough.
     let mut model = ModelState::of(&[data(2, 9, 100), MemberData::Nothing], restorable_to(100));
     let steps = model.run(&wanted(false, false), 0);
@@ -1090,10 +1090,10 @@ fn how_long_it_may_take_is_read_with_the_field_that_is_wrong() {
         SignedDuration::from_secs(limit)
     );
     for bad in ["", "0s", "-1s", "soon"] {
-        let said = Recovery::of(&asked(bad)).unwrap_err().to_string();
+        let message = Recovery::of(&asked(bad)).unwrap_err().to_string();
         assert!(
-            said.contains("scaleDownTimeout") && said.contains("90s"),
-            "{said}"
+            message.contains("scaleDownTimeout") && message.contains("90s"),
+            "{message}"
         );
     }
 }

@@ -36,7 +36,7 @@ pub(super) struct Change {
     phase: Phase,
     course: OperationProgress,
     description: String,
-    trouble: Option<TaskFailure>,
+    problem: Option<TaskFailure>,
     /// `None` leaves it.
     failed: Option<u32>,
     result: Option<TaskResult>,
@@ -60,7 +60,7 @@ impl Change {
             phase,
             course,
             description,
-            trouble: None,
+            problem: None,
             failed: None,
             result: None,
         }
@@ -114,9 +114,9 @@ impl Change {
         )
     }
 
-    pub(super) fn again(trouble: &TaskFailure, attempt: u32) -> Self {
+    pub(super) fn again(problem: &TaskFailure, attempt: u32) -> Self {
         Self {
-            trouble: Some(trouble.clone()),
+            problem: Some(problem.clone()),
             failed: Some(attempt),
             ..Self::begun(attempt)
         }
@@ -150,27 +150,27 @@ impl Change {
         }
     }
 
-    pub(super) fn failed(trouble: &TaskFailure, failed: u32) -> Self {
+    pub(super) fn failed(problem: &TaskFailure, failed: u32) -> Self {
         Self {
-            trouble: Some(trouble.clone()),
+            problem: Some(problem.clone()),
             failed: (failed > 0).then_some(failed),
             ..Self::new(
                 State::Failed,
                 Phase::Execution,
                 OperationProgress::Failed,
-                capitalised(trouble.message()),
+                capitalised(problem.message()),
             )
         }
     }
 
-    pub(super) fn rejected(trouble: &TaskFailure) -> Self {
+    pub(super) fn rejected(problem: &TaskFailure) -> Self {
         Self {
-            trouble: Some(trouble.clone()),
+            problem: Some(problem.clone()),
             ..Self::new(
                 State::Rejected,
                 Phase::Admit,
                 OperationProgress::Failed,
-                capitalised(trouble.message()),
+                capitalised(problem.message()),
             )
         }
     }
@@ -246,9 +246,9 @@ pub(super) fn write(
     if let Some(failed) = change.failed {
         status.failed_attempts = Some(failed.into());
     }
-    if let Some(trouble) = &change.trouble {
+    if let Some(problem) = &change.problem {
         let mut errors = status.last_errors.take().unwrap_or_default();
-        errors.push(error(trouble, change.phase, now));
+        errors.push(error(problem, change.phase, now));
         errors.drain(..errors.len().saturating_sub(ERRORS));
         status.last_errors = Some(errors);
     }
@@ -279,8 +279,8 @@ pub(super) fn write(
 }
 
 fn note(change: &Change) -> String {
-    let about = match (&change.trouble, &change.result) {
-        (Some(trouble), _) => Some(trouble.to_string()),
+    let about = match (&change.problem, &change.result) {
+        (Some(problem), _) => Some(problem.to_string()),
         (None, Some(result)) => result
             .snapshot
             .as_ref()
@@ -293,12 +293,12 @@ fn note(change: &Change) -> String {
     }
 }
 
-fn error(trouble: &TaskFailure, phase: Phase, now: Timestamp) -> LastError {
-    let (code, message) = (trouble.code(), trouble.message());
+fn error(problem: &TaskFailure, phase: Phase, now: Timestamp) -> LastError {
+    let (code, message) = (problem.code(), problem.message());
     LastError {
         code: code.to_owned(),
         description: format!(
-            "[Operation: {}, Code: {code}] message: {message}, cause: {trouble}",
+            "[Operation: {}, Code: {code}] message: {message}, cause: {problem}",
             phase.word()
         ),
         observed_at: Time::seconds(now),

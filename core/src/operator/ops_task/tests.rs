@@ -71,10 +71,10 @@ fn decided(task: &Task, etcd: Option<&EtcdLookup>, others: &[Queued], work: &Wor
     decide(&seen, &Limits::default(), now())
 }
 
-fn failed(number: u32, trouble: TaskFailure) -> Work {
+fn failed(number: u32, problem: TaskFailure) -> Work {
     Work::Answered {
         attempt: number,
-        result: Err(trouble),
+        result: Err(problem),
     }
 }
 
@@ -436,7 +436,7 @@ fn what_may_pass_is_tried_again_until_attempts_or_time_are_used_up() {
     };
     let started = "2026-11-24T10:20:00Z";
     let long_ago = "2026-11-24T10:05:32Z";
-    for (trouble, number, started, again) in [
+    for (problem, number, started, again) in [
         (unreached.clone(), 1, started, true),
         (busy(405), 1, started, true),
         (busy(503), 4, started, true),
@@ -447,13 +447,13 @@ fn what_may_pass_is_tried_again_until_attempts_or_time_are_used_up() {
     ] {
         let failures = vec![started; usize::try_from(number).unwrap() - 1];
         let task = in_progress(started, &failures);
-        let decision = decided(&task, None, &[], &failed(number, trouble.clone()));
+        let decision = decided(&task, None, &[], &failed(number, problem.clone()));
         let status = decision.status.clone().unwrap();
-        let text = format!("{trouble} {number} {started}");
+        let text = format!("{problem} {number} {started}");
         assert_eq!(status.failed_attempts, Some(number.into()), "{text}");
         let errors = status.last_errors.unwrap();
         assert_eq!(errors.len(), 3.min(failures.len() + 1), "{text}");
-        assert_eq!(errors.last().unwrap().code, trouble.code());
+        assert_eq!(errors.last().unwrap().code, problem.code());
         if again {
             assert_eq!(status.state.as_deref(), Some("InProgress"), "{text}");
             assert_eq!(
@@ -756,9 +756,9 @@ fn what_backups_cover_is_read_from_the_newest_chain() {
             json!({ "fullSnapshot": event("Full-1", 7, "yesterday") }),
         ),
     ] {
-        let trouble = covers(status, &body).unwrap_err();
-        assert_eq!(trouble.code(), "ERR_COMPACTION_REVISION", "{body}");
-        assert!(trouble.may_pass(), "{body}");
+        let problem = covers(status, &body).unwrap_err();
+        assert_eq!(problem.code(), "ERR_COMPACTION_REVISION", "{body}");
+        assert!(problem.may_pass(), "{body}");
     }
 }
 
@@ -789,7 +789,7 @@ fn an_answer_is_what_was_asked_for_or_an_error() {
     let of = |take: SnapshotRequest, status, body: &Value| {
         taken(take, status, body.to_string().as_bytes())
     };
-    let said = json!({
+    let message = json!({
         "kind": "Full", "snapName": "Full-1", "lastRevision": 7, "isFinal": false,
         "createdOn": "2026-11-24T10:20:30Z", "sizeBytes": 12, "sha256": "ab", "versionID": null,
     });
@@ -799,20 +799,23 @@ fn an_answer_is_what_was_asked_for_or_an_error() {
         size: Some(12),
         sha256: Some("ab".to_owned()),
     };
-    assert_eq!(of(full(false), 200, &said), Ok(TaskOutput::Taken(snapshot)));
+    assert_eq!(
+        of(full(false), 200, &message),
+        Ok(TaskOutput::Taken(snapshot))
+    );
     assert_eq!(
         of(SnapshotRequest::Delta, 200, &Value::Null),
         Ok(TaskOutput::Skipped)
     );
     for (take, status, body, code) in [
-        (full(true), 200, said.clone(), "ERR_CREATE_SNAPSHOT"),
+        (full(true), 200, message.clone(), "ERR_CREATE_SNAPSHOT"),
         (full(false), 200, Value::Null, "ERR_CREATE_SNAPSHOT"),
-        (SnapshotRequest::Delta, 200, said, "ERR_CREATE_SNAPSHOT"),
+        (SnapshotRequest::Delta, 200, message, "ERR_CREATE_SNAPSHOT"),
         (full(false), 200, json!({}), "ERR_CREATE_SNAPSHOT"),
         (full(false), 500, json!("no space"), "ERR_CREATE_SNAPSHOT"),
     ] {
-        let trouble = of(take, status, &body).unwrap_err();
-        assert_eq!(trouble.code(), code, "{take:?} {body}");
+        let problem = of(take, status, &body).unwrap_err();
+        assert_eq!(problem.code(), code, "{take:?} {body}");
     }
     let page = taken(full(false), 200, b"<html>\xff");
     assert!(page.unwrap_err().to_string().contains("spec.backup.port"));
@@ -825,20 +828,50 @@ fn a_snapshot_made_earlier_is_recognised_if_it_is_newer_and_of_the_kind() {
         let body = json!({ "fullSnapshot": full, "deltaSnapshots": null }).to_string();
         latest(take, at(since), status, body.as_bytes()).is_some()
     };
-    let said = |is_final: bool| {
+    let message = |is_final: bool| {
         json!({
             "kind": "Full", "snapName": "Full-1", "lastRevision": 7, "isFinal": is_final,
             "createdOn": "2026-11-24T10:20:30Z",
         })
     };
     for (take, since, full, status, found) in [
-        (full(false), "2026-11-24T10:20:29Z", said(false), 200, true),
-        (full(false), "2026-11-24T10:20:30Z", said(false), 200, false),
-        (full(false), "2026-11-24T10:20:29Z", said(false), 500, false),
+        (
+            full(false),
+            "2026-11-24T10:20:29Z",
+            message(false),
+            200,
+            true,
+        ),
+        (
+            full(false),
+            "2026-11-24T10:20:30Z",
+            message(false),
+            200,
+            false,
+        ),
+        (
+            full(false),
+            "2026-11-24T10:20:29Z",
+            message(false),
+            500,
+            false,
+        ),
         (full(false), "2026-11-24T10:20:29Z", Value::Null, 200, false),
-        (full(true), "2026-11-24T10:20:29Z", said(false), 200, false),
-        (full(true), "2026-11-24T10:20:29Z", said(true), 200, true),
-        (full(false), "2026-11-24T10:20:29Z", said(true), 200, true),
+        (
+            full(true),
+            "2026-11-24T10:20:29Z",
+            message(false),
+            200,
+            false,
+        ),
+        (full(true), "2026-11-24T10:20:29Z", message(true), 200, true),
+        (
+            full(false),
+            "2026-11-24T10:20:29Z",
+            message(true),
+            200,
+            true,
+        ),
     ] {
         let is = finds(take, since, &full, status);
         assert_eq!(is, found, "{take:?} {since} {full} {status}");

@@ -61,7 +61,7 @@ impl Default for Settings {
 pub struct HostPaths {
     /// Of every Secret in the namespace that a Local store refers to and that is there: which directory of the
     /// node it says.
-    pub said: BTreeMap<String, Option<String>>,
+    pub by_secret: BTreeMap<String, Option<String>>,
     /// The only directories of nodes under which buckets may be; `None`: any.
     pub allowed: Option<Vec<String>>,
 }
@@ -75,7 +75,7 @@ impl HostPaths {
         let data = secret.data.as_ref();
         let path = data.and_then(|it| it.get("hostPath"));
         let path = path.map(|it| String::from_utf8_lossy(&it.0).into());
-        self.said.insert(name.to_owned(), path);
+        self.by_secret.insert(name.to_owned(), path);
     }
 
     /// The directory of the node that is a store's bucket.
@@ -85,15 +85,15 @@ impl HostPaths {
         container: Option<&str>,
         field: &'static str,
     ) -> Result<String, SpecError> {
-        let said = match secret.map(|name| (name, self.said.get(name))) {
+        let by_secret = match secret.map(|name| (name, self.by_secret.get(name))) {
             None => None,
             Some((name, None)) => {
                 let name = name.to_owned();
                 return Err(SpecError::SecretMissing { field, name });
             }
-            Some((_, Some(said))) => said.as_deref().filter(|it| !it.is_empty()),
+            Some((_, Some(by_secret))) => by_secret.as_deref().filter(|it| !it.is_empty()),
         };
-        let (buckets, container) = (said.unwrap_or(BUCKETS), container.unwrap_or_default());
+        let (buckets, container) = (by_secret.unwrap_or(BUCKETS), container.unwrap_or_default());
         let path = format!("{buckets}/{container}");
         match &self.allowed {
             Some(allowed) if !is_within(allowed, buckets, container) => Err(SpecError::HostPath {

@@ -217,7 +217,7 @@ fn a_local_store_is_where_its_secret_says() {
         Ok::<_, SpecErrors>(volume["hostPath"]["path"].clone())
     };
     let says = |it: Option<&str>| HostPaths {
-        said: [("s".to_owned(), it.map(str::to_owned))].into(),
+        by_secret: [("s".to_owned(), it.map(str::to_owned))].into(),
         allowed: None,
     };
     assert_eq!(path(&says(Some("/b"))), Ok(json!("/b/c")));
@@ -239,7 +239,7 @@ fn a_local_store_is_right_below_a_directory_that_is_allowed_or_nowhere() {
         });
         let spec = spec(&[("/spec/backup/store", store)]);
         let paths = HostPaths {
-            said: [("s".to_owned(), Some(says.to_owned()))].into(),
+            by_secret: [("s".to_owned(), Some(says.to_owned()))].into(),
             allowed: Some(allowed.iter().map(|&it| it.to_owned()).collect()),
         };
         let set = render(&spec, &paths, stateful_set).map(drop);
@@ -312,7 +312,7 @@ fn offends(pod: &Value) -> Vec<String> {
 fn pods_are_restricted_but_for_those_that_want_root_or_a_directory_of_the_node() {
     let store = |provider: &str| json!({ "prefix": "p", "provider": provider, "container": "c", "secretRef": { "name": "s" } });
     let paths = HostPaths {
-        said: [("s".to_owned(), None)].into(),
+        by_secret: [("s".to_owned(), None)].into(),
         allowed: None,
     };
     let pods = |changes: &[(&str, Value)]| {
@@ -556,7 +556,7 @@ fn every_volume_of_a_pod_keeps_its_name() {
             ("/spec/backup/store", store),
         ];
         let paths = HostPaths {
-            said: [("s".to_owned(), None)].into(),
+            by_secret: [("s".to_owned(), None)].into(),
             ..HostPaths::default()
         };
         let set = render(&spec(&all), &paths, stateful_set).unwrap();

@@ -332,7 +332,7 @@ impl Operation {
     /// Puts it into a status. What was said before stays as it was, times and all. `run`: joins
     /// what is logged of this pass.
     pub fn apply(&self, status: &mut EtcdStatus, run: &str, now: Timestamp) {
-        let said = LastOperation {
+        let message = LastOperation {
             kind: self.kind.word().to_owned(),
             state: self.outcome.state().word().to_owned(),
             description: self.description(),
@@ -341,10 +341,10 @@ impl Operation {
         };
         let same = status.last_operation.as_ref().is_some_and(|before| {
             (&before.kind, &before.state, &before.description)
-                == (&said.kind, &said.state, &said.description)
+                == (&message.kind, &message.state, &message.description)
         });
         if !same {
-            status.last_operation = Some(said);
+            status.last_operation = Some(message);
         }
         let before = status.last_errors.take().unwrap_or_default();
         let failures = match &self.outcome {

@@ -54,7 +54,7 @@ fn not_formed() -> Finding {
 }
 
 /// Whether this was the reason before.
-fn said(inputs: &StatusInputs, reason: &str) -> bool {
+fn had_reason(inputs: &StatusInputs, reason: &str) -> bool {
     find(&inputs.previous, Kind::Ready).is_some_and(|it| it.reason == reason)
 }
 
@@ -70,7 +70,7 @@ fn by_leases(inputs: &StatusInputs, members: &[Member]) -> Finding {
     } else if all - down >= quorum {
         let message = "Too few members are known to tell whether the majority is ready";
         unknown("TooFewMembersInStatus", message)
-    } else if said(inputs, NOT_CHECKED) || said(inputs, NOT_FORMED) {
+    } else if had_reason(inputs, NOT_CHECKED) || had_reason(inputs, NOT_FORMED) {
         // The leases are from before the cluster was hibernated.
         not_formed()
     } else {
@@ -86,16 +86,19 @@ fn by_answers(inputs: &StatusInputs, live: &ClusterState, timing: &mut Timing) -
     }
     let before = find(&inputs.previous, Kind::Ready);
     let was_there = before.is_some_and(|it| it.status == Truth::True.word());
-    if !(was_there && !said(inputs, NOT_CHECKED) || said(inputs, LOST) || said(inputs, NO_LEADER)) {
+    if !(was_there && !had_reason(inputs, NOT_CHECKED)
+        || had_reason(inputs, LOST)
+        || had_reason(inputs, NO_LEADER))
+    {
         return not_formed();
     }
     let quorum = usize::from(inputs.replicas) / 2 + 1;
     let few = live.answers().count() < quorum;
     let mut leaders = live.answers().map(|(_, status)| status.leader);
-    if few && leaders.all(|it| it == MemberId::NOBODY) || said(inputs, LOST) {
+    if few && leaders.all(|it| it == MemberId::NOBODY) || had_reason(inputs, LOST) {
         return lost();
     }
-    let since = before.filter(|_| said(inputs, NO_LEADER));
+    let since = before.filter(|_| had_reason(inputs, NO_LEADER));
     let since = since.and_then(|it| it.last_transition_time.at());
     if timing.passed(later(since.unwrap_or(timing.now), ELECTION)) {
         return lost();

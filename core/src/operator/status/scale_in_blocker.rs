@@ -30,12 +30,12 @@ pub enum ScaleInBlocker {
     #[error("the alarm {0} is raised")]
     Alarm(AlarmKind),
     /// A member that stays is not well.
-    #[error("{member}, which stays, {trouble}")]
+    #[error("{member}, which stays, {problem}")]
     Unwell {
         /// Which.
         member: MemberName,
         /// What is wrong with it.
-        trouble: MemberProblem,
+        problem: MemberProblem,
     },
     /// The snapshot before it is not there yet.
     #[error("the snapshot {0} is being taken")]

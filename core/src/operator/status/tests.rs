@@ -408,10 +408,10 @@ fn scaling_is_over_when_the_new_members_are_ready() {
     let reported = |inputs: &StatusInputs| {
         let status = status(inputs, at(1)).status;
         let condition = find(&status, Kind::ScaleOperationComplete);
-        let said = condition.map(|it| (it.status.clone(), it.reason.clone()));
-        (status, said)
+        let message = condition.map(|it| (it.status.clone(), it.reason.clone()));
+        (status, message)
     };
-    let said = |status: &str, reason: &str| Some((status.to_owned(), reason.to_owned()));
+    let message = |status: &str, reason: &str| Some((status.to_owned(), reason.to_owned()));
     let mut inputs = inputs();
     assert_eq!(reported(&inputs).1, None);
     // From none: they wake up.
@@ -420,18 +420,18 @@ fn scaling_is_over_when_the_new_members_are_ready() {
     set(&mut inputs).wanted = 1;
     let last = inputs.leases.remove(&MemberName("e-2".to_owned()));
     let (status, begun) = reported(&inputs);
-    assert_eq!(begun, said("False", "ScalingOut"));
+    assert_eq!(begun, message("False", "ScalingOut"));
     // Their pods are asked for, and one has not come.
     inputs.previous = status;
     set(&mut inputs).wanted = 3;
     let (status, under_way) = reported(&inputs);
-    assert_eq!(under_way, said("False", "ScalingOut"));
+    assert_eq!(under_way, message("False", "ScalingOut"));
     inputs.previous = status;
     inputs
         .leases
         .insert(MemberName("e-2".to_owned()), last.unwrap());
     let (status, done) = reported(&inputs);
-    assert_eq!(done, said("True", "NoScaleOperation"));
+    assert_eq!(done, message("True", "NoScaleOperation"));
     inputs.previous = status;
     assert_eq!(reported(&inputs).1, done);
     // Members have to leave, and cannot yet: who asks for more again holds up nothing.
@@ -442,14 +442,14 @@ fn scaling_is_over_when_the_new_members_are_ready() {
         waits: Some(blocker),
     });
     let (status, waits) = reported(&inputs);
-    assert_eq!(waits, said("False", "TaskAtWork"));
+    assert_eq!(waits, message("False", "TaskAtWork"));
     inputs.previous = status;
     let before = inputs.scale_in.take();
     assert_eq!(reported(&inputs).1, done);
     // They do, and whoever stays may restart at the end of it.
     inputs.scale_in = before.map(|it| ScaleIn { waits: None, ..it });
     let (status, leave) = reported(&inputs);
-    assert_eq!(leave, said("False", "ScalingIn"));
+    assert_eq!(leave, message("False", "ScalingIn"));
     inputs.previous = status;
     inputs.scale_in = None;
     inputs.leases.clear();
@@ -463,7 +463,7 @@ fn scaling_is_over_when_the_new_members_are_ready() {
         waits: None,
     });
     let (status, leaving) = reported(&inputs);
-    assert_eq!(leaving, said("False", "BootstrapMembersRemoval"));
+    assert_eq!(leaving, message("False", "BootstrapMembersRemoval"));
     (inputs.previous, inputs.scale_in) = (status, None);
     assert_eq!(reported(&inputs).1, done);
 }

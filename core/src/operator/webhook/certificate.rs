@@ -172,7 +172,7 @@ impl fmt::Display for CertificateProblem {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Make one with these names, and keep these authorities beside its own.
-    Make {
+    Issue {
         /// Why.
         why: RenewalReason,
         /// Its names.
@@ -239,7 +239,7 @@ fn issue(
     let all: BTreeSet<_> = kept.iter().chain(trusted).collect();
     let before = all.into_iter().rev();
     let before = before.filter(|it| it.expires > now && it.expires <= ours);
-    Step::Make {
+    Step::Issue {
         why,
         names,
         before: before.take(MOST - 1).cloned().collect(),

@@ -570,7 +570,7 @@ fn of_an_etcd_is_read_what_decides() {
 
 #[test]
 fn a_no_names_the_object_why_and_the_remedy() {
-    let said = |asked: TestRequest, etcd| {
+    let reply = |asked: TestRequest, etcd| {
         let review = asked.with(etcd).review("u");
         let response = &review["response"];
         assert_eq!(response["uid"], "u");
@@ -580,7 +580,7 @@ fn a_no_names_the_object_why_and_the_remedy() {
     };
     let lift = "kubectl annotate etcd a --namespace n \
                 druid.gardener.cloud/disable-etcd-component-protection=true";
-    let no = said(TestRequest::delete(), etcd());
+    let no = reply(TestRequest::delete(), etcd());
     let why =
         "StatefulSet n/x belongs to Etcd n/a and kubernetes-admin may not delete it: change the";
     assert!(
@@ -595,14 +595,14 @@ fn a_no_names_the_object_why_and_the_remedy() {
         user: EXEMPT,
         ..TestRequest::default()
     };
-    let no = said(asked, busy);
+    let no = reply(asked, busy);
     let why = format!("reconciling (Error): {EXEMPT} is exempt only when that is over");
     assert!(no.contains(&why) && no.ends_with(lift), "{no}");
     let leaves = ProtectedEtcd {
         leaves: true,
         ..etcd()
     };
-    let no = said(TestRequest::delete(), leaves);
+    let no = reply(TestRequest::delete(), leaves);
     assert!(
         no.contains("goes with Etcd n/a, which is being deleted") && no.ends_with(lift),
         "{no}"

@@ -22,7 +22,7 @@ fn names() -> impl Strategy<Value = MemberName> {
     "[a-z]{1,4}-[0-9]".prop_map(MemberName)
 }
 
-fn troubles() -> impl Strategy<Value = MemberProblem> {
+fn problems() -> impl Strategy<Value = MemberProblem> {
     prop_oneof![
         Just(MemberProblem::Absent),
         (any::<u32>(), ".*")
@@ -43,20 +43,20 @@ fn troubles() -> impl Strategy<Value = MemberProblem> {
 fn halts() -> impl Strategy<Value = Halt> {
     prop_oneof![
         (any::<u32>(), ".*").prop_map(|(failures, last)| Halt::SnapshotFailed { failures, last }),
-        (names(), versions(), versions(), troubles()).prop_map(
-            |(member, version, back, trouble)| Halt::PutBack {
+        (names(), versions(), versions(), problems()).prop_map(
+            |(member, version, back, problem)| Halt::PutBack {
                 member,
                 version,
                 back,
-                trouble
+                problem
             }
         ),
-        (names(), troubles()).prop_map(|(member, trouble)| Halt::StaysDown { member, trouble }),
-        (names(), versions(), troubles()).prop_map(|(member, version, trouble)| {
+        (names(), problems()).prop_map(|(member, problem)| Halt::StaysDown { member, problem }),
+        (names(), versions(), problems()).prop_map(|(member, version, problem)| {
             Halt::PutBackFailed {
                 member,
                 version,
-                trouble,
+                problem,
             }
         }),
         (any::<i64>(), ".*").prop_map(|(revision, hashes)| Halt::HashMismatch { revision, hashes }),
@@ -89,7 +89,7 @@ fn records() -> impl Strategy<Value = Record> {
         templates(),
         templates(),
         moments(),
-        proptest::option::of(troubles()),
+        proptest::option::of(problems()),
     )
         .prop_map(|(member, from, to, since, failed)| Replacement {
             member,
@@ -258,19 +258,19 @@ fn every_word_that_was_ever_stored_is_read() {
         "waiting": { "code": "NoLeader", "since": at },
         "halt": { "code": "Corrupt" },
     });
-    let trouble = |it: Value| ("/current/failed", it);
+    let problem = |it: Value| ("/current/failed", it);
     let halt = |it: Value| ("/halt", it);
     let mut words = vec![
-        trouble(json!({ "code": "Failing", "exits": 2, "text": "x" })),
-        trouble(json!({ "code": "Silent", "text": "x" })),
-        trouble(json!({ "code": "Learner" })),
-        trouble(json!({ "code": "NotListed" })),
-        trouble(json!({ "code": "NotReady", "text": "x" })),
-        trouble(json!({ "code": "NoLeader" })),
-        trouble(json!({ "code": "Behind", "behind": 101 })),
-        trouble(json!({ "code": "OtherVersion", "version": "3.4.34" })),
-        trouble(json!({ "code": "NoWrites", "text": "x" })),
-        trouble(json!({ "code": "TargetChanged" })),
+        problem(json!({ "code": "Failing", "exits": 2, "text": "x" })),
+        problem(json!({ "code": "Silent", "text": "x" })),
+        problem(json!({ "code": "Learner" })),
+        problem(json!({ "code": "NotListed" })),
+        problem(json!({ "code": "NotReady", "text": "x" })),
+        problem(json!({ "code": "NoLeader" })),
+        problem(json!({ "code": "Behind", "behind": 101 })),
+        problem(json!({ "code": "OtherVersion", "version": "3.4.34" })),
+        problem(json!({ "code": "NoWrites", "text": "x" })),
+        problem(json!({ "code": "TargetChanged" })),
         halt(json!({ "code": "SnapshotFailed", "failures": 3, "text": "x" })),
         halt(
             json!({ "code": "PutBack", "member": "m-0", "version": "3.5.27", "back": "3.4.34",

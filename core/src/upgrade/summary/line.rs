@@ -57,11 +57,11 @@ impl Line {
             }
             Step::Refuse(refusals) => {
                 let code = refusals.first().map_or("Refused", |it| it.code());
-                let said: Vec<_> = refusals
+                let text: Vec<_> = refusals
                     .iter()
                     .map(|it| format!("{}: {}", steady::refusal(it), it.remedy()))
                     .collect();
-                line(ShownPhase::Refused, code, said.join("; "))
+                line(ShownPhase::Refused, code, text.join("; "))
             }
             Step::Halt(halt) => {
                 let (remedy, attempt) = (halt.remedy(), record.attempt);
@@ -142,9 +142,9 @@ fn progress(record: &Record, seen: &Observation) -> String {
     match (record.phase, &record.current) {
         (Phase::PuttingBack, Some(current)) => {
             let (member, from) = (&current.member, current.from.version);
-            let trouble = current.failed.as_ref().map(steady::trouble);
-            let trouble = trouble.unwrap_or_default();
-            format!("{member} is being put back to {from}: it {trouble}")
+            let problem = current.failed.as_ref().map(steady::problem);
+            let problem = problem.unwrap_or_default();
+            format!("{member} is being put back to {from}: it {problem}")
         }
         (
             Phase::Preflight | Phase::Snapshot | Phase::Rolling | Phase::AwaitingClusterVersion,

@@ -6,24 +6,24 @@ use crate::upgrade::{MemberProblem, Wait, WaitReason};
 
 /// A wait, and what ends it.
 pub(super) fn wait(wait: &Wait) -> String {
-    let said = why(&wait.why);
+    let message = why(&wait.why);
     if wait.overdue {
-        format!("{said} (overdue)")
+        format!("{message} (overdue)")
     } else {
-        said
+        message
     }
 }
 
 fn why(why: &WaitReason) -> String {
     match why {
-        WaitReason::Unhealthy { member, trouble } => format!("{member} {}", self::trouble(trouble)),
+        WaitReason::Unhealthy { member, problem } => format!("{member} {}", self::problem(problem)),
         WaitReason::ComingUp {
             member,
             version,
-            trouble,
+            problem,
         } => format!(
             "{member} is coming up on {version}: {}",
-            self::trouble(trouble)
+            self::problem(problem)
         ),
         WaitReason::ClusterVersion { expected, .. } => {
             format!("all members run the target; the cluster has not agreed on {expected} yet")
@@ -56,8 +56,8 @@ fn why(why: &WaitReason) -> String {
 }
 
 /// What is wrong with a member.
-pub(super) fn trouble(trouble: &MemberProblem) -> String {
-    match trouble {
+pub(super) fn problem(problem: &MemberProblem) -> String {
+    match problem {
         MemberProblem::Behind(_) => "has not caught up".to_owned(),
         MemberProblem::Failing { last_words, .. } => format!("keeps ending: {last_words}"),
         MemberProblem::Absent
@@ -69,7 +69,7 @@ pub(super) fn trouble(trouble: &MemberProblem) -> String {
         | MemberProblem::NoLeader
         | MemberProblem::OtherVersion(_)
         | MemberProblem::NoWrites(_)
-        | MemberProblem::TargetChanged => trouble.to_string(),
+        | MemberProblem::TargetChanged => problem.to_string(),
     }
 }
 

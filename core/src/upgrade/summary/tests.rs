@@ -335,11 +335,11 @@ fn a_member_that_takes_long_is_told_with_what_it_is_missing() {
 #[test]
 fn a_member_that_is_put_back_and_the_halt_after_it_are_warned_of() {
     let (mut record, mut seen) = replacing(OLD, NEW);
-    let trouble = MemberProblem::Failing {
+    let problem = MemberProblem::Failing {
         exits: 2,
         last_words: "bad flag".to_owned(),
     };
-    record.current.as_mut().unwrap().failed = Some(trouble.clone());
+    record.current.as_mut().unwrap().failed = Some(problem.clone());
     record.phase = Phase::PuttingBack;
     seen.template = MemberTemplate::plain(OLD);
     let decision = Decision {
@@ -363,7 +363,7 @@ fn a_member_that_is_put_back_and_the_halt_after_it_are_warned_of() {
         member: name(3),
         version: NEW,
         back: OLD,
-        trouble,
+        problem,
     };
     record.phase = Phase::RolledBack;
     record.current = None;

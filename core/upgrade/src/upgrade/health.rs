@@ -34,12 +34,12 @@ impl Observation {
     pub fn unhealthy(&self) -> impl Iterator<Item = (&MemberName, MemberProblem)> {
         self.processes
             .keys()
-            .filter_map(|name| Some((name, self.trouble(name)?)))
+            .filter_map(|name| Some((name, self.problem(name)?)))
     }
 
     /// Why a member is not well. One that is well runs, answers, votes, knows a leader, serves and
     /// has caught up.
-    pub fn trouble(&self, name: &MemberName) -> Option<MemberProblem> {
+    pub fn problem(&self, name: &MemberName) -> Option<MemberProblem> {
         match self.processes.get(name) {
             None | Some(Process::Absent) => return Some(MemberProblem::Absent),
             Some(Process::NotStarted { why, .. }) => {

@@ -171,11 +171,11 @@ impl Round<'_> {
         let halt = self.record.halt.clone()?;
         let over = match &halt {
             Halt::StaysDown { member, .. } | Halt::PutBackFailed { member, .. } => {
-                let trouble = self.seen.trouble(member);
+                let problem = self.seen.problem(member);
                 // Without a leader it is up to the others.
                 let leads = self.seen.etcd.leader().is_some();
                 self.seen.processes.contains_key(member)
-                    && (trouble.is_none() || !leads && trouble == Some(MemberProblem::NoLeader))
+                    && (problem.is_none() || !leads && problem == Some(MemberProblem::NoLeader))
             }
             Halt::SnapshotFailed { .. }
             | Halt::PutBack { .. }
@@ -202,15 +202,15 @@ impl Round<'_> {
                 return Some(Step::Act(Act::SetTemplate(target.version)));
             }
             // Nobody is there, so nobody is on it: all would come up on it at once.
-            let (member, trouble) = self.seen.unhealthy().next()?;
+            let (member, problem) = self.seen.unhealthy().next()?;
             let member = member.clone();
-            return Some(self.wait(WaitReason::Unhealthy { member, trouble }));
+            return Some(self.wait(WaitReason::Unhealthy { member, problem }));
         }
         if self.record.phase != Phase::Done {
-            if let Some((member, trouble)) = self.seen.unhealthy().next() {
+            if let Some((member, problem)) = self.seen.unhealthy().next() {
                 return Some(self.wait(WaitReason::Unhealthy {
                     member: member.clone(),
-                    trouble,
+                    problem,
                 }));
             }
             self.record.phase = Phase::AwaitingClusterVersion;
@@ -325,13 +325,13 @@ impl Round<'_> {
     /// All members are well. On the way back, the only one that is not goes first if it still has
     /// to go: it cannot cost the quorum anything.
     fn healthy(&mut self) -> Option<Step> {
-        let (member, trouble) = self.seen.unhealthy().next()?;
-        if self.may_go_unwell(member, &trouble) {
+        let (member, problem) = self.seen.unhealthy().next()?;
+        if self.may_go_unwell(member, &problem) {
             return self.templated().or_else(|| self.replace(member));
         }
         Some(self.wait(WaitReason::Unhealthy {
             member: member.clone(),
-            trouble,
+            problem,
         }))
     }
 

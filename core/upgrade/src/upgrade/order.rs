@@ -15,7 +15,7 @@ impl Round<'_> {
             return None;
         }
         let may =
-            |(member, trouble): &(&MemberName, MemberProblem)| self.may_go_unwell(member, trouble);
+            |(member, problem): &(&MemberName, MemberProblem)| self.may_go_unwell(member, problem);
         let (member, _) = self.seen.unhealthy().find(may)?;
         self.record.phase = Phase::Rolling;
         self.templated().or_else(|| self.replace(member))
@@ -24,8 +24,8 @@ impl Round<'_> {
     /// Whether a member may go although it is not well: it has to go anyway, and serves nobody. As
     /// far as we can see, that is: so it must be the only one that is not well. One that ends by
     /// itself or has not started surely serves nobody, and a single member has no quorum to lose.
-    pub(super) fn may_go_unwell(&self, member: &MemberName, trouble: &MemberProblem) -> bool {
-        let ends = match trouble {
+    pub(super) fn may_go_unwell(&self, member: &MemberName, problem: &MemberProblem) -> bool {
+        let ends = match problem {
             MemberProblem::Failing { .. } | MemberProblem::NotStarted(_) => true,
             MemberProblem::Silent(_) | MemberProblem::NotReady(_) => false,
             MemberProblem::Absent

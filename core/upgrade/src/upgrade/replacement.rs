@@ -26,9 +26,9 @@ impl Round<'_> {
             {
                 return self.not_begun(&replacement);
             }
-            (Some(member_template), Some(trouble)) if member_template.version != ought.version => {
-                let well = self.seen.trouble(&replacement.member).is_none();
-                if *trouble == MemberProblem::TargetChanged && well {
+            (Some(member_template), Some(problem)) if member_template.version != ought.version => {
+                let well = self.seen.problem(&replacement.member).is_none();
+                if *problem == MemberProblem::TargetChanged && well {
                     // It came up after all: no reason to disturb it out of turn.
                     self.record.current = None;
                     return None;
@@ -39,7 +39,7 @@ impl Round<'_> {
         }
         match self.shortcoming(&replacement, process) {
             None => self.confirm(replacement),
-            Some(trouble) => Some(self.missing(replacement, process, trouble)),
+            Some(problem) => Some(self.missing(replacement, process, problem)),
         }
     }
 
@@ -66,15 +66,15 @@ impl Round<'_> {
     /// that was to go because it is not well is asked again: whoever decided that may have died
     /// before asking.
     fn not_begun(&mut self, replacement: &Replacement) -> Option<Step> {
-        let trouble = self.seen.trouble(&replacement.member)?;
+        let problem = self.seen.problem(&replacement.member)?;
         let member = replacement.member.clone();
         // One that ends by itself is not on its way down by our hand.
         let ends = matches!(
-            trouble,
+            problem,
             MemberProblem::Failing { .. } | MemberProblem::NotStarted(_)
         );
         let late = self.now.duration_since(replacement.since) > self.want.limits.wait;
-        let open = !self.want.policy.paused && self.may_go_unwell(&member, &trouble);
+        let open = !self.want.policy.paused && self.may_go_unwell(&member, &problem);
         if open && (ends || late) {
             return self.templated().or_else(|| self.replace(&member));
         }
@@ -82,7 +82,7 @@ impl Round<'_> {
             return Some(step);
         }
         let why = if ends {
-            WaitReason::Unhealthy { member, trouble }
+            WaitReason::Unhealthy { member, problem }
         } else {
             WaitReason::GoingDown { member }
         };
@@ -91,8 +91,8 @@ impl Round<'_> {
 
     /// Why the member is not well, or not what it should be.
     fn shortcoming(&self, replacement: &Replacement, process: &Process) -> Option<MemberProblem> {
-        if let Some(trouble) = self.seen.trouble(&replacement.member) {
-            return Some(trouble);
+        if let Some(problem) = self.seen.problem(&replacement.member) {
+            return Some(problem);
         }
         let says = self
             .seen
@@ -139,7 +139,7 @@ impl Round<'_> {
         &mut self,
         replacement: Replacement,
         process: &Process,
-        trouble: MemberProblem,
+        problem: MemberProblem,
     ) -> Step {
         let limits = self.want.limits;
         let waits = match process {
@@ -147,7 +147,7 @@ impl Round<'_> {
             Process::Absent | Process::Running { .. } | Process::Failing { .. } => None,
         };
         let late = self.now.duration_since(self.started(&replacement, process)) > limits.member;
-        let hopeless = match &trouble {
+        let hopeless = match &problem {
             MemberProblem::Failing { exits, .. } => *exits >= limits.exits,
             MemberProblem::OtherVersion(_) => true,
             MemberProblem::Absent
@@ -169,12 +169,12 @@ impl Round<'_> {
         let (before, now) = (replacement.from.version.minor, replacement.to.version.minor);
         let at_once = !takes_downgrade_job(now, before);
         if !back && another && turned && at_once {
-            let trouble = if lost {
-                trouble
+            let problem = if lost {
+                problem
             } else {
                 MemberProblem::TargetChanged
             };
-            return self.fail(replacement, process, trouble);
+            return self.fail(replacement, process, problem);
         }
         if !hopeless && let Some(step) = self.quorum_first() {
             return step;
@@ -196,20 +196,20 @@ impl Round<'_> {
         let others = self.seen.unhealthy().any(|(name, _)| *name != member);
         match (lost, back, another) {
             (true, false, _) if (!another || !can_go_back) && (hopeless || !others) => {
-                self.halt(Halt::StaysDown { member, trouble })
+                self.halt(Halt::StaysDown { member, problem })
             }
             (true, true, _) => self.halt(Halt::PutBackFailed {
                 member,
                 version: ought.version,
-                trouble,
+                problem,
             }),
-            (true, false, true) if can_go_back => self.fail(replacement, process, trouble),
+            (true, false, true) if can_go_back => self.fail(replacement, process, problem),
             (true, false, _) | (false, _, _) => self.wait(match waits {
                 Some(what) => WaitReason::NotStarted { member, what },
                 None => WaitReason::ComingUp {
                     member,
                     version: ought.version,
-                    trouble,
+                    problem,
                 },
             }),
         }
@@ -233,12 +233,12 @@ impl Round<'_> {
         if !same || self.want.policy.paused || self.seen.etcd.leader().is_some() {
             return None;
         }
-        let (member, _) = self.seen.unhealthy().find(|(member, trouble)| {
+        let (member, _) = self.seen.unhealthy().find(|(member, problem)| {
             let idle = matches!(
-                trouble,
+                problem,
                 MemberProblem::Failing { .. } | MemberProblem::NotStarted(_)
             );
-            idle && self.may_go_unwell(member, trouble)
+            idle && self.may_go_unwell(member, problem)
         })?;
         self.templated().or_else(|| self.replace(member))
     }
@@ -247,10 +247,10 @@ impl Round<'_> {
         &mut self,
         replacement: Replacement,
         process: &Process,
-        trouble: MemberProblem,
+        problem: MemberProblem,
     ) -> Step {
         let replacement = Replacement {
-            failed: Some(trouble),
+            failed: Some(problem),
             since: self.now,
             ..replacement
         };
@@ -278,7 +278,7 @@ impl Round<'_> {
                 return self.wait(WaitReason::ComingUp {
                     member,
                     version,
-                    trouble: MemberProblem::Absent,
+                    problem: MemberProblem::Absent,
                 });
             }
             Process::Failing { incarnation, .. } | Process::NotStarted { incarnation, .. } => {
@@ -286,10 +286,10 @@ impl Round<'_> {
             }
             Process::Running { incarnation, .. } => {
                 let other = self.seen.unhealthy().find(|(name, _)| **name != member);
-                if let Some((other, trouble)) = other {
+                if let Some((other, problem)) = other {
                     return self.wait(WaitReason::Unhealthy {
                         member: other.clone(),
-                        trouble,
+                        problem,
                     });
                 }
                 if self.seen.etcd.leader() == Some(&member)
@@ -339,7 +339,7 @@ impl Round<'_> {
             failed,
             ..
         } = replacement;
-        let Some(trouble) = failed else {
+        let Some(problem) = failed else {
             // One that came up on what is no longer asked for goes again, in its turn.
             if self.seen.is_off(&member, &self.record.to) {
                 self.record.members.remove(&member);
@@ -351,14 +351,14 @@ impl Round<'_> {
         self.record
             .members
             .insert(member.clone(), MemberPhase::PutBack);
-        if trouble == MemberProblem::TargetChanged || self.record.to.version != to.version {
+        if problem == MemberProblem::TargetChanged || self.record.to.version != to.version {
             return None;
         }
         Some(self.halt(Halt::PutBack {
             member,
             version: to.version,
             back: from.version,
-            trouble,
+            problem,
         }))
     }
 }

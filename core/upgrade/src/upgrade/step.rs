@@ -158,14 +158,14 @@ pub enum WaitReason {
         member: MemberName,
     },
     /// A member that we restarted is not back yet.
-    #[error("{member} is coming up on {version}: {trouble}")]
+    #[error("{member} is coming up on {version}: {problem}")]
     ComingUp {
         /// Which.
         member: MemberName,
         /// On what.
         version: Version,
         /// What is missing.
-        trouble: MemberProblem,
+        problem: MemberProblem,
     },
     /// A member that we restarted waits for a node, a volume or an image.
     #[error("{member} has not started: {what}")]
@@ -176,12 +176,12 @@ pub enum WaitReason {
         what: String,
     },
     /// A member is not well, and not by our hand.
-    #[error("{member} {trouble}")]
+    #[error("{member} {problem}")]
     Unhealthy {
         /// Which.
         member: MemberName,
         /// What is wrong.
-        trouble: MemberProblem,
+        problem: MemberProblem,
     },
     /// The members' data could not be compared.
     #[error("the members' data could not be compared: {0}")]
@@ -349,7 +349,7 @@ pub enum Halt {
         last: String,
     },
     /// The new release did not come up and the member is back on the old one.
-    #[error("{member} failed on {version} and is back on {back}: it {trouble}")]
+    #[error("{member} failed on {version} and is back on {back}: it {problem}")]
     PutBack {
         /// Which.
         member: MemberName,
@@ -358,25 +358,25 @@ pub enum Halt {
         /// What it runs now.
         back: Version,
         /// How it failed.
-        trouble: MemberProblem,
+        problem: MemberProblem,
     },
     /// The member does not come up, and there is no release to put it back to.
-    #[error("{member} does not come up as it is asked for now: it {trouble}; no other is touched")]
+    #[error("{member} does not come up as it is asked for now: it {problem}; no other is touched")]
     StaysDown {
         /// Which.
         member: MemberName,
         /// How it failed.
-        trouble: MemberProblem,
+        problem: MemberProblem,
     },
     /// Neither release comes up on this member.
-    #[error("{member} was put back to {version} and does not come up there either: it {trouble}")]
+    #[error("{member} was put back to {version} and does not come up there either: it {problem}")]
     PutBackFailed {
         /// Which.
         member: MemberName,
         /// What it was put back to.
         version: Version,
         /// How it failed.
-        trouble: MemberProblem,
+        problem: MemberProblem,
     },
     /// The members hold different data.
     #[error("HashKV at revision {revision} differs: {hashes}")]

@@ -118,7 +118,7 @@ fn set(version: Version) -> Step {
 
 /// The steps of a roll on which everything goes well.
 fn whole(mut seen: Observation, want: &DesiredState, mut record: Record) -> (Vec<String>, Record) {
-    let mut said = Vec::new();
+    let mut message = Vec::new();
     let mut needs = Needs::Nothing;
     for _ in 0..40 {
         seen.deep_reads = match &needs {
@@ -133,10 +133,10 @@ fn whole(mut seen: Observation, want: &DesiredState, mut record: Record) -> (Vec
         };
         let decision = decide(want, &record, &seen, NOW);
         record = decision.record;
-        said.push(format!("{:?}: {}", record.phase, decision.step));
+        message.push(format!("{:?}: {}", record.phase, decision.step));
         needs = Needs::Nothing;
         match decision.step {
-            Step::Done => return (said, record),
+            Step::Done => return (message, record),
             Step::Observe(more) => needs = more,
             Step::Wait(_) => {
                 for number in 1..=3 {
@@ -179,14 +179,14 @@ fn whole(mut seen: Observation, want: &DesiredState, mut record: Record) -> (Vec
             | Step::Halt(_) => break,
         }
     }
-    panic!("{said:#?}")
+    panic!("{message:#?}")
 }
 
 #[test]
 fn another_template_takes_no_snapshot_and_restarts_the_leader_last() {
     let before = of(OLD, "a");
     let want = wants(OLD, "b");
-    let (said, record) = whole(all(&before), &want, Record::new(before.clone(), NOW));
+    let (message, record) = whole(all(&before), &want, Record::new(before.clone(), NOW));
     let expected = [
         "Preflight: check whether it may begin",
         "Rolling: let restarted members run 3.4.34",
@@ -200,7 +200,7 @@ fn another_template_takes_no_snapshot_and_restarts_the_leader_last() {
         "AwaitingClusterVersion: compare the data of all members",
         "Done: done",
     ];
-    assert_eq!(said, expected);
+    assert_eq!(message, expected);
     assert_eq!((record.from, record.to), (before, want.target));
     let replaced = |phase: &MemberPhase| *phase == MemberPhase::Replaced;
     assert_eq!(record.members.len(), 3);
@@ -211,11 +211,11 @@ fn another_template_takes_no_snapshot_and_restarts_the_leader_last() {
 fn release_and_template_change_in_one_roll() {
     for (from, to) in [(OLD, NEW), (NEW, OLD)] {
         let before = of(from, "a");
-        let (said, _) = whole(all(&before), &wants(to, "b"), Record::new(before, NOW));
-        let restarts = said.iter().filter(|line| line.contains(": restart "));
-        assert_eq!(restarts.count(), 3, "{said:#?}");
-        let snapshots = said.iter().filter(|line| line.contains("take full"));
-        assert_eq!(snapshots.count(), usize::from(to == NEW), "{said:#?}");
+        let (message, _) = whole(all(&before), &wants(to, "b"), Record::new(before, NOW));
+        let restarts = message.iter().filter(|line| line.contains(": restart "));
+        assert_eq!(restarts.count(), 3, "{message:#?}");
+        let snapshots = message.iter().filter(|line| line.contains("take full"));
+        assert_eq!(snapshots.count(), usize::from(to == NEW), "{message:#?}");
     }
 }
 
@@ -325,14 +325,14 @@ fn while_the_last_release_is_held_the_others_get_their_template() {
 
 #[test]
 fn another_template_ends_only_the_halts_that_it_may_cure() {
-    let trouble = MemberProblem::NoLeader;
+    let problem = MemberProblem::NoLeader;
     let member = name(3);
     let table = [
         (
             true,
             Halt::StaysDown {
                 member: member.clone(),
-                trouble: trouble.clone(),
+                problem: problem.clone(),
             },
         ),
         (
@@ -340,7 +340,7 @@ fn another_template_ends_only_the_halts_that_it_may_cure() {
             Halt::PutBackFailed {
                 member: member.clone(),
                 version: OLD,
-                trouble: trouble.clone(),
+                problem: problem.clone(),
             },
         ),
         (
@@ -349,7 +349,7 @@ fn another_template_ends_only_the_halts_that_it_may_cure() {
                 member,
                 version: NEW,
                 back: OLD,
-                trouble,
+                problem,
             },
         ),
         (
@@ -404,11 +404,11 @@ fn a_member_that_does_not_come_up_stops_the_roll_until_the_template_is_corrected
     );
     assert_eq!(why(&waits.step).code(), "ComingUp");
     let halted = decide(&wants(OLD, "b"), &record, &seen, late());
-    let Step::Halt(Halt::StaysDown { member, trouble }) = &halted.step else {
+    let Step::Halt(Halt::StaysDown { member, problem }) = &halted.step else {
         panic!("{}", halted.step)
     };
     assert_eq!(*member, name(3));
-    assert!(matches!(trouble, MemberProblem::Silent(_)));
+    assert!(matches!(problem, MemberProblem::Silent(_)));
     assert_eq!(halted.record.phase, Phase::Blocked);
     // It may be waiting for another, unless it ends by itself.
     let mut two = seen.clone();

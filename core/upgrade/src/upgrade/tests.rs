@@ -58,7 +58,7 @@ fn the_whole_way_up() {
     let want = want(NEW);
     let mut seen = seen(OLD);
     let mut record = Record::new(MemberTemplate::plain(OLD), NOW);
-    let mut said = Vec::new();
+    let mut message = Vec::new();
     let mut needs = Needs::Nothing;
     for _ in 0..40 {
         seen.deep_reads = match &needs {
@@ -73,7 +73,7 @@ fn the_whole_way_up() {
         };
         let decision = decide(&want, &record, &seen, NOW);
         record = decision.record;
-        said.push(format!("{:?}: {}", record.phase, decision.step));
+        message.push(format!("{:?}: {}", record.phase, decision.step));
         needs = Needs::Nothing;
         match decision.step {
             Step::Done => break,
@@ -108,9 +108,9 @@ fn the_whole_way_up() {
                     let number = member.0[1..].parse().unwrap();
                     seen.runs(number, seen.template.version, incarnation + 1);
                 }
-                Act::StartDowngradeJob(_) | Act::CancelDowngradeJob => panic!("{said:#?}"),
+                Act::StartDowngradeJob(_) | Act::CancelDowngradeJob => panic!("{message:#?}"),
             },
-            Step::Refuse(_) | Step::Halt(_) => panic!("{said:#?}"),
+            Step::Refuse(_) | Step::Halt(_) => panic!("{message:#?}"),
         }
     }
     let expected = [
@@ -130,7 +130,7 @@ fn the_whole_way_up() {
         "AwaitingClusterVersion: compare the data of all members",
         "Done: done",
     ];
-    assert_eq!(said, expected);
+    assert_eq!(message, expected);
     assert!(
         record
             .members
@@ -797,12 +797,12 @@ fn a_restarted_member_is_waited_for_and_then_put_back() {
 #[test]
 fn a_member_that_is_back_on_the_old_release_halts_the_upgrade() {
     let (mut record, mut seen) = replacing(OLD, NEW);
-    let trouble = MemberProblem::Failing {
+    let problem = MemberProblem::Failing {
         exits: 2,
         last_words: "fatal".to_owned(),
     };
     if let Some(current) = &mut record.current {
-        current.failed = Some(trouble.clone());
+        current.failed = Some(problem.clone());
     }
     seen.template = MemberTemplate::plain(OLD);
     seen.runs(3, OLD, 3);
@@ -814,7 +814,7 @@ fn a_member_that_is_back_on_the_old_release_halts_the_upgrade() {
         member: name(3),
         version: NEW,
         back: OLD,
-        trouble,
+        problem,
     };
     assert_eq!(halted.step, Step::Halt(halt));
     assert_eq!(halted.record.phase, Phase::RolledBack);
@@ -1269,16 +1269,16 @@ fn a_member_cannot_fail_before_it_has_started() {
 #[test]
 fn a_halt_ends_when_the_member_that_it_is_about_is_well() {
     let member = name(3);
-    let trouble = MemberProblem::NoLeader;
+    let problem = MemberProblem::NoLeader;
     for halt in [
         Halt::StaysDown {
             member: member.clone(),
-            trouble: trouble.clone(),
+            problem: problem.clone(),
         },
         Halt::PutBackFailed {
             member,
             version: NEW,
-            trouble,
+            problem,
         },
     ] {
         let (mut record, mut seen) = replacing(OLD, NEW);

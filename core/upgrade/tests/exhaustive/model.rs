@@ -364,13 +364,13 @@ impl ModelState {
         setup: &Setup,
     ) -> Result<(Self, Option<Step>), String> {
         let mut next = self.clone();
-        let mut said = None;
+        let mut message = None;
         match what {
             Move::Start => {}
-            Move::Engine => said = Some(next.engine(setup, None, false)?),
+            Move::Engine => message = Some(next.engine(setup, None, false)?),
             Move::EngineDiesBeforeActing => {
                 next.left.crash -= 1;
-                said = Some(next.engine(setup, None, true)?);
+                message = Some(next.engine(setup, None, true)?);
             }
             Move::Capture => {
                 next.left.stale -= 1;
@@ -378,7 +378,7 @@ impl ModelState {
             }
             Move::EngineActsOnCaptured => {
                 let captured = next.captured.take();
-                said = Some(next.engine(setup, captured.as_ref(), false)?);
+                message = Some(next.engine(setup, captured.as_ref(), false)?);
             }
             Move::Flip => {
                 next.left.flip -= 1;
@@ -425,7 +425,7 @@ impl ModelState {
             | Move::Alarm
             | Move::Disarmed => next.cluster_moves(what),
         }
-        Ok((next, said))
+        Ok((next, message))
     }
 
     fn cluster_moves(&mut self, what: Move) {

@@ -58,9 +58,9 @@ fn report(
     let mut lines = Vec::new();
     for (at, by) in way.iter().enumerate() {
         let mut line = format!("  {at:3} {by}");
-        if let Ok((next, said)) = model.after_saying(*by, setup) {
-            if let Some(said) = said {
-                let _ = write!(line, ": {said}");
+        if let Ok((next, message)) = model.after_saying(*by, setup) {
+            if let Some(message) = message {
+                let _ = write!(line, ": {message}");
             }
             model = next;
         }

@@ -118,12 +118,12 @@ impl Fixture {
             bump: None,
         };
         let file = tempfile::tempfile_in(self.root.path()).unwrap();
-        let mut said = |what: Progress<'_>| {
+        let mut message = |what: Progress<'_>| {
             if let Progress::Damaged(key, _) = what {
                 passed_over.push(key.name.to_string());
             }
         };
-        let replayed = database::replay(&source, &plan, &file, &mut said)?;
+        let replayed = database::replay(&source, &plan, &file, &mut message)?;
         Ok(RestoredDatabase {
             replayed,
             passed_over,

@@ -475,7 +475,7 @@ impl Driver {
         let (client, store) = ((self.etcd)(), Arc::clone(&self.store));
         let (cancel, cancelled) = oneshot::channel();
         let began = Instant::now();
-        let (say, mut said) = mpsc::channel(2);
+        let (say, mut message) = mpsc::channel(2);
         // The number of the task that is spawned next.
         let number = (Task::Full, self.numbers + 1);
         let work = self.work.clone();
@@ -489,7 +489,7 @@ impl Driver {
                 return Completion::Event(Event::FullFailed(why));
             }
             let pass_on = async {
-                while let Some(event) = said.recv().await {
+                while let Some(event) = message.recv().await {
                     let _ = work.send((number, Completion::Event(event))).await;
                 }
             };

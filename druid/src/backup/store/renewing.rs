@@ -24,7 +24,7 @@ struct State {
     /// The one that was opened last.
     store: Arc<dyn Store>,
     /// Why the credentials of now are not used. Told once.
-    trouble: Option<OpenError>,
+    problem: Option<OpenError>,
 }
 
 /// Opens a store that follows its credentials.
@@ -34,7 +34,7 @@ pub(crate) fn open(flags: StoreFlags, env: Env) -> Result<Location, OpenError> {
     let state = State {
         reopening,
         store: first.store,
-        trouble: None,
+        problem: None,
     };
     Ok(Location {
         store: Arc::new(Renewing {
@@ -51,13 +51,13 @@ impl Renewing {
         match state.reopening.current() {
             Ok(location) => {
                 state.store = location.store;
-                state.trouble = None;
+                state.problem = None;
             }
             Err(error) => {
-                if state.trouble.as_ref() != Some(&error) {
+                if state.problem.as_ref() != Some(&error) {
                     tracing::warn!(%error, "the store's credentials are not read again");
                 }
-                state.trouble = Some(error);
+                state.problem = Some(error);
             }
         }
         Arc::clone(&state.store)
@@ -139,7 +139,7 @@ mod tests {
             state: Mutex::new(State {
                 reopening,
                 store: Arc::clone(&first),
-                trouble: None,
+                problem: None,
             }),
         };
         assert!(Arc::ptr_eq(&store.current(), &first), "nothing changed");

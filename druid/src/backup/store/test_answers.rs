@@ -146,9 +146,9 @@ async fn no_credentials_and_no_key_go_where_a_store_sends_us() {
             s3.delete("p/a").await.unwrap_err(),
             swift.list("p/").await.unwrap_err(),
         ] {
-            let said = error.to_string();
-            assert!(said.contains("it sends us to http://127.0.0.1"), "{said}");
-            assert!(!said.contains("SECRET"), "{said}");
+            let reply = error.to_string();
+            assert!(reply.contains("it sends us to http://127.0.0.1"), "{reply}");
+            assert!(!reply.contains("SECRET"), "{reply}");
         }
         assert!(!server.asked().is_empty());
     }

@@ -87,10 +87,10 @@ fn alibaba_does_what_every_store_does() {
         .env("HTTP_PROXY", format!("http://{}", server.address()))
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&output.stdout);
+    let message = String::from_utf8_lossy(&output.stdout);
     assert!(
-        output.status.success() && said.contains("1 passed"),
-        "{said}"
+        output.status.success() && message.contains("1 passed"),
+        "{message}"
     );
     assert_eq!(server.s3.open_uploads(), Vec::<PathBuf>::new());
 }

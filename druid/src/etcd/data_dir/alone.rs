@@ -22,7 +22,7 @@ pub(crate) enum AloneError {
     Not(#[from] NotAlone),
     /// Its log is not understood.
     #[error(transparent)]
-    Standing(#[from] RaftStateError),
+    RaftState(#[from] RaftStateError),
     /// It could not be written.
     #[error(transparent)]
     DataDir(#[from] DataDirError),

@@ -382,12 +382,12 @@ fn a_directory_that_cannot_be_replaced_says_why() {
     let built = build(&dir, b"new");
     let database = File::open(database_of(&dir.path)).unwrap();
     let held = Flock::lock(database, FlockArg::LockExclusive).unwrap();
-    let said = format!(
+    let message = format!(
         "another process holds {}: stop it",
         database_of(&dir.path).display()
     );
-    assert_eq!(built.swap_in(now()).unwrap_err().to_string(), said);
-    assert_eq!(dir.move_aside(now()).unwrap_err().to_string(), said);
+    assert_eq!(built.swap_in(now()).unwrap_err().to_string(), message);
+    assert_eq!(dir.move_aside(now()).unwrap_err().to_string(), message);
     assert_eq!(dir.inspect(&[]).unwrap().data, Data::Locked);
     drop(held);
     assert_eq!(beside(&dir), ["file", "new.etcd"]);

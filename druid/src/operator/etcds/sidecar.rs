@@ -34,7 +34,7 @@ pub(super) async fn verifier(
 ) -> Answered<Verifier> {
     let SidecarClient { http_client, base } = match leading::find(client, sidecars, sidecar).await {
         Ok(leading) => leading,
-        Err(trouble) => return Answered::Unknown(trouble.to_string()),
+        Err(problem) => return Answered::Unknown(problem.to_string()),
     };
     match http_client
         .get(&format!("{base}/snapshot/verify"), ANSWER)
@@ -157,7 +157,7 @@ enum VerifyError {
 impl fmt::Display for VerifyError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Trouble(trouble) => write!(f, "{trouble}"),
+            Self::Trouble(problem) => write!(f, "{problem}"),
             Self::Says(404, _) => write!(f, "{}", Refusal::SidecarCannotVerify),
             Self::Says(status, text) => write!(f, "{status}: {text}"),
             Self::Odd(why) => f.write_str(why),
@@ -173,7 +173,7 @@ impl VerifyError {
 
     fn may_pass(&self) -> bool {
         match self {
-            Self::Trouble(trouble) => trouble.may_pass(),
+            Self::Trouble(problem) => problem.may_pass(),
             Self::Says(status, _) => no_may_pass(*status),
             Self::Odd(_) => false,
         }

@@ -119,7 +119,7 @@ impl Reconcile<'_> {
             self.desired.spec.source.dropped.len(),
         )
             .hash(&mut hasher);
-        (release, &self.host_paths.said).hash(&mut hasher);
+        (release, &self.host_paths.by_secret).hash(&mut hasher);
         hasher.finish()
     }
 

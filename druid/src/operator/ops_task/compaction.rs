@@ -117,7 +117,7 @@ async fn reported(
         .await;
         result = answer.and_then(|it| newest(began, it.status.as_u16(), &it.body));
         match &result {
-            Err(trouble) if trouble.may_pass() => {}
+            Err(problem) if problem.may_pass() => {}
             Ok(_) | Err(_) => break,
         }
     }

@@ -106,7 +106,7 @@ impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
                     sleep(PAUSE).await;
                     continue;
                 }
-                Err(trouble) => return Err(trouble),
+                Err(problem) => return Err(problem),
             };
             if next == Next::Finished {
                 return Ok(());

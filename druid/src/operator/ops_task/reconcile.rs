@@ -150,9 +150,9 @@ async fn wind_up(object: &Object, task: &Task, context: &Context) -> Next {
             Next::AwaitChange
         }
         Ok(false) => Next::RequeueAfter(STEP),
-        Err(trouble) => {
+        Err(problem) => {
             let name = &task.name;
-            tracing::warn!(name, %trouble, "what members were told is yet to be taken back");
+            tracing::warn!(name, trouble = %problem, "what members were told is yet to be taken back");
             Next::RequeueAfter(AGAIN)
         }
     }

@@ -59,12 +59,12 @@ pub(super) async fn attempt(
         match Box::pin(work.step()).await {
             Ok(Some(done)) => return Ok(done),
             Ok(None) => failures = 0,
-            Err(trouble) if trouble.may_pass() && failures < FAILURES => {
-                tracing::warn!(%trouble, "the recovery is looked at again");
+            Err(problem) if problem.may_pass() && failures < FAILURES => {
+                tracing::warn!(trouble = %problem, "the recovery is looked at again");
                 failures += 1;
                 sleep(PAUSE).await;
             }
-            Err(trouble) => return Err(trouble),
+            Err(problem) => return Err(problem),
         }
     }
 }
@@ -169,7 +169,7 @@ impl Work<'_> {
         let all = leading::all(&self.apis.client, self.sidecars, &self.attempt.sidecar).await;
         let (http_client, bases) = match all {
             Ok(all) => all,
-            Err(trouble) => return before.later(trouble.to_string()),
+            Err(problem) => return before.later(problem.to_string()),
         };
         let mut later = "no container backup-restore runs that could be asked".to_owned();
         let (mut refused, mut damaged) = (None, None);

@@ -31,7 +31,7 @@ pub(super) async fn step(apis: &Apis, object: &Object, task: &Task) -> Result<bo
     let found = match cluster.survivors().await {
         Ok(found) => found,
         Err(TaskFailure::EtcdMissing { .. }) => return rest(apis, object, task).await,
-        Err(trouble) => return Err(trouble),
+        Err(problem) => return Err(problem),
     };
     if found
         .resources

@@ -40,7 +40,7 @@ enum KeepError {
     #[error(transparent)]
     Api(#[from] ApiError),
     #[error("a certificate for the webhook cannot be made: {0}")]
-    Make(#[from] rcgen::Error),
+    Issue(#[from] rcgen::Error),
 }
 
 /// Begins to keep one. Returns when there is one to serve with; `ready` is told whether it is trusted.
@@ -68,7 +68,7 @@ pub(super) async fn keep(
         give,
         serves: None,
         trusted: None,
-        trouble: None,
+        problem: None,
     };
     tokio::spawn(keeper.run(changed));
     let first = loop {
@@ -115,7 +115,7 @@ struct CertificateRenewer {
     /// Since when which authority is known to be trusted.
     trusted: Option<(Vec<u8>, Timestamp)>,
     /// What was told last.
-    trouble: Option<CertificateProblem>,
+    problem: Option<CertificateProblem>,
 }
 
 impl CertificateRenewer {
@@ -155,7 +155,7 @@ impl CertificateRenewer {
         let step = next(&kept, &callers, now, self.settings.terms);
         self.report_problem(&step);
         let until = match step {
-            Step::Make { why, names, before } => {
+            Step::Issue { why, names, before } => {
                 self.make(secret, &why, &names, &before, now).await?;
                 return Ok(WRITTEN);
             }
@@ -226,20 +226,20 @@ impl CertificateRenewer {
 
     /// Once, until it is over.
     fn report_problem(&mut self, step: &Step) {
-        let trouble = match step {
-            Step::Stuck(trouble) => Some(*trouble),
-            Step::Make { .. } | Step::Tell(_) | Step::Rest(_) => None,
+        let problem = match step {
+            Step::Stuck(problem) => Some(*problem),
+            Step::Issue { .. } | Step::Tell(_) | Step::Rest(_) => None,
         };
-        if let Some(trouble) = trouble
-            && self.trouble != Some(trouble)
+        if let Some(problem) = problem
+            && self.problem != Some(problem)
         {
             tracing::error!(
                 secret = self.settings.secret,
                 configuration = self.settings.configuration,
-                "{trouble}"
+                "{problem}"
             );
         }
-        self.trouble = trouble;
+        self.problem = problem;
     }
 
     /// Creates the Secret, or writes what is in it if it is as it was seen.

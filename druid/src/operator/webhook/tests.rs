@@ -165,11 +165,11 @@ async fn said(fixture: &Fixture) -> String {
 async fn until_asked(fixture: &Fixture) {
     let began = Instant::now();
     loop {
-        let said = said(fixture).await;
-        if said.contains("belongs to Etcd") {
+        let reply = said(fixture).await;
+        if reply.contains("belongs to Etcd") {
             return;
         }
-        assert!(began.elapsed() < TIMEOUT, "{said}");
+        assert!(began.elapsed() < TIMEOUT, "{reply}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
@@ -198,8 +198,8 @@ async fn certificates_are_renewed_and_every_request_is_answered_meanwhile() {
     let began = Instant::now();
     // One is renewed after 8 s, and gone after 12 s; then so is the one after it.
     while began.elapsed() < Duration::from_secs(22) {
-        let said = said(&fixture).await;
-        assert!(said.contains("belongs to Etcd"), "{said}");
+        let reply = said(&fixture).await;
+        assert!(reply.contains("belongs to Etcd"), "{reply}");
         let trusted = trusted(&fixture, NAME).await;
         most = most.max(trusted.len());
         for (replica, served) in replicas.iter().zip(&mut served) {
@@ -269,8 +269,8 @@ async fn whoever_removes_or_spoils_something_sees_it_mended_and_nothing_is_writt
         let began = Instant::now();
         while trusted(&fixture, NAME).await.len() <= times {
             assert!(began.elapsed() < TIMEOUT, "{times}");
-            let said = said(&fixture).await;
-            assert!(said.contains("belongs to Etcd"), "{said}");
+            let reply = said(&fixture).await;
+            assert!(reply.contains("belongs to Etcd"), "{reply}");
         }
         let secret = secrets.get(NAME).await.unwrap();
         let names = BTreeSet::from(["127.0.0.1".to_owned()]);

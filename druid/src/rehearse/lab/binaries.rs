@@ -160,14 +160,14 @@ pub(crate) enum BinaryError {
         after: Duration,
     },
     /// `--version` said something else than etcd does.
-    #[error("{origin}: `{path} --version` says `{said}`, which is not etcd; correct the path")]
+    #[error("{origin}: `{path} --version` says `{output}`, which is not etcd; correct the path")]
     NotEtcd {
         /// What led there.
         origin: Origin,
         /// The path.
         path: PathBuf,
         /// Its first line.
-        said: String,
+        output: String,
     },
     /// It is another release.
     #[error(
@@ -334,8 +334,8 @@ impl Binaries {
                 path: owned,
             });
         }
-        let said = match first_line(&absolute(owned.clone()), self.deadline).await {
-            Ok(Some(said)) => said,
+        let output = match first_line(&absolute(owned.clone()), self.deadline).await {
+            Ok(Some(output)) => output,
             Ok(None) => {
                 return Err(BinaryError::Silent {
                     origin,
@@ -351,12 +351,13 @@ impl Binaries {
                 });
             }
         };
-        said.strip_prefix("etcd Version: ")
+        output
+            .strip_prefix("etcd Version: ")
             .and_then(|version| version.trim().parse().ok())
             .ok_or(BinaryError::NotEtcd {
                 origin,
                 path: owned,
-                said,
+                output,
             })
     }
 }

@@ -131,9 +131,9 @@ pub(crate) async fn run(args: Args) -> ExitCode {
     }
 }
 
-fn say(said: &LoadResponse) {
+fn say(message: &LoadResponse) {
     // Whoever does not read it is gone, and does not ask again.
-    let _ = serde_json::to_string(said).map(|line| writeln!(std::io::stdout(), "{line}"));
+    let _ = serde_json::to_string(message).map(|line| writeln!(std::io::stdout(), "{line}"));
 }
 
 async fn answer(args: Args) -> Result<(), LoadError> {

@@ -139,7 +139,7 @@ impl Ui {
 
     /// The present step ended, and what came of it.
     pub(crate) fn step_ended(&self, name: &str, result: StepResult, detail: &str) {
-        let said = if detail.is_empty() {
+        let message = if detail.is_empty() {
             result.to_string()
         } else {
             format!("{result}: {detail}")
@@ -148,7 +148,7 @@ impl Ui {
             Screen::Live(live) => live.step_ended(name, result, detail),
             Screen::Lines(lines) => {
                 lines.step.replace_range(.., name);
-                lines.line(self.began.elapsed(), &said);
+                lines.line(self.began.elapsed(), &message);
                 lines.step.clear();
             }
             Screen::Quiet => {}
@@ -525,8 +525,8 @@ mod tests {
 
     impl Write for Shared {
         fn write(&mut self, text: &[u8]) -> io::Result<usize> {
-            let mut said = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-            said.write(text)
+            let mut message = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            message.write(text)
         }
 
         fn flush(&mut self) -> io::Result<()> {
@@ -563,13 +563,13 @@ mod tests {
         ui.counters(Counters::default());
         ui.step_ended("upgrade", StepResult::PutBack, "it exits at once");
         ui.say("bye");
-        let said = String::from_utf8(out.0.lock().unwrap().clone()).unwrap();
-        let said: Vec<&str> = said
+        let message = String::from_utf8(out.0.lock().unwrap().clone()).unwrap();
+        let message: Vec<&str> = message
             .lines()
             .map(|line| line.split_once("s] ").unwrap().1)
             .collect();
         assert_eq!(
-            said,
+            message,
             [
                 "upgrade: begins",
                 "upgrade: etcd-1 3.4.34 healthy, follower",
@@ -587,8 +587,8 @@ mod tests {
         for second in 0..25 {
             lines.counters(Duration::from_secs(second), Counters::default());
         }
-        let said = String::from_utf8(out.0.lock().unwrap().clone()).unwrap();
-        assert_eq!(said.lines().count(), 2, "{said}");
+        let message = String::from_utf8(out.0.lock().unwrap().clone()).unwrap();
+        assert_eq!(message.lines().count(), 2, "{message}");
     }
 
     #[test]

@@ -38,7 +38,7 @@ impl ThrottledLog {
         let old = self
             .last
             .as_ref()
-            .is_some_and(|(said, when)| *said == why && when.elapsed() < LOG_INTERVAL);
+            .is_some_and(|(message, when)| *message == why && when.elapsed() < LOG_INTERVAL);
         if !old {
             tracing::warn!(why, "{what}; it is tried again");
             self.last = Some((why, Instant::now()));
@@ -72,7 +72,7 @@ impl Sidecar {
 
     async fn initialise(&self, mode: Mode) {
         let mut handshake = Handshake::default();
-        let mut troubles = ThrottledLog::default();
+        let mut problems = ThrottledLog::default();
         tracing::info!(
             sidecar = self.url,
             mode = marker::word(mode),
@@ -82,7 +82,7 @@ impl Sidecar {
             let next = match self.status().await {
                 Ok(status) => handshake.on(status),
                 Err(why) => {
-                    let pause = troubles.on("the sidecar does not answer", why);
+                    let pause = problems.on("the sidecar does not answer", why);
                     tokio::time::sleep(pause).await;
                     continue;
                 }
@@ -99,7 +99,7 @@ impl Sidecar {
                 }
                 Next::Begin => match self.begin(mode).await {
                     Ok(()) => handshake.begun(),
-                    Err(why) => troubles.on("the sidecar does not begin", why),
+                    Err(why) => problems.on("the sidecar does not begin", why),
                 },
             };
             tokio::time::sleep(pause).await;
@@ -120,16 +120,16 @@ impl Sidecar {
     }
 
     async fn config(&self) -> Bytes {
-        let mut troubles = ThrottledLog::default();
+        let mut problems = ThrottledLog::default();
         loop {
             match self.ok("/config", SLOW).await {
                 Ok(answer) => {
-                    troubles.over();
+                    problems.over();
                     tracing::info!("the data is in order and the configuration is here");
                     return answer.body;
                 }
                 Err(why) => {
-                    let pause = troubles.on("the sidecar gives no configuration", why);
+                    let pause = problems.on("the sidecar gives no configuration", why);
                     tokio::time::sleep(pause).await;
                 }
             }

@@ -87,12 +87,12 @@ async fn a_thousand_clients_that_say_nothing_keep_nobody_waiting() {
     let silent = tokio::task::spawn_blocking(move || {
         let connect = |it: usize| {
             let mut silent = Std::connect(("127.0.0.1", port)).unwrap();
-            let said = match it % 8 {
+            let message = match it % 8 {
                 0 => "GET /large HTTP/1.1\r\n\r\n",
                 1..4 => "POST /read HTTP/1.1\r\ncontent-length: 4000000\r\n\r\nhalf",
                 _ => &"GET / HTTP/1.1\r\n\r\n"[..it % 18],
             };
-            let _ = silent.write_all(said.as_bytes());
+            let _ = silent.write_all(message.as_bytes());
             silent
         };
         (0..1000).map(connect).collect::<Vec<_>>()

@@ -90,9 +90,12 @@ fn a_pod_on_a_node_that_does_not_answer_ends_a_recovery_until_the_node_is_given_
     dead.takes(lost[0]);
 
     recover(&ns, "early", &json!({ "scaleDownTimeout": "45s" }));
-    let said = await_end(&ns, "early", "Failed", "ERR_MEMBERS_NOT_HELD");
-    assert!(said.contains(lost[0]) && said.contains("Node"), "{said}");
-    assert!(!said.contains(&survivor), "{said}");
+    let output = await_end(&ns, "early", "Failed", "ERR_MEMBERS_NOT_HELD");
+    assert!(
+        output.contains(lost[0]) && output.contains("Node"),
+        "{output}"
+    );
+    assert!(!output.contains(&survivor), "{output}");
     await_free(&ns);
 
     dead.is_given_up();

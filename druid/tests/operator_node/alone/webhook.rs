@@ -44,11 +44,11 @@ impl Drop for WebhookGuard {
 fn is_denied(ns: &Namespace, args: &[&str]) -> bool {
     let of = ["--namespace", ns.name];
     let output = ns.operator.cluster.try_kubectl(&[&of[..], args].concat());
-    let said = String::from_utf8_lossy(&output.stderr);
+    let text = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success(), "{args:?} was done");
-    let denied = said.contains("denied the request") && said.contains("belongs to Etcd");
+    let denied = text.contains("denied the request") && text.contains("belongs to Etcd");
     if !denied {
-        eprintln!("{args:?}: {said}");
+        eprintln!("{args:?}: {text}");
     }
     denied
 }

@@ -149,10 +149,10 @@ fn the_survivor_of_two_destroyed_volumes_goes_on_and_the_others_join_it() {
     await_loss(&ns);
     // Somebody has to confirm it.
     create(&ns, "unconfirmed", &json!({ "recoverFromQuorumLoss": {} }));
-    let said = await_end(&ns, "unconfirmed", "Rejected", "ERR_UNSUPPORTED_CONFIG");
+    let output = await_end(&ns, "unconfirmed", "Rejected", "ERR_UNSUPPORTED_CONFIG");
     assert!(
-        said.contains("druid.gardener.cloud/confirm-recovery"),
-        "{said}"
+        output.contains("druid.gardener.cloud/confirm-recovery"),
+        "{output}"
     );
 
     writer.gap();

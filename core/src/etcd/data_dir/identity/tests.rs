@@ -90,10 +90,10 @@ fn every_bad_url_is_refused_with_its_reason() {
         match parse(&format!("m={url}")) {
             Err(IdentityError::Url {
                 flag,
-                url: said,
+                url: message,
                 why,
             }) => {
-                assert_eq!((flag, said.as_str(), why), (CLUSTER, url, expected));
+                assert_eq!((flag, message.as_str(), why), (CLUSTER, url, expected));
             }
             other => panic!("{url}: {other:?}"),
         }
@@ -149,8 +149,8 @@ fn each_refusal_names_the_flag_and_the_remedy() {
         ),
         (own("m0", same), ""),
     ] {
-        let said = result.err().map_or_else(String::new, |it| it.to_string());
-        assert_eq!(said, expected);
+        let message = result.err().map_or_else(String::new, |it| it.to_string());
+        assert_eq!(message, expected);
     }
 }
 

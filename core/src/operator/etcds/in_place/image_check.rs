@@ -75,18 +75,20 @@ fn has_run(container: &ContainerStatus, version: Version) -> Result<bool, String
             Some(reason) => Err(format!("{reason}: {}", waiting.message.unwrap_or_default())),
         };
     };
-    let said = ended
+    let message = ended
         .message
         .as_deref()
         .and_then(|it| it.lines().next())
         .unwrap_or_default();
     if ended.exit_code != 0 {
         Err(format!(
-            "{} ended with {}: {said}",
+            "{} ended with {}: {message}",
             container.name, ended.exit_code
         ))
-    } else if container.name == "etcd" && said != format!("etcd Version: {version}") {
-        Err(format!("etcd {version} was expected, and it says {said:?}"))
+    } else if container.name == "etcd" && message != format!("etcd Version: {version}") {
+        Err(format!(
+            "etcd {version} was expected, and it says {message:?}"
+        ))
     } else {
         Ok(true)
     }

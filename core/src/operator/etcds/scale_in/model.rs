@@ -69,7 +69,7 @@ struct ModelState {
     followed: usize,
     pods: usize,
     /// Whether the condition says `ScalingIn`: then nobody may ask for more.
-    said: bool,
+    announced: bool,
     /// Whether the operator has seen that all have left, and is about to let their pods go.
     left: bool,
     /// How many volumes may still be lost.
@@ -96,7 +96,7 @@ impl ModelState {
             wanted: MEMBERS,
             followed: MEMBERS,
             pods: MEMBERS,
-            said: false,
+            announced: false,
             left: false,
             losses: 1,
         }
@@ -219,7 +219,7 @@ impl ModelState {
             return Ok(self);
         }
         let is_leaving = self.members.iter().any(|it| it.is_leaving);
-        if self.wanted >= self.followed && !is_leaving && !self.said {
+        if self.wanted >= self.followed && !is_leaving && !self.announced {
             (self.pods, self.followed) = (self.wanted, self.wanted);
             return Ok(self);
         }
@@ -235,7 +235,7 @@ impl ModelState {
             snapshot: false,
         });
         match step {
-            Step::Wait(_) => self.said = false,
+            Step::Wait(_) => self.announced = false,
             Step::Done if self.wanted < self.followed => {
                 // One that was wanted back for a moment may be about to join.
                 let leaving = &mut self.members[self.wanted..];
@@ -250,10 +250,10 @@ impl ModelState {
             }
             Step::Done => {
                 self.tidies();
-                self.said = self.members.iter().any(|it| it.is_leaving);
+                self.announced = self.members.iter().any(|it| it.is_leaving);
             }
             // Nobody may ask for more from here on.
-            Step::MoveLeader { .. } | Step::Remove(_) if !self.said => self.said = true,
+            Step::MoveLeader { .. } | Step::Remove(_) if !self.announced => self.announced = true,
             Step::MoveLeader { to, .. } => {
                 self.leader = (0..MEMBERS).find(|it| name(*it) == to);
             }
@@ -352,7 +352,7 @@ impl ModelState {
         let mut next = vec![self.operates(without)?];
         for wanted in [1, MEMBERS] {
             // What the API server lets people ask for.
-            if wanted <= self.wanted || !self.said {
+            if wanted <= self.wanted || !self.announced {
                 next.push(Self { wanted, ..self });
             }
         }
@@ -398,7 +398,7 @@ impl ModelState {
         };
         let mut all = self.members.iter().enumerate();
         let seated = all.all(|(at, it)| it.role == role(at) && !it.is_leaving);
-        seated && !self.said && (self.pods, self.followed) == (self.wanted, self.wanted)
+        seated && !self.announced && (self.pods, self.followed) == (self.wanted, self.wanted)
     }
 
     /// Nothing goes wrong any more, and nobody changes his mind: the members are as many as are asked for.

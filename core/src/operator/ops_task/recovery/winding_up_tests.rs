@@ -523,6 +523,6 @@ fn what_the_seed_is_waited_for_is_told() {
     assert_eq!(stops, waits("the pod of m-0 to stop"));
     model.members[0].pod = 1;
     model.members[0].says = Some(failed(&revoking));
-    let said = waits("m-0, which cannot start: no space");
-    assert_eq!(next(&model, |_| {}), said);
+    let message = waits("m-0, which cannot start: no space");
+    assert_eq!(next(&model, |_| {}), message);
 }

@@ -71,11 +71,11 @@ fn what_is_said_again_is_the_same_to_the_second() {
         last(&status),
         Some((OperationKind::Reconcile, OperationState::Error))
     );
-    let said = status.clone();
+    let message = status.clone();
     failed.apply(&mut status, "run 2", at(2));
-    assert_eq!(status, said);
+    assert_eq!(status, message);
     assert_eq!(
-        said.last_operation.as_ref().unwrap().description,
+        message.last_operation.as_ref().unwrap().description,
         "Etcd cluster reconciliation failed with ERR_SYNC_STATEFULSET. Operation will be retried."
     );
     // The same error of another cause, and one that is known.
@@ -104,12 +104,12 @@ fn words_of_others_are_not_guessed_at() {
         last(&status),
         Some((OperationKind::Delete, OperationState::Requeue))
     );
-    let said = status.last_operation.as_mut().unwrap();
+    let message = status.last_operation.as_mut().unwrap();
     assert_eq!(
-        said.description,
+        message.description,
         "1 object is left. Operation will be retried."
     );
-    said.state = "Pondering".to_owned();
+    message.state = "Pondering".to_owned();
     assert_eq!(last(&status), None);
 }
 

@@ -139,7 +139,7 @@ prop_compose! {
 }
 
 /// The members and what is said, without times.
-fn said(status: &EtcdStatus) -> EtcdStatus {
+fn without_times(status: &EtcdStatus) -> EtcdStatus {
     let mut status = status.clone();
     for member in status.members.iter_mut().flatten() {
         member.last_transition_time = Time(String::new());
@@ -153,12 +153,12 @@ fn said(status: &EtcdStatus) -> EtcdStatus {
 
 fn statuses(status: &EtcdStatus) -> BTreeMap<String, (String, Time)> {
     let members = status.members.iter().flatten().map(|it: &EtcdMember| {
-        let said = (it.status.clone(), it.last_transition_time.clone());
-        (format!("member {}", it.name), said)
+        let message = (it.status.clone(), it.last_transition_time.clone());
+        (format!("member {}", it.name), message)
     });
     let conditions = status.conditions.iter().flatten().map(|it| {
-        let said = (it.status.clone(), it.last_transition_time.clone());
-        (it.kind.clone(), said)
+        let message = (it.status.clone(), it.last_transition_time.clone());
+        (it.kind.clone(), message)
     });
     members.chain(conditions).collect()
 }
@@ -225,7 +225,7 @@ proptest! {
         prop_assume!(inputs.replicas > 0);
         let other = EtcdStatus { conditions: Some(conditions), ..inputs.previous.clone() };
         let other = StatusInputs { previous: other, ..inputs.clone() };
-        let [mut one, mut two] = [&inputs, &other].map(|inputs| said(&status(inputs, at(0)).status));
+        let [mut one, mut two] = [&inputs, &other].map(|inputs| without_times(&status(inputs, at(0)).status));
         for it in [&mut one, &mut two] {
             let all = it.conditions.iter_mut().flatten();
             for ready in all.filter(|it| it.kind == "Foreign" || it.reason == "QuorumNotFormed") {

@@ -43,7 +43,7 @@ fn kept(pair: Pair) -> CertificateSecret {
 
 fn made(step: Step) -> (RenewalReason, Vec<Authority>) {
     match step {
-        Step::Make { why, names, before } => {
+        Step::Issue { why, names, before } => {
             assert_eq!(names, [NAME.to_owned()].into());
             (why, before)
         }
@@ -147,7 +147,7 @@ fn a_name_that_it_has_not_makes_another_one() {
         server: Some("other".to_owned()),
         trusts: reported.to_vec(),
     };
-    let Step::Make { why, names, before } = next(&one, &[caller(&reported), other], at(0), TERMS)
+    let Step::Issue { why, names, before } = next(&one, &[caller(&reported), other], at(0), TERMS)
     else {
         panic!("nothing is made");
     };

@@ -164,8 +164,8 @@ impl ModelState {
         }
         let blamed = |record: &Record| {
             let current = record.current.as_ref()?;
-            let trouble = current.failed.as_ref()?;
-            (*trouble != MemberProblem::TargetChanged).then(|| current.member.clone())
+            let problem = current.failed.as_ref()?;
+            (*problem != MemberProblem::TargetChanged).then(|| current.member.clone())
         };
         let halted = match &next.halt {
             Some(Halt::StaysDown { member, .. }) if self.record.halt.is_none() => Some(member),

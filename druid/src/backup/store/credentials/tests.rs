@@ -194,9 +194,12 @@ fn a_field_that_makes_no_sense_is_named_and_its_value_is_not_shown() {
         // People paste a value into the wrong file.
         let dir = directory(&[FILES[0], FILES[1], FILES[2], (field, "hunter2")]);
         let error = S3Account::s3(&env(&[(AWS, dir.path())]), StoreRole::Main).unwrap_err();
-        let said = error.to_string();
-        assert!(said.contains(field) && said.contains(remedy), "{said}");
-        assert!(!said.contains("hunter2"), "{said}");
+        let message = error.to_string();
+        assert!(
+            message.contains(field) && message.contains(remedy),
+            "{message}"
+        );
+        assert!(!message.contains("hunter2"), "{message}");
     }
     let sse = ("sseCustomerAlgorithm", "AES256");
     let dir = directory(&[
@@ -286,10 +289,10 @@ fn the_other_providers_have_their_own_fields() {
     assert_eq!(oss("e").unwrap(), "https://e");
     // The bucket would have no name to stand before.
     for ip in ["10.0.0.1", "http://127.0.0.1:80", "https://[::1]"] {
-        let said = oss(ip).unwrap_err().to_string();
+        let message = oss(ip).unwrap_err().to_string();
         assert!(
-            said.contains("storageEndpoint") && said.contains("a name"),
-            "{said}"
+            message.contains("storageEndpoint") && message.contains("a name"),
+            "{message}"
         );
     }
     let (ocs, _dir) = read(

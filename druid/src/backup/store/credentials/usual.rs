@@ -172,11 +172,11 @@ pub(super) mod openstack {
         };
         let fields = [Some(cloud), cloud.get("auth")].into_iter().flatten();
         let fields = fields.filter_map(Value::as_object).flatten();
-        let said = |(name, value): (&String, &Value)| {
+        let message = |(name, value): (&String, &Value)| {
             let name = format!("OS_{}", name.to_ascii_uppercase());
             Some((name, value.as_str()?.to_owned()))
         };
-        Ok(fields.filter_map(said).collect())
+        Ok(fields.filter_map(message).collect())
     }
 }
 

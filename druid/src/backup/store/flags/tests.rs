@@ -88,21 +88,21 @@ fn every_provider_is_known_by_its_name_and_no_other() {
 #[test]
 fn what_cannot_be_opened_says_why() {
     let none = Env::default();
-    let said = |flags: &StoreFlags, env: &Env| flags.open(env).unwrap_err().to_string();
+    let message = |flags: &StoreFlags, env: &Env| flags.open(env).unwrap_err().to_string();
     let mut local = flags(Provider::Local, "p");
-    assert!(said(&local, &none).contains("HOME"));
+    assert!(message(&local, &none).contains("HOME"));
     local.container = "/somewhere".to_owned();
     assert_eq!(local.open(&none).unwrap().address, "/somewhere");
     local.min_chunk = 1;
-    assert!(said(&local, &none).contains("--min-chunk-size 1"));
+    assert!(message(&local, &none).contains("--min-chunk-size 1"));
     let dotted = flags(Provider::Local, "a/../b");
     let home: Env = [("HOME", "/h")].into_iter().collect();
-    assert!(said(&dotted, &home).contains("\"..\""));
+    assert!(message(&dotted, &home).contains("\"..\""));
     for provider in Provider::ALL
         .into_iter()
         .filter(|it| *it != Provider::Local)
     {
-        let error = said(&flags(provider, "p"), &none);
+        let error = message(&flags(provider, "p"), &none);
         assert!(error.contains(provider.name()), "{error}");
     }
 }

@@ -177,10 +177,10 @@ fn a_disk_that_is_full_is_said_to_be_and_nothing_is_left() {
         .env(FULL_ROOT, dir.path())
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&output.stdout);
+    let message = String::from_utf8_lossy(&output.stdout);
     assert!(
-        output.status.success() && said.contains("1 passed"),
-        "{said}"
+        output.status.success() && message.contains("1 passed"),
+        "{message}"
     );
 }
 

@@ -501,12 +501,12 @@ fn kind_of(error: &opendal::Error, container: &str) -> ErrorKind {
     } else if is(opendal::ErrorKind::ConfigInvalid) && error.message().contains("NoSuchBucket") {
         ErrorKind::NoContainer(container.to_owned())
     } else {
-        ErrorKind::Other(said(error))
+        ErrorKind::Other(describe(error))
     }
 }
 
 /// On one line, without the headers of the answer.
-fn said(error: &opendal::Error) -> String {
+fn describe(error: &opendal::Error) -> String {
     let mut text = format!("{}: {}", error.kind(), error.message());
     if let Some(cause) = error.source() {
         text = format!("{text}: {cause}");

@@ -48,7 +48,7 @@ pub(super) fn temporary(status: StatusCode, headers: &HeaderMap, body: &[u8]) ->
         400..=497 => AGAIN.contains(&code(headers, body).as_str()),
         _ => false,
     };
-    again.then(|| said(status, headers, body))
+    again.then(|| describe(status, headers, body))
 }
 
 /// What went wrong after a 200 was begun. S3 does so at the end of an upload, which takes it a while.
@@ -63,7 +63,7 @@ pub(super) fn late(
         method == Method::POST && uri.query().is_some_and(|it| it.contains("uploadId="));
     let failed = status == StatusCode::OK && ends_upload;
     let again = failed && LATE.contains(&code(headers, body).as_str());
-    again.then(|| said(status, headers, body))
+    again.then(|| describe(status, headers, body))
 }
 
 /// What a refusal means, where it means the same whatever was asked for.
@@ -83,25 +83,25 @@ pub(super) fn kind(
         return None;
     }
     let code = code(headers, body);
-    let said = || said(status, headers, body);
+    let reported = || describe(status, headers, body);
     if NO_CONTAINER.contains(&code.as_str()) {
         return Some(ErrorKind::NoContainer(container.to_owned()));
     }
     if HELD.contains(&code.as_str()) {
-        return Some(ErrorKind::Immutable(said()));
+        return Some(ErrorKind::Immutable(describe()));
     }
     let text = String::from_utf8_lossy(body).to_ascii_lowercase();
     match status {
         // S3 has no code of its own for an object that is locked, and MinIO no status.
         StatusCode::FORBIDDEN if text.contains("object lock") || text.contains("worm") => {
-            Some(ErrorKind::Immutable(said()))
+            Some(ErrorKind::Immutable(describe()))
         }
         StatusCode::BAD_REQUEST if text.contains("worm protected") => {
-            Some(ErrorKind::Immutable(said()))
+            Some(ErrorKind::Immutable(describe()))
         }
         StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED => {
             let clock = skew(headers, now).unwrap_or_default();
-            Some(ErrorKind::Denied(format!("{}{clock}", said())))
+            Some(ErrorKind::Denied(format!("{}{clock}", describe())))
         }
         StatusCode::NOT_FOUND if text.contains("the specified bucket does not exist") => {
             Some(ErrorKind::NoContainer(container.to_owned()))
@@ -149,16 +149,19 @@ fn skew(headers: &HeaderMap, now: Timestamp) -> Option<String> {
 }
 
 /// The status, and what the store says of it, on one line.
-fn said(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> String {
+fn describe(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> String {
     let code = code(headers, body);
     let message = message(body);
-    let mut said = status.to_string();
+    let mut reported = status.to_string();
     for more in [code, message] {
-        if !more.is_empty() && !said.contains(&more) {
-            said = format!("{said}, {more}");
+        if !more.is_empty() && !reported.contains(&more) {
+            reported = format!("{reported}, {more}");
         }
     }
-    excerpt(&said.split_whitespace().collect::<Vec<_>>().join(" "), MOST)
+    excerpt(
+        &reported.split_whitespace().collect::<Vec<_>>().join(" "),
+        MOST,
+    )
 }
 
 #[derive(Deserialize)]
@@ -256,10 +259,10 @@ mod tests {
             ))
         );
         let long = "x".repeat(5000);
-        let Some(ErrorKind::Denied(said)) = kind_of(401, long.as_bytes()) else {
+        let Some(ErrorKind::Denied(reported)) = kind_of(401, long.as_bytes()) else {
             panic!();
         };
-        assert_eq!(said.len(), MOST);
+        assert_eq!(reported.len(), MOST);
     }
 
     #[test]
@@ -294,7 +297,7 @@ mod tests {
     fn a_clock_that_is_wrong_is_named_where_a_store_refuses() {
         let mut headers = HeaderMap::new();
         headers.insert(DATE, "Sat, 03 Jan 2026 10:00:00 GMT".parse().unwrap());
-        for (now, said) in [
+        for (now, reported) in [
             ("2026-01-03T10:02:00Z", "403 Forbidden"),
             (
                 "2026-01-03T10:20:00Z",
@@ -315,8 +318,8 @@ mod tests {
             let Some(ErrorKind::Denied(why)) = kind else {
                 panic!("{kind:?}");
             };
-            assert!(why.contains(said), "{why}");
-            assert_eq!(why.contains("clock"), said.contains("clock"), "{why}");
+            assert!(why.contains(reported), "{why}");
+            assert_eq!(why.contains("clock"), reported.contains("clock"), "{why}");
         }
     }
 

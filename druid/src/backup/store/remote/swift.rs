@@ -103,11 +103,11 @@ mod tests {
         assert_eq!(outcome(done), Ok(()));
         let held = br#"{"Response Status": "400 Bad Request", "Response Body": "",
             "Number Deleted": 2, "Errors": [["/backups/a", "403 Forbidden\nno"]]}"#;
-        let said = ErrorKind::Other("/backups/a: 403 Forbidden".to_owned());
-        assert_eq!(outcome(held), Err(said));
+        let message = ErrorKind::Other("/backups/a: 403 Forbidden".to_owned());
+        assert_eq!(outcome(held), Err(message));
         let broken = br#"{"Response Status": "500 Internal Error", "Number Deleted": 0}"#;
-        let said = ErrorKind::Other("500 Internal Error".to_owned());
-        assert_eq!(outcome(broken), Err(said));
+        let message = ErrorKind::Other("500 Internal Error".to_owned());
+        assert_eq!(outcome(broken), Err(message));
         assert!(outcome(b"").is_err());
     }
 }

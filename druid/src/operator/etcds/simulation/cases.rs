@@ -288,11 +288,12 @@ fn an_etcd_that_shares_its_cluster_keeps_its_members_as_they_are() {
         });
         it.wait(60).await;
         assert_eq!(it.members("a").1, before);
-        let said = it.operation("a");
+        let message = it.operation("a");
         assert!(
-            said.to_string()
+            message
+                .to_string()
                 .contains("cluster that was joined have left"),
-            "{said}"
+            "{message}"
         );
         // They are looked at all the same.
         for member in 0..2 {
@@ -369,8 +370,8 @@ fn nobody_gets_what_was_not_approved_and_what_was_heals() {
         it.perform(Action::DeleteConfig(0));
         it.wait(5).await;
         assert_eq!(quota(it), Some(before.clone()));
-        let said = it.operation("a");
-        assert!(said.to_string().contains("approve"), "{said}");
+        let message = it.operation("a");
+        assert!(message.to_string().contains("approve"), "{message}");
         it.edit(0, |it| {
             it["metadata"]["annotations"]["druid.gardener.cloud/operation"] = json!("reconcile");
         });
@@ -496,8 +497,8 @@ fn a_snapshot_is_taken_before_it_sleeps() {
         it.perform(Action::Sleep(0));
         it.wait(15).await;
         assert_eq!(it.versions("a"), [BASE; 3]);
-        let said = it.operation("a");
-        assert!(said.to_string().contains("hibernated"), "{said}");
+        let message = it.operation("a");
+        assert!(message.to_string().contains("hibernated"), "{message}");
         it.wait(30).await;
         assert!(it.versions("a").is_empty());
         let cluster = it.cluster();

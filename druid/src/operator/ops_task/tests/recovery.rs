@@ -42,8 +42,8 @@ async fn members_that_wait_for_a_task_that_goes_wait_no_longer() {
     let _operator = fixture.operator();
     let status = fixture.state("recover", "Rejected").await;
     assert_eq!(codes(&status), ["ERR_UNSUPPORTED_CONFIG"]);
-    let said = status["lastErrors"][0]["description"].as_str().unwrap();
-    assert!(said.contains("confirm-recovery: \"true\""), "{said}");
+    let message = status["lastErrors"][0]["description"].as_str().unwrap();
+    assert!(message.contains("confirm-recovery: \"true\""), "{message}");
 
     let uid = fixture.read("recover").await["metadata"]["uid"].clone();
     let uid = uid.as_str().unwrap();
@@ -140,8 +140,8 @@ async fn nobody_is_let_go_before_the_seed_says_that_it_has_not_begun() {
     let waits = "waits for main-1 to say whether it has begun the cluster anew";
     fixture
         .when("recover", |it| {
-            let said = it["status"]["lastOperation"]["description"].as_str();
-            said.is_some_and(|it| it.contains(waits))
+            let message = it["status"]["lastOperation"]["description"].as_str();
+            message.is_some_and(|it| it.contains(waits))
         })
         .await;
     fixture.delete("recover").await;

@@ -58,9 +58,9 @@ impl Copies {
         if output.status.success() {
             return Ok(dir);
         }
-        let said = String::from_utf8_lossy(&output.stderr);
+        let stderr = String::from_utf8_lossy(&output.stderr);
         // The second one is for who has called it.
-        let first = said.lines().next();
+        let first = stderr.lines().next();
         Err(first.map_or_else(|| output.status.to_string(), str::to_owned))
     }
 }
