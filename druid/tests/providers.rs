@@ -41,7 +41,6 @@ struct StoreAccess {
 trait Server {
     /// `host:port`.
     fn address(&self) -> String;
-    /// At this address.
     fn at(&self, address: &str) -> StoreAccess;
     /// What must not be there besides the snapshots of the store, as they are listed.
     fn left(&self, _listed: &[String]) -> Vec<String> {

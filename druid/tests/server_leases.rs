@@ -172,7 +172,6 @@ fn three_with_one_store(namespace: &Namespace) -> Pods {
     pods
 }
 
-/// Which of them leads.
 fn leads(pods: &Pods) -> usize {
     let mut found = None;
     until("one leads", || {

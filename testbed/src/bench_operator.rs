@@ -70,7 +70,6 @@ const NAMESPACE: &str = "default";
 /// For anything to come about.
 const TIMEOUT: u64 = 600;
 
-/// Runs it.
 pub(crate) fn run(options: &Operator) -> Result<ExitCode, Box<dyn std::error::Error>> {
     let druid = build_druid(Profile::Release)?;
     let rows = with_operator(&druid, Command::new(&druid), async |on, operator| {

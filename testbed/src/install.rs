@@ -55,7 +55,6 @@ pub(crate) fn manifests() -> Result<ExitCode, Box<dyn Error>> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// What was installed.
 #[derive(Debug)]
 pub(crate) struct Installed {
     /// Whether the operator was there before.
@@ -64,7 +63,6 @@ pub(crate) struct Installed {
     pub(crate) gate: Option<bool>,
     /// The images.
     pub(crate) build: Build,
-    /// By what.
     pub(crate) by: Installer,
 }
 
@@ -78,7 +76,6 @@ pub(crate) enum Installer {
 }
 
 impl Installer {
-    /// The one of them.
     pub(crate) fn chart(chart: bool) -> Self {
         if chart { Self::Chart } else { Self::Manifests }
     }

@@ -15,7 +15,6 @@ use crate::bench_operator;
 use xtask::command::{Profile, build_druid};
 use xtask::{etcd, root};
 
-/// Where the list is.
 const LIST: &str = "druid/functions.txt";
 /// For a sidecar that is a hundred times slower than otherwise to have done everything once.
 const WORK: Duration = Duration::from_mins(2);

@@ -15,6 +15,7 @@ const PACKAGE: &str = "prometheus";
 
 /// Why there is none. Tests that need it are skipped for the first three.
 #[derive(Debug, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum NoPromtool {
     /// It would have to be fetched.
     #[error("there is no promtool, and only root can fetch it: install the package {PACKAGE}")]
@@ -24,18 +25,10 @@ pub enum NoPromtool {
     NoPackages,
     /// The package did not come.
     #[error("there is no promtool, and `{line}` failed ({why}): install the package {PACKAGE}")]
-    Fetch {
-        /// What was run.
-        line: &'static str,
-        /// How it ended.
-        why: String,
-    },
-    /// A file.
+    Fetch { line: &'static str, why: String },
     #[error("{}: {source}; is there space, and is it yours?", path.display())]
     File {
-        /// Which.
         path: PathBuf,
-        /// What the system says.
         source: std::io::Error,
     },
 }

@@ -33,7 +33,6 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// That one.
     pub(crate) fn target(&self) -> Target {
         match (&self.kubeconfig, &self.image) {
             (Some(kubeconfig), Some(image)) => Target::Theirs {

@@ -12,29 +12,24 @@ use crate::root;
 
 /// Why a program did not do what it was run for.
 #[derive(Debug, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum CommandError {
     /// It did not start.
     #[error("cannot run `{line}`: {source}")]
     Start {
         /// As one would type it.
         line: String,
-        /// What the system says.
         source: std::io::Error,
     },
-    /// It failed.
     #[error("`{line}` failed ({status})")]
     Failed {
         /// As one would type it.
         line: String,
-        /// How it ended.
         status: ExitStatus,
     },
     /// It succeeded, and did not say what was built.
     #[error("cargo built `{program}` without saying where")]
-    NoExecutable {
-        /// Which.
-        program: &'static str,
-    },
+    NoExecutable { program: &'static str },
 }
 
 /// The cargo that runs us, at the root.

@@ -8,33 +8,20 @@ use thiserror::Error;
 
 /// Why a program is not there. Tests that need it are skipped for the first two.
 #[derive(Debug, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum NoProgram {
     /// It would have to be installed.
     #[error("`{line}` fails, and only root can change that: install the package {package}")]
-    NotRoot {
-        /// What was tried.
-        line: String,
-        /// What has it.
-        package: String,
-    },
+    NotRoot { line: String, package: String },
     /// No way to install it is known.
     #[error("`{line}` fails, and there is no apt-get: install what Debian has in {package}")]
-    NoPackages {
-        /// What was tried.
-        line: String,
-        /// What has it.
-        package: String,
-    },
+    NoPackages { line: String, package: String },
     /// The package did not come, or did not help.
     #[error("`{line}` fails, and so does `{step}` ({why}): install the package {package}")]
     Install {
-        /// What was tried.
         line: String,
-        /// What was to help.
         step: &'static str,
-        /// How it ended.
         why: String,
-        /// What has it.
         package: String,
     },
 }

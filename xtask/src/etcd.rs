@@ -16,21 +16,14 @@ const OWN_MANIFESTS: [(&str, &str); 3] = [
 
 /// Why there is no path.
 #[derive(Debug, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum EtcdError {
     /// We do not have it.
     #[error("etcd {version} is not here; there are {}", known().join(", "))]
-    Unknown {
-        /// What was asked for.
-        version: String,
-    },
+    Unknown { version: String },
     /// Not for this kind of machine.
     #[error("etcd {version}: {why}; use `druid rehearse --etcd {version}=PATH`")]
-    Platform {
-        /// Which.
-        version: &'static str,
-        /// What the crate says.
-        why: String,
-    },
+    Platform { version: &'static str, why: String },
     /// The other manifest could not be built.
     #[error(transparent)]
     Command(#[from] CommandError),

@@ -41,15 +41,14 @@ pub struct Package {
 
 /// Why there is no program.
 #[derive(Debug, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum PackageError {
     /// There are none for this kind of machine.
     #[error("{name} is not fetched for {machine}; {otherwise}")]
     Machine {
-        /// What was wanted.
         name: &'static str,
         /// `std::env::consts`.
         machine: String,
-        /// What to do.
         otherwise: &'static str,
     },
     /// What fetches or unpacks them is not there.
@@ -58,32 +57,19 @@ pub enum PackageError {
     /// The file did not come.
     #[error("{url} was not fetched ({why}); see that it is reached, or {otherwise}")]
     Fetch {
-        /// Which.
         url: String,
-        /// What curl says.
         why: String,
-        /// What to do.
         otherwise: &'static str,
     },
-    /// Another file came.
     #[error("{url} has another content than it had ({found}); {otherwise}")]
     Digest {
-        /// Which.
         url: String,
-        /// Its SHA-256.
         found: String,
-        /// What to do.
         otherwise: &'static str,
     },
     /// It has no such programs.
     #[error("{file} was not unpacked: {why}")]
-    Unpack {
-        /// Which.
-        file: &'static str,
-        /// What the system says.
-        why: String,
-    },
-    /// The cache.
+    Unpack { file: &'static str, why: String },
     #[error(transparent)]
     Cache(#[from] CacheError),
 }

@@ -83,13 +83,13 @@ impl fmt::Display for Magic {
 
 /// An object whose bytes are not what its name says.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum CodecMismatch {
     /// Cut, or never written.
     #[error(
         "{object} has only {bytes} bytes: its upload did not finish; restore from an older chain"
     )]
     TooShort {
-        /// Its key.
         object: String,
         /// How many bytes of its beginning there are.
         bytes: usize,
@@ -97,11 +97,8 @@ pub enum CodecMismatch {
     /// Another codec, another program, or damage.
     #[error("{object} is {named} by name and begins like {found}: it is damaged or was renamed")]
     Differs {
-        /// Its key.
         object: String,
-        /// What the name says.
         named: Codec,
-        /// What it begins like.
         found: Magic,
     },
 }

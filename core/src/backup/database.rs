@@ -12,11 +12,11 @@ use crate::etcd::version::Minor;
 
 /// Why rows were not copied. `R` is what the source says, `W` what the sink says.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum CopyError<R, W> {
     /// The database that is read is malformed.
     #[error("its database is damaged: {0}")]
     Damage(#[from] BoltDamage),
-    /// It could not be read.
     #[error("{0}")]
     Read(R),
     /// A row could not be written.
@@ -39,11 +39,9 @@ pub enum CopyError<R, W> {
     /// A row that etcd would not start with.
     #[error("row {key} of its bucket `{bucket}` cannot be read: {why}")]
     Record {
-        /// The bucket.
         bucket: String,
         /// The row's key, in hexadecimal.
         key: String,
-        /// What is wrong.
         why: WireError,
     },
 }

@@ -89,6 +89,7 @@ impl Summary {
 
 /// What is wrong with a delta. Whoever knows its key puts that in front.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum DeltaDamage {
     /// It ends before an array and a digest could.
     #[error("it has only {bytes} bytes: it was cut")]
@@ -104,7 +105,6 @@ pub enum DeltaDamage {
     Syntax {
         /// Where, unpacked.
         at: u64,
-        /// What should be there.
         expected: &'static str,
     },
     /// An element is not an event.
@@ -112,7 +112,6 @@ pub enum DeltaDamage {
     Event {
         /// Where it begins, unpacked.
         at: u64,
-        /// What is wrong.
         why: String,
     },
     /// An element that no request to etcd could have made.
@@ -120,13 +119,11 @@ pub enum DeltaDamage {
     TooLong {
         /// Where it begins, unpacked.
         at: u64,
-        /// The limit.
         limit: usize,
     },
     /// Revisions go back or one is missing.
     #[error("revision {found} comes after {after}: events are missing or out of order")]
     Disorder {
-        /// The one before.
         after: Revision,
         /// The one that is not next.
         found: Revision,
@@ -137,13 +134,9 @@ pub enum DeltaDamage {
     /// Whole, and not what its name says.
     #[error("it is named for revisions {start} to {last} and has {first} to {end}")]
     OtherThanNamed {
-        /// Begin by name.
         start: Revision,
-        /// End by name.
         last: Revision,
-        /// Begin.
         first: Revision,
-        /// End.
         end: Revision,
     },
     /// Bytes after an error or after the end.

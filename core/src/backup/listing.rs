@@ -356,6 +356,7 @@ pub struct Delta {
 
 /// Why there is no chain to the newest revision.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum Refusal {
     /// No snapshot at all. Not a proof that there never was one.
     #[error(
@@ -365,7 +366,6 @@ pub enum Refusal {
     Empty {
         /// Keys that name no snapshot.
         foreign: usize,
-        /// Parts of uploads.
         parts: usize,
         /// Where else there are snapshots.
         other_directory: Option<String>,
@@ -374,18 +374,11 @@ pub enum Refusal {
     #[error(
         "there is no full snapshot, only {deltas} deltas from {first} on: take a full snapshot"
     )]
-    NoFull {
-        /// How many.
-        deltas: usize,
-        /// The first.
-        first: Box<Key>,
-    },
+    NoFull { deltas: usize, first: Box<Key> },
     /// The full snapshot cannot be read.
     #[error("{object}: {flaw}; restore from an older full snapshot")]
     Base {
-        /// Which.
         object: Box<Key>,
-        /// Why.
         flaw: ObjectDefect,
     },
     /// The full snapshot is not what its name says.
@@ -394,21 +387,15 @@ pub enum Refusal {
          full snapshot"
     )]
     BaseHoldsLess {
-        /// Which.
         object: Box<Key>,
-        /// What its name says.
         named: Revision,
-        /// What is in it.
         holds: Revision,
     },
     /// A delta cannot be read and no other covers the same.
     #[error("{object}: {flaw}; everything up to revision {} can be restored", reach.to)]
     Delta {
-        /// Which.
         object: Box<Key>,
-        /// Why.
         flaw: ObjectDefect,
-        /// What can be restored.
         reach: Box<Chain>,
     },
     /// Something is missing.
@@ -423,9 +410,7 @@ pub enum Refusal {
         missing_from: Revision,
         /// Where the next delta begins.
         start: Revision,
-        /// The next delta.
         next: Box<Key>,
-        /// What can be restored.
         reach: Box<Chain>,
     },
 }

@@ -24,77 +24,43 @@ use crate::etcd::Revision;
 
 /// Why a key is not that of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum NameError {
     /// A prefix that would not mean the same as a path and as a key.
     #[error("the store prefix {prefix:?} has the component {component:?}: leave it out")]
     Prefix {
-        /// As given.
         prefix: String,
         /// What is wrong with it.
         component: String,
     },
     /// It belongs to somebody else, `<prefix>-2` for example.
     #[error("{key} is not below {prefix}/")]
-    OtherPrefix {
-        /// The key.
-        key: String,
-        /// What was asked for.
-        prefix: String,
-    },
+    OtherPrefix { key: String, prefix: String },
     /// Somebody has marked it so in the store.
     #[error("{key} is marked x-etcd-snapshot-exclude: it is not restored from")]
-    Excluded {
-        /// The key.
-        key: String,
-    },
+    Excluded { key: String },
     /// Neither `v1/Backup-<unix>/<name>` nor `v2/<name>`.
     #[error("{key} is in no known layout (v1 or v2)")]
-    Layout {
-        /// The key.
-        key: String,
-    },
+    Layout { key: String },
     /// Not `<kind>-<start>-<last>-<time>`.
     #[error("{name} is no snapshot's name: it does not have four parts")]
-    Parts {
-        /// The name.
-        name: String,
-    },
+    Parts { name: String },
     /// Neither `Full` nor `Incr`.
     #[error("{name} is no snapshot's name: its kind {kind:?} is unknown")]
-    Kind {
-        /// The name.
-        name: String,
-        /// What it says.
-        kind: String,
-    },
+    Kind { name: String, kind: String },
     /// Not a number, or not written as the tools write it.
     #[error("{name} is no snapshot's name: {digits:?} is not its {field}")]
     Number {
-        /// The name.
         name: String,
-        /// Which number.
         field: Field,
-        /// What it says.
         digits: String,
     },
     /// A full snapshot that does not begin at 0, or a delta that does, or ends before it begins.
     #[error("{name} is no snapshot's name: it cannot cover {start} to {last}")]
-    Range {
-        /// The name.
-        name: String,
-        /// The first revision.
-        start: i64,
-        /// The last revision.
-        last: i64,
-    },
+    Range { name: String, start: i64, last: i64 },
     /// What follows the time.
     #[error("{name} is no snapshot's name: {suffix:?} is not one suffix and `.final`")]
-    Suffix {
-        /// The name.
-        name: String,
-        /// What it says.
-        suffix: String,
-    },
+    Suffix { name: String, suffix: String },
 }
 
 /// A number in a name.

@@ -71,6 +71,7 @@ pub struct Report {
 
 /// Why a database was not made. `R` is what the source of the base says, `W` what the sink says.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum ReplayError<R, W> {
     /// A row of the base could not be read or written.
     #[error(transparent)]
@@ -85,12 +86,7 @@ pub enum ReplayError<R, W> {
     },
     /// There is no such revision.
     #[error("revision {revision} cannot be raised by {by}")]
-    Bump {
-        /// The last one.
-        revision: Revision,
-        /// By how much.
-        by: NonZeroU32,
-    },
+    Bump { revision: Revision, by: NonZeroU32 },
 }
 
 /// A database that is being made. Between [`Self::begin`] and [`Self::finish`] nothing else may go

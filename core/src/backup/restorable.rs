@@ -59,6 +59,7 @@ pub enum Step {
 
 /// Why nothing is restored.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum Refusal {
     /// There is nothing that a restore could begin with.
     #[error(transparent)]
@@ -66,26 +67,20 @@ pub enum Refusal {
     /// No full snapshot is whole.
     #[error("none of the {count} full snapshots can be used; the newest is {object}: {why}")]
     NoBase {
-        /// How many there are.
         count: usize,
-        /// The newest.
         object: Box<Key>,
         /// What is wrong with it.
         why: String,
     },
     /// The base that was asked for is not there.
     #[error("there is no full snapshot named {name}: `druid inspect` lists them")]
-    NoSuchBase {
-        /// What was asked for.
-        name: String,
-    },
+    NoSuchBase { name: String },
     /// A full snapshot is younger than the newest by revision, but of a lower revision.
     #[error(
         "{younger} was taken after {newest}, at a lower revision: the store holds backups of two \
          histories, and which one is wanted cannot be guessed; restore one with --base NAME"
     )]
     TwoHistories {
-        /// The highest by revision.
         newest: Box<Key>,
         /// The one that is younger.
         younger: Box<Key>,
@@ -96,13 +91,10 @@ pub enum Refusal {
          restored: to accept that loss, restore with --accept-loss"
     )]
     Damaged {
-        /// Which.
         object: Box<Key>,
         /// What is wrong with it.
         why: String,
-        /// What can be restored.
         reached: Revision,
-        /// What was there.
         goal: Revision,
     },
     /// An object is missing.
@@ -114,9 +106,7 @@ pub enum Refusal {
     Hole {
         /// The first revision that is in no object.
         missing_from: Revision,
-        /// The last one.
         missing_to: Revision,
-        /// What comes after.
         next: Box<Key>,
     },
 }

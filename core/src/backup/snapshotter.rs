@@ -305,17 +305,15 @@ pub enum Answer {
 
 /// Why a request gets no snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum Denial {
     /// Another member's sidecar takes them.
     #[error("this member does not lead; ask the sidecar of the leader")]
     NotLeading,
-    /// Nobody takes them.
     #[error("etcd has no leader, or does not answer; try again when it does")]
     LeaderUnknown,
-    /// See there.
     #[error(transparent)]
     Diverged(Diverged),
-    /// It was tried.
     #[error("the snapshot failed: {0}")]
     Failed(String),
     /// It took too long.

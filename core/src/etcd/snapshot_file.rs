@@ -28,22 +28,19 @@ pub struct SnapshotSummary {
 
 /// What is wrong with a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum SnapshotDamage {
     /// No digest at the end: it was cut, or it is a copied database file.
     #[error(
         "its size of {bytes} bytes is not that of a snapshot: it is cut, or it is a copy of a member's \
          database, which `druid restore FILE` takes with --skip-hash-check"
     )]
-    Size {
-        /// Its size.
-        bytes: u64,
-    },
+    Size { bytes: u64 },
     /// Something changed after it was taken.
     #[error("its bytes do not match their digest: says {expected}, has {found}")]
     Digest {
         /// What the end of the file says.
         expected: String,
-        /// What it is.
         found: String,
     },
     /// More comes than its database has. Nothing of etcd is so; a decompression bomb is.
@@ -70,11 +67,10 @@ pub enum SnapshotDamage {
 
 /// Why a snapshot was not verified. `R` is what the source says.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum VerifyError<R> {
-    /// It is damaged.
     #[error(transparent)]
     Damage(#[from] SnapshotDamage),
-    /// It could not be read.
     #[error("{0}")]
     Read(R),
 }

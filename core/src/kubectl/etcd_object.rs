@@ -61,7 +61,6 @@ impl From<Value> for EtcdObject {
     }
 }
 
-/// An annotation.
 pub(crate) fn annotation<'a>(etcd: &'a Etcd, name: &str) -> Option<&'a str> {
     let all = etcd.metadata.annotations.as_ref()?;
     all.get(name).map(String::as_str)

@@ -6,7 +6,6 @@ use crate::lines::without_passwords;
 use crate::operator::images::ImageVector;
 use crate::operator::render::Release;
 
-/// The container of etcd.
 const CONTAINER: &str = "etcd";
 
 /// The release of etcd in the pod, if its image is one of the image vector that is built in,

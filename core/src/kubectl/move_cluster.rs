@@ -39,6 +39,7 @@ pub enum Step {
 
 /// Why nothing is changed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum Refusal {
     /// The source is not well, or something is under way.
     #[error("SourceBusy: {0}; `kubectl druid doctor` says what to do about the source")]
@@ -66,12 +67,7 @@ pub enum Refusal {
     #[error(
         "NameNotCertified: the certificate in Secret {secret} is not for {host}; add the names of the target to it, or name another Secret with --patch"
     )]
-    NameNotCertified {
-        /// Which.
-        secret: String,
-        /// What it lacks.
-        host: String,
-    },
+    NameNotCertified { secret: String, host: String },
     /// The target is somebody else's.
     #[error(
         "TargetExists: the target is there, and was not made by a move of this source; choose another name"

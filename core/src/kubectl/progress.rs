@@ -214,7 +214,6 @@ impl Progress {
         )
     }
 
-    /// All in one line.
     fn line(&self) -> Line {
         let mut line = format!("{}/{}", self.namespace, self.name);
         match &self.phase {

@@ -6,7 +6,6 @@ use crate::lines::Line;
 /// Between two columns, as kubectl has it.
 const GAP: &str = "   ";
 
-/// A cell.
 #[derive(Clone, Debug)]
 pub(crate) struct Cell {
     text: Line,

@@ -12,35 +12,24 @@ const REMEDY: &str = "druid crds | kubectl apply --server-side -f -";
 
 /// A definition that the operator cannot work with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum DefinitionProblem {
-    /// It is not there.
     #[error("there is no custom resource {name}: {REMEDY}")]
-    Missing {
-        /// Its name.
-        name: &'static str,
-    },
+    Missing { name: &'static str },
     /// It does not have our version.
     #[error("custom resource {name} is not served as {VERSION}: {REMEDY}")]
-    NotServed {
-        /// Its name.
-        name: &'static str,
-    },
+    NotServed { name: &'static str },
     /// The API server would drop what is written into a field.
     #[error(
         "custom resource {name} has no field {field}, so the API server would drop it: {REMEDY}"
     )]
     NoField {
-        /// Its name.
         name: &'static str,
-        /// Which field.
         field: &'static str,
     },
     /// It was applied a moment ago.
     #[error("custom resource {name} is not served yet")]
-    NotYet {
-        /// Its name.
-        name: &'static str,
-    },
+    NotYet { name: &'static str },
 }
 
 impl DefinitionProblem {

@@ -51,31 +51,19 @@ impl Gate {
 
 /// A gate that cannot be set so.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum GateError {
     /// There is no such gate.
     #[error("there is no feature gate {name:?}: write one of {}", names())]
-    Unknown {
-        /// How it was called.
-        name: String,
-    },
-    /// It is always on.
+    Unknown { name: String },
     #[error("feature gate {} is always on: leave it out", gate.word())]
-    Locked {
-        /// Which.
-        gate: Gate,
-    },
+    Locked { gate: Gate },
     /// No `NAME=BOOL`.
     #[error("{pair:?} sets no feature gate: write NAME=true or NAME=false, separated by commas")]
-    Malformed {
-        /// What it says.
-        pair: String,
-    },
+    Malformed { pair: String },
     /// Set twice, in two ways.
     #[error("feature gate {name} is set to true and to false: set it once")]
-    Twice {
-        /// Which.
-        name: String,
-    },
+    Twice { name: String },
 }
 
 fn names() -> String {

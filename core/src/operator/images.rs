@@ -36,13 +36,13 @@ struct Key {
 
 /// An image vector that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum ImageVectorError {
     /// It is not what it should be.
     #[error(
         "the image vector has no list `images`: write `images:` and a list of name, repository and tag"
     )]
     NotAList,
-    /// An entry has no name.
     #[error("entry {at} of the image vector has no name: add one")]
     NoName {
         /// Which, from 1 on.
@@ -51,49 +51,33 @@ pub enum ImageVectorError {
     /// A field of an entry is of the wrong kind.
     #[error("{field} of image `{name}` in the image vector is not {wanted}")]
     Wrong {
-        /// Which entry.
         name: String,
-        /// Which field.
         field: &'static str,
-        /// What it should be.
         wanted: &'static str,
     },
     /// There is no such image.
     #[error(
         "the image vector has no image `{name}`: add an entry of that name with repository and tag, or ref"
     )]
-    Missing {
-        /// Which.
-        name: String,
-    },
+    Missing { name: String },
 }
 
 /// Something in an image vector that has no effect, and is hardly meant so.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum ImageWarning {
     /// An image that the operator does not run.
     #[error(
         "the image vector has `{name}`, which is no image of the operator's: write one of {}",
         names()
     )]
-    Name {
-        /// How it is called.
-        name: String,
-    },
+    Name { name: String },
     /// A field that nobody knows.
     #[error("image `{name}` in the image vector has `{field}`, which is no field: write one of {}", ImageVector::FIELDS.join(", "))]
-    Field {
-        /// Which entry.
-        name: String,
-        /// Which field.
-        field: String,
-    },
+    Field { name: String, field: String },
     /// It does not say which image.
     #[error("`{name}` in the image vector names no image: write ref, or repository and tag")]
-    Nothing {
-        /// Which entry.
-        name: String,
-    },
+    Nothing { name: String },
 }
 
 fn names() -> String {

@@ -29,116 +29,64 @@ pub struct ConfigProblem {
 
 /// What is wrong with a field, and what to do.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum FieldProblem {
     /// Another kind of value.
     #[error("{found} is not {wanted}: write {wanted}")]
-    Kind {
-        /// What it is.
-        found: String,
-        /// What it should be.
-        wanted: &'static str,
-    },
+    Kind { found: String, wanted: &'static str },
     /// A number that is too small or too large.
     #[error("{found} cannot be: write a number from {least} to {most}")]
     Range {
-        /// What it is.
         found: String,
-        /// The smallest.
         least: i64,
-        /// The largest.
         most: i64,
     },
     /// No length of time.
     #[error("{found:?} is no length of time above zero: write one like 10s, 5m or 1h30m")]
-    Duration {
-        /// What it is.
-        found: String,
-    },
+    Duration { found: String },
     /// A word of a closed list.
     #[error("{found:?} is not known: write {}", allowed.join(" or "))]
     Word {
-        /// What it is.
         found: String,
-        /// What it may be.
         allowed: Vec<&'static str>,
     },
     /// It has to be more than another.
     #[error("{found} is not longer than {other}, which is {than}: lengthen it, or shorten {other}")]
     NotLonger {
-        /// What it is.
         found: GoDuration,
-        /// The other field.
         other: String,
-        /// What that is.
         than: GoDuration,
     },
-    /// It is not there.
     #[error("it is missing: write {wanted}")]
-    Missing {
-        /// What it should be.
-        wanted: &'static str,
-    },
-    /// No name of a service account.
+    Missing { wanted: &'static str },
     #[error("{found:?} is no service account: write system:serviceaccount:NAMESPACE:NAME")]
-    Account {
-        /// What it is.
-        found: String,
-    },
+    Account { found: String },
     /// Whose changes are the operator's own is said twice, or not at all.
     #[error("give exactly one of {} to say who the operator is", fields.join(" and "))]
-    OneOf {
-        /// The fields.
-        fields: [String; 2],
-    },
+    OneOf { fields: [String; 2] },
     /// What a parser says.
     #[error("{0}: see docs/reference/configuration.md")]
     Unreadable(String),
-    /// A feature gate.
     #[error(transparent)]
     Gate(#[from] GateError),
 }
 
 /// Something that is hardly meant. The operator runs all the same.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum ConfigWarning {
-    /// Nobody knows it.
     #[error("{field} is no field of the operator's configuration and has no effect: remove it")]
-    Unknown {
-        /// Where.
-        field: String,
-    },
+    Unknown { field: String },
     /// Known by another name; taken as that.
     #[error("{field} is not the name of the field: write {instead}")]
-    Misspelled {
-        /// How it is called.
-        field: String,
-        /// How it should be.
-        instead: String,
-    },
+    Misspelled { field: String, instead: String },
     /// It is given by its right name too.
     #[error("{field} has no effect, since {instead} is there: remove it")]
-    Shadowed {
-        /// What has no effect.
-        field: String,
-        /// What has.
-        instead: String,
-    },
-    /// It still works.
+    Shadowed { field: String, instead: String },
     #[error("{field} is deprecated: write {instead}")]
-    Deprecated {
-        /// What.
-        field: String,
-        /// What to write.
-        instead: String,
-    },
-    /// It has no effect.
+    Deprecated { field: String, instead: String },
     #[error("{field} has no effect: {why}")]
-    Ignored {
-        /// What.
-        field: String,
-        /// Why.
-        why: &'static str,
-    },
+    Ignored { field: String, why: &'static str },
 }
 
 /// What was noticed.

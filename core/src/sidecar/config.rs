@@ -31,41 +31,27 @@ const PREFIX: &str = "member-name-prefix";
 
 /// Why no configuration can be made.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum ConfigError {
-    /// It is not a mapping.
     #[error("the etcd configuration is not a mapping of keys: write `key: value` lines")]
     NotAMapping,
-    /// A key is not there.
     #[error("the etcd configuration has no {key}: add it")]
-    Missing {
-        /// Which.
-        key: &'static str,
-    },
+    Missing { key: &'static str },
     /// A value is of the wrong kind.
     #[error("{key} of the etcd configuration is not {wanted}")]
-    Wrong {
-        /// Which.
-        key: String,
-        /// What it should be.
-        wanted: &'static str,
-    },
+    Wrong { key: String, wanted: &'static str },
     /// The file does not speak of this member.
     #[error(
         "{key} of the etcd configuration has no entry for member {member}: add one, or correct \
          POD_NAME or member-name-prefix"
     )]
     UnknownMember {
-        /// Which.
         key: &'static str,
-        /// Who.
         member: MemberName,
     },
     /// A founder without an address.
     #[error("{CLUSTER} of the etcd configuration has {entry:?}: write NAME=PEER_URL,...")]
-    Founder {
-        /// What it says.
-        entry: String,
-    },
+    Founder { entry: String },
     /// Founders that cannot be members of one cluster.
     #[error("the etcd configuration: {0}")]
     Founders(IdentityError),

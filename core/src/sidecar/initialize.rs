@@ -246,77 +246,50 @@ pub enum Action {
 
 /// What is waited for. It ends by itself.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum Wait {
     /// A recovery.
     #[error("the cluster is being recovered, and this member is told to wait (task {task})")]
-    Held {
-        /// Its uid.
-        task: String,
-    },
+    Held { task: String },
     /// A recovery, of which nothing is to be heard.
     #[error(
         "this member was told to wait for a recovery, and its Lease, which would say for how long, cannot be \
          read: {why}"
     )]
-    HeldBefore {
-        /// Why.
-        why: String,
-    },
+    HeldBefore { why: String },
     /// Its pod is about to go.
     #[error("this member has left the cluster, which is to have fewer (spec.replicas)")]
     Left,
-    /// The cluster that is to be joined.
     #[error(
         "this member is to join a running cluster, and no member of that answers: see that its clientEndpoints are \
          reached from here, and that both sides trust each other's certificates"
     )]
     Source,
-    /// A configuration that has all members.
     #[error(
         "the cluster has the member {member}, which the configuration of this one does not name: the cluster has \
          moved, or is moving, and this member does not join it"
     )]
-    UnknownMember {
-        /// Who.
-        member: MemberName,
-    },
-    /// The API server.
+    UnknownMember { member: MemberName },
     #[error(
         "there is no data here, and whether there ever was is in this member's Lease, which cannot be read: {why}"
     )]
-    Lease {
-        /// Why.
-        why: String,
-    },
-    /// The API server.
+    Lease { why: String },
     #[error(
         "the cluster does not have this member, and whether it may join is in its Lease, which cannot be read: {why}"
     )]
-    Unlisted {
-        /// Why.
-        why: String,
-    },
-    /// A member that has the data.
+    Unlisted { why: String },
     #[error(
         "there is no data here, and member {member} ran before: it is waited for; if its data is lost too, \
          recover the cluster: kubectl druid recover"
     )]
-    Member {
-        /// Who.
-        member: String,
-    },
-    /// An answer.
+    Member { member: String },
     #[error("there is no data here, and it is not known whether member {member} has any: {why}")]
-    Unheard {
-        /// Who.
-        member: String,
-        /// Why.
-        why: String,
-    },
+    Unheard { member: String, why: String },
 }
 
 /// Why nothing is done.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum Refusal {
     /// A wrong volume.
     #[error("the volume belongs to {owner}: mount this member's own, or remove its safe_guard")]
@@ -341,10 +314,7 @@ pub enum Refusal {
     OtherData,
     /// It is not known whether there is anything to restore.
     #[error("the store does not answer: {why}; check its credentials and endpoint")]
-    StoreUnknown {
-        /// What it said.
-        why: String,
-    },
+    StoreUnknown { why: String },
     /// Whole data, and more in the store, which may be of another cluster.
     #[error(
         "the data reaches revision {reached} and the store {newest}, and neither says whether the store goes \
@@ -362,19 +332,13 @@ pub enum Refusal {
         "the data is broken ({broken}) and the store lists no snapshot: check --store-container \
          and --store-prefix; to begin without data, accept the empty store explicitly"
     )]
-    StoreEmpty {
-        /// What is broken.
-        broken: String,
-    },
+    StoreEmpty { broken: String },
     /// Broken data and no store.
     #[error(
         "the data is broken ({broken}) and there is no backup; it is left as it is: repair it, or, to begin \
          without data, give --accept-empty-store or a new volume"
     )]
-    NoBackup {
-        /// What is broken.
-        broken: String,
-    },
+    NoBackup { broken: String },
     /// A volume that is empty and was not.
     #[error(
         "this member ran before, by its Lease, and now there is neither data nor a backup: mount the volume \

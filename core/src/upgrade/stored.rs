@@ -27,20 +27,17 @@ pub struct StoredError {
 
 /// What is wrong with a field of a stored record.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum FieldDefect {
-    /// It is not there.
     #[error("is missing")]
     Missing,
     /// A word that this release does not know.
     #[error("`{0}` is a word that this release does not know")]
     Word(String),
-    /// No moment.
     #[error("`{0}` is no time")]
     Time(String),
-    /// No release of etcd.
     #[error("`{0}` is no release of etcd")]
     Version(String),
-    /// A number that cannot be one of this.
     #[error("{0} cannot be")]
     Number(i64),
 }

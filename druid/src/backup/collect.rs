@@ -16,7 +16,6 @@ use crate::backup::store::{ErrorKind, Listed, Store, StoreError};
 pub(crate) enum CollectedKind {
     /// A full snapshot.
     Full,
-    /// A delta.
     Delta,
     /// A part of an upload.
     Part,
@@ -25,7 +24,6 @@ pub(crate) enum CollectedKind {
 /// What a round did.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Round {
-    /// How many were deleted.
     pub(crate) deleted: BTreeMap<CollectedKind, u64>,
     /// How many could not be.
     pub(crate) failed: BTreeMap<CollectedKind, u64>,

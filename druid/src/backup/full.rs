@@ -26,7 +26,6 @@ use crate::etcd::{Client, Error as EtcdError, Snapshot};
 pub(crate) struct Request {
     /// Where it goes.
     pub(crate) prefix: Prefix,
-    /// How it is packed.
     pub(crate) packing: Packing,
     /// By how many threads.
     pub(crate) threads: usize,
@@ -38,30 +37,18 @@ pub(crate) struct Request {
     pub(crate) timeout: Duration,
 }
 
-/// Why there is none.
 #[derive(Debug, Error)]
 pub(crate) enum FullError {
-    /// etcd failed.
     #[error(transparent)]
     Etcd(#[from] EtcdError),
-    /// The store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// It is not what etcd sent.
     #[error("the snapshot of {endpoint} does not match its digest; nothing was uploaded")]
-    Digest {
-        /// The member.
-        endpoint: String,
-    },
+    Digest { endpoint: String },
     /// The stream is too short.
     #[error("the snapshot of {endpoint} ended after {bytes} bytes; nothing was uploaded")]
-    Short {
-        /// The member.
-        endpoint: String,
-        /// How much there was.
-        bytes: u64,
-    },
-    /// Compressing failed.
+    Short { endpoint: String, bytes: u64 },
     #[error("the snapshot cannot be packed: {0}")]
     Pack(io::Error),
     /// It took too long.

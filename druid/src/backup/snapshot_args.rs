@@ -86,7 +86,6 @@ pub(crate) enum Policy {
 /// Why they cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum SnapshotArgsError {
-    /// No schedule.
     #[error(transparent)]
     Schedule(#[from] ScheduleError),
     /// Nothing would be kept.

@@ -35,7 +35,6 @@ pub(crate) struct Options {
     pub(crate) schedule: CronSchedule,
     /// Where they go.
     pub(crate) prefix: Prefix,
-    /// How they are packed.
     pub(crate) packing: Packing,
     /// By how many threads full snapshots are packed.
     pub(crate) threads: usize,

@@ -64,23 +64,15 @@ pub(crate) enum Kind {
     /// The state of the cluster does not allow it.
     #[error("etcd: {0}")]
     Refused(String),
-    /// Not logged in.
     #[error("etcd: {0}; authentication is enabled")]
     Unauthenticated(String),
-    /// Not allowed to.
     #[error("etcd: {0}; authentication is enabled")]
     PermissionDenied(String),
     /// It answered, and not in the way that it should.
     #[error("unexpected answer: {0}")]
     BadAnswer(String),
-    /// Anything else.
     #[error("{code:?}: {message}")]
-    Other {
-        /// gRPC's code.
-        code: Code,
-        /// etcd's text.
-        message: String,
-    },
+    Other { code: Code, message: String },
 }
 
 impl Error {

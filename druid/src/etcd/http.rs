@@ -63,7 +63,6 @@ impl Http {
         Ok(Self { endpoint, client })
     }
 
-    /// Where.
     pub(crate) fn endpoint(&self) -> &Endpoint {
         &self.endpoint
     }

@@ -442,7 +442,6 @@ impl Client {
         }
     }
 
-    /// Adds a learner.
     pub(crate) async fn member_add_learner(
         &self,
         peer_urls: &[String],

@@ -21,7 +21,6 @@ const BROKEN: &str = "--broken";
 /// How to start the shim: a program, and what comes before the shim's own arguments.
 #[derive(Clone, Debug)]
 pub(crate) struct Shim {
-    /// The program.
     pub(crate) program: PathBuf,
     /// Its first arguments.
     pub(crate) prefix: Vec<OsString>,
@@ -36,15 +35,12 @@ pub(crate) enum ShimError {
     /// The parent ended before it could be watched.
     #[error("the program that started this etcd has ended")]
     Orphan,
-    /// The kernel refused.
     #[error("this etcd cannot be tied to its parent: {0}")]
     Prctl(nix::Error),
     /// The binary cannot be run.
     #[error("{program}: {source}")]
     Exec {
-        /// The binary.
         program: PathBuf,
-        /// What the system says.
         source: std::io::Error,
     },
     /// `bad-image`.

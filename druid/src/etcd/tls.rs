@@ -61,21 +61,13 @@ pub(crate) enum TlsError {
     /// A file cannot be read.
     #[error("{flag} {}: cannot be read: {source}", path.display())]
     Read {
-        /// Which flag.
         flag: &'static str,
-        /// Which file.
         path: PathBuf,
-        /// Why.
         source: std::io::Error,
     },
     /// A certificate or a key is not what it should be.
     #[error("{what}: {why}")]
-    Parse {
-        /// Where it is from.
-        what: String,
-        /// Why.
-        why: Unreadable,
-    },
+    Parse { what: String, why: Unreadable },
     /// Certificate and key are not a pair, or TLS has no provider.
     #[error("the client certificate and its key cannot be used: {0}")]
     Unusable(#[from] rustls::Error),

@@ -9,7 +9,6 @@ use super::pb;
 /// A key's value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Kv {
-    /// The key.
     pub(crate) key: Vec<u8>,
     /// Its value; empty where only keys were asked for.
     pub(crate) value: Vec<u8>,
@@ -26,7 +25,6 @@ pub(crate) struct Kv {
 /// What keys to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Keys<'a> {
-    /// One.
     One(&'a [u8]),
     /// All that begin so; the empty prefix is every key.
     Prefix(&'a [u8]),

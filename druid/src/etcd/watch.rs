@@ -36,16 +36,10 @@ pub(crate) enum Event {
     /// A key was written.
     Put(Kv),
     /// A key was deleted, at `mod_revision`.
-    Delete {
-        /// Which.
-        key: Vec<u8>,
-        /// When.
-        mod_revision: i64,
-    },
+    Delete { key: Vec<u8>, mod_revision: i64 },
 }
 
 impl Event {
-    /// The key.
     #[cfg_attr(not(test), expect(dead_code, reason = "only tests ask for it so far"))]
     pub(crate) fn key(&self) -> &[u8] {
         match self {

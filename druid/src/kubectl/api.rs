@@ -178,7 +178,6 @@ impl Cluster {
         lookup(self.all_tasks(Some(&self.namespace)).await)
     }
 
-    /// A Secret.
     pub(super) async fn secret(&self, name: &str) -> Lookup<Secret> {
         let api: Api<Secret> = Api::namespaced(self.client.clone(), &self.namespace);
         match self.within("get the Secret", api.get_opt(name)).await {

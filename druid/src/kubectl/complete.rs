@@ -16,7 +16,6 @@ use super::connect::Connection;
 
 /// Files are choices.
 const FILES: &str = ":0";
-/// They are not.
 const NO_FILES: &str = ":4";
 
 /// What may stand in the place of the last word.

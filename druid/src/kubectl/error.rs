@@ -27,12 +27,7 @@ pub(super) enum KubectlError {
     Kubeconfig(KubeconfigError),
     /// There is no such context.
     #[error("the kubeconfig has no context {name:?}; {}", choices(contexts))]
-    NoContext {
-        /// Which.
-        name: String,
-        /// Those that there are.
-        contexts: Vec<String>,
-    },
+    NoContext { name: String, contexts: Vec<String> },
     /// What is asked for may lose data.
     #[error(
         "a recovery stops all members of Etcd {0}, and gives up what only lost members had; if that is \
@@ -61,46 +56,33 @@ pub(super) enum KubectlError {
     Unfinished(String),
     /// No context was chosen.
     #[error("the kubeconfig has no current context; {}", choices(contexts))]
-    NoCurrentContext {
-        /// Those that there are.
-        contexts: Vec<String>,
-    },
-    /// The service account of this pod cannot be used.
+    NoCurrentContext { contexts: Vec<String> },
     #[error("the service account of this pod cannot be used: {}; name a kubeconfig with --kubeconfig", why(.0))]
     InCluster(InClusterError),
-    /// The login failed.
     #[error(
         "cannot log in to {server}: {}; correct the user in the kubeconfig",
         why(&**source)
     )]
     Login {
-        /// The API server.
         server: String,
-        /// Why.
         source: Box<kube::Error>,
     },
     /// The login takes too long.
     #[error("the kubeconfig and the login that it asks for took longer than {} s", .0.as_secs())]
     LoginDeadline(Duration),
-    /// The API server cannot be reached.
     #[error(
         "cannot {what}: the API server {server} was not reached ({}); see whether the kubeconfig names the right one",
         why(&**source)
     )]
     Unreachable {
-        /// What was asked for.
         what: &'static str,
-        /// The API server.
         server: String,
-        /// Why.
         source: Box<kube::Error>,
     },
     /// It does not answer.
     #[error("cannot {what}: the API server {server} did not answer within {} s; try again", limit.as_secs())]
     Deadline {
-        /// What was asked for.
         what: &'static str,
-        /// The API server.
         server: String,
         /// How long it was waited for.
         limit: Duration,
@@ -110,7 +92,6 @@ pub(super) enum KubectlError {
         "there is no Etcd {name} in namespace {namespace}; choose a namespace with -n, or see `kubectl druid list -A`"
     )]
     NoEtcd {
-        /// Its name.
         name: String,
         /// Where it was looked for.
         namespace: String,
@@ -122,16 +103,9 @@ pub(super) enum KubectlError {
     #[error(
         "cannot {what}: the API server {server} has no such kind; apply the definitions: druid crds | kubectl apply --server-side -f -"
     )]
-    NoDefinition {
-        /// What was asked for.
-        what: &'static str,
-        /// The API server.
-        server: String,
-    },
-    /// We may not.
+    NoDefinition { what: &'static str, server: String },
     #[error("cannot {what}: {message}; ask for that right, or choose another user with --context")]
     Forbidden {
-        /// What was asked for.
         what: &'static str,
         /// What the API server said.
         message: String,
@@ -140,30 +114,17 @@ pub(super) enum KubectlError {
     #[error(
         "cannot {what}: the API server {server} does not know who you are; log in again, or choose another user with --context"
     )]
-    Unauthorized {
-        /// What was asked for.
-        what: &'static str,
-        /// The API server.
-        server: String,
-    },
+    Unauthorized { what: &'static str, server: String },
     /// It says no for another reason.
     #[error("cannot {what}: the API server says {code}: {message}")]
     Answer {
-        /// What was asked for.
         what: &'static str,
-        /// The HTTP status.
         code: u16,
-        /// What it said.
         message: String,
     },
     /// The Etcd is not what we think an Etcd is.
     #[error("Etcd {name} cannot be read ({why}); update kubectl-druid")]
-    Unreadable {
-        /// Its name.
-        name: String,
-        /// Why.
-        why: String,
-    },
+    Unreadable { name: String, why: String },
     /// The definition of Etcds is an older one.
     #[error(
         "the API server has dropped spec.upgrade of Etcd {0}: its definition is not druid's; apply \
@@ -175,12 +136,7 @@ pub(super) enum KubectlError {
     Members(#[from] MembersError),
     /// What is wanted makes no sense.
     #[error("Etcd {name}: {why}")]
-    InvalidChange {
-        /// The Etcd.
-        name: String,
-        /// Why not.
-        why: InvalidChange,
-    },
+    InvalidChange { name: String, why: InvalidChange },
     /// It is not said which Etcds are meant.
     #[error(transparent)]
     NotChosen(#[from] NotChosen),
@@ -192,23 +148,15 @@ pub(super) enum KubectlError {
     Declined,
     /// The task came to nothing.
     #[error("EtcdOpsTask {task}: {message}")]
-    Task {
-        /// Its name.
-        task: String,
-        /// What its status says.
-        message: String,
-    },
+    Task { task: String, message: String },
     /// The task did not end in time.
     #[error(
         "EtcdOpsTask {task} is not over after {} s ({message}); it goes on: kubectl get eot {task} -n {namespace}",
         limit.as_secs()
     )]
     TaskDeadline {
-        /// Its name.
         task: String,
-        /// Its namespace.
         namespace: String,
-        /// How it is.
         message: String,
         /// How long it was waited for.
         limit: Duration,

@@ -15,7 +15,6 @@ use crate::kubeconfig::{why, with_valid_token};
 /// For a connection to come about.
 const CONNECT: Duration = Duration::from_secs(5);
 
-/// Why there is none.
 #[derive(Debug, Error)]
 pub(super) enum ClientError {
     #[error("--kubeconfig {}: {}", path.display(), why(source))]

@@ -10,11 +10,9 @@ use kube::core::GroupVersionKind;
 use kube::{Client, Error};
 use thiserror::Error;
 
-/// For one answer.
 const ANSWER: Duration = Duration::from_secs(10);
 const BACKOFF: Backoff = Backoff::from_millis(200, 5_000);
 
-/// Why they are not.
 #[derive(Debug, Error)]
 enum DefinitionsNotReady {
     #[error(transparent)]

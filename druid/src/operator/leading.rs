@@ -35,7 +35,6 @@ const HEALTH: Duration = Duration::from_secs(3);
 /// Where the sidecars of an Etcd are.
 #[derive(Clone, Debug)]
 pub(crate) enum Sidecars {
-    /// In its pods.
     Pods,
     /// On ports of this machine, by namespace and Etcd.
     #[cfg(test)]

@@ -13,12 +13,9 @@ pub(crate) enum ApiError {
     /// The API server says no, or was not reached.
     #[error("{what}: {}", describe(source))]
     Kube {
-        /// What was asked for.
         what: &'static str,
-        /// Why not.
         source: Box<kube::Error>,
     },
-    /// No answer.
     #[error("{0}: the API server did not answer within 10 s")]
     Deadline(&'static str),
 }

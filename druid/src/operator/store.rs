@@ -24,7 +24,6 @@ pub(crate) struct ObjectKey {
 }
 
 impl ObjectKey {
-    /// That of an object.
     pub(crate) fn of(metadata: &ObjectMeta) -> Self {
         Self {
             namespace: metadata.namespace.clone().unwrap_or_default(),

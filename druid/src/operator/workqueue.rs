@@ -24,7 +24,6 @@ pub(super) enum Next {
     AwaitChange,
     /// After this time, or earlier if it changes.
     RequeueAfter(Duration),
-    /// It failed.
     Failed,
     /// There is no such object any more.
     Gone,

@@ -47,7 +47,6 @@ enum BulkError {
     /// A write was not acknowledged.
     #[error(transparent)]
     Etcd(#[from] etcd::Error),
-    /// A writer died.
     #[error("a writer died: {0}")]
     Died(#[from] tokio::task::JoinError),
 }

@@ -22,7 +22,6 @@ pub(crate) enum RehearseError {
     /// The backup that it was to be held on.
     #[error("{0}")]
     Source(#[from] SourceError),
-    /// The throwaway cluster.
     #[error("{0}")]
     Lab(#[from] LabError),
     /// A fault could not be made.
@@ -37,18 +36,14 @@ pub(crate) enum RehearseError {
     /// A call to a member.
     #[error("{0}")]
     Etcd(#[from] etcd::Error),
-    /// A member's address.
     #[error("{0}")]
     Endpoint(#[from] ParseEndpointError),
-    /// The report.
     #[error("{0}")]
     Report(#[from] WriteReportError),
     /// The disk is full, and so something else went wrong.
     #[error("the disk of {} is full; free some, or give --dir on another one ({error})", dir.display())]
     DiskFull {
-        /// The temporary directory.
         dir: PathBuf,
-        /// What went wrong.
         error: Box<RehearseError>,
     },
     /// The load has ended twice.
@@ -57,7 +52,6 @@ pub(crate) enum RehearseError {
     /// Our own binary is not to be found.
     #[error("cannot find this program's own file: {0}")]
     Program(std::io::Error),
-    /// Signals cannot be listened to.
     #[error("cannot listen to signals: {0}")]
     Signals(std::io::Error),
     /// Somebody pressed Ctrl-C, or asked it to end.

@@ -58,12 +58,7 @@ pub(crate) enum FaultError {
     #[error(
         "--fault {fault} needs a cluster of at least {needed} members: give --members {needed}"
     )]
-    TooFewMembers {
-        /// Which fault.
-        fault: &'static str,
-        /// How many it takes.
-        needed: usize,
-    },
+    TooFewMembers { fault: &'static str, needed: usize },
 }
 
 impl Fault {

@@ -26,29 +26,17 @@ const ROLL: Duration = Duration::from_mins(20);
 /// Why a roll could not be held to its end.
 #[derive(Debug, Error)]
 pub(crate) enum HostError {
-    /// The engine could not be started.
     #[error("cannot start the engine's process: {0}")]
     Spawn(std::io::Error),
-    /// It could not be spoken with.
     #[error("the engine's process cannot be spoken with: {0}")]
     Pipe(std::io::Error),
     /// It ended in the middle.
     #[error("the engine's process ended by itself ({status}); its log is {log}")]
-    EngineEnded {
-        /// How it ended.
-        status: String,
-        /// Where to read on.
-        log: PathBuf,
-    },
-    /// It said something that is no message.
+    EngineEnded { status: String, log: PathBuf },
     #[error("the engine said something that is no message: {0}")]
     Json(#[from] serde_json::Error),
-    /// It came to no end.
     #[error("the roll came to no end within {} s; the last thing that it said is: {last}", ROLL.as_secs())]
-    NoEnd {
-        /// The last step.
-        last: String,
-    },
+    NoEnd { last: String },
     /// The lab could not do what a fault asks for.
     #[error("{0}")]
     Lab(#[from] LabError),
@@ -58,7 +46,6 @@ pub(crate) enum HostError {
 pub(super) struct Host {
     pub(super) lab: Arc<Lab>,
     pub(super) clients: Vec<(MemberName, Client)>,
-    /// This program.
     pub(super) program: PathBuf,
     /// Set for `--fault kill-engine`.
     pub(super) kill_engine: bool,

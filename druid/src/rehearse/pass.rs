@@ -20,13 +20,11 @@ use crate::clock;
 /// How long the naive roll waits for a member.
 const NAIVE_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// How a pass ended.
 pub(super) struct PassEnd {
     /// The last thing that was decided.
     pub(super) kind: Kind,
     /// It, in words.
     pub(super) words: String,
-    /// When it began.
     pub(super) began: Timestamp,
     /// When the first member was touched, or else when it began.
     pub(super) from: Timestamp,

@@ -50,13 +50,7 @@ pub(super) enum SourceError {
         "the backup has {count} keys under {prefix}, where a rehearsal writes its own: was it taken of a \
          rehearsal? Choose another one"
     )]
-    InTheWay {
-        /// How many.
-        count: i64,
-        /// Where.
-        prefix: &'static str,
-    },
-    /// Nobody may write.
+    InTheWay { count: i64, prefix: &'static str },
     #[error(
         "the cluster that the backup was taken of has authentication enabled, and such a cluster is not \
          upgraded: disable it (etcdctl auth disable), take a new full snapshot and rehearse on that"

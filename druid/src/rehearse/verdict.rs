@@ -23,7 +23,6 @@ use crate::clock;
 use crate::rehearse::lab::events::{Cause, Event, EventKind};
 
 impl Rehearsal {
-    /// The report.
     pub(super) fn report(&mut self, findings: &Findings, record: &Record) -> Report {
         self.judge_restarts();
         self.judge_processes();

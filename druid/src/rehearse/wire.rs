@@ -48,7 +48,6 @@ pub(super) enum Reply {
 /// What the engine is to do.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Plan {
-    /// What is wanted.
     pub(super) want: DesiredState,
     /// What the cluster runs if nothing was recorded yet.
     pub(super) runs: MemberTemplate,
@@ -61,7 +60,6 @@ pub(super) struct Plan {
 pub(super) struct View {
     /// What a member that is created now would be made from.
     pub(super) template: MemberTemplate,
-    /// The members' processes.
     pub(super) processes: BTreeMap<MemberName, Process>,
     /// The snapshot that was asked for.
     pub(super) snapshot: SnapshotWork,
@@ -70,7 +68,6 @@ pub(super) struct View {
 /// A decision, as the lab needs it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct DecisionSummary {
-    /// The record.
     pub(super) record: Record,
     /// The step in words.
     pub(super) step: String,
@@ -86,7 +83,6 @@ pub(super) enum Kind {
     Done,
     /// It looks closer.
     Observes,
-    /// It acts.
     Acts(Act),
     /// It waits, until a person lets it go on if that is set.
     Waits {

@@ -31,7 +31,6 @@ const AFTER_FAILURE: Duration = Duration::from_millis(250);
 /// Why the engine ended early.
 #[derive(Debug, Error)]
 pub(crate) enum WorkerError {
-    /// The lab is gone.
     #[error("the lab does not answer")]
     LabGone,
     /// The lab's answer is not what was asked for.
@@ -40,15 +39,11 @@ pub(crate) enum WorkerError {
     /// What is said cannot be put in words.
     #[error("a message could not be written or read: {0}")]
     Json(#[from] serde_json::Error),
-    /// The state file.
     #[error("state file {path}: {source}")]
     State {
-        /// Which.
         path: PathBuf,
-        /// What went wrong.
         source: std::io::Error,
     },
-    /// A member's address.
     #[error("{0}")]
     Address(String),
     /// An act that could not be done; it is decided anew.

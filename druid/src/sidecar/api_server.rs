@@ -22,41 +22,26 @@ const MOUNTED: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// Why a lease could not be read or written.
 #[derive(Debug, Error)]
 pub(crate) enum ApiError {
-    /// No answer.
     #[error(transparent)]
     HttpClient(#[from] HttpError),
     /// A file of the credentials.
     #[error("{}: {source}", path.display())]
     Read {
-        /// Which.
         path: PathBuf,
-        /// Why.
         source: std::io::Error,
     },
     /// The kubeconfig.
     #[error("{}: {source}", path.display())]
     Kubeconfig {
-        /// Which.
         path: PathBuf,
-        /// Why.
         source: KubeconfigError,
     },
     /// The kubeconfig is no YAML.
     #[error("{}: not YAML: {why}", path.display())]
-    Yaml {
-        /// Which.
-        path: PathBuf,
-        /// Why.
-        why: String,
-    },
+    Yaml { path: PathBuf, why: String },
     /// There is no such lease.
     #[error("there is no lease {namespace}/{name}; the operator has to create it")]
-    NoLease {
-        /// Its namespace.
-        namespace: String,
-        /// Its name.
-        name: String,
-    },
+    NoLease { namespace: String, name: String },
     /// Another wrote it meanwhile.
     #[error("lease {0} was changed by another meanwhile")]
     Conflict(String),
@@ -65,19 +50,13 @@ pub(crate) enum ApiError {
     Status {
         /// `GET` or `PATCH`.
         method: Method,
-        /// Which lease.
         name: String,
-        /// Its answer.
         status: StatusCode,
-        /// What it says.
         text: String,
     },
-    /// It is no JSON.
     #[error("lease {name}: {source}")]
     Json {
-        /// Which lease.
         name: String,
-        /// Why.
         source: serde_json::Error,
     },
     /// The request cannot be made.

@@ -19,21 +19,17 @@ pub(crate) enum ClientsError {
     /// A flag is no address.
     #[error("{flag}: {source}")]
     Endpoint {
-        /// Which.
         flag: &'static str,
-        /// Why.
         source: ParseEndpointError,
     },
     /// No address at all.
     #[error("--endpoints is empty: give the client URL of the member beside us")]
     None,
-    /// Half a login.
     #[error("--etcd-username and --etcd-password are given together or not at all")]
     Login,
     /// Certificates.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// Anything else.
     #[error("--endpoints, --service-endpoints: {0}")]
     Client(#[from] etcd::Error),
 }

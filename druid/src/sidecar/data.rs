@@ -16,7 +16,6 @@ use crate::etcd::data_dir::inspect::{MembershipHistory, RaftStateError};
 use crate::etcd::data_dir::volume::volume;
 use crate::etcd::data_dir::{DataDir, DataDirError};
 
-/// One on disk.
 #[derive(Clone, Debug)]
 pub(crate) struct OnDisk {
     dir: DataDir,

@@ -22,7 +22,6 @@ pub(crate) struct LeaderWatch {
     pub(crate) refresh_requests: RefreshRequests,
     /// Between two looks.
     pub(crate) period: Duration,
-    /// For one.
     pub(crate) deadline: Duration,
 }
 

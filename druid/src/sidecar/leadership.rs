@@ -12,7 +12,6 @@ pub(crate) enum Leadership {
     Unknown,
     /// Another leads.
     Follows,
-    /// It leads.
     Leads,
 }
 

@@ -19,7 +19,6 @@ use crate::etcd::{Client, Kind, Member};
 const CONNECT: Duration = Duration::from_secs(2);
 /// For a sign of life.
 const LIFE: Duration = Duration::from_millis(700);
-/// For the list.
 const LIST: Duration = Duration::from_secs(5);
 /// Between two tries where it could not be told; after the last one nobody is there.
 const PAUSES: [Duration; 3] = [
@@ -39,7 +38,6 @@ enum EndpointAnswer {
     Mute,
     /// It cannot be told.
     Unclear(String),
-    /// The list.
     List(Vec<Listed>),
 }
 

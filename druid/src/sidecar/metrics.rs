@@ -26,7 +26,6 @@ impl SharedMetrics {
         }
     }
 
-    /// Counts.
     pub(crate) fn with(&self, count: impl FnOnce(&mut Metrics)) {
         count(&mut self.metrics.lock().unwrap_or_else(PoisonError::into_inner));
     }

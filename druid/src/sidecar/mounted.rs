@@ -11,30 +11,16 @@ use thiserror::Error;
 /// Why it cannot be used.
 #[derive(Debug, Error)]
 pub(crate) enum MountedError {
-    /// It cannot be read.
     #[error("{}: {source}; mount etcd's configuration there, or name it in ETCD_CONF", path.display())]
     Read {
-        /// Where.
         path: PathBuf,
-        /// Why.
         source: std::io::Error,
     },
-    /// It is no YAML.
     #[error("{}: not YAML: {why}", path.display())]
-    Yaml {
-        /// Where.
-        path: PathBuf,
-        /// Why.
-        why: String,
-    },
+    Yaml { path: PathBuf, why: String },
     /// It does not say what it should.
     #[error("{}: {source}", path.display())]
-    Config {
-        /// Where.
-        path: PathBuf,
-        /// Why.
-        source: ConfigError,
-    },
+    Config { path: PathBuf, source: ConfigError },
     /// It is not known which member this is.
     #[error("POD_NAME is not set: it says which member of the configuration this is")]
     NoPodName,
@@ -95,7 +81,6 @@ impl Source {
         })
     }
 
-    /// Reads it.
     pub(crate) fn read(&self) -> Result<MountedConfig, MountedError> {
         if let Some(given) = &self.given {
             return Ok(given.clone());

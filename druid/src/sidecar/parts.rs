@@ -48,7 +48,6 @@ pub(crate) trait DataDir: fmt::Debug + Send + Sync {
     fn make_alone(&self) -> BoxFuture<'_, Result<Vec<MemberId>, String>>;
     /// What a recovery has begun or done to it last.
     fn recovered(&self) -> BoxFuture<'_, Result<Option<Memory>, String>>;
-    /// Remembers that.
     fn remember(&self, memory: Memory) -> BoxFuture<'_, Result<(), String>>;
     /// Whether a recovery told its member to wait.
     fn held(&self) -> BoxFuture<'_, Result<bool, String>>;
@@ -59,7 +58,6 @@ pub(crate) trait DataDir: fmt::Debug + Send + Sync {
 /// Whose data is made from the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Target {
-    /// Its name.
     pub(crate) name: MemberName,
     /// Where peers reach it.
     pub(crate) peer_urls: Vec<String>,
@@ -79,13 +77,11 @@ pub(crate) trait Backups: fmt::Debug + Send + Sync {
 /// Why there is no snapshot, or nothing is known of one.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum NoSnapshot {
-    /// It went wrong.
     #[error("{0}")]
     Failed(String),
     /// What is in the store cannot be used, and will not be by itself.
     #[error("{0}")]
     Damaged(String),
-    /// Not now.
     #[error(
         "a backup is being unpacked, and there is room for one at a time: ask again in {RETRY_AFTER} s"
     )]

@@ -26,16 +26,12 @@ use crate::backup::store::renewing;
 use crate::clock;
 use crate::etcd::data_dir::DataDir;
 
-/// Why there is none.
 #[derive(Debug, Error)]
 pub(crate) enum StoredError {
-    /// The store's flags.
     #[error(transparent)]
     Store(#[from] OpenError),
-    /// The snapshots' flags.
     #[error(transparent)]
     Snapshots(#[from] SnapshotArgsError),
-    /// The disk.
     #[error("--snapstore-temp-directory {0}")]
     Temporary(String),
 }

@@ -51,11 +51,9 @@ pub(crate) struct HttpClient {
 /// An answer, whatever its status.
 #[derive(Clone, Debug)]
 pub(crate) struct Answer {
-    /// Its status.
     pub(crate) status: StatusCode,
     /// Its `Content-Type`.
     pub(crate) content_type: Option<http::HeaderValue>,
-    /// All of it.
     pub(crate) body: Bytes,
 }
 
@@ -64,18 +62,11 @@ pub(crate) struct Answer {
 pub(crate) enum HttpError {
     /// A certificate or key cannot be used.
     #[error("{what} cannot be used ({why})")]
-    Pem {
-        /// Which.
-        what: &'static str,
-        /// Why.
-        why: Unreadable,
-    },
+    Pem { what: &'static str, why: Unreadable },
     /// A file cannot be read.
     #[error("{}: cannot be read: {source}", path.display())]
     Read {
-        /// Which.
         path: PathBuf,
-        /// Why.
         source: std::io::Error,
     },
     /// TLS has no provider, or certificate and key are no pair.
@@ -83,37 +74,22 @@ pub(crate) enum HttpError {
     Tls(#[from] rustls::Error),
     /// No certificate can be for it.
     #[error("{name:?} is no name of a server: {why}")]
-    Name {
-        /// The name.
-        name: String,
-        /// Why.
-        why: String,
-    },
+    Name { name: String, why: String },
     /// The address cannot be one.
     #[error("{0}")]
     Http(#[from] http::Error),
     /// Nothing came back in time.
     #[error("{url}: no answer within {deadline:?}")]
     Deadline {
-        /// What was asked for.
         url: String,
         /// How long it was waited for.
         deadline: Duration,
     },
     /// Its certificate is not trusted.
     #[error("{url}: {}", innermost(cause.as_ref()))]
-    Untrusted {
-        /// What was asked for.
-        url: String,
-        cause: BoxError,
-    },
-    /// The connection failed.
+    Untrusted { url: String, cause: BoxError },
     #[error("{url}: {}", innermost(cause.as_ref()))]
-    Failed {
-        /// What was asked for.
-        url: String,
-        cause: BoxError,
-    },
+    Failed { url: String, cause: BoxError },
 }
 
 impl fmt::Debug for Trust {

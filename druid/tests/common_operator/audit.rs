@@ -7,7 +7,6 @@ use serde_json::Value;
 
 use crate::common_cluster::Cluster;
 
-/// The operator.
 const OPERATOR: &str = "system:serviceaccount:druid-system:druid";
 const WRITES: [&str; 5] = ["create", "update", "patch", "delete", "deletecollection"];
 

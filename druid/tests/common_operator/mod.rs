@@ -110,7 +110,6 @@ impl Operator {
         });
     }
 
-    /// Its pods.
     pub(crate) fn pods(&self) -> Vec<Value> {
         self.cluster.list(NAMESPACE, "pods")
     }

@@ -12,7 +12,6 @@ use super::process::Process;
 use super::signed::hmac;
 use super::{BUCKET, free_address, http, tools, write_fields};
 
-/// The account.
 const ACCOUNT: &str = "tester";
 /// The bytes of its key.
 const KEY: &[u8; 64] = b"tester-key-tester-key-tester-key-tester-key-tester-key-tester-ke";

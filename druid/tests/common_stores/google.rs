@@ -15,7 +15,6 @@ pub(crate) struct GoogleServer {
 }
 
 impl GoogleServer {
-    /// Starts one.
     pub(crate) fn start() -> Self {
         let dir = TempDir::new().unwrap();
         let address = free_address();

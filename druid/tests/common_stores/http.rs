@@ -13,7 +13,6 @@ pub(super) struct Answer {
 }
 
 impl Answer {
-    /// A header of it.
     pub(super) fn header(&self, name: &str) -> Option<&str> {
         let mut lines = self.head.lines().filter_map(|it| it.split_once(": "));
         let found = lines.find(|(it, _)| it.eq_ignore_ascii_case(name));

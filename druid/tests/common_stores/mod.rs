@@ -40,9 +40,7 @@ pub(crate) const BUCKET: &str = "backups";
 
 /// The account of the S3 server.
 pub(crate) const S3_KEY: &str = "tester";
-/// Its secret.
 pub(crate) const S3_SECRET: &str = "tester-secret";
-/// Its region.
 const S3_REGION: &str = "us-east-1";
 
 /// `versitygw`, an S3 server that keeps its objects as files.

@@ -18,18 +18,9 @@ pub(crate) enum Health {
 pub(crate) enum Postponed {
     /// Another one is not well.
     #[error("member {member} is not well, and what it has could be the only copy but one")]
-    Unwell {
-        /// Which.
-        member: u32,
-    },
-    /// They are not all there.
+    Unwell { member: u32 },
     #[error("{there} of {wanted} members are there")]
-    Missing {
-        /// So many.
-        there: usize,
-        /// Of so many.
-        wanted: usize,
-    },
+    Missing { there: usize, wanted: usize },
 }
 
 /// Whether a fault may happen now, to `wanted` members of which these are there.

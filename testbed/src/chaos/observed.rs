@@ -214,7 +214,6 @@ fn ask(ip: IpAddr) -> Option<Answer> {
 /// The namespace of all of it.
 pub(super) const NAMESPACE: &str = "chaos";
 
-/// The Etcd.
 pub(super) const ETCD: &str = "main";
 
 #[cfg(test)]

@@ -11,7 +11,6 @@ use tempfile::TempDir;
 use testbed::cluster::{ports, versitygw};
 use testbed::relay::{Mode, Relay};
 
-/// Its bucket.
 pub(super) const BUCKET: &str = "backups";
 const KEY: &str = "chaos";
 const SECRET: &str = "chaos-secret";
@@ -99,7 +98,6 @@ impl Store {
         Ok(directory)
     }
 
-    /// Where its log is.
     pub(super) fn log(&self) -> PathBuf {
         Path::new(self.directory.path()).join("log")
     }

@@ -33,38 +33,20 @@ pub(crate) enum Finding {
     Load(String),
     /// It did not become whole again.
     #[error("{seconds} s after the last fault: {what}")]
-    NotWhole {
-        /// After so many seconds.
-        seconds: u64,
-        /// What is missing.
-        what: String,
-    },
+    NotWhole { seconds: u64, what: String },
     /// Nobody says why.
     #[error("the task {name} is {state} and says no reason")]
-    NoReason {
-        /// Which.
-        name: String,
-        /// Its state.
-        state: String,
-    },
+    NoReason { name: String, state: String },
     /// It never ends.
     #[error("the task {name} is still {state}: {reason}")]
     Stuck {
-        /// Which.
         name: String,
-        /// Its state.
         state: String,
-        /// What it says.
         reason: String,
     },
     /// It cannot be known what became of it.
     #[error("the task {name} is gone, and was {state} when it was last seen")]
-    Gone {
-        /// Which.
-        name: String,
-        /// Its state then.
-        state: String,
-    },
+    Gone { name: String, state: String },
     /// Backups are not what they should be.
     #[error("the backups: {0}")]
     Backups(String),
@@ -74,7 +56,6 @@ pub(crate) enum Finding {
     /// Nothing was put to the test.
     #[error("a fault was planned and never took place: {kind}{}", last(why.as_ref()))]
     NoFault {
-        /// What kind of fault.
         kind: String,
         /// Why the last one that was to be was skipped; nothing if none had its turn.
         why: Option<String>,

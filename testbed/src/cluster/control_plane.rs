@@ -29,11 +29,11 @@ const LAST_LINES: usize = 8;
 
 /// Why there is no control plane.
 #[derive(Debug, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum ControlPlaneError {
     /// The components could not be built.
     #[error(transparent)]
     Tools(#[from] ToolsError),
-    /// etcd is not for this kind of machine.
     #[error("there is no etcd 3.5.27 for this kind of machine: {0}")]
     Etcd(String),
     /// Certificates could not be made.
@@ -42,7 +42,6 @@ pub enum ControlPlaneError {
     /// A component did not start.
     #[error(transparent)]
     Process(#[from] ProcessError),
-    /// No port is free.
     #[error("no free port on 127.0.0.1: {0}")]
     Ports(io::Error),
     /// The path cannot be told to the components.
@@ -50,20 +49,11 @@ pub enum ControlPlaneError {
     Path(PathBuf),
     /// A file could not be read or written.
     #[error("{}: {source}; free some space or choose another directory", path.display())]
-    File {
-        /// Which.
-        path: PathBuf,
-        /// What the system says.
-        source: io::Error,
-    },
-    /// A component ended before the API server was ready.
+    File { path: PathBuf, source: io::Error },
     #[error("{component} ended before the API server was ready. {} ends with:\n{last}", log.display())]
     Ended {
-        /// Which.
         component: &'static str,
-        /// Where it says why.
         log: PathBuf,
-        /// The end of that.
         last: String,
     },
     /// The API server was not ready in time.
@@ -71,12 +61,7 @@ pub enum ControlPlaneError {
         "the API server was not ready within {READY_WITHIN:?}; is the machine busy? {} ends with:\n{last}",
         log.display()
     )]
-    NotReady {
-        /// Where it says why.
-        log: PathBuf,
-        /// The end of that.
-        last: String,
-    },
+    NotReady { log: PathBuf, last: String },
 }
 
 /// What is to be started, and where its files and ports are.

@@ -22,48 +22,32 @@ use super::tools::{Tools, ToolsError};
 /// Why a cluster was not brought up, taken down or found.
 #[derive(Debug, Error)]
 pub(crate) enum NamedError {
-    /// No such cluster.
     #[error(
         "the cluster {name} is not up; bring it up with `{}`",
         up_command(name, None)
     )]
-    NotUp {
-        /// Which.
-        name: ClusterName,
-    },
+    NotUp { name: ClusterName },
     /// Some of its processes have ended.
     #[error(
         "{process} of the cluster {name} has ended; bring it up anew with `{}`",
         up_command(name, Some(*kind))
     )]
     Broken {
-        /// Which cluster.
         name: ClusterName,
-        /// Of which kind.
         kind: Kind,
-        /// What has ended.
         process: String,
     },
-    /// One of another kind has the name.
     #[error(
         "the cluster {name} is up {}; take it down first, or choose another --name",
         kind.words()
     )]
-    OtherKind {
-        /// Which cluster.
-        name: ClusterName,
-        /// What it is.
-        kind: Kind,
-    },
+    OtherKind { name: ClusterName, kind: Kind },
     /// It needs a node.
     #[error(
         "the cluster {name} has no node; take it down and bring it up with `{}`",
         up_command(name, Some(Kind::Node))
     )]
-    NoNode {
-        /// Which cluster.
-        name: ClusterName,
-    },
+    NoNode { name: ClusterName },
     /// The components are not there.
     #[error(transparent)]
     Tools(#[from] ToolsError),
@@ -78,12 +62,7 @@ pub(crate) enum NamedError {
     Process(#[from] ProcessError),
     /// A file could not be read, written or removed.
     #[error("{}: {source}; free some space, or see whose file it is", path.display())]
-    File {
-        /// Which.
-        path: PathBuf,
-        /// What the system says.
-        source: io::Error,
-    },
+    File { path: PathBuf, source: io::Error },
     /// What was started is not known.
     #[error(transparent)]
     Record(#[from] RecordError),

@@ -44,23 +44,18 @@ const OF_A_NODE: [(&str, &str, &str); 6] = [
 
 /// Why there are no certificates.
 #[derive(Debug, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum PkiError {
     /// A certificate could not be made.
     #[error("cannot make the certificate {name}: {source}")]
     Make {
         /// The name of its file, without the end.
         name: &'static str,
-        /// What the library says.
         source: rcgen::Error,
     },
     /// A file could not be written.
     #[error("cannot write {}: {source}; free some space or choose another directory", path.display())]
-    Write {
-        /// Which.
-        path: PathBuf,
-        /// What the system says.
-        source: io::Error,
-    },
+    Write { path: PathBuf, source: io::Error },
 }
 
 /// Makes everything that the API server and its administrator need, in `pki/`.

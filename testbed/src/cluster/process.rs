@@ -22,27 +22,18 @@ const KILLED_WITHIN: Duration = Duration::from_secs(30);
 
 /// Why a process was not started or ended.
 #[derive(Debug, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum ProcessError {
     /// It did not start.
     #[error("cannot start {name} ({}): {source}", program.display())]
     Start {
-        /// The component.
         name: &'static str,
-        /// What was run.
         program: PathBuf,
-        /// What the system says.
         source: io::Error,
     },
     /// It did not end.
     #[error("cannot end {name}, process {pid}: {why}; end it by hand")]
-    End {
-        /// The component.
-        name: String,
-        /// Its number.
-        pid: i32,
-        /// What the system says.
-        why: String,
-    },
+    End { name: String, pid: i32, why: String },
 }
 
 /// Something to run.

@@ -15,12 +15,7 @@ use super::process::Identity;
 pub(crate) enum RecordError {
     /// The record could not be read or written.
     #[error("{}: {source}; free some space, or see whose file it is", path.display())]
-    File {
-        /// Which.
-        path: PathBuf,
-        /// What the system says.
-        source: io::Error,
-    },
+    File { path: PathBuf, source: io::Error },
     /// It makes no sense.
     #[error(
         "{} is not what was written there ({source}); end the processes that name its directory by \
@@ -28,7 +23,6 @@ pub(crate) enum RecordError {
         path.display()
     )]
     Parse {
-        /// Which.
         path: PathBuf,
         /// What is wrong with it.
         source: serde_json::Error,
@@ -106,7 +100,6 @@ impl Record {
     }
 }
 
-/// Where it is.
 pub(super) fn path(layout: &Layout) -> PathBuf {
     layout.directory().join("cluster.json")
 }

@@ -75,6 +75,7 @@ const STORES: Module = Module {
 
 /// Why there are no programs.
 #[derive(Debug, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum ToolsError {
     /// They were not fetched.
     #[error(transparent)]
@@ -85,7 +86,6 @@ pub enum ToolsError {
     /// Not all are where somebody says.
     #[error("{VARIABLE}: there is no {name} in {}", directory.display())]
     Missing {
-        /// Which.
         name: &'static str,
         /// Where it was looked for.
         directory: PathBuf,

@@ -33,14 +33,12 @@ const REQUEST: &str = "--request-timeout=20s";
 /// Why nothing is made.
 #[derive(Debug, Error)]
 enum SetupError {
-    /// The gate is for all.
     #[error(
         "the cluster has other Etcds, which the gate would upgrade too: {}; delete them, or bring up \
          another cluster (`cargo xtask cluster up --name demo`, and --name demo here)",
         .0.join(", ")
     )]
     Others(Vec<String>),
-    /// Somebody's.
     #[error("there is a namespace {NAMESPACE}, and no demo made it; delete it")]
     Namespace,
     /// Another number of Etcds than one.
@@ -52,7 +50,6 @@ enum SetupError {
     /// There would be no snapshot.
     #[error("{}: no spec.backup.store; the demo is about the snapshot too", .0.display())]
     Store(PathBuf),
-    /// The operator is not ready.
     #[error("the operator does not run; what the cluster knows of it stands above")]
     NotReady,
     /// It was not installed before.

@@ -42,6 +42,7 @@ const FILES: [&str; 5] = [
 
 /// Why there are no manifests.
 #[derive(Debug, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum DeployError {
     /// The definitions of the custom resources.
     #[error("the types give no schema: {0}")]
@@ -49,14 +50,8 @@ pub enum DeployError {
     /// An object.
     #[error("an object cannot be written as YAML: {0}")]
     Yaml(#[from] serde_saphyr::ser_error::Error),
-    /// A file.
     #[error("{}: {source}; is there space, and is it yours?", path.display())]
-    File {
-        /// Which.
-        path: PathBuf,
-        /// What the system says.
-        source: io::Error,
-    },
+    File { path: PathBuf, source: io::Error },
 }
 
 /// The images that nodes run.

@@ -71,7 +71,6 @@ logging:
     )
 }
 
-/// The namespace.
 pub(super) fn namespace() -> Value {
     json!({
         "apiVersion": "v1", "kind": "Namespace",

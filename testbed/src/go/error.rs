@@ -7,32 +7,22 @@ use xtask::cache::CacheError;
 
 /// Why a program was not built.
 #[derive(Debug, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum GoError {
-    /// There is no Go.
     #[error(
         "{what} is built from source, once, and there is no `go` in the PATH: install Go 1.{minor} or \
          newer (https://go.dev/dl, or the package golang of your distribution)"
     )]
-    NoGo {
-        /// What is built.
-        what: &'static str,
-        /// Release 1.N of Go.
-        minor: u32,
-    },
-    /// There is an old Go.
+    NoGo { what: &'static str, minor: u32 },
     #[error(
         "{what} is built from source, once, and {found} is too old for it: install Go 1.{minor} or \
          newer (https://go.dev/dl)"
     )]
     OldGo {
-        /// What is built.
         what: &'static str,
-        /// As it calls itself.
         found: String,
-        /// Release 1.N of Go.
         minor: u32,
     },
-    /// Go could not be run.
     #[error("cannot run go: {0}")]
     Run(io::Error),
     /// Go did not build them.
@@ -40,7 +30,6 @@ pub enum GoError {
     Build {
         /// What was to be built.
         what: String,
-        /// What to do.
         remedy: &'static str,
         /// The end of what it said.
         output: String,

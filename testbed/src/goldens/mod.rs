@@ -52,13 +52,12 @@ impl fmt::Display for Found {
 
 /// Why there is nothing to be compared.
 #[derive(Debug, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum GoldensError {
     /// A directory cannot be listed.
     #[error("cannot list {}: {source}", path.display())]
     List {
-        /// Which.
         path: PathBuf,
-        /// Why.
         source: std::io::Error,
     },
     /// A file cannot be read.
@@ -69,12 +68,7 @@ pub enum GoldensError {
     Nothing(PathBuf),
     /// A case cannot be rendered at all.
     #[error("{case}: {why}")]
-    Case {
-        /// Which.
-        case: String,
-        /// Why.
-        why: String,
-    },
+    Case { case: String, why: String },
 }
 
 /// Compares every case in a directory.

@@ -7,23 +7,15 @@ use thiserror::Error;
 
 /// A file that is no object.
 #[derive(Debug, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum ReadError {
-    /// It cannot be read.
     #[error("cannot read {}: {source}", path.display())]
     File {
-        /// Which.
         path: PathBuf,
-        /// Why.
         source: std::io::Error,
     },
-    /// It is no YAML.
     #[error("{} is no YAML: {why}", path.display())]
-    Yaml {
-        /// Which.
-        path: PathBuf,
-        /// Why.
-        why: String,
-    },
+    Yaml { path: PathBuf, why: String },
 }
 
 /// One object. `y` and its like are texts, as they are to Kubernetes.

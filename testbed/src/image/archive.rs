@@ -36,7 +36,6 @@ pub(crate) enum Content {
 /// Entries in the order in which they are unpacked.
 pub(crate) type Layer = Vec<Entry>;
 
-/// An image.
 #[derive(Clone, Debug)]
 pub(crate) struct Image<'a> {
     /// `REPOSITORY:TAG`.

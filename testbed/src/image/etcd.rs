@@ -75,57 +75,33 @@ const PROGRAMS: [(&str, &str, &str); 10] = [
 
 /// Why there is no etcd.
 #[derive(Debug, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum EtcdError {
     /// There is no such release.
     #[error("there is no image of etcd {release}; there are {}", ALL_RELEASES.join(", "))]
-    Release {
-        /// Which was asked for.
-        release: String,
-    },
-    /// Not for this kind of machine.
+    Release { release: String },
     #[error("there is no etcd {release} for this kind of machine: {why}")]
-    Machine {
-        /// Which.
-        release: String,
-        /// What is missing.
-        why: String,
-    },
+    Machine { release: String, why: String },
     /// The archive was not there, and did not come.
     #[error("{url} was not fetched ({why}); fetch it elsewhere, and put it at {}", path.display())]
     Fetch {
-        /// Which.
         url: String,
-        /// What curl says.
         why: String,
-        /// Where it belongs.
         path: PathBuf,
     },
     /// There is no etcd in the archive.
     #[error("{}: {why}; remove it, and it is fetched again", path.display())]
-    Unpack {
-        /// Which.
-        path: PathBuf,
-        /// What tar says.
-        why: String,
-    },
+    Unpack { path: PathBuf, why: String },
     /// It is another program.
     #[error("{}: its etcd is not that of the release {release} (SHA-256 {found}); remove it", path.display())]
     Digest {
-        /// Where it comes from.
         path: PathBuf,
-        /// Which it should be.
         release: String,
-        /// What it is.
         found: String,
     },
     /// A file could not be read or written.
     #[error("{}: {source}", path.display())]
-    File {
-        /// Which.
-        path: PathBuf,
-        /// What the system says.
-        source: io::Error,
-    },
+    File { path: PathBuf, source: io::Error },
 }
 
 /// The program of a release, and its digest.

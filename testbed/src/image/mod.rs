@@ -31,19 +31,17 @@ const AUTHORITIES: [&str; 3] = [
 
 /// Why there is no image.
 #[derive(Debug, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum ImageError {
-    /// There is no etcd for it.
     #[error(transparent)]
     Etcd(#[from] EtcdError),
     /// The libraries that a program needs are unknown.
     #[error("cannot tell which libraries {} needs: {why}", program.display())]
     Libraries {
-        /// Which.
         program: PathBuf,
         /// What `ldd` says.
         why: String,
     },
-    /// No authorities.
     #[error("no bundle of certificate authorities on this machine; install ca-certificates")]
     Authorities,
     /// A file could not be read or written.
@@ -51,7 +49,6 @@ pub enum ImageError {
     File {
         /// What was to be made.
         path: PathBuf,
-        /// What the system says.
         source: io::Error,
     },
 }

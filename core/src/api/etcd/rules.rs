@@ -74,7 +74,6 @@ macro_rules! joined {
     };
 }
 
-/// All of them.
 pub(in crate::api) const ROOT_RULES: [Rule; 15] = [
     rule(
         "additionalAdvertisePeerURLs member names must start with the Etcd resource name followed by a dash",

@@ -32,6 +32,7 @@ pub use write::{DrainError, Finish, PageSize, Sink, StreamingWriter, WriteError,
 
 /// What is wrong with a bbolt file.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum BoltDamage {
     /// Both meta pages are unreadable: this is no database, or its head is lost.
     #[error("neither meta page is valid")]
@@ -39,85 +40,40 @@ pub enum BoltDamage {
     /// The file ends before its last page.
     #[error("the file has {have} bytes and its pages need {need}")]
     Truncated {
-        /// Bytes in the file.
         have: u64,
         /// Bytes that its meta page speaks of.
         need: u64,
     },
     /// A reference to a page that does not exist.
     #[error("page {page} is referred to, and there are only {pages}")]
-    NoSuchPage {
-        /// The page.
-        page: u64,
-        /// Pages in the file.
-        pages: u64,
-    },
+    NoSuchPage { page: u64, pages: u64 },
     /// A page carries another page's number.
     #[error("page {page} says that it is page {found}")]
-    PageId {
-        /// The page.
-        page: u64,
-        /// What its header says.
-        found: u64,
-    },
+    PageId { page: u64, found: u64 },
     /// A page of a tree that is neither branch nor leaf.
     #[error("page {page} is no page of a tree (flags {flags:#x})")]
-    PageKind {
-        /// The page.
-        page: u64,
-        /// What its header says.
-        flags: u16,
-    },
+    PageKind { page: u64, flags: u16 },
     /// A page that claims more bytes than there are.
     #[error("page {page} reaches past the end")]
-    PageLength {
-        /// The page.
-        page: u64,
-    },
+    PageLength { page: u64 },
     /// A page that two others refer to, or reach into.
     #[error("page {page} is referred to twice")]
-    PageTwice {
-        /// The page.
-        page: u64,
-    },
+    PageTwice { page: u64 },
     /// A branch that leads nowhere.
     #[error("page {page} is a branch without elements")]
-    EmptyBranch {
-        /// The page.
-        page: u64,
-    },
+    EmptyBranch { page: u64 },
     /// An element, its key or its value lies outside of its page.
     #[error("element {element} of page {page} lies outside of the page")]
-    ElementBounds {
-        /// The page.
-        page: u64,
-        /// Counted from zero.
-        element: u16,
-    },
+    ElementBounds { page: u64, element: u16 },
     /// A key that is not greater than the one before it.
     #[error("element {element} of page {page} is out of order")]
-    KeyOrder {
-        /// The page.
-        page: u64,
-        /// Counted from zero.
-        element: u16,
-    },
+    KeyOrder { page: u64, element: u16 },
     /// The top level has something that is not a bucket.
     #[error("element {element} of page {page} is no bucket, and the top level has only buckets")]
-    NotABucket {
-        /// The page.
-        page: u64,
-        /// Counted from zero.
-        element: u16,
-    },
+    NotABucket { page: u64, element: u16 },
     /// A bucket inside a bucket, which etcd never makes.
     #[error("element {element} of page {page} is a bucket inside a bucket")]
-    NestedBucket {
-        /// The page.
-        page: u64,
-        /// Counted from zero.
-        element: u16,
-    },
+    NestedBucket { page: u64, element: u16 },
 }
 
 const MAGIC: u32 = 0xED0C_DAED;

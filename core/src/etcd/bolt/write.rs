@@ -10,38 +10,23 @@ use super::{FORMAT, HEADER, IS_BUCKET, MAGIC, META, META_PAGE, NO_FREELIST, fnv1
 
 /// Why a row was not written.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum WriteError {
     /// A row before any bucket.
     #[error("a row belongs into a bucket, and none was begun")]
     NoBucket,
     /// A bucket that was written before.
     #[error("bucket {bucket} was begun twice")]
-    BucketTwice {
-        /// Its name.
-        bucket: String,
-    },
+    BucketTwice { bucket: String },
     /// A key that is not greater than the one before it.
     #[error("a row of bucket {bucket} is out of order")]
-    Order {
-        /// The bucket.
-        bucket: String,
-    },
+    Order { bucket: String },
     /// bbolt takes 1 to 32768 bytes.
     #[error("bucket {bucket} cannot have a key of {length} bytes")]
-    KeyLength {
-        /// The bucket.
-        bucket: String,
-        /// Bytes of the key.
-        length: usize,
-    },
+    KeyLength { bucket: String, length: usize },
     /// bbolt takes less than 2 GiB.
     #[error("bucket {bucket} cannot have a value of {length} bytes")]
-    ValueLength {
-        /// The bucket.
-        bucket: String,
-        /// Bytes of the value.
-        length: usize,
-    },
+    ValueLength { bucket: String, length: usize },
 }
 
 const LONGEST_KEY: usize = 32768;
@@ -217,8 +202,8 @@ impl Sink for Writer {
 
 /// Why a row was not taken: of the row, or of whoever takes the pages.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum DrainError<E> {
-    /// The row.
     #[error(transparent)]
     Row(#[from] WriteError),
     /// What the taker says.

@@ -8,6 +8,7 @@ use crate::etcd::Revision;
 
 /// Why a member with this database and this log would not start, or would start and not work.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum Mismatch {
     /// Entries between them are gone; etcd panics.
     #[error(
@@ -15,7 +16,6 @@ pub enum Mismatch {
          is lost, or another one's"
     )]
     Behind {
-        /// By the database.
         applied: u64,
         /// Of the `.snap` file that is started from.
         start: u64,
@@ -25,12 +25,7 @@ pub enum Mismatch {
         "the database has applied raft's log up to {applied}, and the log ends at {last}: it is \
          cut, or another one's"
     )]
-    Ahead {
-        /// By the database.
-        applied: u64,
-        /// The last entry.
-        last: u64,
-    },
+    Ahead { applied: u64, last: u64 },
 }
 
 /// The newest revision that a member with this database and this log may have: that of the database,

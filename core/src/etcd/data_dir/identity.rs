@@ -52,62 +52,41 @@ const ADVERTISE: &str = "--initial-advertise-peer-urls";
 
 /// What is wrong with the flags.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum IdentityError {
-    /// Nothing in it.
     #[error("{flag} is empty; give {}", example(flag))]
-    Empty {
-        /// Which flag.
-        flag: &'static str,
-    },
+    Empty { flag: &'static str },
     /// A part without a name or without a URL.
     #[error("{CLUSTER}: `{part}` is not NAME=URL; write for example m0=http://10.0.0.1:2380")]
-    Shape {
-        /// The part.
-        part: String,
-    },
+    Shape { part: String },
     /// No URL that etcd takes.
     #[error("{flag}: `{url}` {why}; write SCHEME://HOST:PORT, for example http://10.0.0.1:2380")]
     Url {
-        /// Which flag.
         flag: &'static str,
-        /// The text.
         url: String,
         /// What is wrong with it.
         why: BadUrl,
     },
-    /// One URL twice.
     #[error("{flag} has {url} twice; give each peer URL once")]
-    UrlTwice {
-        /// Which flag.
-        flag: &'static str,
-        /// The URL.
-        url: String,
-    },
+    UrlTwice { flag: &'static str, url: String },
     /// Two members with one number.
     #[error(
         "{CLUSTER}: {first} and {second} have the same id {id}; change a peer URL or the token \
          (--initial-cluster-token)"
     )]
     IdTwice {
-        /// The number.
         id: MemberId,
-        /// A member.
         first: MemberName,
-        /// Another one.
         second: MemberName,
     },
     /// A number that means nobody.
     #[error("{CLUSTER}: the id of {name} is 0; change its peer URL or --initial-cluster-token")]
-    IdZero {
-        /// Which member.
-        name: MemberName,
-    },
+    IdZero { name: MemberName },
     /// The member itself is not there.
     #[error("{CLUSTER} has no {name}, which is --name; it has {}", names(.has))]
     NoOwnName {
         /// `--name`.
         name: MemberName,
-        /// Those that there are.
         has: Vec<MemberName>,
     },
     /// The two flags contradict each other.
@@ -118,17 +97,15 @@ pub enum IdentityError {
     OwnUrlsDiffer {
         /// `--name`.
         name: MemberName,
-        /// The one flag.
         advertised: Vec<String>,
-        /// The other one.
         listed: Vec<String>,
     },
 }
 
 /// Why a text is no peer URL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum BadUrl {
-    /// None, or another.
     #[error("has no scheme that etcd knows (http, https, unix, unixs)")]
     Scheme,
     /// Even a slash at the end is one.

@@ -56,6 +56,7 @@ pub struct Rebuilt {
 
 /// Why a member cannot be rebuilt.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum NotRebuilt {
     /// The log was all that there was.
     #[error("nothing was applied to its database")]
@@ -66,14 +67,8 @@ pub enum NotRebuilt {
     /// A database of long ago.
     #[error("its log is whole and begins after what its database has applied")]
     OldDatabase,
-    /// They are not of one member.
     #[error("its log is of member {log}, and its database of {database}")]
-    OtherMember {
-        /// By the log.
-        log: MemberId,
-        /// By the database.
-        database: MemberId,
-    },
+    OtherMember { log: MemberId, database: MemberId },
 }
 
 impl Salvage {

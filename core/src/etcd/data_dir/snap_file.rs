@@ -51,18 +51,14 @@ pub struct Position {
 
 /// Why a `.snap` file is not used. etcd puts such a file aside and takes the one before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum SnapDamage {
     /// Its message is malformed or a part is missing.
     #[error("its fields are malformed")]
     Malformed,
     /// The checksum is another.
     #[error("its bytes do not match their checksum: says {says:08x}, has {has:08x}")]
-    Checksum {
-        /// What it says.
-        says: u64,
-        /// What it is.
-        has: u32,
-    },
+    Checksum { says: u64, has: u32 },
 }
 
 /// What is in a file.

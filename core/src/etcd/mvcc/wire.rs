@@ -4,30 +4,21 @@ use thiserror::Error;
 
 /// Why bytes are not a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum WireError {
-    /// It ends within a field.
     #[error("it ends within field {field}")]
     Cut {
         /// The field; 0 if not even its number is whole.
         field: u64,
     },
-    /// A number of more than 64 bits.
     #[error("a number in it has more than 64 bits")]
     Number,
     /// A field of a number that protobuf does not allow.
     #[error("field {field} cannot be")]
-    Field {
-        /// The field.
-        field: u64,
-    },
+    Field { field: u64 },
     /// A field of another type than it has.
     #[error("field {field} is of wire type {found}")]
-    Type {
-        /// The field.
-        field: u64,
-        /// What it says.
-        found: u8,
-    },
+    Type { field: u64, found: u8 },
 }
 
 /// What is in a field.

@@ -14,6 +14,7 @@ use crate::sidecar::recovery::Order;
 
 /// How something is known.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum EvidenceSource {
     /// The members said so.
     #[error("what the members answered just now")]
@@ -21,25 +22,18 @@ pub enum EvidenceSource {
     /// The operator said so.
     #[error("condition {kind} of the Etcd: {status} ({reason}){}", since(at.as_ref()))]
     Condition {
-        /// Which condition.
         kind: &'static str,
-        /// Its status.
         status: String,
-        /// Its reason.
         reason: String,
-        /// Since when.
         at: Option<Time>,
     },
-    /// A field of the Etcd.
     #[error("{0} of the Etcd")]
     Field(&'static str),
-    /// The pods.
     #[error("pod {0}")]
     Pod(String),
     /// The images of the pods, or `status.upgrade`.
     #[error("the images of the pods, and status.upgrade of the Etcd")]
     Images,
-    /// A Lease.
     #[error("Lease {0}")]
     Lease(String),
     /// A Secret.
@@ -75,6 +69,7 @@ fn until(at: Option<&Time>) -> String {
 
 /// Something that is wrong, or good to know.
 #[derive(Clone, Debug, PartialEq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum Finding {
     /// Nothing can be read or written.
     #[error(
@@ -83,7 +78,6 @@ pub enum Finding {
         listed("; down: ", down)
     )]
     QuorumLost {
-        /// How many are up.
         up: usize,
         /// How many there are to be.
         wanted: usize,
@@ -108,13 +102,9 @@ pub enum Finding {
     /// A certificate is not good any more.
     #[error("the certificate {key} in Secret {secret} expired {} ago", age(Some(*at), *now))]
     CertificateExpired {
-        /// The Secret.
         secret: String,
-        /// The key in it.
         key: String,
-        /// When.
         at: Timestamp,
-        /// The present.
         now: Timestamp,
     },
     /// A certificate has to be renewed.
@@ -124,13 +114,9 @@ pub enum Finding {
         age(Some(*now), *at)
     )]
     CertificateExpires {
-        /// The Secret.
         secret: String,
-        /// The key in it.
         key: String,
-        /// When.
         at: Timestamp,
-        /// The present.
         now: Timestamp,
     },
     /// A Secret is gone.
@@ -138,12 +124,7 @@ pub enum Finding {
     SecretMissing(String),
     /// There is nothing usable where a certificate should be.
     #[error("key {key} of Secret {secret} holds no certificate")]
-    NoCertificate {
-        /// The Secret.
-        secret: String,
-        /// The key in it.
-        key: String,
-    },
+    NoCertificate { secret: String, key: String },
     /// Nothing was backed up for long.
     #[error(
         "backups are too old{}: {says}",
@@ -160,11 +141,8 @@ pub enum Finding {
     /// A member does not serve.
     #[error("member {name} does not serve: {why}; {}", spare_words(*spare))]
     MemberDown {
-        /// Which.
         name: MemberName,
-        /// Its pod.
         pod: String,
-        /// Why.
         why: String,
         /// How many more may fail.
         spare: usize,
@@ -174,7 +152,6 @@ pub enum Finding {
     UpgradeHalted {
         /// Why, as a word.
         reason: String,
-        /// Why.
         message: String,
     },
     /// The upgrade was refused.
@@ -204,20 +181,13 @@ pub enum Finding {
     },
     /// A pod is not ready, while its member serves.
     #[error("pod {pod} is not ready: {state}; its member serves")]
-    PodNotReady {
-        /// Which.
-        pod: String,
-        /// How it is.
-        state: String,
-    },
+    PodNotReady { pod: String, state: String },
     /// A member was told what to start with, by a recovery.
     #[error("member {member} is told to {order} {}: {}", by.words(), comes(*order, by))]
     RecoveryOrder {
         /// Which; its Lease is called so.
         member: String,
-        /// What it is told.
         order: Order,
-        /// By whom.
         by: OrderingTask,
     },
     /// A member is told something by a recovery that nobody can read.
@@ -227,39 +197,28 @@ pub enum Finding {
     RecoveryOrderUnreadable {
         /// Which; its Lease is called so.
         member: String,
-        /// Why.
         why: String,
     },
     /// A task came to nothing.
     #[error("{kind} {state}: {says}")]
     TaskFailed {
-        /// Its name.
         name: String,
         /// What it was to do.
         kind: &'static str,
         /// `Failed` or `Rejected`.
         state: String,
-        /// Why.
         says: String,
     },
     /// Members run different releases, and no upgrade accounts for it.
     #[error("members run {} and no upgrade is under way", versions(found))]
-    VersionsDiffer {
-        /// Which.
-        found: Vec<Version>,
-    },
+    VersionsDiffer { found: Vec<Version> },
     /// A release that loses data.
     #[error(
         "members run {version}, a bad release: {} (etcd issue {})",
         why.what,
         why.issue
     )]
-    KnownBad {
-        /// Which.
-        version: Version,
-        /// What goes wrong.
-        why: KnownBad,
-    },
+    KnownBad { version: Version, why: KnownBad },
     /// There are warnings about volumes.
     #[error("there are warnings about volumes: {0}")]
     Volumes(String),
@@ -275,10 +234,7 @@ pub enum Finding {
          notification; from 1.35 on it also fails some watches",
         versions(found)
     )]
-    NoConsistentList {
-        /// The releases.
-        found: Vec<Version>,
-    },
+    NoConsistentList { found: Vec<Version> },
     /// It is going.
     #[error("the Etcd is being deleted")]
     Deleting,
@@ -296,21 +252,14 @@ pub enum Finding {
     UpgradeWaiting {
         /// For what, as a word.
         reason: String,
-        /// For what.
         message: String,
-        /// Since when.
         from: Option<Time>,
         /// Until when that is no wonder.
         to: Option<Time>,
     },
     /// The operator waits for something else.
     #[error("the operator waits{}: {says}", since(Some(from)))]
-    OperatorWaiting {
-        /// For what.
-        says: String,
-        /// Since when.
-        from: Time,
-    },
+    OperatorWaiting { says: String, from: Time },
     /// A person has acknowledged the halt.
     #[error("the halt of the upgrade is acknowledged; the operator has yet to take it up")]
     Acknowledged,
@@ -489,7 +438,6 @@ pub enum OrderingTask {
 }
 
 impl OrderingTask {
-    /// In words.
     pub(super) fn words(&self) -> String {
         match self {
             Self::UnderWay(task) => format!("by EtcdOpsTask {task}, which is under way"),

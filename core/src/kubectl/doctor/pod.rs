@@ -2,7 +2,6 @@
 
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodStatus};
 
-/// How a pod is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum PodState {
     /// As it should be.
@@ -21,7 +20,6 @@ impl PodState {
     }
 }
 
-/// How a pod is.
 pub(super) fn state(pod: &Pod) -> PodState {
     let nothing = PodStatus::default();
     let status = pod.status.as_ref().unwrap_or(&nothing);

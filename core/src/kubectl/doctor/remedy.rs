@@ -23,9 +23,7 @@ pub struct Act {
 /// The Etcd that commands are about.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Target<'a> {
-    /// Its namespace.
     pub(super) namespace: &'a str,
-    /// Its name.
     pub(super) name: &'a str,
 }
 

@@ -9,6 +9,7 @@ use crate::problem::Diagnostic;
 
 /// A reason against an upgrade.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum UpgradeBlocker {
     /// The object makes no sense to us.
     #[error("the Etcd cannot be read: {0}")]
@@ -37,13 +38,11 @@ pub enum UpgradeBlocker {
     /// A condition is not as it has to be.
     #[error("{kind} is {status} ({reason}): {message}")]
     Condition {
-        /// Its name.
         kind: String,
         /// `True`, `False` or `Unknown`.
         status: String,
         /// Why, as a word.
         reason: String,
-        /// Why.
         message: String,
     },
     /// The operator has refused it.
@@ -61,9 +60,7 @@ pub enum UpgradeBlocker {
         reason: String,
         /// Why, with a remedy.
         message: String,
-        /// The Etcd.
         name: String,
-        /// Its namespace.
         namespace: String,
     },
     /// The operator waits.
@@ -71,7 +68,6 @@ pub enum UpgradeBlocker {
     Waiting {
         /// For what, as a word.
         reason: String,
-        /// For what.
         message: String,
     },
     /// There is no StatefulSet.
@@ -79,12 +75,7 @@ pub enum UpgradeBlocker {
     NoStatefulSet(String),
     /// Pods are missing.
     #[error("{found} of {wanted} pods are there")]
-    PodsMissing {
-        /// How many are there.
-        found: usize,
-        /// How many should be.
-        wanted: i64,
-    },
+    PodsMissing { found: usize, wanted: i64 },
     /// A pod is not ready.
     #[error("pod {0} is not ready")]
     PodNotReady(String),
@@ -93,18 +84,10 @@ pub enum UpgradeBlocker {
     PodLeaving(String),
     /// Members run different releases, and no upgrade accounts for it.
     #[error("members run {} and no upgrade is under way", versions.join(" and "))]
-    VersionsDiffer {
-        /// Which.
-        versions: Vec<String>,
-    },
+    VersionsDiffer { versions: Vec<String> },
     /// It could not be found out.
     #[error("{what} could not be read: {why}")]
-    Unknown {
-        /// What.
-        what: &'static str,
-        /// Why.
-        why: String,
-    },
+    Unknown { what: &'static str, why: String },
 }
 
 /// For programs.

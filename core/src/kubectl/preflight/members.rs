@@ -15,7 +15,6 @@ use crate::kubectl::table::Cell;
 use crate::operator::status::Lookup;
 use crate::upgrade::ShownPhase;
 
-/// A member.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub(super) struct Member {
     name: String,

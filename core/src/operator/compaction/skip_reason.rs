@@ -4,11 +4,10 @@ use thiserror::Error;
 
 /// Why snapshots are not compacted now.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum SkipReason {
-    /// The Etcd is being deleted.
     #[error("the Etcd is being deleted")]
     Leaves,
-    /// It has no backups.
     #[error("the Etcd has no backups that leases tell of")]
     NoBackups,
     /// Nothing can be made from it.
@@ -19,18 +18,12 @@ pub enum SkipReason {
     NoFullSnapshot(String),
     /// A lease that says something else.
     #[error("lease {lease} is held by {holder:?}, which is no revision")]
-    Odd {
-        /// Which.
-        lease: String,
-        /// What it says.
-        holder: String,
-    },
+    Odd { lease: String, holder: String },
     /// There is little to be gained.
     #[error("{events} events since the last full snapshot, {threshold} make a compaction")]
     FewEvents {
         /// Since the last full snapshot.
         events: u64,
-        /// From how many on.
         threshold: u64,
     },
     /// It is being done.

@@ -206,7 +206,7 @@ mod tests {
     fn during_a_roll_changes_are_gathered_for_less_than_five_seconds() {
         let (before, after) = (
             status_with("True", "Rolling", 3),
-            said("True", "Rolling", 2),
+            status_with("True", "Rolling", 2),
         );
         let of = |rolling, now| StatusWrite::of(Some(&before), &after, rolling, at(0), at(now));
         let StatusWrite::At(until) = of(true, 0) else {

@@ -12,15 +12,11 @@ use crate::problem::Diagnostic as _;
 
 /// Why a task was not done. What it displays is the `cause` in the status.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum TaskFailure {
     /// There is no such Etcd.
     #[error("there is no Etcd {namespace}/{name}; make a task that names one of its namespace")]
-    EtcdMissing {
-        /// The namespace.
-        namespace: String,
-        /// The name.
-        name: String,
-    },
+    EtcdMissing { namespace: String, name: String },
     /// The object is not one of ours.
     #[error("the Etcd cannot be read ({0}); repair it, or run the release of druid that wrote it")]
     EtcdUnreadable(String),
@@ -41,7 +37,6 @@ pub enum TaskFailure {
     /// The Etcd is not ready.
     #[error("condition Ready of Etcd {name} is {status}{why}; make a new task when it is True")]
     NotReady {
-        /// Which.
         name: String,
         /// `False`, `Unknown`, or `not there yet`.
         status: String,
@@ -70,17 +65,11 @@ pub enum TaskFailure {
     Object {
         /// What was to be done with it.
         what: String,
-        /// Why not.
         why: String,
     },
     /// The port of the sidecar is none.
     #[error("spec.backup.port {port} of Etcd {name} is no port; set one from 1 to 65535")]
-    Port {
-        /// Which Etcd.
-        name: String,
-        /// What it says.
-        port: i64,
-    },
+    Port { name: String, port: i64 },
     /// The live StatefulSet does not say who signs the sidecar's certificate.
     #[error("{0}; wait until the Etcd is reconciled, or repair spec.backup.tls")]
     CaUnnamed(String),
@@ -89,31 +78,16 @@ pub enum TaskFailure {
     CaUnknown(String),
     /// That Secret cannot be read.
     #[error("Secret {secret} with the CA of the sidecar: {why}; restore it")]
-    CaSecret {
-        /// Which.
-        secret: String,
-        /// Why.
-        why: String,
-    },
+    CaSecret { secret: String, why: String },
     /// It has no certificate.
     #[error(
         "Secret {secret} has no key {keys}; put the CA of the sidecar there, or name its key in \
          spec.backup.tls.tlsCASecretRef.dataKey"
     )]
-    CaKey {
-        /// Which.
-        secret: String,
-        /// What was looked for.
-        keys: String,
-    },
+    CaKey { secret: String, keys: String },
     /// What is there is no certificate.
     #[error("Secret {secret}: {why}; it must be a CA certificate in PEM")]
-    CaCertificate {
-        /// Which.
-        secret: String,
-        /// Why.
-        why: String,
-    },
+    CaCertificate { secret: String, why: String },
     /// The newest backups are not known.
     #[error("what the backups cover is not known ({0}); see whether the sidecar reaches the store")]
     BackupsUnknown(String),
@@ -126,7 +100,6 @@ pub enum TaskFailure {
          it: {wanted} is too far; take a delta snapshot first, or choose a lower compactionRevision"
     )]
     Uncovered {
-        /// What was asked for.
         wanted: i64,
         /// The newest revision in the backups.
         covered: i64,
@@ -153,12 +126,7 @@ pub enum TaskFailure {
     #[error(
         "the cluster is at revision {present}, {wanted} is yet to come; choose a lower compactionRevision"
     )]
-    Ahead {
-        /// What was asked for.
-        wanted: i64,
-        /// What it is at.
-        present: i64,
-    },
+    Ahead { wanted: i64, present: i64 },
     /// No backup tells how old a revision is.
     #[error(
         "only backups tell how old a revision is, and the Etcd has no spec.backup.store; set a \
@@ -190,7 +158,6 @@ pub enum TaskFailure {
     Step {
         /// What was to be done.
         step: String,
-        /// Why not.
         why: String,
     },
     /// The Job that compacts snapshots cannot be made of the Etcd.
@@ -201,22 +168,14 @@ pub enum TaskFailure {
     JobTaken(String),
     /// What became of it is not known.
     #[error("Job {job}: {why}; see whether the API server is well")]
-    JobUnknown {
-        /// Which.
-        job: String,
-        /// Why not.
-        why: String,
-    },
+    JobUnknown { job: String, why: String },
     /// It has failed.
     #[error(
         "Job {job} has failed ({why}); see its pod's log: kubectl logs job/{job} -n {namespace}"
     )]
     JobFailed {
-        /// Which.
         job: String,
-        /// In which namespace.
         namespace: String,
-        /// What Kubernetes says.
         why: String,
     },
     /// It has ended well, and made nothing.
@@ -224,12 +183,7 @@ pub enum TaskFailure {
         "the Job that began at {began} has ended well and made no snapshot: {newest} was there before, and \
          deltas follow it; see whether the Job and the sidecars use the same store"
     )]
-    NotCompacted {
-        /// The newest full snapshot.
-        newest: String,
-        /// When the Job began.
-        began: Timestamp,
-    },
+    NotCompacted { newest: String, began: Timestamp },
     /// The members cannot be asked.
     #[error("the members cannot be asked: {0}; see the conditions of the Etcd")]
     Members(String),
@@ -259,23 +213,13 @@ pub enum TaskFailure {
         "failed to create snapshot, status code: {status}{}; see the log of the container \
          backup-restore of the leading member", describe(.text)
     )]
-    NotTaken {
-        /// The HTTP status.
-        status: u16,
-        /// What it says.
-        text: String,
-    },
+    NotTaken { status: u16, text: String },
     /// The sidecar says yes and does not name what was wanted.
     #[error(
         "the sidecar answered 200 with something that is no {wanted} snapshot: {text:?}; see whether \
          spec.backup.port leads to the container backup-restore"
     )]
-    NotNamed {
-        /// Of which kind.
-        wanted: &'static str,
-        /// What it said.
-        text: String,
-    },
+    NotNamed { wanted: &'static str, text: String },
 }
 
 impl TaskFailure {

@@ -42,7 +42,6 @@ pub struct Task {
     pub finalizer: bool,
     /// How far it is.
     pub stage: Stage,
-    /// Its status.
     pub(super) status: EtcdOpsTaskStatus,
 }
 

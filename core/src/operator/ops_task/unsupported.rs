@@ -6,6 +6,7 @@ use crate::api::names;
 
 /// Why a task cannot be done, whatever its Etcd.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum Unsupported {
     /// The object is not one of ours.
     #[error(
@@ -45,9 +46,7 @@ pub enum Unsupported {
     /// How far to compact makes no sense.
     #[error("spec.config.onDemandMaintenance.{field} is {text:?}; {remedy}")]
     Target {
-        /// Which field.
         field: &'static str,
-        /// What it says.
         text: String,
         /// What it has to be.
         remedy: &'static str,
@@ -57,12 +56,7 @@ pub enum Unsupported {
         "spec.config.recoverFromQuorumLoss.{field} is {text:?}; make a task with a time such as 90s or \
          5m"
     )]
-    Patience {
-        /// Which field.
-        field: &'static str,
-        /// What it says.
-        text: String,
-    },
+    Patience { field: &'static str, text: String },
     /// Nobody has confirmed that it is to be done.
     #[error(
         "the task has no annotation {}: \"true\": whoever wants the cluster to go on without what may \

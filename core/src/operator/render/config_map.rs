@@ -50,7 +50,6 @@ pub fn file_checksum(file: &str) -> String {
     })
 }
 
-/// The file.
 fn file(spec: &Spec, release: Release) -> String {
     let config = &spec.config;
     let client = scheme(config.client_ca.is_some());

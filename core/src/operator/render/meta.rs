@@ -7,7 +7,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use super::spec::Identity;
 use crate::api::names;
 
-/// Labels.
 pub(super) type Labels = BTreeMap<String, String>;
 
 /// The labels by which all objects of an owner are found.

@@ -9,13 +9,11 @@ use crate::api::names;
 
 /// Why an object is not the Etcd's.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum NotOwned {
     /// Another one controls it.
     #[error("it belongs to {owner}: delete it, or make the Etcd under another name")]
-    Owned {
-        /// Its kind and name.
-        owner: String,
-    },
+    Owned { owner: String },
     /// Nobody does, and it is not labelled as the Etcd's.
     #[error(
         "somebody else made it: delete it, make the Etcd under another name, or label it \

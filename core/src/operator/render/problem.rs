@@ -9,23 +9,17 @@ use crate::problem::Diagnostic;
 
 /// Something in an object that the API server admits and that cannot work.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum SpecError {
     /// The object was never stored: it has no uid or no namespace.
     #[error("{field} is missing")]
-    NotStored {
-        /// Which.
-        field: &'static str,
-    },
+    NotStored { field: &'static str },
     /// The name cannot be that of a Service.
     #[error("metadata.name `{name}` cannot be part of the name of a Service")]
-    Name {
-        /// The name.
-        name: String,
-    },
+    Name { name: String },
     /// A label with the name would be too long.
     #[error("metadata.name `{name}` has {} characters, and {most} are possible", name.len())]
     NameTooLong {
-        /// The name.
         name: String,
         /// The longest that there can be.
         most: usize,
@@ -33,7 +27,6 @@ pub enum SpecError {
     /// A label with a member's name would be too long.
     #[error("the name of member `{member}` has {} characters, and {most} are possible", member.len())]
     MemberNameTooLong {
-        /// The member.
         member: String,
         /// The longest that there can be.
         most: usize,
@@ -41,71 +34,41 @@ pub enum SpecError {
     /// A number that is too small or too large.
     #[error("{field} is {found}, and has to be from {least} to {most}")]
     Number {
-        /// Which.
         field: &'static str,
-        /// What it is.
         found: i64,
-        /// The smallest.
         least: i64,
-        /// The largest.
         most: i64,
     },
     /// Two ports of one pod are the same.
     #[error("{one} and {other} are both port {port}")]
     SamePort {
-        /// One field.
         one: &'static str,
-        /// The other.
         other: &'static str,
-        /// The port.
         port: u16,
     },
     /// No quantity, or not more than nothing.
     #[error("{field} is `{found}`, which is no quantity above 0")]
-    Quantity {
-        /// Which.
-        field: &'static str,
-        /// What it is.
-        found: String,
-    },
+    Quantity { field: &'static str, found: String },
     /// No length of time.
     #[error("{field} is `{found}`, which is no length of time")]
-    Duration {
-        /// Which.
-        field: &'static str,
-        /// What it is.
-        found: String,
-    },
+    Duration { field: &'static str, found: String },
     /// A word that this release does not know.
     #[error("{field} is `{found}`, and has to be one of {}", allowed.join(", "))]
     Word {
-        /// Which.
         field: &'static str,
-        /// What it is.
         found: String,
-        /// What it may be.
         allowed: &'static [&'static str],
     },
     /// A storage provider that nobody knows.
     #[error("{field} is `{found}`, which is no storage provider")]
-    Provider {
-        /// Which.
-        field: &'static str,
-        /// What it is.
-        found: String,
-    },
+    Provider { field: &'static str, found: String },
     /// A reference to a Secret that names none.
     #[error("{field} names no Secret")]
-    NoSecret {
-        /// Which.
-        field: &'static str,
-    },
+    NoSecret { field: &'static str },
     /// A store without credentials.
     #[error("{field} names no Secret, and provider {provider} needs credentials")]
     NoCredentials {
-        /// Which.
         field: &'static str,
-        /// The provider.
         provider: &'static str,
     },
     /// Two stores with credentials of which a container can have one.
@@ -113,35 +76,23 @@ pub enum SpecError {
         "{one} and {other} name different Secrets, and one container has {provider} credentials of one"
     )]
     TwoCredentials {
-        /// One field.
         one: &'static str,
-        /// The other.
         other: &'static str,
-        /// Whose credentials.
         provider: &'static str,
     },
     /// A store without a bucket.
     #[error("{field} is missing")]
-    NoContainer {
-        /// Which.
-        field: &'static str,
-    },
+    NoContainer { field: &'static str },
     /// A volume, a mount or a variable in the place of one that pods have anyway.
     #[error("{field} has `{name}`, which the pods have anyway")]
     Taken {
-        /// Which.
         field: &'static str,
         /// Its name, or its path.
         name: String,
     },
     /// A URL that etcd does not start with.
     #[error("{field} has `{found}`, which is no URL of a host and a port")]
-    Url {
-        /// Which.
-        field: &'static str,
-        /// What it is.
-        found: String,
-    },
+    Url { field: &'static str, found: String },
     /// Something that takes pods of our own.
     #[error(
         "members that somebody else runs are neither maintained, recovered nor joined to another cluster"
@@ -160,55 +111,35 @@ pub enum SpecError {
     JoinUnfinished,
     /// A Secret that is referred to is not there.
     #[error("Secret `{name}`, which {field} names, is not there")]
-    SecretMissing {
-        /// Which.
-        field: &'static str,
-        /// The Secret.
-        name: String,
-    },
+    SecretMissing { field: &'static str, name: String },
     /// A Local store in a directory of the node where the operator's configuration allows none.
     #[error(
         "{field} and the bucket lead to the directory {path} of a node, and Local stores may be {}",
         places(allowed)
     )]
     HostPath {
-        /// Which.
         field: &'static str,
-        /// The directory.
         path: String,
         /// Below which there may be some.
         allowed: Vec<String>,
     },
     /// Fewer members are to wake up than the cluster has, and most of them have to run.
     #[error("spec.replicas is {replicas}, and the cluster has {members} members")]
-    FewerThanMembers {
-        /// What is asked for.
-        replicas: u16,
-        /// How many there are.
-        members: u16,
-    },
+    FewerThanMembers { replicas: u16, members: u16 },
     /// Volumes cannot become smaller.
     #[error("spec.storageCapacity is {wanted}, and PersistentVolumeClaim {claim} asks for {has}")]
     VolumeSmaller {
-        /// The claim.
         claim: String,
-        /// What it asks for.
         has: String,
-        /// What is asked for.
         wanted: String,
     },
     /// A series of etcd that the operator has no image of.
     #[error("etcd {series} is asked for, and the operator's image vector has no release of it")]
-    NoImage {
-        /// Which.
-        series: Minor,
-    },
+    NoImage { series: Minor },
     /// A volume that does not grow.
     #[error("PersistentVolumeClaim {claim} does not grow to {wanted}: {why}")]
     VolumeStays {
-        /// The claim.
         claim: String,
-        /// What is asked for.
         wanted: String,
         /// What the API server says.
         why: String,
@@ -358,47 +289,33 @@ const PROVIDERS: &str = "S3, ABS, GCS, Swift, OSS, ECS, OCS, Local";
 
 /// Something in an object that can be done and is hardly meant.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum Notice {
     /// An even number of members survives no more failures than one less.
     #[error(
         "spec.replicas is {members}, which survives as many failures as {}: use an odd number",
         members - 1
     )]
-    EvenMembers {
-        /// How many.
-        members: u16,
-    },
+    EvenMembers { members: u16 },
     /// The database may grow beyond its volume.
     #[error(
         "spec.etcd.quota {quota} is not below spec.storageCapacity {capacity}: the volume fills up \
          before etcd says so; lower the quota"
     )]
     QuotaAboveCapacity {
-        /// The quota.
         quota: String,
         /// The size of the volume.
         capacity: String,
     },
     /// Weekday 7, which some programs take for Sunday and others for an error.
     #[error("{field} has weekday 7, which etcd-backup-restore refuses: use * or 1 to 6")]
-    Weekday7 {
-        /// Which.
-        field: &'static str,
-    },
+    Weekday7 { field: &'static str },
     /// Snapshots are configured and there is no store.
     #[error("{field} has no effect: there is no spec.backup.store")]
-    NoStore {
-        /// Which.
-        field: &'static str,
-    },
+    NoStore { field: &'static str },
     /// An address for a member that there is not.
     #[error("{field} has member `{member}`, and there is none of that name")]
-    NoSuchMember {
-        /// Which.
-        field: &'static str,
-        /// Its name.
-        member: String,
-    },
+    NoSuchMember { field: &'static str, member: String },
 }
 
 /// One or more problems, in one sentence each with its remedy.
@@ -406,7 +323,6 @@ pub enum Notice {
 pub struct SpecErrors(pub Vec<SpecError>);
 
 impl SpecErrors {
-    /// The one.
     pub(super) fn one(problem: SpecError) -> Self {
         Self(vec![problem])
     }

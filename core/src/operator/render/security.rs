@@ -12,7 +12,6 @@ use super::store::mount;
 /// The user and the group of containers that do not run as root.
 pub(super) const NONROOT: i64 = 65532;
 
-/// Of a pod.
 pub(super) fn of_pod(user: User) -> PodSecurityContext {
     let (id, policy) = match user {
         User::Nonroot => (NONROOT, Some("OnRootMismatch".to_owned())),

@@ -22,7 +22,6 @@ pub(super) const PEER_SERVICE: &str = "PEER_SERVICE";
 /// The variable that a sidecar which asks for certificates has.
 pub const CLIENT_CA: &str = "SERVER_CLIENT_CA";
 
-/// Renders it.
 pub(super) fn container(spec: &Spec, pods: &Pods, inputs: &RenderInputs<'_>) -> Container {
     let mut container = Container {
         args: Some(arguments(spec, pods)),

@@ -91,7 +91,6 @@ pub(super) struct Fields {
     pub(super) secret: &'static str,
 }
 
-/// That of an Etcd.
 pub(super) const ETCD: Fields = Fields {
     container: "spec.backup.store.container",
     provider: "spec.backup.store.provider",

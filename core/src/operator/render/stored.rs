@@ -90,7 +90,6 @@ pub fn drift<T: serde::Serialize>(
 /// What people give their pods, as parts of paths. It is rendered as they have written it.
 const GIVEN: [&str; 4] = ["/env/", "/tolerations/", "/volumeMounts/", "/volumes/"];
 
-/// Quantities in it.
 const QUANTITIES: [&str; 3] = ["/divisor", "/sizeLimit", "/storage"];
 
 /// Whether something that people give their pods is only stored in another form: what says nothing is left

@@ -9,7 +9,6 @@ use crate::etcd::cluster::{Answer, ClusterState, Status};
 use crate::etcd::health::Unhealthy;
 use crate::etcd::member::MemberName;
 
-/// A member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Member {
     pub(super) name: MemberName,
@@ -195,7 +194,6 @@ fn silent(
     }
 }
 
-/// As they are written.
 pub(super) fn written(
     members: &[Member],
     before: &[EtcdMember],

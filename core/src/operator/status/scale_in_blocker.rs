@@ -10,6 +10,7 @@ use crate::upgrade::MemberProblem;
 
 /// Why no member leaves now. It is reconciled again by itself.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum ScaleInBlocker {
     /// The Etcd is left as it is.
     #[error("reconciliation of its spec is suspended")]
@@ -32,7 +33,6 @@ pub enum ScaleInBlocker {
     /// A member that stays is not well.
     #[error("{member}, which stays, {problem}")]
     Unwell {
-        /// Which.
         member: MemberName,
         /// What is wrong with it.
         problem: MemberProblem,
@@ -42,12 +42,7 @@ pub enum ScaleInBlocker {
     SnapshotTaking(String),
     /// The snapshot before it could not be taken.
     #[error("the snapshot {name} failed: {why}")]
-    SnapshotFailed {
-        /// What it is called.
-        name: String,
-        /// Why.
-        why: String,
-    },
+    SnapshotFailed { name: String, why: String },
     /// Members do not hold the same data.
     #[error("members hold different data at revision {0}")]
     DataDiffers(i64),
@@ -57,11 +52,8 @@ pub enum ScaleInBlocker {
     /// Too few members would be left that serve.
     #[error("without {member}, {serve} of {voters} members would serve, which is no majority")]
     Quorum {
-        /// Whose turn it is.
         member: MemberName,
-        /// How many would serve.
         serve: usize,
-        /// How many would vote.
         voters: usize,
     },
 }

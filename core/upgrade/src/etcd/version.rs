@@ -379,6 +379,7 @@ const PROGRESS: &[Version] = &[Version::new(3, 4, 31), Version::new(3, 5, 13)];
 
 /// Why a step from one release to another is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum StepRefusal {
     /// A series that the table does not know.
     #[error("etcd {0} is not a series that druid knows")]
@@ -386,7 +387,6 @@ pub enum StepRefusal {
     /// More than one series at once: a 3.6 member makes every 3.4 member panic.
     #[error("{from} -> {to} skips a series, which etcd does not survive")]
     SkipsMinor {
-        /// Where the cluster is.
         from: Version,
         /// Where it was asked to go.
         to: Version,
@@ -402,7 +402,6 @@ pub enum StepRefusal {
     /// The cluster runs too early a patch to leave its series this way.
     #[error("{from} cannot go to etcd {to}: it takes at least {floor}")]
     SourceTooOld {
-        /// Where the cluster is.
         from: Version,
         /// Where it was asked to go.
         to: Version,
@@ -412,7 +411,6 @@ pub enum StepRefusal {
     /// The target patch is too early to arrive on.
     #[error("{from} cannot go to {to}: the first release fit for it is {floor}")]
     TargetTooOld {
-        /// Where the cluster is.
         from: Version,
         /// Where it was asked to go.
         to: Version,

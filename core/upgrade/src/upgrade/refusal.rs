@@ -9,6 +9,7 @@ use crate::problem::{Diagnostic, Severity};
 
 /// A reason not to begin.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum Refusal {
     /// The step itself is not allowed.
     #[error("{0}")]
@@ -16,25 +17,17 @@ pub enum Refusal {
     /// Members run different releases.
     #[error("{member} runs {found} and others run {expected}")]
     VersionSkew {
-        /// The odd one out.
         member: MemberName,
-        /// What it runs.
         found: Version,
         /// What the cluster is to be upgraded from.
         expected: Version,
     },
     /// A member does not answer.
     #[error("{member} does not answer: {why}")]
-    MemberUnreachable {
-        /// Which.
-        member: MemberName,
-        /// What went wrong.
-        why: String,
-    },
+    MemberUnreachable { member: MemberName, why: String },
     /// A member answers but says that it cannot serve.
     #[error("{member} is not ready: {why}")]
     MemberNotReady {
-        /// Which.
         member: MemberName,
         /// What its `/readyz` says.
         why: String,
@@ -47,31 +40,22 @@ pub enum Refusal {
     MemberCountMismatch {
         /// How many the member list has.
         listed: usize,
-        /// How many were asked.
         given: usize,
         /// Those in the list that were not asked, by name or number.
         absent: Vec<String>,
     },
     /// A member that does not vote.
     #[error("{member} is a learner")]
-    LearnerPresent {
-        /// Which.
-        member: MemberName,
-    },
+    LearnerPresent { member: MemberName },
     /// Nobody leads, members disagree, or the leader changed while we watched.
     #[error("there is no stable leader: {why}")]
-    NoStableLeader {
-        /// Which of those.
-        why: String,
-    },
+    NoStableLeader { why: String },
     /// A member is behind.
     #[error("{member} is {behind} raft entries behind (at most {allowed} allowed)")]
     RaftLag {
-        /// Which.
         member: MemberName,
         /// Entries committed and not applied by it.
         behind: u64,
-        /// The limit.
         allowed: u64,
     },
     /// An alarm is raised.
@@ -79,13 +63,11 @@ pub enum Refusal {
     AlarmActive {
         /// By whom; [`MemberId::NOBODY`] if the cluster does not say.
         member: MemberId,
-        /// Which.
         kind: AlarmKind,
     },
     /// Members hold different data.
     #[error("HashKV at revision {revision} differs: {hashes}")]
     HashMismatch {
-        /// Where they were compared.
         revision: i64,
         /// Each member and its hash, as text.
         hashes: String,
@@ -96,11 +78,8 @@ pub enum Refusal {
         MAX_QUOTA_PERCENT
     )]
     QuotaHeadroom {
-        /// Which.
         member: MemberName,
-        /// Bytes used.
         db_size: u64,
-        /// Bytes allowed.
         quota: u64,
     },
     /// Authentication is on.
@@ -108,28 +87,20 @@ pub enum Refusal {
     AuthEnabled,
     /// etcd's own downgrade is under way.
     #[error("{member} says that etcd's own downgrade job is enabled")]
-    DowngradeInProgress {
-        /// Which.
-        member: MemberName,
-    },
+    DowngradeInProgress { member: MemberName },
     /// The configuration has a key that the target refuses or silently ignores.
     #[error("configuration key `{key}`: {why}")]
     ConfigKeyUnsupported {
-        /// Which.
         key: String,
         /// What the target does with it.
         why: String,
-        /// What to write instead.
         remedy: String,
     },
     /// The cluster version is not that of the members.
     #[error("{member} says cluster version {}, and its members run {expected}", found_or_none(*found))]
     ClusterVersionUnexpected {
-        /// Which.
         member: MemberName,
-        /// What it says.
         found: Option<Minor>,
-        /// What it should say.
         expected: Minor,
     },
     /// Nobody could verify the snapshot that an upgrade begins with.
@@ -140,7 +111,6 @@ pub enum Refusal {
         "the database of {member} still has the removed member {id}, which etcd 3.6 brings back"
     )]
     ZombieMember {
-        /// Whose database.
         member: MemberName,
         /// The one that is too many.
         id: MemberId,
@@ -149,35 +119,21 @@ pub enum Refusal {
     #[error(
         "the database of {member} does not say that member {id} votes, and etcd 3.6 goes by it"
     )]
-    PromotionLost {
-        /// Whose database.
-        member: MemberName,
-        /// The voter.
-        id: MemberId,
-    },
+    PromotionLost { member: MemberName, id: MemberId },
     /// The member list has a learner as a voter.
     #[error(
         "{member} is listed as a voter and is a learner to raft: it never votes, and cannot be promoted"
     )]
-    LearnerFlagLost {
-        /// The learner.
-        member: MemberName,
-        /// Its number.
-        id: MemberId,
-    },
+    LearnerFlagLost { member: MemberName, id: MemberId },
     /// Raft and the member list differ in another way.
     #[error("the raft of {member} counts other members than the member list has")]
-    RaftMembersDiffer {
-        /// Whose raft.
-        member: MemberName,
-    },
+    RaftMembersDiffer { member: MemberName },
     /// Something is left of the v2 API.
     #[error(
         "the {} of {member} has data of the v2 API, with which etcd 3.6 does not start",
         if *in_log { "write-ahead log" } else { "raft snapshot" }
     )]
     V2Data {
-        /// Where.
         member: MemberName,
         /// Whether there are requests since the last raft snapshot, so that the next one may be clean.
         in_log: bool,

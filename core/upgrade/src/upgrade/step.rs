@@ -108,102 +108,62 @@ pub struct Wait {
 
 /// What is waited for.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum WaitReason {
     /// A person has paused it.
     #[error("paused")]
     Paused,
     /// It was asked to pause after so many members.
     #[error("paused after {replaced} of {members} members, as asked")]
-    PausedAfter {
-        /// Members on the target.
-        replaced: usize,
-        /// All members.
-        members: usize,
-    },
+    PausedAfter { replaced: usize, members: usize },
     /// It was asked to hold the last member.
     #[error("{member} is the last one and is held, as asked: until it goes, the way back is free")]
-    HeldLast {
-        /// The last one.
-        member: MemberName,
-    },
+    HeldLast { member: MemberName },
     /// The preflight could not find something out.
     #[error("preflight could not find out: {}", .0.join("; "))]
     PreflightUnknown(Vec<String>),
     /// The snapshot was asked for, and others are at work.
     #[error("snapshot {name} waits for its turn: {what}")]
-    SnapshotQueued {
-        /// Its name.
-        name: String,
-        /// What it waits for.
-        what: String,
-    },
-    /// The snapshot is being taken.
+    SnapshotQueued { name: String, what: String },
     #[error("snapshot {0} is being taken")]
     SnapshotTaking(String),
-    /// The snapshot is being verified.
     #[error("snapshot {0} is being verified")]
     SnapshotVerifying(String),
     /// The snapshot was refused; it will be asked for again. Not a failed attempt.
     #[error("snapshot {name} was rejected ({why}) and will be asked for again")]
-    SnapshotRejected {
-        /// Its name.
-        name: String,
-        /// Why.
-        why: String,
-    },
+    SnapshotRejected { name: String, why: String },
     /// A member that we restarted has not gone down yet.
     #[error("{member} is being restarted")]
-    GoingDown {
-        /// Which.
-        member: MemberName,
-    },
+    GoingDown { member: MemberName },
     /// A member that we restarted is not back yet.
     #[error("{member} is coming up on {version}: {problem}")]
     ComingUp {
-        /// Which.
         member: MemberName,
-        /// On what.
         version: Version,
-        /// What is missing.
         problem: MemberProblem,
     },
     /// A member that we restarted waits for a node, a volume or an image.
     #[error("{member} has not started: {what}")]
-    NotStarted {
-        /// Which.
-        member: MemberName,
-        /// What it waits for.
-        what: String,
-    },
+    NotStarted { member: MemberName, what: String },
     /// A member is not well, and not by our hand.
     #[error("{member} {problem}")]
     Unhealthy {
-        /// Which.
         member: MemberName,
-        /// What is wrong.
         problem: MemberProblem,
     },
-    /// The members' data could not be compared.
     #[error("the members' data could not be compared: {0}")]
     NotComparable(String),
-    /// The member list could not be read.
     #[error("the member list could not be read: {0}")]
     MembershipUnknown(String),
     /// The member list is not that of the platform.
     #[error("the cluster has {listed} members and {expected} are to run")]
-    MembershipDiffers {
-        /// In the list.
-        listed: usize,
-        /// On the platform.
-        expected: usize,
-    },
+    MembershipDiffers { listed: usize, expected: usize },
     /// Whether there are alarms could not be found out.
     #[error("the alarms could not be read: {0}")]
     AlarmsUnknown(String),
     /// An alarm was raised while the roll was under way.
     #[error("alarm {0} is raised")]
     AlarmActive(AlarmKind),
-    /// Nobody leads.
     #[error("no leader that a majority agrees on")]
     NoLeader,
     /// Nobody on the target can take the leadership.
@@ -215,7 +175,6 @@ pub enum WaitReason {
     /// etcd's own downgrade job is under way, and not all data is written so that the target can read it.
     #[error("{member} makes its data ready for {expected}")]
     DataNotReady {
-        /// Who has not.
         member: MemberName,
         /// The series that is to read it.
         expected: Minor,
@@ -224,11 +183,8 @@ pub enum WaitReason {
     #[error("all members run the target; {member} says cluster version {}, expected {expected}",
         found.map_or("none".to_owned(), |found| found.to_string()))]
     ClusterVersion {
-        /// Who says so.
         member: MemberName,
-        /// What it says.
         found: Option<Minor>,
-        /// What it will say.
         expected: Minor,
     },
 }
@@ -292,8 +248,8 @@ impl WaitReason {
 /// What is wrong with a member.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum MemberProblem {
-    /// It has no process.
     #[error("has no process")]
     Absent,
     /// It waits for a node, a volume or an image.
@@ -302,27 +258,22 @@ pub enum MemberProblem {
     /// Its process keeps ending.
     #[error("has ended {exits} times: {last_words}")]
     Failing {
-        /// How often.
         exits: u32,
         /// The last thing that it said.
         last_words: String,
     },
-    /// It does not answer.
     #[error("does not answer: {0}")]
     Silent(String),
     /// It does not vote.
     #[error("is a learner")]
     Learner,
-    /// It is not in the member list.
     #[error("is not in the member list")]
     NotListed,
     /// It says that it cannot serve.
     #[error("is not ready: {0}")]
     NotReady(String),
-    /// It knows no leader.
     #[error("knows no leader")]
     NoLeader,
-    /// It is behind.
     #[error("is {0} raft entries behind")]
     Behind(u64),
     /// It runs another release than its image is named for.
@@ -339,49 +290,36 @@ pub enum MemberProblem {
 /// Why a person has to look.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum Halt {
     /// No snapshot, no upgrade.
     #[error("{failures} snapshots failed, the last one because: {last}; no member was touched")]
-    SnapshotFailed {
-        /// How many.
-        failures: u32,
-        /// The last one's reason.
-        last: String,
-    },
+    SnapshotFailed { failures: u32, last: String },
     /// The new release did not come up and the member is back on the old one.
     #[error("{member} failed on {version} and is back on {back}: it {problem}")]
     PutBack {
-        /// Which.
         member: MemberName,
-        /// What it failed on.
         version: Version,
-        /// What it runs now.
         back: Version,
-        /// How it failed.
         problem: MemberProblem,
     },
     /// The member does not come up, and there is no release to put it back to.
     #[error("{member} does not come up as it is asked for now: it {problem}; no other is touched")]
     StaysDown {
-        /// Which.
         member: MemberName,
-        /// How it failed.
         problem: MemberProblem,
     },
     /// Neither release comes up on this member.
     #[error("{member} was put back to {version} and does not come up there either: it {problem}")]
     PutBackFailed {
-        /// Which.
         member: MemberName,
         /// What it was put back to.
         version: Version,
-        /// How it failed.
         problem: MemberProblem,
     },
     /// The members hold different data.
     #[error("HashKV at revision {revision} differs: {hashes}")]
     HashMismatch {
-        /// Where they were compared.
         revision: i64,
         /// Each member's hash, as text.
         hashes: String,

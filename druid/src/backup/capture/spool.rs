@@ -22,11 +22,9 @@ use crate::etcd::Event as Seen;
 pub(crate) struct SealedFile {
     /// Its bytes. The file has no name.
     pub(crate) file: Arc<File>,
-    /// How many.
     pub(crate) bytes: u64,
     /// Its first revision.
     pub(crate) start: Revision,
-    /// Its last revision.
     pub(crate) last: Revision,
     /// What happened then.
     pub(crate) end: Option<Fingerprint>,
@@ -35,13 +33,11 @@ pub(crate) struct SealedFile {
 /// Why a spool is lost.
 #[derive(Debug, Error)]
 pub(super) enum SpoolError {
-    /// The disk.
     #[error(
         "the temporary file of a delta cannot be written: {0}; free some space, or set \
          --snapstore-temp-directory to another disk"
     )]
     Disk(#[from] io::Error),
-    /// etcd sent what cannot be.
     #[error("etcd sent an event that is not one: {0}")]
     Event(#[from] DeltaDamage),
     /// A revision below 1.
@@ -55,7 +51,6 @@ pub(super) struct Spool {
     packer: Packer<File>,
     /// What was encoded and not yet packed.
     text: Vec<u8>,
-    /// What it has.
     pub(super) has: Spooled,
 }
 
@@ -101,7 +96,6 @@ impl Spool {
         Ok(())
     }
 
-    /// Ends it.
     pub(super) fn seal(mut self, end: Option<Fingerprint>) -> Result<SealedFile, SpoolError> {
         let summary = self.encoder.finish(&mut self.text)?;
         self.packer.write_all(&self.text)?;

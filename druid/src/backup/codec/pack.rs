@@ -14,7 +14,6 @@ use flate2::{Compress, Compression, Crc, FlushCompress};
 /// What can be written. Lzw is only read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Packing {
-    /// As it is.
     Plain,
     /// What etcd-backup-restore writes by default.
     Gzip,
@@ -41,7 +40,6 @@ impl Packing {
 
 /// Packs what is written to it. What is not finished is cut, and every reader sees that.
 pub(crate) enum Packer<W: Write> {
-    /// As it is.
     Plain(W),
     /// On this thread.
     Gzip(GzEncoder<W>),

@@ -12,7 +12,6 @@ use weezl::{BitOrder, LzwStatus};
 /// How much may come out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Limit {
-    /// Bytes in all.
     pub(crate) bytes: u64,
     /// Bytes for each byte that goes in, after the first MiB. Deflate can make 1032 of one.
     pub(crate) ratio: u64,

@@ -20,13 +20,11 @@ use crate::backup::store::upload::Upload;
 /// Why an object was not copied; nothing of it is at the destination.
 #[derive(Debug, Error)]
 pub(crate) enum CarryError {
-    /// It was not read.
     #[error(transparent)]
     Read(#[from] ReadError),
     /// It was not written.
     #[error(transparent)]
     Write(#[from] StoreError),
-    /// A thread died.
     #[error("whoever copies died")]
     Died,
 }

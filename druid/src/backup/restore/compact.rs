@@ -40,10 +40,8 @@ pub(crate) struct Compacted {
 /// Why there is none; nothing of it is in the store.
 #[derive(Debug, Error)]
 pub(crate) enum CompactError {
-    /// No database.
     #[error(transparent)]
     Restore(#[from] RestoreError),
-    /// It cannot be compacted.
     #[error("the database that was replayed cannot be compacted: {0}")]
     Compaction(String),
     /// The store did not take it.
@@ -54,12 +52,7 @@ pub(crate) enum CompactError {
     Unnameable(Timestamp),
     /// It is in the store, and is not what was written.
     #[error("{object} does not read back as it was written, and was removed: {why}")]
-    ReadBack {
-        /// Its key.
-        object: Box<Key>,
-        /// How it differs.
-        why: ReadError,
-    },
+    ReadBack { object: Box<Key>, why: ReadError },
 }
 
 /// Threads that pack.

@@ -48,10 +48,8 @@ pub(crate) struct Restored {
 /// Why there is none; the former one is as it was.
 #[derive(Debug, Error)]
 pub(crate) enum RestoreDirError {
-    /// No database.
     #[error(transparent)]
     Restore(#[from] RestoreError),
-    /// No directory.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
     /// What was written is not what was meant. A defect of this program or of the machine.

@@ -42,9 +42,7 @@ pub(crate) enum RestoreError {
     /// It could not be kept here.
     #[error("{}: {source}; free some space, or give another directory", path.display())]
     Disk {
-        /// Where.
         path: std::path::PathBuf,
-        /// What the system says.
         source: io::Error,
     },
     /// What is asked for makes no sense with this store.

@@ -55,7 +55,6 @@ pub(crate) enum ReadError {
 pub(crate) struct Base {
     /// The database with its digest; the file has no name any more.
     pub(crate) file: FileAt,
-    /// What is in it.
     pub(crate) summary: snapshot_file::SnapshotSummary,
     /// The revision that it holds.
     pub(crate) holds: Revision,

@@ -16,7 +16,6 @@ pub(crate) struct Source<'a> {
     pub(crate) runtime: &'a Handle,
     /// The store.
     pub(crate) location: &'a Location,
-    /// What is in it.
     pub(crate) listing: &'a Listing,
     /// With which full snapshot to begin.
     pub(crate) begin: BaseChoice,

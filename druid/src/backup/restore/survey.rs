@@ -19,20 +19,10 @@ use crate::backup::store::location::Location;
 pub(crate) enum SurveyError {
     /// It could not be read.
     #[error("{object}: {error}")]
-    Object {
-        /// Which.
-        object: Key,
-        /// Why.
-        error: ReadError,
-    },
+    Object { object: Key, error: ReadError },
     /// What was unpacked could not be kept.
     #[error("{}: {source}; give another --temp-dir, with room for the database", path.display())]
-    Directory {
-        /// Where.
-        path: PathBuf,
-        /// What the system says.
-        source: io::Error,
-    },
+    Directory { path: PathBuf, source: io::Error },
 }
 
 /// So many objects are read at once: unpacking one is the work of one core.

@@ -136,7 +136,6 @@ impl Fixture {
     }
 }
 
-/// A restored database.
 struct RestoredDatabase {
     replayed: Replayed,
     passed_over: Vec<String>,

@@ -29,30 +29,16 @@ pub(crate) enum StoreAtError {
     /// Neither the one nor the other.
     #[error("no store is given: name one, /backups/etcd-main or s3://bucket/etcd-main for example")]
     Missing,
-    /// Not a provider.
     #[error(
         "{scheme}:// is no store; there are s3, abs, gcs, swift, oss, ecs and ocs, and directories"
     )]
-    Scheme {
-        /// What was given.
-        scheme: String,
-    },
+    Scheme { scheme: String },
     /// A provider and nothing more.
     #[error("{store} names no container: write {scheme}://CONTAINER/PREFIX")]
-    Container {
-        /// What was given.
-        store: String,
-        /// Its provider.
-        scheme: String,
-    },
+    Container { store: String, scheme: String },
     /// A store that is to be read, and is not there: a misspelled path is no empty store.
     #[error("{path} {why}")]
-    NoSnapshot {
-        /// What was given.
-        path: String,
-        /// What it is.
-        why: NoSnapshot,
-    },
+    NoSnapshot { path: String, why: NoSnapshot },
     /// It is known and cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),

@@ -113,43 +113,29 @@ pub(crate) enum CredentialError {
     /// A file or directory cannot be read.
     #[error("{variable}: {} cannot be read: {why}", path.display())]
     Unreadable {
-        /// Which variable names it.
         variable: String,
-        /// Which.
         path: PathBuf,
-        /// Why.
         why: String,
     },
     /// A file is not a JSON object.
     #[error("{variable}: {} is no JSON object: {why}", path.display())]
     NotJson {
-        /// Which variable names it.
         variable: String,
-        /// Which.
         path: PathBuf,
-        /// Why.
         why: String,
     },
-    /// A field is missing.
     #[error("{variable}: {} does not have {field:?}; add it", path.display())]
     Missing {
-        /// Which variable names it.
         variable: String,
-        /// The file or directory.
         path: PathBuf,
-        /// Which field.
         field: &'static str,
     },
     /// A field has a value that makes no sense. It is not shown: it may be that of a secret one.
     #[error("{variable}: {} has a {field} that cannot be used: {remedy}", path.display())]
     Bad {
-        /// Which variable names it.
         variable: String,
-        /// The file or directory.
         path: PathBuf,
-        /// Which field.
         field: &'static str,
-        /// What it can be.
         remedy: &'static str,
     },
 }

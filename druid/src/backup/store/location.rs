@@ -23,15 +23,12 @@ use super::{ErrorKind, Store, StoreError};
 /// Why a store cannot be opened.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum OpenError {
-    /// No provider.
     #[error("no store is given: set --{0}storage-provider")]
     NoProvider(&'static str),
-    /// No container.
     #[error("no container is given: set --{flag}store-container or {variable}")]
     NoContainer {
         /// What the flag begins with.
         flag: &'static str,
-        /// The variable.
         variable: String,
     },
     /// A relative directory, and nothing that it is relative to.
@@ -39,7 +36,6 @@ pub(crate) enum OpenError {
     NoHome {
         /// What the flag begins with.
         flag: &'static str,
-        /// What was given.
         container: String,
     },
     /// The prefix is no path.
@@ -50,7 +46,6 @@ pub(crate) enum OpenError {
     AbsolutePrefix {
         /// What the flag begins with.
         flag: &'static str,
-        /// What was given.
         prefix: String,
     },
     /// Parts that S3 would refuse.
@@ -58,23 +53,18 @@ pub(crate) enum OpenError {
     SmallChunks {
         /// What the flag begins with.
         flag: &'static str,
-        /// What was given.
         bytes: u64,
     },
     /// The credentials are not there, or not whole.
     #[error("{provider}: {error}")]
     Credentials {
-        /// Which provider's.
         provider: Provider,
-        /// Why.
         error: CredentialError,
     },
     /// The client cannot be built.
     #[error("{provider}: {error}")]
     Site {
-        /// Which provider's.
         provider: Provider,
-        /// Why.
         error: SiteError,
     },
 }
@@ -82,7 +72,6 @@ pub(crate) enum OpenError {
 /// An open store, and where in it this cluster's objects are.
 #[derive(Clone, Debug)]
 pub(crate) struct Location {
-    /// The store.
     pub(crate) store: Arc<dyn Store>,
     /// What the keys begin with.
     pub(crate) prefix: Prefix,

@@ -49,7 +49,6 @@ use tokio::sync::mpsc;
 /// What a store answers, some time.
 pub(crate) type Answer<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>> + Send + 'a>>;
 
-/// A store.
 pub(crate) trait Store: fmt::Debug + Send + Sync {
     /// Every object whose key begins with these bytes, in any order. One page or many: all of it or
     /// an error, never a part. A directory that is not there is an empty store, as it is for
@@ -82,7 +81,6 @@ pub(crate) trait Store: fmt::Debug + Send + Sync {
 /// What a store says of an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Listed {
-    /// Its key.
     pub(crate) key: String,
     /// Its size. `None` where the store does not say.
     pub(crate) bytes: Option<u64>,
@@ -119,14 +117,11 @@ pub(crate) struct StoreError {
     pub(crate) verb: &'static str,
     /// The object, or what was listed, with the store's own address in front.
     pub(crate) object: String,
-    /// Why not.
     pub(crate) kind: ErrorKind,
 }
 
-/// Why not.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum ErrorKind {
-    /// There is no such object.
     #[error("there is no such object")]
     NotFound,
     /// There is no such bucket, container or directory.
@@ -149,7 +144,6 @@ pub(crate) enum ErrorKind {
     /// The store answered that it cannot now, or could not be reached.
     #[error("the store is not available ({why}), tries: {tries}; it may be later")]
     Unavailable {
-        /// What it said.
         why: String,
         /// How often it was tried.
         tries: u32,
@@ -157,13 +151,11 @@ pub(crate) enum ErrorKind {
     /// What it answers is no list of objects, or has no end. It is not taken for an empty store.
     #[error("it lists no objects ({0}); see what answers at the store's endpoint")]
     NoListing(String),
-    /// No space left.
     #[error("the disk is full; free some space")]
     Full,
     /// Whoever was to give the bytes gave up; nothing was written.
     #[error("the writer gave up before its end; nothing was written")]
     Abandoned,
-    /// Something else.
     #[error("{0}")]
     Other(String),
 }

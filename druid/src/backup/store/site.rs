@@ -23,7 +23,6 @@ pub(crate) enum Account {
 /// What to build a client of.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Site {
-    /// The account.
     pub(crate) account: Account,
     /// The bucket.
     pub(crate) container: String,
@@ -43,7 +42,6 @@ pub(crate) enum SiteError {
         "this druid was built for Local stores alone: build it with `cargo build --package druid`"
     )]
     NotBuilt,
-    /// The library refuses.
     #[error("the store's configuration cannot be used: {0}")]
     Refused(String),
 }

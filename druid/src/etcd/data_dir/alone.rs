@@ -17,7 +17,6 @@ pub(crate) enum AloneError {
     /// There is nothing to go on with.
     #[error("there is no data")]
     NoData,
-    /// It must not.
     #[error(transparent)]
     Not(#[from] NotAlone),
     /// Its log is not understood.

@@ -37,9 +37,7 @@ pub(crate) struct Inspection {
 /// What a log says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct WalSummary {
-    /// Whose it is.
     pub(crate) member: MemberId,
-    /// Of which cluster.
     pub(crate) cluster: ClusterId,
     /// If it is torn, etcd cuts the last record off.
     pub(crate) end: End,
@@ -298,7 +296,6 @@ impl DataDir {
 /// Why it is not known how far a log is.
 #[derive(Debug, Error)]
 pub(crate) enum RaftStateError {
-    /// It is damaged.
     #[error("the data is broken: {0}")]
     Broken(String),
     /// It could not be read.

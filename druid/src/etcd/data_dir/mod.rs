@@ -58,72 +58,48 @@ pub(crate) struct DataDir {
 /// Why something could not be done with a data directory. It is as it was.
 #[derive(Debug, Error)]
 pub(crate) enum DataDirError {
-    /// The system refuses.
     #[error("{}: {source}", path.display())]
     Io {
         /// What was read or written.
         path: PathBuf,
-        /// What the system says.
         source: io::Error,
     },
-    /// No space left.
     #[error(
         "{}: the disk is full; free some space, or delete directories beside the data directory \
          whose names end with .before-TIME and that nobody needs",
         path.display()
     )]
-    Full {
-        /// What was written.
-        path: PathBuf,
-    },
+    Full { path: PathBuf },
     /// Nothing can be put beside it.
     #[error(
         "{} is a mount point and cannot be exchanged with another directory; set --data-dir to a \
          directory in it",
         path.display()
     )]
-    MountPoint {
-        /// The data directory.
-        path: PathBuf,
-    },
+    MountPoint { path: PathBuf },
     /// A part of it is on another volume.
     #[error(
         "{} is a mount point, so that its data directory cannot be exchanged: unmount it, or set \
          --data-dir to a new directory and copy what is in its member/ to where it belongs",
         path.display()
     )]
-    MountWithin {
-        /// The mount point.
-        path: PathBuf,
-    },
+    MountWithin { path: PathBuf },
     /// `/`, or empty.
     #[error("--data-dir {} cannot be a data directory; give a directory in a volume", path.display())]
-    NoName {
-        /// What was given.
-        path: PathBuf,
-    },
+    NoName { path: PathBuf },
     /// A file, for example.
     #[error("{} is not a directory; move it away, or correct --data-dir", path.display())]
-    NotADirectory {
-        /// The data directory.
-        path: PathBuf,
-    },
+    NotADirectory { path: PathBuf },
     /// An etcd runs on it.
     #[error("another process holds {}: stop it", path.display())]
-    Locked {
-        /// The database.
-        path: PathBuf,
-    },
+    Locked { path: PathBuf },
     /// The file system lacks what is needed.
     #[error(
         "the file system of {} cannot exchange two directories in one step; move it away by hand \
          and try again",
         path.display()
     )]
-    NoExchange {
-        /// The data directory.
-        path: PathBuf,
-    },
+    NoExchange { path: PathBuf },
 }
 
 impl DataDirError {

@@ -19,9 +19,7 @@ use super::*;
 
 /// How many steps a child lives for.
 const LIVES: &str = "DRUID_TEST_LIVES";
-/// What it does.
 const DOES: &str = "DRUID_TEST_DOES";
-/// Where.
 const WHERE: &str = "DRUID_TEST_WHERE";
 
 pub(super) fn step() {

@@ -41,7 +41,6 @@ pub(crate) struct Settings {
     pub(crate) host_paths: HostPaths,
     /// Who reports, in Events: the name of the pod.
     pub(crate) instance: Option<String>,
-    /// Where sidecars are.
     pub(crate) sidecars: Sidecars,
     /// Counts for `/metrics`.
     pub(crate) metrics: Counts,

@@ -44,7 +44,6 @@ pub(super) struct ReconcileCache {
 pub(super) struct Refused {
     /// Until when it is not asked again.
     pub(super) until: Timestamp,
-    /// What was wanted.
     pub(super) want: DesiredState,
     pub(super) step: Step,
     pub(super) shown: Option<UpgradeSummary>,
@@ -56,7 +55,6 @@ pub(super) type Verified = tokio::sync::watch::Receiver<druid_core::etcd::cluste
 /// An idle Etcd: only its Leases change.
 #[derive(Clone, Debug)]
 pub(super) struct Idle {
-    /// The leases.
     pub(super) leases: Vec<String>,
     /// When something else is due.
     pub(super) until: Option<Timestamp>,

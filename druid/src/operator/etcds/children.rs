@@ -17,7 +17,6 @@ use serde_json::Value;
 
 use super::apis::{Apis, MANAGER};
 
-/// One of them.
 #[derive(Clone, Debug)]
 pub(super) struct Child {
     pub(super) component: Component,

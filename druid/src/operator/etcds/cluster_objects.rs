@@ -27,7 +27,6 @@ use crate::operator::store::ObjectKey;
 pub(super) struct ClusterObjects {
     /// The StatefulSet, if there is one and it is ours.
     pub(super) set: Option<StatefulSet>,
-    /// Its pods.
     pub(super) pods: BTreeMap<String, Pod>,
     /// Whether pods with its labels run that are not of that StatefulSet, such as those that are yet to be adopted.
     pub(super) has_orphans: bool,

@@ -18,20 +18,12 @@ const KEY: &str = "tls.key";
 /// Why a member cannot be asked.
 #[derive(Debug, Error)]
 enum MembersError {
-    /// The API server.
     #[error(transparent)]
     Api(#[from] ApiError),
-    /// A Secret is not there.
     #[error("Secret {0} is missing: create it")]
     Missing(String),
-    /// A key is not in a Secret.
     #[error("Secret {secret} has no `{key}`: add it")]
-    NoKey {
-        /// Which Secret.
-        secret: String,
-        /// Which key.
-        key: String,
-    },
+    NoKey { secret: String, key: String },
 }
 
 /// Certificates to reach members with, by the Secrets that they are in, or why there are none.
@@ -150,7 +142,6 @@ struct CachedClient {
 /// The members that can be reached.
 #[derive(Debug, Default)]
 pub(super) struct ReachableMembers {
-    /// Their clients.
     pub(super) members: Vec<(MemberName, Client)>,
     /// Why not, of all others.
     pub(super) others: BTreeMap<MemberName, String>,

@@ -26,7 +26,6 @@ use crate::operator::workqueue::Next;
 /// Why a reconcile ended early.
 #[derive(Debug, Error)]
 pub(super) enum ReconcileError {
-    /// The API server.
     #[error(transparent)]
     Api(#[from] ApiError),
     /// The StatefulSet's controller has not seen the newest template.

@@ -55,7 +55,6 @@ pub(crate) struct Settings {
     pub(crate) metrics_wait: GoDuration,
     /// Where on nodes Local stores may be.
     pub(crate) host_paths: HostPaths,
-    /// Where sidecars are.
     pub(crate) sidecars: Sidecars,
     /// Counts for `/metrics`.
     pub(crate) metrics: Counts,

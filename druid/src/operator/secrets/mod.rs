@@ -25,7 +25,6 @@ use super::workqueue::{self, Next};
 pub(crate) struct Settings {
     /// How many namespaces are reconciled at once: `controllers.secret.concurrentSyncs`.
     pub(crate) workers: NonZeroU32,
-    /// In which namespaces.
     pub(crate) namespaces: Namespaces,
 }
 

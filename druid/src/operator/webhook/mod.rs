@@ -85,7 +85,6 @@ impl Counts {
     }
 }
 
-/// When it ends.
 pub(super) struct End {
     /// Whoever asks from then on is to ask another replica next.
     pub(super) leaves: watch::Receiver<bool>,

@@ -25,9 +25,7 @@ use copies::Copies;
 /// The value of `--etcd`: a release and its binary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct EtcdFlag {
-    /// What it is.
     pub(crate) version: Version,
-    /// Where it is.
     pub(crate) path: PathBuf,
 }
 
@@ -114,36 +112,18 @@ pub(crate) enum BinaryError {
     },
     /// A path that leads nowhere.
     #[error("{origin}: {path} does not exist; correct the path")]
-    Missing {
-        /// What led there.
-        origin: Origin,
-        /// The path.
-        path: PathBuf,
-    },
+    Missing { origin: Origin, path: PathBuf },
     /// A directory, for example.
     #[error("{origin}: {path} is not a file; give the path of the etcd binary itself")]
-    NotAFile {
-        /// What led there.
-        origin: Origin,
-        /// The path.
-        path: PathBuf,
-    },
+    NotAFile { origin: Origin, path: PathBuf },
     /// A file without the permission to run it.
     #[error("{origin}: {path} is not executable; run `chmod +x {path}`")]
-    NotExecutable {
-        /// What led there.
-        origin: Origin,
-        /// The path.
-        path: PathBuf,
-    },
+    NotExecutable { origin: Origin, path: PathBuf },
     /// The system would not run it: another architecture, for example.
     #[error("{origin}: {path} cannot be run: {source}; {}", runnable(origin))]
     NotRunnable {
-        /// What led there.
         origin: Origin,
-        /// The path.
         path: PathBuf,
-        /// What the system says.
         source: std::io::Error,
     },
     /// `druid-etcd` did not give its copies.
@@ -152,9 +132,7 @@ pub(crate) enum BinaryError {
     /// `--version` did not end in time.
     #[error("{origin}: `{path} --version` did not answer within {} s; is it etcd?", after.as_secs_f64())]
     Silent {
-        /// What led there.
         origin: Origin,
-        /// The path.
         path: PathBuf,
         /// How long it was waited for.
         after: Duration,
@@ -162,11 +140,8 @@ pub(crate) enum BinaryError {
     /// `--version` said something else than etcd does.
     #[error("{origin}: `{path} --version` says `{output}`, which is not etcd; correct the path")]
     NotEtcd {
-        /// What led there.
         origin: Origin,
-        /// The path.
         path: PathBuf,
-        /// Its first line.
         output: String,
     },
     /// It is another release.
@@ -174,13 +149,10 @@ pub(crate) enum BinaryError {
         "{origin}: {path} is named for etcd {named} and reports {reports}; correct one of them"
     )]
     OtherVersion {
-        /// What led there.
         origin: Origin,
-        /// The path.
         path: PathBuf,
         /// What it was said to be.
         named: Version,
-        /// What it says.
         reports: Version,
     },
 }

@@ -79,7 +79,6 @@ impl fmt::Display for Size {
 /// What to build.
 #[derive(Clone, Debug)]
 pub(crate) struct Spec {
-    /// How many members.
     pub(crate) members: Size,
     /// What they run, and the first template.
     pub(crate) version: Version,
@@ -100,7 +99,6 @@ pub(crate) struct Spec {
 /// Why the lab does not do what it was told.
 #[derive(Debug, Error)]
 pub(crate) enum LabError {
-    /// No binary.
     #[error(transparent)]
     Binary(#[from] BinaryError),
     /// The directory cannot be made or written.
@@ -108,39 +106,28 @@ pub(crate) enum LabError {
     Directory {
         /// What was to be made or written.
         path: PathBuf,
-        /// What the system says.
         source: io::Error,
     },
     /// The disk is full, or nearly so.
     #[error("{path}: the disk is full; free {} MiB, or give --dir a directory on another disk", need >> 20)]
     DiskFull {
-        /// Where.
         path: PathBuf,
         /// Bytes that the members need for a start.
         need: u64,
     },
-    /// No free ports.
     #[error("no free port on 127.0.0.1: {source}; end what uses them, or try again")]
-    NoPort {
-        /// What the system says.
-        source: io::Error,
-    },
+    NoPort { source: io::Error },
     /// Other programs took the ports, again and again.
     #[error("{member}: another program took its port {times} times ({last_words}); try again")]
     PortTaken {
-        /// Which.
         member: MemberName,
         /// How many times new ports were tried.
         times: u32,
-        /// What it said.
         last_words: String,
     },
-    /// A member cannot start.
     #[error("{member} ends at its start: {last_words}; try its binary by hand")]
     MemberEnds {
-        /// Which.
         member: MemberName,
-        /// What it said.
         last_words: String,
     },
     /// They run and do not become a cluster.
@@ -148,25 +135,16 @@ pub(crate) enum LabError {
     NotFormed {
         /// How long it was waited for.
         after: Duration,
-        /// Those that are not.
         silent: String,
     },
-    /// No such member.
     #[error("there is no member {member} in this lab")]
-    NoSuchMember {
-        /// What was asked for.
-        member: MemberName,
-    },
+    NoSuchMember { member: MemberName },
     /// A second member of a name.
     #[error("there is a member {member} in this lab already; choose another name")]
-    NameTaken {
-        /// Which.
-        member: MemberName,
-    },
+    NameTaken { member: MemberName },
     /// What it was to begin with cannot be had.
     #[error(transparent)]
     Seed(SeedError),
-    /// The member refuses.
     #[error(transparent)]
     Member(#[from] MemberError),
 }
@@ -421,7 +399,6 @@ impl Lab {
         self.dir.keep();
     }
 
-    /// The snapshots.
     pub(crate) fn snapshots(&self) -> &Snapshots {
         &self.snapshots
     }

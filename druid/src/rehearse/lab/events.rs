@@ -12,7 +12,6 @@ use crate::clock;
 /// Something that happened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Event {
-    /// When.
     pub(crate) at: Timestamp,
     /// What, and to whom.
     pub(crate) what: EventKind,
@@ -23,7 +22,6 @@ pub(crate) struct Event {
 pub(crate) enum EventKind {
     /// A process began.
     Started {
-        /// Whose.
         member: MemberName,
         /// As which release.
         version: Version,
@@ -36,7 +34,6 @@ pub(crate) enum EventKind {
     },
     /// We stopped a process.
     Stopped {
-        /// Whose.
         member: MemberName,
         /// As which release it ran.
         version: Version,
@@ -45,7 +42,6 @@ pub(crate) enum EventKind {
     },
     /// A process ended by itself, or was killed by a fault.
     Exited {
-        /// Whose.
         member: MemberName,
         /// As which release it ran.
         version: Version,
@@ -55,10 +51,7 @@ pub(crate) enum EventKind {
         last_words: String,
     },
     /// The next demanded restart brings this release.
-    TemplateSet {
-        /// Which.
-        version: Version,
-    },
+    TemplateSet { version: Version },
 }
 
 /// Why a process was started. Only `Demanded` is a restart that somebody asked for.

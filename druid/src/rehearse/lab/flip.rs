@@ -18,26 +18,12 @@ use crate::files::read_at::FileAt;
 pub(crate) enum FlipError {
     /// The file could not be read or written.
     #[error("{path}: {source}")]
-    Io {
-        /// The database.
-        path: PathBuf,
-        /// What the system says.
-        source: io::Error,
-    },
+    Io { path: PathBuf, source: io::Error },
     /// The database cannot be understood.
     #[error("{path}: {source}")]
-    Damaged {
-        /// The database.
-        path: PathBuf,
-        /// Why.
-        source: BoltDamage,
-    },
-    /// No key has a value.
+    Damaged { path: PathBuf, source: BoltDamage },
     #[error("{path} holds no key with a value; write some first")]
-    Nothing {
-        /// The database.
-        path: PathBuf,
-    },
+    Nothing { path: PathBuf },
 }
 
 /// Changes the last byte of the newest value. The newest row is the one that no compaction removes

@@ -48,7 +48,6 @@ impl ReservedPorts {
         })
     }
 
-    /// Where they are.
     pub(crate) fn addresses(&self) -> io::Result<Addresses> {
         let of = |listener: &TcpListener| {
             listener

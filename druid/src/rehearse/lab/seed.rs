@@ -27,7 +27,6 @@ use crate::etcd::data_dir::{DataDir, DataDirError};
 pub(crate) struct Seed {
     /// The store.
     pub(crate) location: Location,
-    /// What is in it.
     pub(crate) listing: Arc<Listing>,
     /// With which full snapshot to begin.
     pub(crate) begin: BaseChoice,
@@ -58,9 +57,7 @@ pub(crate) enum SeedError {
     /// The database cannot be copied.
     #[error("{}: cannot copy the database: {source}; free some space", path.display())]
     Copy {
-        /// To where.
         path: std::path::PathBuf,
-        /// What the system says.
         source: io::Error,
     },
     /// The lab's own member list makes no sense.

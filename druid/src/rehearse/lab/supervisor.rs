@@ -44,7 +44,6 @@ pub(crate) struct Image {
 /// Everything that a supervisor needs to know of its member.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
-    /// Its name.
     pub(crate) name: MemberName,
     /// What its processes go through.
     pub(crate) shim: Shim,
@@ -52,7 +51,6 @@ pub(crate) struct Plan {
     pub(crate) broken: Option<Version>,
     /// Its configuration file.
     pub(crate) config: PathBuf,
-    /// Its log.
     pub(crate) log: PathBuf,
     /// Its data directory.
     pub(crate) data: PathBuf,
@@ -75,33 +73,23 @@ pub(crate) enum MemberError {
     /// It is not the incarnation that the caller has seen.
     #[error("{member} is incarnation {actual} by now, not {expected}; look again before acting")]
     Conflict {
-        /// Which.
         member: MemberName,
         /// What the caller has seen.
         expected: u64,
-        /// What it is.
         actual: u64,
     },
     /// It is held down or not running, so the wish makes no sense.
     #[error("{member} is not running; release it or wait for it first")]
-    NotRunning {
-        /// Which.
-        member: MemberName,
-    },
+    NotRunning { member: MemberName },
     /// Its database could not be changed.
     #[error("{member}: {source}")]
     Flip {
-        /// Which.
         member: MemberName,
-        /// Why.
         source: flip::FlipError,
     },
     /// Its supervisor is gone: the lab is being torn down.
     #[error("{member} is being torn down with the lab; start a new rehearsal")]
-    Gone {
-        /// Which.
-        member: MemberName,
-    },
+    Gone { member: MemberName },
 }
 
 type Reply = oneshot::Sender<Result<(), MemberError>>;

@@ -32,7 +32,6 @@ impl WorkDir {
         Ok(Self { dir, _lock: lock })
     }
 
-    /// Where it is.
     pub(crate) fn path(&self) -> &Path {
         self.dir.path()
     }

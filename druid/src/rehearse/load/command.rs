@@ -105,7 +105,6 @@ struct Running {
     seed: u64,
 }
 
-/// One that was stopped.
 pub(super) struct Stopped {
     pub(super) evidence: Evidence,
     /// What was wrong already.

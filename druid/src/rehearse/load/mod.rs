@@ -96,40 +96,29 @@ pub(crate) enum Error {
     NoRevision {
         /// For how long they were asked.
         waited: Duration,
-        /// The last answer.
         why: crate::etcd::Error,
     },
     /// Somebody else's keys, which would be taken for lost or foreign ones.
     #[error("there are {count} keys under {prefix} already; the load needs a cluster without any")]
-    NotEmpty {
-        /// How many.
-        count: i64,
-        /// Where.
-        prefix: &'static str,
-    },
+    NotEmpty { count: i64, prefix: &'static str },
     /// A watcher lags so far behind that it cannot be judged.
     #[error(
         "watcher {name} is at revision {reached} of {until} after {waited:?}; is the machine overloaded?"
     )]
     WatcherBehind {
-        /// Which.
         name: String,
-        /// Where it is.
         reached: i64,
         /// Where it has to be.
         until: i64,
         /// How long it was waited for.
         waited: Duration,
     },
-    /// A bug.
     #[error("a client of the load died; please report this: {0}")]
     ClientDied(tokio::task::JoinError),
     /// Filling in data failed.
     #[error("filling in {what}: {why}")]
     Fill {
-        /// Which key or lease.
         what: String,
-        /// What went wrong.
         why: crate::etcd::Error,
     },
 }

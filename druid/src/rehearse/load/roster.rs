@@ -22,7 +22,6 @@ pub(super) struct Roster {
     seats: Vec<RosterMember>,
 }
 
-/// A member.
 #[derive(Debug)]
 pub(super) struct RosterMember {
     pub(super) name: MemberName,

@@ -22,7 +22,6 @@ pub(crate) enum WriteReportError {
     /// The file cannot be written.
     #[error("--report: cannot write {} ({source}); free some space or name another directory", path.display())]
     File { path: PathBuf, source: io::Error },
-    /// The report is no JSON.
     #[error("--report: cannot put the report into words: {0}")]
     Json(#[from] serde_json::Error),
 }

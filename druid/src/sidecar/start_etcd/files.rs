@@ -16,17 +16,10 @@ pub(crate) enum FileError {
     /// There is nowhere to write the configuration.
     #[error("HOME is not set: etcd's configuration is written there")]
     NoHome,
-    /// The system refuses.
     #[error("{}: {source}", path.display())]
-    Io {
-        /// Which.
-        path: PathBuf,
-        /// Why.
-        source: io::Error,
-    },
+    Io { path: PathBuf, source: io::Error },
 }
 
-/// Where they are.
 #[derive(Debug)]
 pub(crate) struct Files {
     config: PathBuf,

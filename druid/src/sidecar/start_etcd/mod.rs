@@ -61,7 +61,6 @@ enum StartError {
 /// What came from outside.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StopRequest {
-    /// A signal.
     Signal(Signal),
     /// `POST /stop`.
     Stop,

@@ -10,7 +10,6 @@ use crate::text::place_in_yaml;
 /// Why the configuration cannot be used.
 #[derive(Debug, Error)]
 pub(crate) enum SettingsError {
-    /// It is no YAML.
     #[error("it is not YAML: {0}")]
     Yaml(String),
     /// There is no data directory in it.
@@ -21,7 +20,6 @@ pub(crate) enum SettingsError {
 /// The part of it that we need.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Settings {
-    /// Where the data is.
     pub(crate) data_dir: PathBuf,
     /// Whether clients are served with TLS.
     pub(crate) client_tls: bool,

@@ -11,22 +11,14 @@ use thiserror::Error;
 /// A file that is no configuration.
 #[derive(Debug, Error)]
 pub(super) enum ConfigError {
-    /// It cannot be read.
     #[error("--config {}: cannot be read: {source}", path.display())]
     Read {
-        /// Which file.
         path: PathBuf,
-        /// Why.
         source: std::io::Error,
     },
     /// It is no YAML mapping.
     #[error("--config {}: {why}; it must be a YAML file with keys of etcd", path.display())]
-    Parse {
-        /// Which file.
-        path: PathBuf,
-        /// Why.
-        why: String,
-    },
+    Parse { path: PathBuf, why: String },
 }
 
 /// How members are configured.

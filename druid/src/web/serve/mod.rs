@@ -33,7 +33,6 @@ const HEAD: Duration = Duration::from_secs(5);
 /// How long requests under way may go on when serving is to end.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// What is answered.
 pub(crate) type Answer = Response<Full<Bytes>>;
 
 /// Who sends a request; it has this among its extensions.
@@ -50,7 +49,6 @@ pub(crate) trait Service: Send + Sync + 'static {
     /// How long a client may take to say what it wants, also on a connection that it keeps.
     const HEAD: Duration = HEAD;
 
-    /// Answers one.
     fn answer(&self, request: Request<Incoming>) -> impl Future<Output = Answer> + Send;
 }
 

@@ -39,7 +39,6 @@ pub(crate) struct TestCluster {
     pub(super) tasks: usize,
 }
 
-/// A member's flags.
 fn flags(member: &Pod, store: Option<&str>) -> Vec<String> {
     let mut flags = vec![
         "--enable-member-lease-renewal=true".to_owned(),

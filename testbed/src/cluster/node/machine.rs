@@ -28,8 +28,8 @@ const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 
 /// Why this machine cannot run containers. Tests that need them are skipped for it.
 #[derive(Debug, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum NoContainerSupport {
-    /// Not root.
     #[error(
         "only root can make the namespaces and devices of a node; run this as root, or use \
          `--control-plane-only`"
@@ -50,11 +50,8 @@ pub enum NoContainerSupport {
     /// The one that is known did not.
     #[error("`{line}` failed ({why}); install by hand: {}", packages.join(", "))]
     Install {
-        /// What was run.
         line: &'static str,
-        /// How it ended.
         why: String,
-        /// What for.
         packages: Vec<&'static str>,
     },
 }

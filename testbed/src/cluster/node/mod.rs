@@ -37,6 +37,7 @@ pub use traces::Traces;
 
 /// Why there is no node.
 #[derive(Debug, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum NodeError {
     /// Not here. Whoever can do without should go on.
     #[error("this machine cannot run containers: {0}")]
@@ -50,7 +51,6 @@ pub enum NodeError {
     /// A component did not start.
     #[error(transparent)]
     Process(#[from] ProcessError),
-    /// There are no namespaces.
     #[error(transparent)]
     Namespaces(#[from] NamespacesError),
     /// There are no addresses.
@@ -64,44 +64,20 @@ pub enum NodeError {
     Image(#[from] ImageError),
     /// An image could not be loaded.
     #[error("containerd does not take {}: {why}", archive.display())]
-    Load {
-        /// The image.
-        archive: PathBuf,
-        /// What it says.
-        why: String,
-    },
+    Load { archive: PathBuf, why: String },
     /// A directory could not be removed.
     #[error("{} stays on the node: {why}", directory.display())]
-    Remove {
-        /// Which.
-        directory: PathBuf,
-        /// What the system says.
-        why: String,
-    },
+    Remove { directory: PathBuf, why: String },
     /// A file could not be read or written.
     #[error("{}: {source}; free some space or choose another directory", path.display())]
-    File {
-        /// Which.
-        path: PathBuf,
-        /// What the system says.
-        source: io::Error,
-    },
+    File { path: PathBuf, source: io::Error },
     /// An object could not be made.
     #[error("the API server does not take the {what}: {why}")]
-    Apply {
-        /// Which.
-        what: &'static str,
-        /// What it says.
-        why: String,
-    },
-    /// A component ended before the node was ready.
+    Apply { what: &'static str, why: String },
     #[error("{component} ended before the node was ready. {} ends with:\n{last}", log.display())]
     Ended {
-        /// Which.
         component: &'static str,
-        /// Where it says why.
         log: PathBuf,
-        /// The end of that.
         last: String,
     },
     /// The node was not ready in time.
@@ -112,11 +88,9 @@ pub enum NodeError {
         log.display()
     )]
     NotReady {
-        /// What was missing.
         missing: &'static str,
         /// Where it may say why.
         log: PathBuf,
-        /// The end of that.
         last: String,
     },
     /// What was to be remembered of it could not be written.

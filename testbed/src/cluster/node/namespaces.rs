@@ -41,6 +41,7 @@ pub(crate) fn helper(name: &str) -> PathBuf {
 
 /// Why there are no namespaces.
 #[derive(Debug, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum NamespacesError {
     /// The process that makes them did not start.
     #[error(transparent)]
@@ -50,12 +51,7 @@ pub enum NamespacesError {
     First(io::Error),
     /// It did not get there.
     #[error("the node has no root of its own; is there room for mounts? {} ends with:\n{last}", log.display())]
-    NotEntered {
-        /// Where it says why.
-        log: PathBuf,
-        /// The end of that.
-        last: String,
-    },
+    NotEntered { log: PathBuf, last: String },
 }
 
 /// For how long a node runs.

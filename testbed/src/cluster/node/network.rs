@@ -19,22 +19,16 @@ const GONE_WITHIN: Duration = Duration::from_secs(10);
 
 /// Why a node has no network.
 #[derive(Debug, Error)]
+#[allow(missing_docs, reason = "the messages say it")]
 pub enum NetworkError {
     /// `ip` could not be run.
     #[error("cannot run `ip`: {0}; install the package iproute2")]
     Run(std::io::Error),
     /// `ip` refused.
     #[error("`ip {arguments}`: {why}; does something else use addresses of 198.18.0.0/15?")]
-    Ip {
-        /// What was asked.
-        arguments: String,
-        /// What it said.
-        why: String,
-    },
-    /// All are taken.
+    Ip { arguments: String, why: String },
     #[error("{MOST} clusters with a node are up on this machine; take one down")]
     Taken,
-    /// It stays.
     #[error("the network device {0} is still there; remove it with `ip link del {0}`")]
     Stays(String),
 }
@@ -61,7 +55,6 @@ impl Network {
         Ipv4Addr::new(198, 18, self.base() + 16, 1)
     }
 
-    /// The node.
     pub(crate) fn node(self) -> Ipv4Addr {
         Ipv4Addr::new(198, 18, self.base() + 16, 2)
     }

@@ -41,7 +41,6 @@ impl SseKey {
     /// The only algorithm that there is.
     pub(crate) const ALGORITHM: &str = "AES256";
 
-    /// Its bytes.
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.0
     }
@@ -79,7 +78,6 @@ pub(crate) enum S3Login {
     },
     /// With a token that stands for a role.
     WebIdentity {
-        /// Which role.
         role: String,
         /// Where the token is; read again whenever one is needed.
         token_file: PathBuf,
@@ -226,11 +224,9 @@ pub(crate) fn is_ip(address: &str) -> bool {
 /// An account of Azure Blob Storage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AbsAccount {
-    /// Its name.
     pub(crate) name: String,
     /// How to log in.
     pub(crate) login: AbsLogin,
-    /// Where it is.
     pub(crate) endpoint: String,
 }
 
@@ -396,7 +392,6 @@ pub(crate) enum SwiftLogin {
         user: String,
         /// Where it is known.
         domain: IdOrName,
-        /// The password.
         password: Secret,
         /// The project that has the store.
         project: IdOrName,
@@ -405,12 +400,7 @@ pub(crate) enum SwiftLogin {
     },
     /// As an application, which belongs to one project. Its name alone would need the user too; its id does
     /// not.
-    Application {
-        /// Which.
-        id: String,
-        /// Its secret.
-        secret: Secret,
-    },
+    Application { id: String, secret: Secret },
 }
 
 /// Something of OpenStack's, by one of its two names.

@@ -117,7 +117,6 @@ pub(super) mod azure {
     }
 }
 
-/// Google's.
 pub(super) mod google {
     use super::{Env, PathBuf, of_home, with_scheme};
 
@@ -180,7 +179,6 @@ pub(super) mod openstack {
     }
 }
 
-/// Alibaba's.
 pub(super) mod alibaba {
     use super::{Env, OssAccount, Secret, alibaba_region, first, with_scheme};
 

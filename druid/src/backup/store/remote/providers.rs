@@ -26,7 +26,6 @@ use crate::backup::store::site::{Account, Site, SiteError};
 use crate::backup::store::timeouts::Timeouts;
 use crate::web::certificates::{self, certificates};
 
-/// A client.
 #[derive(Clone, Debug)]
 pub(crate) struct ProviderClients {
     /// The library's.

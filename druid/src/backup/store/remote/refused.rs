@@ -88,20 +88,20 @@ pub(super) fn kind(
         return Some(ErrorKind::NoContainer(container.to_owned()));
     }
     if HELD.contains(&code.as_str()) {
-        return Some(ErrorKind::Immutable(describe()));
+        return Some(ErrorKind::Immutable(reported()));
     }
     let text = String::from_utf8_lossy(body).to_ascii_lowercase();
     match status {
         // S3 has no code of its own for an object that is locked, and MinIO no status.
         StatusCode::FORBIDDEN if text.contains("object lock") || text.contains("worm") => {
-            Some(ErrorKind::Immutable(describe()))
+            Some(ErrorKind::Immutable(reported()))
         }
         StatusCode::BAD_REQUEST if text.contains("worm protected") => {
-            Some(ErrorKind::Immutable(describe()))
+            Some(ErrorKind::Immutable(reported()))
         }
         StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED => {
             let clock = skew(headers, now).unwrap_or_default();
-            Some(ErrorKind::Denied(format!("{}{clock}", describe())))
+            Some(ErrorKind::Denied(format!("{}{clock}", reported())))
         }
         StatusCode::NOT_FOUND if text.contains("the specified bucket does not exist") => {
             Some(ErrorKind::NoContainer(container.to_owned()))

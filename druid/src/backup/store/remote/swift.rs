@@ -14,7 +14,6 @@ use crate::backup::store::ErrorKind;
 /// Says that an object is a list of segments.
 const IS_LIST: &str = "x-static-large-object";
 
-/// What deletes.
 #[derive(Clone, Debug)]
 pub(crate) struct Deletes {
     transport: Transport,
