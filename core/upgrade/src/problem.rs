@@ -5,8 +5,6 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::etcd::member::MemberName;
-
 /// How urgent something is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -68,7 +66,7 @@ pub trait Diagnostic: fmt::Display {
     }
 
     /// The member that it is about, if it is about one.
-    fn member(&self) -> Option<&MemberName> {
+    fn member(&self) -> Option<&str> {
         None
     }
 
@@ -84,7 +82,7 @@ pub trait Diagnostic: fmt::Display {
             severity: self.severity(),
             message: self.to_string(),
             remedy: self.remedy(),
-            member: self.member().map(ToString::to_string),
+            member: self.member().map(str::to_owned),
         }
     }
 }

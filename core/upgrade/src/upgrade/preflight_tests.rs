@@ -229,7 +229,7 @@ fn the_odd_version_is_named() {
     let mut scenario = healthy(OLD, NEW);
     scenario.member("m2").version = Version::new(3, 4, 45);
     only(&scenario, "VersionSkew");
-    assert_eq!(scenario.judge().refusals[0].member(), Some(&"m2".into()));
+    assert_eq!(scenario.judge().refusals[0].member(), Some("m2"));
     assert_eq!(scenario.judge().from, Some(OLD));
 }
 
@@ -292,7 +292,7 @@ fn a_silent_member_is_refused_by_name() {
     let mut scenario = healthy(OLD, NEW);
     scenario.silence("m3");
     only(&scenario, "MemberUnreachable");
-    assert_eq!(scenario.judge().refusals[0].member(), Some(&"m3".into()));
+    assert_eq!(scenario.judge().refusals[0].member(), Some("m3"));
 }
 
 #[test]
@@ -412,7 +412,7 @@ fn a_learner_is_refused_once_by_the_list_or_by_itself() {
     only(&scenario, "LearnerPresent");
     scenario.list()[1].learner = false;
     only(&scenario, "LearnerPresent");
-    assert_eq!(scenario.judge().refusals[0].member(), Some(&"m2".into()));
+    assert_eq!(scenario.judge().refusals[0].member(), Some("m2"));
 }
 
 #[test]
@@ -430,7 +430,7 @@ fn a_learner_that_never_started_goes_by_its_number() {
     learner.learner = true;
     scenario.list().push(learner);
     assert_eq!(scenario.codes(), ["LearnerPresent", "MemberCountMismatch"]);
-    assert_eq!(scenario.judge().refusals[0].member(), Some(&"ab".into()));
+    assert_eq!(scenario.judge().refusals[0].member(), Some("ab"));
 }
 
 #[test]

@@ -307,7 +307,7 @@ impl Diagnostic for Refusal {
         }
     }
 
-    fn member(&self) -> Option<&MemberName> {
+    fn member(&self) -> Option<&str> {
         match self {
             Self::VersionSkew { member, .. }
             | Self::MemberUnreachable { member, .. }
@@ -321,7 +321,7 @@ impl Diagnostic for Refusal {
             | Self::LearnerFlagLost { member, .. }
             | Self::RaftMembersDiffer { member }
             | Self::V2Data { member, .. }
-            | Self::ClusterVersionUnexpected { member, .. } => Some(member),
+            | Self::ClusterVersionUnexpected { member, .. } => Some(&member.0),
             Self::VersionStepUnsupported(_)
             | Self::MemberCountMismatch { .. }
             | Self::NoStableLeader { .. }
