@@ -8,6 +8,7 @@
 
 mod common_agent;
 mod common_authority;
+mod common_manual;
 mod common_preflight;
 
 use std::fs;
@@ -18,6 +19,7 @@ use std::sync::Arc;
 
 use common_agent::{Pod, Pods};
 use common_authority::Authority;
+use common_manual::{example, run_in};
 use common_preflight::Release::{V3_4_34, V3_5_27};
 use common_preflight::{Release, until};
 use nix::sys::signal::Signal;
@@ -240,4 +242,42 @@ fn both_programs_and_etcd_talk_tls_with_renewed_certificates_too_and_data_comes_
         await_leading(member, &etcd_ca, &new_ca);
         assert_eq!(everything(&pods, &etcd_ca), expected);
     }
+}
+
+#[test]
+fn the_manual_asks_a_member_and_its_sidecar_with_certificates() {
+    const MEMBERS: &str = "https://10.0.0.1:2379,https://10.0.0.2:2379,https://10.0.0.3:2379";
+    let (mut pods, etcd_ca, sidecar_ca) = set_up(V3_4_34);
+    let (dir, member) = (pods.dir.path(), &mut pods.members[0]);
+    member.start();
+    await_leading(member, &etcd_ca, &sidecar_ca);
+    let data_dir = member.data_dir();
+    let instead = [
+        (MEMBERS, member.service.as_str()),
+        ("ca.crt", "etcd-ca.crt"),
+        ("/etc/kubernetes/manifests/etcd.yaml", "etcd.yaml"),
+        ("/var/lib/etcd", data_dir.to_str().unwrap()),
+    ];
+    run_in(
+        dir,
+        &example("upgrade.md", "druid preflight", &instead[..2]),
+        0,
+    );
+    fs::write(dir.join("etcd.yaml"), "name: a-0\n").unwrap();
+    let refused = run_in(
+        dir,
+        &example("later-series.md", "druid preflight", &instead),
+        3,
+    );
+    assert!(refused.contains("VersionStepUnsupported"), "{refused}");
+
+    issue(&sidecar_ca, dir, "tls");
+    let sidecar = format!("localhost:{}", member.sidecar);
+    let instead = [
+        ("curl", "curl --fail --noproxy localhost"),
+        ("ca.crt", "sidecar-ca.crt"),
+        ("main-client.default.svc:8080", &sidecar),
+    ];
+    let snapshot = run_in(dir, &example("security.md", "curl", &instead), 0);
+    assert!(snapshot.contains("\"kind\":\"Full\""), "{snapshot}");
 }

@@ -11,9 +11,8 @@ mod common_manual;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 
-use common_manual::{Block, blocks, repository};
+use common_manual::{Block, blocks, example, examples, repository, run_in};
 
 /// Where the small genuine store of the pages is.
 const STORE: &str = "druid/tests/data/store";
@@ -182,9 +181,6 @@ fn every_alert_is_in_the_manual() {
 
 #[test]
 fn the_commands_on_files_run_as_they_stand() {
-    let druid = Path::new(env!("CARGO_BIN_EXE_druid")).parent().unwrap();
-    let path = std::env::var("PATH").unwrap_or_default();
-    let path = format!("{}:{path}", druid.display());
     for page in ["stores.md", "rehearsal.md"] {
         let checkout = tempfile::tempdir().unwrap();
         let store = checkout.path().join(STORE);
@@ -198,14 +194,98 @@ fn the_commands_on_files_run_as_they_stand() {
             let Block::Shell(commands, code) = block else {
                 continue;
             };
-            let output = Command::new("bash")
-                .args(["-euo", "pipefail", "-c", &commands])
-                .env("PATH", &path)
-                .current_dir(checkout.path())
-                .stdin(Stdio::null())
-                .output()
-                .unwrap();
-            assert_eq!(output.status.code(), Some(code), "{commands}\n{output:?}");
+            run_in(checkout.path(), &commands, code);
         }
     }
+}
+
+#[test]
+fn a_backup_is_restored_by_hand_as_the_guide_says() {
+    let (dir, store) = (tempfile::tempdir().unwrap(), repository().join(STORE));
+    let store = [("s3://my-bucket/production", store.to_str().unwrap())];
+    for command in [
+        example("recovery.md", "druid verify", &store),
+        example("recovery.md", "look.etcd", &store),
+        example("recovery.md", "m0.etcd", &store),
+    ] {
+        run_in(dir.path(), &command, 0);
+    }
+    for restored in ["look.etcd", "m0.etcd"] {
+        assert!(dir.path().join(restored).join("member/snap/db").is_file());
+    }
+}
+
+#[test]
+fn two_links_make_the_plugin() {
+    let dir = tempfile::tempdir().unwrap();
+    let here = [("/usr/local/bin", ".")];
+    run_in(
+        dir.path(),
+        &example("plugin.md", "/kubectl-druid", &here),
+        0,
+    );
+    run_in(
+        dir.path(),
+        &example("plugin.md", "/kubectl_complete-druid", &here),
+        0,
+    );
+    assert!(run_in(dir.path(), "./kubectl-druid --help", 0).contains("doctor"));
+    assert!(run_in(dir.path(), "./kubectl_complete-druid doc", 0).starts_with("doctor"));
+}
+
+/// Parts of examples that no test here runs, and why not.
+const NOT_RUN: [(&str, &str); 8] = [
+    (
+        "cargo xtask",
+        "testbed's tests start the same commands without cargo",
+    ),
+    ("alias kubectl", "it is for a person's shell"),
+    (
+        "podman ",
+        "it needs a registry, and the base image from the internet",
+    ),
+    ("cosign ", "it needs a registry"),
+    ("syft ", "it needs a registry"),
+    ("IMAGE=", "it needs a registry"),
+    (
+        "--to-context other",
+        "it needs a second Kubernetes with a route to the first",
+    ),
+    ("--to 3.7.2 --etcd-dir", "six rolls under load take minutes"),
+];
+
+/// The sources of the tests below a directory, without white space.
+fn sources(directory: &Path) -> String {
+    let read = |path: PathBuf| match path.extension() {
+        None if path.is_dir() => sources(&path),
+        Some(it) if it == "rs" => fs::read_to_string(path)
+            .unwrap()
+            .split_whitespace()
+            .collect(),
+        Some(_) | None => String::new(),
+    };
+    let entries = fs::read_dir(directory).unwrap();
+    entries.map(|it| read(it.unwrap().path())).collect()
+}
+
+#[test]
+fn every_example_is_run_by_a_test_or_known_to_need_what_tests_have_not() {
+    let sources = sources(&repository().join("druid/tests"));
+    let mut not_run = Vec::new();
+    for entry in fs::read_dir(repository().join("docs")).unwrap() {
+        let page = entry.unwrap().file_name().into_string().unwrap();
+        if Path::new(&page).extension().is_none_or(|it| it != "md") || page == "development.md" {
+            continue;
+        }
+        let mut all = examples(&page);
+        all.sort_by_key(String::len);
+        for call in sources.split(&format!("example(\"{page}\",\"")).skip(1) {
+            let part = call.split_once('"').unwrap().0;
+            let at = all.iter().position(|it| it.replace(' ', "").contains(part));
+            all.remove(at.unwrap());
+        }
+        all.retain(|it| !NOT_RUN.iter().any(|(part, _)| it.contains(part)));
+        not_run.extend(all);
+    }
+    assert!(not_run.is_empty(), "{not_run:#?}");
 }

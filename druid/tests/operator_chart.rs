@@ -1,10 +1,12 @@
-//! The Helm chart installs the operator on a real node, switches its gate, and goes again.
+//! The Helm chart installs the operator on a real node, switches its gate, and goes again, by the commands of the manual.
 #![allow(clippy::unwrap_used, reason = "a test that cannot ask fails")]
 
 mod common_cluster;
+mod common_manual;
 mod common_operator;
 
 use common_cluster::Cluster;
+use common_manual::{arguments, example};
 use common_operator::{Operator, eventually};
 use serde_json::{Value, json};
 use testbed::deploy::{self, Build, NAME, NAMESPACE};
@@ -13,24 +15,84 @@ use testbed::deploy::{self, Build, NAME, NAMESPACE};
 const KINDS: &str = "deployments,replicasets,pods,services,configmaps,serviceaccounts,\
                      poddisruptionbudgets,clusterroles,clusterrolebindings,secrets";
 
-fn helm(cluster: &Cluster, args: &[&str]) {
+fn helm(cluster: &Cluster, command: &str) {
     let mut helm = testbed::cluster::helm_in(cluster.layout()).unwrap();
-    helm.args(args).current_dir(testbed::root());
-    helm.args(["--namespace", NAMESPACE, "--wait", "--timeout=2m"]);
-    let output = helm.output().unwrap();
-    assert!(output.status.success(), "{args:?}: {output:?}");
+    helm.args(arguments(command)).current_dir(testbed::root());
+    let output = helm.args(["--wait", "--timeout=2m"]).output().unwrap();
+    assert!(output.status.success(), "{command}: {output:?}");
 }
 
-/// Installs it, or sets its gate. There are two, so that there is all that the chart can make.
-fn upgrade(cluster: &Cluster, gate: bool) {
+fn kubectl(cluster: &Cluster, command: &str) {
+    let mut kubectl = cluster.kubectl_alone();
+    kubectl
+        .args(arguments(command))
+        .current_dir(testbed::root());
+    let output = kubectl.output().unwrap();
+    assert!(output.status.success(), "{command}: {output:?}");
+}
+
+/// There are two replicas, so that there is all that the chart can make.
+fn install(cluster: &Cluster) {
     let build = Build::loaded("of-the-test".to_owned());
-    let mut values = deploy::values(gate, Some(&build));
+    let mut values = deploy::values(false, Some(&build));
     values["replicas"] = json!(2);
     let file = cluster.layout().directory().join("values.json");
     std::fs::write(&file, values.to_string()).unwrap();
-    let with = ["--values", file.to_str().unwrap(), "--create-namespace"];
-    let upgrade = ["upgrade", "--install", NAME, deploy::CHART];
-    helm(cluster, &[&upgrade[..], &with].concat());
+    let values = [("values.yaml", file.to_str().unwrap())];
+    helm(cluster, &example("production.md", "helm install", &values));
+}
+
+/// What the operator of Prometheus would define, without its fields.
+fn define_monitoring(cluster: &Cluster) {
+    let definition = |kind: &str| {
+        let (group, plural) = ("monitoring.coreos.com", kind.to_lowercase() + "s");
+        let schema = json!({ "type": "object", "x-kubernetes-preserve-unknown-fields": true });
+        json!({
+            "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+            "metadata": { "name": format!("{plural}.{group}") },
+            "spec": {
+                "group": group, "scope": "Namespaced", "names": { "kind": kind, "plural": plural },
+                "versions": [{
+                    "name": "v1", "served": true, "storage": true, "schema": { "openAPIV3Schema": schema },
+                }],
+            },
+        })
+    };
+    cluster.apply(&["ServiceMonitor", "PodMonitor", "PrometheusRule"].map(definition));
+}
+
+fn remove_settings(cluster: &Cluster, file: &str, names: &[&str]) {
+    let mut from_before: Value = serde_saphyr::from_str(file).unwrap();
+    for name in names {
+        assert!(from_before.as_object_mut().unwrap().remove(*name).is_some());
+    }
+    let patch = json!({ "data": { "config.yaml": from_before.to_string() } }).to_string();
+    let map = [
+        "--namespace",
+        NAMESPACE,
+        "patch",
+        "configmap",
+        "druid-config",
+    ];
+    cluster.kubectl(&[&map[..], &["--type=merge", "-p", &patch]].concat());
+}
+
+/// The options of the other guides. The webhook is on in `operator_node`.
+fn options_are_taken(cluster: &Cluster) {
+    helm(cluster, &example("monitoring.md", "helm upgrade", &[]));
+    let get = [
+        "get",
+        "prometheusrules",
+        "-A",
+        "--selector=release=my-prometheus",
+        "--output=name",
+    ];
+    assert!(cluster.kubectl(&get).ends_with("/druid\n"));
+    helm(
+        cluster,
+        &(example("security.md", "helm upgrade", &[]) + " --dry-run=server"),
+    );
+    kubectl(cluster, &example("production.md", "rollout restart", &[]));
 }
 
 /// What there is of the operator, in any namespace.
@@ -50,7 +112,8 @@ fn helm_installs_the_operator_switches_its_gate_and_removes_it() {
         return;
     };
     let operator = Operator::on(cluster.clone());
-    upgrade(&cluster, false);
+    define_monitoring(&cluster);
+    install(&cluster);
     let first = eventually("one leads", || operator.leader());
     let starts = cluster.logs(NAMESPACE, &first, NAME);
     assert!(starts.contains("UpgradeEtcdVersion=false"), "{starts}");
@@ -64,8 +127,7 @@ fn helm_installs_the_operator_switches_its_gate_and_removes_it() {
             "{kind}: {there:?}"
         );
     }
-    let example = std::fs::read_to_string(testbed::root().join("deploy/example.yaml")).unwrap();
-    cluster.apply(&[serde_saphyr::from_str(&example).unwrap()]);
+    kubectl(&cluster, "kubectl apply -f deploy/example.yaml");
     let stateful_set = || cluster.try_kubectl(&["get", "statefulset", "main"]).status;
     eventually("it works", || stateful_set().success().then_some(()));
 
@@ -73,7 +135,11 @@ fn helm_installs_the_operator_switches_its_gate_and_removes_it() {
     let generation =
         || cluster.get(NAMESPACE, "deployment", NAME)["metadata"]["generation"].clone();
     let before = generation();
-    upgrade(&cluster, false);
+    kubectl(
+        &cluster,
+        &example("production.md", "charts/druid/crds", &[]),
+    );
+    helm(&cluster, &example("production.md", "helm upgrade", &[]));
     assert_eq!(generation(), before);
 
     // What is safe in a new installation stays as it was in one from before.
@@ -82,21 +148,12 @@ fn helm_installs_the_operator_switches_its_gate_and_removes_it() {
         map["data"]["config.yaml"].as_str().unwrap().to_owned()
     };
     let safe = ["localStores", "sidecars"];
-    let mut from_before: Value = serde_saphyr::from_str(&file()).unwrap();
-    for name in safe {
-        assert!(from_before.as_object_mut().unwrap().remove(name).is_some());
-    }
-    let patch = json!({ "data": { "config.yaml": from_before.to_string() } }).to_string();
-    let map = [
-        "--namespace",
-        NAMESPACE,
-        "patch",
-        "configmap",
-        "druid-config",
-    ];
-    cluster.kubectl(&[&map[..], &["--type=merge", "-p", &patch]].concat());
+    remove_settings(&cluster, &file(), &safe);
 
-    upgrade(&cluster, true);
+    helm(
+        &cluster,
+        &example("production.md", "UpgradeEtcdVersion", &[]),
+    );
     assert!(!safe.iter().any(|it| file().contains(it)), "{}", file());
     let second = eventually("another leads", || {
         operator.leader().filter(|it| *it != first)
@@ -108,7 +165,8 @@ fn helm_installs_the_operator_switches_its_gate_and_removes_it() {
         operator.metrics().filter(|text| text.contains(gate))
     });
 
-    helm(&cluster, &["uninstall", NAME]);
+    options_are_taken(&cluster);
+    helm(&cluster, &example("production.md", "helm uninstall", &[]));
     eventually("nothing of it is left", || {
         of_the_operator(&cluster).is_empty().then_some(())
     });

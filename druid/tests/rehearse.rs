@@ -1,14 +1,22 @@
 //! `druid rehearse`, held on real processes: the undisturbed runs, every fault, and bad input. One
 //! rehearsal at a time: they are to be disturbed by their faults and not by each other.
 
+mod common_manual;
 mod common_rehearse;
 
+use common_manual::{arguments, example};
 use common_rehearse::{RehearsalRun, no_orphans, rehearse, rehearse_in};
 use druid_core::etcd::version::Version;
 use druid_core::rehearse::report::{Outcome, Pass, Report};
 
 const OLD: Version = Version::new(3, 4, 34);
 const NEW: Version = Version::new(3, 5, 27);
+
+/// Holds the rehearsal of a command of the manual.
+fn documented(command: &str) -> RehearsalRun {
+    let words = arguments(command);
+    rehearse(&words.iter().skip(1).map(String::as_str).collect::<Vec<_>>())
+}
 
 /// What holds whatever was done to it.
 fn nothing_was_lost(report: &Report) {
@@ -130,15 +138,7 @@ fn five_members_go_up_and_back() {
 
 #[test]
 fn the_leader_is_killed() {
-    let run = [
-        "--keys",
-        "500",
-        "--fault",
-        "kill-leader",
-        "--stop-after",
-        "rollback",
-    ];
-    let rehearsal = rehearse(&run);
+    let rehearsal = documented(&(example("rehearsal.md", "kill-leader", &[]) + " --keys 500"));
     let report = passed(&rehearsal, &ALL[..2]);
     let recovered: u64 = report.members.iter().map(|member| member.restarts).sum();
     assert_eq!(recovered, 3 * 2 + 2, "two kills and six demanded restarts");
@@ -204,7 +204,11 @@ const STORE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/store");
 
 #[test]
 fn a_backup_goes_up_back_and_up_again_and_its_keys_survive() {
-    let rehearsal = rehearse(&["--from-store", STORE]);
+    let rehearsal = documented(&example(
+        "rehearsal.md",
+        "--from-store",
+        &[("druid/tests/data/store", STORE)],
+    ));
     let report = passed(&rehearsal, ALL);
     let source = report.source.expect("a source");
     assert_eq!(source.base, "v2/Full-00000000-00000101-1795355041.gz");

@@ -4,10 +4,12 @@ use serde_json::json;
 
 use super::image::change_images;
 use crate::common_cluster::Cluster;
+use crate::common_manual::example;
 use crate::common_operator::Operator;
 use crate::common_operator::etcd::Address;
 use crate::common_operator::namespace::Namespace;
 use crate::common_operator::writer::Writer;
+use crate::docs::Shell;
 
 const LATER: [&str; 2] = ["3.5.34", "3.6.15"];
 
@@ -26,10 +28,11 @@ fn a_cluster_goes_to_3_6_and_back_and_no_write_is_lost() {
     spec["upgrade"]["version"] = json!("3.5");
     ns.ready("main", &spec);
     let writer = Writer::start(Address::plain(ns.client("main")));
+    let shell = Shell::new(&ns);
     for (series, attempt, release) in [("3.6", 1, LATER[1]), ("3.5", 2, LATER[0])] {
-        ns.patch(
-            "main",
-            &json!({ "spec": { "upgrade": { "version": series } } }),
+        shell.run(
+            &example("later-series.md", "kubectl patch", &[("3.6", series)]),
+            0,
         );
         ns.await_phase("main", attempt, release, "Succeeded");
         assert_eq!(ns.versions("main", None), [release.to_owned()].into());
@@ -38,6 +41,13 @@ fn a_cluster_goes_to_3_6_and_back_and_no_write_is_lost() {
         writer.await_more();
         writer.check_gap(&format!("to {release}"));
     }
+    // A repair that nothing needs changes nothing.
+    shell.run(&example("later-series.md", "kubectl annotate", &[]), 0);
+    let watch = example("later-series.md", "upgrade status", &[]);
+    shell.run(
+        &format!("(timeout 5 {watch} || true) | grep {}", LATER[0]),
+        0,
+    );
     writer.finish();
     ns.operator.install(false);
 }
