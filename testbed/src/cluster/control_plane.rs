@@ -15,7 +15,7 @@ use super::layout::{Layout, write_private};
 use super::node::namespaces;
 use super::pki::{self, PkiError};
 use super::ports;
-use super::process::{Component, ProcessError};
+use super::process::{Component, ProcessError, last_lines};
 use super::site::{NODE_PORT, Site};
 use super::tools::{Tools, ToolsError};
 
@@ -24,8 +24,6 @@ const READY_WITHIN: Duration = Duration::from_secs(90);
 const POLL_EVERY: Duration = Duration::from_millis(100);
 /// From closing its standard input to its end.
 const ENDED_WITHIN: Duration = Duration::from_secs(5);
-/// How much of a log is shown when a component fails.
-const LAST_LINES: usize = 8;
 
 /// Why there is no control plane.
 #[derive(Debug, Error)]
@@ -283,13 +281,6 @@ pub(crate) fn flag(name: &str, path: &Path) -> Result<String, ControlPlaneError>
         Some(text) if path.is_absolute() => Ok(format!("{name}={text}")),
         Some(_) | None => Err(ControlPlaneError::Path(path.to_owned())),
     }
-}
-
-pub(crate) fn last_lines(log: &Path) -> String {
-    let text = std::fs::read(log).unwrap_or_default();
-    let text = String::from_utf8_lossy(&text);
-    let lines: Vec<_> = text.lines().collect();
-    lines[lines.len().saturating_sub(LAST_LINES)..].join("\n")
 }
 
 /// A control plane of its own on free ports, for a test. It ends when it is dropped, and also when

@@ -226,6 +226,16 @@ fn running_since(stat: &str) -> Option<u64> {
     fields.nth(18)?.parse().ok()
 }
 
+/// How much of a log is shown when a component fails.
+const LAST_LINES: usize = 8;
+
+pub(crate) fn last_lines(log: &Path) -> String {
+    let text = std::fs::read(log).unwrap_or_default();
+    let text = String::from_utf8_lossy(&text);
+    let lines: Vec<_> = text.lines().collect();
+    lines[lines.len().saturating_sub(LAST_LINES)..].join("\n")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::operator::{IMAGE_MAP, reported};
+use super::volumes::{mount, volume};
 use super::{Build, DeployError, NAME, NAMESPACE};
 use crate::image::RELEASES;
 
@@ -11,6 +11,19 @@ use crate::image::RELEASES;
 const EXAMPLE: &str = "registry.example/druid";
 /// The file of the image vector, in the component and in the map.
 pub(super) const FILE: &str = "images.yaml";
+pub(super) const IMAGE_MAP: &str = "druid-images";
+/// Where the image vector is mounted.
+const IMAGES: &str = "/etc/druid-images";
+
+/// How the operator gets an image vector: a volume, where that is mounted, and a variable.
+pub(super) fn vector_volume() -> (Value, Value, Value) {
+    let path = format!("{IMAGES}/{FILE}");
+    (
+        volume(IMAGE_MAP),
+        mount(IMAGE_MAP, IMAGES),
+        json!({ "name": "IMAGEVECTOR_OVERWRITE", "value": path }),
+    )
+}
 
 /// Each image by name, and the release of etcd that is in it.
 fn entries() -> [(&'static str, &'static str); 5] {
@@ -52,7 +65,7 @@ pub(super) fn component() -> Result<[(&'static str, String); 3], DeployError> {
         "configMapGenerator": [{ "name": IMAGE_MAP, "namespace": NAMESPACE, "files": [FILE] }],
         "patches": [{ "path": "operator.yaml" }],
     });
-    let (volume, mount, variable) = reported();
+    let (volume, mount, variable) = vector_volume();
     let patch = json!({
         "apiVersion": "apps/v1", "kind": "Deployment",
         "metadata": { "name": NAME, "namespace": NAMESPACE },

@@ -9,6 +9,7 @@ mod chart;
 mod images;
 pub mod monitoring;
 mod operator;
+mod volumes;
 mod webhook;
 
 use std::io;

@@ -5,6 +5,7 @@ use druid_core::operator::render::BUCKETS;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
+use super::volumes::{mount, volume};
 use super::webhook::COLLECTOR;
 use super::{Build, NAME, NAMESPACE, images, labels};
 use crate::image::{self, RELEASES};
@@ -13,8 +14,7 @@ use crate::image::{self, RELEASES};
 const PORT: u16 = 8080;
 /// Where the configuration is mounted.
 const CONFIG: &str = "/etc/druid";
-/// Where the image vector is mounted.
-const IMAGES: &str = "/etc/druid-images";
+
 /// The user of our image.
 const USER: u32 = 65532;
 /// How long the controllers, the lease and the last answers take to end, together, at most.
@@ -22,7 +22,6 @@ const GRACE: u32 = 20;
 
 /// The name of the map with the configuration.
 pub(super) const CONFIG_MAP: &str = "druid-config";
-pub(super) const IMAGE_MAP: &str = "druid-images";
 
 /// The `OperatorConfiguration`.
 pub(super) fn configuration(gate: Option<bool>) -> String {
@@ -93,7 +92,7 @@ pub(super) fn config_maps(gate: Option<bool>, build: Option<&Build>) -> Vec<Valu
     let mut maps = vec![map(CONFIG_MAP, "config.yaml", configuration(gate))];
     if let Some(build) = build {
         maps.push(map(
-            IMAGE_MAP,
+            images::IMAGE_MAP,
             images::FILE,
             images::vector(build).to_string(),
         ));
@@ -133,24 +132,6 @@ pub(super) fn workload(gate: Option<bool>, build: Option<&Build>) -> Vec<Value> 
     ]
 }
 
-fn volume(map: &str) -> Value {
-    json!({ "name": map, "configMap": { "name": map } })
-}
-
-fn mount(name: &str, path: &str) -> Value {
-    json!({ "name": name, "mountPath": path, "readOnly": true })
-}
-
-/// How its container is told of an image vector: a volume, where that is mounted, and a variable.
-pub(super) fn reported() -> (Value, Value, Value) {
-    let path = format!("{IMAGES}/{}", images::FILE);
-    (
-        volume(IMAGE_MAP),
-        mount(IMAGE_MAP, IMAGES),
-        json!({ "name": "IMAGEVECTOR_OVERWRITE", "value": path }),
-    )
-}
-
 fn pod(build: Option<&Build>) -> Value {
     let mut volumes = vec![volume(CONFIG_MAP)];
     let mut mounts = vec![mount(CONFIG_MAP, CONFIG)];
@@ -162,7 +143,7 @@ fn pod(build: Option<&Build>) -> Value {
     .map(|(name, path)| json!({ "name": name, "valueFrom": { "fieldRef": { "fieldPath": path } } }))
     .into();
     if build.is_some() {
-        let (volume, mount, variable) = reported();
+        let (volume, mount, variable) = images::vector_volume();
         volumes.push(volume);
         mounts.push(mount);
         environment.push(variable);

@@ -21,9 +21,9 @@ use std::process::{Child, Output, Stdio};
 use rustix::process::Signal;
 use thiserror::Error;
 
-use super::control_plane::{self, ControlPlaneError, etcd, kubectl, last_lines};
+use super::control_plane::{self, ControlPlaneError, etcd, kubectl};
 use super::layout::Layout;
-use super::process::{Component, Identity, ProcessError};
+use super::process::{Component, Identity, ProcessError, last_lines};
 use super::site::Site;
 use super::tools::{Tools, ToolsError};
 use crate::image::{self, ImageError};

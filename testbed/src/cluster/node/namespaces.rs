@@ -9,9 +9,8 @@ use std::time::{Duration, Instant};
 
 use thiserror::Error;
 
-use super::super::control_plane::last_lines;
 use super::super::layout::{Layout, write_private};
-use super::super::process::{Component, Identity, ProcessError};
+use super::super::process::{Component, Identity, ProcessError, last_lines};
 use super::super::tools::Tools;
 use crate::debian::search_path;
 

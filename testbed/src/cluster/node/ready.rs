@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 
 use serde::Deserialize;
 
-use super::super::control_plane::{kubectl, last_lines};
+use super::super::control_plane::kubectl;
 use super::super::layout::Layout;
+use super::super::process::last_lines;
 use super::super::tools::Tools;
 use super::plan::NODE;
 use super::{NodeError, Started, namespaces};
