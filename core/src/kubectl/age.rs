@@ -44,10 +44,10 @@ mod tests {
         let seconds = [
             -5, 0, 119, 120, 310, 600, 7199, 7200, 11_100, 86_400, 190_000, 700_000,
         ];
-        let message = [
+        let ages = [
             "0s", "0s", "119s", "2m", "5m10s", "10m", "119m", "2h", "3h5m", "1d", "2d4h", "8d",
         ];
-        assert_eq!(seconds.map(of), message);
+        assert_eq!(seconds.map(of), ages);
         assert_eq!(age(None, Timestamp::UNIX_EPOCH), "-");
     }
 }

@@ -132,26 +132,26 @@ mod tests {
     #[test]
     fn what_is_missing_is_told_with_the_remedy() {
         let [etcds, tasks] = NEEDED;
-        let reported = |needed: RequiredDefinition, stored: Option<&Value>| {
+        let problems_of = |needed: RequiredDefinition, stored: Option<&Value>| {
             let problem = needed.check(stored).unwrap_err();
             (problem.to_string(), problem.passes())
         };
         let remedy = "druid crds | kubectl apply";
-        let (missing, passes) = reported(tasks, None);
+        let (missing, passes) = problems_of(tasks, None);
         assert!(missing.contains("etcdopstasks") && missing.contains(remedy) && !passes);
 
         let mut foreign = stored(Kind::Etcd);
         let status = "/spec/versions/0/schema/openAPIV3Schema/properties/status/properties";
         let fields = foreign.pointer_mut(status).and_then(Value::as_object_mut);
         fields.unwrap().remove("upgrade");
-        let (pruned, _) = reported(etcds, Some(&foreign));
+        let (pruned, _) = problems_of(etcds, Some(&foreign));
         assert!(pruned.contains("no field status.upgrade") && pruned.contains(remedy));
 
         let mut other = stored(Kind::Etcd);
         other["spec"]["versions"][0]["served"] = json!(false);
-        assert!(reported(etcds, Some(&other)).0.contains("v1alpha1"));
+        assert!(problems_of(etcds, Some(&other)).0.contains("v1alpha1"));
 
         let fresh = Kind::Etcd.definition().unwrap();
-        assert!(reported(etcds, Some(&fresh)).1);
+        assert!(problems_of(etcds, Some(&fresh)).1);
     }
 }

@@ -171,8 +171,8 @@ mod tests {
     use super::*;
 
     fn gates(text: &str) -> Result<Gates, Vec<String>> {
-        let reported = |errors: Vec<GateError>| errors.iter().map(ToString::to_string).collect();
-        Gates::new(&pairs(text).map_err(reported)?).map_err(reported)
+        let messages = |errors: Vec<GateError>| errors.iter().map(ToString::to_string).collect();
+        Gates::new(&pairs(text).map_err(messages)?).map_err(messages)
     }
 
     #[test]

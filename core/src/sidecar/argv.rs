@@ -82,8 +82,8 @@ mod tests {
     #[test]
     fn one_dash_is_made_two_and_short_flags_and_values_stay() {
         let given = "-etcd-client-port=2379 --etcd-wrapper-port 9095 -h -1 - x-y";
-        let created = "--etcd-client-port=2379 --etcd-wrapper-port 9095 -h -1 - x-y";
-        assert_eq!(two_dashes(words(given)), words(created));
+        let expected = "--etcd-client-port=2379 --etcd-wrapper-port 9095 -h -1 - x-y";
+        assert_eq!(two_dashes(words(given)), words(expected));
     }
 
     #[test]

@@ -207,7 +207,7 @@ impl From<&MemberProblem> for api::ProblemRecord {
             code: code.to_owned(),
             ..Self::default()
         };
-        let message = |code: &str, text: &str| Self {
+        let with_text = |code: &str, text: &str| Self {
             text: Some(text.to_owned()),
             ..of(code)
         };
@@ -215,13 +215,13 @@ impl From<&MemberProblem> for api::ProblemRecord {
             MemberProblem::Absent => of("Absent"),
             MemberProblem::Failing { exits, last_words } => Self {
                 exits: Some((*exits).into()),
-                ..message("Failing", last_words)
+                ..with_text("Failing", last_words)
             },
-            MemberProblem::NotStarted(text) => message("NotStarted", text),
-            MemberProblem::Silent(text) => message("Silent", text),
+            MemberProblem::NotStarted(text) => with_text("NotStarted", text),
+            MemberProblem::Silent(text) => with_text("Silent", text),
             MemberProblem::Learner => of("Learner"),
             MemberProblem::NotListed => of("NotListed"),
-            MemberProblem::NotReady(text) => message("NotReady", text),
+            MemberProblem::NotReady(text) => with_text("NotReady", text),
             MemberProblem::NoLeader => of("NoLeader"),
             MemberProblem::Behind(entries) => Self {
                 behind: Some(i64::try_from(*entries).unwrap_or(i64::MAX)),
@@ -231,7 +231,7 @@ impl From<&MemberProblem> for api::ProblemRecord {
                 version: Some(version.to_string()),
                 ..of("OtherVersion")
             },
-            MemberProblem::NoWrites(text) => message("NoWrites", text),
+            MemberProblem::NoWrites(text) => with_text("NoWrites", text),
             MemberProblem::TargetChanged => of("TargetChanged"),
         }
     }

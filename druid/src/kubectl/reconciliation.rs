@@ -42,8 +42,8 @@ pub(super) async fn trigger(
         }
     }
     // Each change was told already.
-    let reported = args.watch && args.change.output != Format::Text;
-    if !reported && !rows.is_empty() {
+    let streams = args.watch && args.change.output != Format::Text;
+    if !streams && !rows.is_empty() {
         show(&rows, args.change.output, || {
             reconciliations(&rows, colours())
         });

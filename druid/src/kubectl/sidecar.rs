@@ -70,22 +70,22 @@ impl Cluster {
     async fn members(&self, spec: &Spec) -> MemberAnswers {
         let client = self.direct().await.map_err(|error| error.to_string());
         let each = (0..spec.running()).map(async |at| {
-            let reported = async {
+            let request = async {
                 let client = client.as_ref().map_err(Clone::clone)?;
                 let pod = spec.pod(at);
-                let message = self.ask(client, spec, &pod, "member", MEMBER);
-                message
+                let answers = self.ask(client, spec, &pod, "member", MEMBER);
+                answers
                     .await
                     .and_then(|(status, body)| parse_answer(status, &body))
             };
-            (MemberName(spec.member(at)), reported.await)
+            (MemberName(spec.member(at)), request.await)
         });
-        let mut message = BTreeMap::new();
+        let mut answers = BTreeMap::new();
         let mut unasked = BTreeMap::new();
-        for (name, reported) in join_all(each).await {
-            match reported {
-                Ok(reported) => {
-                    message.insert(name, reported);
+        for (name, request) in join_all(each).await {
+            match request {
+                Ok(request) => {
+                    answers.insert(name, request);
                 }
                 Err(why) => {
                     unasked.insert(name, why);
@@ -93,7 +93,7 @@ impl Cluster {
             }
         }
         MemberAnswers {
-            live: joined(message),
+            live: joined(answers),
             unasked,
         }
     }
@@ -111,8 +111,8 @@ impl Cluster {
         };
         for at in 0..spec.running() {
             let pod = spec.pod(at);
-            let message = self.ask(&client, &spec, &pod, "backup/access", LISTING);
-            if let Ok((200, body)) = message.await
+            let answers = self.ask(&client, &spec, &pod, "backup/access", LISTING);
+            if let Ok((200, body)) = answers.await
                 && let Ok(access) = serde_json::from_slice(&body)
             {
                 return access;
@@ -136,13 +136,13 @@ impl Cluster {
             };
             (pod, says)
         });
-        let message: BTreeMap<_, _> = join_all(asked).await.into_iter().collect();
-        let why = match self.listed_by(&client, spec, leading(&message)).await {
+        let answers: BTreeMap<_, _> = join_all(asked).await.into_iter().collect();
+        let why = match self.listed_by(&client, spec, leading(&answers)).await {
             Ok(latest) => return StoreReport::Listed(latest),
             Err(problem) => problem.to_string(),
         };
         let mut all = why.clone();
-        for pod in answering(&message) {
+        for pod in answering(&answers) {
             eprint_line(format_args!(
                 "no leading sidecar has listed the store; that of {pod} restores the newest backup on trial"
             ));

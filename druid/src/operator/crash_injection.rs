@@ -24,11 +24,11 @@ pub(super) struct CrashInjection {
 
 impl CrashInjection {
     pub(super) fn from_env() -> Self {
-        let mut reported = [EVERY, ONCE].into_iter();
-        let reported = reported.find_map(|it| std::env::var(it).ok());
-        let reported = reported.and_then(|it| it.parse().ok());
+        let mut setting = [EVERY, ONCE].into_iter();
+        let setting = setting.find_map(|it| std::env::var(it).ok());
+        let setting = setting.and_then(|it| it.parse().ok());
         Self {
-            left: reported.map(|it: u64| Arc::new(AtomicU64::new(it))),
+            left: setting.map(|it: u64| Arc::new(AtomicU64::new(it))),
         }
     }
 }

@@ -227,12 +227,12 @@ impl Platform for Processes {
     }
 
     async fn report(&mut self, decision: &Decision, _: &Observation) -> Result<(), WorkerError> {
-        let message = DecisionSummary {
+        let summary = DecisionSummary {
             record: decision.record.clone(),
             step: decision.step.to_string(),
             kind: Kind::from(&decision.step),
         };
-        self.lab.send_event(&Request::Said(Box::new(message))).await
+        self.lab.send_event(&Request::Said(Box::new(summary))).await
     }
 
     async fn act(&mut self, act: &Act) -> Result<(), WorkerError> {

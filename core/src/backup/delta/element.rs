@@ -131,7 +131,7 @@ pub(super) fn plain(
         None
     };
     rest.literal(b"}")?;
-    let message = RawEventHeader {
+    let header = RawEventHeader {
         kind,
         create_revision,
         mod_revision,
@@ -140,7 +140,7 @@ pub(super) fn plain(
         lease_ttl,
         time,
     };
-    Some((message, json.len() - rest.0.len()))
+    Some((header, json.len() - rest.0.len()))
 }
 
 /// What is not read yet.

@@ -363,10 +363,10 @@ impl Judge {
             [] => {}
             [(why, _)] => self.gap(what, why),
             several => {
-                let reported = several
+                let diagnoses = several
                     .iter()
                     .map(|(why, names)| format!("{}: {why}", names.join(", ")));
-                self.gap(what, &reported.collect::<Vec<_>>().join("; "));
+                self.gap(what, &diagnoses.collect::<Vec<_>>().join("; "));
             }
         }
     }
@@ -427,7 +427,7 @@ impl Judge {
             namespace: &report.namespace,
             name: &report.name,
         };
-        let reported = |(finding, how): (Finding, EvidenceSource)| Diagnosis {
+        let diagnoses = |(finding, how): (Finding, EvidenceSource)| Diagnosis {
             code: finding.code(),
             severity: finding.severity(),
             what: finding.to_string(),
@@ -435,7 +435,7 @@ impl Judge {
             remedy: finding.remedy(of),
             finding,
         };
-        report.findings = self.found.into_iter().map(reported).collect();
+        report.findings = self.found.into_iter().map(diagnoses).collect();
         report.unknown = self.gaps;
         let urgent = report
             .findings

@@ -152,17 +152,17 @@ mod tests {
             "type": "Warning", "message": "m", "metadata": { "creationTimestamp": first },
             "source": { "component": "binder" }, "reportingComponent": "",
         });
-        let reported =
+        let warning_of =
             |source: &str, at: &str| Some((source.to_owned(), "m".to_owned(), at.to_owned()));
-        assert_eq!(read(old.clone()), reported("binder", first));
+        assert_eq!(read(old.clone()), warning_of("binder", first));
         let new = json!({
             "type": "Warning", "message": "m", "metadata": { "creationTimestamp": first },
             "source": {}, "reportingComponent": "driver", "eventTime": then,
         });
-        assert_eq!(read(new), reported("driver", "2026-01-02T00:00:00Z"));
+        assert_eq!(read(new), warning_of("driver", "2026-01-02T00:00:00Z"));
         let mut repeated = old.clone();
         repeated["firstTimestamp"] = json!("2025-01-01T00:00:00Z");
-        assert_eq!(read(repeated), reported("binder", "2025-01-01T00:00:00Z"));
+        assert_eq!(read(repeated), warning_of("binder", "2025-01-01T00:00:00Z"));
         let mut timeless = old.clone();
         timeless["metadata"] = json!({});
         assert_eq!(read(timeless), None);

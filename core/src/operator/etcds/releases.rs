@@ -160,10 +160,10 @@ pub fn release_of(
         return Ok(Some(release));
     }
     let revision = set.and_then(|it| it.status.as_ref()?.update_revision.as_ref());
-    let created = revision.and_then(|it| revisions.0.get(it));
+    let template = revision.and_then(|it| revisions.0.get(it));
     let tagged = || releases.version_in(image(set, "etcd")?);
     let version = match set {
-        Some(_) => created.map(|it| it.version).or(runs).or_else(tagged),
+        Some(_) => template.map(|it| it.version).or(runs).or_else(tagged),
         None => revisions.ran(),
     };
     let known = version.and_then(|it| releases.with(it));

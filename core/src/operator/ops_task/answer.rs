@@ -123,7 +123,7 @@ pub fn chain(status: u16, body: &[u8]) -> Result<Latest, TaskFailure> {
         return Err(unknown());
     }
     let answer: Answer = serde_json::from_slice(body).map_err(|_| unknown())?;
-    let link = |reported: SnapshotAnswer| reported.link().ok_or_else(unknown);
+    let link = |parsed: SnapshotAnswer| parsed.link().ok_or_else(unknown);
     let deltas = answer.delta_snapshots.unwrap_or_default();
     Ok(Latest {
         full: answer.full_snapshot.map(link).transpose()?,
@@ -148,8 +148,8 @@ pub fn newest(began: Timestamp, status: u16, body: &[u8]) -> Result<Snapshot, Ta
             began,
         });
     }
-    let reported = serde_json::from_slice::<Answer>(body).ok();
-    reported
+    let parsed = serde_json::from_slice::<Answer>(body).ok();
+    parsed
         .and_then(|it| it.full_snapshot?.snapshot())
         .ok_or_else(unknown)
 }
@@ -211,11 +211,11 @@ pub fn restorable(status: u16, body: &[u8]) -> Result<Covered, NotRestorable> {
             return Err(NotRestorable::Unknown(why));
         }
     }
-    let reported: Restorable = serde_json::from_slice(body)
+    let parsed: Restorable = serde_json::from_slice(body)
         .map_err(|error| NotRestorable::Unknown(format!("{error}: {}", quoted(body))))?;
     Ok(Covered {
-        revision: reported.revision,
-        at: reported.written_at,
+        revision: parsed.revision,
+        at: parsed.written_at,
     })
 }
 
@@ -227,10 +227,10 @@ pub fn taken(take: SnapshotRequest, status: u16, body: &[u8]) -> Result<TaskOutp
             text: quoted(body),
         });
     }
-    let reported: Option<Option<SnapshotAnswer>> = serde_json::from_slice(body).ok();
-    match (take, reported) {
+    let parsed: Option<Option<SnapshotAnswer>> = serde_json::from_slice(body).ok();
+    match (take, parsed) {
         (SnapshotRequest::Delta, Some(None)) => Ok(TaskOutput::Skipped),
-        (_, Some(Some(reported))) if reported.is_for(take) => reported
+        (_, Some(Some(parsed))) if parsed.is_for(take) => parsed
             .snapshot()
             .map(TaskOutput::Taken)
             .ok_or_else(|| not_named(take, body)),
@@ -250,9 +250,9 @@ pub fn latest(
         return None;
     }
     let latest: Answer = serde_json::from_slice(body).ok()?;
-    let reported = latest.full_snapshot.filter(|it| it.is_for(take))?;
-    let created: Timestamp = reported.created_on.as_ref()?.parse().ok()?;
-    (created.as_second() > since.as_second()).then(|| reported.snapshot())?
+    let parsed = latest.full_snapshot.filter(|it| it.is_for(take))?;
+    let created: Timestamp = parsed.created_on.as_ref()?.parse().ok()?;
+    (created.as_second() > since.as_second()).then(|| parsed.snapshot())?
 }
 
 impl SnapshotAnswer {

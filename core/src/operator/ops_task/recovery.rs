@@ -191,7 +191,7 @@ impl Recovery {
         }
         match (seen.there.phase(), seen.there.seed()) {
             (Phase::Joining, _) => self.join(seen),
-            (Phase::Founding, Some((seed, slot))) => self.found(seen, seed, slot),
+            (Phase::Founding, Some((seed, objects))) => self.found(seen, seed, objects),
             (Phase::Founding | Phase::Holding, _) => self.hold(seen),
             (Phase::Admission, _) => self.admit(seen),
         }
@@ -206,7 +206,7 @@ impl Recovery {
             return Ok(next);
         }
         // That nobody answers may be the fault of what is between us and them.
-        let ready = seen.named(|slot| slot.pod.as_ref().is_some_and(|it| it.ready));
+        let ready = seen.named(|objects| objects.pod.as_ref().is_some_and(|it| it.ready));
         if !ready.is_empty() {
             let waits =
                 format!("the pods of {ready}, which are ready, to answer or to be ready no more");
@@ -261,13 +261,13 @@ impl Recovery {
         if !holds.is_empty() {
             return Ok(Next::Instruct(holds));
         }
-        let stopping = seen.named(|slot| slot.is_stopping(there.task));
+        let stopping = seen.named(|objects| objects.is_stopping(there.task));
         if !stopping.is_empty() {
             return seen.wait(self.stop, format!("the pods of {stopping} to stop"), || {
                 RecoveryBlocker::NotStopped(stopping)
             });
         }
-        let silent = |slot: &MemberResources| slot.holding(there.task).is_none();
+        let silent = |objects: &MemberResources| objects.holding(there.task).is_none();
         let unheard = seen.named(|it| silent(it) && (it.lost.is_none() || it.runs()));
         if !unheard.is_empty() {
             let waits = format!("{unheard} to say what they hold");
@@ -293,19 +293,22 @@ impl Recovery {
     fn holds(&self, seen: &RecoveryInputs<'_>) -> BTreeMap<MemberName, Option<Instruction>> {
         let task = seen.there.task;
         let late = !seen.within(self.stop);
-        let to_tell = |slot: &MemberResources| match slot.instruction_of(task) {
+        let to_tell = |objects: &MemberResources| match objects.instruction_of(task) {
             None => true,
             Some(instruction) => {
-                late && instruction.pod.is_none() && slot.runs() && slot.holding(task).is_none()
+                late && instruction.pod.is_none()
+                    && objects.runs()
+                    && objects.holding(task).is_none()
             }
         };
         let all = seen.there.resources.iter();
-        let all = all.filter(|(_, slot)| to_tell(slot));
-        let hold = |(name, slot): (&MemberName, &MemberResources)| {
+        let all = all.filter(|(_, objects)| to_tell(objects));
+        let hold = |(name, objects): (&MemberName, &MemberResources)| {
             // One that leaves goes by itself, and the next one may have come since this was seen.
-            let stays = |it: &&RemovableObject| !it.leaves || slot.instruction_of(task).is_some();
+            let stays =
+                |it: &&RemovableObject| !it.leaves || objects.instruction_of(task).is_some();
             let instruction = Instruction {
-                pod: uid(slot.pod.as_ref().filter(stays)),
+                pod: uid(objects.pod.as_ref().filter(stays)),
                 ..Instruction::new(task, Order::Hold)
             };
             (name.clone(), Some(instruction))
@@ -318,15 +321,15 @@ impl Recovery {
         &self,
         seen: &RecoveryInputs<'_>,
         seed: &MemberName,
-        slot: &MemberResources,
+        objects: &MemberResources,
     ) -> Result<Next, RecoveryBlocker> {
-        match seeded(&seen.there, seed, slot) {
+        match seeded(&seen.there, seed, objects) {
             Some(revision) => {
                 let written = seen.backup.restorable().and_then(|(_, written)| written);
-                let result = result(&seen.there, seed, slot, revision, written);
+                let result = result(&seen.there, seed, objects, revision, written);
                 Ok(Next::Record(Box::new(result)))
             }
-            None => self.await_seed(seen, seed, slot),
+            None => self.await_seed(seen, seed, objects),
         }
     }
 
@@ -346,7 +349,7 @@ impl Recovery {
                 RecoveryBlocker::NotWhole(lacks)
             })
         };
-        let replaced = seen.named(|slot| slot.is_being_replaced(task));
+        let replaced = seen.named(|objects| objects.is_being_replaced(task));
         if !replaced.is_empty() {
             return late(format!("the volumes of {replaced} to be replaced"));
         }
@@ -365,9 +368,9 @@ impl Recovery {
         &self,
         seen: &RecoveryInputs<'_>,
         seed: &MemberName,
-        slot: &MemberResources,
+        objects: &MemberResources,
     ) -> Result<Next, RecoveryBlocker> {
-        let waits = match slot.answer(seen.there.task) {
+        let waits = match objects.answer(seen.there.task) {
             Some(OrderProgress::Failed { why }) => format!("{seed}, which cannot start yet: {why}"),
             Some(OrderProgress::Holds { .. } | OrderProgress::Done) | None => {
                 format!("{seed} to serve")
@@ -393,20 +396,20 @@ impl Recovery {
         let (task, seed) = (seen.there.task, &seen.there.result.recovered_from);
         let mut joins = BTreeMap::new();
         let others = seen.there.resources.iter();
-        for (name, slot) in others.filter(|(name, _)| Some(&name.0) != seed.as_ref()) {
-            let instruction = slot.instruction_of(task);
+        for (name, objects) in others.filter(|(name, _)| Some(&name.0) != seed.as_ref()) {
+            let instruction = objects.instruction_of(task);
             if instruction.is_some_and(|it| it.order == Order::Join) {
                 continue;
             }
             let replaced = instruction.is_some_and(|it| it.volume.is_some());
-            let anew = self.remove_volumes || slot.lost.is_some();
-            if replaced && slot.is_being_replaced(task) {
+            let anew = self.remove_volumes || objects.lost.is_some();
+            if replaced && objects.is_being_replaced(task) {
                 continue;
             }
-            let next = if anew && !replaced && slot.claim.is_some() {
+            let next = if anew && !replaced && objects.claim.is_some() {
                 Instruction {
-                    pod: uid(slot.pod.as_ref()),
-                    volume: uid(slot.claim.as_ref()),
+                    pod: uid(objects.pod.as_ref()),
+                    volume: uid(objects.claim.as_ref()),
                     ..Instruction::new(task, Order::Hold)
                 }
             } else {
@@ -486,7 +489,7 @@ impl RecoveryCluster<'_> {
     /// Who was told what to begin with.
     fn seed(&self) -> Option<(&MemberName, &MemberResources)> {
         let mut all = self.resources.iter();
-        all.find(|(_, slot)| slot.founds(self.task).is_some())
+        all.find(|(_, objects)| objects.founds(self.task).is_some())
     }
 }
 
@@ -510,7 +513,11 @@ impl RecoveryInputs<'_> {
     }
 
     fn named(&self, which: impl Fn(&MemberResources) -> bool) -> String {
-        let all = self.there.resources.iter().filter(|(_, slot)| which(slot));
+        let all = self
+            .there
+            .resources
+            .iter()
+            .filter(|(_, objects)| which(objects));
         let names: Vec<&str> = all.map(|(name, _)| name.0.as_str()).collect();
         names.join(", ")
     }
@@ -518,18 +525,18 @@ impl RecoveryInputs<'_> {
 
 /// What has to go and does not go yet. A claim first: it goes with the last pod that uses it.
 fn deletion(there: &RecoveryCluster<'_>, whose: impl Fn(&MemberName) -> bool) -> Option<Deletion> {
-    for (name, slot) in there.resources.iter().filter(|(name, _)| whose(name)) {
-        let Some(instruction) = slot.instruction_of(there.task) else {
+    for (name, objects) in there.resources.iter().filter(|(name, _)| whose(name)) {
+        let Some(instruction) = objects.instruction_of(there.task) else {
             continue;
         };
         let goes = |held: &Option<RemovableObject>, uid: &Option<String>| {
             let held = held.as_ref().filter(|it| !it.leaves)?;
             (Some(&held.uid) == uid.as_ref()).then(|| held.uid.clone())
         };
-        if let Some(uid) = goes(&slot.claim, &instruction.volume) {
+        if let Some(uid) = goes(&objects.claim, &instruction.volume) {
             return Some(Deletion::Claim(name.clone(), uid));
         }
-        if let Some(uid) = goes(&slot.pod, &instruction.pod) {
+        if let Some(uid) = goes(&objects.pod, &instruction.pod) {
             return Some(Deletion::Pod(name.clone(), uid));
         }
     }
@@ -537,8 +544,12 @@ fn deletion(there: &RecoveryCluster<'_>, whose: impl Fn(&MemberName) -> bool) ->
 }
 
 /// The revision of the seed, once it has done as it was told and serves alone.
-fn seeded(there: &RecoveryCluster<'_>, seed: &MemberName, slot: &MemberResources) -> Option<i64> {
-    let done = slot.answer(there.task) == Some(&OrderProgress::Done);
+fn seeded(
+    there: &RecoveryCluster<'_>,
+    seed: &MemberName,
+    objects: &MemberResources,
+) -> Option<i64> {
+    let done = objects.answer(there.task) == Some(&OrderProgress::Done);
     let alone = match &there.etcd.membership {
         Answered::Known(listed) => listed.iter().all(|it| it.name == *seed),
         Answered::Unknown(_) => false,
@@ -550,11 +561,11 @@ fn seeded(there: &RecoveryCluster<'_>, seed: &MemberName, slot: &MemberResources
 fn result(
     there: &RecoveryCluster<'_>,
     seed: &MemberName,
-    slot: &MemberResources,
+    objects: &MemberResources,
     revision: i64,
     written: Option<Timestamp>,
 ) -> TaskResult {
-    let with_backup = slot.founds(there.task) == Some(Order::Restore);
+    let with_backup = objects.founds(there.task) == Some(Order::Restore);
     let backup = there.result.backup_revision;
     let beyond = backup.filter(|it| *it > revision);
     let loss = match (with_backup, beyond, written) {
@@ -601,8 +612,8 @@ fn whole(seen: &RecoveryInputs<'_>) -> Result<(), String> {
         .filter(|name| !votes(name))
         .collect();
     if let Some(first) = lacking.first() {
-        let slot = seen.there.resources.get(*first);
-        let why = match slot.and_then(|it| it.answer(seen.there.task)) {
+        let objects = seen.there.resources.get(*first);
+        let why = match objects.and_then(|it| it.answer(seen.there.task)) {
             Some(OrderProgress::Failed { why }) => format!(" ({why})"),
             Some(OrderProgress::Holds { .. } | OrderProgress::Done) | None => String::new(),
         };

@@ -58,7 +58,7 @@ struct ModelState {
 impl ModelState {
     fn of(holds: &[MemberData], backup: Backup) -> Self {
         let name = |at: usize| MemberName(format!("m-{at}"));
-        let slot = |at: usize| MemberResources {
+        let objects = |at: usize| MemberResources {
             pod: Some(held(&format!("pod-{at}"), true)),
             claim: Some(held(&format!("claim-{at}"), false)),
             lost: None,
@@ -67,7 +67,7 @@ impl ModelState {
             version: None,
         };
         Self {
-            resources: (0..holds.len()).map(|at| (name(at), slot(at))).collect(),
+            resources: (0..holds.len()).map(|at| (name(at), objects(at))).collect(),
             holds: (0..holds.len())
                 .map(|at| (name(at), holds[at].clone()))
                 .collect(),
@@ -91,7 +91,7 @@ impl ModelState {
         }
     }
 
-    fn slot(&mut self, at: usize) -> &mut MemberResources {
+    fn resources_of(&mut self, at: usize) -> &mut MemberResources {
         self.resources
             .get_mut(&MemberName(format!("m-{at}")))
             .unwrap()
@@ -187,12 +187,12 @@ impl ModelState {
         match next {
             Next::Instruct(all) => self.instruct(all),
             Next::Delete(Deletion::Pod(name, uid)) => {
-                let slot = self.resources.get_mut(name).unwrap();
-                assert_eq!(slot.pod.as_ref().map(|it| &it.uid), Some(uid));
+                let objects = self.resources.get_mut(name).unwrap();
+                assert_eq!(objects.pod.as_ref().map(|it| &it.uid), Some(uid));
                 self.counter += 1;
-                slot.pod = Some(held(&format!("new-pod-{}", self.counter), true));
-                if slot.claim.as_ref().is_some_and(|it| it.leaves) {
-                    slot.claim = Some(held(&format!("new-claim-{}", self.counter), false));
+                objects.pod = Some(held(&format!("new-pod-{}", self.counter), true));
+                if objects.claim.as_ref().is_some_and(|it| it.leaves) {
+                    objects.claim = Some(held(&format!("new-claim-{}", self.counter), false));
                     self.holds.insert(name.clone(), MemberData::Nothing);
                 }
             }
@@ -219,11 +219,11 @@ impl ModelState {
     /// One member does what it is told, if it can.
     fn obey(&mut self) {
         self.seconds += 1;
-        for (name, slot) in &mut self.resources {
-            let Some(instruction) = slot.instruction.clone() else {
+        for (name, objects) in &mut self.resources {
+            let Some(instruction) = objects.instruction.clone() else {
                 continue;
             };
-            let new = slot
+            let new = objects
                 .pod
                 .as_ref()
                 .is_some_and(|it| Some(&it.uid) != instruction.pod.as_ref());
@@ -252,8 +252,8 @@ impl ModelState {
             if report.course == OrderProgress::Done && !self.cluster.contains(name) {
                 self.cluster.push(name.clone());
             }
-            if slot.says.as_ref() != Some(&report) {
-                slot.says = Some(report);
+            if objects.says.as_ref() != Some(&report) {
+                objects.says = Some(report);
                 return;
             }
         }
@@ -480,7 +480,7 @@ fn a_quorum_that_comes_back_ends_it_as_long_as_there_is_no_seed() {
         "{deletion:?}"
     );
     for at in 0..3 {
-        model.slot(at).pod = Some(held(&format!("new-{at}"), true));
+        model.resources_of(at).pod = Some(held(&format!("new-{at}"), true));
     }
     let there = model.next(&wanted(false, false), true).unwrap_err();
     assert_eq!(
@@ -495,7 +495,7 @@ fn a_quorum_that_comes_back_ends_it_as_long_as_there_is_no_seed() {
 fn nothing_is_changed_while_a_kubelet_calls_a_pod_ready() {
     for allow in [false, true] {
         let mut model = ModelState::of(&[data(1, 1, 1), data(1, 1, 1)], restorable_to(1));
-        model.slot(1).pod.as_mut().unwrap().ready = true;
+        model.resources_of(1).pod.as_mut().unwrap().ready = true;
         model.seconds = 59;
         let waits = model.next(&wanted(allow, false), true).unwrap().to_string();
         assert!(
@@ -506,7 +506,7 @@ fn nothing_is_changed_while_a_kubelet_calls_a_pod_ready() {
         let late = model.next(&wanted(allow, false), true).unwrap_err();
         assert_eq!(late, RecoveryBlocker::Unreached("m-1".to_owned()));
         assert!(late.rejects());
-        model.slot(1).pod.as_mut().unwrap().ready = false;
+        model.resources_of(1).pod.as_mut().unwrap().ready = false;
         let next = model.next(&wanted(allow, false), true).unwrap();
         assert_eq!(orders(&[next]).len(), 2);
     }
@@ -520,7 +520,7 @@ fn a_pod_that_does_not_stop_is_waited_for_whatever_may_be_lost() {
         let next = model.next(&wanted(allow, false), true).unwrap();
         model.act(&next);
         for at in 0..2 {
-            model.slot(at).pod.as_mut().unwrap().leaves = true;
+            model.resources_of(at).pod.as_mut().unwrap().leaves = true;
         }
         model.seconds = 59;
         let waits = model.next(&wanted(allow, false), true).unwrap();
@@ -541,14 +541,15 @@ fn one_is_silent(allow: bool) -> ModelState {
     let next = model.next(&wanted(allow, false), true).unwrap();
     model.act(&next);
     for at in 0..3 {
-        model.slot(at).pod = Some(held(&format!("new-{at}"), at != 1));
+        model.resources_of(at).pod = Some(held(&format!("new-{at}"), at != 1));
     }
     model.holds.remove(&MemberName("m-1".to_owned()));
     for at in [0, 2] {
         let name = MemberName(format!("m-{at}"));
         let holds = model.holds[&name].clone();
-        let instruction = model.slot(at).instruction.clone().unwrap();
-        model.slot(at).says = Some(instruction.report(OrderProgress::Holds { data: holds }));
+        let instruction = model.resources_of(at).instruction.clone().unwrap();
+        model.resources_of(at).says =
+            Some(instruction.report(OrderProgress::Holds { data: holds }));
     }
     model
 }
@@ -570,7 +571,7 @@ fn who_does_not_say_what_it_holds_counts_as_lost_only_if_that_is_allowed_and_it_
             assert_eq!(late, Err(RecoveryBlocker::Unheard("m-1".to_owned())));
         }
         // Its etcd may run.
-        model.slot(1).pod = Some(held("new-1", true));
+        model.resources_of(1).pod = Some(held("new-1", true));
         let late = model.next(&wanted(allow, false), true);
         assert_eq!(late, Err(RecoveryBlocker::Unheard("m-1".to_owned())));
     }
@@ -579,10 +580,10 @@ fn who_does_not_say_what_it_holds_counts_as_lost_only_if_that_is_allowed_and_it_
 #[test]
 fn a_member_whose_volume_is_lost_is_not_waited_for_and_gets_a_new_one() {
     let mut model = one_is_silent(false);
-    model.slot(1).lost = Some("lost".to_owned());
+    model.resources_of(1).lost = Some("lost".to_owned());
     let next = model.next(&wanted(false, false), true).unwrap();
     assert_eq!(seeds(&[next]), [("m-0".to_owned(), Order::Alone)]);
-    let slot = model.slot(1).clone();
+    let objects = model.resources_of(1).clone();
     model.result.recovered_from = Some("m-0".to_owned());
     let next = model.next(&wanted(false, false), true).unwrap();
     let Next::Instruct(joins) = &next else {
@@ -590,7 +591,7 @@ fn a_member_whose_volume_is_lost_is_not_waited_for_and_gets_a_new_one() {
     };
     let instruction = joins[&MemberName("m-1".to_owned())].as_ref().unwrap();
     assert_eq!(instruction.order, Order::Hold, "the new volume comes first");
-    assert_eq!(instruction.volume, slot.claim.map(|it| it.uid));
+    assert_eq!(instruction.volume, objects.claim.map(|it| it.uid));
     assert_eq!(instruction.pod.as_deref(), Some("new-1"));
     let other = Instruction::new(TASK, Order::Join);
     assert_eq!(joins[&MemberName("m-2".to_owned())].as_ref(), Some(&other));
@@ -604,11 +605,11 @@ fn a_member_whose_volume_is_lost_is_not_waited_for_and_gets_a_new_one() {
     let pod = model.next(&wanted(false, false), true).unwrap();
     assert!(matches!(pod, Next::Delete(Deletion::Pod(..))), "{pod:?}");
     // It does not go yet.
-    model.slot(1).pod.as_mut().unwrap().leaves = true;
+    model.resources_of(1).pod.as_mut().unwrap().leaves = true;
     let waits = model.next(&wanted(false, false), true).unwrap().to_string();
     assert_eq!(waits, "Waits for the volumes of m-1 to be replaced");
     model.act(&pod);
-    model.slot(1).lost = None;
+    model.resources_of(1).lost = None;
     let joins = model.next(&wanted(false, false), true).unwrap();
     let name = MemberName("m-1".to_owned());
     assert_eq!(joins, Next::Instruct(BTreeMap::from([(name, Some(other))])));
@@ -623,11 +624,11 @@ fn a_pod_that_came_while_it_was_told_is_replaced_once() {
     };
     for before in [None, Some(leaves)] {
         let mut model = ModelState::of(&[data(1, 1, 1), MemberData::Nothing], restorable_to(1));
-        model.slot(1).pod.clone_from(&before);
+        model.resources_of(1).pod.clone_from(&before);
         let next = model.next(&wanted(false, false), true).unwrap();
         model.act(&next);
-        model.slot(0).pod = Some(held("new-0", true));
-        model.slot(1).pod = Some(held("early", true));
+        model.resources_of(0).pod = Some(held("new-0", true));
+        model.resources_of(1).pod = Some(held("early", true));
         model.seconds = 59;
         assert!(matches!(
             model.next(&wanted(false, false), true),
@@ -656,12 +657,12 @@ fn a_pod_that_leaves_and_never_goes_is_one_that_does_not_stop() {
     for allow in [false, true] {
         let mut model = one_is_silent(allow);
         let name = MemberName("m-1".to_owned());
-        model.slot(1).instruction = None;
+        model.resources_of(1).instruction = None;
         let pod = RemovableObject {
             leaves: true,
             ..held("leaves", true)
         };
-        model.slot(1).pod = Some(pod);
+        model.resources_of(1).pod = Some(pod);
         let next = model.next(&wanted(allow, false), true).unwrap();
         let instruction = Instruction::new(TASK, Order::Hold);
         assert_eq!(
@@ -686,9 +687,9 @@ fn what_cannot_be_recovered_from_is_told() {
         let mut model = ModelState::of(holds, backup);
         for (at, hold) in holds.iter().enumerate() {
             let instruction = Instruction::new(TASK, Order::Hold);
-            model.slot(at).says =
+            model.resources_of(at).says =
                 Some(instruction.report(OrderProgress::Holds { data: hold.clone() }));
-            model.slot(at).instruction = Some(instruction);
+            model.resources_of(at).instruction = Some(instruction);
         }
         model.next(&wanted(true, false), true)
     };
@@ -726,8 +727,8 @@ fn what_cannot_be_recovered_from_is_told() {
 fn joining() -> ModelState {
     let mut model = ModelState::of(&[data(1, 5, 5), MemberData::Nothing], restorable_to(1));
     let alone = Instruction::new(TASK, Order::Alone);
-    model.slot(0).says = Some(alone.report(OrderProgress::Done));
-    model.slot(1).instruction = Some(Instruction::new(TASK, Order::Join));
+    model.resources_of(0).says = Some(alone.report(OrderProgress::Done));
+    model.resources_of(1).instruction = Some(Instruction::new(TASK, Order::Join));
     model.result.recovered_from = Some("m-0".to_owned());
     model.cluster = vec![MemberName("m-0".to_owned())];
     model
@@ -737,8 +738,8 @@ fn joining() -> ModelState {
 fn founded() -> ModelState {
     let mut model = joining();
     model.result.recovered_from = None;
-    model.slot(0).instruction = Some(Instruction::new(TASK, Order::Alone));
-    model.slot(1).instruction = Some(Instruction::new(TASK, Order::Hold));
+    model.resources_of(0).instruction = Some(Instruction::new(TASK, Order::Alone));
+    model.resources_of(1).instruction = Some(Instruction::new(TASK, Order::Hold));
     model
 }
 
@@ -751,10 +752,10 @@ fn the_seed_counts_once_it_has_done_as_it_was_told_and_serves_alone() {
     };
     assert!(is_recorded(&fresh()));
     let mut model = fresh();
-    model.slot(0).says = None;
+    model.resources_of(0).says = None;
     assert!(!is_recorded(&model));
     let before = Instruction::new("before", Order::Alone);
-    model.slot(0).says = Some(before.report(OrderProgress::Done));
+    model.resources_of(0).says = Some(before.report(OrderProgress::Done));
     assert!(!is_recorded(&model), "a report of another task");
     let mut model = fresh();
     model.cluster.push(MemberName("m-1".to_owned()));
@@ -765,7 +766,7 @@ fn the_seed_counts_once_it_has_done_as_it_was_told_and_serves_alone() {
     let why = OrderProgress::Failed {
         why: "no space".to_owned(),
     };
-    model.slot(0).says = Some(Instruction::new(TASK, Order::Alone).report(why));
+    model.resources_of(0).says = Some(Instruction::new(TASK, Order::Alone).report(why));
     let waits = model.next(&wanted(false, false), true).unwrap();
     assert!(waits.to_string().contains("no space"), "{waits}");
     model.seconds = 360;
@@ -816,7 +817,7 @@ fn it_is_done_once_all_vote_serve_and_hold_the_same() {
 fn what_was_begun_is_not_begun_again_whoever_lost_its_order() {
     let mut model = joining();
     // Leases are deleted, volumes are new.
-    model.slot(1).instruction = None;
+    model.resources_of(1).instruction = None;
     model
         .holds
         .insert(MemberName("m-0".to_owned()), MemberData::Nothing);
@@ -832,7 +833,7 @@ fn what_was_begun_is_not_begun_again_whoever_lost_its_order() {
     // Instructions of another task are none of ours.
     let mut model = founded();
     for at in 0..2 {
-        let instruction = model.slot(at).instruction.as_mut().unwrap();
+        let instruction = model.resources_of(at).instruction.as_mut().unwrap();
         instruction.task = "before".to_owned();
     }
     model.cluster.clear();
@@ -925,13 +926,13 @@ fn what_the_backup_reaches_is_written_down_before_anybody_is_told_anything() {
     assert_eq!(orders(std::slice::from_ref(&next)).len(), 2);
     model.act(&next);
     for at in 0..2 {
-        model.slot(at).pod = None;
+        model.resources_of(at).pod = None;
     }
     for _ in 0..2 {
         model.obey();
     }
-    model.slot(0).pod = Some(held("new-0", true));
-    model.slot(1).pod = Some(held("new-1", true));
+    model.resources_of(0).pod = Some(held("new-0", true));
+    model.resources_of(1).pod = Some(held("new-1", true));
     for _ in 0..2 {
         model.obey();
     }
@@ -959,9 +960,9 @@ fn what_an_earlier_recovery_restored_counts_and_what_it_only_began_to_does_not()
         let mut model = ModelState::of(holds, Backup::None);
         for (at, hold) in holds.iter().enumerate() {
             let instruction = Instruction::new(TASK, Order::Hold);
-            model.slot(at).says =
+            model.resources_of(at).says =
                 Some(instruction.report(OrderProgress::Holds { data: hold.clone() }));
-            model.slot(at).instruction = Some(instruction);
+            model.resources_of(at).instruction = Some(instruction);
         }
         model.next(&wanted(true, false), true)
     };
@@ -1008,8 +1009,8 @@ fn a_seed_that_turns_out_to_be_behind_the_backup_is_told_of() {
         model.result.backup_revision = Some(8);
         model.revision = 5;
         let instruction = Instruction::new(TASK, order);
-        model.slot(0).says = Some(instruction.report(OrderProgress::Done));
-        model.slot(0).instruction = Some(instruction);
+        model.resources_of(0).says = Some(instruction.report(OrderProgress::Done));
+        model.resources_of(0).instruction = Some(instruction);
         let Next::Record(result) = model.next(&wanted(false, false), true).unwrap() else {
             panic!("it is recorded");
         };
@@ -1029,16 +1030,21 @@ fn a_place_is_read_from_its_objects() {
         .unwrap()
     };
     let waits = pod(json!({ "waiting": {} }));
-    let slot = MemberResources::of(Some(&waits), None, None);
+    let objects = MemberResources::of(Some(&waits), None, None);
     let expected = RemovableObject {
         uid: "p".to_owned(),
         leaves: true,
         ran: false,
         ready: false,
     };
-    assert_eq!(slot.pod, Some(expected));
+    assert_eq!(objects.pod, Some(expected));
     assert_eq!(
-        (slot.claim, slot.instruction, slot.says, slot.lost),
+        (
+            objects.claim,
+            objects.instruction,
+            objects.says,
+            objects.lost
+        ),
         (None, None, None, None)
     );
     for state in [
@@ -1067,9 +1073,9 @@ fn a_place_is_read_from_its_objects() {
     lease["metadata"]["annotations"][crate::sidecar::recovery::INSTRUCTION] =
         instruction.to_text().into();
     let lease: Lease = serde_json::from_value(lease).unwrap();
-    let slot = MemberResources::of(None, None, Some(&lease));
+    let objects = MemberResources::of(None, None, Some(&lease));
     assert_eq!(
-        (slot.instruction, slot.says),
+        (objects.instruction, objects.says),
         (Some(instruction), Some(report))
     );
 }

@@ -387,10 +387,10 @@ fn stage(status: &EtcdOpsTaskStatus, created: Timestamp) -> Stage {
             // An older definition drops the number, and keeps the last errors.
             let failed = status.failed_attempts.unwrap_or_default();
             let failed = u32::try_from(failed.max(0)).unwrap_or(u32::MAX);
-            let reported = u32::try_from(errors.len()).unwrap_or(u32::MAX);
+            let recorded = u32::try_from(errors.len()).unwrap_or(u32::MAX);
             Stage::InProgress {
                 started: started.unwrap_or(created),
-                failed: failed.max(reported),
+                failed: failed.max(recorded),
                 last_failure: at(errors.last().map(|it| &it.observed_at)),
             }
         }

@@ -132,8 +132,8 @@ pub(super) fn count(inputs: &StatusInputs, status: &mut EtcdStatus) {
         .map(|pod| current(inputs, set, pod))
         .sum::<u16>();
     // What the Etcd asks for counts once the StatefulSet was told.
-    let reported = inputs.previous.observed_generation == Some(inputs.generation);
-    let expected = if reported {
+    let is_observed = inputs.previous.observed_generation == Some(inputs.generation);
+    let expected = if is_observed {
         inputs.replicas
     } else {
         set.wanted

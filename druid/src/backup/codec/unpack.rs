@@ -144,7 +144,7 @@ impl<R: Read> Read for Zlib<R> {
                 .decompress(input, buffer, FlushDecompress::None)
                 .map_err(|it| UnpackError::Damaged(it.to_string()))?;
             let taken = self.decoder.total_in() - before.0;
-            let created = self.decoder.total_out() - before.1;
+            let produced = self.decoder.total_out() - before.1;
             self.packed
                 .consume(usize::try_from(taken).unwrap_or_default());
             match status {
@@ -152,13 +152,13 @@ impl<R: Read> Read for Zlib<R> {
                     self.ended = true;
                     nothing_after(&mut self.packed)?;
                 }
-                Status::Ok | Status::BufError if at_end && created == 0 => {
+                Status::Ok | Status::BufError if at_end && produced == 0 => {
                     return Err(UnpackError::Cut.into());
                 }
                 Status::Ok | Status::BufError => {}
             }
-            if created > 0 {
-                return Ok(usize::try_from(created).unwrap_or_default());
+            if produced > 0 {
+                return Ok(usize::try_from(produced).unwrap_or_default());
             }
         }
         Ok(0)

@@ -266,8 +266,8 @@ pub(crate) fn happened(
 ) -> Result<Option<Fingerprint>, ReadError> {
     if object.key.name.kind() == Kind::Full {
         let base = base_of(runtime, store, object, directory, |_| ())?;
-        let reported = history::of_database(Database::of(&base.file), at.unwrap_or(base.holds));
-        return reported.map_err(|it| ReadError::Damaged(it.to_string()));
+        let fingerprint = history::of_database(Database::of(&base.file), at.unwrap_or(base.holds));
+        return fingerprint.map_err(|it| ReadError::Damaged(it.to_string()));
     }
     let (codec, packed) = open(runtime, store, object)?;
     let (mut events, mut last) = (Events::new(), LastRevision::default());
@@ -280,8 +280,8 @@ pub(crate) fn happened(
         })
     })?;
     events.finish(object)?;
-    let reported = last.fingerprint();
-    Ok(reported.filter(|it| at.is_none_or(|at| it.revision == at)))
+    let fingerprint = last.fingerprint();
+    Ok(fingerprint.filter(|it| at.is_none_or(|at| it.revision == at)))
 }
 
 /// Reads an unpacked delta to its end and keeps nothing of it.

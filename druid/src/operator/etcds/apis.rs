@@ -392,14 +392,14 @@ impl Apis {
         reason: &str,
         note: &str,
     ) {
-        let message = Event {
+        let published = Event {
             type_: kind,
             reason: reason.to_owned(),
             note: Some(note.to_owned()),
             action: action.to_owned(),
             secondary: None,
         };
-        self.reports.publish(message, &etcd.object_ref(&())).await;
+        self.reports.publish(published, &etcd.object_ref(&())).await;
     }
 }
 

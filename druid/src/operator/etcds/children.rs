@@ -140,8 +140,8 @@ where
 /// Makes one of them that is most probably not there. What is there is looked at first.
 async fn new(apis: &Apis, etcd: &Identity, child: &Child) -> Option<Failure> {
     let (kind, name, rendered) = (&child.kind, &child.name, child.rendered.clone());
-    let created = apis.apply(&etcd.namespace, kind, name, rendered, None);
-    match created.await {
+    let applied = apis.apply(&etcd.namespace, kind, name, rendered, None);
+    match applied.await {
         Ok(()) => None,
         Err(_) => one(apis, etcd, child).await,
     }
@@ -334,11 +334,11 @@ mod tests {
             let mut theirs: DynamicObject = serde_json::from_value(child.rendered.clone()).unwrap();
             (theirs.metadata.labels, theirs.metadata.owner_references) = (None, None);
             let theirs = api.create(&<_>::default(), &theirs).await.unwrap();
-            for created in [
+            for applied in [
                 new(&apis, &etcd, child).await,
                 one(&apis, &etcd, child).await,
             ] {
-                let failed = created.unwrap();
+                let failed = applied.unwrap();
                 assert_eq!(failed.code, Code::Sync(child.component));
                 assert!(
                     failed.cause.starts_with("somebody else made it"),

@@ -94,9 +94,9 @@ impl ClusterObjects {
         template: &MemberTemplate,
         says: Option<Version>,
     ) -> MemberTemplate {
-        let created = self.revision_template(pod, revisions, template, says);
+        let of_revision = self.revision_template(pod, revisions, template, says);
         let newest = self.set.as_ref().filter(|_| self.newest() == revision(pod));
-        changed_by_hand(pod, newest, created.version, says).unwrap_or(created)
+        changed_by_hand(pod, newest, of_revision.version, says).unwrap_or(of_revision)
     }
 
     /// What a pod was made from. `template`: what the newest revision makes. Of a revision that

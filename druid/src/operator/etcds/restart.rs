@@ -30,13 +30,13 @@ impl Reconcile<'_> {
     /// The pods that serve, and are of another release than the template.
     fn patchable(&self) -> impl Iterator<Item = &Pod> {
         self.observed.objects.pods.values().filter(|pod| {
-            let created =
+            let of_revision =
                 self.observed
                     .objects
                     .revision_template(pod, &self.revisions, &self.template, None);
             !self.desired.spec.upgrade.replace_pods
                 && ready(pod)
-                && created.version != self.template.version
+                && of_revision.version != self.template.version
         })
     }
 

@@ -84,10 +84,10 @@ async fn rest(apis: &Apis, object: &Object, task: &Task) -> Result<bool, TaskFai
     let api: Api<Lease> = Api::namespaced(apis.client.clone(), &task.namespace);
     let leases = within("list the Leases", api.list(&ListParams::default())).await;
     for lease in leases.map_err(|error| failed(&error))?.items {
-        let slot = MemberResources::of(None, None, Some(&lease));
-        let instruction = slot.instruction_of(&task.uid).map(|it| it.order);
+        let objects = MemberResources::of(None, None, Some(&lease));
+        let instruction = objects.instruction_of(&task.uid).map(|it| it.order);
         if instruction.is_some_and(|it| it == Order::Hold || it.founds()) {
-            let nothing = Instruction::patch(None, slot.version.as_deref());
+            let nothing = Instruction::patch(None, objects.version.as_deref());
             let (params, patch) = (PatchParams::default(), Patch::Merge(&nothing));
             let name = lease.name_any();
             let patched = within("change a Lease", api.patch(&name, &params, &patch));

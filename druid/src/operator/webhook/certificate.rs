@@ -80,7 +80,7 @@ pub(super) async fn keep(
             std::future::pending::<()>().await;
         }
     };
-    let (sender, reported) = watch::channel(first);
+    let (sender, patched) = watch::channel(first);
     tokio::spawn(async move {
         while given.changed().await.is_ok() {
             if let Some(acceptor) = given.borrow_and_update().clone() {
@@ -88,7 +88,7 @@ pub(super) async fn keep(
             }
         }
     });
-    reported
+    patched
 }
 
 async fn listen<K>(
@@ -290,9 +290,9 @@ impl CertificateRenewer {
         trusted: &[Authority],
     ) -> Result<(), KeepError> {
         let name = &self.settings.configuration;
-        let reported = callers::with_ca_bundle(configuration, trusted);
+        let patched = callers::with_ca_bundle(configuration, trusted);
         let params = PostParams::default();
-        let replaced = self.configurations.replace(name, &params, &reported);
+        let replaced = self.configurations.replace(name, &params, &patched);
         within("tell the API server which authorities to trust", replaced).await?;
         let authorities = trusted.len();
         tracing::info!(authorities, "told the API server whom to trust");

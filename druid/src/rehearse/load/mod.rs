@@ -217,12 +217,12 @@ impl Load {
     /// Ends the load: each client finishes what it is about, the watchers catch up, and the
     /// whole record is checked against what is there.
     pub(crate) async fn stop(mut self, filled: Option<&Filled>) -> Result<Evidence, Error> {
-        let reported = self.now();
+        let announced_at = self.now();
         self.shared.stopping.store(true, Ordering::Relaxed);
         while let Some(ended) = self.clients.join_next().await {
             ended.map_err(Error::ClientDied)?;
         }
-        let evidence = evidence::gather(&self.shared, filled, Some(reported)).await?;
+        let evidence = evidence::gather(&self.shared, filled, Some(announced_at)).await?;
         self.background.shutdown().await;
         Ok(evidence)
     }

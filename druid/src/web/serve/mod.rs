@@ -142,10 +142,10 @@ async fn requests<S: Service>(
     (caller, tls): (Caller, bool),
 ) {
     let late = Arc::new(Notify::new());
-    let reported = Arc::clone(&late);
+    let is_late = Arc::clone(&late);
     let answer = service_fn(move |mut request: Request<Incoming>| {
         let (service, busy) = (Arc::clone(&service), busy.clone());
-        let (response_budget, late) = (response_budget.clone(), Arc::clone(&reported));
+        let (response_budget, late) = (response_budget.clone(), Arc::clone(&is_late));
         async move {
             request.extensions_mut().insert(busy.clone());
             request.extensions_mut().insert(caller);

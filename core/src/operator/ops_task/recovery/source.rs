@@ -27,7 +27,7 @@ pub(super) fn source(
 ) -> Result<(MemberName, Order), RecoveryBlocker> {
     let answered: Vec<_> = resources
         .iter()
-        .filter_map(|(name, slot)| survivor(name, slot.holding(task)?))
+        .filter_map(|(name, objects)| survivor(name, objects.holding(task)?))
         .collect();
     let answered = of_one_history(&answered)?;
     // Of equals the first.
@@ -118,7 +118,7 @@ fn restorer(
 ) -> Result<MemberName, RecoveryBlocker> {
     let answered: Vec<_> = resources
         .iter()
-        .filter_map(|(name, slot)| Some((name, slot.holding(task)?)))
+        .filter_map(|(name, objects)| Some((name, objects.holding(task)?)))
         .collect();
     let empty = answered
         .iter()

@@ -35,7 +35,7 @@ pub fn wind_up(there: &RecoveryCluster<'_>) -> WindUp {
         return joining(there);
     }
     match there.seed() {
-        Some((name, slot)) => founding(there, name, slot),
+        Some((name, objects)) => founding(there, name, objects),
         None => release(there),
     }
 }
@@ -48,14 +48,14 @@ fn joining(there: &RecoveryCluster<'_>) -> WindUp {
     }
     let mut instructions = BTreeMap::new();
     let mut replaced = Vec::new();
-    for (name, slot) in there.resources {
-        let Some(instruction) = slot.instruction_of(there.task) else {
+    for (name, objects) in there.resources {
+        let Some(instruction) = objects.instruction_of(there.task) else {
             continue;
         };
-        let done = slot.answer(there.task) == Some(&OrderProgress::Done);
-        if slot.founds(there.task).is_some() || (instruction.order == Order::Join && done) {
+        let done = objects.answer(there.task) == Some(&OrderProgress::Done);
+        if objects.founds(there.task).is_some() || (instruction.order == Order::Join && done) {
             instructions.insert(name.clone(), None);
-        } else if instruction.order == Order::Hold && slot.is_being_replaced(there.task) {
+        } else if instruction.order == Order::Hold && objects.is_being_replaced(there.task) {
             replaced.push(name.0.as_str());
         } else if instruction.order == Order::Hold {
             let join = Instruction::new(there.task, Order::Join);
@@ -74,25 +74,26 @@ fn joining(there: &RecoveryCluster<'_>) -> WindUp {
     ))
 }
 
-fn founding(there: &RecoveryCluster<'_>, seed: &MemberName, slot: &MemberResources) -> WindUp {
-    if let Some(revision) = seeded(there, seed, slot) {
-        return WindUp::Record(Box::new(result(there, seed, slot, revision, None)));
+fn founding(there: &RecoveryCluster<'_>, seed: &MemberName, objects: &MemberResources) -> WindUp {
+    if let Some(revision) = seeded(there, seed, objects) {
+        return WindUp::Record(Box::new(result(there, seed, objects, revision, None)));
     }
-    let answer = slot.answer(there.task);
+    let answer = objects.answer(there.task);
     if answer == Some(&OrderProgress::Done) {
         return WindUp::Wait(format!("{seed} to serve"));
     }
-    let Some(instruction) = slot.instruction_of(there.task) else {
+    let Some(instruction) = objects.instruction_of(there.task) else {
         return release(there);
     };
     if instruction.revokes.is_none() {
-        let revoking = Instruction::revoking(there.task, instruction.order, uid(slot.pod.as_ref()));
+        let revoking =
+            Instruction::revoking(there.task, instruction.order, uid(objects.pod.as_ref()));
         return WindUp::Instruct(BTreeMap::from([(seed.clone(), Some(revoking))]));
     }
     if let Some(deletion) = deletion(there, |name| name == seed) {
         return WindUp::Delete(deletion);
     }
-    if slot.is_stopping(there.task) {
+    if objects.is_stopping(there.task) {
         return WindUp::Wait(format!("the pod of {seed} to stop"));
     }
     match answer {
@@ -108,8 +109,11 @@ fn founding(there: &RecoveryCluster<'_>, seed: &MemberName, slot: &MemberResourc
 
 /// All start as they were.
 fn release(there: &RecoveryCluster<'_>) -> WindUp {
-    let instruction = |slot: &MemberResources| slot.instruction_of(there.task).is_some();
-    let all = there.resources.iter().filter(|(_, slot)| instruction(slot));
+    let instruction = |objects: &MemberResources| objects.instruction_of(there.task).is_some();
+    let all = there
+        .resources
+        .iter()
+        .filter(|(_, objects)| instruction(objects));
     let nothing: BTreeMap<_, _> = all.map(|(name, _)| (name.clone(), None)).collect();
     if nothing.is_empty() {
         WindUp::Done

@@ -98,7 +98,7 @@ impl ModelState {
     }
 
     fn resources(&self) -> BTreeMap<MemberName, MemberResources> {
-        let slot = |member: &Member| MemberResources {
+        let objects = |member: &Member| MemberResources {
             pod: Some(RemovableObject {
                 uid: format!("pod-{}", member.pod),
                 leaves: false,
@@ -112,7 +112,7 @@ impl ModelState {
             version: None,
         };
         let all = self.members.iter().enumerate();
-        all.map(|(at, it)| (name(at), slot(it))).collect()
+        all.map(|(at, it)| (name(at), objects(it))).collect()
     }
 
     fn etcd(&self) -> ClusterState {
@@ -443,9 +443,9 @@ fn a_volume_that_goes_is_replaced_before_its_member_joins() {
     };
     let at = |claim: Option<RemovableObject>, pod: &str, leaves| {
         next(&model, |resources| {
-            let slot = resources.get_mut(&name(1)).unwrap();
-            slot.claim = claim;
-            let held = slot.pod.as_mut().unwrap();
+            let objects = resources.get_mut(&name(1)).unwrap();
+            objects.claim = claim;
+            let held = objects.pod.as_mut().unwrap();
             (held.uid, held.leaves) = (pod.to_owned(), leaves);
         })
     };

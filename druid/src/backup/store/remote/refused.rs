@@ -83,25 +83,25 @@ pub(super) fn kind(
         return None;
     }
     let code = code(headers, body);
-    let reported = || describe(status, headers, body);
+    let description = || describe(status, headers, body);
     if NO_CONTAINER.contains(&code.as_str()) {
         return Some(ErrorKind::NoContainer(container.to_owned()));
     }
     if HELD.contains(&code.as_str()) {
-        return Some(ErrorKind::Immutable(reported()));
+        return Some(ErrorKind::Immutable(description()));
     }
     let text = String::from_utf8_lossy(body).to_ascii_lowercase();
     match status {
         // S3 has no code of its own for an object that is locked, and MinIO no status.
         StatusCode::FORBIDDEN if text.contains("object lock") || text.contains("worm") => {
-            Some(ErrorKind::Immutable(reported()))
+            Some(ErrorKind::Immutable(description()))
         }
         StatusCode::BAD_REQUEST if text.contains("worm protected") => {
-            Some(ErrorKind::Immutable(reported()))
+            Some(ErrorKind::Immutable(description()))
         }
         StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED => {
             let clock = skew(headers, now).unwrap_or_default();
-            Some(ErrorKind::Denied(format!("{}{clock}", reported())))
+            Some(ErrorKind::Denied(format!("{}{clock}", description())))
         }
         StatusCode::NOT_FOUND if text.contains("the specified bucket does not exist") => {
             Some(ErrorKind::NoContainer(container.to_owned()))
@@ -152,14 +152,14 @@ fn skew(headers: &HeaderMap, now: Timestamp) -> Option<String> {
 fn describe(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> String {
     let code = code(headers, body);
     let message = message(body);
-    let mut reported = status.to_string();
+    let mut description = status.to_string();
     for more in [code, message] {
-        if !more.is_empty() && !reported.contains(&more) {
-            reported = format!("{reported}, {more}");
+        if !more.is_empty() && !description.contains(&more) {
+            description = format!("{description}, {more}");
         }
     }
     excerpt(
-        &reported.split_whitespace().collect::<Vec<_>>().join(" "),
+        &description.split_whitespace().collect::<Vec<_>>().join(" "),
         MOST,
     )
 }
@@ -259,10 +259,10 @@ mod tests {
             ))
         );
         let long = "x".repeat(5000);
-        let Some(ErrorKind::Denied(reported)) = kind_of(401, long.as_bytes()) else {
+        let Some(ErrorKind::Denied(description)) = kind_of(401, long.as_bytes()) else {
             panic!();
         };
-        assert_eq!(reported.len(), MOST);
+        assert_eq!(description.len(), MOST);
     }
 
     #[test]
@@ -297,7 +297,7 @@ mod tests {
     fn a_clock_that_is_wrong_is_named_where_a_store_refuses() {
         let mut headers = HeaderMap::new();
         headers.insert(DATE, "Sat, 03 Jan 2026 10:00:00 GMT".parse().unwrap());
-        for (now, reported) in [
+        for (now, description) in [
             ("2026-01-03T10:02:00Z", "403 Forbidden"),
             (
                 "2026-01-03T10:20:00Z",
@@ -318,8 +318,12 @@ mod tests {
             let Some(ErrorKind::Denied(why)) = kind else {
                 panic!("{kind:?}");
             };
-            assert!(why.contains(reported), "{why}");
-            assert_eq!(why.contains("clock"), reported.contains("clock"), "{why}");
+            assert!(why.contains(description), "{why}");
+            assert_eq!(
+                why.contains("clock"),
+                description.contains("clock"),
+                "{why}"
+            );
         }
     }
 
