@@ -79,6 +79,11 @@ impl Cluster {
         self.the_node().machine()
     }
 
+    /// Listens where only the node's own programs reach it.
+    pub(crate) fn listen_on_node(&self) -> std::net::TcpListener {
+        self.the_node().listen().unwrap()
+    }
+
     /// Where volumes are: a directory each.
     pub(crate) fn volumes(&self) -> PathBuf {
         self.the_node().volumes()

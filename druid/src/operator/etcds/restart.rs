@@ -98,10 +98,7 @@ impl Reconcile<'_> {
         for (pod, file) in pods.into_iter().zip(files) {
             let patchability = match self.patchability(pod) {
                 Some(never @ Patchability::Never(_)) => never.clone(),
-                Some(_) | None => self
-                    .prepare_pod(pod, &file, attempt)
-                    .await
-                    .or_else(|it| refusal(it).map(Patchability::Never))?,
+                Some(_) | None => self.prepare_pod(pod, &file, attempt).await?,
             };
             found.insert(incarnation(pod), patchability);
         }
@@ -124,6 +121,18 @@ impl Reconcile<'_> {
         mounted: &Answered<String>,
         attempt: u32,
     ) -> Result<Patchability, ApiError> {
+        let never = |it| refusal(it).map(Patchability::Never);
+        let of_pod = self.check_pod(pod, mounted).await.or_else(never)?;
+        let of_images = self.check_images(pod, attempt).await.or_else(never)?;
+        Ok(of_pod.with_images(of_images))
+    }
+
+    /// Compares it with its new template, and has kubelet mount the new configuration.
+    async fn check_pod(
+        &self,
+        pod: &Pod,
+        mounted: &Answered<String>,
+    ) -> Result<Patchability, ApiError> {
         let Some((set, template)) = self.observed.objects.set.as_ref().zip(self.pod_template())
         else {
             return Ok(Patchability::Never(Fallback::TemplateDiffers));
@@ -139,17 +148,15 @@ impl Reconcile<'_> {
         if let Some(patch) = refresh {
             apis.patch_pod(pod, &patch, PatchParams::default()).await?;
         }
-        if config != Patchability::Ready {
-            return Ok(config);
-        }
-        let (job, its) = apis
-            .run_job(&image_check_job(
-                &self.desired.spec.identity,
-                attempt,
-                pod,
-                template,
-            ))
-            .await?;
+        Ok(config)
+    }
+
+    async fn check_images(&self, pod: &Pod, attempt: u32) -> Result<Patchability, ApiError> {
+        let Some(template) = self.pod_template() else {
+            return Ok(Patchability::Never(Fallback::TemplateDiffers));
+        };
+        let job = image_check_job(&self.desired.spec.identity, attempt, pod, template);
+        let (job, its) = self.context.apis.run_job(&job).await?;
         Ok(image_check::judge(
             &job,
             its.as_ref(),

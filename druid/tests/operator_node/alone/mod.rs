@@ -7,5 +7,6 @@ mod maintenance;
 mod recovery;
 mod rollout;
 mod series;
+mod stalled_pull;
 mod takeover;
 mod webhook;

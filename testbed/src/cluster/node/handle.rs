@@ -1,11 +1,13 @@
 //! A node for a test.
 
+use std::fs::File;
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use nix::sched::{CloneFlags, setns};
 use rustix::process::Signal;
 
 use super::super::control_plane::kubectl;
@@ -93,13 +95,29 @@ impl Node {
         self.started.namespaces.command(program)
     }
 
+    /// Listens on a free port of the node's own 127.0.0.1, from where containerd pulls without TLS.
+    ///
+    /// # Errors
+    /// It has ended.
+    pub fn listen(&self) -> io::Result<TcpListener> {
+        let init = self.started.namespaces.init().pid();
+        let network = File::open(format!("/proc/{init}/ns/net"))?;
+        // The thread stays in that network, and so does the socket that it hands back.
+        let thread = std::thread::spawn(move || {
+            setns(network, CloneFlags::CLONE_NEWNET)?;
+            TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
+        });
+        let panicked = |_| io::Error::other("a thread has panicked");
+        thread.join().map_err(panicked)?
+    }
+
     /// Tells the process of a component something: `kube-apiserver`, for example.
     ///
     /// # Errors
     /// The system refuses.
     pub fn signal(&self, component: &str, signal: Signal) -> Result<(), NodeError> {
-        let reported = self.started.signal(component, signal);
-        reported.map_err(file(Path::new("/proc")))
+        let sent = self.started.signal(component, signal);
+        sent.map_err(file(Path::new("/proc")))
     }
 
     /// Starts a component again that has ended. Its log begins anew.

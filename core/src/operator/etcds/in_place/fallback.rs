@@ -9,10 +9,21 @@ use crate::problem::Diagnostic;
 pub enum Patchability {
     /// It can.
     Ready,
-    /// Not yet, for this reason. A deadline ends it.
+    /// Not yet, for this reason. A deadline ends it, or the end of a pull.
     Pending(String),
     /// It cannot.
     Never(Fallback),
+}
+
+impl Patchability {
+    /// That of a pod, and that of the images on its node. A pod that is to be replaced waits for the pull, too.
+    #[must_use]
+    pub fn with_images(self, images: Self) -> Self {
+        match (self, images) {
+            (Self::Ready, images) | (Self::Never(_), images @ Self::Pending(_)) => images,
+            (pod, _) => pod,
+        }
+    }
 }
 
 /// Why a pod is replaced instead of patched. The upgrade goes on all the same.

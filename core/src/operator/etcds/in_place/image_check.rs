@@ -54,7 +54,15 @@ pub fn judge(job: &Job, pod: Option<&Pod>, version: Version, now: Timestamp) -> 
         now.duration_since(created),
         spec.active_deadline_seconds.unwrap_or_default(),
     );
-    if age.as_secs() >= limit {
+    if age.as_secs() >= limit && pod.is_some_and(is_being_created) {
+        // kubelet ends no pod in the middle of a pull. A member's new pod would hang in the same one, and could not
+        // be put back until that is over.
+        let node = pod.and_then(|it| it.spec.as_ref()?.node_name.as_deref());
+        Patchability::Pending(format!(
+            "Job {name} has been pulling the new images for more than {limit} s; see why node {} does not get them",
+            node.unwrap_or_default()
+        ))
+    } else if age.as_secs() >= limit {
         failed(format!(
             "Job {name} has not pulled and run them within {limit} s"
         ))
@@ -63,6 +71,11 @@ pub fn judge(job: &Job, pod: Option<&Pod>, version: Version, now: Timestamp) -> 
     } else {
         Patchability::Pending(format!("Job {name} pulls and runs the new images"))
     }
+}
+
+fn is_being_created(pod: &Pod) -> bool {
+    let mut waiting = statuses(pod).filter_map(|it| it.state.as_ref()?.waiting.as_ref());
+    waiting.any(|it| it.reason.as_deref() == Some("ContainerCreating"))
 }
 
 /// An error if it never will.

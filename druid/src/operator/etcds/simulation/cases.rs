@@ -154,6 +154,24 @@ fn members_without_pods_are_not_ready_however_fresh_their_leases() {
 }
 
 #[test]
+fn members_whose_stateful_set_was_orphaned_are_ready_by_their_leases() {
+    case(true, async |it| {
+        it.edit(0, |it| {
+            it["metadata"]["annotations"][names::SUSPEND_RECONCILE] = json!("");
+        });
+        let now = it.now;
+        for pod in ["a-0", "a-1", "a-2"] {
+            it.cluster().server.edit("pods", pod, now, |it| {
+                it["metadata"]["ownerReferences"] = json!([]);
+            });
+        }
+        it.perform(Action::DeleteSet(0));
+        it.wait(5).await;
+        assert_eq!(it.condition("a", "Ready")["status"], "True");
+    });
+}
+
+#[test]
 fn a_cluster_does_not_wake_up_without_its_quorum() {
     case(true, async |it| {
         it.perform(Action::Sleep(0));
@@ -578,7 +596,6 @@ fn no_pod_is_made_while_the_cluster_to_join_is_silent_nor_when_it_is_named_no_mo
 #[test]
 fn members_that_somebody_else_runs_are_known_by_their_leases() {
     case(true, async |it| {
-        it.cluster().older_pods_stay.insert("c".to_owned());
         it.create(
             "c",
             json!({ "replicas": 2, "etcd": {}, "externallyManagedMemberAddresses": ["x", "y"] }),
@@ -664,6 +681,26 @@ fn a_pod_that_cannot_be_patched_is_replaced_and_people_are_told_why() {
                 reported.contains(&format!("b-0 is not upgraded in place ({code})")),
                 "{reported}"
             );
+        });
+    }
+}
+
+#[test]
+fn nobody_is_patched_or_replaced_while_a_pull_does_not_end() {
+    for differs in [false, true] {
+        case(true, async |it| {
+            it.perform(Action::Node(Node::StallsPulls));
+            it.perform(Action::Upgrade(1, true));
+            if differs {
+                it.perform(Action::Edit(1));
+            }
+            it.wait(100).await;
+            assert_eq!(it.versions("b"), [BASE]);
+            let why = it.operation("b")["description"].to_string();
+            assert!(why.contains("see why node node does not get them"), "{why}");
+            it.perform(Action::Node(Node::Well));
+            it.wait(10).await;
+            assert_eq!(it.versions("b"), [NEXT]);
         });
     }
 }

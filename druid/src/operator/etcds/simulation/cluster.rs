@@ -109,8 +109,10 @@ pub(super) struct FakeCluster {
     /// Since when authentication is on.
     pub(super) auth: Option<Timestamp>,
     /// Etcds whose template has changed in what nobody asks of pods that run, which stay: those of etcd-druid, and
-    /// those that got more members.
+    /// those that got more members or fewer.
     pub(super) older_pods_stay: BTreeSet<String>,
+    /// By pod: when the operator first told it to restart, until it has.
+    restart_began: BTreeMap<String, Timestamp>,
     /// When the operator last asked members.
     pub(super) asked: Timestamp,
     /// The first promise that was broken.
@@ -149,6 +151,7 @@ impl FakeCluster {
             snapshots_from: now,
             auth: None,
             older_pods_stay: BTreeSet::new(),
+            restart_began: BTreeMap::new(),
             asked: now,
             broken: None,
         }
@@ -194,6 +197,10 @@ impl FakeCluster {
                 away.join(", ")
             ));
         }
+        if self.would_stall(etcd, pod) {
+            self.breaks(format!("{pod} is restarted into a pull that does not end"));
+        }
+        self.restart_began.entry(pod.to_owned()).or_insert(self.now);
     }
 
     /// Sees that success is said when it is there. Called when the operator has written a status.
@@ -207,15 +214,20 @@ impl FakeCluster {
         };
         let revision = revision(name, &set["spec"]["template"]);
         let replicas = etcd["spec"]["replicas"].as_u64().unwrap_or_default();
-        let old = |pod: &String| {
-            let pod = self.server.get("pods", pod);
-            let of = pod.map(|it| &it["metadata"]["labels"]["controller-revision-hash"]);
-            of.is_none_or(|it| *it != revision.as_str())
+        let image = |spec: &Value| version(&spec["containers"][0]["image"]);
+        let release = image(&set["spec"]["template"]["spec"]);
+        let stays = self.older_pods_stay.contains(name);
+        let is_as_asked = |pod: &Value| {
+            pod["metadata"]["labels"]["controller-revision-hash"] == revision.as_str()
+                || stays && image(&pod["spec"]) == release
         };
         let pods = (0..replicas).map(|it| format!("{name}-{it}"));
-        let old: Vec<_> = pods.filter(old).collect();
-        let stays = self.older_pods_stay.contains(name) || !metadata["deletionTimestamp"].is_null();
-        if newest && says && !old.is_empty() && !stays {
+        let old: Vec<_> = pods
+            .filter(|it| !self.server.get("pods", it).is_some_and(is_as_asked))
+            .collect();
+        let has_pods = metadata["deletionTimestamp"].is_null()
+            && etcd["spec"]["externallyManagedMemberAddresses"].is_null();
+        if newest && says && has_pods && !old.is_empty() {
             let old = old.join(", ");
             self.breaks(format!(
                 "success is said, and {old} are not as they are asked for"
@@ -469,9 +481,10 @@ impl FakeCluster {
             ));
         }
         // A preflight that has passed holds for a minute, and for all members once the first has gone.
+        let began = self.restart_began.remove(pod).unwrap_or(self.now);
         let refused = self
             .auth
-            .is_some_and(|it| self.now.duration_since(it) > SignedDuration::from_secs(70));
+            .is_some_and(|it| began.duration_since(it) > SignedDuration::from_secs(70));
         let first = self
             .listed(etcd)
             .iter()

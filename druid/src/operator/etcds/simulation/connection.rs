@@ -158,13 +158,13 @@ impl ApiConnection {
                 return cluster.server.read(&request);
             }
             let now = cluster.now;
-            let reported = request.status && request.kind == "etcds";
+            let writes_status = request.status && request.kind == "etcds";
             let mut answer = cluster.server.write(request, now);
             if let (Ok(pod), true) = (&mut answer, patches_pod) {
                 cluster.patched(pod, patches_images, is_write);
             }
             if let Ok(etcd) = &answer
-                && reported
+                && writes_status
             {
                 cluster.check_status(etcd);
             }

@@ -104,9 +104,11 @@ fn events(seed: u64) -> Vec<Event> {
             Action::Upgrade(0, true)
         },
     )];
-    // Half of the seeds replace pods, for one reason or another.
-    let fault = Node::FAULTS.get(usize::try_from(seed % 10).unwrap());
-    all.extend(fault.map(|(it, _)| (0, Action::Node(*it))));
+    // Half of the seeds replace pods, for one reason or another, and every tenth waits for a pull.
+    let faults = Node::FAULTS.iter().map(|it| it.0);
+    let mut faults = faults.chain([Node::StallsPulls]);
+    let fault = faults.nth(usize::try_from(seed % 10).unwrap());
+    all.extend(fault.map(|it| (0, Action::Node(it))));
     for _ in 0..many {
         let of = usize::from(rng.random_ratio(1, 4));
         let member = rng.random_range(0..ETCDS[of].1);
@@ -310,11 +312,12 @@ impl Simulation {
                 };
             }),
             Action::Sleep(of) => self.scale(of, 0),
-            Action::Wake(of) => self.edit(of, |it| {
-                if it["spec"]["replicas"] == 0 {
-                    it["spec"]["replicas"] = json!(1);
+            Action::Wake(of) => {
+                let object = self.cluster().server.get("etcds", etcd(of)).cloned();
+                if object.is_some_and(|it| it["spec"]["replicas"] == 0) {
+                    self.scale(of, 1);
                 }
-            }),
+            }
             Action::Shrink(of) => self.scale(of, 1),
             Action::Grow(of) => self.edit(of, |it| it["spec"]["storageCapacity"] = json!("32Gi")),
             Action::DeleteSet(of) => self.delete("statefulsets", etcd(of).to_owned()),
@@ -366,6 +369,13 @@ impl Simulation {
     /// Asks for so many members, if the API server takes that: not for more while some are leaving. Pods that
     /// stay keep their template.
     fn scale(&self, of: usize, many: u16) {
+        // The operator may never see a sleep that ends at once.
+        let set = self
+            .cluster()
+            .server
+            .get("statefulsets", ETCDS[of].0)
+            .cloned();
+        let runs = set.is_some_and(|it| it["spec"]["replicas"] != 0);
         let mut scales = false;
         self.edit(of, |it| {
             let conditions = it["status"]["conditions"].as_array();
@@ -374,7 +384,7 @@ impl Simulation {
             let has = it["spec"]["replicas"].as_u64().unwrap_or_default();
             if !leaving || (1..=has).contains(&many.into()) {
                 it["spec"]["replicas"] = json!(many);
-                scales = many > 0 && has > 0;
+                scales = many > 0 && (has > 0 || runs);
             }
         });
         if scales {

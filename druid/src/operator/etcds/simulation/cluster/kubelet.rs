@@ -15,10 +15,11 @@ pub(in super::super) enum Node {
     RefusesPatches,
     RewritesImages,
     IgnoresPatches,
+    StallsPulls,
 }
 
 impl Node {
-    /// Each with the reason that people are given.
+    /// Those for which pods are replaced, each with the reason that people are given.
     pub(in super::super) const FAULTS: [(Self, &str); 5] = [
         (Self::RunsNoJob, "ImageCheckFailed"),
         (Self::KeepsOldConfig, "ConfigNotMounted"),
@@ -81,20 +82,38 @@ impl FakeCluster {
         }
     }
 
+    /// Whether a member that serves would hang in a pull if it were restarted.
+    pub(super) fn would_stall(&self, etcd: &str, pod: &str) -> bool {
+        let set = self.server.get("statefulsets", etcd);
+        let next = set.map(|it| version(&it["spec"]["template"]["spec"]["containers"][0]["image"]));
+        self.node == Node::StallsPulls
+            && self.stays_up(pod)
+            && next > Some(self.members[pod].version)
+    }
+
     pub(super) fn run_jobs(&mut self) {
-        let new = self.server.all("jobs").filter(|(name, _)| {
-            self.node != Node::RunsNoJob
-                && self.server.get("pods", &format!("job.{name}")).is_none()
-        });
-        let pods = new.map(|(name, job)| {
+        let stalls = self.node == Node::StallsPulls;
+        let is_due = |job: &str| {
+            let pod = self.server.get("pods", &format!("job.{job}"));
+            pod.is_none_or(|it| !stalls && it["status"]["phase"] == "Pending")
+        };
+        let jobs = self.server.all("jobs");
+        let due = jobs.filter(|(name, _)| self.node != Node::RunsNoJob && is_due(name));
+        let pods = due.map(|(name, job)| {
             let spec = &job["spec"]["template"]["spec"];
-            let ended = spec["containers"].as_array().unwrap().iter().map(|it| {
+            let statuses = spec["containers"].as_array().unwrap().iter().map(|it| {
                 let says = format!("etcd Version: {}", version(&it["image"]));
-                json!({ "name": it["name"], "state": { "terminated": { "exitCode": 0, "message": says } } })
+                let state = if stalls {
+                    json!({ "waiting": { "reason": "ContainerCreating" } })
+                } else {
+                    json!({ "terminated": { "exitCode": 0, "message": says } })
+                };
+                json!({ "name": it["name"], "state": state })
             });
+            let phase = if stalls { "Pending" } else { "Succeeded" };
             let pod = json!({
                 "metadata": { "labels": { "batch.kubernetes.io/controller-uid": job["metadata"]["uid"] } },
-                "spec": spec, "status": { "containerStatuses": ended.collect::<Value>() },
+                "spec": spec, "status": { "phase": phase, "containerStatuses": statuses.collect::<Value>() },
             });
             (format!("job.{name}"), pod)
         });

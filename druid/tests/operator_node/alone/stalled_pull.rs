@@ -1,0 +1,93 @@
+//! A registry that begins to answer, and never comes to an end.
+
+use std::io::{Read as _, Write as _};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::image::change_images;
+use crate::common_operator::etcd::Address;
+use crate::common_operator::namespace::{Namespace, condition, enabled, text};
+use crate::common_operator::writer::Writer;
+use crate::common_operator::{NEW, OLD, Operator};
+
+/// It hangs up when it is dropped.
+struct StalledRegistry {
+    address: SocketAddr,
+    _open: mpsc::Sender<()>,
+}
+
+impl StalledRegistry {
+    fn start(listener: TcpListener) -> Self {
+        let (open, closed) = mpsc::channel();
+        let address = listener.local_addr().unwrap();
+        listener.set_nonblocking(true).unwrap();
+        std::thread::spawn(move || {
+            let mut stalled = Vec::new();
+            while closed.recv_timeout(Duration::from_millis(50)) == Err(RecvTimeoutError::Timeout) {
+                stalled.extend(listener.accept().ok().and_then(|it| answer(it.0)));
+            }
+        });
+        Self {
+            address,
+            _open: open,
+        }
+    }
+}
+
+/// Says that there is a manifest. Returns the connection on which its bytes are awaited.
+fn answer(mut connection: TcpStream) -> Option<TcpStream> {
+    let mut request = [0; 4096];
+    let length = connection.read(&mut request).ok()?;
+    let request = &request[..length];
+    // containerd tries TLS first, and goes on without it when it is answered in plain text.
+    let digest = "0".repeat(64);
+    let head = format!(
+        "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 1000\r\nDocker-Content-Digest: sha256:{digest}\r\n\
+         Content-Type: application/vnd.oci.image.manifest.v1+json\r\n\r\n"
+    );
+    connection.write_all(head.as_bytes()).ok()?;
+    request.starts_with(b"GET ").then_some(connection)
+}
+
+#[test]
+fn nobody_is_restarted_while_a_pull_does_not_end() {
+    let Some(operator) = Operator::shared() else {
+        return;
+    };
+    let _alone = Operator::alone();
+    let ns = Namespace::new(operator, "stalled");
+    let registry = StalledRegistry::start(ns.operator.cluster.listen_on_node());
+    ns.operator.install_with(false, |all| {
+        change_images(all, |images| {
+            let next = images
+                .iter_mut()
+                .find(|it| it["name"] == "etcd-wrapper-next");
+            next.unwrap()["ref"] = json!(format!("{}/druid:etcd-3.5.27", registry.address));
+        });
+    });
+    ns.ready("main", &ns.spec("main"));
+    let before = ns.pods("main");
+    let writer = Writer::start(Address::plain(ns.client("main")));
+    ns.patch("main", &enabled(true));
+    ns.until("main", "names the pull", |it| {
+        let message = text(&it["status"]["upgrade"]["message"]);
+        let named = message.contains("for more than 60 s; see why node node-0 does not get them");
+        named.then_some(())
+    });
+    // The Job has deleted its pod by then, which kubelet cannot end.
+    std::thread::sleep(Duration::from_secs(10));
+    writer.await_more();
+    assert_eq!(ns.pods("main"), before);
+    assert_eq!(condition(&ns.etcd("main"), "AllMembersReady"), "True");
+
+    // Once the pull has failed, the image is one that cannot be had.
+    drop(registry);
+    ns.await_event("Normal", "PodReplaced");
+    ns.await_phase("main", 1, NEW, "RolledBack");
+    assert_eq!(ns.versions("main", None), [OLD.to_owned()].into());
+    writer.finish();
+    ns.operator.install(false);
+}
