@@ -1,14 +1,11 @@
 //! Those of the developer commands that take more than cargo: `cargo xtask` runs them here.
 
 mod bench;
-mod bench_backup;
-mod bench_operator;
 mod chaos;
 mod demo;
 mod install;
 mod interrupts;
 mod make_image;
-mod order;
 mod target;
 
 use std::process::ExitCode;
@@ -93,37 +90,37 @@ enum Bench {
     /// Ours: followers first, the leader last and moved away before. The other: highest ordinal
     /// first, SIGTERM, wait for /readyz, the next. Both alternately, 3.4.34 -> 3.5.27, under the
     /// same load. Prints a table as it stands in BENCHMARKS.md.
-    Upgrade(bench::Upgrade),
+    Upgrade(bench::upgrade::Upgrade),
     /// Taking, restoring and compacting backups: seconds and memory
     ///
     /// The sizes are those that etcd-backup-restore was measured with. Prints a table as it stands in
     /// BENCHMARKS.md. Takes some minutes and 3 GB of disk.
-    Backup(bench_backup::Backup),
+    Backup(bench::backup::Backup),
     /// What many Etcds cost the operator: its writes, memory, and how soon it follows
     ///
     /// On an API server alone; this plays the part of the controllers and kubelets that are not there.
     /// Prints a table as it stands in BENCHMARKS.md. Takes about five minutes.
-    Operator(bench_operator::Operator),
+    Operator(bench::operator::Operator),
 }
 
 fn main() -> ExitCode {
     let done = match Args::parse().task {
         Task::Bench {
             what: Bench::Upgrade(options),
-        } => bench::run(&options),
+        } => bench::upgrade::run(&options),
         Task::Bench {
             what: Bench::Backup(options),
-        } => bench_backup::run(&options),
+        } => bench::backup::run(&options),
         Task::Bench {
             what: Bench::Operator(options),
-        } => bench_operator::run(&options),
+        } => bench::operator::run(&options),
         Task::Cluster { what } => cluster::cli::run(&what),
         Task::Image(options) => make_image::run(&options),
         Task::Deploy(options) => install::run(&options),
         Task::Demo { what } => demo::run(&what),
         Task::Chaos(options) => chaos::run(&options),
         Task::Manifests => install::manifests(),
-        Task::Order => order::run(),
+        Task::Order => bench::order::run(),
         Task::Goldens(options) => goldens::run(&options),
     };
     done.unwrap_or_else(|error| {

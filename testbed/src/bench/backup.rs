@@ -4,11 +4,12 @@
 use std::fs;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitCode, Stdio};
+use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
 use thiserror::Error;
 
+use super::process::Process;
 use xtask::command::{self, CommandError, Profile, build_druid};
 use xtask::etcd;
 
@@ -115,7 +116,7 @@ impl Bench {
         self.druid(&["snapshot", "--once", "full"], &store, &etcd)?;
         let mut capture = self.snapshotter(&store, &etcd)?;
         let rate = self.bulk(&etcd, EVENTS, BASE, RATE)?;
-        let peak = peak(capture.id());
+        let peak = capture.kib("VmHWM");
         let ended = terminate(&mut capture)?;
         drop(etcd);
         let packed = size(&store)?;
@@ -202,7 +203,7 @@ impl Bench {
         let store = self.dir.join("idle/etcd-main");
         let mut server = Command::new(&self.druid);
         sidecar(&mut server, &self.dir, &etcd, port);
-        let mut server = Running::start(server.stdout(Stdio::null()).stderr(Stdio::null()))?;
+        let mut server = Process::start(server.stdout(Stdio::null()).stderr(Stdio::null()))?;
         let began = Instant::now();
         while !fs::read_dir(store.join("v2")).is_ok_and(|mut it| it.any(|it| is_full(&it))) {
             if began.elapsed() > Duration::from_mins(1) {
@@ -210,9 +211,9 @@ impl Bench {
             }
             std::thread::sleep(Duration::from_millis(100));
         }
-        let alive = server.0.try_wait().map_err(io("druid server"))?.is_none();
+        let alive = server.try_wait().map_err(io("druid server"))?.is_none();
         std::thread::sleep(IDLE);
-        let resident = memory(server.0.id(), "VmRSS:");
+        let resident = server.kib("VmRSS");
         if !alive || resident == 0 {
             let line = "druid server".to_owned();
             return Err(BenchError::Failed { line });
@@ -222,8 +223,8 @@ impl Bench {
             &format!(
                 "{} RSS, {} of it not of a file; {} at most, while it took a full snapshot",
                 tenths(resident),
-                tenths(memory(server.0.id(), "RssAnon:")),
-                tenths(peak(server.0.id())),
+                tenths(server.kib("RssAnon")),
+                tenths(server.kib("VmHWM")),
             ),
             "<= 15 MB",
             "62 MB",
@@ -252,7 +253,7 @@ impl Bench {
         measure(&mut druid).map(drop)
     }
 
-    fn snapshotter(&self, store: &Path, etcd: &Etcd) -> Result<Child, BenchError> {
+    fn snapshotter(&self, store: &Path, etcd: &Etcd) -> Result<Process, BenchError> {
         let mut capture = Command::new(&self.druid);
         capture
             .arg("snapshot")
@@ -262,7 +263,7 @@ impl Bench {
             .args(["--schedule", "0 0 1 1 *", "--snapstore-temp-directory"])
             .arg(&self.dir)
             .stderr(Stdio::null());
-        let child = capture.spawn().map_err(io("druid snapshot"))?;
+        let child = Process::start(&mut capture)?;
         // It lists the store and opens its watch.
         std::thread::sleep(Duration::from_secs(2));
         Ok(child)
@@ -323,7 +324,7 @@ impl Cost {
 
 /// One member on free ports.
 pub(crate) struct Etcd {
-    _child: Running,
+    _process: Process,
     url: String,
 }
 
@@ -354,7 +355,8 @@ impl Etcd {
             format!("http://127.0.0.1:{client}"),
             format!("http://127.0.0.1:{peer}"),
         );
-        let child = Command::new(program)
+        let mut command = Command::new(program);
+        command
             .arg("--data-dir")
             .arg(data)
             .args([
@@ -375,11 +377,9 @@ impl Etcd {
                 "--quota-backend-bytes=8589934592",
                 "--log-level=error",
             ])
-            .stderr(Stdio::null())
-            .spawn()
-            .map_err(io("etcd"))?;
+            .stderr(Stdio::null());
         let etcd = Self {
-            _child: Running(child),
+            _process: Process::start(&mut command)?,
             url,
         };
         let began = Instant::now();
@@ -397,32 +397,6 @@ pub(crate) fn free_port() -> std::io::Result<u16> {
     Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
 }
 
-/// A process that does not outlive this.
-pub(crate) struct Running(Child);
-
-impl Running {
-    pub(crate) fn start(command: &mut Command) -> Result<Self, BenchError> {
-        let line = command::line(command);
-        Ok(Self(command.spawn().map_err(io(&line))?))
-    }
-
-    pub(crate) fn id(&self) -> u32 {
-        self.0.id()
-    }
-
-    /// Waits until it has ended by itself.
-    pub(crate) fn wait(&mut self) -> std::io::Result<std::process::ExitStatus> {
-        self.0.wait()
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 fn is_full(entry: &std::io::Result<fs::DirEntry>) -> bool {
     let name = entry.as_ref().map(fs::DirEntry::file_name);
     name.is_ok_and(|it| it.to_string_lossy().starts_with("Full-"))
@@ -432,10 +406,10 @@ fn is_full(entry: &std::io::Result<fs::DirEntry>) -> bool {
 fn measure(command: &mut Command) -> Result<Cost, BenchError> {
     let line = command::line(command);
     let began = Instant::now();
-    let mut child = command.stdout(Stdio::null()).spawn().map_err(io(&line))?;
+    let mut child = Process::start(command.stdout(Stdio::null()))?;
     let mut peak_kib = 0;
     loop {
-        peak_kib = peak_kib.max(peak(child.id()));
+        peak_kib = peak_kib.max(child.kib("VmHWM"));
         if let Some(status) = child.try_wait().map_err(io(&line))? {
             let took = began.elapsed();
             return if status.success() {
@@ -448,26 +422,10 @@ fn measure(command: &mut Command) -> Result<Cost, BenchError> {
     }
 }
 
-/// The high-water mark of the resident set, KiB; 0 if the process is gone.
-fn peak(pid: u32) -> u64 {
-    memory(pid, "VmHWM:")
-}
-
-/// One line of what the kernel says of a process, KiB; 0 if the process is gone.
-fn memory(pid: u32, of: &str) -> u64 {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    let line = status.lines().find(|line| line.starts_with(of));
-    let number = line.and_then(|line| line.split_whitespace().nth(1));
-    number.and_then(|it| it.parse().ok()).unwrap_or(0)
-}
-
 /// Asks it to stop and says how long that took.
-fn terminate(child: &mut Child) -> Result<Duration, BenchError> {
+fn terminate(process: &mut Process) -> Result<Duration, BenchError> {
     let began = Instant::now();
-    let mut kill = Command::new("kill");
-    kill.arg("-TERM").arg(child.id().to_string());
-    command::run(&mut kill)?;
-    let status = child.wait().map_err(io("druid snapshot"))?;
+    let status = process.terminate().map_err(io("druid snapshot"))?;
     if status.success() {
         Ok(began.elapsed())
     } else {

@@ -4,9 +4,9 @@
 #![expect(clippy::print_stdout, reason = "what a developer command says")]
 
 use std::fs::File;
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitCode, Stdio};
+use std::io::{BufRead as _, BufReader};
+use std::path::Path;
+use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
 use druid_core::api::{Etcd, EtcdSpec};
@@ -17,12 +17,11 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, ListParams, ObjectMeta, Patch, PatchParams, PostParams};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config, ResourceExt as _};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use serde_json::{Value, json};
 use testbed::cluster::{ControlPlane, ControlPlaneError};
 use thiserror::Error;
 
+use super::process::Process;
 use xtask::command::{self, CommandError, Profile, build_druid};
 
 /// What `cargo xtask bench operator` takes.
@@ -96,6 +95,7 @@ pub(crate) fn exercise(druid: &Path, command: Command) -> Result<(), Box<dyn std
         tokio::time::sleep(3 * RENEWED).await;
         operator
             .terminate()
+            .map(drop)
             .map_err(|it| BenchError::Io("druid operator", it))
     })
 }
@@ -103,7 +103,7 @@ pub(crate) fn exercise(druid: &Path, command: Command) -> Result<(), Box<dyn std
 fn with_operator<T>(
     druid: &Path,
     command: Command,
-    work: impl AsyncFnOnce(&ControlPlane, &mut Running) -> Result<T, BenchError>,
+    work: impl AsyncFnOnce(&ControlPlane, &mut Process) -> Result<T, BenchError>,
 ) -> Result<T, Box<dyn std::error::Error>> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -111,7 +111,7 @@ fn with_operator<T>(
     let dir = tempfile::Builder::new().prefix("druid-bench-").tempdir()?;
     let control_plane = ControlPlane::start(dir.path()).map_err(BenchError::from)?;
     crds(druid, &control_plane)?;
-    let mut operator = Running::start(command, &control_plane, dir.path())?;
+    let mut operator = start(command, &control_plane, dir.path())?;
     Ok(runtime.block_on(work(&control_plane, &mut operator))?)
 }
 
@@ -121,68 +121,31 @@ async fn client(on: &ControlPlane) -> Result<Client, BenchError> {
     Ok(Client::try_from(config)?)
 }
 
-/// The operator, for as long as it is measured.
-struct Running {
-    child: Child,
-    log: PathBuf,
-}
-
-impl Running {
-    fn start(mut druid: Command, on: &ControlPlane, dir: &Path) -> Result<Self, BenchError> {
-        let config = dir.join("operator.yaml");
-        let text = json!({
-            "apiVersion": "config.druid.gardener.cloud/v1alpha1",
-            "kind": "OperatorConfiguration",
-            "clientConnection": { "qps": -1 },
-            "leaderElection": { "enabled": true },
-            "server": { "metrics": { "bindAddress": "127.0.0.1", "port": 18_080 } },
-            // There are no members to upgrade: whoever asks for it waits for a slot.
-            "controllers": { "etcd": { "enableEtcdSpecAutoReconcile": true, "maxConcurrentUpgrades": 0 } },
-        });
-        std::fs::write(&config, text.to_string()).map_err(|it| BenchError::Io("file", it))?;
-        let log = dir.join("operator.log");
-        let file = File::create(&log).map_err(|it| BenchError::Io("file", it))?;
-        let child = druid
-            .arg("operator")
-            .arg("--config")
-            .arg(config)
-            .arg("--kubeconfig")
-            .arg(on.layout().kubeconfig())
-            // Whoever runs this may have one of his own.
-            .env_remove("KUBECONFIG")
-            .stdout(Stdio::null())
-            .stderr(file)
-            .spawn();
-        let child = child.map_err(|it| BenchError::Io("druid operator", it))?;
-        Ok(Self { child, log })
+/// Its log goes to standard error if `DRUID_BENCH_LOG` is set.
+fn start(mut druid: Command, on: &ControlPlane, dir: &Path) -> Result<Process, BenchError> {
+    let config = dir.join("operator.yaml");
+    let text = json!({
+        "apiVersion": "config.druid.gardener.cloud/v1alpha1",
+        "kind": "OperatorConfiguration",
+        "clientConnection": { "qps": -1 },
+        "leaderElection": { "enabled": true },
+        "server": { "metrics": { "bindAddress": "127.0.0.1", "port": 18_080 } },
+        // There are no members to upgrade: whoever asks for it waits for a slot.
+        "controllers": { "etcd": { "enableEtcdSpecAutoReconcile": true, "maxConcurrentUpgrades": 0 } },
+    });
+    std::fs::write(&config, text.to_string()).map_err(|it| BenchError::Io("file", it))?;
+    if std::env::var_os("DRUID_BENCH_LOG").is_none() {
+        druid.stderr(Stdio::null());
     }
-
-    fn terminate(&mut self) -> std::io::Result<()> {
-        let id = self.child.id().try_into().map_err(std::io::Error::other)?;
-        kill(Pid::from_raw(id), Signal::SIGTERM)?;
-        self.child.wait().map(drop)
-    }
-
-    /// A line of `/proc/PID/status`, KiB.
-    fn kib(&self, what: &str) -> u64 {
-        let path = format!("/proc/{}/status", self.child.id());
-        let status = std::fs::read_to_string(path).unwrap_or_default();
-        let line = status.lines().find(|it| it.starts_with(what));
-        let number = line.and_then(|it| it.split_whitespace().nth(1)?.parse().ok());
-        number.unwrap_or_default()
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        // It may have ended by itself.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-        if std::env::var_os("DRUID_BENCH_LOG").is_some() {
-            let text = std::fs::read_to_string(&self.log).unwrap_or_default();
-            let _ = std::io::stderr().write_all(text.as_bytes());
-        }
-    }
+    druid
+        .args(["operator", "--config"])
+        .arg(config)
+        .arg("--kubeconfig")
+        .arg(on.layout().kubeconfig())
+        // Whoever runs this may have one of his own.
+        .env_remove("KUBECONFIG")
+        .stdout(Stdio::null());
+    Ok(Process::start(&mut druid)?)
 }
 
 fn crds(druid: &Path, on: &ControlPlane) -> Result<(), BenchError> {
@@ -211,7 +174,7 @@ fn crds(druid: &Path, on: &ControlPlane) -> Result<(), BenchError> {
 async fn measure(
     options: &Operator,
     on: &ControlPlane,
-    operator: &Running,
+    operator: &Process,
 ) -> Result<Vec<String>, BenchError> {
     let client = client(on).await?;
     let audit = on.layout().audit_log();
@@ -257,13 +220,13 @@ async fn measure(
 async fn idle(
     options: &Operator,
     audit: &Path,
-    operator: &Running,
+    operator: &Process,
 ) -> Result<Vec<String>, BenchError> {
     let before = writes(audit)?;
-    let cpu = cpu(operator);
+    let cpu = operator.cpu_seconds();
     tokio::time::sleep(Duration::from_secs(options.idle)).await;
     let written = writes(audit)? - before;
-    let busy = self::cpu(operator) - cpu;
+    let busy = operator.cpu_seconds() - cpu;
     let mut rows = Vec::new();
     let per_minute = written * 60 / usize::try_from(options.idle.max(1)).unwrap_or(60);
     rows.push(format!(
@@ -272,9 +235,9 @@ async fn idle(
     ));
     rows.push(format!(
         "| the same: memory (RSS; of it not of a file; most it ever had) | {} MiB; {} MiB; {} MiB | <= 40 MiB | 77 MB (of 200) |",
-        operator.kib("VmRSS:") / 1024,
-        operator.kib("RssAnon:") / 1024,
-        operator.kib("VmHWM:") / 1024,
+        operator.kib("VmRSS") / 1024,
+        operator.kib("RssAnon") / 1024,
+        operator.kib("VmHWM") / 1024,
     ));
     rows.push(format!(
         "| the same: one CPU | {:.1} % | - | - |",
@@ -308,23 +271,6 @@ async fn waiting(options: &Operator, audit: &Path, client: &Client) -> Result<St
         "| all of them wait for a slot to upgrade in: API reads of the operator | {read} in {} s | < 50 a second | - |",
         options.idle
     ))
-}
-
-/// Seconds of CPU that the operator has used.
-fn cpu(operator: &Running) -> f64 {
-    let path = format!("/proc/{}/stat", operator.child.id());
-    let stat = std::fs::read_to_string(path).unwrap_or_default();
-    let fields = stat
-        .rsplit(')')
-        .next()
-        .unwrap_or_default()
-        .split_whitespace();
-    let ticks = fields
-        .skip(11)
-        .take(2)
-        .filter_map(|it| it.parse::<u32>().ok());
-    // Of which there are a hundred a second on Linux.
-    f64::from(ticks.sum::<u32>()) / 100.0
 }
 
 /// How long the command took that people apply a fleet with, seconds.

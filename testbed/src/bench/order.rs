@@ -7,11 +7,8 @@ use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
-
-use crate::bench_backup::{BenchError, Etcd, Running, free_port, sidecar};
-use crate::bench_operator;
+use super::backup::{BenchError, Etcd, free_port, sidecar};
+use super::process::Process;
 use xtask::command::{Profile, build_druid};
 use xtask::{etcd, root};
 
@@ -35,7 +32,7 @@ pub(crate) fn run() -> Result<ExitCode, Box<dyn std::error::Error>> {
     };
     exercise_sidecar(callgrind(&druid, &profile), dir.path())?;
     let sidecar = called()?;
-    bench_operator::exercise(&druid, callgrind(&druid, &profile))?;
+    super::operator::exercise(&druid, callgrind(&druid, &profile))?;
     let operator = called()?;
     let names: Vec<_> = sidecar
         .iter()
@@ -65,7 +62,7 @@ fn exercise_sidecar(mut command: Command, dir: &Path) -> Result<(), Box<dyn std:
     let etcd = Etcd::start(&program, &dir.join("etcd"))?;
     let port = free_port()?;
     sidecar(&mut command, dir, &etcd, port);
-    let mut server = Running::start(command.stdout(Stdio::null()).stderr(Stdio::null()))?;
+    let mut server = Process::start(command.stdout(Stdio::null()).stderr(Stdio::null()))?;
     let began = Instant::now();
     while began.elapsed() < WORK {
         for path in [
@@ -78,8 +75,7 @@ fn exercise_sidecar(mut command: Command, dir: &Path) -> Result<(), Box<dyn std:
         }
         std::thread::sleep(Duration::from_secs(10));
     }
-    kill(Pid::from_raw(server.id().try_into()?), Signal::SIGTERM)?;
-    server.wait()?;
+    server.terminate()?;
     Ok(())
 }
 

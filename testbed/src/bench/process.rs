@@ -1,0 +1,65 @@
+//! A process that is measured.
+
+use std::fs;
+use std::io;
+use std::process::{Child, Command, ExitStatus};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use xtask::command::{CommandError, line};
+
+/// It is killed when this is dropped.
+pub(super) struct Process(Child);
+
+impl Process {
+    pub(super) fn start(command: &mut Command) -> Result<Self, CommandError> {
+        let child = command.spawn().map_err(|source| CommandError::Start {
+            line: line(command),
+            source,
+        })?;
+        Ok(Self(child))
+    }
+
+    /// How it has ended, if it has.
+    pub(super) fn try_wait(&mut self) -> io::Result<Option<ExitStatus>> {
+        self.0.try_wait()
+    }
+
+    /// Sends SIGTERM, and waits for its end.
+    pub(super) fn terminate(&mut self) -> io::Result<ExitStatus> {
+        let id = self.0.id().try_into().map_err(io::Error::other)?;
+        kill(Pid::from_raw(id), Signal::SIGTERM)?;
+        self.0.wait()
+    }
+
+    /// A field of `/proc/PID/status` such as `VmRSS`; 0 once it has ended.
+    pub(super) fn kib(&self, field: &str) -> u64 {
+        let status = self.read("status");
+        let value = status
+            .lines()
+            .find_map(|it| it.strip_prefix(field)?.strip_prefix(':'));
+        let number = value.and_then(|it| it.split_whitespace().next()?.parse().ok());
+        number.unwrap_or_default()
+    }
+
+    pub(super) fn cpu_seconds(&self) -> f64 {
+        let stat = self.read("stat");
+        let fields = stat.rsplit(')').next().unwrap_or_default();
+        let times = fields.split_whitespace().skip(11).take(2);
+        let ticks: u32 = times.filter_map(|it| it.parse::<u32>().ok()).sum();
+        // Of which there are a hundred a second on Linux.
+        f64::from(ticks) / 100.0
+    }
+
+    fn read(&self, file: &str) -> String {
+        fs::read_to_string(format!("/proc/{}/{file}", self.0.id())).unwrap_or_default()
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        // It may have ended by itself.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
