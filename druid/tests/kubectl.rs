@@ -9,6 +9,7 @@
 mod common_authority;
 mod common_cluster;
 mod common_kube;
+mod common_manual;
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{IpAddr, TcpListener, TcpStream, UdpSocket};
@@ -1573,4 +1574,71 @@ fn succeeds_of(command: &mut Command) -> String {
     let (out, error) = said(&output);
     assert!(output.status.success(), "{out}{error}");
     out
+}
+
+/// Gives the one member of an Etcd URLs that are reached from outside its Kubernetes.
+fn exposed(member: &str, host: &str) -> Value {
+    let urls = |port: u16| {
+        let members = json!([{ "name": member, "urls": [format!("http://{host}:{port}")] }]);
+        json!({ "members": members, "overrideDefaultURL": true })
+    };
+    json!({ "additionalAdvertisedURLs": { "clientURLs": urls(2379), "peerURLs": urls(2380) } })
+}
+
+/// The kubeconfig of a cluster, with `name` for its context, cluster and user.
+fn kubeconfig_named(cluster: &Cluster, name: &str) -> String {
+    let config = cluster.kubectl(&["config", "view", "--raw", "--flatten", "--output=json"]);
+    let mut config: Value = serde_json::from_str(&config).unwrap();
+    for list in ["clusters", "contexts", "users"] {
+        config[list][0]["name"] = json!(name);
+    }
+    config["contexts"][0]["context"] = json!({ "cluster": name, "user": name });
+    config["current-context"] = json!(name);
+    config.to_string()
+}
+
+#[tokio::test]
+async fn a_move_into_another_kubernetes_makes_the_target_there() {
+    let (here, there) = (Cluster::shared(), Cluster::start());
+    let directory = tempfile::tempdir().unwrap();
+    let write =
+        |name: &str, text: String| std::fs::write(directory.path().join(name), text).unwrap();
+    for (cluster, name) in [(&*here, "this"), (&there, "other")] {
+        define(&client(cluster).await).await;
+        cluster.kubectl(&["create", "namespace", "shoot"]);
+        write(name, kubeconfig_named(cluster, name));
+    }
+    let mut source = etcd("main");
+    source["spec"] = json!({
+        "labels": {}, "replicas": 1, "backup": {}, "etcd": exposed("main-0", "old.example"),
+    });
+    let client = client(&here).await;
+    create(&client, "shoot", &source).await;
+    set(&client, "shoot", "Etcd", "main", &well()).await;
+    let plugin = [("kubectl druid", "KUBECONFIG=this:other druid kubectl")];
+    let command = common_manual::example("move.md", "--to-context", &plugin);
+    // No operator runs there, so no member ever joins.
+    let run =
+        || common_manual::run_in(directory.path(), &format!("{command} --timeout 1s 2>&1"), 1);
+
+    let mut patch = json!({ "spec": { "memberNamePrefix": "new" } });
+    write("target.yaml", patch.to_string());
+    let why = run();
+    assert!(why.contains("NotExposed"), "{why}");
+    assert_eq!(there.kubectl(&["get", "etcds", "-A", "-o", "name"]), "");
+
+    patch["spec"]["etcd"] = exposed("new-main-0", "new.example");
+    write("target.yaml", patch.to_string());
+    let progress = run();
+    assert!(progress.contains("the target is made"), "{progress}");
+    let target = stored(&common_kube::client(&there).await, "shoot", "main").await;
+    let members = json!([{ "name": "main-0", "peerUrls": ["http://old.example:2380"] }]);
+    assert_eq!(
+        target["spec"]["etcd"]["bootstrapWithExistingCluster"],
+        json!({ "clientEndpoints": ["http://old.example:2379"], "members": members })
+    );
+    assert_eq!(
+        stored(&client, "shoot", "main").await["metadata"]["generation"],
+        1
+    );
 }

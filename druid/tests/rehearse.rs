@@ -79,23 +79,20 @@ fn one_member_goes_up_back_and_up_again() {
     passed(&rehearse(&["--keys", "500", "--members", "1"]), ALL);
 }
 
+/// Has the etcds after 3.5.27, under the names that `--etcd-dir` wants.
+fn later_releases() -> tempfile::TempDir {
+    let directory = tempfile::tempdir().expect("a directory");
+    for release in ["3.5.34", "3.6.15", "3.7.2"] {
+        let etcd = testbed::etcd::path(release).expect("that release");
+        std::os::unix::fs::symlink(etcd, directory.path().join(format!("etcd-{release}")))
+            .expect("a link");
+    }
+    directory
+}
+
 /// One series at a time, and back the same way with etcd's own downgrade job where there is one.
-fn there_and_back(way: &[Version], words: &[&str]) {
-    let binary = |version: &&Version| {
-        let path = testbed::etcd::path(&version.to_string()).expect("that release");
-        format!("--etcd={version}={}", path.display())
-    };
-    let others = way.iter().filter(|version| **version != OLD);
-    let mut all: Vec<_> = others.map(|version| binary(&version)).collect();
-    let [from, to] = [way.first(), way.last()].map(|end| *end.expect("a way"));
-    all.extend([format!("--from={from}"), format!("--to={to}")]);
-    all.extend(["--keys=500", "--stop-after=rollback"].map(str::to_owned));
-    let words: Vec<_> = all
-        .iter()
-        .map(String::as_str)
-        .chain(words.iter().copied())
-        .collect();
-    let rehearsal = rehearse(&words);
+fn there_and_back(way: &[Version], command: &str) {
+    let rehearsal = documented(&format!("{command} --keys=500 --stop-after=rollback"));
     let report = rehearsal.report();
     assert_eq!(rehearsal.code, 0, "{}", rehearsal.text);
     nothing_was_lost(&report);
@@ -113,14 +110,25 @@ fn there_and_back(way: &[Version], words: &[&str]) {
 
 #[test]
 fn three_members_go_to_3_6_and_back() {
-    there_and_back(&[Version::new(3, 5, 34), Version::new(3, 6, 15)], &[]);
+    let etcds = later_releases();
+    let directory = etcds.path().display();
+    there_and_back(
+        &[Version::new(3, 5, 34), Version::new(3, 6, 15)],
+        &format!("druid rehearse --from 3.5.34 --to 3.6.15 --etcd-dir {directory}"),
+    );
 }
 
 #[test]
-fn one_member_goes_through_every_series_and_back() {
+fn one_member_takes_a_backup_through_every_series_and_back() {
+    let etcds = later_releases();
+    let instead = [
+        ("--from 3.5.34", "--members 1 --from 3.4.34"),
+        ("binaries", etcds.path().to_str().unwrap()),
+        ("s3://bucket/etcd-main", STORE),
+    ];
+    let command = example("later-series.md", "druid rehearse", &instead);
     let later = [(5, 34), (6, 15), (7, 2)].map(|(minor, patch)| Version::new(3, minor, patch));
-    let way = [[OLD].as_slice(), &later].concat();
-    there_and_back(&way, &["--members", "1"]);
+    there_and_back(&[[OLD].as_slice(), &later].concat(), &command);
 }
 
 #[test]

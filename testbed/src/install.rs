@@ -2,13 +2,14 @@
 #![expect(clippy::print_stdout, reason = "what a developer command says")]
 
 use std::error::Error;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Instant;
 
 use clap::ValueEnum;
 use serde_json::Value;
 use testbed::deploy::{self, Build, CONFIG_MAP, NAME, NAMESPACE};
+use testbed::image;
 
 use crate::make_image;
 use crate::target::{self, Target};
@@ -28,11 +29,37 @@ pub(crate) struct Deploy {
     /// One that is there stays as it was installed.
     #[arg(long)]
     chart: bool,
+    #[command(flatten)]
+    images: Images,
+    #[command(flatten)]
+    cluster: target::Options,
+}
+
+/// What a node of ours is given to run.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Images {
     /// Build druid without optimisation if there is no image yet
     #[arg(long)]
     debug: bool,
-    #[command(flatten)]
-    cluster: target::Options,
+    /// Make the images of this druid instead, wherever it was built
+    #[arg(long, value_name = "FILE", hide = true)]
+    druid: Option<PathBuf>,
+}
+
+impl Images {
+    /// Their archive, which is made if it never was. That of `--druid` is for this run alone, and goes into `scratch`.
+    fn archive(&self, scratch: &Path) -> Result<PathBuf, Box<dyn Error>> {
+        if let Some(druid) = &self.druid {
+            let archive = scratch.join("druid.tar");
+            image::druid(druid, &image::RELEASES, &archive)?;
+            return Ok(archive);
+        }
+        let archive = make_image::archive();
+        if !archive.exists() {
+            make_image::make(self.debug)?;
+        }
+        Ok(archive)
+    }
 }
 
 /// A feature gate.
@@ -89,9 +116,8 @@ pub(crate) fn run(options: &Deploy) -> Result<ExitCode, Box<dyn Error>> {
     cluster.kubectl()?;
     let gate = options.gate.map(|gate| gate == Gate::On);
     let mut installed = None;
-    let archive = || archive(options.debug);
     let by = Installer::chart(options.chart);
-    if !install(cluster, by, archive, gate, &mut installed)? {
+    if !install(cluster, by, &options.images, gate, &mut installed)? {
         return Ok(ExitCode::FAILURE);
     }
     let before = installed.and_then(|it| it.gate);
@@ -105,25 +131,17 @@ pub(crate) fn run(options: &Deploy) -> Result<ExitCode, Box<dyn Error>> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The images, which are made if they never were.
-pub(crate) fn archive(debug: bool) -> Result<PathBuf, Box<dyn Error>> {
-    let archive = make_image::archive();
-    if !archive.exists() {
-        make_image::make(debug)?;
-    }
-    Ok(archive)
-}
-
 /// Does it; `by`: if it is not there yet; `gate`: as it is, if it is not said. Before the first change, `done` says what was there.
 /// False if it does not become ready, for reasons that are printed.
 pub(crate) fn install(
     cluster: &Target,
     by: Installer,
-    archive: impl FnOnce() -> Result<PathBuf, Box<dyn Error>>,
+    images: &Images,
     gate: Option<bool>,
     done: &mut Option<Installed>,
 ) -> Result<bool, Box<dyn Error>> {
-    let (build, archive) = cluster.build(archive)?;
+    let scratch = tempfile::tempdir()?;
+    let (build, archive) = cluster.build(|| images.archive(scratch.path()))?;
     if let Some(archive) = archive
         && loaded(cluster)?.as_deref() != Some(&build.stamp)
     {
@@ -194,7 +212,7 @@ fn next(cluster: &Target, gate: bool) {
         println!("  {environment}");
     }
     println!("  {kubectl} apply -f deploy/example.yaml");
-    println!("  {kubectl} get etcds --all-namespaces --watch");
+    println!("  {kubectl} get etcds --all-namespaces -o wide --watch");
     println!("  {kubectl} --namespace {NAMESPACE} logs deployment/{NAME} --follow");
     let other = if gate { "off" } else { "on" };
     println!("  cargo xtask deploy{flags} --gate {other}");

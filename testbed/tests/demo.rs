@@ -7,6 +7,8 @@
 )]
 
 mod common_named;
+#[path = "../../druid/tests/common_manual/examples.rs"]
+mod examples;
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader};
@@ -18,6 +20,7 @@ use common_named::Named;
 use druid_core::api::Kind;
 use druid_core::etcd::version::Version;
 use druid_core::rehearse::report::{Outcome, Report};
+use examples::{README, example};
 use serde_json::{Value, json};
 use testbed::deploy::{self, NAME, NAMESPACE};
 
@@ -33,6 +36,38 @@ fn druid() -> PathBuf {
     let druid = Path::new(env!("CARGO_BIN_EXE_testbed")).with_file_name("druid");
     assert!(druid.exists(), "run `cargo test --workspace`");
     druid
+}
+
+/// A shell in the checkout with these lines. `cargo xtask` in it is about this cluster, and builds nothing.
+fn shell(cluster: &Named, lines: &[String]) -> Command {
+    let xtask = r#"shopt -s expand_aliases
+cargo() {
+    shift
+    case "$*" in
+    cluster* | *--kubeconfig*) ;;
+    *) set -- "$@" --druid "$DRUID" ;;
+    esac
+    [[ $* == *--kubeconfig* ]] || set -- "$@" --name "$CLUSTER"
+    "$TESTBED" "$@"
+}"#;
+    let mut shell = Command::new("bash");
+    shell
+        .args(["-euo", "pipefail", "-c"])
+        .arg(format!("{xtask}\n{}", lines.join("\n")))
+        .env("TESTBED", env!("CARGO_BIN_EXE_testbed"))
+        .env("DRUID", druid())
+        .env("CLUSTER", &cluster.0)
+        .current_dir(testbed::root())
+        .stdin(Stdio::null());
+    shell
+}
+
+/// What it prints; it has to succeed.
+fn succeeds(command: &mut Command) -> String {
+    let output = command.output().unwrap();
+    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(output.status.success(), "{printed}{output:?}");
+    printed
 }
 
 fn demo(cluster: &Named, report: &Path) -> Command {
@@ -98,9 +133,12 @@ fn the_demo_loses_nothing_restarts_each_member_once_and_leaves_nothing_behind() 
     let place = directory.path().join("report");
     interrupted(&cluster, &place);
 
-    let output = demo(&cluster, &place).output().unwrap();
-    let printed = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{printed}{output:?}");
+    let command = example(
+        "first-cluster.md",
+        "--report",
+        &[("DIR", place.to_str().unwrap())],
+    );
+    let printed = succeeds(&mut shell(&cluster, &[command]));
     let text = std::fs::read_to_string(place.join("report.json")).unwrap();
     let report: Report = serde_json::from_str(&text).unwrap();
     assert_eq!(report.outcome, Outcome::Passed, "{}", report.reason);
@@ -131,6 +169,40 @@ fn the_demo_loses_nothing_restarts_each_member_once_and_leaves_nothing_behind() 
     );
     leaves(&cluster, &BTreeSet::new());
     as_somebody_elses(&cluster, directory.path());
+    first_cluster(&cluster);
+}
+
+/// The first steps of the guide and of the README, up to the end of the cluster.
+fn first_cluster(cluster: &Named) {
+    let upgraded =
+        "$KUBECTL wait etcd/main --timeout=300s --for=jsonpath={.status.upgrade.phase}=Succeeded";
+    let lines = [
+        example("first-cluster.md", "cluster up", &[]),
+        example("first-cluster.md", "xtask deploy", &[]),
+        example("first-cluster.md", "cluster env", &[]),
+        example("first-cluster.md", "alias", &[]),
+        "kubectl get etcds".to_owned(),
+        example(README, "cluster up", &[]),
+        example(README, "builds the images", &[]),
+        example(README, "cluster env", &[]),
+        example(README, "apply", &[]),
+        "kubectl wait etcd/main --timeout=300s --for=condition=AllMembersReady".to_owned(),
+        example(README, "--gate on", &[]),
+        upgraded.to_owned(),
+        example(
+            README,
+            "--watch",
+            &[("--watch", "--watch --request-timeout=3s")],
+        ),
+        example(README, "cluster down", &[]),
+    ];
+    let printed = succeeds(&mut shell(cluster, &lines));
+    let shown = printed.lines().rfind(|it| it.starts_with("main "));
+    assert!(
+        shown.is_some_and(|it| it.contains("Succeeded")),
+        "{printed}"
+    );
+    assert!(!cluster.directory().exists());
 }
 
 fn helm(cluster: &Named, args: &[&str]) -> String {
@@ -147,33 +219,25 @@ fn as_somebody_elses(cluster: &Named, directory: &Path) {
     let kept = "operatorConfig.logging.logLevel=debug";
     let install = ["install", NAME, deploy::CHART, "--create-namespace"];
     helm(cluster, &[&install[..], &["--set", kept]].concat());
-    let example = testbed::root().join("deploy/example.yaml");
-    let mut etcd: Value =
-        serde_saphyr::from_str(&std::fs::read_to_string(example).unwrap()).unwrap();
+    let file = testbed::root().join("deploy/example.yaml");
+    let mut etcd: Value = serde_saphyr::from_str(&std::fs::read_to_string(file).unwrap()).unwrap();
     etcd["metadata"]["name"] = json!("mine");
     etcd["spec"]["backup"]["store"]["container"] = json!("mine");
     let mine = directory.join("mine.yaml");
     std::fs::write(&mine, etcd.to_string()).unwrap();
     let report = directory.join("theirs");
-    let output = Command::new("sh")
-        .args([
-            "-c",
-            "eval \"$(\"$0\" cluster env --name \"$1\")\" && unset AUDIT_LOG CONTAINERD_SOCK && \
-             exec \"$0\" demo upgrade --kubeconfig \"$KUBECONFIG\" --image druid.local/druid \
-             --etcd \"$2\" --report \"$3\"",
-        ])
-        .arg(env!("CARGO_BIN_EXE_testbed"))
-        .arg(&cluster.0)
-        .args([&mine, &report])
-        .env(
-            "HELM",
-            testbed::cluster::helm(directory).unwrap().get_program(),
-        )
-        .stdin(Stdio::null())
-        .output()
-        .unwrap();
-    let printed = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{printed}{output:?}");
+    let own = format!("--etcd {} --report {}", mine.display(), report.display());
+    let instead = [
+        ("FILE", "$KUBECONFIG"),
+        ("registry.example", "druid.local"),
+        ("[--etcd my-etcd.yaml]", &own),
+    ];
+    let lines = [
+        r#"eval "$(cargo xtask cluster env)"; unset AUDIT_LOG CONTAINERD_SOCK"#.to_owned(),
+        example("first-cluster.md", "--kubeconfig", &instead),
+    ];
+    let program = testbed::cluster::helm(directory).unwrap();
+    succeeds(shell(cluster, &lines).env("HELM", program.get_program()));
     let text = std::fs::read_to_string(report.join("report.json")).unwrap();
     let report: Report = serde_json::from_str(&text).unwrap();
     assert_eq!(report.outcome, Outcome::Passed, "{}", report.reason);

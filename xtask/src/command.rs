@@ -33,7 +33,7 @@ pub enum CommandError {
 }
 
 /// The cargo that runs us, at the root.
-pub fn cargo<const N: usize>(args: [&str; N]) -> Command {
+pub fn cargo<'a>(args: impl IntoIterator<Item = &'a str>) -> Command {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| OsString::from("cargo"));
     let mut command = Command::new(cargo);
     command.args(args).current_dir(root());

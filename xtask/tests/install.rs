@@ -4,10 +4,14 @@
 //! install -- --include-ignored`.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
+#[path = "../../druid/tests/common_manual/examples.rs"]
+mod examples;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use examples::{README, example};
 use xtask::command::cargo;
 use xtask::root;
 
@@ -29,29 +33,44 @@ fn target() -> &'static Path {
     Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap()
 }
 
-/// `cargo install`, and then the first rehearsal.
-fn install_and_rehearse(source: &[&str]) {
-    let created = tempfile::tempdir().unwrap();
+/// The words of a command, without the name of its program and without a comment.
+fn arguments(command: &str) -> impl Iterator<Item = &str> {
+    command
+        .split_whitespace()
+        .skip(1)
+        .take_while(|it| *it != "#")
+}
+
+/// A `cargo install`, and then what the README goes on with.
+fn install_and_rehearse(command: &str) {
+    let root_dir = tempfile::tempdir().unwrap();
     let make = |name: &str| {
-        let path = created.path().join(name);
+        let path = root_dir.path().join(name);
         fs::create_dir(&path).unwrap();
         path
     };
-    let mut install = cargo(["install", "--offline", "--debug", "--locked", "--root"]);
-    install.arg(created.path()).args(source);
+    let mut install = cargo(arguments(command));
+    install
+        .args(["--offline", "--debug", "--root"])
+        .arg(root_dir.path());
     // Cargo moves what it installs out of the target directory, where other tests run it.
     install
         .env("CARGO_TARGET_DIR", make("target"))
         .env("CARGO_BUILD_BUILD_DIR", target());
     run(install.env("CARGO_INCREMENTAL", "0"));
 
+    let bin = root_dir.path().join("bin");
+    let link = example(README, "ln -s", &[("~/.cargo/bin", bin.to_str().unwrap())]);
+    run(Command::new("ln").args(arguments(&link)));
+    assert!(run(Command::new(bin.join("kubectl-druid")).arg("--help")).contains("doctor"));
+
     let [home, here, temporary] = ["home", "here", "temporary"].map(make);
     let link = here.join("druid");
-    std::os::unix::fs::symlink(created.path().join("bin/druid"), &link).unwrap();
+    std::os::unix::fs::symlink(bin.join("druid"), &link).unwrap();
     let mut rehearse = Command::new(link);
     rehearse
-        .args(["rehearse", "--members=1", "--keys=200"])
-        .args(["--stop-after=upgrade", "--report=report"])
+        .args(arguments(&example(README, "druid rehearse", &[])))
+        .args(["--members=1", "--keys=200", "--stop-after=upgrade"])
         .current_dir(&here)
         .env_clear()
         .env("PATH", &home)
@@ -69,7 +88,7 @@ fn install_and_rehearse(source: &[&str]) {
 
 #[test]
 fn installed_druid_rehearses_where_there_is_no_etcd() {
-    install_and_rehearse(&["--path", "druid"]);
+    install_and_rehearse("cargo install --locked --path druid");
 }
 
 /// The checkout has the same sources as the tree, so cargo takes what it has compiled of that.
@@ -81,7 +100,7 @@ fn druid_can_be_installed_from_a_git_repository() {
     // in between if there is no such package.
     let clone = cargo(["install", "--git", &url, "none"]).output().unwrap();
     assert!(!clone.status.success());
-    install_and_rehearse(&["--git", &url, "druid"]);
+    install_and_rehearse(&example(README, "cargo install", &[("URL", &url)]));
 }
 
 /// A repository with one commit: the files as they are now, committed or not.

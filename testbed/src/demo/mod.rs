@@ -71,12 +71,8 @@ pub(crate) struct Upgrade {
     /// Install the operator with Helm, from charts/druid, if it is not there
     #[arg(long)]
     chart: bool,
-    /// Build druid without optimisation if there is no image yet
-    #[arg(long)]
-    debug: bool,
-    /// Make the images of this druid instead, wherever it was built
-    #[arg(long, value_name = "FILE", hide = true)]
-    druid: Option<PathBuf>,
+    #[command(flatten)]
+    images: crate::install::Images,
 }
 
 /// Why it could not be held.
@@ -189,7 +185,7 @@ fn hold(
         marks: Vec::new(),
     };
     let began = now();
-    setup.install(options.druid.as_deref(), options.debug)?;
+    setup.install(&options.images)?;
     setup.create_namespace()?;
     let detail = "UpgradeEtcdVersion is off".to_owned();
     story.passed("operator", began, detail);

@@ -14,7 +14,7 @@ use thiserror::Error;
 
 use super::MEMBERS;
 use super::audit;
-use crate::install::{self, Installed, Installer};
+use crate::install::{self, Images, Installed, Installer};
 use crate::target::Target;
 use xtask::command::output;
 use xtask::root;
@@ -95,20 +95,7 @@ impl Setup {
     }
 
     /// Installs the operator with the gate off. `druid`: the binary to make images of.
-    pub(super) fn install(
-        &mut self,
-        druid: Option<&Path>,
-        debug: bool,
-    ) -> Result<(), Box<dyn Error>> {
-        let directory = tempfile::tempdir()?;
-        let archive = || match druid {
-            Some(druid) => {
-                let archive = directory.path().join("druid.tar");
-                image::druid(druid, &image::RELEASES, &archive)?;
-                Ok(archive)
-            }
-            None => install::archive(debug),
-        };
+    pub(super) fn install(&mut self, images: &Images) -> Result<(), Box<dyn Error>> {
         // Before the first thing is changed.
         let others = self.etcds()?;
         if !others.is_empty() {
@@ -117,7 +104,7 @@ impl Setup {
         let installed = install::install(
             &self.cluster,
             self.by,
-            archive,
+            images,
             Some(false),
             &mut self.installed,
         )?;

@@ -6,13 +6,17 @@
     reason = "a test that cannot read fails"
 )]
 
+#[path = "../common_manual/mod.rs"]
 mod common_manual;
+mod images;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use common_manual::{Block, blocks, example, examples, repository, run_in};
+use common_manual::examples::{README, examples};
+use common_manual::{Block, blocks, example, repository, run_in};
 
 /// Where the small genuine store of the pages is.
 const STORE: &str = "druid/tests/data/store";
@@ -233,27 +237,6 @@ fn two_links_make_the_plugin() {
     assert!(run_in(dir.path(), "./kubectl_complete-druid doc", 0).starts_with("doctor"));
 }
 
-/// Parts of examples that no test here runs, and why not.
-const NOT_RUN: [(&str, &str); 8] = [
-    (
-        "cargo xtask",
-        "testbed's tests start the same commands without cargo",
-    ),
-    ("alias kubectl", "it is for a person's shell"),
-    (
-        "podman ",
-        "it needs a registry, and the base image from the internet",
-    ),
-    ("cosign ", "it needs a registry"),
-    ("syft ", "it needs a registry"),
-    ("IMAGE=", "it needs a registry"),
-    (
-        "--to-context other",
-        "it needs a second Kubernetes with a route to the first",
-    ),
-    ("--to 3.7.2 --etcd-dir", "six rolls under load take minutes"),
-];
-
 /// The sources of the tests below a directory, without white space.
 fn sources(directory: &Path) -> String {
     let read = |path: PathBuf| match path.extension() {
@@ -269,14 +252,19 @@ fn sources(directory: &Path) -> String {
 }
 
 #[test]
-fn every_example_is_run_by_a_test_or_known_to_need_what_tests_have_not() {
-    let sources = sources(&repository().join("druid/tests"));
+fn every_example_is_run_by_a_test() {
+    let tests = ["druid", "testbed", "xtask"].map(|it| repository().join(it).join("tests"));
+    let sources: String = tests.iter().map(|it| sources(it)).collect();
+    let sources = sources.replace("(README,", &format!("(\"{README}\","));
+    let pages = fs::read_dir(repository().join("docs")).unwrap();
+    let pages = pages.map(|it| it.unwrap().file_name().into_string().unwrap());
+    let pages = pages.filter(|it| Path::new(it).extension().is_some_and(|it| it == "md"));
     let mut not_run = Vec::new();
-    for entry in fs::read_dir(repository().join("docs")).unwrap() {
-        let page = entry.unwrap().file_name().into_string().unwrap();
-        if Path::new(&page).extension().is_none_or(|it| it != "md") || page == "development.md" {
-            continue;
-        }
+    // Its commands are the check itself, and the runs that are too long for it.
+    for page in pages
+        .filter(|it| it != "development.md")
+        .chain([README.to_owned()])
+    {
         let mut all = examples(&page);
         all.sort_by_key(String::len);
         for call in sources.split(&format!("example(\"{page}\",\"")).skip(1) {
@@ -284,8 +272,36 @@ fn every_example_is_run_by_a_test_or_known_to_need_what_tests_have_not() {
             let at = all.iter().position(|it| it.replace(' ', "").contains(part));
             all.remove(at.unwrap());
         }
-        all.retain(|it| !NOT_RUN.iter().any(|(part, _)| it.contains(part)));
         not_run.extend(all);
     }
     assert!(not_run.is_empty(), "{not_run:#?}");
+}
+
+#[test]
+fn cargo_xtask_takes_every_command_that_is_written() {
+    let takes = |written: &str| {
+        let words = written.split(" -- ").next().unwrap_or_default();
+        let words = words.split([')', '#', '&']).next().unwrap_or_default();
+        let own = ["rehearse", "test", "mutants", "fuzz", "etcd", "--help"];
+        let is_own = own.iter().any(|it| words.starts_with(it));
+        let program = if is_own { "xtask" } else { "testbed" };
+        let program = Path::new(env!("CARGO_BIN_EXE_druid")).with_file_name(program);
+        // clap reads from the left, so it comes to `--help` only if it takes all before.
+        let words = words
+            .replace(['[', ']'], "")
+            .replace("--seed N", "--seed 1");
+        let mut command = Command::new(program);
+        command.args(words.split_whitespace());
+        command.arg("--help").output().unwrap().status.success()
+    };
+    assert!(!takes("chaos --sead 1") && !takes("clutser up"));
+    let code = pages().into_values().flat_map(|it| code(&it));
+    let written = code.flat_map(|it| {
+        let commands = it.split("cargo xtask ").skip(1);
+        commands.map(str::to_owned).collect::<Vec<_>>()
+    });
+    let written: BTreeSet<_> = written.collect();
+    assert!(written.len() > 20, "{written:?}");
+    let wrong: Vec<_> = written.iter().filter(|it| !takes(it)).collect();
+    assert!(wrong.is_empty(), "{wrong:#?}");
 }

@@ -1,0 +1,165 @@
+//! Images are built, pushed, described and signed as production.md says, with a registry on this machine.
+//!
+//! The first stage of the `Containerfile` needs an image from the internet and a release build, so its files are
+//! made here, of the druid under test.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use testbed::debian::{self, NoProgram};
+use testbed::image;
+use testbed::packages::{Package, Packages};
+
+use crate::common_manual::{example, repository, run_in};
+
+const TOOLS: Packages = Packages {
+    name: "signing",
+    packages: &[
+        Package {
+            file: "cosign-3.0.4-ha1ccbab_0.conda",
+            sha256: "047e710de2ebe65c847d811f9f9d8cc39fec1ecca160ef2d38522bd5e825793b",
+            megabytes: 26,
+            programs: &["cosign"],
+        },
+        Package {
+            file: "crane-0.21.6-hfc2019e_0.conda",
+            sha256: "9ea6c7b64f5599813539a0c28f8a1359efe8fc05ac32fdc30793e0d5927d6ae9",
+            megabytes: 5,
+            programs: &["crane"],
+        },
+        Package {
+            file: "syft-1.44.0-hfc2019e_0.conda",
+            sha256: "52dd0df33a38f6c4d226431bba6da36e6af9a7ed85d1f30c6909bb307bca5f90",
+            megabytes: 49,
+            programs: &["syft"],
+        },
+    ],
+    otherwise: "skip this test with `--skip images::`",
+};
+
+/// Keeps what is pushed in memory.
+struct Registry {
+    process: Child,
+    address: String,
+}
+
+impl Registry {
+    fn start(tools: &Path) -> Self {
+        let mut process = Command::new(tools.join("crane"))
+            .args(["registry", "serve", "--address=127.0.0.1:0"])
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let mut log = BufReader::new(process.stderr.take().unwrap()).lines();
+        let first = log.next().unwrap().unwrap();
+        std::thread::spawn(|| log.for_each(drop));
+        let (_, port) = first.split_once("serving on port ").unwrap();
+        let address = format!("127.0.0.1:{port}");
+        Self { process, address }
+    }
+}
+
+impl Drop for Registry {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+/// Where cosign, crane and syft are. Nothing, with the reason printed, where podman cannot build.
+fn tools() -> Option<PathBuf> {
+    if !rustix::process::geteuid().is_root() {
+        eprintln!("skipped: only root can give the files of an image to their owners");
+        return None;
+    }
+    for program in ["podman", "jq"] {
+        match debian::need(&format!("command -v {program}"), program) {
+            Ok(()) => {}
+            Err(why @ NoProgram::NoPackages { .. }) => {
+                eprintln!("skipped: {why}");
+                return None;
+            }
+            Err(why) => panic!("{why}"),
+        }
+    }
+    Some(TOOLS.directory().unwrap())
+}
+
+/// Lines of a shell that keep all programs to this directory and to this machine.
+fn environment(directory: &Path, tools: &Path) -> String {
+    let here = directory.display();
+    let storage =
+        format!("[storage]\ndriver='vfs'\ngraphroot='{here}/images'\nrunroot='{here}/run'");
+    let engine =
+        format!("[engine]\ntmp_dir='{here}/run'\nevents_logger='none'\ncgroup_manager='cgroupfs'");
+    let registries = "[[registry]]\nlocation='127.0.0.1'\ninsecure=true";
+    for (name, text) in [
+        ("storage", &*storage),
+        ("engine", &engine),
+        ("registries", registries),
+    ] {
+        fs::write(directory.join(name), text).unwrap();
+    }
+    format!(
+        "export HOME={here} TMPDIR={here} PATH={}:$PATH HTTPS_PROXY=http://127.0.0.1:1 NO_PROXY= no_proxy= \
+         CONTAINERS_STORAGE_CONF={here}/storage CONTAINERS_CONF={here}/engine \
+         CONTAINERS_REGISTRIES_CONF={here}/registries BUILDAH_LAYERS=false \
+         COSIGN_PASSWORD=test SYFT_CHECK_FOR_APP_UPDATE=false",
+        tools.display()
+    )
+}
+
+#[test]
+fn images_are_built_pushed_and_signed_as_the_guide_says() {
+    let Some(tools) = tools() else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let (here, registry) = (directory.path(), Registry::start(&tools));
+    fs::create_dir(here.join("checkout")).unwrap();
+    let containerfile = repository().join("Containerfile");
+    fs::copy(containerfile, here.join("checkout/Containerfile")).unwrap();
+    for release in image::RELEASES {
+        let (druid, etcd) = (
+            env!("CARGO_BIN_EXE_druid"),
+            image::of_tests(release).unwrap(),
+        );
+        image::druid_files(Path::new(druid), &etcd, &here.join(release).join("image")).unwrap();
+    }
+    let ours = ("registry.example", registry.address.as_str());
+    let old = (" build ", " build --build-context build=../3.4.34 ");
+    let new = (" build ", " build --build-context build=../3.5.27 ");
+    let commands = [
+        environment(here, &tools),
+        example("production.md", "ETCD=3.4.34", &[ours, old]),
+        example("production.md", "ETCD=3.5.27", &[ours, new]),
+        example(
+            "production.md",
+            "push registry.example/druid:etcd-3.4.34",
+            &[ours],
+        ),
+        example(
+            "production.md",
+            "push registry.example/druid:etcd-3.5.27",
+            &[ours],
+        ),
+        example("production.md", "generate-key-pair", &[]),
+        example("production.md", "--digestfile", &[ours]),
+        example("production.md", "IMAGE=", &[ours]),
+        example("production.md", "syft", &[]),
+        example("production.md", "cosign sign", &[]),
+        example("production.md", "cosign attest", &[]),
+        example("production.md", "cosign verify --", &[ours]),
+        example("production.md", "verify-attestation", &[ours]),
+    ];
+    let signed = run_in(&here.join("checkout"), &commands.join("\n"), 0);
+    assert!(
+        signed.contains("go.etcd.io/etcd/server/v3"),
+        "{signed:.2000}"
+    );
+
+    let unsigned = commands[11].replace("3.5.27", "3.4.34");
+    let refused = format!("{}\n(! {unsigned}) 2>&1", commands[0]);
+    let why = run_in(&here.join("checkout"), &refused, 0);
+    assert!(why.contains("no signatures found"), "{why}");
+}
