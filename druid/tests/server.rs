@@ -139,11 +139,21 @@ fn the_paths_answer_as_etcd_backup_restore_does() {
     // One that hangs is silent, too, and its sidecar is not.
     let etcd = Pid::from_raw(member.etcd_pid());
     kill(etcd, Signal::SIGSTOP).unwrap();
+    until("each of its threads has stopped", || is_stopped(etcd));
     is_silent(member);
     kill(etcd, Signal::SIGCONT).unwrap();
     member.signal_etcd(Signal::SIGTERM);
     member.etcd_ended();
     until("it does not lead", || !member.leads());
+}
+
+/// On a busy machine threads go on for a while after the signal.
+fn is_stopped(process: Pid) -> bool {
+    let mut threads = fs::read_dir(format!("/proc/{process}/task")).unwrap();
+    threads.all(|it| {
+        let stat = fs::read_to_string(it.unwrap().path().join("stat"));
+        stat.is_ok_and(|it| it.contains(") T "))
+    })
 }
 
 /// What the sidecar says of its member.

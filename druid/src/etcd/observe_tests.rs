@@ -115,16 +115,23 @@ async fn a_member_that_hangs_costs_its_deadline_and_hides_nothing() {
 }
 
 #[tokio::test]
-async fn observing_is_cheap_enough_for_ten_times_a_second() {
+async fn an_observation_costs_a_few_requests_to_each_member() {
     let cluster = Cluster::start(&[Release::V3_4_34; 3]);
     let members = members(&cluster);
-    etcd(&members, D).await;
-    let started = Instant::now();
+    // The quickest of each: whatever else runs on the machine only adds to them.
+    let (mut observation, mut one_each) = (Duration::MAX, Duration::MAX);
     for _ in 0..20 {
+        let started = Instant::now();
         assert_eq!(etcd(&members, D).await.answers().count(), 3);
+        observation = observation.min(started.elapsed());
+        let started = Instant::now();
+        for (_, client) in &members {
+            client.status(D).await.unwrap();
+        }
+        one_each = one_each.min(started.elapsed());
     }
-    eprintln!("one observation took {:?}", started.elapsed() / 20);
-    assert!(started.elapsed() / 20 < Duration::from_millis(100));
+    eprintln!("an observation took {observation:?}, a request to each member {one_each:?}");
+    assert!(observation < 12 * one_each);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
