@@ -118,14 +118,14 @@ mod tests {
             (exec("echo SECRET; exit 3"), "sh failed with exit status: 3"),
             (exec("echo SECRET"), "no ExecCredential"),
         ] {
-            let created = async {
+            let client = async {
                 let file = Kubeconfig::from_yaml(&file(&user))?;
                 let options = KubeConfigOptions::default();
                 let config = Config::from_custom_kubeconfig(file, &options).await?;
                 kube::Client::try_from(with_valid_token(config)?)?;
                 Ok::<_, Box<dyn Error>>(())
             };
-            let why = why(&*created.await.unwrap_err());
+            let why = why(&*client.await.unwrap_err());
             assert!(why.contains(message), "{user}: {why}");
             assert!(!why.contains("SECRET"), "{why}");
         }

@@ -208,7 +208,7 @@ impl PreflightReport {
         }
         for kind in [Kind::BackupReady, Kind::DataVolumesReady] {
             let found = conditions::find(status, kind).filter(|it| it.status == "False");
-            self.warnings.extend(found.map(reported));
+            self.warnings.extend(found.map(condition_text));
         }
     }
 
@@ -252,7 +252,7 @@ impl PreflightReport {
     }
 }
 
-fn reported(condition: &Condition) -> String {
+fn condition_text(condition: &Condition) -> String {
     let Condition {
         kind,
         status,

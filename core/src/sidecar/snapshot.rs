@@ -33,7 +33,7 @@ pub fn describe(
         Layout::V1 { backup } => format!("Backup-{}", backup.time().as_second()),
         Layout::V2 => String::new(),
     };
-    let mut reported = json!({
+    let mut description = json!({
         "createdOn": name.created().time().to_string(),
         "immutabilityExpriyTime": immutable_until.map_or(NEVER.to_owned(), |it| it.to_string()),
         "versionID": null,
@@ -48,12 +48,12 @@ pub fn describe(
         "isFinal": name.is_final(),
     });
     if let Some(bytes) = object.bytes {
-        reported["sizeBytes"] = bytes.into();
+        description["sizeBytes"] = bytes.into();
     }
     if let Some(sha256) = sha256 {
-        reported["sha256"] = sha256.into();
+        description["sha256"] = sha256.into();
     }
-    reported
+    description
 }
 
 /// Where the directory of a key's layout is. In a bucket that is a part of the key. `root` is that of
@@ -87,11 +87,11 @@ pub fn latest(full: Option<&Value>, deltas: Vec<Value>) -> Value {
 mod tests {
     use super::*;
 
-    fn reported(key: &str) -> Value {
-        reported_with(key, None, None)
+    fn described(key: &str) -> Value {
+        described_with(key, None, None)
     }
 
-    fn reported_with(key: &str, bytes: Option<u64>, sha256: Option<&str>) -> Value {
+    fn described_with(key: &str, bytes: Option<u64>, sha256: Option<&str>) -> Value {
         let prefix = Prefix::parse("main").unwrap();
         let key = Key::parse(&prefix, key).unwrap();
         let object = Object { key, bytes };
@@ -115,10 +115,10 @@ mod tests {
             "isFinal": false,
         });
         assert_eq!(
-            reported("main/v2/Incr-00000102-00000150-1795359846.gz"),
+            described("main/v2/Incr-00000102-00000150-1795359846.gz"),
             expected
         );
-        let known = reported_with(
+        let known = described_with(
             "main/v2/Incr-00000102-00000150-1795359846.gz",
             Some(7),
             Some("ab"),
@@ -127,7 +127,7 @@ mod tests {
             (&known["sizeBytes"], &known["sha256"]),
             (&json!(7), &json!("ab"))
         );
-        let full = reported("main/v1/Backup-1500000000/Full-00000000-00000101-1500000000.final");
+        let full = described("main/v1/Backup-1500000000/Full-00000000-00000101-1500000000.final");
         assert_eq!(full["kind"], "Full");
         assert_eq!(full["startRevision"], 0);
         assert_eq!(full["isFinal"], true);

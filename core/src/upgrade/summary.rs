@@ -67,9 +67,9 @@ pub fn shown(
         let attempt = before.record.as_ref().map(|record| record.attempt);
         attempt == Some(record.attempt.into())
     });
-    let is_look = matches!(step, Step::Observe(_));
-    let reported = before.filter(|_| is_look).and_then(Line::from_status);
-    let line = reported.unwrap_or_else(|| Line::of(record, step, seen, now));
+    let observes = matches!(step, Step::Observe(_));
+    let kept = before.filter(|_| observes).and_then(Line::from_status);
+    let line = kept.unwrap_or_else(|| Line::of(record, step, seen, now));
     let same = before.filter(|before| before.phase.as_deref() == Some(line.phase.word()));
     let since = |at: fn(&UpgradeStatus) -> Option<&Time>| {
         let known = same.and_then(at).cloned();

@@ -104,12 +104,12 @@ impl Watch {
             .metadata_mut()
             .insert("hasleader", MetadataValue::from_static("true"));
         let mut stub = client.watcher();
-        let created = async {
+        let opening = async {
             let mut answers = stub.watch(request).await?.into_inner();
             let first = answers.message().await?;
             Ok(Response::new((answers, first)))
         };
-        let (answers, first) = client.call("Watch", deadline, created).await?;
+        let (answers, first) = client.call("Watch", deadline, opening).await?;
         let watch = Self {
             client: client.clone(),
             requests,

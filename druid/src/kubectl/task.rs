@@ -56,11 +56,11 @@ async fn follow(
     seen: &mut EtcdOpsTask,
 ) -> Result<Lines, KubectlError> {
     let began = Instant::now();
-    let mut reported = String::new();
+    let mut last_printed = String::new();
     let mut news = |line: String| {
-        if line != reported {
+        if line != last_printed {
             eprint_line(&line);
-            reported = line;
+            last_printed = line;
         }
     };
     loop {

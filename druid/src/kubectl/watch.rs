@@ -112,31 +112,30 @@ struct Etcds {
     /// What a listing under way has brought so far, watch by watch.
     listed: Vec<BTreeMap<Key, EtcdObject>>,
     /// What each watch has told of.
-    reported: Vec<BTreeSet<Key>>,
+    keys: Vec<BTreeSet<Key>>,
 }
 
 impl Etcds {
     /// Before any of so many watches has told anything.
     fn new(watches: usize, found: Vec<EtcdObject>) -> Self {
         let known: BTreeMap<_, _> = found.into_iter().map(|it| (it.key(), it)).collect();
-        let mut reported = vec![BTreeSet::new(); watches];
+        let mut keys = vec![BTreeSet::new(); watches];
         for (at, key) in known.keys().enumerate() {
             // One watch has told of all, or each of one, in the same order.
-            if let Some(reported) = reported.get_mut(if watches == 1 { 0 } else { at }) {
-                reported.insert(key.clone());
+            if let Some(keys) = keys.get_mut(if watches == 1 { 0 } else { at }) {
+                keys.insert(key.clone());
             }
         }
         Self {
             known,
             listed: vec![BTreeMap::new(); watches],
-            reported,
+            keys,
         }
     }
 
     /// Whether what a watch tells is worth a look.
     fn apply(&mut self, at: usize, event: Event<Object>) -> bool {
-        let (Some(listed), Some(reported)) = (self.listed.get_mut(at), self.reported.get_mut(at))
-        else {
+        let (Some(listed), Some(keys)) = (self.listed.get_mut(at), self.keys.get_mut(at)) else {
             return false;
         };
         match event {
@@ -146,23 +145,23 @@ impl Etcds {
                 listed.insert(found.key(), found);
             }
             Event::InitDone => {
-                for gone in std::mem::take(reported) {
+                for gone in std::mem::take(keys) {
                     self.known.remove(&gone);
                 }
                 let listed = std::mem::take(listed);
-                *reported = listed.keys().cloned().collect();
+                *keys = listed.keys().cloned().collect();
                 self.known.extend(listed);
                 return true;
             }
             Event::Apply(object) => {
                 let found = EtcdObject::of(object);
-                reported.insert(found.key());
+                keys.insert(found.key());
                 self.known.insert(found.key(), found);
                 return true;
             }
             Event::Delete(object) => {
                 let key = EtcdObject::of(object).key();
-                reported.remove(&key);
+                keys.remove(&key);
                 self.known.remove(&key);
                 return true;
             }

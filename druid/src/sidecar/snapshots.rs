@@ -56,8 +56,8 @@ impl MemberSnapshots {
         digests: Arc<Digests>,
         verifier: Verifier,
     ) -> Self {
-        let (describe_object, progress) = watch::channel(Progress::default());
-        tokio::spawn(publish_progress(handle.leases(), describe_object));
+        let (progress_sender, progress) = watch::channel(Progress::default());
+        tokio::spawn(publish_progress(handle.leases(), progress_sender));
         Self {
             state: handle.state(),
             handle,
@@ -206,22 +206,19 @@ pub(crate) async fn follow(handle: Handle, mut leadership: watch::Receiver<Leade
 }
 
 /// Counts what the leases are to say.
-async fn publish_progress(
-    mut leases: watch::Receiver<Leases>,
-    describe_object: watch::Sender<Progress>,
-) {
-    let mut reported = None;
+async fn publish_progress(mut leases: watch::Receiver<Leases>, sender: watch::Sender<Progress>) {
+    let mut announced = None;
     while leases.changed().await.is_ok() {
         let now = leases.borrow_and_update().clone();
-        describe_object.send_modify(|progress| {
+        sender.send_modify(|progress| {
             progress.full = now.full;
             if let Some((newest, _)) = now.delta
-                && reported != now.delta
+                && announced != now.delta
             {
                 progress.tick += 1;
                 progress.delta = newest;
             }
         });
-        reported = now.delta;
+        announced = now.delta;
     }
 }

@@ -255,13 +255,13 @@ fn libraries(program: &Path) -> Result<Layer, ImageError> {
         paths.extend(there.into_iter().filter(|path| path.exists()));
     }
     let mut layer = Layer::new();
-    let mut created = BTreeSet::new();
+    let mut directories = BTreeSet::new();
     for path in &paths {
         let name = path.strip_prefix("/").unwrap_or(path);
         let mut above: Vec<_> = name.ancestors().skip(1).collect();
         above.pop();
         for each in above.into_iter().rev() {
-            if created.insert(each.to_owned()) {
+            if directories.insert(each.to_owned()) {
                 layer.push(directory(&each.to_string_lossy()));
             }
         }

@@ -46,8 +46,11 @@ pub(super) fn events(
         .filter(|(at, _)| now.duration_since(*at) <= OLD)
         .collect();
     ours.sort_by(|(a, _), (b, _)| b.cmp(a));
-    let reported = ours.into_iter().take(MOST).map(|(at, it)| reported(at, it));
-    Answered::Known(reported.collect())
+    let warnings = ours
+        .into_iter()
+        .take(MOST)
+        .map(|(at, it)| warning_event(at, it));
+    Answered::Known(warnings.collect())
 }
 
 /// The Etcd and its StatefulSet are called by its name, pods and claims end in it and a number.
@@ -70,7 +73,7 @@ fn last(event: &Event) -> Option<Timestamp> {
     last.max(micro)
 }
 
-fn reported(at: Timestamp, event: &Event) -> WarningEvent {
+fn warning_event(at: Timestamp, event: &Event) -> WarningEvent {
     let text = |it: &Option<String>| it.clone().unwrap_or_default();
     let object = &event.involved_object;
     let series = event.series.as_ref().and_then(|it| it.count);

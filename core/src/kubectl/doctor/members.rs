@@ -150,7 +150,7 @@ impl Sources<'_> {
                 Answered::Known(false),
                 Some(format!("it does not answer: {why}")),
             ),
-            None => self.reported(&name, known),
+            None => self.by_operator(&name, known),
         };
         let status = answer.and_then(Answer::status);
         let state = pod.as_ref().map(|it| it.map(pod::state));
@@ -203,7 +203,7 @@ impl Sources<'_> {
 
     /// What the operator says of one that was not asked. What it said before its Lease ran out is not known
     /// to be so any more.
-    fn reported(
+    fn by_operator(
         &self,
         name: &MemberName,
         known: Option<&EtcdMember>,

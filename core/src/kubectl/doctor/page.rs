@@ -292,12 +292,12 @@ impl Page<'_> {
             upgrade.way(),
             upgrade.bar()
         ));
-        let reported = self
+        let has_finding = self
             .report
             .findings
             .iter()
             .any(|it| it.finding.is_of_upgrade());
-        for note in upgrade.notes().iter().filter(|_| !reported) {
+        for note in upgrade.notes().iter().filter(|_| !has_finding) {
             self.line(&format!("  {note}"));
         }
     }

@@ -256,12 +256,12 @@ pub(super) struct LastCompaction {
 
 impl LastCompaction {
     pub(super) fn of(status: &EtcdStatus) -> Option<Self> {
-        let reported = find(status, Kind::LastSnapshotCompactionSucceeded)?;
-        let updated = reported.last_update_time.at()?;
+        let condition = find(status, Kind::LastSnapshotCompactionSucceeded)?;
+        let updated = condition.last_update_time.at()?;
         Some(Self {
-            succeeded: reported.status == Truth::True.word(),
-            reason: reported.reason.clone(),
-            since: reported.last_transition_time.at().unwrap_or(updated),
+            succeeded: condition.status == Truth::True.word(),
+            reason: condition.reason.clone(),
+            since: condition.last_transition_time.at().unwrap_or(updated),
             updated,
         })
     }

@@ -34,7 +34,7 @@ use status::{mirrored, succeeded};
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum CopyBlocker {
     /// Nothing can be made from it, or Secrets are missing.
-    #[error("the Job cannot be made: {}", reported(.0))]
+    #[error("the Job cannot be made: {}", problems_text(.0))]
     SpecErrors(SpecErrors),
     /// Another Job has its name.
     #[error("Job {0} is there, and is none of this task; delete it, or give the task another name")]
@@ -44,7 +44,7 @@ pub enum CopyBlocker {
     Refused(String),
 }
 
-fn reported(problems: &SpecErrors) -> String {
+fn problems_text(problems: &SpecErrors) -> String {
     let all = problems.0.iter();
     let all: Vec<_> = all.map(Diagnostic::with_remedy).collect();
     all.join("; ")
@@ -158,7 +158,7 @@ pub fn decide<'a>(seen: &CopyTaskInputs<'a>, now: Timestamp) -> Decision<'a> {
         return Decision::of(Some(Act::AddFinalizer));
     }
     let (act, problem) = next(seen);
-    reported_of(task, seen.job, problem.as_ref(), act, now)
+    decision(task, seen.job, problem.as_ref(), act, now)
 }
 
 /// The finalizer stays until the Job is gone.
@@ -213,10 +213,10 @@ fn missing(spec: &CopySpec, there: &BTreeSet<String>) -> Vec<SpecError> {
 /// The status after the API server has said no to a Job.
 pub fn refused(task: &EtcdCopyBackupsTask, why: String, now: Timestamp) -> Decision<'static> {
     let problem = CopyBlocker::Refused(why);
-    reported_of(task, &JobState::None, Some(&problem), Some(Act::Retry), now)
+    decision(task, &JobState::None, Some(&problem), Some(Act::Retry), now)
 }
 
-fn reported_of<'a>(
+fn decision<'a>(
     task: &EtcdCopyBackupsTask,
     job: &JobState,
     problem: Option<&CopyBlocker>,

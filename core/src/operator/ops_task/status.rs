@@ -202,13 +202,13 @@ impl Task {
     /// waits for, or nothing any more. `None` if the status says so, or has never said anything of it.
     pub fn winding_up(&self, waits: Option<&str>, now: Timestamp) -> Option<EtcdOpsTaskStatus> {
         let last = self.status.last_operation.as_ref();
-        let reported = last.is_some_and(|it| it.kind == Phase::Cleanup.word());
+        let was_cleaning_up = last.is_some_and(|it| it.kind == Phase::Cleanup.word());
         let (course, description) = match waits {
             Some(what) => (
                 OperationProgress::InProgress,
                 format!("What members were told is taken back: waits for {what}"),
             ),
-            None if reported => (
+            None if was_cleaning_up => (
                 OperationProgress::Completed,
                 "What members were told is taken back".to_owned(),
             ),
@@ -270,12 +270,12 @@ pub(super) fn write(
     if status == *before {
         return (None, None);
     }
-    let reported = (moved || change.phase == Phase::Cleanup).then(|| TaskEvent {
+    let event = (moved || change.phase == Phase::Cleanup).then(|| TaskEvent {
         state: change.state,
         phase: change.phase.word(),
         note: note(change),
     });
-    (Some(status), reported)
+    (Some(status), event)
 }
 
 fn note(change: &Change) -> String {

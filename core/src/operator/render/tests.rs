@@ -55,7 +55,7 @@ fn render<T>(
 }
 
 /// Code and field of every problem.
-fn reported(problems: &SpecErrors) -> Vec<(&'static str, &'static str)> {
+fn codes_and_fields(problems: &SpecErrors) -> Vec<(&'static str, &'static str)> {
     let all = problems.0.iter();
     all.map(|it| (it.code(), it.field())).collect()
 }
@@ -121,7 +121,7 @@ fn an_etcd_that_leaves_nothing_to_be_rendered_is_refused_with_every_field() {
     ];
     for (path, value, expected) in &cases {
         let problems = Spec::parse(&with(&[(path, value.clone())])).unwrap_err();
-        assert_eq!(reported(&problems), [*expected], "{path} {value}");
+        assert_eq!(codes_and_fields(&problems), [*expected], "{path} {value}");
         let text = problems.to_string();
         assert!(text.contains(&problems.0[0].remedy()), "{text}");
     }
@@ -198,7 +198,7 @@ fn where_only_the_pods_cannot_be_the_other_objects_are_rendered() {
         let objects = render(&spec, &HostPaths::default(), objects);
         assert!(objects.runtime.is_some(), "{change:?}");
         let problems = objects.stateful_set.unwrap_err();
-        assert_eq!(reported(&problems), [expected], "{change:?}");
+        assert_eq!(codes_and_fields(&problems), [expected], "{change:?}");
         let job = render(&spec, &HostPaths::default(), compaction_job);
         assert_eq!(job.unwrap_err(), problems);
     }
@@ -226,7 +226,7 @@ fn a_local_store_is_where_its_secret_says() {
     assert_eq!(path(&says(Some(""))), Ok(default));
     let problems = path(&HostPaths::default()).unwrap_err();
     assert_eq!(
-        reported(&problems),
+        codes_and_fields(&problems),
         [("SecretMissing", "spec.backup.store.secretRef.name")]
     );
 }
@@ -462,13 +462,13 @@ fn more_urls_of_a_member_come_after_that_of_its_pod_or_take_its_place() {
     );
     assert!(both.contains(&cluster), "{both}");
     // Where no URL of a member leads to its pod, sidecars are told how pods are called.
-    let reported = |alone: bool| {
+    let names_the_service = |alone: bool| {
         let spec = spec(&[(peers, urls("main-1", &["http://p:1"], alone))]);
         let set = render(&spec, &HostPaths::default(), stateful_set).unwrap();
         let text = serde_json::to_string(&set).unwrap();
         text.contains(r#"{"name":"PEER_SERVICE","value":"main-peer.ns.svc"}"#)
     };
-    assert_eq!([true, false].map(reported), [true, false]);
+    assert_eq!([true, false].map(names_the_service), [true, false]);
 
     // Whoever goes from the old field to the new one restarts nobody.
     let before = json!([{ "memberName": "main-1", "urls": ["http://p:1"] }]);
@@ -489,7 +489,7 @@ fn a_url_that_etcd_does_not_start_with_is_refused() {
     );
     let problems = Spec::parse(&with(&[urls])).unwrap_err();
     let field = "spec.etcd.additionalAdvertisedURLs.clientURLs";
-    assert_eq!(reported(&problems), [("Url", field)]);
+    assert_eq!(codes_and_fields(&problems), [("Url", field)]);
 }
 
 #[test]
@@ -565,7 +565,11 @@ fn every_volume_of_a_pod_keeps_its_name() {
         for name in names.chain(["main".to_owned()]) {
             let given = ("/spec/volumes", json!([{ "name": name, "emptyDir": {} }]));
             let problems = spec(&[given]).pods.unwrap_err();
-            assert_eq!(reported(&problems), [("Taken", "spec.volumes")], "{name}");
+            assert_eq!(
+                codes_and_fields(&problems),
+                [("Taken", "spec.volumes")],
+                "{name}"
+            );
         }
     }
 }
@@ -744,7 +748,7 @@ fn a_copy_that_cannot_be_is_refused_with_every_field() {
         json!({ "prefix": "p", "provider": "Local" }),
     );
     assert_eq!(
-        reported(&CopySpec::parse(&bad).unwrap_err()),
+        codes_and_fields(&CopySpec::parse(&bad).unwrap_err()),
         [
             ("NoCredentials", "spec.sourceStore.secretRef.name"),
             ("NoContainer", "spec.targetStore.container"),
@@ -792,7 +796,7 @@ fn every_secret_is_found_that_an_etcd_refers_to() {
     let there = expected.map(str::to_owned).into_iter().skip(1).collect();
     let missing = SpecErrors(missing_secrets(&etcd, &there));
     let field = "spec.etcd.clientUrlTls.tlsCASecretRef.name";
-    assert_eq!(reported(&missing), [("SecretMissing", field)]);
+    assert_eq!(codes_and_fields(&missing), [("SecretMissing", field)]);
 }
 
 #[test]

@@ -223,10 +223,10 @@ impl Context {
         let (namespace, name) = (&of.namespace, &of.name);
         tracing::info!(namespace, name, reason = notice.reason, "{}", notice.note);
         let kind = warning(notice.warning);
-        let reported = self
+        let publishing = self
             .apis
             .report(etcd, ACTION, kind, notice.reason, &notice.note);
-        reported.await;
+        publishing.await;
     }
 
     async fn create_job(

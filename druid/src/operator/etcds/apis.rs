@@ -7,7 +7,7 @@ use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{Event as Reported, PersistentVolumeClaim, Pod, Secret};
+use k8s_openapi::api::core::v1::{Event as CoreEvent, PersistentVolumeClaim, Pod, Secret};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::{
     Api, ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PatchParams, PostParams,
@@ -106,11 +106,11 @@ impl Apis {
         &self,
         namespace: &str,
         name: &str,
-    ) -> Result<Vec<Reported>, ApiError> {
+    ) -> Result<Vec<CoreEvent>, ApiError> {
         let fields =
             format!("involvedObject.kind=PersistentVolumeClaim,involvedObject.name={name}");
         let params = ListParams::default().fields(&fields);
-        let api = self.of::<Reported>(namespace);
+        let api = self.of::<CoreEvent>(namespace);
         Ok(within("list the Events", api.list(&params)).await?.items)
     }
 

@@ -59,10 +59,10 @@ impl Reconcile<'_> {
         } else {
             0
         };
-        let reported = EtcdSeries::new(&status, members);
+        let series = EtcdSeries::new(&status, members);
         self.context
             .metrics
-            .set_etcd(self.key, reported, progress.expiries.clone());
+            .set_etcd(self.key, series, progress.expiries.clone());
         let since = *self.cache.unwritten.get_or_insert(at);
         let rolling = progress.step.is_some();
         let writing = StatusWrite::of(
@@ -160,8 +160,8 @@ impl Reconcile<'_> {
         progress: &Progress,
     ) -> Result<(EtcdStatus, Option<Timestamp>), ReconcileError> {
         let at = now();
-        let reported = status(inputs, at);
-        let mut after = reported.status;
+        let computed = status(inputs, at);
+        let mut after = computed.status;
         if let Some(shown) = &progress.shown {
             shown.apply(&mut after, at);
         }
@@ -190,7 +190,7 @@ impl Reconcile<'_> {
                 upgrade.longest_write_gap_milliseconds = Some(gap.milliseconds());
             }
         }
-        Ok((after, reported.next_change))
+        Ok((after, computed.next_change))
     }
 
     /// What of the spec cannot be.

@@ -90,14 +90,14 @@ impl Reconcile<'_> {
                 .as_ref()
                 .map_or(Pace::Often, ScaleInBlocker::pace));
         }
-        let reported = match self.outcome(progress) {
+        let is_settled = match self.outcome(progress) {
             Outcome::Succeeded | Outcome::Approved(_) => true,
             // Whoever waits for its turn is told when it comes, and what cannot be was looked at above.
             Outcome::Waiting(_) => matches!(progress.waiting_for, Some(WaitingFor::Turn(_))),
             Outcome::Failed(_) => progress.failures.is_empty() && progress.shown.is_none(),
             Outcome::Processing(_) => false,
         };
-        if !(reported && self.is_well()) && progress.step.is_none() {
+        if !(is_settled && self.is_well()) && progress.step.is_none() {
             pace = pace.or(if self.is_news() {
                 Pace::Often
             } else {

@@ -284,11 +284,11 @@ impl Reconcile<'_> {
             self.template = self.template()?;
             return Ok(None);
         }
-        let reported: Vec<_> = leases.iter().filter(|(_, it)| leaves(it)).collect();
-        if reported.is_empty() {
+        let leaving: Vec<_> = leases.iter().filter(|(_, it)| leaves(it)).collect();
+        if leaving.is_empty() {
             progress.scales = None;
         }
-        for (ordinal, lease) in reported {
+        for (ordinal, lease) in leaving {
             if *ordinal < members {
                 self.mark_leaving(lease, false).await?;
             } else if *ordinal >= self.observed.objects.wanted() {

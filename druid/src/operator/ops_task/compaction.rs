@@ -73,8 +73,8 @@ pub(super) async fn attempt(
                 });
             }
             Some(JobState::Complete { began }) => {
-                let reported = reported(apis, sidecars, attempt, began).await;
-                return reported.map(TaskOutput::Compacted);
+                let compacted = compacted_snapshot(apis, sidecars, attempt, began).await;
+                return compacted.map(TaskOutput::Compacted);
             }
             Some(JobState::Over { uid }) => {
                 jobs::delete(&api, &name, &uid).await.map_err(unknown)?;
@@ -98,7 +98,7 @@ pub(super) async fn attempt(
 
 /// What the Job has made, as the first sidecar knows it that can look. None has to lead: a Job needs no
 /// etcd.
-async fn reported(
+async fn compacted_snapshot(
     apis: &Apis,
     sidecars: &Sidecars,
     attempt: &Attempt,

@@ -184,8 +184,8 @@ fn blind_to_nothing(clean: &Evidence) {
     let removed = evidence.record.watchers[1].events.remove(100);
     let found = evidence.judge(BOUND);
     assert_eq!((found.watch.missing, found.watch.duplicated), (1, 0));
-    let reported = format!("at revision {} never came", removed.revision);
-    assert!(found.watch.faults[0].ends_with(&reported));
+    let expected = format!("at revision {} never came", removed.revision);
+    assert!(found.watch.faults[0].ends_with(&expected));
 
     let mut evidence = clean.clone();
     let events = &mut evidence.record.watchers[0].events;

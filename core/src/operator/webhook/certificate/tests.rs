@@ -99,18 +99,18 @@ fn what_is_not_ours_is_left_alone_and_what_nobody_calls_needs_nothing() {
 #[test]
 fn callers_are_told_once_and_then_it_rests_until_it_is_renewed() {
     let one = kept(pair(1, &[1]));
-    let reported = caller(&[authority(1, 900)]);
+    let trusting = caller(&[authority(1, 900)]);
     for callers in [
         vec![caller(&[])],
-        vec![reported.clone(), caller(&[authority(9, 900)])],
+        vec![trusting.clone(), caller(&[authority(9, 900)])],
         vec![caller(&[authority(1, 900), authority(9, 900)])],
     ] {
         let step = next(&one, &callers, at(0), TERMS);
         assert_eq!(step, Step::Tell(vec![authority(1, 900)]));
     }
-    let step = next(&one, &[reported.clone(), reported.clone()], at(599), TERMS);
+    let step = next(&one, &[trusting.clone(), trusting.clone()], at(599), TERMS);
     assert_eq!(step, Step::Rest(at(600)));
-    let (why, before) = made(next(&one, &[reported], at(600), TERMS));
+    let (why, before) = made(next(&one, &[trusting], at(600), TERMS));
     assert_eq!(
         (why, before),
         (RenewalReason::Expires(at(900)), vec![authority(1, 900)])
@@ -121,18 +121,18 @@ fn callers_are_told_once_and_then_it_rests_until_it_is_renewed() {
 fn the_authority_before_is_trusted_until_it_expires_and_no_longer() {
     let two = kept(pair(2, &[2, 1]));
     let both = vec![authority(2, 1800), authority(1, 900)];
-    let reported = caller(&[authority(1, 900)]);
+    let trusting = caller(&[authority(1, 900)]);
     assert_eq!(
-        next(&two, &[reported], at(700), TERMS),
+        next(&two, &[trusting], at(700), TERMS),
         Step::Tell(both.clone())
     );
     // In whatever order.
-    let reported = caller(&[both[1].clone(), both[0].clone()]);
-    let step = next(&two, std::slice::from_ref(&reported), at(700), TERMS);
+    let trusting = caller(&[both[1].clone(), both[0].clone()]);
+    let step = next(&two, std::slice::from_ref(&trusting), at(700), TERMS);
     assert_eq!(step, Step::Rest(at(900)));
     let last = vec![authority(2, 1800)];
     assert_eq!(
-        next(&two, &[reported], at(900), TERMS),
+        next(&two, &[trusting], at(900), TERMS),
         Step::Tell(last.clone())
     );
     let step = next(&two, &[caller(&last)], at(900), TERMS);
@@ -142,23 +142,24 @@ fn the_authority_before_is_trusted_until_it_expires_and_no_longer() {
 #[test]
 fn a_name_that_it_has_not_makes_another_one() {
     let one = kept(pair(1, &[1]));
-    let reported = [authority(1, 900)];
+    let authorities = [authority(1, 900)];
     let other = Caller {
         server: Some("other".to_owned()),
-        trusts: reported.to_vec(),
+        trusts: authorities.to_vec(),
     };
-    let Step::Issue { why, names, before } = next(&one, &[caller(&reported), other], at(0), TERMS)
+    let Step::Issue { why, names, before } =
+        next(&one, &[caller(&authorities), other], at(0), TERMS)
     else {
         panic!("nothing is made");
     };
     assert_eq!(why, RenewalReason::Names(["other".to_owned()].into()));
     assert_eq!(names, ["other".to_owned(), NAME.to_owned()].into());
-    assert_eq!(before, reported);
+    assert_eq!(before, authorities);
     assert_eq!(why.to_string(), "the one before is not valid for other");
     // Whoever calls by no name asks for none.
     let nameless = Caller {
         server: None,
-        trusts: reported.to_vec(),
+        trusts: authorities.to_vec(),
     };
     let step = next(&one, &[nameless], at(0), TERMS);
     assert_eq!(step, Step::Rest(at(600)));

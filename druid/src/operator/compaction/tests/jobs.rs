@@ -25,17 +25,17 @@ async fn many_events_make_a_job_and_what_becomes_of_it_is_told() {
     assert!(container["args"].as_array().unwrap().contains(&wait));
     ns.pod("main", &first, 1).await;
     ns.end(&first, false, "BackoffLimitExceeded").await;
-    let reported = ns.await_event("main", "ProcessFailure").await;
-    assert_eq!(reported["status"], "False");
+    let concluded = ns.await_condition("main", "ProcessFailure").await;
+    assert_eq!(concluded["status"], "False");
     let message = "Compaction job jobs/main-compactor completed with state BackoffLimitExceeded, \
                    Compaction will be retried";
-    assert_eq!(reported["message"], message);
+    assert_eq!(concluded["message"], message);
     ns.gone(&first).await;
     // It is tried again.
     let second = ns.job("main", &first).await;
     ns.end(&second, true, "CompletionsReached").await;
-    let reported = ns.await_event("main", "None").await;
-    assert_eq!(reported["status"], "True");
+    let concluded = ns.await_condition("main", "None").await;
+    assert_eq!(concluded["status"], "True");
     // What others say of the Etcd is still there.
     let all = ns.read::<Etcd>("main").await["status"]["conditions"].clone();
     assert_eq!(all[1]["type"], "Ready", "{all}");
@@ -88,7 +88,7 @@ async fn an_operator_that_takes_over_makes_no_second_job_and_tells_how_the_first
     drop(operator);
     ns.end(&job, true, "CompletionsReached").await;
     let _operator = ns.operator();
-    ns.await_event("main", "None").await;
+    ns.await_condition("main", "None").await;
     ns.gone(&job).await;
 }
 
@@ -174,8 +174,8 @@ async fn a_job_that_cannot_be_made_is_told_of_and_one_that_is_not_wanted_goes() 
         "secretRef": { "name": "gone" } } });
     ns.etcd_with("main", 1, store, 100).await;
     let _operator = ns.operator();
-    let reported = ns.await_event("main", "JobNotMade").await;
-    let message = reported["message"].as_str().unwrap();
+    let concluded = ns.await_condition("main", "JobNotMade").await;
+    let message = concluded["message"].as_str().unwrap();
     assert!(message.contains("gone"), "{message}");
     assert_eq!(ns.fixture.requests("create", "/jobs"), 0);
     // The Secret is not needed any more.

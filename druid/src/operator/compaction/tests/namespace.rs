@@ -278,7 +278,7 @@ impl TestNamespace {
     }
 
     /// The condition, once it has this reason.
-    pub(in crate::operator) async fn await_event(&self, etcd: &str, reason: &str) -> Value {
+    pub(in crate::operator) async fn await_condition(&self, etcd: &str, reason: &str) -> Value {
         let found =
             self.when::<druid_core::api::Etcd>(etcd, |it| condition(it)["reason"] == reason);
         condition(&found.await)

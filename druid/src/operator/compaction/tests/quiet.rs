@@ -8,13 +8,13 @@ async fn etcds_without_new_snapshots_cost_nothing() {
     }
     let created = ns.fixture.requests("create", "");
     let patched = ns.fixture.requests("patch", "");
-    let looks = || ns.fixture.requests("get", "/etcds/");
-    let before = looks();
+    let gets = || ns.fixture.requests("get", "/etcds/");
+    let before = gets();
     let _operator = ns.operator();
     a_while().await;
     // One for each of its leases at most.
-    assert!((10..=20).contains(&(looks() - before)), "{}", looks());
-    let before = looks();
+    assert!((10..=20).contains(&(gets() - before)), "{}", gets());
+    let before = gets();
     for _ in 0..3 {
         for index in 0..10 {
             // Renewed, and nothing new in it.
@@ -22,7 +22,7 @@ async fn etcds_without_new_snapshots_cost_nothing() {
         }
     }
     a_while().await;
-    assert_eq!(looks(), before);
+    assert_eq!(gets(), before);
     assert_eq!(ns.fixture.requests("get", "/jobs/"), 0);
     assert_eq!(ns.fixture.requests("list", "/etcdopstasks"), 0);
     assert_eq!(ns.fixture.requests("create", ""), created);
@@ -35,5 +35,5 @@ async fn etcds_without_new_snapshots_cost_nothing() {
     // One new snapshot costs one look.
     ns.snapshot("etcd-3", "delta", 1051).await;
     a_while().await;
-    assert_eq!(looks(), before + 1);
+    assert_eq!(gets(), before + 1);
 }

@@ -15,19 +15,21 @@ async fn too_many_events_make_a_full_snapshot_however_often_that_fails() {
     .await;
     ns.etcd("main", sidecar.port, 300).await;
     let _operator = ns.operator();
-    let reported = ns.await_event("main", "ErrorTriggeringFullSnapshot").await;
-    assert_eq!(reported["status"], "False");
-    let message = reported["message"].as_str().unwrap();
+    let concluded = ns
+        .await_condition("main", "ErrorTriggeringFullSnapshot")
+        .await;
+    assert_eq!(concluded["status"], "False");
+    let message = concluded["message"].as_str().unwrap();
     assert!(
         message.starts_with("Error while triggering full snapshot for etcd full/main: ")
             && message.contains("no room")
             && message.ends_with(" ,Compaction will be retried"),
         "{message}"
     );
-    let reported = ns
-        .await_event("main", "FullSnapshotTakenSuccessfully")
+    let concluded = ns
+        .await_condition("main", "FullSnapshotTakenSuccessfully")
         .await;
-    assert_eq!(reported["status"], "True");
+    assert_eq!(concluded["status"], "True");
     ns.snapshot("main", "full", 1300).await;
     a_while().await;
     assert_eq!(
@@ -52,9 +54,9 @@ async fn after_a_job_that_took_too_long_a_full_snapshot_is_taken() {
     let _operator = ns.operator();
     let job = ns.job("main", &Value::Null).await;
     ns.end(&job, false, "DeadlineExceeded").await;
-    ns.await_event("main", "DeadlineExceeded").await;
+    ns.await_condition("main", "DeadlineExceeded").await;
     ns.gone(&job).await;
-    ns.await_event("main", "FullSnapshotTakenSuccessfully")
+    ns.await_condition("main", "FullSnapshotTakenSuccessfully")
         .await;
     assert_eq!(sidecar.posts(), 1);
     assert_eq!(ns.fixture.requests("create", "/jobs"), 1);
@@ -78,7 +80,9 @@ async fn a_sidecar_that_hangs_is_given_up_in_time_and_holds_up_nobody() {
     ns.snapshot("slow", "delta", 1400).await;
     a_while().await;
     assert_eq!(sidecar.posts(), 1);
-    let reported = ns.await_event("slow", "ErrorTriggeringFullSnapshot").await;
-    let message = reported["message"].as_str().unwrap();
+    let concluded = ns
+        .await_condition("slow", "ErrorTriggeringFullSnapshot")
+        .await;
+    let message = concluded["message"].as_str().unwrap();
     assert!(message.contains("within 4 s"), "{message}");
 }
