@@ -98,9 +98,15 @@ enum Bench {
     Backup(bench::backup::Backup),
     /// What many Etcds cost the operator: its writes, memory, and how soon it follows
     ///
-    /// On an API server alone; this plays the part of the controllers and kubelets that are not there.
-    /// Prints a table as it stands in BENCHMARKS.md. Takes about five minutes.
+    /// On a real API server; controllers, kubelets and members are simulated. Needs root, for a network namespace.
+    /// Prints a table as it stands in BENCHMARKS.md. Takes about ten minutes.
     Operator(bench::operator::Operator),
+    /// Upgrade a fleet in waves: a bad image has to stop it, a good one has to reach all
+    ///
+    /// On a real API server; controllers, kubelets and members are simulated. Needs root, for a network namespace.
+    /// Fails if two members of a cluster are away, one goes up without a verified snapshot, or a wave begins early.
+    /// Prints a table as it stands in BENCHMARKS.md.
+    Fleet(bench::fleet::Fleet),
 }
 
 fn main() -> ExitCode {
@@ -114,6 +120,9 @@ fn main() -> ExitCode {
         Task::Bench {
             what: Bench::Operator(options),
         } => bench::operator::run(&options),
+        Task::Bench {
+            what: Bench::Fleet(options),
+        } => bench::fleet::run(&options),
         Task::Cluster { what } => cluster::cli::run(&what),
         Task::Image(options) => make_image::run(&options),
         Task::Deploy(options) => install::run(&options),

@@ -51,6 +51,16 @@ impl Process {
         f64::from(ticks) / 100.0
     }
 
+    /// How many it has open.
+    pub(super) fn sockets(&self) -> usize {
+        let open = fs::read_dir(format!("/proc/{}/fd", self.0.id()));
+        let targets = open.into_iter().flatten().flatten();
+        let targets = targets.filter_map(|it| fs::read_link(it.path()).ok());
+        targets
+            .filter(|it| it.to_string_lossy().starts_with("socket:"))
+            .count()
+    }
+
     fn read(&self, file: &str) -> String {
         fs::read_to_string(format!("/proc/{}/{file}", self.0.id())).unwrap_or_default()
     }

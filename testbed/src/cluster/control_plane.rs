@@ -157,6 +157,8 @@ impl Plan {
             format!("--initial-cluster=etcd={peer}"),
             // Whoever wants this cluster after a power failure makes another one.
             "--unsafe-no-fsync".to_owned(),
+            // Ten thousand Etcds that change leave more than the usual 2 GiB between two compactions.
+            format!("--quota-backend-bytes={}", 8_u64 << 30),
             "--log-level=warn".to_owned(),
         ])
     }
@@ -294,6 +296,11 @@ pub struct ControlPlane {
 }
 
 impl ControlPlane {
+    /// Gets its programs unless they are in the cache, as [`Self::start`] would.
+    pub fn fetch() -> Result<(), ControlPlaneError> {
+        Ok(Tools::find().map(drop)?)
+    }
+
     /// Starts one that keeps its files in `directory`, which has to be an absolute path, and waits
     /// until it is ready: 5 s, and more the first time, when it is fetched.
     pub fn start(directory: &Path) -> Result<Self, ControlPlaneError> {

@@ -1,0 +1,159 @@
+//! The state of the simulated members, and the promises that the operator has to keep to them.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
+
+use druid_core::etcd::version::{Minor, Version};
+use druid_core::operator::etcds::BASE;
+
+use super::BenchError;
+use super::etcds::Shape;
+
+/// How often a leader asks the others for their versions.
+const VERSION_CHECK: Duration = Duration::from_secs(4);
+
+/// A member, by the number of its Etcd and its ordinal.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct MemberRef {
+    pub(super) etcd: usize,
+    pub(super) ordinal: usize,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Member {
+    pub(super) version: Version,
+    pub(super) up: bool,
+    /// etcd's configuration as it is mounted.
+    pub(super) config: String,
+}
+
+/// The members of one Etcd.
+#[derive(Debug)]
+pub(crate) struct Cluster {
+    pub(super) number: usize,
+    pub(super) members: Vec<Member>,
+    pub(super) leader: usize,
+    pub(super) term: u64,
+    pub(super) revision: i64,
+    elected: Instant,
+    /// When a member was last started.
+    started: Instant,
+    /// When a snapshot was first asked for.
+    pub(crate) snapshot: Option<Instant>,
+    pub(super) verified: bool,
+    /// When a member that served was first stopped, and when one was last.
+    pub(crate) restarts: Option<(Instant, Instant)>,
+}
+
+impl Cluster {
+    /// Whether all members serve, on this release.
+    pub(crate) fn runs(&self, version: Version) -> bool {
+        self.members.iter().all(|it| it.up && it.version == version)
+    }
+
+    /// The cluster version. It follows the members when the leader next asks them; a single member knows at once.
+    pub(super) fn version(&self) -> Minor {
+        let checks = |at: Instant| {
+            let led = at.saturating_duration_since(self.elected);
+            led.as_millis() / VERSION_CHECK.as_millis()
+        };
+        let has_asked = self.members.len() == 1 || checks(Instant::now()) > checks(self.started);
+        let lowest = self.members.iter().map(|it| it.version).min();
+        lowest.filter(|_| has_asked).unwrap_or(BASE).minor
+    }
+
+    pub(super) fn elect(&mut self, ordinal: usize) {
+        (self.leader, self.elected) = (ordinal, Instant::now());
+        self.term += 1;
+    }
+}
+
+/// All of them.
+#[derive(Debug)]
+pub(crate) struct Clusters {
+    pub(super) shape: Shape,
+    all: Vec<Mutex<Cluster>>,
+    bad_image: AtomicBool,
+    /// The first thing that went wrong.
+    broken: OnceLock<String>,
+}
+
+impl Clusters {
+    pub(super) fn new(shape: Shape) -> Self {
+        let member = Member {
+            version: BASE,
+            up: false,
+            config: String::new(),
+        };
+        let cluster = |number| Cluster {
+            number,
+            members: vec![member.clone(); shape.members],
+            leader: 0,
+            term: 2,
+            revision: 100,
+            elected: Instant::now(),
+            started: Instant::now(),
+            snapshot: None,
+            verified: false,
+            restarts: None,
+        };
+        Self {
+            shape,
+            all: (0..shape.etcds).map(cluster).map(Mutex::new).collect(),
+            bad_image: AtomicBool::new(false),
+            broken: OnceLock::new(),
+        }
+    }
+
+    pub(crate) fn get(&self, number: usize) -> MutexGuard<'_, Cluster> {
+        let cluster = self.all[number].lock();
+        cluster.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// While it is bad, etcd of the next release says its version, and ends when it is to serve.
+    pub(crate) fn set_bad_image(&self, bad: bool) {
+        self.bad_image.store(bad, Ordering::Relaxed);
+    }
+
+    pub(super) fn broke(&self, what: String) {
+        self.broken.get_or_init(|| what);
+    }
+
+    /// An error if a promise was broken, or the simulation itself has failed.
+    pub(in crate::bench) fn check(&self) -> Result<(), BenchError> {
+        let broken = self.broken.get().cloned();
+        broken.map_or(Ok(()), |it| Err(BenchError::Broken(it)))
+    }
+
+    pub(super) fn stop(&self, member: MemberRef) {
+        let mut cluster = self.get(member.etcd);
+        if !cluster.members[member.ordinal].up {
+            return;
+        }
+        if cluster.members.iter().any(|it| !it.up) {
+            self.broke(format!("{member:?} is stopped while another is away"));
+        }
+        if cluster.members.len() > 1 && cluster.leader == member.ordinal {
+            self.broke(format!("{member:?} is stopped while it leads"));
+        }
+        cluster.members[member.ordinal].up = false;
+        let now = Instant::now();
+        cluster.restarts = Some((cluster.restarts.map_or(now, |it| it.0), now));
+    }
+
+    /// Returns whether it has come up.
+    pub(super) fn start(&self, member: MemberRef, version: Version) -> bool {
+        let mut cluster = self.get(member.etcd);
+        if version > BASE && !cluster.verified {
+            self.broke(format!(
+                "{member:?} starts on {version} without a verified snapshot"
+            ));
+        }
+        let up = version == BASE || !self.bad_image.load(Ordering::Relaxed);
+        cluster.started = Instant::now();
+        let started = &mut cluster.members[member.ordinal];
+        (started.version, started.up) = (version, up);
+        up
+    }
+}

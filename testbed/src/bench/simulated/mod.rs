@@ -1,0 +1,174 @@
+//! Thousands of Etcds on one machine. The API server and the operator are real. What has to be there for each member is
+//! simulated, and reached over the network as the real thing is: controllers and kubelets, etcd, and the sidecar.
+
+mod audit;
+mod cluster;
+mod etcd;
+mod etcds;
+mod kubernetes;
+mod leases;
+mod network;
+mod objects;
+mod sidecar;
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+
+use http::header::{HeaderValue, USER_AGENT};
+use kube::config::{KubeConfigOptions, Kubeconfig};
+use kube::{Client, Config};
+use serde_json::{Value, json};
+use testbed::cluster::{ControlPlane, ControlPlaneError};
+use thiserror::Error;
+use xtask::command::{self, CommandError};
+
+pub(super) use self::audit::{Audit, Requests};
+pub(super) use self::cluster::Clusters;
+pub(super) use self::etcds::{Etcds, Reported, Shape};
+pub(super) use self::leases::Leases;
+use super::process::Process;
+
+/// So many requests at once.
+const AT_ONCE: usize = 16;
+
+/// Why it could not be measured.
+#[derive(Debug, Error)]
+pub(super) enum BenchError {
+    #[error("{0}: {1}")]
+    Io(&'static str, std::io::Error),
+    #[error("no network namespace can be made ({0}): run this as root")]
+    Namespace(nix::Error),
+    #[error(transparent)]
+    ControlPlane(#[from] ControlPlaneError),
+    #[error(transparent)]
+    Kube(#[from] kube::Error),
+    #[error("the kubeconfig: {0}")]
+    Kubeconfig(#[from] kube::config::KubeconfigError),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Command(#[from] CommandError),
+    #[error("no further Etcd came to be {what} within {seconds} s, after {done} of {all}")]
+    Stalled {
+        what: &'static str,
+        done: usize,
+        all: usize,
+        seconds: u64,
+    },
+    #[error("{0}")]
+    Broken(String),
+}
+
+/// An API server with the custom resources, in a network of its own.
+pub(super) struct Bench {
+    pub(super) control_plane: ControlPlane,
+    pub(super) etcds: Etcds,
+    pub(super) clusters: Arc<Clusters>,
+    pub(super) audit: Audit,
+    client: Client,
+    dir: PathBuf,
+}
+
+impl Bench {
+    /// Sets it up, and takes it down after `work`. The calling thread stays in that network.
+    pub(super) fn run<T>(
+        druid: &Path,
+        shape: Shape,
+        work: impl AsyncFnOnce(&mut Self) -> Result<T, BenchError>,
+    ) -> Result<T, BenchError> {
+        // Nothing can be fetched from the network that follows.
+        ControlPlane::fetch()?;
+        network::enter()?;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .map_err(|it| BenchError::Io("the runtime", it))?;
+        let dir = tempfile::Builder::new().prefix("druid-bench-").tempdir();
+        let dir = dir.map_err(|it| BenchError::Io("a temporary directory", it))?;
+        let control_plane = ControlPlane::start(dir.path())?;
+        define_resources(druid, &control_plane)?;
+        runtime.block_on(async {
+            let client = client(&control_plane).await?;
+            let mut bench = Self {
+                etcds: Etcds::watch(client.clone(), shape).await?,
+                clusters: Arc::new(Clusters::new(shape)),
+                audit: Audit::open(&control_plane.layout().audit_log())?,
+                client,
+                control_plane,
+                dir: dir.path().to_owned(),
+            };
+            work(&mut bench).await
+        })
+    }
+
+    /// From now on a `StatefulSet` gets its pods, and their members answer.
+    pub(super) fn start_nodes(&self) -> Result<(), BenchError> {
+        network::serve(etcd::PORT, Arc::clone(&self.clusters), etcd::answer)?;
+        network::serve(sidecar::PORT, Arc::clone(&self.clusters), sidecar::answer)?;
+        kubernetes::start(&self.client, &self.clusters);
+        Ok(())
+    }
+
+    pub(super) fn leases(&self) -> Leases {
+        Leases::new(&self.client, &self.clusters)
+    }
+
+    /// Starts `druid` as the operator, with these sections in its configuration. Its log goes to standard error if
+    /// `DRUID_BENCH_LOG` is set.
+    pub(super) fn start_operator(
+        &self,
+        mut druid: Command,
+        mut config: Value,
+    ) -> Result<Process, BenchError> {
+        config["apiVersion"] = json!("config.druid.gardener.cloud/v1alpha1");
+        config["kind"] = json!("OperatorConfiguration");
+        config["clientConnection"] = json!({ "qps": -1 });
+        config["leaderElection"] = json!({ "enabled": true });
+        config["server"] = json!({ "metrics": { "port": 18_080 } });
+        config["controllers"]["etcd"]["enableEtcdSpecAutoReconcile"] = json!(true);
+        let path = self.dir.join("operator.yaml");
+        std::fs::write(&path, config.to_string())
+            .map_err(|it| BenchError::Io("the operator's configuration", it))?;
+        if std::env::var_os("DRUID_BENCH_LOG").is_none() {
+            druid.stderr(Stdio::null());
+        }
+        druid
+            .args(["operator", "--config"])
+            .arg(path)
+            .arg("--kubeconfig")
+            .arg(self.control_plane.layout().kubeconfig())
+            // Whoever runs this may have one of their own.
+            .env_remove("KUBECONFIG")
+            .stdout(Stdio::null());
+        Ok(Process::start(&mut druid)?)
+    }
+}
+
+async fn client(on: &ControlPlane) -> Result<Client, BenchError> {
+    let file = Kubeconfig::read_from(on.layout().kubeconfig())?;
+    let mut config = Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
+    let name = HeaderValue::from_static(audit::SIMULATION);
+    config.headers.push((USER_AGENT, name));
+    Ok(Client::try_from(config)?)
+}
+
+fn define_resources(druid: &Path, on: &ControlPlane) -> Result<(), BenchError> {
+    let definitions = command::output(Command::new(druid).arg("crds"))?;
+    command::feed(
+        on.kubectl().args(["apply", "--server-side", "-f", "-"]),
+        definitions.as_bytes(),
+    )?;
+    let mut wait = on.kubectl();
+    wait.args(["wait", "--for=condition=Established", "crd", "--all"]);
+    command::output(wait.arg("--timeout=60s"))?;
+    Ok(())
+}
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "it plays programs that read the clock"
+)]
+fn now() -> jiff::Timestamp {
+    jiff::Timestamp::now()
+}
