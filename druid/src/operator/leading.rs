@@ -35,7 +35,10 @@ const HEALTH: Duration = Duration::from_secs(3);
 /// Where the sidecars of an Etcd are.
 #[derive(Clone, Debug)]
 pub(crate) enum Sidecars {
+    /// In its pods, which are read for that.
     Pods,
+    /// In these pods of this StatefulSet, which were read a moment ago.
+    Observed(Box<StatefulSet>, Vec<Pod>),
     /// On ports of this machine, by namespace and Etcd.
     #[cfg(test)]
     Loopback(super::ops_task::tests::Ports),
@@ -100,7 +103,11 @@ pub(super) async fn all(
     sidecar: &Sidecar,
 ) -> Result<(HttpClient, Bases), TaskFailure> {
     match sidecars {
-        Sidecars::Pods => in_pods(client, sidecar).await,
+        Sidecars::Pods => {
+            let set = stateful_set(client, &sidecar.namespace, &sidecar.etcd).await?;
+            in_pods(client, sidecar, &set, &pods(client, sidecar).await?).await
+        }
+        Sidecars::Observed(set, pods) => in_pods(client, sidecar, set, pods).await,
         #[cfg(test)]
         Sidecars::Loopback(ports) => {
             let (namespace, etcd) = (&sidecar.namespace, &sidecar.etcd);
@@ -144,10 +151,9 @@ async fn stateful_set(
     })
 }
 
-async fn in_pods(client: &Client, sidecar: &Sidecar) -> Result<(HttpClient, Bases), TaskFailure> {
-    let set = stateful_set(client, &sidecar.namespace, &sidecar.etcd).await?;
+async fn pods(client: &Client, sidecar: &Sidecar) -> Result<Vec<Pod>, TaskFailure> {
     if !sidecar.addresses.is_empty() {
-        return at_addresses(client, sidecar, set).await;
+        return Ok(Vec::new());
     }
     let labels = owner_labels(&sidecar.etcd);
     let labels: Vec<_> = labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
@@ -155,9 +161,21 @@ async fn in_pods(client: &Client, sidecar: &Sidecar) -> Result<(HttpClient, Base
     let api = Api::<Pod>::namespaced(client.clone(), &sidecar.namespace);
     let pods = within("list the pods", api.list(&params)).await;
     let pods = pods.map_err(|error| refused("pods", &error, TaskFailure::PodsUnknown))?;
-    let addresses = pod_addresses(&set, &pods.items);
+    Ok(pods.items)
+}
+
+async fn in_pods(
+    client: &Client,
+    sidecar: &Sidecar,
+    set: &StatefulSet,
+    pods: &[Pod],
+) -> Result<(HttpClient, Bases), TaskFailure> {
+    if !sidecar.addresses.is_empty() {
+        return at_addresses(client, sidecar, set).await;
+    }
+    let addresses = pod_addresses(set, pods);
     let (mut bases, mut cas, mut own) = (Bases::new(), BTreeSet::new(), None);
-    for pod in &pods.items {
+    for pod in pods {
         let name = pod.metadata.name.clone().unwrap_or_default();
         let Some(at) = addresses.get(&name) else {
             continue;
@@ -180,10 +198,10 @@ async fn in_pods(client: &Client, sidecar: &Sidecar) -> Result<(HttpClient, Base
 async fn at_addresses(
     client: &Client,
     sidecar: &Sidecar,
-    set: StatefulSet,
+    set: &StatefulSet,
 ) -> Result<(HttpClient, Bases), TaskFailure> {
     let template = Pod {
-        spec: set.spec.and_then(|it| it.template.spec),
+        spec: set.spec.clone().and_then(|it| it.template.spec),
         ..Pod::default()
     };
     let SidecarConnection {

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::{self, Debug};
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use druid_core::api::names;
@@ -14,7 +13,9 @@ use kube::runtime::WatchStreamExt as _;
 use kube::runtime::watcher::{self, Event, watcher};
 use kube::{Client, Resource};
 use serde::de::DeserializeOwned;
-use tokio::sync::mpsc;
+use tokio::sync::watch;
+
+use super::workqueue::{self, Change};
 
 /// Namespace and name of an object.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -79,6 +80,11 @@ impl Namespaces {
     }
 }
 
+/// How every kind is watched. A page is parsed at once, so its size bounds the memory that a listing takes.
+pub(crate) fn watch_config() -> watcher::Config {
+    watcher::Config::default().page_size(100)
+}
+
 /// The objects of a kind in a namespace; `None` for all.
 pub(crate) fn api<K>(client: &Client, namespace: Option<&str>) -> Api<K>
 where
@@ -117,7 +123,7 @@ pub(crate) struct Store<F> {
     /// Of each watch.
     stores: Vec<Objects<F>>,
     /// How many watches have listed their objects.
-    synced: Arc<AtomicUsize>,
+    synced: watch::Sender<usize>,
 }
 
 type Objects<F> = Arc<RwLock<HashMap<ObjectKey, F>>>;
@@ -125,7 +131,7 @@ type Objects<F> = Arc<RwLock<HashMap<ObjectKey, F>>>;
 impl<F: CachedObject> Store<F> {
     /// Something of every object; nothing until all are listed.
     pub(crate) fn all<T>(&self, of: impl Fn(&F) -> Option<T>) -> Option<BTreeMap<ObjectKey, T>> {
-        if self.synced.load(Ordering::Acquire) < self.stores.len() {
+        if *self.synced.borrow() < self.stores.len() {
             return None;
         }
         let mut all = BTreeMap::new();
@@ -138,6 +144,13 @@ impl<F: CachedObject> Store<F> {
             );
         }
         Some(all)
+    }
+
+    /// Ends once all are listed.
+    pub(crate) async fn listed(&self) {
+        let mut synced = self.synced.subscribe();
+        // This store holds the sender, so there is no error.
+        let _ = synced.wait_for(|it| *it == self.stores.len()).await;
     }
 
     /// What is known of one.
@@ -153,19 +166,19 @@ impl<F: CachedObject> Store<F> {
 /// again.
 pub(crate) fn listen<F: CachedObject, S>(
     watches: impl IntoIterator<Item = S>,
-    changed: &mpsc::UnboundedSender<ObjectKey>,
+    changed: &workqueue::Sender,
 ) -> Store<F>
 where
     S: Stream<Item = watcher::Result<Event<F::Object>>> + Send + 'static,
 {
-    let synced = Arc::default();
+    let synced = watch::Sender::new(0);
     let listened = watches.into_iter().map(|events| {
         let objects = Objects::default();
         let listener = Listener {
             objects: Arc::clone(&objects),
             listed: HashMap::new(),
             changed: changed.clone(),
-            synced: Some(Arc::clone(&synced)),
+            synced: Some(synced.clone()),
         };
         tokio::spawn(listener.run(events));
         objects
@@ -181,8 +194,8 @@ struct Listener<F> {
     /// What a listing under way has brought so far.
     listed: HashMap<ObjectKey, F>,
     /// Counted up at the end of the first listing.
-    synced: Option<Arc<AtomicUsize>>,
-    changed: mpsc::UnboundedSender<ObjectKey>,
+    synced: Option<watch::Sender<usize>>,
+    changed: workqueue::Sender,
 }
 
 impl<F: CachedObject> Listener<F> {
@@ -214,7 +227,7 @@ impl<F: CachedObject> Listener<F> {
                     self.set(&key, None);
                 }
                 if let Some(synced) = self.synced.take() {
-                    synced.fetch_add(1, Ordering::Release);
+                    synced.send_modify(|it| *it += 1);
                 }
             }
             Event::Apply(object) => {
@@ -260,8 +273,8 @@ impl<F: CachedObject> Listener<F> {
             .collect();
         etcds.dedup();
         for etcd in etcds {
-            // Nobody listens any more at the end of the process.
-            let _ = self.changed.send(etcd);
+            let listed = self.synced.is_some();
+            self.changed.send(Change { key: etcd, listed });
         }
     }
 }
@@ -300,12 +313,12 @@ mod tests {
     }
 
     async fn after(events: Vec<Event<(&'static str, i32)>>) -> (Store<Number>, Vec<String>) {
-        let (changed, mut changes) = mpsc::unbounded_channel();
+        let (changed, mut changes) = workqueue::channel();
         let known = listen([stream::iter(events.into_iter().map(Ok))], &changed);
         drop(changed);
         let mut names = Vec::new();
         while let Some(etcd) = changes.recv().await {
-            names.push(etcd.name);
+            names.push(etcd.key.name);
         }
         (known, names)
     }
@@ -360,7 +373,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_is_in_one_namespace_is_known_beside_what_is_in_another() {
-        let (changed, mut changes) = mpsc::unbounded_channel();
+        let (changed, mut changes) = workqueue::channel();
         let listed = |name| [Event::Init, Event::InitApply((name, 2)), Event::InitDone];
         let watches = ["a", "b"].map(|it| stream::iter(listed(it).map(Ok)));
         let known: Store<Number> = listen(watches, &changed);
@@ -368,6 +381,24 @@ mod tests {
         while changes.recv().await.is_some() {}
         let both = ["a", "b"].map(|it| known.get(&object_key(it)));
         assert_eq!(both, [Some(Number(2)), Some(Number(2))]);
+    }
+
+    #[tokio::test]
+    async fn only_what_the_first_listing_finds_is_not_known_to_have_changed() {
+        let (changed, mut changes) = workqueue::channel();
+        let listing = |number| {
+            [
+                Event::Init,
+                Event::InitApply(("a", number)),
+                Event::InitDone,
+            ]
+        };
+        let events = listing(2).into_iter().chain([Event::Apply(("a", 4))]);
+        let events = stream::iter(events.chain(listing(6)).map(Ok));
+        let known: Store<Number> = listen([events], &changed);
+        known.listed().await;
+        let listed = [(); 3].map(|()| changes.try_recv().unwrap().listed);
+        assert_eq!(listed, [true, false, false]);
     }
 
     #[tokio::test]

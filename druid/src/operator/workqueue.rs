@@ -1,7 +1,7 @@
 //! The queue of a controller. Each object is reconciled by one worker at a time; if it changes
 //! meanwhile, it is reconciled once more.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 use druid_core::backoff::Backoff;
@@ -16,6 +16,8 @@ use super::store::ObjectKey;
 pub(super) const BACKOFF: Backoff = Backoff::from_millis(250, 30_000);
 /// Changes within this time lead to one reconcile.
 const TOGETHER: Duration = Duration::from_millis(20);
+/// One reconcile in so many goes to whoever has been due the longest, so that urgent work starves nobody.
+const OLDEST_EVERY: u64 = 4;
 
 /// When to reconcile again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,89 +54,130 @@ impl Next {
     }
 }
 
-/// How urgent the first reconcile of an object is, after a start of the program.
+/// How urgent the reconcile of an object is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Urgency {
-    /// Something may be down until then: it comes before all others.
+    /// Something may be down until then.
     Disrupted,
-    /// Somebody waits for it: it comes after those.
+    /// Somebody waits for it.
     Awaited,
-    /// Nothing is known to have changed. Thousands of these must not hold up an upgrade that is under way.
+    /// Thousands of these must not hold up an upgrade that is under way.
     Routine,
 }
 
-/// When each object is due.
-struct Queue {
-    began: Instant,
-    /// Those that were reconciled before.
-    known: HashSet<ObjectKey>,
+/// Why an object is to be reconciled.
+#[derive(Debug)]
+pub(crate) struct Change {
+    pub(super) key: ObjectKey,
+    /// It was only found by the first listing of a watch, and may be as it has long been.
+    pub(super) listed: bool,
+}
+
+/// Queues reconciles. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(crate) struct Sender(mpsc::UnboundedSender<Change>);
+
+pub(super) type Receiver = mpsc::UnboundedReceiver<Change>;
+
+pub(super) fn channel() -> (Sender, Receiver) {
+    let (sender, receiver) = mpsc::unbounded_channel();
+    (Sender(sender), receiver)
+}
+
+impl Sender {
+    pub(super) fn changed(&self, key: ObjectKey) {
+        self.send(Change { key, listed: false });
+    }
+
+    pub(super) fn send(&self, change: Change) {
+        // Nobody listens any more at the end of the process.
+        let _ = self.0.send(change);
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.0.is_closed()
+    }
+}
+
+/// The order in which those that are due are reconciled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Priority {
+    Disrupted,
+    /// Awaited, and never reconciled: of many new Etcds, all get their pods before any gets the rest.
+    New,
+    Awaited,
+    Routine,
+    /// Routine, and not known to have changed.
+    Listed,
+}
+
+/// The objects of one priority, each with the time at which it is due.
+#[derive(Default)]
+struct Timetable {
     due: HashMap<ObjectKey, Instant>,
     order: BTreeSet<(Instant, ObjectKey)>,
-    /// Those whose first reconcile is routine. One of them at a time is among those that are due.
-    backlog: BTreeSet<ObjectKey>,
-    from_backlog: Option<ObjectKey>,
+}
+
+impl Timetable {
+    /// Makes it due then, unless it is earlier already.
+    fn insert(&mut self, key: ObjectKey, at: Instant) {
+        if self.due.get(&key).is_none_or(|before| at < *before) {
+            self.remove(&key);
+            self.due.insert(key.clone(), at);
+            self.order.insert((at, key));
+        }
+    }
+
+    fn remove(&mut self, key: &ObjectKey) {
+        if let Some((key, at)) = self.due.remove_entry(key) {
+            self.order.remove(&(at, key));
+        }
+    }
+}
+
+/// When each object is due.
+#[derive(Default)]
+struct Queue {
+    waiting: BTreeMap<Priority, Timetable>,
+    /// Those that were reconciled before.
+    known: HashSet<ObjectKey>,
     running: HashSet<ObjectKey>,
     /// Those that have changed since their last reconcile began.
     changed: HashSet<ObjectKey>,
     failures: HashMap<ObjectKey, u32>,
+    taken: u64,
 }
 
 impl Queue {
-    fn new(now: Instant) -> Self {
-        Self {
-            began: now,
-            known: HashSet::new(),
-            due: HashMap::new(),
-            order: BTreeSet::new(),
-            backlog: BTreeSet::new(),
-            from_backlog: None,
-            running: HashSet::new(),
-            changed: HashSet::new(),
-            failures: HashMap::new(),
-        }
-    }
-
-    /// Makes it due then. One that was never reconciled goes by its urgency.
-    fn put(&mut self, key: ObjectKey, at: Instant, urgency: Urgency) {
-        let at = match urgency {
-            _ if self.known.contains(&key) => at,
-            Urgency::Disrupted => self.began.checked_sub(TOGETHER).unwrap_or(self.began),
-            Urgency::Awaited => self.began,
-            Urgency::Routine => {
-                self.backlog.insert(key);
-                return;
-            }
+    fn put(&mut self, Change { key, listed }: Change, at: Instant, urgency: Urgency) {
+        let priority = match urgency {
+            Urgency::Disrupted => Priority::Disrupted,
+            Urgency::Awaited if self.known.contains(&key) => Priority::Awaited,
+            Urgency::Awaited => Priority::New,
+            Urgency::Routine if listed => Priority::Listed,
+            Urgency::Routine => Priority::Routine,
         };
-        self.schedule(key, at);
+        self.waiting.entry(priority).or_default().insert(key, at);
     }
 
-    /// Makes it due then, unless it is earlier already.
-    fn schedule(&mut self, key: ObjectKey, at: Instant) {
-        if let Some(before) = self.due.get(&key).copied() {
-            if before <= at {
-                return;
-            }
-            self.order.remove(&(before, key.clone()));
-        }
-        self.due.insert(key.clone(), at);
-        self.order.insert((at, key));
+    /// The earliest of each priority that is not being reconciled, the most urgent first.
+    fn heads(&self) -> impl Iterator<Item = &(Instant, ObjectKey)> {
+        let is_free = |(_, key): &&(Instant, ObjectKey)| !self.running.contains(key);
+        let all = self.waiting.values();
+        all.filter_map(move |it| it.order.iter().find(is_free))
     }
 
     /// The next one that is due by now and is not being reconciled.
     fn take(&mut self, now: Instant) -> Option<ObjectKey> {
-        if self.from_backlog.is_none()
-            && let Some(key) = self.backlog.pop_first()
-        {
-            self.from_backlog = Some(key.clone());
-            self.schedule(key, now);
+        let (_, key) = {
+            let mut due = self.heads().filter(|(at, _)| *at <= now);
+            let by_age = (self.taken + 1).is_multiple_of(OLDEST_EVERY);
+            if by_age { due.min() } else { due.next() }?.clone()
+        };
+        self.taken += 1;
+        for timetable in self.waiting.values_mut() {
+            timetable.remove(&key);
         }
-        let next = self.order.iter().take_while(|(at, _)| *at <= now);
-        let mut free = next.filter(|(_, key)| !self.running.contains(key));
-        let (at, key) = free.next()?.clone();
-        self.order.remove(&(at, key.clone()));
-        self.due.remove(&key);
-        self.backlog.remove(&key);
-        self.from_backlog.take_if(|it| *it == key);
         self.running.insert(key.clone());
         self.known.insert(key.clone());
         Some(key)
@@ -142,46 +185,40 @@ impl Queue {
 
     /// When the next one is due that is not being reconciled.
     fn next(&self) -> Option<Instant> {
-        let mut free = self.order.iter();
-        let free = free.find(|(_, key)| !self.running.contains(key));
-        free.map(|(at, _)| *at)
+        self.heads().map(|(at, _)| *at).min()
     }
 
-    fn done(&mut self, key: ObjectKey, next: Next, now: Instant) {
+    fn done(&mut self, key: ObjectKey, next: Next, now: Instant, urgency: Urgency) {
         self.running.remove(&key);
-        match next {
+        let failures = self.failures.remove(&key).unwrap_or_default();
+        let wait = match next {
             Next::Failed => {
-                let failures = self.failures.entry(key.clone()).or_default();
-                *failures = failures.saturating_add(1);
-                let wait = BACKOFF.delay(*failures);
-                self.put(key, now + wait, Urgency::Routine);
+                let failures = failures.saturating_add(1);
+                self.failures.insert(key.clone(), failures);
+                BACKOFF.delay(failures)
             }
-            Next::RequeueAfter(wait) => {
-                self.failures.remove(&key);
-                self.put(key, now + wait, Urgency::Routine);
-            }
-            Next::AwaitChange => {
-                self.failures.remove(&key);
-            }
+            Next::RequeueAfter(wait) => wait,
+            Next::AwaitChange => return,
             Next::Gone => {
-                self.failures.remove(&key);
                 self.known.remove(&key);
+                return;
             }
-        }
+        };
+        self.put(Change { key, listed: false }, now + wait, urgency);
     }
 }
 
 /// Reconciles whatever changes, so many at once, until the watches end. `reconcile` is told whether
 /// there was a change, or time alone is the reason. A panic counts as a failure.
 pub(super) async fn run<F>(
-    mut changes: mpsc::UnboundedReceiver<ObjectKey>,
+    mut changes: Receiver,
     most: usize,
     urgency: impl Fn(&ObjectKey) -> Urgency,
     reconcile: impl Fn(ObjectKey, bool) -> F,
 ) where
     F: Future<Output = Next> + Send + 'static,
 {
-    let mut queue = Queue::new(Instant::now());
+    let mut queue = Queue::default();
     let mut workers: JoinSet<Next> = JoinSet::new();
     let mut of: HashMap<tokio::task::Id, ObjectKey> = HashMap::new();
     loop {
@@ -198,10 +235,11 @@ pub(super) async fn run<F>(
                 Some(first) => {
                     // All changes so far, so that the most urgent is the first.
                     let rest = std::iter::from_fn(|| changes.try_recv().ok());
-                    for key in std::iter::once(first).chain(rest) {
-                        let urgency = urgency(&key);
-                        queue.changed.insert(key.clone());
-                        queue.put(key, Instant::now() + TOGETHER, urgency);
+                    let at = Instant::now() + TOGETHER;
+                    for change in std::iter::once(first).chain(rest) {
+                        let urgency = urgency(&change.key);
+                        queue.changed.insert(change.key.clone());
+                        queue.put(change, at, urgency);
                     }
                 }
                 None => return,
@@ -218,7 +256,8 @@ pub(super) async fn run<F>(
                     }
                 };
                 if let Some(key) = of.remove(&id) {
-                    queue.done(key, next, Instant::now());
+                    let urgency = urgency(&key);
+                    queue.done(key, next, Instant::now(), urgency);
                 }
             }
             () = until(next) => {}
@@ -247,79 +286,98 @@ mod tests {
         }
     }
 
+    fn changed(name: &str) -> Change {
+        let key = object_key(name);
+        Change { key, listed: false }
+    }
+
+    fn listed(name: &str) -> Change {
+        let key = object_key(name);
+        Change { key, listed: true }
+    }
+
     #[test]
     fn one_is_looked_at_by_one_at_a_time_and_the_earliest_wish_counts() {
-        let now = Instant::now();
-        let mut queue = Queue::new(now);
-        queue.known.insert(object_key("a"));
-        queue.put(object_key("a"), now + LONGEST, Urgency::Routine);
-        queue.put(object_key("a"), now, Urgency::Routine);
-        queue.put(object_key("a"), now + FIRST, Urgency::Routine);
+        let (now, mut queue) = (Instant::now(), Queue::default());
+        queue.put(changed("a"), now + LONGEST, Urgency::Awaited);
+        queue.put(changed("a"), now, Urgency::Routine);
+        queue.put(changed("a"), now + FIRST, Urgency::Routine);
         assert_eq!(queue.take(now), Some(object_key("a")));
         assert_eq!((queue.take(now), queue.next()), (None, None));
         // Changed while it is reconciled: once more after that.
-        queue.put(object_key("a"), now, Urgency::Routine);
+        queue.put(changed("a"), now, Urgency::Routine);
         assert_eq!(queue.take(now), None);
-        queue.done(object_key("a"), Next::RequeueAfter(LONGEST), now);
+        let later = Next::RequeueAfter(LONGEST);
+        queue.done(object_key("a"), later, now, Urgency::Routine);
         assert_eq!(queue.take(now), Some(object_key("a")));
-        queue.done(object_key("a"), Next::AwaitChange, now);
+        queue.done(object_key("a"), Next::AwaitChange, now, Urgency::Routine);
         assert_eq!((queue.take(now), queue.next()), (None, None));
     }
 
     #[test]
     fn new_ones_go_first_and_nobody_is_forgotten() {
-        let now = Instant::now();
-        let mut queue = Queue::new(now);
-        queue.put(object_key("old"), now, Urgency::Routine);
-        assert_eq!(queue.take(now), Some(object_key("old")));
-        queue.done(object_key("old"), Next::RequeueAfter(FIRST), now);
+        let (now, mut queue) = (Instant::now(), Queue::default());
+        queue.known.insert(object_key("old"));
+        queue.put(changed("old"), now, Urgency::Awaited);
         let later = now + LONGEST;
-        queue.put(object_key("new"), later, Urgency::Awaited);
+        queue.put(changed("new"), later, Urgency::Awaited);
         assert_eq!(queue.take(later), Some(object_key("new")));
-        queue.done(object_key("new"), Next::RequeueAfter(Duration::ZERO), later);
+        let again = Next::RequeueAfter(Duration::ZERO);
+        queue.done(object_key("new"), again, later, Urgency::Awaited);
         assert_eq!(queue.take(later), Some(object_key("old")));
         assert_eq!(queue.take(later), Some(object_key("new")));
     }
 
     #[test]
-    fn a_member_in_hand_is_looked_at_before_all_others() {
-        let now = Instant::now();
-        let mut queue = Queue::new(now);
-        queue.put(object_key("a"), now, Urgency::Routine);
-        queue.put(object_key("b"), now, Urgency::Awaited);
-        queue.put(object_key("z"), now, Urgency::Disrupted);
-        let later = now + FIRST;
-        let order = [(); 3].map(|()| queue.take(later).unwrap().name);
+    fn a_member_in_hand_is_looked_at_before_all_others_every_time() {
+        let (now, mut queue) = (Instant::now(), Queue::default());
+        queue.put(listed("a"), now, Urgency::Routine);
+        queue.put(listed("b"), now, Urgency::Awaited);
+        queue.put(listed("z"), now, Urgency::Disrupted);
+        assert_eq!(queue.take(now), Some(object_key("z")));
+        let again = Next::RequeueAfter(FIRST);
+        queue.done(object_key("z"), again, now, Urgency::Disrupted);
+        let order = [(); 3].map(|()| queue.take(now + FIRST).unwrap().name);
         assert_eq!(order, ["z", "b", "a"]);
     }
 
     #[test]
-    fn ten_thousand_routine_ones_and_one_that_is_busy_take_turns() {
-        let mut now = Instant::now();
-        let mut queue = Queue::new(now);
-        for number in 0..10_000 {
-            queue.put(object_key(&format!("{number:04}")), now, Urgency::Routine);
+    fn what_has_changed_goes_before_what_was_only_listed() {
+        let (now, mut queue) = (Instant::now(), Queue::default());
+        // The first listing of another kind finds it again.
+        queue.known.insert(object_key("a"));
+        for name in ["a", "b", "c"] {
+            queue.put(listed(name), now, Urgency::Routine);
         }
-        queue.put(object_key("busy"), now, Urgency::Awaited);
-        let order = [(); 5].map(|()| {
+        queue.put(changed("c"), now + FIRST, Urgency::Routine);
+        let order = [(); 4].map(|()| queue.take(now + FIRST).unwrap_or(object_key("-")).name);
+        assert_eq!(order, ["c", "a", "b", "-"]);
+    }
+
+    #[test]
+    fn ten_thousand_routine_ones_get_every_fourth_turn_beside_one_that_is_busy() {
+        let (mut now, mut queue) = (Instant::now(), Queue::default());
+        for number in 0..10_000 {
+            queue.put(listed(&format!("{number:04}")), now, Urgency::Routine);
+        }
+        queue.put(changed("busy"), now, Urgency::Awaited);
+        let order = [(); 8].map(|()| {
             now += FIRST;
             let next = queue.take(now).unwrap();
-            let again = if next.name == "busy" {
-                TOGETHER
-            } else {
-                LONGEST
-            };
-            queue.done(next.clone(), Next::RequeueAfter(again), now);
+            if next.name == "busy" {
+                let again = Next::RequeueAfter(TOGETHER);
+                queue.done(next.clone(), again, now, Urgency::Awaited);
+            }
             next.name
         });
-        assert_eq!(order, ["busy", "0000", "busy", "0001", "busy"]);
+        assert_eq!(order.join(" "), "busy busy busy 0000 busy busy busy 0001");
     }
 
     #[tokio::test]
     async fn a_reconcile_that_panics_is_tried_again() {
-        let (sender, changes) = mpsc::unbounded_channel();
+        let (sender, changes) = channel();
         let (count, mut counted) = mpsc::unbounded_channel();
-        sender.send(object_key("a")).unwrap();
+        sender.changed(object_key("a"));
         let reconcile = move |_, _| {
             let count = count.clone();
             async move {
@@ -340,34 +398,31 @@ mod tests {
 
     #[test]
     fn nothing_is_kept_of_an_object_that_is_gone() {
-        let now = Instant::now();
-        let mut queue = Queue::new(now);
-        queue.put(object_key("a"), now, Urgency::Awaited);
+        let (now, mut queue) = (Instant::now(), Queue::default());
+        queue.put(changed("a"), now, Urgency::Awaited);
         for next in [Next::Failed, Next::Gone] {
             assert_eq!(queue.take(now + LONGEST), Some(object_key("a")));
-            queue.done(object_key("a"), next, now);
+            queue.done(object_key("a"), next, now, Urgency::Routine);
         }
-        assert!(queue.known.is_empty() && queue.failures.is_empty() && queue.due.is_empty());
+        assert!(queue.known.is_empty() && queue.failures.is_empty() && queue.next().is_none());
     }
 
     #[test]
     fn failures_are_repeated_later_and_later() {
-        let now = Instant::now();
-        let mut queue = Queue::new(now);
-        queue.known.insert(object_key("a"));
+        let (now, mut queue) = (Instant::now(), Queue::default());
         let mut last = Duration::ZERO;
         for _ in 0..12 {
             queue.running.insert(object_key("a"));
-            queue.done(object_key("a"), Next::Failed, now);
+            queue.done(object_key("a"), Next::Failed, now, Urgency::Routine);
             let wait = queue.next().unwrap().duration_since(now);
             assert!(wait > last || wait == LONGEST, "{wait:?}");
             last = wait;
             assert_eq!(queue.take(now + wait), Some(object_key("a")));
         }
         assert_eq!(last, LONGEST);
-        queue.done(object_key("a"), Next::AwaitChange, now);
+        queue.done(object_key("a"), Next::AwaitChange, now, Urgency::Routine);
         queue.running.insert(object_key("a"));
-        queue.done(object_key("a"), Next::Failed, now);
+        queue.done(object_key("a"), Next::Failed, now, Urgency::Routine);
         assert_eq!(queue.next(), Some(now + FIRST));
     }
 }

@@ -16,7 +16,6 @@ use druid_core::operator::compaction::{CompactionMetrics, Limits};
 use druid_core::operator::config::Compaction;
 use druid_core::operator::render::HostPaths;
 use kube::Client;
-use tokio::sync::mpsc;
 
 use super::etcds::Apis;
 use super::leading::Sidecars;
@@ -76,7 +75,7 @@ pub(crate) async fn run(
     settings: Settings,
     shutdown: impl Future<Output = ()> + Send,
 ) {
-    let (queue, changes) = mpsc::unbounded_channel();
+    let (queue, changes) = workqueue::channel();
     let snapshot_requests = Arc::new(SnapshotRequests::new(queue.clone()));
     let most = usize::try_from(settings.config.workers.get()).unwrap_or(usize::MAX);
     let context = Arc::new(Context {

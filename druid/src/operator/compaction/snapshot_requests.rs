@@ -8,17 +8,17 @@ use std::time::Duration;
 use druid_core::operator::compaction::{BackedUpEtcd, Work};
 use druid_core::operator::ops_task::{SnapshotRequest, TaskFailure, TaskOutput};
 use kube::Client;
-use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
 use crate::operator::leading::{self, MARGIN, Sidecars};
 use crate::operator::store::ObjectKey;
+use crate::operator::workqueue;
 
 /// One request an Etcd at most.
 #[derive(Debug)]
 pub(super) struct SnapshotRequests {
     entries: Mutex<HashMap<ObjectKey, Entry>>,
-    queue: mpsc::UnboundedSender<ObjectKey>,
+    queue: workqueue::Sender,
 }
 
 #[derive(Debug)]
@@ -36,7 +36,7 @@ enum State {
 
 impl SnapshotRequests {
     /// `queue`: gets the Etcd to reconcile when there is an answer.
-    pub(super) fn new(queue: mpsc::UnboundedSender<ObjectKey>) -> Self {
+    pub(super) fn new(queue: workqueue::Sender) -> Self {
         Self {
             entries: Mutex::default(),
             queue,
@@ -89,8 +89,7 @@ impl SnapshotRequests {
             entry.state = State::Answered(answer);
         }
         drop(entries);
-        // Nothing is reconciled any more when all of it ends.
-        let _ = self.queue.send(key.clone());
+        self.queue.changed(key.clone());
     }
 
     /// The answer is told, or nobody wants it.

@@ -7,9 +7,11 @@ use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Client;
 use kube::runtime::watcher;
-use tokio::sync::mpsc;
 
-use crate::operator::store::{CachedObject, Namespaces, ObjectKey, Store, listen, part_of};
+use crate::operator::store::{
+    CachedObject, Namespaces, ObjectKey, Store, listen, part_of, watch_config,
+};
+use crate::operator::workqueue;
 
 /// The caches of both.
 pub(super) struct Watches {
@@ -22,7 +24,7 @@ impl Watches {
     pub(super) fn listen(
         client: &Client,
         namespaces: &Namespaces,
-        queue: &mpsc::UnboundedSender<ObjectKey>,
+        queue: &workqueue::Sender,
     ) -> Self {
         let leases = labelled("etcd-snapshot-lease");
         let jobs = labelled("etcd-snapshot-compaction-job");
@@ -65,7 +67,7 @@ fn at(of: &Identity, name: String) -> ObjectKey {
 fn labelled(component: &str) -> watcher::Config {
     let ours = format!("{}={}", names::MANAGED_BY, names::MANAGER);
     let labels = format!("{ours},{}={component}", names::COMPONENT);
-    watcher::Config::default().labels(&labels)
+    watch_config().labels(&labels)
 }
 
 /// Of a snapshot lease: the revision of the newest snapshot.

@@ -13,7 +13,6 @@ use druid_core::api::EtcdCopyBackupsTask;
 use druid_core::operator::render::{HostPaths, Images};
 use kube::Client;
 use kube::core::DeserializeGuard;
-use tokio::sync::mpsc;
 
 use super::events::EventRecorder;
 use super::store::Namespaces;
@@ -54,7 +53,7 @@ pub(crate) async fn run(
     settings: Settings,
     shutdown: impl Future<Output = ()> + Send,
 ) {
-    let (queue, changes) = mpsc::unbounded_channel();
+    let (queue, changes) = workqueue::channel();
     watches::start_watches(&client, &settings.namespaces, &queue);
     let most = usize::try_from(settings.workers.get()).unwrap_or(usize::MAX);
     let context = Arc::new(Context {

@@ -4,20 +4,15 @@ use druid_core::api::names;
 use druid_core::operator::copy_task::JobState;
 use druid_core::operator::render::accepts_loss;
 use k8s_openapi::api::batch::v1::Job;
-use kube::runtime::watcher;
 use kube::{Client, Resource as _};
-use tokio::sync::mpsc;
 
 use super::Object;
-use crate::operator::store::{CachedObject, Namespaces, ObjectKey, listen, part_of};
+use crate::operator::store::{CachedObject, Namespaces, ObjectKey, listen, part_of, watch_config};
+use crate::operator::workqueue;
 
 /// Starts them. `queue`: is sent the tasks that have changed.
-pub(super) fn start_watches(
-    client: &Client,
-    namespaces: &Namespaces,
-    queue: &mpsc::UnboundedSender<ObjectKey>,
-) {
-    let tasks = namespaces.watch(client, &watcher::Config::default());
+pub(super) fn start_watches(client: &Client, namespaces: &Namespaces, queue: &workqueue::Sender) {
+    let tasks = namespaces.watch(client, &watch_config());
     drop(listen::<WatchedTask, _>(tasks, queue));
     let labels = format!(
         "{}={},{}=etcd-copy-backups-job",
@@ -25,7 +20,7 @@ pub(super) fn start_watches(
         names::MANAGER,
         names::COMPONENT
     );
-    let jobs = namespaces.watch(client, &watcher::Config::default().labels(&labels));
+    let jobs = namespaces.watch(client, &watch_config().labels(&labels));
     drop(listen::<WatchedJob, _>(jobs, queue));
 }
 

@@ -16,9 +16,14 @@ pub(super) struct ReconcileCache {
     /// Set during a reconcile. If it is set at the beginning of one, the last one ended in the
     /// middle.
     pub(super) unfinished: bool,
+    /// That of the Etcd: another one of the same name inherits nothing.
+    uid: Option<String>,
+    /// Only while a roll moves: each holds connections, and there may be tens of thousands of members.
     pub(super) clients: Clients,
     /// The record, where it is further than the stored one, and the stored one that it goes on from.
     pub(super) record: Option<(Option<api::UpgradeRecord>, Record)>,
+    /// The last snapshot that was taken, by the name that the engine gave it. Its task will say nothing else.
+    pub(super) taken: Option<(String, api::TaskSnapshot)>,
     /// The last snapshot that was verified, by the name that the engine gave it.
     pub(super) verified: Option<(String, Verified)>,
     pub(super) prepared: Prepared,
@@ -37,6 +42,19 @@ pub(super) struct ReconcileCache {
     pub(super) incomparable: Option<(Timestamp, ScaleInBlocker)>,
     /// Why members could not be restarted when all data were read last.
     pub(super) refused: Option<Refused>,
+}
+
+impl ReconcileCache {
+    /// Empties it if it is of another Etcd.
+    pub(super) fn belongs_to(&mut self, uid: Option<&String>) {
+        if self.uid.as_ref() != uid {
+            *self = Self {
+                unfinished: self.unfinished,
+                uid: uid.cloned(),
+                ..Self::default()
+            };
+        }
+    }
 }
 
 /// Why no member may be restarted. To find out takes a read of all data.

@@ -38,7 +38,7 @@ mod write_gap;
 
 use std::collections::HashMap;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use druid_core::operator::config::EtcdController;
@@ -49,7 +49,6 @@ use druid_core::operator::render::{HostPaths, Release, Settings as RenderSetting
 use druid_core::operator::rollout::{Policy, Target, Turn};
 use druid_core::upgrade::Limits;
 use kube::Client;
-use tokio::sync::mpsc;
 
 pub(super) use apis::{Apis, changes, warning};
 pub(super) use member_access::{Cluster, Survivors};
@@ -67,6 +66,8 @@ use watches::WatchedEtcd;
 const CONTROLLER: &str = "etcd-controller";
 /// So many are reconciled at once at the least: a reconcile waits for answers most of the time.
 const AT_ONCE: usize = 16;
+/// For so long at most the Etcds are listed alone. One namespace that is forbidden must not hold up the others.
+const HEAD_START: Duration = Duration::from_secs(15);
 
 /// How the controller runs.
 #[derive(Clone, Debug)]
@@ -101,7 +102,7 @@ struct Context {
     namespaces: Namespaces,
     host_paths: HostPaths,
     metrics: Counts,
-    caches: Mutex<HashMap<ObjectKey, ReconcileCache>>,
+    caches: Mutex<HashMap<ObjectKey, Box<ReconcileCache>>>,
     in_sync: InSync,
     network: Network,
     /// How long an upgrade may take for what it does.
@@ -110,7 +111,7 @@ struct Context {
     rolling: Mutex<UpgradeSlots<ObjectKey>>,
     rollout: Option<Rollout>,
     /// Queues a reconcile.
-    queue: mpsc::UnboundedSender<ObjectKey>,
+    queue: workqueue::Sender,
     /// Whether the definition in the API server is older than the field of the followed spec, and drops it.
     forgets_specs: AtomicBool,
 }
@@ -121,7 +122,7 @@ impl Context {
         settings: Settings,
         releases: Releases,
         network: Network,
-        queue: mpsc::UnboundedSender<ObjectKey>,
+        queue: workqueue::Sender,
     ) -> Self {
         let most = usize::try_from(settings.config.max_upgrades).unwrap_or(usize::MAX);
         let version = |release| releases.of(release).0;
@@ -163,16 +164,14 @@ impl Context {
     }
 
     /// What was remembered of an Etcd. It is with its reconcile, until it is kept again.
-    fn cache(&self, key: &ObjectKey) -> ReconcileCache {
-        let unfinished = ReconcileCache {
-            unfinished: true,
-            ..ReconcileCache::default()
-        };
+    fn cache(&self, key: &ObjectKey) -> Box<ReconcileCache> {
+        let mut unfinished = Box::<ReconcileCache>::default();
+        unfinished.unfinished = true;
         let mut caches = self.caches.lock().unwrap_or_else(PoisonError::into_inner);
         caches.insert(key.clone(), unfinished).unwrap_or_default()
     }
 
-    fn keep(&self, key: &ObjectKey, mut cache: ReconcileCache) {
+    fn keep(&self, key: &ObjectKey, mut cache: Box<ReconcileCache>) {
         cache.unfinished = false;
         let mut caches = self.caches.lock().unwrap_or_else(PoisonError::into_inner);
         caches.insert(key.clone(), cache);
@@ -203,8 +202,7 @@ impl Context {
     fn leave(&self, key: &ObjectKey) {
         let mut rolling = self.rolling.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(next) = rolling.leave(key) {
-            // Nobody listens any more at the end of the process.
-            let _ = self.queue.send(next);
+            self.queue.changed(next);
         }
     }
 }
@@ -225,7 +223,7 @@ pub(crate) async fn run(
             return;
         }
     };
-    let (queue, changes) = mpsc::unbounded_channel();
+    let (queue, changes) = workqueue::channel();
     let context = Context::new(client, settings, releases, Network::Real, queue);
     tokio::select! {
         () = reconcile_all(Arc::new(context), changes) => {}
@@ -234,9 +232,15 @@ pub(crate) async fn run(
 }
 
 /// Reconciles whatever has changed, for ever.
-async fn reconcile_all(context: Arc<Context>, changes: mpsc::UnboundedReceiver<ObjectKey>) {
-    let (etcds, leases) = watches::start_watches(&context, &context.queue);
-    let leases = Arc::new(leases);
+async fn reconcile_all(context: Arc<Context>, changes: workqueue::Receiver) {
+    let etcds = watches::watch_etcds(&context);
+    let leases = Arc::new(OnceLock::new());
+    let watch_children = async {
+        // To act takes no more than the Etcds. All else is a dozen times as much to list, and would delay that.
+        let _ = tokio::time::timeout(HEAD_START, etcds.listed()).await;
+        leases.get_or_init(|| watches::watch_children(&context));
+        std::future::pending().await
+    };
     let most = usize::try_from(context.config.workers.get()).unwrap_or(AT_ONCE);
     let urgency = |key: &ObjectKey| {
         let is_due = context
@@ -253,7 +257,8 @@ async fn reconcile_all(context: Arc<Context>, changes: mpsc::UnboundedReceiver<O
     let reconcile = |key: ObjectKey, changed: bool| {
         let (context, leases) = (Arc::clone(&context), Arc::clone(&leases));
         async move {
-            match requeue::stay_idle(&context, &leases, &key).filter(|_| !changed) {
+            let leases = leases.get().filter(|_| !changed);
+            match leases.and_then(|it| requeue::stay_idle(&context, it, &key)) {
                 Some(next) => next,
                 None => Box::pin(reconcile::reconcile(&context, &key)).await,
             }
@@ -262,6 +267,7 @@ async fn reconcile_all(context: Arc<Context>, changes: mpsc::UnboundedReceiver<O
     tokio::select! {
         () = workqueue::run(changes, most.max(AT_ONCE), urgency, reconcile) => {}
         () = roll_out(&context, &etcds) => {}
+        () = watch_children => {}
     }
 }
 
@@ -273,8 +279,7 @@ async fn roll_out(context: &Context, etcds: &Store<WatchedEtcd>) {
     loop {
         if let Some(fleet) = etcds.all(|it| it.entry.clone()) {
             for key in rollout.advance(&fleet, context.config.max_upgrades) {
-                // Nobody listens any more at the end of the process.
-                let _ = context.queue.send(key);
+                context.queue.changed(key);
             }
         }
         tokio::time::sleep(Duration::from_secs(1)).await;

@@ -12,10 +12,9 @@ use druid_core::operator::ops_task::Sidecar;
 use druid_core::upgrade::member_files::Repair;
 use tokio::sync::watch;
 
-use super::sidecar;
+use super::sidecar::{self, EtcdSidecars};
 use crate::etcd::observe::{self, Survey};
 use crate::etcd::{Client, Error};
-use crate::operator::leading::Sidecars;
 use crate::upgrade::downgrade_job::set_downgrade_job;
 use crate::upgrade::repair::repair;
 
@@ -84,14 +83,9 @@ impl Network {
     }
 
     /// Tells the sidecars that the leader has changed.
-    pub(super) async fn refresh_leadership(
-        &self,
-        client: &kube::Client,
-        asked: &Sidecar,
-        pods: &[String],
-    ) {
+    pub(super) async fn refresh_leadership(&self, asked: &EtcdSidecars<'_>, pods: &[String]) {
         match self {
-            Self::Real => sidecar::refresh_leadership(client, asked, pods).await,
+            Self::Real => sidecar::refresh_leadership(asked, pods).await,
             #[cfg(test)]
             Self::Simulated(_) => {}
         }
@@ -121,12 +115,11 @@ impl Network {
     /// What the sidecar in each of these pods finds in its member's data directory.
     pub(super) async fn member_files(
         &self,
-        client: &kube::Client,
-        asked: &Sidecar,
+        asked: &EtcdSidecars<'_>,
         pods: &[String],
     ) -> Vec<Answered<MemberFiles>> {
         match self {
-            Self::Real => sidecar::member_files(client, asked, pods).await,
+            Self::Real => sidecar::member_files(asked, pods).await,
             #[cfg(test)]
             Self::Simulated(it) => it.member_files(pods),
         }
@@ -135,12 +128,11 @@ impl Network {
     /// etcd's configuration as it is mounted in each of these pods.
     pub(super) async fn mounted_configs(
         &self,
-        client: &kube::Client,
-        asked: &Sidecar,
+        asked: &EtcdSidecars<'_>,
         pods: &[String],
     ) -> Vec<Answered<String>> {
         match self {
-            Self::Real => sidecar::mounted_configs(client, asked, pods).await,
+            Self::Real => sidecar::mounted_configs(asked, pods).await,
             #[cfg(test)]
             Self::Simulated(it) => it.mounted_configs(pods),
         }
@@ -158,13 +150,9 @@ impl Network {
     }
 
     /// Whether the leading sidecar can read a snapshot again.
-    pub(super) async fn verifier(
-        &self,
-        client: &kube::Client,
-        asked: &Sidecar,
-    ) -> Answered<Verifier> {
+    pub(super) async fn verifier(&self, asked: &EtcdSidecars<'_>) -> Answered<Verifier> {
         match self {
-            Self::Real => sidecar::verifier(client, &Sidecars::Pods, asked).await,
+            Self::Real => sidecar::verifier(asked.client, &asked.at, &asked.sidecar).await,
             #[cfg(test)]
             Self::Simulated(_) => Answered::Known(Verifier::Able),
         }

@@ -14,8 +14,10 @@ use druid_core::upgrade::{Act, Decision, Needs, Record, SnapshotTask, member_fil
 use super::children;
 use super::progress::Progress;
 use super::reconcile::{Reconcile, ReconcileError};
+use super::sidecar::EtcdSidecars;
 use crate::clock::now;
 use crate::etcd::observe::Members;
+use crate::operator::leading::Sidecars;
 use crate::upgrade::engine::Platform;
 
 /// A reconcile while the engine drives it.
@@ -180,9 +182,7 @@ impl Reconcile<'_> {
                 let members = self.members().members;
                 self.move_leader(&members, from, to).await;
                 let pods: Vec<_> = self.observed.objects.pods.keys().cloned().collect();
-                let sidecar = Cluster::of(&self.desired.etcd).sidecar;
-                Box::pin(network.refresh_leadership(&self.context.apis.client, &sidecar, &pods))
-                    .await;
+                Box::pin(network.refresh_leadership(&self.sidecars(), &pods)).await;
             }
             Act::Restart {
                 member,
@@ -207,14 +207,24 @@ impl Reconcile<'_> {
         }
     }
 
+    /// Those in the pods that were observed last.
+    pub(super) fn sidecars(&self) -> EtcdSidecars<'_> {
+        let objects = &self.observed.objects;
+        let pods = objects.pods.values().cloned().collect();
+        let observed = |set| Sidecars::Observed(Box::new(set), pods);
+        EtcdSidecars {
+            client: &self.context.apis.client,
+            at: objects.set.clone().map_or(Sidecars::Pods, observed),
+            sidecar: Cluster::of(&self.desired.etcd).sidecar,
+        }
+    }
+
     /// Whether the snapshot of an upgrade could be verified; nothing if none would be taken.
     async fn verifier(&self) -> Option<Answered<Verifier>> {
         if !self.desired.spec.takes_snapshot_first() {
             return None;
         }
-        let asked = Cluster::of(&self.desired.etcd).sidecar;
-        let client = &self.context.apis.client;
-        Some(self.context.network.verifier(client, &asked).await)
+        Some(self.context.network.verifier(&self.sidecars()).await)
     }
 
     /// What the members' data directories say, if the step depends on it.
@@ -225,14 +235,13 @@ impl Reconcile<'_> {
         {
             return BTreeMap::new();
         }
-        let asked = Cluster::of(&self.desired.etcd).sidecar;
         let pods: Vec<_> = (0..self.desired.spec.replicas)
             .map(|it| self.desired.spec.pod(it))
             .collect();
         let files = self
             .context
             .network
-            .member_files(&self.context.apis.client, &asked, &pods)
+            .member_files(&self.sidecars(), &pods)
             .await;
         self.desired
             .spec
@@ -244,8 +253,15 @@ impl Reconcile<'_> {
 
     async fn snapshot_work(&mut self, name: &str) -> Result<SnapshotWork, ReconcileError> {
         let task = task_name(&self.desired.spec.identity.name, name);
-        let found = self.context.apis.task(&self.key.namespace, &task).await?;
-        let (work, snapshot) = snapshot_work(found.as_ref(), &self.desired.spec.identity.uid);
+        let (work, snapshot) = match &self.cache.taken {
+            Some((of, snapshot)) if of == name => (SnapshotWork::Taken, Some(snapshot.clone())),
+            Some(_) | None => {
+                let found = self.context.apis.task(&self.key.namespace, &task).await?;
+                snapshot_work(found.as_ref(), &self.desired.spec.identity.uid)
+            }
+        };
+        let taken = snapshot.clone().filter(|_| work == SnapshotWork::Taken);
+        self.cache.taken = taken.map(|it| (name.to_owned(), it));
         self.observed.snapshot_task = Some(SnapshotTask {
             name: task,
             object: snapshot.as_ref().map(|it| it.name.clone()),

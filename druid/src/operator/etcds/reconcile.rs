@@ -77,6 +77,7 @@ async fn try_reconcile(
         Ok(etcd) => (etcd.metadata.clone(), Ok(etcd)),
         Err(invalid) => (invalid.metadata.clone(), Err(invalid.error)),
     };
+    cache.belongs_to(metadata.uid.as_ref());
     let deleted = metadata.deletion_timestamp.is_some();
     if let Ok(etcd) = &mut etcd
         && deleted

@@ -342,7 +342,12 @@ impl Reconcile<'_> {
         });
         // A Lease outlives its pod by a minute. Leases alone count only for members that run where we do not ask.
         let objects = &self.observed.objects;
-        let is_surveyed = !objects.pods.is_empty() || spec.has_pods() && !objects.has_orphans;
+        let is_here = !objects.pods.is_empty() || spec.has_pods() && !objects.has_orphans;
+        // Or that we cannot ask: a Secret that cannot be read takes no quorum away.
+        let is_locked_out = !self.observed.certificates.are_complete()
+            && self.observed.survey.etcd.answers().next().is_none()
+            && objects.pods.values().any(ready);
+        let is_surveyed = is_here && !is_locked_out;
         StatusInputs {
             namespace: self.key.namespace.clone(),
             name: self.key.name.clone(),

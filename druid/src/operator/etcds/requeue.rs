@@ -10,6 +10,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::Context;
 use super::cache::Idle;
+use super::members::Clients;
 use super::progress::{Progress, WaitingFor};
 use super::reconcile::Reconcile;
 use super::report::Reported;
@@ -121,6 +122,10 @@ impl Reconcile<'_> {
             .map_or(pace != Pace::Often, |it| !moves(it, false))
         {
             self.cache.write_gap = None;
+        }
+        let is_rolling = progress.step.is_some() && matches!(pace, Pace::Soon | Pace::Often);
+        if !is_rolling {
+            self.cache.clients = Clients::default();
         }
         let idle = pace == Pace::Idle && !matches!(writing, StatusWrite::At(_));
         self.cache.idle = idle.then(|| Idle {

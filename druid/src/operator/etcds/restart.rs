@@ -8,7 +8,6 @@ use druid_core::operator::etcds::in_place::{
     self, Fallback, Patchability, Patched, config, image_check, template_of,
 };
 use druid_core::operator::etcds::{incarnation, ready};
-use druid_core::operator::ops_task::Cluster;
 use druid_core::operator::render::{self, image_check_job};
 use druid_core::problem::Diagnostic as _;
 use druid_core::upgrade::{Event, Record};
@@ -88,11 +87,10 @@ impl Reconcile<'_> {
     pub(super) async fn prepare(&mut self, attempt: u32) -> Result<(), ApiError> {
         let pods: Vec<_> = self.patchable().collect();
         let names: Vec<_> = pods.iter().map(|it| it.name_any()).collect();
-        let sidecar = Cluster::of(&self.desired.etcd).sidecar;
         let files = self
             .context
             .network
-            .mounted_configs(&self.context.apis.client, &sidecar, &names)
+            .mounted_configs(&self.sidecars(), &names)
             .await;
         let mut found = BTreeMap::new();
         for (pod, file) in pods.into_iter().zip(files) {

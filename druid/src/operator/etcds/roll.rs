@@ -304,6 +304,7 @@ impl Reconcile<'_> {
             }
             Step::Done => {
                 self.cache.prepared = Prepared::default();
+                (self.cache.taken, self.cache.verified) = (None, None);
                 Ok(false)
             }
             Step::Wait(_) | Step::Refuse(_) | Step::Halt(_) => Ok(false),

@@ -26,6 +26,13 @@ const ANSWER: Duration = Duration::from_secs(5);
 /// For a member's write-ahead log to be read.
 const LOG: Duration = Duration::from_mins(1);
 
+/// The sidecars of one Etcd, and where they are.
+pub(super) struct EtcdSidecars<'a> {
+    pub(super) client: &'a Client,
+    pub(super) at: Sidecars,
+    pub(super) sidecar: Sidecar,
+}
+
 /// Whether the leading sidecar can read a snapshot again. Nothing is read.
 pub(super) async fn verifier(
     client: &Client,
@@ -47,48 +54,37 @@ pub(super) async fn verifier(
 
 /// What the sidecar in each of these pods finds in its member's data directory.
 pub(super) async fn member_files(
-    client: &Client,
-    sidecar: &Sidecar,
+    asked: &EtcdSidecars<'_>,
     pods: &[String],
 ) -> Vec<Answered<MemberFiles>> {
     let read = |body: &[u8]| serde_json::from_slice(body).map_err(|it| it.to_string());
-    ask_each(client, sidecar, pods, "/member/files", LOG, read).await
+    ask_each(asked, pods, "/member/files", LOG, read).await
 }
 
 /// etcd's configuration as it is mounted in each of these pods.
 pub(super) async fn mounted_configs(
-    client: &Client,
-    sidecar: &Sidecar,
+    asked: &EtcdSidecars<'_>,
     pods: &[String],
 ) -> Vec<Answered<String>> {
     let read = |body: &[u8]| Ok(String::from_utf8_lossy(body).into_owned());
-    ask_each(client, sidecar, pods, "/config/mounted", ANSWER, read).await
+    ask_each(asked, pods, "/config/mounted", ANSWER, read).await
 }
 
 /// Lets the sidecars ask their members now who leads, and not within 5 s. Until then that of the former leader keeps
 /// a watch open, for which an etcd that is asked to stop waits 7 s.
-pub(super) async fn refresh_leadership(client: &Client, sidecar: &Sidecar, pods: &[String]) {
-    ask_each(
-        client,
-        sidecar,
-        pods,
-        "/healthz",
-        Duration::from_secs(1),
-        |_| Ok(()),
-    )
-    .await;
+pub(super) async fn refresh_leadership(asked: &EtcdSidecars<'_>, pods: &[String]) {
+    ask_each(asked, pods, "/healthz", Duration::from_secs(1), |_| Ok(())).await;
 }
 
 async fn ask_each<T>(
-    client: &Client,
-    sidecar: &Sidecar,
+    asked: &EtcdSidecars<'_>,
     pods: &[String],
     path: &str,
     deadline: Duration,
     read: fn(&[u8]) -> Result<T, String>,
 ) -> Vec<Answered<T>> {
-    let all = &leading::all(client, &Sidecars::Pods, sidecar).await;
-    let asked = pods.iter().map(|pod| async move {
+    let all = &leading::all(asked.client, &asked.at, &asked.sidecar).await;
+    let answers = pods.iter().map(|pod| async move {
         let (http_client, bases) = all.as_ref().map_err(ToString::to_string)?;
         let base = bases
             .get(pod)
@@ -105,7 +101,7 @@ async fn ask_each<T>(
             status => Err(format!("{status}: {}", answer.text())),
         }
     });
-    let answers = join_all(asked).await.into_iter();
+    let answers = join_all(answers).await.into_iter();
     answers
         .map(|it| it.map_or_else(Answered::Unknown, Answered::Known))
         .collect()

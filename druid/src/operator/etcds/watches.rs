@@ -18,28 +18,33 @@ use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 use kube::api::{Api, ApiResource, DynamicObject};
 use kube::core::DeserializeGuard;
 use kube::runtime::WatchStreamExt as _;
-use kube::runtime::watcher::{self, Event, watcher};
+use kube::runtime::watcher::{Event, watcher};
 use kube::{Resource as _, ResourceExt as _};
 use serde_json::Value;
-use tokio::sync::mpsc;
 
 use super::Context;
-use super::rollout::Rollout;
-use crate::operator::store::{CachedObject, ObjectKey, Store, listen, part_of};
-use crate::operator::workqueue::Urgency;
+use crate::operator::store::{CachedObject, ObjectKey, Store, listen, part_of, watch_config};
+use crate::operator::workqueue::{self, Urgency};
 
-/// A member's lease that was renewed after such a pause says something new.
-const PAUSE: SignedDuration = SignedDuration::from_secs(55);
+/// Watches Etcds, and returns their cache.
+pub(super) fn watch_etcds(context: &Arc<Context>) -> Store<WatchedEtcd> {
+    let watches = context
+        .namespaces
+        .watch(&context.apis.client, &watch_config());
+    let watches = watches.into_iter().map(|events| {
+        let context = Arc::clone(context);
+        let entry = move |etcd: &DeserializeGuard<Etcd>| {
+            Some(context.rollout.as_ref()?.entry(etcd.0.as_ref().ok()?))
+        };
+        events.map_ok(move |event| with(event, &entry))
+    });
+    listen(watches, &context.queue)
+}
 
-/// Watches Etcds and everything that belongs to them. Returns the caches of Etcds and Leases.
-pub(super) fn start_watches(
-    context: &Arc<Context>,
-    queue: &mpsc::UnboundedSender<ObjectKey>,
-) -> (Store<WatchedEtcd>, Store<WatchedLease>) {
-    let (client, namespaces) = (&context.apis.client, &context.namespaces);
-    let all = watcher::Config::default();
-    let labelled =
-        watcher::Config::default().labels(&format!("{}={}", names::MANAGED_BY, names::MANAGER));
+/// Watches everything that belongs to Etcds. Returns the cache of Leases.
+pub(super) fn watch_children(context: &Arc<Context>) -> Store<WatchedLease> {
+    let (client, namespaces, queue) = (&context.apis.client, &context.namespaces, &context.queue);
+    let labelled = watch_config().labels(&format!("{}={}", names::MANAGED_BY, names::MANAGER));
     let drifted = &drift(Arc::clone(context));
     let kinds = [
         ApiResource::erase::<StatefulSet>(&()),
@@ -68,54 +73,42 @@ pub(super) fn start_watches(
         ));
     }
     drop(listen::<WatchedTask, _>(
-        namespaces.watch(client, &all),
+        namespaces.watch(client, &watch_config()),
         queue,
     ));
-    let etcds = namespaces.watch(client, &all).into_iter().map(|events| {
-        let context = Arc::clone(context);
-        events.map_ok(move |it| with_entry(it, context.rollout.as_ref()))
-    });
-    (
-        listen(etcds, queue),
-        listen(namespaces.watch(client, &labelled), drifted),
-    )
+    let unknown = context.config.thresholds.unknown;
+    let leases = namespaces.watch::<Lease>(client, &labelled).into_iter();
+    let leases = leases.map(|events| events.map_ok(move |event| with(event, |_| unknown)));
+    listen(leases, drifted)
 }
 
-/// Adds to the Etcd of an event where it stands in the rollout.
-fn with_entry(
-    event: Event<DeserializeGuard<Etcd>>,
-    rollout: Option<&Rollout>,
-) -> Event<(Option<Entry>, DeserializeGuard<Etcd>)> {
-    let with = |etcd: DeserializeGuard<Etcd>| {
-        (
-            rollout.and_then(|it| Some(it.entry(etcd.0.as_ref().ok()?))),
-            etcd,
-        )
-    };
+/// Puts something beside the object of an event.
+fn with<K, T>(event: Event<K>, of: impl Fn(&K) -> T) -> Event<(T, K)> {
+    let with = |object| (of(&object), object);
     match event {
         Event::Init => Event::Init,
-        Event::InitApply(etcd) => Event::InitApply(with(etcd)),
+        Event::InitApply(object) => Event::InitApply(with(object)),
         Event::InitDone => Event::InitDone,
-        Event::Apply(etcd) => Event::Apply(with(etcd)),
-        Event::Delete(etcd) => Event::Delete(with(etcd)),
+        Event::Apply(object) => Event::Apply(with(object)),
+        Event::Delete(object) => Event::Delete(with(object)),
     }
 }
 
 /// Whom to tell of an Etcd whose objects may no longer be as they are rendered.
-fn drift(context: Arc<Context>) -> mpsc::UnboundedSender<ObjectKey> {
-    let (drifted, mut all) = mpsc::unbounded_channel();
+fn drift(context: Arc<Context>) -> workqueue::Sender {
+    let (drifted, mut all) = workqueue::channel();
     tokio::spawn(async move {
-        while let Some(key) = all.recv().await {
-            context.in_sync.forget(&key);
-            if context.queue.send(key).is_err() {
-                return;
-            }
+        while let Some(change) = all.recv().await
+            && !context.queue.is_closed()
+        {
+            context.in_sync.forget(&change.key);
+            context.queue.send(change);
         }
     });
     drifted
 }
 
-/// Of an Etcd: what a person writes, and how urgent its first reconcile is.
+/// Of an Etcd: what a person writes, and how urgent its reconciles are.
 #[derive(Clone, Debug)]
 pub(super) struct WatchedEtcd {
     written: (Box<str>, i64, u64),
@@ -246,12 +239,14 @@ pub(super) struct WatchedLease {
     etcd: Box<str>,
     held: u64,
     pub(super) renewed: Option<Timestamp>,
+    /// At this age its member counts as unknown.
+    unknown: SignedDuration,
 }
 
 impl CachedObject for WatchedLease {
-    type Object = Lease;
+    type Object = (SignedDuration, Lease);
 
-    fn of(lease: Lease) -> Option<(ObjectKey, Self)> {
+    fn of((unknown, lease): Self::Object) -> Option<(ObjectKey, Self)> {
         let etcd = part_of(&lease.metadata)?;
         let mut hasher = DefaultHasher::new();
         let metadata = &lease.metadata;
@@ -263,6 +258,7 @@ impl CachedObject for WatchedLease {
             etcd,
             held: hasher.finish(),
             renewed: spec.and_then(|it| it.renew_time.as_ref()).map(|it| it.0),
+            unknown,
         };
         Some((ObjectKey::of(&lease.metadata), watched))
     }
@@ -273,7 +269,8 @@ impl CachedObject for WatchedLease {
 
     fn matters(&self, next: &Self) -> bool {
         let paused = match (self.renewed, next.renewed) {
-            (Some(before), Some(after)) => after.duration_since(before) > PAUSE,
+            // A little less than that: the renewal took its time to arrive.
+            (Some(before), Some(after)) => after.duration_since(before) > self.unknown / 12 * 11,
             (before, after) => before.is_some() != after.is_some(),
         };
         paused || (&self.etcd, self.held) != (&next.etcd, next.held)
@@ -308,5 +305,27 @@ impl CachedObject for WatchedTask {
 
     fn matters(&self, next: &Self) -> bool {
         self != next
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_renewal_matters_only_if_its_member_may_have_been_called_unknown() {
+        let matters = |unknown, after: i64| {
+            let [before, after] = [0, after].map(|second| {
+                let renewed = format!("{:.6}", Timestamp::from_second(second).unwrap());
+                let lease = json!({ "metadata": { "labels": { names::PART_OF: "e" } }, "spec": { "renewTime": renewed } });
+                let lease = serde_json::from_value(lease).unwrap();
+                WatchedLease::of((SignedDuration::from_secs(unknown), lease)).unwrap().1
+            });
+            before.matters(&after)
+        };
+        assert!(!matters(60, 30) && matters(60, 58));
+        assert!(!matters(600, 120) && matters(20, 30));
     }
 }

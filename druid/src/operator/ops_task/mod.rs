@@ -28,7 +28,6 @@ use druid_core::operator::render::HostPaths;
 use kube::Client;
 use kube::core::DeserializeGuard;
 use kube::runtime::reflector::{self, Store};
-use tokio::sync::mpsc;
 
 use crate::operator::leading::Sidecars;
 use crate::operator::workqueue::{self, Urgency};
@@ -98,7 +97,7 @@ impl Counts {
 /// Runs until `shutdown` is. What is under way then is taken up by whoever runs next.
 pub(crate) async fn run(client: Client, settings: Settings, shutdown: impl Future<Output = ()>) {
     let (store, writer) = reflector::store();
-    let (wake, changes) = mpsc::unbounded_channel();
+    let (wake, changes) = workqueue::channel();
     let running_tasks = Arc::new(RunningTasks::new(wake));
     let workers = usize::from(settings.concurrent_syncs.get());
     let of = settings.namespace.clone();

@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use druid_core::operator::ops_task::{Progress, Task, TaskFailure, TaskOutput, Work};
 use jiff::Timestamp;
-use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
 use crate::operator::store::ObjectKey;
+use crate::operator::workqueue;
 
 pub(super) fn key(task: &Task) -> ObjectKey {
     ObjectKey {
@@ -22,7 +22,7 @@ pub(super) fn key(task: &Task) -> ObjectKey {
 #[derive(Debug)]
 pub(super) struct RunningTasks {
     entries: Mutex<Entries>,
-    wake: mpsc::UnboundedSender<ObjectKey>,
+    wake: workqueue::Sender,
 }
 
 #[derive(Debug, Default)]
@@ -62,7 +62,7 @@ enum State {
 
 impl RunningTasks {
     /// `wake`: gets the task to reconcile.
-    pub(super) fn new(wake: mpsc::UnboundedSender<ObjectKey>) -> Self {
+    pub(super) fn new(wake: workqueue::Sender) -> Self {
         Self {
             entries: Mutex::default(),
             wake,
@@ -219,8 +219,7 @@ impl RunningTasks {
     /// Queues reconciles of tasks.
     pub(super) fn wake(&self, objects: impl IntoIterator<Item = ObjectKey>) {
         for object in objects {
-            // Nothing is reconciled any more when all of it ends.
-            let _ = self.wake.send(object);
+            self.wake.changed(object);
         }
     }
 }

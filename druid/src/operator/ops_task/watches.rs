@@ -8,12 +8,12 @@ use futures_util::StreamExt as _;
 use kube::api::Api;
 use kube::runtime::WatchStreamExt as _;
 use kube::runtime::reflector::{self, Store};
-use kube::runtime::watcher::{self, Event, watcher};
+use kube::runtime::watcher::{Event, watcher};
 use kube::{Resource as _, ResourceExt as _};
 
 use super::Object;
 use super::running_tasks::{RunningTasks, key};
-use crate::operator::store::ObjectKey;
+use crate::operator::store::{ObjectKey, watch_config};
 
 /// Parses what a watch gives.
 pub(super) fn parse(object: &Object) -> Task {
@@ -30,7 +30,7 @@ pub(super) async fn watch(
     store: &Store<Object>,
     running_tasks: &RunningTasks,
 ) {
-    let watched = watcher(api, watcher::Config::default())
+    let watched = watcher(api, watch_config())
         .default_backoff()
         // Nobody reads it, and it is half of an object.
         .modify(|object| object.meta_mut().managed_fields = None);

@@ -14,7 +14,6 @@ use kube::api::{Api, ListParams, Patch, PatchParams};
 use kube::core::DeserializeGuard;
 use kube::{Client, ResourceExt as _};
 use serde_json::json;
-use tokio::sync::mpsc;
 
 use super::request::{ApiError, gone_is_fine, within};
 use super::store::Namespaces;
@@ -34,7 +33,7 @@ pub(crate) async fn run(
     settings: Settings,
     shutdown: impl Future<Output = ()> + Send,
 ) {
-    let (queue, changes) = mpsc::unbounded_channel();
+    let (queue, changes) = workqueue::channel();
     for namespace in settings.namespaces.watched() {
         watches::start_watches(&client, namespace, &queue);
     }

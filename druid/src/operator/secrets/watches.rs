@@ -12,9 +12,9 @@ use kube::core::DeserializeGuard;
 use kube::runtime::WatchStreamExt as _;
 use kube::runtime::watcher::{self, Event, watcher};
 use kube::{Client, Resource as _, ResourceExt as _};
-use tokio::sync::mpsc;
 
-use crate::operator::store::{ObjectKey, api};
+use crate::operator::store::{ObjectKey, api, watch_config};
+use crate::operator::workqueue;
 
 type Object = DeserializeGuard<Etcd>;
 
@@ -22,13 +22,9 @@ type Object = DeserializeGuard<Etcd>;
 type References = Arc<RwLock<HashMap<String, HashMap<String, BTreeSet<String>>>>>;
 
 /// Starts them. `queue`: is sent the namespaces that have changed, without a name.
-pub(super) fn start_watches(
-    client: &Client,
-    namespace: Option<&str>,
-    queue: &mpsc::UnboundedSender<ObjectKey>,
-) {
+pub(super) fn start_watches(client: &Client, namespace: Option<&str>, queue: &workqueue::Sender) {
     let references = References::default();
-    let etcds = watcher(api::<Object>(client, namespace), watcher::Config::default());
+    let etcds = watcher(api::<Object>(client, namespace), watch_config());
     let etcds = of_etcds(
         etcds.default_backoff(),
         Arc::clone(&references),
@@ -36,7 +32,7 @@ pub(super) fn start_watches(
     );
     tokio::spawn(etcds);
     let secrets = api::<PartialObjectMeta<Secret>>(client, namespace);
-    let secrets = watcher(secrets, watcher::Config::default());
+    let secrets = watcher(secrets, watch_config());
     tokio::spawn(of_secrets(
         secrets.default_backoff(),
         references,
@@ -47,7 +43,7 @@ pub(super) fn start_watches(
 async fn of_etcds(
     events: impl Stream<Item = watcher::Result<Event<Object>>>,
     references: References,
-    queue: mpsc::UnboundedSender<ObjectKey>,
+    queue: workqueue::Sender,
 ) {
     let mut events = std::pin::pin!(events);
     let mut listed = BTreeSet::new();
@@ -87,7 +83,7 @@ async fn of_etcds(
 }
 
 /// One that cannot be read refers to what it did before.
-fn refers(references: &References, object: &Object, queue: &mpsc::UnboundedSender<ObjectKey>) {
+fn refers(references: &References, object: &Object, queue: &workqueue::Sender) {
     let Ok(etcd) = &object.0 else { return };
     let key = ObjectKey::of(&etcd.metadata);
     let all: BTreeSet<String> = secret_references(etcd)
@@ -106,7 +102,7 @@ fn refers(references: &References, object: &Object, queue: &mpsc::UnboundedSende
 async fn of_secrets(
     events: impl Stream<Item = watcher::Result<Event<PartialObjectMeta<Secret>>>>,
     references: References,
-    queue: mpsc::UnboundedSender<ObjectKey>,
+    queue: workqueue::Sender,
 ) {
     let mut events = std::pin::pin!(events);
     while let Some(event) = events.next().await {
@@ -133,9 +129,8 @@ fn is_needed(references: &References, secret: &ObjectKey) -> bool {
     all.any(|it| it.contains(&secret.name))
 }
 
-fn enqueue(queue: &mpsc::UnboundedSender<ObjectKey>, namespace: &str) {
-    // Nobody listens any more at the end of the process.
-    let _ = queue.send(ObjectKey {
+fn enqueue(queue: &workqueue::Sender, namespace: &str) {
+    queue.changed(ObjectKey {
         namespace: namespace.to_owned(),
         name: String::new(),
     });

@@ -9,10 +9,15 @@ use crate::common_operator::{NEW, OLD, Operator, eventually};
 
 /// Gives a release an image of etcd that is nowhere.
 pub(super) fn nowhere(objects: &mut [Value], name: &str) {
+    // Nothing listens there.
+    in_registry(objects, name, "127.0.0.1:1");
+}
+
+/// Gives a release an image of etcd in this registry.
+pub(super) fn in_registry(objects: &mut [Value], name: &str, registry: &str) {
     change_images(objects, |all| {
         let next = all.iter_mut().find(|it| it["name"] == name).unwrap();
-        // Nothing listens there.
-        next["ref"] = json!("127.0.0.1:1/druid:etcd-3.5.27");
+        next["ref"] = json!(format!("{registry}/druid:etcd-3.5.27"));
     });
 }
 

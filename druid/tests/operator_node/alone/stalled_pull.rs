@@ -5,9 +5,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use serde_json::json;
-
-use super::image::change_images;
+use super::image::in_registry;
 use crate::common_operator::etcd::Address;
 use crate::common_operator::namespace::{Namespace, condition, enabled, text};
 use crate::common_operator::writer::Writer;
@@ -61,12 +59,7 @@ fn nobody_is_restarted_while_a_pull_does_not_end() {
     let ns = Namespace::new(operator, "stalled");
     let registry = StalledRegistry::start(ns.operator.cluster.listen_on_node());
     ns.operator.install_with(false, |all| {
-        change_images(all, |images| {
-            let next = images
-                .iter_mut()
-                .find(|it| it["name"] == "etcd-wrapper-next");
-            next.unwrap()["ref"] = json!(format!("{}/druid:etcd-3.5.27", registry.address));
-        });
+        in_registry(all, "etcd-wrapper-next", &registry.address.to_string());
     });
     ns.ready("main", &ns.spec("main"));
     let before = ns.pods("main");

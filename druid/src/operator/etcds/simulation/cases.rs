@@ -5,7 +5,7 @@ use druid_core::etcd::version::Version;
 use druid_core::operator::etcds::{BASE, NEXT};
 use serde_json::{Value, json};
 
-use super::{Action, Node, Simulation, rustls_provider, seconds};
+use super::{Action, Node, Simulation, object_key, rustls_provider, seconds};
 
 /// Plays a case with an operator that follows changes by itself, or with one that waits for approval.
 fn case(approved: bool, steps: impl AsyncFnOnce(&mut Simulation)) {
@@ -694,7 +694,9 @@ fn nobody_is_patched_or_replaced_while_a_pull_does_not_end() {
             if differs {
                 it.perform(Action::Edit(1));
             }
-            it.wait(100).await;
+            it.wait(80).await;
+            it.restart();
+            it.wait(20).await;
             assert_eq!(it.versions("b"), [BASE]);
             let why = it.operation("b")["description"].to_string();
             assert!(why.contains("see why node node does not get them"), "{why}");
@@ -764,4 +766,60 @@ fn an_approval_in_the_middle_of_a_roll_is_not_lost() {
         (3, Action::Grow(0)),
     ];
     super::run(114, &events).unwrap();
+}
+
+#[test]
+fn connections_to_members_are_kept_only_while_a_roll_moves() {
+    case(true, async |it| {
+        let kept = |it: &Simulation| {
+            let caches = it.operator.context.caches.lock().unwrap();
+            let clients = format!("{:?}", caches[&object_key("a")].clients);
+            clients.matches("CachedClient").count()
+        };
+        assert_eq!(kept(it), 0);
+        it.perform(Action::Node(Node::StallsPulls));
+        it.perform(Action::Upgrade(0, true));
+        it.wait(5).await;
+        assert_eq!(kept(it), 3);
+        it.perform(Action::Node(Node::Well));
+        it.wait(60).await;
+        assert_eq!((it.versions("a"), kept(it)), (vec![NEXT; 3], 0));
+    });
+}
+
+#[test]
+fn a_secret_that_cannot_be_read_takes_no_quorum_away() {
+    case(true, async |it| {
+        it.perform(Action::Tls(0));
+        it.wait(60).await;
+        it.delete("secrets", "client".to_owned());
+        it.restart();
+        it.wait(30).await;
+        assert_eq!(it.condition("a", "Ready")["status"], "True");
+        assert!(it.errors("a").contains("client"), "{}", it.errors("a"));
+    });
+}
+
+#[test]
+fn an_etcd_inherits_no_snapshot_of_another_of_its_name() {
+    case(true, async |it| {
+        let reads = |it: &Simulation| it.cluster().reads.clone().into_values().collect::<Vec<_>>();
+        it.perform(Action::Node(Node::StallsPulls));
+        it.perform(Action::Upgrade(1, true));
+        it.wait(10).await;
+        assert_eq!(reads(it), [1]);
+        // Between two reconciles all of it goes, and it is made again.
+        let (key, now) = (("etcds".to_owned(), "b".to_owned()), it.now);
+        let mut again = it.get("etcds", "b");
+        (again["metadata"], again["status"]) = (json!({}), Value::Null);
+        again["spec"]["upgrade"]["enabled"] = json!(false);
+        let task = ("etcdopstasks".to_owned(), "b-upgrade-1-try-1".to_owned());
+        it.cluster().server.remove(&task, now);
+        it.cluster().server.remove(&key, now);
+        it.cluster().server.put(key, again, now);
+        it.wait(10).await;
+        it.perform(Action::Upgrade(1, true));
+        it.wait(30).await;
+        assert_eq!(reads(it), [2]);
+    });
 }

@@ -23,7 +23,6 @@ use jiff::{SignedDuration, Timestamp};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
-use tokio::sync::mpsc;
 
 pub(super) use self::cluster::Members;
 use self::cluster::{FakeCluster, Node};
@@ -33,7 +32,7 @@ use super::network::Network;
 use super::{Context, Settings, reconcile};
 use crate::clock::SIMULATED;
 use crate::operator::store::ObjectKey;
-use crate::operator::workqueue::{BACKOFF, Next};
+use crate::operator::workqueue::{self, BACKOFF, Next};
 
 /// The Etcds, with their members. Of upgrades one may be under way at once.
 const ETCDS: [(&str, u16); 2] = [("a", 3), ("b", 1)];
@@ -148,7 +147,7 @@ type Reconciling = Pin<Box<dyn Future<Output = Next>>>;
 /// One run of the operator.
 struct Operator {
     context: Arc<Context>,
-    changes: mpsc::UnboundedReceiver<ObjectKey>,
+    changes: workqueue::Receiver,
     connection: Arc<ApiConnection>,
     due: BTreeMap<String, Timestamp>,
     failures: u32,
@@ -158,7 +157,7 @@ impl Operator {
     /// Snapshots are given up after a minute, as nothing in here is large.
     fn start(cluster: &Arc<Mutex<FakeCluster>>, approved: bool) -> Self {
         let connection = Arc::new(ApiConnection::new(Arc::clone(cluster)));
-        let (queue, changes) = mpsc::unbounded_channel();
+        let (queue, changes) = workqueue::channel();
         let later = ["3.5.34", "3.6.15", "3.7.2"]
             .map(|it| json!({ "name": format!("etcd-wrapper-{it}"), "ref": it }));
         let images = ImageVector::default()
@@ -459,8 +458,8 @@ impl Simulation {
             let fleet = self.cluster().server.all("etcds").map(entry).collect();
             changed.extend(rollout.advance(&fleet, 1).into_iter().map(|it| it.name));
         }
-        while let Ok(key) = self.operator.changes.try_recv() {
-            changed.insert(key.name);
+        while let Ok(change) = self.operator.changes.try_recv() {
+            changed.insert(change.key.name);
         }
         for etcd in changed {
             let at = self.now + SignedDuration::from_millis(20);
