@@ -36,6 +36,8 @@ pub(crate) struct Fleet {
 
 /// So many canaries are upgraded at once.
 const CANARIES: usize = 2;
+/// So many Etcds are made at once, as those before them become ready.
+const BATCH: usize = 50;
 
 pub(crate) fn run(options: &Fleet) -> Result<ExitCode, Box<dyn std::error::Error>> {
     let druid = match &options.druid {
@@ -117,8 +119,17 @@ impl Run<'_> {
         let began = Instant::now();
         let mut operator = self.start_operator(false)?;
         self.bench.start_nodes()?;
-        self.bench.etcds.create(0..etcds).await?;
-        self.until_all("ready", |_, it| it.all_ready).await?;
+        let all = &self.bench.etcds;
+        let create = async {
+            for first in (0..etcds).step_by(BATCH) {
+                while all.those(|_, it| it.all_ready).len() + 2 * BATCH < first {
+                    tokio::time::sleep(Duration::from_millis(250)).await;
+                }
+                all.create(first..etcds.min(first + BATCH)).await?;
+            }
+            Ok(())
+        };
+        tokio::try_join!(create, self.until_all("ready", |_, it| it.all_ready))?;
         let took = began.elapsed().as_secs();
         let each = per_etcd(&self.bench.audit.take().await?, etcds);
         let work = format!("{etcds} Etcds of {members} are made");

@@ -239,7 +239,7 @@ async fn reconcile_all(context: Arc<Context>, changes: workqueue::Receiver) {
         // To act takes no more than the Etcds. All else is a dozen times as much to list, and would delay that.
         let _ = tokio::time::timeout(HEAD_START, etcds.listed()).await;
         leases.get_or_init(|| watches::watch_children(&context));
-        std::future::pending().await
+        std::future::pending::<()>().await;
     };
     let most = usize::try_from(context.config.workers.get()).unwrap_or(AT_ONCE);
     let urgency = |key: &ObjectKey| {
