@@ -73,7 +73,7 @@ enum Task {
     /// The linker puts them next to each other, which is half of the memory of a sidecar, and a quarter of
     /// the operator's. A list that is
     /// out of date costs memory and nothing else; `cargo xtask bench backup` shows how much. Needs
-    /// valgrind (`apt-get install valgrind`), and takes some minutes.
+    /// root and valgrind (`apt-get install valgrind`), and takes some minutes.
     Order,
     /// Compare what we render with what etcd-druid v0.37.1 rendered for the same objects
     ///
