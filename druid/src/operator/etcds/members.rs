@@ -30,13 +30,6 @@ enum MembersError {
 #[derive(Default)]
 pub(super) struct Certificates(BTreeMap<ClientTls, Result<Pair, String>>);
 
-impl Certificates {
-    /// Whether all that are needed were read.
-    pub(super) fn are_complete(&self) -> bool {
-        self.0.values().all(Result::is_ok)
-    }
-}
-
 /// PEM.
 struct Pair {
     ca: Vec<u8>,

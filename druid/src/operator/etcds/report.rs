@@ -342,12 +342,7 @@ impl Reconcile<'_> {
         });
         // A Lease outlives its pod by a minute. Leases alone count only for members that run where we do not ask.
         let objects = &self.observed.objects;
-        let is_here = !objects.pods.is_empty() || spec.has_pods() && !objects.has_orphans;
-        // They count, too, while we lack the certificates to ask: a Secret that cannot be read takes no quorum away.
-        let is_locked_out = !self.observed.certificates.are_complete()
-            && self.observed.survey.etcd.answers().next().is_none()
-            && objects.pods.values().any(ready);
-        let is_surveyed = is_here && !is_locked_out;
+        let is_surveyed = !objects.pods.is_empty() || spec.has_pods() && !objects.has_orphans;
         StatusInputs {
             namespace: self.key.namespace.clone(),
             name: self.key.name.clone(),
