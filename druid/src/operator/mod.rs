@@ -16,6 +16,7 @@ mod health;
 mod identity;
 mod jobs;
 mod leading;
+mod object_key;
 pub(crate) mod ops_task;
 pub(crate) mod request;
 mod run;

@@ -9,8 +9,8 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use super::object_key::ObjectKey;
 use super::request::ApiError;
-use super::store::ObjectKey;
 
 /// How long to wait after failures.
 pub(super) const BACKOFF: Backoff = Backoff::from_millis(250, 30_000);

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use xtask::command::{Profile, build_druid};
 
 use super::process::Process;
-use super::simulated::{Bench, BenchError, Reported, Requests, Shape};
+use super::simulated::{Bench, FleetError, FleetSize, Reported, Requests};
 
 /// What `cargo xtask bench fleet` takes.
 #[derive(clap::Args)]
@@ -44,11 +44,11 @@ pub(crate) fn run(options: &Fleet) -> Result<ExitCode, Box<dyn std::error::Error
         Some(druid) => druid.clone(),
         None => build_druid(Profile::Release)?,
     };
-    let shape = Shape {
+    let size = FleetSize {
         etcds: options.etcds.try_into()?,
         members: options.members,
     };
-    let rows = Bench::run(&druid, shape, async |bench| {
+    let rows = Bench::run(&druid, size, async |bench| {
         let mut run = Run {
             options,
             druid: &druid,
@@ -75,8 +75,8 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    fn shape(&self) -> Shape {
-        self.bench.etcds.shape
+    fn size(&self) -> FleetSize {
+        self.bench.etcds.size
     }
 
     fn row(&mut self, work: &str, measured: &str, gate: &str) {
@@ -88,8 +88,8 @@ impl Run<'_> {
         &self,
         what: &'static str,
         holds: impl Fn(usize, &Reported) -> bool,
-    ) -> Result<(), BenchError> {
-        let (bench, goal) = (&self.bench, (self.shape().etcds, what));
+    ) -> Result<(), FleetError> {
+        let (bench, goal) = (&self.bench, (self.size().etcds, what));
         bench.etcds.until(&bench.clusters, goal, holds).await
     }
 
@@ -97,7 +97,7 @@ impl Run<'_> {
     fn config(&self, gate: bool) -> Value {
         let wave =
             |name: &str| json!({ "name": name, "selector": { "matchLabels": { "wave": name } } });
-        let mut waves = self.shape().waves().map(|(name, _)| wave(name));
+        let mut waves = self.size().waves().map(|(name, _)| wave(name));
         waves[0]["atATime"] = json!(CANARIES);
         json!({
             "featureGates": { "UpgradeEtcdVersion": gate },
@@ -109,13 +109,13 @@ impl Run<'_> {
         })
     }
 
-    fn start_operator(&self, gate: bool) -> Result<Process, BenchError> {
+    fn start_operator(&self, gate: bool) -> Result<Process, FleetError> {
         let druid = Command::new(self.druid);
         self.bench.start_operator(druid, self.config(gate))
     }
 
-    async fn create(&mut self) -> Result<(), BenchError> {
-        let Shape { etcds, members } = self.shape();
+    async fn create(&mut self) -> Result<(), FleetError> {
+        let FleetSize { etcds, members } = self.size();
         let began = Instant::now();
         let mut operator = self.start_operator(false)?;
         self.bench.start_nodes()?;
@@ -136,11 +136,11 @@ impl Run<'_> {
         self.row(&work, &format!("{took} s; {each}"), "-");
         self.row("the same: the operator", &usage(&operator), "<= 256 MiB");
         let ended = operator.terminate().map(drop);
-        ended.map_err(|it| BenchError::Io("druid operator", it))
+        ended.map_err(|it| FleetError::Io("druid operator", it))
     }
 
     /// Starts an operator with the gate on. The first canaries fail, and nobody else may be touched.
-    async fn stop_at_bad_image(&mut self) -> Result<Process, BenchError> {
+    async fn stop_at_bad_image(&mut self) -> Result<Process, FleetError> {
         self.bench.clusters.set_bad_image(true);
         let began = Instant::now();
         let operator = self.start_operator(true)?;
@@ -157,7 +157,7 @@ impl Run<'_> {
         })
         .await?;
         let all = began.elapsed().as_secs();
-        let snapshots = (0..self.shape().etcds).filter_map(|it| clusters.get(it).snapshot);
+        let snapshots = (0..self.size().etcds).filter_map(|it| clusters.get(it).snapshot);
         let first = snapshots
             .min()
             .map_or(f32::NAN, |it| (it - began).as_secs_f32());
@@ -172,7 +172,7 @@ impl Run<'_> {
         let (requests, took) = (self.bench.audit.take().await?, began.elapsed().as_secs());
         let (writes, reads) = (requests.writes(), requests.reads());
         let clusters = &self.bench.clusters;
-        let touched = (0..self.shape().etcds).filter(|it| clusters.get(*it).restarts.is_some());
+        let touched = (0..self.size().etcds).filter(|it| clusters.get(*it).restarts.is_some());
         let touched = touched.count();
         let work = "the image is bad: Etcds that were touched, and are put back";
         self.row(work, &touched.to_string(), &format!("<= {CANARIES}"));
@@ -183,13 +183,13 @@ impl Run<'_> {
         self.row("the same: open sockets", &sockets, "-");
         if !(1..=CANARIES).contains(&touched) {
             let what = format!("a bad image has reached {touched} Etcds");
-            return Err(BenchError::Broken(what));
+            return Err(FleetError::Broken(what));
         }
         Ok(operator)
     }
 
     /// The image is mended, and the halts are acknowledged.
-    async fn upgrade(&mut self, operator: &Process) -> Result<(), BenchError> {
+    async fn upgrade(&mut self, operator: &Process) -> Result<(), FleetError> {
         self.bench.clusters.set_bad_image(false);
         let began = Instant::now();
         let halted = self.bench.etcds.those(|_, it| is_halted(it));
@@ -207,10 +207,10 @@ impl Run<'_> {
         for ((verb, resource), count) in &requests.counts {
             println!("{count:9} {verb} {resource}");
         }
-        let sizes = self.shape().waves().map(|(_, it)| it.len().to_string());
+        let sizes = self.size().waves().map(|(_, it)| it.len().to_string());
         let (sizes, at_a_time) = (sizes.join(", "), self.options.at_a_time);
         let work = format!("all are upgraded, in waves of {sizes}, {at_a_time} at a time");
-        let each = per_etcd(&requests, self.shape().etcds);
+        let each = per_etcd(&requests, self.size().etcds);
         self.row(&work, &format!("{took} s; {each}"), "-");
         self.row(
             "the operator, since its start",
@@ -221,14 +221,14 @@ impl Run<'_> {
     }
 
     /// No member of a wave may have been restarted before the last one of the wave before it.
-    fn check_waves(&self) -> Result<(), BenchError> {
+    fn check_waves(&self) -> Result<(), FleetError> {
         let mut ended = None;
-        for (name, wave) in self.shape().waves() {
+        for (name, wave) in self.size().waves() {
             let restarts = wave.filter_map(|it| self.bench.clusters.get(it).restarts);
             let (firsts, lasts): (Vec<_>, Vec<_>) = restarts.unzip();
             if firsts.into_iter().min() < ended {
                 let what = format!("the wave {name} began before the one before it had ended");
-                return Err(BenchError::Broken(what));
+                return Err(FleetError::Broken(what));
             }
             ended = lasts.into_iter().max();
         }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use xtask::command::{self, Profile, build_druid};
 
 use super::process::Process;
-use super::simulated::{Bench, BenchError, Shape};
+use super::simulated::{Bench, FleetError, FleetSize};
 
 /// What `cargo xtask bench operator` takes.
 #[derive(clap::Args)]
@@ -33,11 +33,11 @@ const RENEWED: Duration = Duration::from_secs(10);
 
 pub(crate) fn run(options: &Operator) -> Result<ExitCode, Box<dyn std::error::Error>> {
     let druid = build_druid(Profile::Release)?;
-    let shape = Shape {
+    let size = FleetSize {
         etcds: options.etcds,
         members: options.members,
     };
-    let rows = Bench::run(&druid, shape, async |bench| {
+    let rows = Bench::run(&druid, size, async |bench| {
         let operator = bench.start_operator(Command::new(&druid), without_slots())?;
         let mut rows = create(options, bench).await?;
         bring_up(bench).await?;
@@ -56,17 +56,17 @@ pub(crate) fn run(options: &Operator) -> Result<ExitCode, Box<dyn std::error::Er
 
 /// Lets the operator that `command` starts bring a few Etcds up and keep them, and ends it in order.
 pub(crate) fn exercise(druid: &Path, command: Command) -> Result<(), Box<dyn std::error::Error>> {
-    let shape = Shape {
+    let size = FleetSize {
         etcds: 3,
         members: 3,
     };
-    Ok(Bench::run(druid, shape, async |bench| {
+    Ok(Bench::run(druid, size, async |bench| {
         let mut operator = bench.start_operator(command, without_slots())?;
-        bench.etcds.create(0..shape.etcds).await?;
+        bench.etcds.create(0..size.etcds).await?;
         bring_up(bench).await?;
         tokio::time::sleep(3 * RENEWED).await;
         let ended = operator.terminate().map(drop);
-        ended.map_err(|it| BenchError::Io("druid operator", it))
+        ended.map_err(|it| FleetError::Io("druid operator", it))
     })?)
 }
 
@@ -76,7 +76,7 @@ fn without_slots() -> Value {
 }
 
 /// Makes all Etcds. No node takes processor time from that yet.
-async fn create(options: &Operator, bench: &mut Bench) -> Result<Vec<String>, BenchError> {
+async fn create(options: &Operator, bench: &mut Bench) -> Result<Vec<String>, FleetError> {
     let first = options.first.min(options.etcds);
     let second = (2 * first).min(options.etcds);
     let lateness = async |bench: &mut Bench, count| {
@@ -84,7 +84,7 @@ async fn create(options: &Operator, bench: &mut Bench) -> Result<Vec<String>, Be
         etcds
             .until(&bench.clusters, goal, |_, it| it.has_stateful_set)
             .await?;
-        Ok::<_, BenchError>(bench.audit.take().await?.lateness())
+        Ok::<_, FleetError>(bench.audit.take().await?.lateness())
     };
 
     let took = apply(bench, first)?;
@@ -106,7 +106,7 @@ async fn create(options: &Operator, bench: &mut Bench) -> Result<Vec<String>, Be
 }
 
 /// How long the command took that people apply a fleet with, seconds.
-fn apply(bench: &Bench, count: usize) -> Result<f64, BenchError> {
+fn apply(bench: &Bench, count: usize) -> Result<f64, FleetError> {
     let etcds = (0..count).map(|number| bench.etcds.object(number));
     let items = etcds.collect::<Result<Vec<_>, _>>()?;
     let list = json!({ "apiVersion": "v1", "kind": "List", "items": items });
@@ -119,7 +119,7 @@ fn apply(bench: &Bench, count: usize) -> Result<f64, BenchError> {
 }
 
 /// Starts the nodes, has Leases renewed from now on, and waits until all Etcds are ready.
-async fn bring_up(bench: &Bench) -> Result<(), BenchError> {
+async fn bring_up(bench: &Bench) -> Result<(), FleetError> {
     bench.start_nodes()?;
     let leases = bench.leases();
     tokio::spawn(async move {
@@ -127,7 +127,7 @@ async fn bring_up(bench: &Bench) -> Result<(), BenchError> {
             tokio::join!(leases.renew(), tokio::time::sleep(RENEWED));
         }
     });
-    let (etcds, goal) = (&bench.etcds, (bench.etcds.shape.etcds, "ready"));
+    let (etcds, goal) = (&bench.etcds, (bench.etcds.size.etcds, "ready"));
     etcds
         .until(&bench.clusters, goal, |_, it| it.all_ready)
         .await
@@ -137,7 +137,7 @@ async fn idle(
     options: &Operator,
     bench: &mut Bench,
     operator: &Process,
-) -> Result<[String; 3], BenchError> {
+) -> Result<[String; 3], FleetError> {
     let seconds = options.idle.max(1);
     bench.audit.take().await?;
     let cpu = operator.cpu_seconds();
@@ -159,7 +159,7 @@ async fn idle(
 }
 
 /// Asks all for an upgrade, and counts what the operator reads while they wait for a slot.
-async fn waiting(options: &Operator, bench: &mut Bench) -> Result<String, BenchError> {
+async fn waiting(options: &Operator, bench: &mut Bench) -> Result<String, FleetError> {
     let upgrade = json!({ "spec": { "upgrade": { "enabled": true } } });
     bench.etcds.patch(0..options.etcds, &upgrade).await?;
     let (etcds, goal) = (&bench.etcds, (options.etcds, "waiting for a slot"));

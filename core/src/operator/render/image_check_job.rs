@@ -12,7 +12,8 @@ use super::spec::Identity;
 use crate::api::names;
 use crate::etcd::snapshot_file::hex;
 
-const COMPONENT: &str = "etcd-image-check";
+/// The component that such a Job and its pod are labelled with.
+pub const IMAGE_CHECK: &str = "etcd-image-check";
 /// For the pull and the run, seconds.
 const DEADLINE: i64 = 60;
 /// For so many seconds its pod stays, and keeps kubelet from collecting the images.
@@ -39,11 +40,11 @@ pub fn image_check_job(
     // The name becomes a label, which has 63 characters at most.
     let name = format!("{:.45}-images-{}", identity.name, hex(&digest[..5]));
     // With the labels of the Etcd, its Services and its disruption budget would take the pod for a member.
-    let labels = Some([(names::COMPONENT.to_owned(), COMPONENT.to_owned())].into());
+    let labels = Some([(names::COMPONENT.to_owned(), IMAGE_CHECK.to_owned())].into());
     Job {
         metadata: ObjectMeta {
             labels: labels.clone(),
-            ..meta::of_etcd(identity, name, COMPONENT)
+            ..meta::of_etcd(identity, name, IMAGE_CHECK)
         },
         spec: Some(JobSpec {
             active_deadline_seconds: Some(DEADLINE),

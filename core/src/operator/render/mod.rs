@@ -53,7 +53,7 @@ pub use difference::{Difference, compare};
 pub use disruption_budget::disruption_budget;
 pub use external_members::Source;
 pub use healing::{applicable, before_apply};
-pub use image_check_job::image_check_job;
+pub use image_check_job::{IMAGE_CHECK, image_check_job};
 pub use inputs::{BUCKETS, HostPaths, Images, Release, RenderInputs, Settings};
 pub use lease::{member_leases, snapshot_leases};
 pub use meta::owner_labels;

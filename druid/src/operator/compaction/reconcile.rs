@@ -20,8 +20,8 @@ use super::snapshot_requests::full_snapshot;
 use crate::clock::now;
 use crate::operator::etcds::{Cluster, warning};
 use crate::operator::jobs;
+use crate::operator::object_key::ObjectKey;
 use crate::operator::request::{ApiError, within};
-use crate::operator::store::ObjectKey;
 use crate::operator::workqueue::Next;
 
 /// What people are told is about this.

@@ -11,7 +11,7 @@ use kube::Client;
 use tokio::task::AbortHandle;
 
 use crate::operator::leading::{self, MARGIN, Sidecars};
-use crate::operator::store::ObjectKey;
+use crate::operator::object_key::ObjectKey;
 use crate::operator::workqueue;
 
 /// One request an Etcd at most.

@@ -8,9 +8,8 @@ use k8s_openapi::api::coordination::v1::Lease;
 use kube::Client;
 use kube::runtime::watcher;
 
-use crate::operator::store::{
-    CachedObject, Namespaces, ObjectKey, Store, listen, part_of, watch_config,
-};
+use crate::operator::object_key::ObjectKey;
+use crate::operator::store::{CachedObject, Namespaces, Store, listen, part_of, watch_config};
 use crate::operator::workqueue;
 
 /// The caches of both.

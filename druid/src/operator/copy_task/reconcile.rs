@@ -20,8 +20,8 @@ use super::{Context, Object};
 use crate::clock::now;
 use crate::operator::etcds::{changes, warning};
 use crate::operator::jobs;
+use crate::operator::object_key::ObjectKey;
 use crate::operator::request::{ApiError, gone_is_fine, within};
-use crate::operator::store::ObjectKey;
 use crate::operator::workqueue::Next;
 
 /// When to look at a Job that somebody else was quicker to make.

@@ -7,7 +7,8 @@ use k8s_openapi::api::batch::v1::Job;
 use kube::{Client, Resource as _};
 
 use super::Object;
-use crate::operator::store::{CachedObject, Namespaces, ObjectKey, listen, part_of, watch_config};
+use crate::operator::object_key::ObjectKey;
+use crate::operator::store::{CachedObject, Namespaces, listen, part_of, watch_config};
 use crate::operator::workqueue;
 
 /// Starts them. `queue`: is sent the tasks that have changed.

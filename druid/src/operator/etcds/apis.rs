@@ -20,8 +20,8 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::operator::events::EventRecorder;
+use crate::operator::object_key::ObjectKey;
 use crate::operator::request::{ApiError, gone_is_fine, within};
-use crate::operator::store::ObjectKey;
 
 /// Who owns the fields that are applied.
 pub(super) const MANAGER: &str = "druid";

@@ -45,8 +45,8 @@ pub(super) struct ReconcileCache {
 }
 
 impl ReconcileCache {
-    /// Empties it if it is of another Etcd.
-    pub(super) fn belongs_to(&mut self, uid: Option<&String>) {
+    /// Makes it that of the Etcd with this uid.
+    pub(super) fn clear_if_of_another(&mut self, uid: Option<&String>) {
         if self.uid.as_ref() != uid {
             *self = Self {
                 unfinished: self.unfinished,

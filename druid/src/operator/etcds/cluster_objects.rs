@@ -19,8 +19,8 @@ use super::apis::Apis;
 use super::members::ReachableMembers;
 use super::network::Network;
 use crate::etcd::observe::Survey;
+use crate::operator::object_key::ObjectKey;
 use crate::operator::request::ApiError;
-use crate::operator::store::ObjectKey;
 
 /// What the API server has.
 #[derive(Clone, Debug, Default)]

@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use jiff::{SignedDuration, Timestamp};
 
-use crate::operator::store::ObjectKey;
+use crate::operator::object_key::ObjectKey;
 
 /// For so long the watches are relied on: one that is broken tells nothing.
 const TRUSTED: SignedDuration = SignedDuration::from_mins(5);

@@ -23,7 +23,7 @@ use super::cluster_objects::{self, ClusterObjects};
 use super::members::{self, Clients};
 use super::network::Network;
 use crate::etcd::Client;
-use crate::operator::store::ObjectKey;
+use crate::operator::object_key::ObjectKey;
 
 /// An Etcd that is asked again and again.
 pub(in crate::operator) struct Cluster {

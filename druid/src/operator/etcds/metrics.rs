@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use druid_core::operator::status::metrics::{EtcdMetrics, EtcdSeries, Expiries};
 
-use crate::operator::store::ObjectKey;
+use crate::operator::object_key::ObjectKey;
 
 /// Numbers that are counted here and shown elsewhere. Cheap to clone.
 #[derive(Clone, Debug, Default)]

@@ -54,7 +54,8 @@ pub(super) use apis::{Apis, changes, warning};
 pub(super) use member_access::{Cluster, Survivors};
 pub(crate) use metrics::Counts;
 
-use crate::operator::store::{Namespaces, ObjectKey, Store};
+use crate::operator::object_key::ObjectKey;
+use crate::operator::store::{Namespaces, Store};
 use crate::operator::workqueue::{self, Urgency};
 use cache::ReconcileCache;
 use in_sync::InSync;

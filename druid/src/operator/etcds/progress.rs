@@ -6,7 +6,7 @@ use druid_core::operator::status::metrics::Expiries;
 use druid_core::operator::status::operation::{Code, Component, Failure};
 use druid_core::upgrade::{Step, UpgradeSummary};
 
-use crate::operator::store::ObjectKey;
+use crate::operator::object_key::ObjectKey;
 
 /// What the steps so far have done, and what stood in their way.
 #[derive(Default)]

@@ -19,8 +19,8 @@ use super::observed::ObservedCluster;
 use super::progress::{Progress, WaitingFor};
 use super::removal::{leaves_first, remove};
 use super::{Context, hibernation};
+use crate::operator::object_key::ObjectKey;
 use crate::operator::request::ApiError;
-use crate::operator::store::ObjectKey;
 use crate::operator::workqueue::Next;
 
 /// Why a reconcile ended early.
@@ -77,7 +77,7 @@ async fn try_reconcile(
         Ok(etcd) => (etcd.metadata.clone(), Ok(etcd)),
         Err(invalid) => (invalid.metadata.clone(), Err(invalid.error)),
     };
-    cache.belongs_to(metadata.uid.as_ref());
+    cache.clear_if_of_another(metadata.uid.as_ref());
     let deleted = metadata.deletion_timestamp.is_some();
     if let Ok(etcd) = &mut etcd
         && deleted

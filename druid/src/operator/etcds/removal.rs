@@ -10,8 +10,8 @@ use serde_json::json;
 use super::apis::Apis;
 use super::children::kinds;
 use crate::clock::now;
+use crate::operator::object_key::ObjectKey;
 use crate::operator::request::{ApiError, gone_is_fine, within};
-use crate::operator::store::ObjectKey;
 
 /// With this finalizer Kubernetes leaves alone what belongs to an object that is deleted.
 const ORPHAN: &str = "orphan";

@@ -16,7 +16,8 @@ use super::reconcile::Reconcile;
 use super::report::Reported;
 use super::watches::WatchedLease;
 use crate::clock::now;
-use crate::operator::store::{ObjectKey, Store};
+use crate::operator::object_key::ObjectKey;
+use crate::operator::store::Store;
 use crate::operator::workqueue::Next;
 
 /// For so long something that has changed is reconciled often.

@@ -7,7 +7,7 @@ use druid_core::api::Etcd;
 use druid_core::operator::rollout::{Entry, Policy, Schedule, Target, Turn};
 
 use crate::clock::now;
-use crate::operator::store::ObjectKey;
+use crate::operator::object_key::ObjectKey;
 
 /// The rollout as the operator is configured, and as it stands.
 #[derive(Debug)]

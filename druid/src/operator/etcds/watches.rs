@@ -23,7 +23,8 @@ use kube::{Resource as _, ResourceExt as _};
 use serde_json::Value;
 
 use super::Context;
-use crate::operator::store::{CachedObject, ObjectKey, Store, listen, part_of, watch_config};
+use crate::operator::object_key::ObjectKey;
+use crate::operator::store::{CachedObject, Store, listen, part_of, watch_config};
 use crate::operator::workqueue::{self, Urgency};
 
 /// Watches Etcds, and returns their cache.
@@ -36,7 +37,7 @@ pub(super) fn watch_etcds(context: &Arc<Context>) -> Store<WatchedEtcd> {
         let entry = move |etcd: &DeserializeGuard<Etcd>| {
             Some(context.rollout.as_ref()?.entry(etcd.0.as_ref().ok()?))
         };
-        events.map_ok(move |event| with(event, &entry))
+        events.map_ok(move |event| zip_event(event, &entry))
     });
     listen(watches, &context.queue)
 }
@@ -78,19 +79,19 @@ pub(super) fn watch_children(context: &Arc<Context>) -> Store<WatchedLease> {
     ));
     let unknown = context.config.thresholds.unknown;
     let leases = namespaces.watch::<Lease>(client, &labelled).into_iter();
-    let leases = leases.map(|events| events.map_ok(move |event| with(event, |_| unknown)));
+    let leases = leases.map(|events| events.map_ok(move |event| zip_event(event, |_| unknown)));
     listen(leases, drifted)
 }
 
 /// Puts something beside the object of an event.
-fn with<K, T>(event: Event<K>, of: impl Fn(&K) -> T) -> Event<(T, K)> {
-    let with = |object| (of(&object), object);
+fn zip_event<K, T>(event: Event<K>, of: impl Fn(&K) -> T) -> Event<(T, K)> {
+    let zip = |object| (of(&object), object);
     match event {
         Event::Init => Event::Init,
-        Event::InitApply(object) => Event::InitApply(with(object)),
+        Event::InitApply(object) => Event::InitApply(zip(object)),
         Event::InitDone => Event::InitDone,
-        Event::Apply(object) => Event::Apply(with(object)),
-        Event::Delete(object) => Event::Delete(with(object)),
+        Event::Apply(object) => Event::Apply(zip(object)),
+        Event::Delete(object) => Event::Delete(zip(object)),
     }
 }
 

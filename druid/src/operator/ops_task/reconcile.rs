@@ -15,8 +15,8 @@ use super::running_tasks::{AbortGuard, RunningTasks, key};
 use super::watches::{heirs, others, parse};
 use super::{Object, Settings, wind_up};
 use crate::clock::now;
+use crate::operator::object_key::ObjectKey;
 use crate::operator::request::ApiError;
-use crate::operator::store::ObjectKey;
 use crate::operator::workqueue::Next;
 
 /// When to reconcile again if another task has just got the turn.

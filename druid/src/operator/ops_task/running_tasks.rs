@@ -8,7 +8,7 @@ use druid_core::operator::ops_task::{Progress, Task, TaskFailure, TaskOutput, Wo
 use jiff::Timestamp;
 use tokio::task::AbortHandle;
 
-use crate::operator::store::ObjectKey;
+use crate::operator::object_key::ObjectKey;
 use crate::operator::workqueue;
 
 pub(super) fn key(task: &Task) -> ObjectKey {

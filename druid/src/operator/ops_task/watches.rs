@@ -13,7 +13,8 @@ use kube::{Resource as _, ResourceExt as _};
 
 use super::Object;
 use super::running_tasks::{RunningTasks, key};
-use crate::operator::store::{ObjectKey, watch_config};
+use crate::operator::object_key::ObjectKey;
+use crate::operator::store::watch_config;
 
 /// Parses what a watch gives.
 pub(super) fn parse(object: &Object) -> Task {

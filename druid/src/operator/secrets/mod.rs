@@ -38,7 +38,7 @@ pub(crate) async fn run(
         watches::start_watches(&client, namespace, &queue);
     }
     let most = usize::try_from(settings.workers.get()).unwrap_or(usize::MAX);
-    let reconcile = |key: super::store::ObjectKey, _| {
+    let reconcile = |key: super::object_key::ObjectKey, _| {
         let client = client.clone();
         async move {
             match reconcile_namespace(&client, &key.namespace).await {

@@ -13,7 +13,8 @@ use kube::runtime::WatchStreamExt as _;
 use kube::runtime::watcher::{self, Event, watcher};
 use kube::{Client, Resource as _, ResourceExt as _};
 
-use crate::operator::store::{ObjectKey, api, watch_config};
+use crate::operator::object_key::ObjectKey;
+use crate::operator::store::{api, watch_config};
 use crate::operator::workqueue;
 
 type Object = DeserializeGuard<Etcd>;

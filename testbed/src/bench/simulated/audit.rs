@@ -8,7 +8,7 @@ use std::path::Path;
 use jiff::Timestamp;
 use serde::Deserialize;
 
-use super::BenchError;
+use super::FleetError;
 
 /// The user agent of all that is simulated.
 pub(super) const SIMULATION: &str = "simulation";
@@ -85,8 +85,8 @@ pub(crate) struct Audit {
 }
 
 impl Audit {
-    pub(super) fn open(path: &Path) -> Result<Self, BenchError> {
-        let file = File::open(path).map_err(|it| BenchError::Io("the audit log", it))?;
+    pub(super) fn open(path: &Path) -> Result<Self, FleetError> {
+        let file = File::open(path).map_err(|it| FleetError::Io("the audit log", it))?;
         Ok(Self {
             file: BufReader::new(file),
             line: String::new(),
@@ -94,11 +94,11 @@ impl Audit {
     }
 
     /// Those since it was last asked.
-    pub(in crate::bench) async fn take(&mut self) -> Result<Requests, BenchError> {
+    pub(in crate::bench) async fn take(&mut self) -> Result<Requests, FleetError> {
         let mut requests = Requests::default();
         loop {
             let read = self.file.read_line(&mut self.line);
-            read.map_err(|it| BenchError::Io("the audit log", it))?;
+            read.map_err(|it| FleetError::Io("the audit log", it))?;
             if !self.line.ends_with('\n') {
                 return Ok(requests);
             }

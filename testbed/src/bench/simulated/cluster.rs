@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use druid_core::etcd::version::{Minor, Version};
 use druid_core::operator::etcds::BASE;
 
-use super::BenchError;
-use super::etcds::Shape;
+use super::FleetError;
+use super::etcds::FleetSize;
 
 /// How often a leader asks the others for their versions.
 const VERSION_CHECK: Duration = Duration::from_secs(4);
@@ -72,7 +72,7 @@ impl Cluster {
 /// All of them.
 #[derive(Debug)]
 pub(crate) struct Clusters {
-    pub(super) shape: Shape,
+    pub(super) size: FleetSize,
     all: Vec<Mutex<Cluster>>,
     bad_image: AtomicBool,
     /// The first thing that went wrong.
@@ -80,7 +80,7 @@ pub(crate) struct Clusters {
 }
 
 impl Clusters {
-    pub(super) fn new(shape: Shape) -> Self {
+    pub(super) fn new(size: FleetSize) -> Self {
         let member = Member {
             version: BASE,
             up: false,
@@ -88,7 +88,7 @@ impl Clusters {
         };
         let cluster = |number| Cluster {
             number,
-            members: vec![member.clone(); shape.members],
+            members: vec![member.clone(); size.members],
             leader: 0,
             term: 2,
             revision: 100,
@@ -99,8 +99,8 @@ impl Clusters {
             restarts: None,
         };
         Self {
-            shape,
-            all: (0..shape.etcds).map(cluster).map(Mutex::new).collect(),
+            size,
+            all: (0..size.etcds).map(cluster).map(Mutex::new).collect(),
             bad_image: AtomicBool::new(false),
             broken: OnceLock::new(),
         }
@@ -121,9 +121,9 @@ impl Clusters {
     }
 
     /// An error if a promise was broken, or the simulation itself has failed.
-    pub(in crate::bench) fn check(&self) -> Result<(), BenchError> {
+    pub(in crate::bench) fn check(&self) -> Result<(), FleetError> {
         let broken = self.broken.get().cloned();
-        broken.map_or(Ok(()), |it| Err(BenchError::Broken(it)))
+        broken.map_or(Ok(()), |it| Err(FleetError::Broken(it)))
     }
 
     pub(super) fn stop(&self, member: MemberRef) {

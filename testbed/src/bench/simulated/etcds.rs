@@ -15,7 +15,7 @@ use kube::runtime::watcher::{self, watcher};
 use kube::{Client, ResourceExt as _};
 use serde_json::{Value, json};
 
-use super::{AT_ONCE, BenchError, Clusters};
+use super::{AT_ONCE, Clusters, FleetError};
 
 /// So many share a namespace.
 const PER_NAMESPACE: usize = 10;
@@ -26,12 +26,12 @@ const NEWS: Duration = Duration::from_secs(30);
 
 /// How many Etcds there are, and how many members each has.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Shape {
+pub(crate) struct FleetSize {
     pub(crate) etcds: usize,
     pub(crate) members: usize,
 }
 
-impl Shape {
+impl FleetSize {
     /// The waves of a rollout, which the label `wave` names: one in a hundred, nine more, and the rest.
     pub(crate) fn waves(self) -> [(&'static str, Range<usize>); 3] {
         let canaries = self.etcds.div_ceil(100);
@@ -83,22 +83,22 @@ impl Reported {
 /// All of them, by number.
 pub(crate) struct Etcds {
     client: Client,
-    pub(crate) shape: Shape,
+    pub(crate) size: FleetSize,
     reported: Arc<Mutex<Vec<Reported>>>,
 }
 
 impl Etcds {
     /// Makes their namespaces, and begins to watch.
-    pub(super) async fn watch(client: Client, shape: Shape) -> Result<Self, BenchError> {
+    pub(super) async fn watch(client: Client, size: FleetSize) -> Result<Self, FleetError> {
         let namespaces: &Api<Namespace> = &Api::all(client.clone());
-        each((0..shape.etcds).step_by(PER_NAMESPACE), async |number| {
+        each((0..size.etcds).step_by(PER_NAMESPACE), async |number| {
             let mut object = Namespace::default();
             object.metadata.name = Some(namespace(number));
             namespaces.create(&PostParams::default(), &object).await?;
             Ok(())
         })
         .await?;
-        let reported = Arc::new(Mutex::new(vec![Reported::default(); shape.etcds]));
+        let reported = Arc::new(Mutex::new(vec![Reported::default(); size.etcds]));
         let all = Arc::clone(&reported);
         let events = watcher(Api::<Etcd>::all(client.clone()), watcher::Config::default());
         let changed = events.default_backoff().applied_objects();
@@ -111,20 +111,20 @@ impl Etcds {
         }));
         Ok(Self {
             client,
-            shape,
+            size,
             reported,
         })
     }
 
-    pub(in crate::bench) fn object(&self, number: usize) -> Result<Etcd, BenchError> {
+    pub(in crate::bench) fn object(&self, number: usize) -> Result<Etcd, FleetError> {
         let name = format!("e{number}");
         let spec: EtcdSpec = serde_json::from_value(json!({
-            "replicas": self.shape.members, "labels": { "app": "bench" }, "etcd": {},
+            "replicas": self.size.members, "labels": { "app": "bench" }, "etcd": {},
             "backup": { "store": { "provider": "Local", "container": "backups", "prefix": name } },
         }))?;
         let mut etcd = Etcd::new(&name, spec);
         etcd.metadata.namespace = Some(namespace(number));
-        let waves = self.shape.waves().into_iter();
+        let waves = self.size.waves().into_iter();
         let its = waves.filter(|(_, all)| all.contains(&number));
         let label = its.map(|(wave, _)| ("wave".to_owned(), wave.to_owned()));
         etcd.labels_mut().extend(label);
@@ -135,7 +135,7 @@ impl Etcds {
         Api::namespaced(self.client.clone(), &namespace(number))
     }
 
-    pub(in crate::bench) async fn create(&self, which: Range<usize>) -> Result<(), BenchError> {
+    pub(in crate::bench) async fn create(&self, which: Range<usize>) -> Result<(), FleetError> {
         each(which, async |number| {
             let (api, etcd) = (self.api(number), self.object(number)?);
             api.create(&PostParams::default(), &etcd).await?;
@@ -149,7 +149,7 @@ impl Etcds {
         &self,
         which: impl IntoIterator<Item = usize>,
         patch: &Value,
-    ) -> Result<(), BenchError> {
+    ) -> Result<(), FleetError> {
         each(which, async |number| {
             let (name, params) = (format!("e{number}"), PatchParams::default());
             let api = self.api(number);
@@ -171,7 +171,7 @@ impl Etcds {
         clusters: &Clusters,
         (all, what): (usize, &'static str),
         holds: impl Fn(usize, &Reported) -> bool,
-    ) -> Result<(), BenchError> {
+    ) -> Result<(), FleetError> {
         let began = Instant::now();
         let (mut most, mut moved, mut told) = (0, began, began);
         loop {
@@ -188,7 +188,7 @@ impl Etcds {
                 (most, moved) = (done, Instant::now());
             } else if moved.elapsed() > STALLED {
                 let seconds = STALLED.as_secs();
-                return Err(BenchError::Stalled {
+                return Err(FleetError::Stalled {
                     what,
                     done,
                     all,
@@ -202,8 +202,8 @@ impl Etcds {
 
 async fn each(
     numbers: impl IntoIterator<Item = usize>,
-    work: impl AsyncFn(usize) -> Result<(), BenchError>,
-) -> Result<(), BenchError> {
+    work: impl AsyncFn(usize) -> Result<(), FleetError>,
+) -> Result<(), FleetError> {
     let all = stream::iter(numbers).map(Ok);
     all.try_for_each_concurrent(AT_ONCE, |it| work(it)).await
 }

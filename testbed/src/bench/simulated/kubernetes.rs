@@ -10,7 +10,7 @@ use druid_core::api::names;
 use druid_core::etcd::version::Version;
 use druid_core::operator::etcds::{BASE, NEXT};
 use druid_core::operator::images::ImageVector;
-use druid_core::operator::render::Release;
+use druid_core::operator::render::{IMAGE_CHECK, Release};
 use futures_util::StreamExt as _;
 use http::Method;
 use kube::Client;
@@ -23,7 +23,7 @@ use tokio::sync::{Semaphore, mpsc};
 use super::cluster::{Clusters, MemberRef};
 use super::etcds::number;
 use super::objects::Objects;
-use super::{AT_ONCE, BenchError, leases, network};
+use super::{AT_ONCE, FleetError, leases, network};
 
 /// For so long etcd is away when its container is restarted.
 const RESTART: Duration = Duration::from_millis(500);
@@ -36,7 +36,7 @@ pub(super) fn start(client: &Client, clusters: &Arc<Clusters>) {
     let permits = Arc::new(Semaphore::new(2 * AT_ONCE));
     let next = ImageVector::default().images(Release::Next);
     let next_image: Arc<str> = next.map(|it| it.etcd).unwrap_or_default().into();
-    let tasks = (0..clusters.shape.etcds).map(|etcd| {
+    let tasks = (0..clusters.size.etcds).map(|etcd| {
         let (sender, changes) = mpsc::unbounded_channel();
         let controller = Controller {
             api: Objects::of(client, etcd, &permits),
@@ -52,7 +52,7 @@ pub(super) fn start(client: &Client, clusters: &Arc<Clusters>) {
     });
     let tasks: Arc<[_]> = tasks.collect();
     let ours = format!("{}={}", names::MANAGED_BY, names::MANAGER);
-    let checks = format!("{}=etcd-image-check", names::COMPONENT);
+    let checks = format!("{}={IMAGE_CHECK}", names::COMPONENT);
     for (group, kind, labels) in [
         ("apps", "StatefulSet", &ours),
         ("", "Pod", &ours),
@@ -132,7 +132,7 @@ impl Controller {
         }
     }
 
-    async fn stateful_set(&mut self, object: &DynamicObject) -> Result<(), BenchError> {
+    async fn stateful_set(&mut self, object: &DynamicObject) -> Result<(), FleetError> {
         let generation = object.metadata.generation;
         if self.set.as_ref().map(|it| it.generation) >= Some(generation) {
             return Ok(());
@@ -147,7 +147,7 @@ impl Controller {
         let api = &self.api;
         api.send(Method::POST, APPS, "controllerrevisions", &kept)
             .await?;
-        let members = self.clusters.shape.members;
+        let members = self.clusters.size.members;
         let status = json!({ "status": {
             "observedGeneration": generation, "replicas": members, "readyReplicas": members,
             "updateRevision": revision,
@@ -169,9 +169,9 @@ impl Controller {
         Ok(())
     }
 
-    async fn create_endpoints(&self) -> Result<(), BenchError> {
+    async fn create_endpoints(&self) -> Result<(), FleetError> {
         let service = format!("e{}-client", self.etcd);
-        let endpoints = (0..self.clusters.shape.members)
+        let endpoints = (0..self.clusters.size.members)
             .map(|it| json!({ "addresses": [network::address(self.member(it))] }));
         let slice = json!({
             "metadata": { "name": service, "labels": { "kubernetes.io/service-name": service } },
@@ -183,7 +183,7 @@ impl Controller {
         Ok(())
     }
 
-    async fn create_pod(&mut self, ordinal: usize) -> Result<(), BenchError> {
+    async fn create_pod(&mut self, ordinal: usize) -> Result<(), FleetError> {
         let Some(set) = &self.set else { return Ok(()) };
         let (owner, name) = (format!("e{}", self.etcd), self.pod_name(ordinal));
         let mut pod: Value = serde_json::from_str(&set.template)?;
@@ -206,8 +206,10 @@ impl Controller {
         };
         self.start(ordinal, known).await?;
         // The operator may make it after the StatefulSet.
+        let mut wait = Duration::from_secs(1);
         while !leases::renew(&self.api, &self.clusters, self.member(ordinal)).await? {
-            tokio::time::sleep(Duration::from_secs(1)).await;
+            tokio::time::sleep(wait).await;
+            wait = (3 * wait).min(Duration::from_secs(30));
         }
         Ok(())
     }
@@ -217,7 +219,7 @@ impl Controller {
     }
 
     /// Starts the containers of a pod, and says in its status what came of it.
-    async fn start(&mut self, ordinal: usize, mut pod: Pod) -> Result<(), BenchError> {
+    async fn start(&mut self, ordinal: usize, mut pod: Pod) -> Result<(), FleetError> {
         let member = self.member(ordinal);
         let up = self.clusters.start(member, self.version(&pod.image));
         let state = if up {
@@ -244,7 +246,7 @@ impl Controller {
         Ok(())
     }
 
-    async fn pod(&mut self, object: &DynamicObject) -> Result<(), BenchError> {
+    async fn pod(&mut self, object: &DynamicObject) -> Result<(), FleetError> {
         let metadata = &object.metadata;
         let mut known = self.pods.iter();
         let known = known.find(|(_, it)| it.uid.as_str() == metadata.uid.as_deref());
@@ -277,7 +279,7 @@ impl Controller {
         Ok(())
     }
 
-    async fn mount_config(&self, ordinal: usize) -> Result<(), BenchError> {
+    async fn mount_config(&self, ordinal: usize) -> Result<(), FleetError> {
         let path = format!("configmaps/e{}-config", self.etcd);
         let map = self.api.send(Method::GET, CORE, &path, &json!({})).await?;
         let file = map["data"]["etcd.conf.yaml"].as_str().unwrap_or_default();
@@ -286,7 +288,7 @@ impl Controller {
     }
 
     /// Runs a Job that checks images.
-    async fn job(&mut self, object: &DynamicObject) -> Result<(), BenchError> {
+    async fn job(&mut self, object: &DynamicObject) -> Result<(), FleetError> {
         let (name, uid) = (&object.metadata.name, &object.metadata.uid);
         if self.jobs.contains(uid) {
             return Ok(());

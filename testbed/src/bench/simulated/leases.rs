@@ -11,7 +11,8 @@ use tokio::sync::Semaphore;
 use super::cluster::{Clusters, MemberRef};
 use super::etcd::member_id;
 use super::objects::Objects;
-use super::{AT_ONCE, BenchError, now};
+use super::{AT_ONCE, FleetError};
+use crate::demo::now;
 
 /// Those of all members.
 pub(crate) struct Leases {
@@ -30,9 +31,9 @@ impl Leases {
     /// Renews that of every member that is up, once.
     pub(crate) async fn renew(&self) {
         let (permits, clusters) = (&Arc::new(Semaphore::new(AT_ONCE)), &self.clusters);
-        let shape = clusters.shape;
-        let members = (0..shape.etcds)
-            .flat_map(|etcd| (0..shape.members).map(move |ordinal| MemberRef { etcd, ordinal }));
+        let size = clusters.size;
+        let members = (0..size.etcds)
+            .flat_map(|etcd| (0..size.members).map(move |ordinal| MemberRef { etcd, ordinal }));
         let members = members.filter(|it| clusters.get(it.etcd).members[it.ordinal].up);
         let each = |member: MemberRef| async move {
             let api = Objects::of(&self.client, member.etcd, permits);
@@ -50,7 +51,7 @@ pub(super) async fn renew(
     api: &Objects,
     clusters: &Clusters,
     MemberRef { etcd, ordinal }: MemberRef,
-) -> Result<bool, BenchError> {
+) -> Result<bool, FleetError> {
     let leads = clusters.get(etcd).leader == ordinal;
     let role = if leads { "Leader" } else { "Member" };
     let (id, cluster) = (member_id(etcd, ordinal), member_id(etcd, 0));

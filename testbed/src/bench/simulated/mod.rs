@@ -25,7 +25,7 @@ use xtask::command::{self, CommandError};
 
 pub(super) use self::audit::{Audit, Requests};
 pub(super) use self::cluster::Clusters;
-pub(super) use self::etcds::{Etcds, Reported, Shape};
+pub(super) use self::etcds::{Etcds, FleetSize, Reported};
 pub(super) use self::leases::Leases;
 use super::process::Process;
 
@@ -34,7 +34,7 @@ const AT_ONCE: usize = 16;
 
 /// Why it could not be measured.
 #[derive(Debug, Error)]
-pub(super) enum BenchError {
+pub(super) enum FleetError {
     #[error("{0}: {1}")]
     Io(&'static str, std::io::Error),
     #[error("no network namespace can be made ({0}): run this as root")]
@@ -74,25 +74,25 @@ impl Bench {
     /// Sets it up, and takes it down after `work`. The calling thread stays in that network.
     pub(super) fn run<T>(
         druid: &Path,
-        shape: Shape,
-        work: impl AsyncFnOnce(&mut Self) -> Result<T, BenchError>,
-    ) -> Result<T, BenchError> {
+        size: FleetSize,
+        work: impl AsyncFnOnce(&mut Self) -> Result<T, FleetError>,
+    ) -> Result<T, FleetError> {
         // Nothing can be fetched from the network that follows.
         ControlPlane::fetch()?;
         network::enter()?;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
-            .map_err(|it| BenchError::Io("the runtime", it))?;
+            .map_err(|it| FleetError::Io("the runtime", it))?;
         let dir = tempfile::Builder::new().prefix("druid-bench-").tempdir();
-        let dir = dir.map_err(|it| BenchError::Io("a temporary directory", it))?;
+        let dir = dir.map_err(|it| FleetError::Io("a temporary directory", it))?;
         let control_plane = ControlPlane::start(dir.path())?;
         define_resources(druid, &control_plane)?;
         runtime.block_on(async {
             let client = client(&control_plane).await?;
             let mut bench = Self {
-                etcds: Etcds::watch(client.clone(), shape).await?,
-                clusters: Arc::new(Clusters::new(shape)),
+                etcds: Etcds::watch(client.clone(), size).await?,
+                clusters: Arc::new(Clusters::new(size)),
                 audit: Audit::open(&control_plane.layout().audit_log())?,
                 client,
                 control_plane,
@@ -103,7 +103,7 @@ impl Bench {
     }
 
     /// From now on a `StatefulSet` gets its pods, and their members answer.
-    pub(super) fn start_nodes(&self) -> Result<(), BenchError> {
+    pub(super) fn start_nodes(&self) -> Result<(), FleetError> {
         network::serve(etcd::PORT, Arc::clone(&self.clusters), etcd::answer)?;
         network::serve(sidecar::PORT, Arc::clone(&self.clusters), sidecar::answer)?;
         kubernetes::start(&self.client, &self.clusters);
@@ -120,7 +120,7 @@ impl Bench {
         &self,
         mut druid: Command,
         mut config: Value,
-    ) -> Result<Process, BenchError> {
+    ) -> Result<Process, FleetError> {
         config["apiVersion"] = json!("config.druid.gardener.cloud/v1alpha1");
         config["kind"] = json!("OperatorConfiguration");
         config["clientConnection"] = json!({ "qps": -1 });
@@ -129,7 +129,7 @@ impl Bench {
         config["controllers"]["etcd"]["enableEtcdSpecAutoReconcile"] = json!(true);
         let path = self.dir.join("operator.yaml");
         std::fs::write(&path, config.to_string())
-            .map_err(|it| BenchError::Io("the operator's configuration", it))?;
+            .map_err(|it| FleetError::Io("the operator's configuration", it))?;
         if std::env::var_os("DRUID_BENCH_LOG").is_none() {
             druid.stderr(Stdio::null());
         }
@@ -145,7 +145,7 @@ impl Bench {
     }
 }
 
-async fn client(on: &ControlPlane) -> Result<Client, BenchError> {
+async fn client(on: &ControlPlane) -> Result<Client, FleetError> {
     let file = Kubeconfig::read_from(on.layout().kubeconfig())?;
     let mut config = Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
     let name = HeaderValue::from_static(audit::SIMULATION);
@@ -153,7 +153,7 @@ async fn client(on: &ControlPlane) -> Result<Client, BenchError> {
     Ok(Client::try_from(config)?)
 }
 
-fn define_resources(druid: &Path, on: &ControlPlane) -> Result<(), BenchError> {
+fn define_resources(druid: &Path, on: &ControlPlane) -> Result<(), FleetError> {
     let definitions = command::output(Command::new(druid).arg("crds"))?;
     command::feed(
         on.kubectl().args(["apply", "--server-side", "-f", "-"]),
@@ -163,12 +163,4 @@ fn define_resources(druid: &Path, on: &ControlPlane) -> Result<(), BenchError> {
     wait.args(["wait", "--for=condition=Established", "crd", "--all"]);
     command::output(wait.arg("--timeout=60s"))?;
     Ok(())
-}
-
-#[expect(
-    clippy::disallowed_methods,
-    reason = "it plays programs that read the clock"
-)]
-fn now() -> jiff::Timestamp {
-    jiff::Timestamp::now()
 }

@@ -18,7 +18,7 @@ use nix::sched::{CloneFlags, unshare};
 use tokio::net::{TcpSocket, TcpStream};
 use xtask::command;
 
-use super::BenchError;
+use super::FleetError;
 use super::cluster::{Cluster, Clusters, MemberRef};
 
 /// The first address of `172.16.0.0/12`.
@@ -31,8 +31,8 @@ pub(super) type Body = UnsyncBoxBody<Bytes, std::convert::Infallible>;
 pub(super) type Handler = fn(&mut Cluster, usize, &Request<Bytes>) -> Response<Body>;
 
 /// Moves the calling thread, and whatever it starts, there.
-pub(super) fn enter() -> Result<(), BenchError> {
-    unshare(CloneFlags::CLONE_NEWNET).map_err(BenchError::Namespace)?;
+pub(super) fn enter() -> Result<(), FleetError> {
+    unshare(CloneFlags::CLONE_NEWNET).map_err(FleetError::Namespace)?;
     for line in ["link set lo up", "route add local 172.16.0.0/12 dev lo"] {
         command::output(Command::new("ip").args(line.split(' ')))?;
     }
@@ -60,13 +60,13 @@ pub(super) fn serve(
     port: u16,
     clusters: Arc<Clusters>,
     handler: Handler,
-) -> Result<(), BenchError> {
+) -> Result<(), FleetError> {
     let listener = TcpSocket::new_v4()
         .and_then(|socket| {
             socket.bind((Ipv4Addr::UNSPECIFIED, port).into())?;
             socket.listen(4096)
         })
-        .map_err(|it| BenchError::Io("a port of the members", it))?;
+        .map_err(|it| FleetError::Io("a port of the members", it))?;
     tokio::spawn(async move {
         loop {
             match listener.accept().await {

@@ -8,7 +8,7 @@ use kube::Client;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
-use super::BenchError;
+use super::FleetError;
 use super::etcds::namespace;
 
 /// The objects in the namespace of an Etcd.
@@ -35,7 +35,7 @@ impl Objects {
         group: &str,
         path: &str,
         body: &Value,
-    ) -> Result<Value, BenchError> {
+    ) -> Result<Value, FleetError> {
         let kind = match method {
             Method::PATCH => "application/merge-patch+json",
             _ => "application/json",

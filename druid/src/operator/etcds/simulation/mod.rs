@@ -31,7 +31,7 @@ pub(super) use self::connection::secrets;
 use super::network::Network;
 use super::{Context, Settings, reconcile};
 use crate::clock::SIMULATED;
-use crate::operator::store::ObjectKey;
+use crate::operator::object_key::ObjectKey;
 use crate::operator::workqueue::{self, BACKOFF, Next};
 
 /// The Etcds, with their members. Of upgrades one may be under way at once.
