@@ -1,7 +1,7 @@
 //! `cargo xtask bench fleet`: a fleet is upgraded in waves, first with an image that is bad, then with a good one.
 #![expect(clippy::print_stdout, reason = "what a developer command says")]
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
@@ -9,8 +9,8 @@ use druid_core::api::names;
 use druid_core::operator::etcds::{BASE, NEXT};
 use druid_core::upgrade::ShownPhase;
 use serde_json::{Value, json};
-use xtask::command::{Profile, build_druid};
 
+use super::Measured;
 use super::process::Process;
 use super::simulated::{Bench, FleetError, FleetSize, Reported, Requests};
 
@@ -29,9 +29,8 @@ pub(crate) struct Fleet {
     /// How long the operator is watched while it has to do nothing, seconds
     #[arg(long, default_value_t = 60, value_name = "SECONDS")]
     idle: u64,
-    /// The program to measure; a release build of this checkout if left out
-    #[arg(long, value_name = "FILE")]
-    druid: Option<PathBuf>,
+    #[command(flatten)]
+    druid: Measured,
 }
 
 /// So many canaries are upgraded at once.
@@ -40,10 +39,7 @@ const CANARIES: usize = 2;
 const BATCH: usize = 50;
 
 pub(crate) fn run(options: &Fleet) -> Result<ExitCode, Box<dyn std::error::Error>> {
-    let druid = match &options.druid {
-        Some(druid) => druid.clone(),
-        None => build_druid(Profile::Release)?,
-    };
+    let druid = options.druid.program()?;
     let size = FleetSize {
         etcds: options.etcds.try_into()?,
         members: options.members,

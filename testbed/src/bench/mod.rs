@@ -8,7 +8,25 @@ mod process;
 mod simulated;
 pub(crate) mod upgrade;
 
+use std::path::PathBuf;
+
 use clap::builder::RangedU64ValueParser;
+use xtask::command::{CommandError, Profile, build_druid};
+
+/// Which `druid` is measured.
+#[derive(clap::Args)]
+struct Measured {
+    /// The program to measure; a release build of this checkout if left out
+    #[arg(long, value_name = "FILE")]
+    druid: Option<PathBuf>,
+}
+
+impl Measured {
+    fn program(&self) -> Result<PathBuf, CommandError> {
+        let named = self.druid.clone();
+        named.map_or_else(|| build_druid(Profile::Release), Ok)
+    }
+}
 
 /// How many members a simulated Etcd can have.
 fn members() -> RangedU64ValueParser<usize> {

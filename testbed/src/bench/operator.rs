@@ -6,8 +6,9 @@ use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use xtask::command::{self, Profile, build_druid};
+use xtask::command;
 
+use super::Measured;
 use super::process::Process;
 use super::simulated::{Bench, FleetError, FleetSize};
 
@@ -26,13 +27,15 @@ pub(crate) struct Operator {
     /// How long the operator is watched while nothing happens, seconds
     #[arg(long, default_value_t = 60, value_name = "SECONDS")]
     idle: u32,
+    #[command(flatten)]
+    druid: Measured,
 }
 
 /// How often members renew their leases.
 const RENEWED: Duration = Duration::from_secs(10);
 
 pub(crate) fn run(options: &Operator) -> Result<ExitCode, Box<dyn std::error::Error>> {
-    let druid = build_druid(Profile::Release)?;
+    let druid = options.druid.program()?;
     let size = FleetSize {
         etcds: options.etcds,
         members: options.members,

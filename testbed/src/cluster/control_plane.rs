@@ -185,6 +185,8 @@ impl Plan {
             "--authorization-mode=Node,RBAC".to_owned(),
             "--allow-privileged".to_owned(),
             "--profiling=false".to_owned(),
+            // For a metric, it would read all objects from etcd every five minutes.
+            "--feature-gates=DetectCacheInconsistency=false".to_owned(),
             flag("--audit-policy-file", &files.audit_policy())?,
             flag("--audit-log-path", &files.audit_log())?,
             // In MB. Requests are counted in it, so it is not to be cut.

@@ -64,7 +64,8 @@ impl Apis {
         K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
         K: Clone + std::fmt::Debug + DeserializeOwned,
     {
-        within(what, self.of::<K>(namespace).get_opt(name)).await
+        let found = within(what, self.of::<K>(namespace).get_opt(name)).await?;
+        Ok(found.map(without_managed_fields))
     }
 
     /// The Etcd as it is now; `None` if there is none.
@@ -72,8 +73,7 @@ impl Apis {
         &self,
         key: &ObjectKey,
     ) -> Result<Option<DeserializeGuard<Etcd>>, ApiError> {
-        let api = self.of::<DeserializeGuard<Etcd>>(&key.namespace);
-        within("get the Etcd", api.get_opt(&key.name)).await
+        self.get("get the Etcd", &key.namespace, &key.name).await
     }
 
     pub(super) async fn stateful_set(
@@ -148,7 +148,8 @@ impl Apis {
         let labels: Vec<_> = labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
         let params = ListParams::default().labels(&labels.join(","));
         let api = self.of::<K>(&etcd.namespace);
-        Ok(within(what, api.list(&params)).await?.items)
+        let found = within(what, api.list(&params)).await?;
+        Ok(found.into_iter().map(without_managed_fields).collect())
     }
 
     /// The addresses behind a Service that take traffic.
@@ -356,7 +357,8 @@ impl Apis {
         let api = self.of::<Etcd>(&etcd.namespace().unwrap_or_default());
         let (name, params) = (etcd.name_any(), PatchParams::default());
         let patch = Patch::Merge(&patch);
-        within("write the status", api.patch_status(&name, &params, &patch)).await
+        let written = within("write the status", api.patch_status(&name, &params, &patch)).await;
+        written.map(without_managed_fields)
     }
 
     /// Writes finalizers and annotations, if the Etcd is as it was seen. `null` removes.
@@ -374,6 +376,7 @@ impl Apis {
             api.patch(&name, &params, &Patch::Merge(&patch)),
         )
         .await
+        .map(without_managed_fields)
     }
 
     /// Publishes an Event. A failure changes nothing.
@@ -401,6 +404,13 @@ impl Apis {
         };
         self.reports.publish(published, &etcd.object_ref(&())).await;
     }
+}
+
+/// They take most of the memory of a parsed object, and the allocator keeps what all reconciles have once held
+/// together. Only the comparison with what is rendered reads them.
+fn without_managed_fields<K: Resource>(mut object: K) -> K {
+    object.meta_mut().managed_fields = None;
+    object
 }
 
 /// How an Event that warns, or does not, is called.

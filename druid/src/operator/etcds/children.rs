@@ -175,15 +175,16 @@ pub(super) async fn one(apis: &Apis, etcd: &Identity, child: &Child) -> Option<F
         Ok(there) => there,
         Err(error) => return failure(Code::Get(*component), error.to_string()),
     };
+    let uid = there.as_ref().and_then(DynamicObject::uid);
     let (mut first, mut rendered) = (None, rendered.clone());
-    if let Some(there) = &there {
+    if let Some(there) = there {
         if let Err(foreign) = is_its_own(&there.metadata, etcd) {
             return failure(Code::Sync(*component), foreign.to_string());
         }
         if there.metadata.deletion_timestamp.is_some() {
             return failure(Code::Sync(*component), "it is being deleted".to_owned());
         }
-        match drift(rendered, there) {
+        match drift(rendered, &there) {
             Ok(Drift { differences, .. }) if differences.is_empty() => return None,
             Ok(Drift {
                 there,
@@ -210,8 +211,10 @@ pub(super) async fn one(apis: &Apis, etcd: &Identity, child: &Child) -> Option<F
     {
         return failure(Code::Sync(*component), error.to_string());
     }
-    let uid = there.as_ref().and_then(|it| it.metadata.uid.as_deref());
-    match apis.apply(namespace, kind, name, rendered, uid).await {
+    match apis
+        .apply(namespace, kind, name, rendered, uid.as_deref())
+        .await
+    {
         Ok(()) => None,
         Err(error) => failure(Code::Sync(*component), error.to_string()),
     }
@@ -249,6 +252,7 @@ mod tests {
     use super::*;
     use crate::operator::common_cluster::Cluster;
     use crate::operator::common_kube;
+    use crate::operator::object_key::ObjectKey;
 
     const SPACE: &str = "services-healed";
 
@@ -354,6 +358,14 @@ mod tests {
             assert!(begin(&apis, &etcd, &all).await.is_empty());
             assert!(sync(&apis, &etcd, &all).await.is_empty());
         }
+        // Who manages which field is held in memory only while an object is compared.
+        let key = ObjectKey {
+            namespace: etcd.namespace,
+            name: etcd.name,
+        };
+        let set = apis.stateful_set(&key).await.unwrap().unwrap();
+        let lease = &apis.leases(&key).await.unwrap()[0];
+        assert!(set.managed_fields().is_empty() && lease.managed_fields().is_empty());
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -259,7 +259,10 @@ async fn reconcile_all(context: Arc<Context>, changes: workqueue::Receiver) {
         let (context, leases) = (Arc::clone(&context), Arc::clone(&leases));
         async move {
             let leases = leases.get().filter(|_| !changed);
-            match leases.and_then(|it| requeue::stay_idle(&context, it, &key)) {
+            let idle = leases.and_then(|leases| {
+                requeue::stay_idle(&context, &key, |it| leases.get(it)?.renewed)
+            });
+            match idle {
                 Some(next) => next,
                 None => Box::pin(reconcile::reconcile(&context, &key)).await,
             }

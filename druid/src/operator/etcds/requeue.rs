@@ -14,32 +14,25 @@ use super::members::Clients;
 use super::progress::{Progress, WaitingFor};
 use super::reconcile::Reconcile;
 use super::report::Reported;
-use super::watches::WatchedLease;
 use crate::clock::now;
 use crate::operator::object_key::ObjectKey;
-use crate::operator::store::Store;
 use crate::operator::workqueue::Next;
 
 /// For so long something that has changed is reconciled often.
 const NEWS: SignedDuration = SignedDuration::from_mins(1);
 
 /// When to reconcile again, if the members of an idle Etcd have renewed their Leases and nothing
-/// else is due. This is all that an idle Etcd costs.
+/// else is due. This is all that an idle Etcd costs. `renewed`: when a Lease was, as its watch knows.
 pub(super) fn stay_idle(
     context: &Context,
-    leases: &Store<WatchedLease>,
     key: &ObjectKey,
+    renewed: impl Fn(&ObjectKey) -> Option<Timestamp>,
 ) -> Option<Next> {
     let idle = context.idle(key)?;
     let at = now();
     let mut first = idle.until;
     for name in idle.leases {
-        let lease = leases.get(&ObjectKey {
-            namespace: key.namespace.clone(),
-            name,
-        })?;
-        let old = lease
-            .renewed?
+        let old = renewed(&key.sibling(&name))?
             .checked_add(context.config.thresholds.unknown)
             .ok()?;
         first = Some(first.map_or(old, |first| first.min(old)));

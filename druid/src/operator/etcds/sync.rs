@@ -135,6 +135,7 @@ impl Reconcile<'_> {
             progress.refuse(self.key, problems.0.iter().map(ToString::to_string));
         }
         let all = children::children(&objects)?;
+        drop(objects);
         let held = !progress.failures.is_empty();
         let all: Vec<_> = all
             .into_iter()
@@ -151,6 +152,7 @@ impl Reconcile<'_> {
             let failed = children::sync(apis, etcd, &all).await;
             progress.failures.extend(failed);
         }
+        drop(all);
         if progress.failures.is_empty() {
             self.observed.objects =
                 cluster_objects(&self.context.apis, self.key, &self.desired.spec).await?;

@@ -9,7 +9,7 @@ mod cluster;
 mod connection;
 mod server;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
@@ -29,7 +29,7 @@ use self::cluster::{FakeCluster, Node};
 use self::connection::ApiConnection;
 pub(super) use self::connection::secrets;
 use super::network::Network;
-use super::{Context, Settings, reconcile};
+use super::{Context, Settings, reconcile, requeue};
 use crate::clock::SIMULATED;
 use crate::operator::object_key::ObjectKey;
 use crate::operator::workqueue::{self, BACKOFF, Next};
@@ -150,6 +150,8 @@ struct Operator {
     changes: workqueue::Receiver,
     connection: Arc<ApiConnection>,
     due: BTreeMap<String, Timestamp>,
+    /// Those that a watch has told of since their last reconcile.
+    changed: BTreeSet<String>,
     failures: u32,
 }
 
@@ -196,6 +198,7 @@ impl Operator {
             changes,
             connection,
             due: ETCDS.map(|(etcd, _)| (etcd.to_owned(), now)).into(),
+            changed: BTreeSet::new(),
             failures: 0,
         }
     }
@@ -462,6 +465,7 @@ impl Simulation {
             changed.insert(change.key.name);
         }
         for etcd in changed {
+            self.operator.changed.insert(etcd.clone());
             let at = self.now + SignedDuration::from_millis(20);
             let due = self.operator.due.entry(etcd).or_insert(at);
             *due = at.min(*due);
@@ -477,8 +481,21 @@ impl Simulation {
         self.operator = Operator::start(&self.cluster, self.approved);
     }
 
+    /// What the watch of Leases knows, unless it tells nothing.
+    fn renewed(&self, lease: &ObjectKey) -> Option<Timestamp> {
+        let cluster = self.cluster();
+        let lease = cluster.server.get("leases", &lease.name)?;
+        let renewed = lease["spec"]["renewTime"].as_str()?.parse().ok();
+        renewed.filter(|_| self.now >= self.watch_outage)
+    }
+
     async fn reconcile(&mut self, etcd: &str) {
         self.operator.due.remove(etcd);
+        let (changed, key) = (self.operator.changed.remove(etcd), object_key(etcd));
+        let idle = requeue::stay_idle(&self.operator.context, &key, |it| self.renewed(it));
+        if let Some(next) = idle.filter(|_| !changed) {
+            return self.requeue(etcd, next);
+        }
         *self.reconciles.entry(etcd.to_owned()).or_default() += 1;
         let mut reconciling = self.operator.reconcile(etcd);
         let connection = Arc::clone(&self.operator.connection);
@@ -495,6 +512,10 @@ impl Simulation {
                 return;
             }
         };
+        self.requeue(etcd, next);
+    }
+
+    fn requeue(&mut self, etcd: &str, next: Next) {
         let wait = match next {
             Next::AwaitChange | Next::Gone => return,
             Next::RequeueAfter(wait) => {
