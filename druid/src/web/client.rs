@@ -15,6 +15,7 @@ use hyper_util::client::legacy::Client as Pool;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use rustls::RootCertStore;
+use rustls::client::Resumption;
 use rustls::pki_types::{InvalidDnsNameError, ServerName};
 use thiserror::Error;
 
@@ -129,12 +130,19 @@ impl Trust {
                 .dangerous()
                 .with_custom_certificate_verifier(certificates::trust(&authorities)?)
         };
-        let Some((cert, key)) = &self.pair else {
-            return Ok(config.with_no_client_auth());
+        let mut config = match &self.pair {
+            None => config.with_no_client_auth(),
+            Some((cert, key)) => {
+                let chain = certificates(cert).map_err(pem("the client certificate"))?;
+                let key = certificates::key(key).map_err(pem("the client key"))?;
+                config.with_client_auth_cert(chain, key)?
+            }
         };
-        let chain = certificates(cert).map_err(pem("the client certificate"))?;
-        let key = certificates::key(key).map_err(pem("the client key"))?;
-        Ok(config.with_client_auth_cert(chain, key)?)
+        if authorities.is_empty() {
+            // It would keep room for sessions that there cannot be.
+            config.resumption = Resumption::disabled();
+        }
+        Ok(config)
     }
 }
 

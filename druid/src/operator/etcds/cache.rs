@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 use super::members::Clients;
 use super::write_gap::WriteGap;
 
-/// What is remembered of an Etcd between two reconciles. All of it can be lost.
+/// What is remembered of an Etcd between two reconciles. All of it can be lost. There is one for each Etcd, so what
+/// is large and mostly absent is boxed.
 #[derive(Debug, Default)]
 pub(super) struct ReconcileCache {
     /// Set during a reconcile. If it is set at the beginning of one, the last one ended in the
@@ -20,8 +21,7 @@ pub(super) struct ReconcileCache {
     uid: Option<String>,
     /// Only while a roll moves: each holds connections, and there may be tens of thousands of members.
     pub(super) clients: Clients,
-    /// The record, where it is further than the stored one, and the stored one that it goes on from.
-    pub(super) record: Option<(Option<api::UpgradeRecord>, Record)>,
+    pub(super) record: Option<Box<UnwrittenRecord>>,
     /// The last snapshot that was taken, by the name that the engine gave it. Its task will say nothing else.
     pub(super) taken: Option<(String, api::TaskSnapshot)>,
     /// The last snapshot that was verified, by the name that the engine gave it.
@@ -41,7 +41,7 @@ pub(super) struct ReconcileCache {
     /// Why no member could leave when all data were compared last, and until when they are not compared again.
     pub(super) incomparable: Option<(Timestamp, ScaleInBlocker)>,
     /// Why members could not be restarted when all data were read last.
-    pub(super) refused: Option<Refused>,
+    pub(super) refused: Option<Box<Refused>>,
 }
 
 impl ReconcileCache {
@@ -55,6 +55,14 @@ impl ReconcileCache {
             };
         }
     }
+}
+
+/// The record, where it may be further than the stored one.
+#[derive(Debug)]
+pub(super) struct UnwrittenRecord {
+    /// The stored one that it goes on from.
+    pub(super) base: Option<api::UpgradeRecord>,
+    pub(super) record: Record,
 }
 
 /// Why no member may be restarted. To find out takes a read of all data.
@@ -86,4 +94,13 @@ pub(super) struct Prepared {
     /// By incarnation.
     pub(super) pods: BTreeMap<u64, Patchability>,
     pub(super) since: Timestamp,
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn an_idle_etcd_takes_little_room() {
+        let bytes = size_of::<super::ReconcileCache>();
+        assert!(bytes <= 640, "{bytes}");
+    }
 }

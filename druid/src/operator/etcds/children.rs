@@ -109,6 +109,8 @@ fn stage(component: Component) -> u8 {
 
 /// The stage of the pods.
 const PODS: u8 = 2;
+/// So many requests at once, as in an observation. Each takes a connection to the API server, which then stays.
+const AT_ONCE: usize = 3;
 
 /// Makes all of them what they are rendered to be, the pods only if what they need is there. Returns
 /// what failed.
@@ -128,8 +130,12 @@ where
 {
     for number in 0..=last {
         let these = all.iter().filter(|it| stage(it.component) == number);
-        let failures = join_all(these.map(&each)).await;
-        let failures: Vec<_> = failures.into_iter().flatten().collect();
+        let these: Vec<_> = these.collect();
+        let mut failures = Vec::new();
+        for some in these.chunks(AT_ONCE) {
+            let results = join_all(some.iter().copied().map(&each)).await;
+            failures.extend(results.into_iter().flatten());
+        }
         if !failures.is_empty() {
             return failures;
         }

@@ -148,6 +148,10 @@ pub(super) struct ReachableMembers {
 }
 
 impl Clients {
+    pub(super) fn is_empty(&self) -> bool {
+        self.known.is_empty()
+    }
+
     /// Those of the pods that have an address.
     pub(super) fn of(
         &mut self,

@@ -11,7 +11,7 @@ use super::Context;
 use super::cache::ReconcileCache;
 use super::claims::claims;
 use super::cluster_objects::ClusterObjects;
-use super::members::{Certificates, certificates};
+use super::members::{Certificates, Clients, certificates};
 use crate::etcd::observe::Survey;
 
 /// All of it was read live: watches only say that there is something to see.
@@ -40,7 +40,12 @@ impl ObservedCluster {
         let (apis, namespace) = (&context.apis, &spec.identity.namespace);
         let claims = claims(apis, namespace, &objects).await;
         let certificates = certificates(apis, namespace, objects.pods.values()).await;
-        let reached = cache.clients.of(spec, &objects.pods, &certificates);
+        // Connections take much memory, so only a roll keeps them beyond one survey.
+        let reached = if cache.clients.is_empty() {
+            Clients::default().of(spec, &objects.pods, &certificates)
+        } else {
+            cache.clients.of(spec, &objects.pods, &certificates)
+        };
         if let Some(gap) = &cache.write_gap {
             gap.follow(reached.members.clone());
         }

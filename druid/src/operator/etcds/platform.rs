@@ -11,6 +11,7 @@ use druid_core::operator::ops_task::Cluster;
 use druid_core::operator::status::operation::Component;
 use druid_core::upgrade::{Act, Decision, Needs, Record, SnapshotTask, member_files, shown};
 
+use super::cache::UnwrittenRecord;
 use super::children;
 use super::progress::Progress;
 use super::reconcile::{Reconcile, ReconcileError};
@@ -39,7 +40,10 @@ impl Platform for PodPlatform<'_, '_> {
 
     /// What is lost before the next act is found out again; it is written before every act.
     async fn record(&mut self, record: &Record) -> Result<(), ReconcileError> {
-        self.reconcile.cache.record = Some((self.reconcile.stored(), record.clone()));
+        self.reconcile.cache.record = Some(Box::new(UnwrittenRecord {
+            base: self.reconcile.stored(),
+            record: record.clone(),
+        }));
         Ok(())
     }
 
@@ -139,7 +143,7 @@ impl Reconcile<'_> {
             return Ok(());
         }
         let record = self.cache.record.as_ref();
-        let is_replacing = record.is_some_and(|(_, it)| it.current.is_some());
+        let is_replacing = record.is_some_and(|it| it.record.current.is_some());
         if matches!(act, Act::SetTemplate(_)) && !self.desired.applies && !is_replacing {
             progress.refuse(self.key, [self.unapproved()]);
             return Ok(());

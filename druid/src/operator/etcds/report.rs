@@ -120,8 +120,8 @@ impl Reconcile<'_> {
         self.cache.unwritten = None;
         // The record that was written is what is gone on from.
         let stored = self.stored();
-        if let Some((base, _)) = &mut self.cache.record {
-            *base = stored;
+        if let Some(unwritten) = &mut self.cache.record {
+            unwritten.base = stored;
         }
         let event = progress
             .shown

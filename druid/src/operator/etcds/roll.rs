@@ -259,12 +259,12 @@ impl Reconcile<'_> {
             }
             let seldom = Pace::of(&step) == Pace::Rarely;
             if let Some(wait) = Pace::Rarely.after().filter(|_| seldom) {
-                self.cache.refused = Some(Refused {
+                self.cache.refused = Some(Box::new(Refused {
                     until: now() + wait,
                     want: want.clone(),
                     step: step.clone(),
                     shown: progress.shown.clone(),
-                });
+                }));
             }
             progress.step = Some(step);
             if !again {
@@ -432,10 +432,10 @@ impl Reconcile<'_> {
     /// How far the engine is.
     pub(super) fn current_record(&self) -> Result<Record, String> {
         let stored = self.stored();
-        if let Some((base, record)) = &self.cache.record
-            && *base == stored
+        if let Some(unwritten) = &self.cache.record
+            && unwritten.base == stored
         {
-            return Ok(record.clone());
+            return Ok(unwritten.record.clone());
         }
         match stored {
             Some(stored) => stored
