@@ -17,10 +17,9 @@ pub(crate) fn explore(setup: &Setup) -> Result<usize, String> {
     let start = ModelState::new(setup);
     let mut came_from: HashMap<Key, (Key, Move)> = HashMap::new();
     let mut ends = Terminating::default();
-    let mut queue = VecDeque::from([start.clone()]);
+    let mut queue = VecDeque::from([(key(&start), start.clone())]);
     came_from.insert(key(&start), (key(&start), Move::Start));
-    while let Some(model) = queue.pop_front() {
-        let here = key(&model);
+    while let Some((here, model)) = queue.pop_front() {
         ends.check(&model, setup)
             .map_err(|what| report(setup, &came_from, here, None, &what))?;
         for what in model.moves() {
@@ -30,7 +29,7 @@ pub(crate) fn explore(setup: &Setup) -> Result<usize, String> {
             let there = key(&next);
             if let std::collections::hash_map::Entry::Vacant(new) = came_from.entry(there) {
                 new.insert((here, what));
-                queue.push_back(next);
+                queue.push_back((there, next));
             }
         }
     }
