@@ -1,3 +1,5 @@
+use std::time::{Duration, Instant};
+
 use super::namespace::{TestNamespace, a_while};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -11,6 +13,11 @@ async fn etcds_without_new_snapshots_cost_nothing() {
     let gets = || ns.fixture.requests("get", "/etcds/");
     let before = gets();
     let _operator = ns.operator();
+    // A busy machine takes its time to start it.
+    let began = Instant::now();
+    while gets() - before < 10 && began.elapsed() < Duration::from_secs(30) {
+        a_while().await;
+    }
     a_while().await;
     // One for each of its leases at most.
     assert!((10..=20).contains(&(gets() - before)), "{}", gets());

@@ -235,13 +235,16 @@ impl Fixture {
 
     /// How many requests there were of a verb for what begins so in our namespace.
     pub(in crate::operator) fn requests(&self, verb: &str, what: &str) -> usize {
-        let audit = std::fs::read_to_string(self.cluster.audit_log()).unwrap();
         let begin = format!("/namespaces/{}{what}", self.namespace);
         let of_it = |it: &Value| {
             let uri = it["requestURI"].as_str().unwrap();
             it["verb"] == verb && uri.contains(&begin)
         };
-        let lines = audit.lines().filter_map(|it| serde_json::from_str(it).ok());
+        // Others can read what a request has written before it is logged.
+        std::thread::sleep(Duration::from_millis(250));
+        let audit = std::fs::read_to_string(self.cluster.audit_log()).unwrap();
+        let lines = audit.lines().filter(|it| it.contains(&begin));
+        let lines = lines.filter_map(|it| serde_json::from_str(it).ok());
         lines.filter(of_it).count()
     }
 
