@@ -23,6 +23,7 @@ mod run;
 mod secrets;
 mod settings;
 pub(crate) mod store;
+mod watch;
 mod webhook;
 mod workqueue;
 

@@ -9,8 +9,7 @@ use druid_core::api::names;
 use futures_util::{Stream, StreamExt as _};
 use kube::api::{Api, ObjectMeta};
 use kube::core::NamespaceResourceScope;
-use kube::runtime::WatchStreamExt as _;
-use kube::runtime::watcher::{self, Event, watcher};
+use kube::runtime::watcher::{self, Event};
 use kube::{Client, Resource};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
@@ -52,14 +51,9 @@ impl Namespaces {
         K: Clone + Debug + DeserializeOwned + Send + 'static,
     {
         let watched = self.watched().into_iter();
-        let watch = |it| watcher(api(client, it), config.clone()).default_backoff();
-        watched.map(watch).collect()
+        let of = |it| super::watch::watch(api(client, it), config.clone());
+        watched.map(of).collect()
     }
-}
-
-/// How every kind is watched. A page is parsed at once, so its size bounds the memory that a listing takes.
-pub(crate) fn watch_config() -> watcher::Config {
-    watcher::Config::default().page_size(100)
 }
 
 /// The objects of a kind in a namespace; `None` for all.

@@ -33,6 +33,8 @@ pub(crate) struct Operator {
 
 /// How often members renew their leases.
 const RENEWED: Duration = Duration::from_secs(10);
+/// With fewer reads between two renewals the operator is idle: it only begins its watches anew.
+const QUIET: usize = 50;
 
 pub(crate) fn run(options: &Operator) -> Result<ExitCode, Box<dyn std::error::Error>> {
     let druid = options.druid.program()?;
@@ -41,12 +43,16 @@ pub(crate) fn run(options: &Operator) -> Result<ExitCode, Box<dyn std::error::Er
         members: options.members,
     };
     let rows = Bench::run(&druid, size, async |bench| {
-        let operator = bench.start_operator(Command::new(&druid), without_slots())?;
+        let mut operator = bench.start_operator(Command::new(&druid), without_slots())?;
         let mut rows = create(options, bench).await?;
         bring_up(bench).await?;
         println!("nothing happens from now on");
         tokio::time::sleep(Duration::from_secs(75)).await;
         rows.extend(idle(options, bench, &operator).await?);
+        let ended = operator.terminate();
+        ended.map_err(|it| FleetError::Io("druid operator", it))?;
+        let operator = bench.start_operator(Command::new(&druid), without_slots())?;
+        rows.push(restarted(options, bench, &operator).await?);
         rows.push(waiting(options, bench).await?);
         Ok(rows)
     })?;
@@ -148,17 +154,45 @@ async fn idle(
     let busy = (operator.cpu_seconds() - cpu) / f64::from(seconds);
     let written = bench.audit.take().await?.writes();
     let (etcds, members, renewed) = (options.etcds, options.members, RENEWED.as_secs());
-    let [resident, anonymous, most] =
-        ["VmRSS", "RssAnon", "VmHWM"].map(|it| operator.kib(it) / 1024);
+    let memory = memory(operator);
     Ok([
         format!(
             "| {etcds} idle Etcds of {members} members, leases renewed every {renewed} s: API writes of the operator | {written} in {seconds} s | 0 | 4727 a minute (of 200) |",
         ),
         format!(
-            "| the same: memory (RSS; of it not of a file; most it ever had) | {resident} MiB; {anonymous} MiB; {most} MiB | <= 40 MiB | 77 MB (of 200) |",
+            "| the same: memory (RSS; of it not of a file; most it ever had) | {memory} | <= 40 MiB | 77 MB (of 200) |",
         ),
         format!("| the same: one CPU | {:.1} % | - | - |", 100.0 * busy),
     ])
+}
+
+/// An operator that finds the Etcds lists them and all their objects, which one that saw them made never did.
+async fn restarted(
+    options: &Operator,
+    bench: &mut Bench,
+    operator: &Process,
+) -> Result<String, FleetError> {
+    println!("another operator takes over");
+    let (mut reads, mut writes) = (0, 0);
+    for _ in 0..60 {
+        tokio::time::sleep(RENEWED).await;
+        let requests = bench.audit.take().await?;
+        (reads, writes) = (reads + requests.reads(), writes + requests.writes());
+        if reads >= options.etcds && requests.reads() < QUIET {
+            let memory = memory(operator);
+            return Ok(format!(
+                "| another operator takes over, until it is idle: API writes; memory | {writes}; {memory} | 0; <= 40 MiB | - |"
+            ));
+        }
+    }
+    let what = "an operator that has taken over does not become idle";
+    Err(FleetError::Broken(what.to_owned()))
+}
+
+fn memory(operator: &Process) -> String {
+    let [resident, anonymous, most] =
+        ["VmRSS", "RssAnon", "VmHWM"].map(|it| operator.kib(it).div_ceil(1024));
+    format!("{resident} MiB; {anonymous} MiB; {most} MiB")
 }
 
 /// Asks all for an upgrade, and counts what the operator reads while they wait for a slot.

@@ -9,7 +9,8 @@ use kube::Client;
 use kube::runtime::watcher;
 
 use crate::operator::object_key::ObjectKey;
-use crate::operator::store::{CachedObject, Namespaces, Store, listen, part_of, watch_config};
+use crate::operator::store::{CachedObject, Namespaces, Store, listen, part_of};
+use crate::operator::watch::watch_config;
 use crate::operator::workqueue;
 
 /// The caches of both.

@@ -8,7 +8,8 @@ use kube::{Client, Resource as _};
 
 use super::Object;
 use crate::operator::object_key::ObjectKey;
-use crate::operator::store::{CachedObject, Namespaces, listen, part_of, watch_config};
+use crate::operator::store::{CachedObject, Namespaces, listen, part_of};
+use crate::operator::watch::watch_config;
 use crate::operator::workqueue;
 
 /// Starts them. `queue`: is sent the tasks that have changed.

@@ -22,6 +22,7 @@ use serde_json::{Value, json};
 use crate::operator::events::EventRecorder;
 use crate::operator::object_key::ObjectKey;
 use crate::operator::request::{ApiError, gone_is_fine, within};
+use crate::operator::watch::without_managed_fields;
 
 /// Who owns the fields that are applied.
 pub(super) const MANAGER: &str = "druid";
@@ -404,13 +405,6 @@ impl Apis {
         };
         self.reports.publish(published, &etcd.object_ref(&())).await;
     }
-}
-
-/// They take most of the memory of a parsed object, and the allocator keeps what all reconciles have once held
-/// together. Only the comparison with what is rendered reads them.
-fn without_managed_fields<K: Resource>(mut object: K) -> K {
-    object.meta_mut().managed_fields = None;
-    object
 }
 
 /// How an Event that warns, or does not, is called.

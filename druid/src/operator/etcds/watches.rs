@@ -17,15 +17,17 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 use kube::api::{Api, ApiResource, DynamicObject};
 use kube::core::DeserializeGuard;
-use kube::runtime::WatchStreamExt as _;
-use kube::runtime::watcher::{Event, watcher};
 use kube::{Resource as _, ResourceExt as _};
 use serde_json::Value;
 
 use super::Context;
 use crate::operator::object_key::ObjectKey;
-use crate::operator::store::{CachedObject, Store, listen, part_of, watch_config};
+use crate::operator::store::{CachedObject, Store, listen, part_of};
+use crate::operator::watch::{Trimmed, map_event, watch, watch_config};
 use crate::operator::workqueue::{self, Urgency};
+
+/// So many objects are listed at once that are parsed into mere JSON, which takes several times the memory.
+const UNTYPED_PAGE: u32 = 50;
 
 /// Watches Etcds, and returns their cache.
 pub(super) fn watch_etcds(context: &Arc<Context>) -> Store<WatchedEtcd> {
@@ -37,7 +39,7 @@ pub(super) fn watch_etcds(context: &Arc<Context>) -> Store<WatchedEtcd> {
         let entry = move |etcd: &DeserializeGuard<Etcd>| {
             Some(context.rollout.as_ref()?.entry(etcd.0.as_ref().ok()?))
         };
-        events.map_ok(move |event| zip_event(event, &entry))
+        events.map_ok(move |event| map_event(event, |it| (entry(&it), it)))
     });
     listen(watches, &context.queue)
 }
@@ -61,11 +63,11 @@ pub(super) fn watch_children(context: &Arc<Context>) -> Store<WatchedLease> {
         let watched = namespaces.watched().into_iter();
         let apis = watched.map(|it| match it {
             Some(namespace) => {
-                Api::<DynamicObject>::namespaced_with(client.clone(), namespace, &kind)
+                Api::<Trimmed<DynamicObject>>::namespaced_with(client.clone(), namespace, &kind)
             }
             None => Api::all_with(client.clone(), &kind),
         });
-        let events = apis.map(|it| watcher(it, labelled.clone()).default_backoff());
+        let events = apis.map(|it| watch(it, labelled.clone().page_size(UNTYPED_PAGE)));
         // Every reconcile reads these two itself.
         let is_read = ["StatefulSet", "Pod"].contains(&kind.kind.as_str());
         drop(listen::<WatchedChild, _>(
@@ -79,20 +81,9 @@ pub(super) fn watch_children(context: &Arc<Context>) -> Store<WatchedLease> {
     ));
     let unknown = context.config.thresholds.unknown;
     let leases = namespaces.watch::<Lease>(client, &labelled).into_iter();
-    let leases = leases.map(|events| events.map_ok(move |event| zip_event(event, |_| unknown)));
+    let leases =
+        leases.map(|events| events.map_ok(move |event| map_event(event, |it| (unknown, it))));
     listen(leases, drifted)
-}
-
-/// Puts something beside the object of an event.
-fn zip_event<K, T>(event: Event<K>, of: impl Fn(&K) -> T) -> Event<(T, K)> {
-    let zip = |object| (of(&object), object);
-    match event {
-        Event::Init => Event::Init,
-        Event::InitApply(object) => Event::InitApply(zip(object)),
-        Event::InitDone => Event::InitDone,
-        Event::Apply(object) => Event::Apply(zip(object)),
-        Event::Delete(object) => Event::Delete(zip(object)),
-    }
 }
 
 /// Whom to tell of an Etcd whose objects may no longer be as they are rendered.

@@ -43,7 +43,7 @@ impl Apis {
         }
     }
 
-    pub(super) fn tasks(&self, namespace: Option<&str>) -> Api<Object> {
+    fn tasks(&self, namespace: Option<&str>) -> Api<Object> {
         api(&self.client, namespace)
     }
 

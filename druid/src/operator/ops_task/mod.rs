@@ -102,8 +102,8 @@ pub(crate) async fn run(client: Client, settings: Settings, shutdown: impl Futur
     let workers = usize::from(settings.concurrent_syncs.get());
     let of = settings.namespace.clone();
     settings.metrics.lock().tasks.insert(of, store.clone());
+    let tasks = super::store::api(&client, settings.namespace.as_deref());
     let apis = Apis::new(client, &settings);
-    let tasks = apis.tasks(settings.namespace.as_deref());
     let context = Arc::new(Context::new(
         apis,
         settings,

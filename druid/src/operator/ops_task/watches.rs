@@ -6,15 +6,14 @@ use std::collections::BTreeSet;
 use druid_core::operator::ops_task::{Queue, Task, next_in_line};
 use futures_util::StreamExt as _;
 use kube::api::Api;
-use kube::runtime::WatchStreamExt as _;
 use kube::runtime::reflector::{self, Store};
-use kube::runtime::watcher::{Event, watcher};
+use kube::runtime::watcher::Event;
 use kube::{Resource as _, ResourceExt as _};
 
 use super::Object;
 use super::running_tasks::{RunningTasks, key};
 use crate::operator::object_key::ObjectKey;
-use crate::operator::store::watch_config;
+use crate::operator::watch::{self, Trimmed, watch_config};
 
 /// Parses what a watch gives.
 pub(super) fn parse(object: &Object) -> Task {
@@ -26,15 +25,12 @@ pub(super) fn parse(object: &Object) -> Task {
 
 /// Keeps the copy up to date, and wakes the tasks that a change concerns, for ever.
 pub(super) async fn watch(
-    api: Api<Object>,
+    api: Api<Trimmed<Object>>,
     writer: reflector::store::Writer<Object>,
     store: &Store<Object>,
     running_tasks: &RunningTasks,
 ) {
-    let watched = watcher(api, watch_config())
-        .default_backoff()
-        // Nobody reads it, and it is half of an object.
-        .modify(|object| object.meta_mut().managed_fields = None);
+    let watched = watch::watch(api, watch_config());
     let mut events = std::pin::pin!(reflector::reflector(writer, watched));
     while let Some(event) = events.next().await {
         match event {

@@ -9,12 +9,12 @@ use futures_util::{Stream, StreamExt as _};
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::PartialObjectMeta;
 use kube::core::DeserializeGuard;
-use kube::runtime::WatchStreamExt as _;
-use kube::runtime::watcher::{self, Event, watcher};
+use kube::runtime::watcher::{self, Event};
 use kube::{Client, Resource as _, ResourceExt as _};
 
 use crate::operator::object_key::ObjectKey;
-use crate::operator::store::{api, watch_config};
+use crate::operator::store::api;
+use crate::operator::watch::{watch, watch_config};
 use crate::operator::workqueue;
 
 type Object = DeserializeGuard<Etcd>;
@@ -25,20 +25,11 @@ type References = Arc<RwLock<HashMap<String, HashMap<String, BTreeSet<String>>>>
 /// Starts them. `queue`: is sent the namespaces that have changed, without a name.
 pub(super) fn start_watches(client: &Client, namespace: Option<&str>, queue: &workqueue::Sender) {
     let references = References::default();
-    let etcds = watcher(api::<Object>(client, namespace), watch_config());
-    let etcds = of_etcds(
-        etcds.default_backoff(),
-        Arc::clone(&references),
-        queue.clone(),
-    );
+    let etcds = watch(api(client, namespace), watch_config());
+    let etcds = of_etcds(etcds, Arc::clone(&references), queue.clone());
     tokio::spawn(etcds);
-    let secrets = api::<PartialObjectMeta<Secret>>(client, namespace);
-    let secrets = watcher(secrets, watch_config());
-    tokio::spawn(of_secrets(
-        secrets.default_backoff(),
-        references,
-        queue.clone(),
-    ));
+    let secrets = watch(api(client, namespace), watch_config());
+    tokio::spawn(of_secrets(secrets, references, queue.clone()));
 }
 
 async fn of_etcds(
