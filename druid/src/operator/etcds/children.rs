@@ -217,10 +217,8 @@ pub(super) async fn one(apis: &Apis, etcd: &Identity, child: &Child) -> Option<F
     {
         return failure(Code::Sync(*component), error.to_string());
     }
-    match apis
-        .apply(namespace, kind, name, rendered, uid.as_deref())
-        .await
-    {
+    let applied = apis.apply(namespace, kind, name, rendered, uid.as_deref());
+    match applied.await {
         Ok(()) => None,
         Err(error) => failure(Code::Sync(*component), error.to_string()),
     }
