@@ -251,7 +251,7 @@ async fn a_killed_member_comes_back_as_it_was() {
     let lab = Lab::start(spec(Size::One, V34)).await.unwrap();
     // The template is not for those that come back by themselves.
     lab.set_template(V35).await.unwrap();
-    let before = lab.pids();
+    let (before, killed) = (lab.pids(), Instant::now());
     lab.kill(&name(0)).unwrap();
     let failing = process(&lab, 0, |seen| matches!(seen, Process::Failing { .. })).await;
     let Process::Failing {
@@ -270,10 +270,9 @@ async fn a_killed_member_comes_back_as_it_was() {
             .contains("\"etcdserver\":\"3.4.34\"")
     );
     assert_ne!(lab.pids(), before);
-    let back = Instant::now();
     process(&lab, 0, |seen| *seen == running(1, V34)).await;
     assert!(
-        back.elapsed() > Duration::from_secs(3),
+        killed.elapsed() > Duration::from_secs(5),
         "it has to stay up first"
     );
     assert_eq!(
