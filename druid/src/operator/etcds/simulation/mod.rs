@@ -671,9 +671,16 @@ async fn play(seed: u64, events: &[Event]) -> Result<u32, String> {
         it.advance(quiet).await?;
     }
     let writes = it.operator.connection.writes();
-    let idle = it.now + seconds(600);
-    while it.now < idle {
-        it.advance(idle).await?;
+    for long in [60, 540] {
+        let idle = it.now + seconds(long);
+        while it.now < idle {
+            it.advance(idle).await?;
+        }
+        // Idle Etcds are not reconciled, but a watch may tell of something that changes nothing.
+        for (etcd, _) in ETCDS {
+            it.operator.changed.insert(etcd.to_owned());
+            it.reconcile(etcd).await;
+        }
     }
     let more = it.operator.connection.writes().split_off(writes.len());
     if !more.is_empty() {
