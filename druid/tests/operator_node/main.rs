@@ -25,6 +25,7 @@ mod life;
 mod maintenance;
 mod moving;
 mod recovery;
+mod roll_times;
 mod scaling;
 mod tasks;
 mod tls;
