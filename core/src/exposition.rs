@@ -3,7 +3,7 @@
 //! The format is small and the names are given: those of several counters of etcd-backup-restore and
 //! etcd-druid do not end in `_total`, as the newer `OpenMetrics` format demands, so this is written here.
 
-use std::fmt::{self, Write as _};
+use std::fmt::{self, Write};
 use std::time::Duration;
 
 use crate::lines::Line;
@@ -24,7 +24,7 @@ pub(crate) fn text(write: impl FnOnce(&mut String) -> fmt::Result) -> String {
 
 /// What goes before the first line of a name.
 pub(crate) fn head<'a>(
-    text: &mut String,
+    text: &mut impl Write,
     last: &mut &'a str,
     name: &'a str,
     help: &str,
@@ -79,7 +79,7 @@ impl Histogram {
         self.sum += seconds;
     }
 
-    pub(crate) fn write(&self, text: &mut String, name: &str, labels: &str) -> fmt::Result {
+    pub(crate) fn write(&self, text: &mut impl Write, name: &str, labels: &str) -> fmt::Result {
         let mut total = 0;
         let bounds = self
             .bounds

@@ -1,10 +1,10 @@
 //! The metrics of the operator as a whole. The first two have the names that Kubernetes' own
 //! programs give them.
 
-use std::fmt::{self, Write as _};
+use std::fmt;
 
 use super::gates::{Gate, Gates, Stage};
-use crate::exposition::{escaped, head, text};
+use crate::exposition::{escaped, head};
 
 /// What is told of the operator.
 #[derive(Clone, Copy, Debug)]
@@ -19,13 +19,9 @@ pub struct OperatorInfo<'a> {
     pub leads: bool,
 }
 
-impl OperatorInfo<'_> {
-    /// The text that Prometheus reads.
-    pub fn text(&self) -> String {
-        text(|it| self.write(it))
-    }
-
-    fn write(&self, text: &mut String) -> fmt::Result {
+/// The text that Prometheus reads.
+impl fmt::Display for OperatorInfo<'_> {
+    fn fmt(&self, text: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut last = "";
         let leads = u8::from(self.leads);
         if let Some(lease) = self.lease {
@@ -81,7 +77,7 @@ mod tests {
             lease: Some("the-lease"),
             leads: true,
         };
-        let text = about.text();
+        let text = about.to_string();
         for line in [
             "leader_election_master_status{name=\"the-lease\"} 1",
             "kubernetes_feature_enabled{name=\"UseEtcdWrapper\",stage=\"\"} 1",
@@ -95,7 +91,7 @@ mod tests {
             gates: Gates::default(),
             ..about
         };
-        let text = alone.text();
+        let text = alone.to_string();
         assert!(!text.contains("leader_election"), "{text}");
         assert!(text.contains("stage=\"ALPHA\"} 0"), "{text}");
         assert_eq!(text.matches("# TYPE").count(), 2, "{text}");

@@ -1,5 +1,6 @@
 //! `/healthz`, `/readyz` and `/metrics`.
 
+use std::fmt;
 use std::sync::Arc;
 
 use druid_core::operator::Gates;
@@ -9,7 +10,7 @@ use hyper::body::Incoming;
 use tokio::sync::watch;
 
 use super::{compaction, etcds, ops_task, webhook};
-use crate::web::serve::{self, Answer, Service};
+use crate::web::serve::{self, Answer, Service, gzip};
 
 /// What Prometheus reads.
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -70,7 +71,11 @@ impl Service for Arc<Health> {
                 let (status, says) = self.readiness();
                 serve::text(status, says)
             }
-            "/metrics" => serve::reply(StatusCode::OK, METRICS, self.metrics()),
+            // Those of 10,000 Etcds are 35 MB of text.
+            "/metrics" => {
+                let metrics = fmt::from_fn(|f| self.write_metrics(f));
+                gzip::reply(request.headers(), METRICS, metrics)
+            }
             _ => serve::text(StatusCode::NOT_FOUND, "404 page not found\n"),
         }
     }
@@ -88,23 +93,15 @@ impl Health {
         stage
     }
 
-    fn metrics(&self) -> String {
+    fn write_metrics(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let about = OperatorInfo {
             version: env!("CARGO_PKG_VERSION"),
             gates: self.gates,
             lease: self.lease.as_deref(),
             leads: *self.stage.borrow() == Stage::Leads,
         };
-        let parts = [
-            about.text(),
-            self.etcds.text(),
-            self.tasks.text(),
-            self.compaction.text(),
-            self.webhook
-                .as_ref()
-                .map(|it| it.metrics.text())
-                .unwrap_or_default(),
-        ];
-        parts.concat()
+        write!(f, "{about}{}{}{}", self.etcds, self.tasks, self.compaction)?;
+        let mut webhook = self.webhook.iter();
+        webhook.try_for_each(|it| write!(f, "{}", it.metrics))
     }
 }

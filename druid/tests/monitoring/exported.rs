@@ -103,11 +103,12 @@ pub(crate) fn operator_text() -> String {
     let mut webhook = metrics::WebhookMetrics::default();
     webhook.serves_until(now);
     let texts = [
-        about.text(),
+        about.to_string(),
         etcds(now),
-        tasks.text(&present),
+        tasks.to_string(),
+        ops_task::PresentTasks::from_iter(present).to_string(),
         compactions(),
-        webhook.text(),
+        webhook.to_string(),
     ];
     texts.concat()
 }
@@ -129,7 +130,7 @@ fn compactions() -> String {
     for result in [Ok(TaskOutput::Skipped), Err(TaskFailure::Rolling)] {
         metrics.concluded("n", "a", &Conclusion::FullSnapshot(result));
     }
-    metrics.text()
+    metrics.to_string()
 }
 
 fn etcds(now: Timestamp) -> String {
@@ -159,7 +160,7 @@ fn etcds(now: Timestamp) -> String {
             );
         }
     }
-    metrics.text()
+    metrics.to_string()
 }
 
 /// Those of a sidecar with a store.

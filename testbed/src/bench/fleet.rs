@@ -10,9 +10,9 @@ use druid_core::operator::etcds::{BASE, NEXT};
 use druid_core::upgrade::ShownPhase;
 use serde_json::{Value, json};
 
-use super::Measured;
+use super::DruidArg;
 use super::process::Process;
-use super::simulated::{Bench, FleetError, FleetSize, Reported, Requests};
+use super::simulated::{Bench, FleetError, FleetSize, Reported, Requests, scrape};
 
 /// What `cargo xtask bench fleet` takes.
 #[derive(clap::Args)]
@@ -30,7 +30,7 @@ pub(crate) struct Fleet {
     #[arg(long, default_value_t = 60, value_name = "SECONDS")]
     idle: u64,
     #[command(flatten)]
-    druid: Measured,
+    druid: DruidArg,
 }
 
 /// So many canaries are upgraded at once.
@@ -208,11 +208,10 @@ impl Run<'_> {
         let work = format!("all are upgraded, in waves of {sizes}, {at_a_time} at a time");
         let each = per_etcd(&requests, self.size().etcds);
         self.row(&work, &format!("{took} s; {each}"), "-");
-        self.row(
-            "the operator, since its start",
-            &usage(operator),
-            "<= 256 MiB",
-        );
+        let work = "the operator, since its start";
+        self.row(work, &usage(operator), "<= 256 MiB");
+        let work = format!("the same after a scrape, of {} KiB", scrape().await? / 1024);
+        self.row(&work, &usage(operator), "<= 256 MiB");
         Ok(())
     }
 

@@ -15,13 +15,13 @@ use xtask::command::{CommandError, Profile, build_druid};
 
 /// Which `druid` is measured.
 #[derive(clap::Args)]
-struct Measured {
+struct DruidArg {
     /// The program to measure; a release build of this checkout if left out
     #[arg(long, value_name = "FILE")]
     druid: Option<PathBuf>,
 }
 
-impl Measured {
+impl DruidArg {
     fn program(&self) -> Result<PathBuf, CommandError> {
         let named = self.druid.clone();
         named.map_or_else(|| build_druid(Profile::Release), Ok)

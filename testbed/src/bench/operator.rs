@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use xtask::command;
 
-use super::Measured;
+use super::DruidArg;
 use super::process::Process;
 use super::simulated::{Bench, FleetError, FleetSize};
 
@@ -28,7 +28,7 @@ pub(crate) struct Operator {
     #[arg(long, default_value_t = 60, value_name = "SECONDS")]
     idle: u32,
     #[command(flatten)]
-    druid: Measured,
+    druid: DruidArg,
 }
 
 /// How often members renew their leases.

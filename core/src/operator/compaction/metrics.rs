@@ -3,10 +3,10 @@
 //! besides.
 
 use std::collections::BTreeMap;
-use std::fmt::{self, Write as _};
+use std::fmt;
 
 use super::outcome::{Conclusion, Failure, Outcome};
-use crate::exposition::{Histogram, escaped, head, text};
+use crate::exposition::{Histogram, escaped, head};
 
 const JOBS: &str = "etcddruid_compaction_jobs_total";
 const FULL: &str = "etcddruid_compaction_full_snapshot_triggered_total";
@@ -109,13 +109,11 @@ impl CompactionMetrics {
         }
         *self.jobs.entry(of).or_default() += 1;
     }
+}
 
-    /// The text that Prometheus reads.
-    pub fn text(&self) -> String {
-        text(|it| self.write(it))
-    }
-
-    fn write(&self, text: &mut String) -> fmt::Result {
+/// The text that Prometheus reads.
+impl fmt::Display for CompactionMetrics {
+    fn fmt(&self, text: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut last = "";
         for (of, count) in &self.jobs {
             let help = "Compaction Jobs that have ended.";

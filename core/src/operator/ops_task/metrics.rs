@@ -1,13 +1,13 @@
 //! The metrics of tasks, under the names that etcd-druid's proposal 05 gives them.
 
 use std::collections::BTreeMap;
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::time::Duration;
 
 use jiff::Timestamp;
 
 use super::task::{Stage, State, Task};
-use crate::exposition::{Histogram, escaped, head, text};
+use crate::exposition::{Histogram, escaped, head};
 
 const TOTAL: &str = "etcddruid_operator_tasks_total";
 /// Of so many Etcds tasks are counted apart; anybody can make one that names any.
@@ -60,16 +60,11 @@ impl TaskMetrics {
         }
         *self.ended.entry(labels).or_default() += 1;
     }
+}
 
-    /// The text that Prometheus reads. `tasks`: those that there are.
-    pub fn text(&self, tasks: &[Task]) -> String {
-        text(|it| {
-            self.write(it)?;
-            present(tasks, it)
-        })
-    }
-
-    fn write(&self, text: &mut String) -> fmt::Result {
+/// The text that Prometheus reads.
+impl fmt::Display for TaskMetrics {
+    fn fmt(&self, text: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut last = "";
         for (labels, count) in &self.ended {
             let help = "Tasks that have ended.";
@@ -87,36 +82,48 @@ impl TaskMetrics {
 
 /// How many tasks there are, and since when there is one that is not over: one that waits was made then,
 /// one that is being done has begun then.
-fn present(tasks: &[Task], text: &mut String) -> fmt::Result {
-    let mut present: BTreeMap<Labels, (u64, Option<Timestamp>)> = BTreeMap::new();
-    for task in tasks {
-        let (state, since) = match task.stage {
-            Stage::Waiting => (State::Pending, Some(task.created)),
-            Stage::InProgress { started, .. } => (State::InProgress, Some(started)),
-            Stage::Over { state, .. } => (state, None),
-            Stage::Unreadable => continue,
-        };
-        let mut labels = Labels::of(task, state.word());
-        if present.len() >= APART && !present.contains_key(&labels) {
-            (labels.etcd, labels.namespace) = Default::default();
+#[derive(Debug)]
+pub struct PresentTasks(BTreeMap<Labels, (u64, Option<Timestamp>)>);
+
+impl FromIterator<Task> for PresentTasks {
+    fn from_iter<I: IntoIterator<Item = Task>>(tasks: I) -> Self {
+        let mut present: BTreeMap<Labels, (u64, Option<Timestamp>)> = BTreeMap::new();
+        for task in tasks {
+            let (state, since) = match task.stage {
+                Stage::Waiting => (State::Pending, Some(task.created)),
+                Stage::InProgress { started, .. } => (State::InProgress, Some(started)),
+                Stage::Over { state, .. } => (state, None),
+                Stage::Unreadable => continue,
+            };
+            let mut labels = Labels::of(&task, state.word());
+            if present.len() >= APART && !present.contains_key(&labels) {
+                (labels.etcd, labels.namespace) = Default::default();
+            }
+            let (count, oldest) = present.entry(labels).or_default();
+            *count += 1;
+            *oldest = [*oldest, since].into_iter().flatten().min();
         }
-        let (count, oldest) = present.entry(labels).or_default();
-        *count += 1;
-        *oldest = [*oldest, since].into_iter().flatten().min();
+        Self(present)
     }
-    let mut last = "";
-    for (labels, (count, _)) in &present {
-        let help = "Tasks that there are, by the state that they are in.";
-        head(text, &mut last, PRESENT, help, "gauge")?;
-        writeln!(text, "{PRESENT}{{{labels}}} {count}")?;
+}
+
+/// The text that Prometheus reads.
+impl fmt::Display for PresentTasks {
+    fn fmt(&self, text: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut last = "";
+        for (labels, (count, _)) in &self.0 {
+            let help = "Tasks that there are, by the state that they are in.";
+            head(text, &mut last, PRESENT, help, "gauge")?;
+            writeln!(text, "{PRESENT}{{{labels}}} {count}")?;
+        }
+        for (labels, (_, since)) in &self.0 {
+            let Some(since) = since else { continue };
+            let help = "Since when there is a task that is not over: made, or begun.";
+            head(text, &mut last, WAITING, help, "gauge")?;
+            writeln!(text, "{WAITING}{{{labels}}} {}", since.as_second())?;
+        }
+        Ok(())
     }
-    for (labels, (_, since)) in &present {
-        let Some(since) = since else { continue };
-        let help = "Since when there is a task that is not over: made, or begun.";
-        head(text, &mut last, WAITING, help, "gauge")?;
-        writeln!(text, "{WAITING}{{{labels}}} {}", since.as_second())?;
-    }
-    Ok(())
 }
 
 impl Labels {

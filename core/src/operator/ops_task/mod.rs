@@ -37,7 +37,7 @@ pub use inputs::{
 pub use job::{JobState, job_of_task};
 pub use leading::{SidecarRole, answering, leading, pod_addresses};
 pub use maintenance::{Backups, CompactionTarget, Maintenance, Next};
-pub use metrics::{Labels, TaskMetrics};
+pub use metrics::{Labels, PresentTasks, TaskMetrics};
 pub use progress::Progress;
 pub use recovery::{
     Backup, Deletion, MemberResources, Next as Recover, Phase, Recovery, RecoveryCluster,

@@ -940,7 +940,7 @@ fn what_has_ended_is_counted_under_the_names_of_the_proposal() {
     let task = in_progress("2026-11-24T10:20:00Z", &[]);
     metrics.ended(&task, State::Succeeded, now());
     metrics.ended(&parsed(&object(&json!({}))), State::Rejected, now());
-    let text = metrics.text(&[]);
+    let text = metrics.to_string();
     let labels = "type=\"onDemandSnapshot\",state=\"Succeeded\",etcd=\"e\",etcd_namespace=\"n\"";
     for line in [
         "# TYPE etcddruid_operator_tasks_total counter".to_owned(),
@@ -961,7 +961,7 @@ fn what_has_ended_is_counted_under_the_names_of_the_proposal() {
         task.etcd = Some(format!("e{number}"));
         metrics.ended(&task, State::Rejected, now());
     }
-    let text = metrics.text(&[]);
+    let text = metrics.to_string();
     let lines = text
         .lines()
         .filter(|it| it.starts_with("etcddruid_operator_tasks_total"));
@@ -1119,7 +1119,8 @@ fn tasks_that_there_are_and_what_was_cancelled_are_told() {
     let mut waits = begun.clone();
     waits.stage = Stage::Waiting;
     let created = waits.created.as_second();
-    let text = metrics.text(&[later, begun, over, waits]);
+    let present = PresentTasks::from_iter([later, begun, over, waits]);
+    let text = format!("{metrics}{present}");
     let labels = |state: &str| {
         format!("{{type=\"onDemandSnapshot\",state=\"{state}\",etcd=\"e\",etcd_namespace=\"n\"}}")
     };

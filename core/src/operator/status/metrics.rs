@@ -4,14 +4,14 @@
 //! that of the operator. Those of an Etcd vanish with it.
 
 use std::collections::BTreeMap;
-use std::fmt::{self, Display, Write as _};
+use std::fmt::{self, Display};
 
 use jiff::Timestamp;
 
 use super::members::State;
 use crate::api::EtcdStatus;
 use crate::api::conditions::{Kind, find};
-use crate::exposition::{escaped, head, text};
+use crate::exposition::{escaped, head};
 use crate::upgrade::ShownPhase;
 
 /// What is told of an Etcd.
@@ -97,12 +97,45 @@ impl EtcdMetrics {
         self.certificates.remove(&key);
     }
 
-    /// The text that Prometheus reads.
-    pub fn text(&self) -> String {
-        text(|it| self.write(it))
+    /// One series for each Etcd of which there is something to say.
+    fn of_each<N: Display>(
+        &self,
+        text: &mut fmt::Formatter<'_>,
+        name: &str,
+        help: &str,
+        number: impl Fn(&EtcdSeries) -> Option<N>,
+    ) -> fmt::Result {
+        let mut last = "";
+        for (of, etcd) in &self.etcds {
+            if let Some(number) = number(etcd) {
+                head(text, &mut last, name, help, "gauge")?;
+                writeln!(text, "{name}{{{}}} {number}", labels(of))?;
+            }
+        }
+        Ok(())
     }
 
-    fn write(&self, text: &mut String) -> fmt::Result {
+    fn expiries(&self, text: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (name, mut last) = ("druid_certificate_expiry_timestamp_seconds", "");
+        for (of, certificates) in &self.certificates {
+            for ((secret, key), expires) in certificates {
+                let help = "When a certificate in a Secret of an Etcd expires, Unix time.";
+                head(text, &mut last, name, help, "gauge")?;
+                let (secret, key) = (escaped(secret), escaped(key));
+                let (labels, expires) = (labels(of), expires.as_second());
+                writeln!(
+                    text,
+                    "{name}{{{labels},secret=\"{secret}\",key=\"{key}\"}} {expires}"
+                )?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The text that Prometheus reads.
+impl Display for EtcdMetrics {
+    fn fmt(&self, text: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut last = "";
         let name = "druid_etcd_looks_total";
         head(text, &mut last, name, "Looks at Etcds.", "counter")?;
@@ -147,41 +180,6 @@ impl EtcdMetrics {
         })?;
         self.expiries(text)
     }
-
-    /// One series for each Etcd of which there is something to say.
-    fn of_each<N: Display>(
-        &self,
-        text: &mut String,
-        name: &str,
-        help: &str,
-        number: impl Fn(&EtcdSeries) -> Option<N>,
-    ) -> fmt::Result {
-        let mut last = "";
-        for (of, etcd) in &self.etcds {
-            if let Some(number) = number(etcd) {
-                head(text, &mut last, name, help, "gauge")?;
-                writeln!(text, "{name}{{{}}} {number}", labels(of))?;
-            }
-        }
-        Ok(())
-    }
-
-    fn expiries(&self, text: &mut String) -> fmt::Result {
-        let (name, mut last) = ("druid_certificate_expiry_timestamp_seconds", "");
-        for (of, certificates) in &self.certificates {
-            for ((secret, key), expires) in certificates {
-                let help = "When a certificate in a Secret of an Etcd expires, Unix time.";
-                head(text, &mut last, name, help, "gauge")?;
-                let (secret, key) = (escaped(secret), escaped(key));
-                let (labels, expires) = (labels(of), expires.as_second());
-                writeln!(
-                    text,
-                    "{name}{{{labels},secret=\"{secret}\",key=\"{key}\"}} {expires}"
-                )?;
-            }
-        }
-        Ok(())
-    }
 }
 
 fn labels((namespace, name): &(String, String)) -> String {
@@ -222,7 +220,7 @@ mod tests {
     }
 
     fn series(metrics: &EtcdMetrics) -> Vec<String> {
-        let text = metrics.text();
+        let text = metrics.to_string();
         let all = text.lines().filter(|line| !line.starts_with('#'));
         all.map(str::to_owned).collect()
     }
@@ -287,7 +285,7 @@ mod tests {
         for name in ["a", "b"] {
             metrics.set_etcd("n", name, EtcdSeries::new(&status(), 1), None);
         }
-        let text = metrics.text();
+        let text = metrics.to_string();
         let mut names: Vec<_> = text.lines().filter(|it| it.starts_with("# TYPE")).collect();
         let count = names.len();
         names.sort_unstable();

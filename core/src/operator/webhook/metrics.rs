@@ -1,12 +1,12 @@
 //! The metrics of the webhook.
 
 use std::collections::BTreeMap;
-use std::fmt::{self, Write as _};
+use std::fmt;
 
 use jiff::Timestamp;
 
 use super::verdict::Admission;
-use crate::exposition::{head, text};
+use crate::exposition::head;
 
 /// How requests ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,13 +65,11 @@ impl WebhookMetrics {
     pub fn serves_until(&mut self, expires: Timestamp) {
         self.expires = Some(expires);
     }
+}
 
-    /// The text that Prometheus reads.
-    pub fn text(&self) -> String {
-        text(|it| self.write(it))
-    }
-
-    fn write(&self, text: &mut String) -> fmt::Result {
+/// The text that Prometheus reads.
+impl fmt::Display for WebhookMetrics {
+    fn fmt(&self, text: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut last = "";
         let name = "etcddruid_webhook_requests_total";
         let help =
@@ -101,12 +99,12 @@ mod tests {
     #[test]
     fn what_is_counted_is_told_and_a_certificate_when_there_is_one() {
         let mut metrics = WebhookMetrics::default();
-        let before = metrics.text();
+        let before = metrics.to_string();
         assert!(!before.contains("expiry"), "{before}");
         metrics.count(End::with(&Admission::Allowed(AllowReason::Kind)));
         metrics.count(End::FAILED);
         metrics.serves_until(Timestamp::from_second(12).unwrap());
-        let text = metrics.text();
+        let text = metrics.to_string();
         for line in [
             "# TYPE etcddruid_webhook_requests_total counter",
             "etcddruid_webhook_requests_total{decision=\"allowed\",code=\"200\"} 1",

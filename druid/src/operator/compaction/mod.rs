@@ -10,6 +10,7 @@ mod snapshot_requests;
 pub(super) mod tests;
 mod watches;
 
+use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use druid_core::operator::compaction::{CompactionMetrics, Limits};
@@ -50,13 +51,14 @@ pub(crate) struct Settings {
 pub(crate) struct Counts(Arc<Mutex<CompactionMetrics>>);
 
 impl Counts {
-    /// The text of now.
-    pub(crate) fn text(&self) -> String {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).text()
-    }
-
     fn with(&self, count: impl FnOnce(&mut CompactionMetrics)) {
         count(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner));
+    }
+}
+
+impl fmt::Display for Counts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).fmt(f)
     }
 }
 

@@ -46,7 +46,7 @@ pub(super) struct ReconcileCache {
 
 impl ReconcileCache {
     /// Makes it that of the Etcd with this uid.
-    pub(super) fn clear_if_of_another(&mut self, uid: Option<&String>) {
+    pub(super) fn reset_unless_for(&mut self, uid: Option<&String>) {
         if self.uid.as_ref() != uid {
             *self = Self {
                 unfinished: self.unfinished,

@@ -1,5 +1,6 @@
 //! The metrics of the controller of Etcds.
 
+use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use druid_core::operator::status::metrics::{EtcdMetrics, EtcdSeries, Expiries};
@@ -33,9 +34,10 @@ impl Counts {
     pub(super) fn forget(&self, key: &ObjectKey) {
         self.metrics().forget(&key.namespace, &key.name);
     }
+}
 
-    /// The text of now.
-    pub(crate) fn text(&self) -> String {
-        self.metrics().text()
+impl fmt::Display for Counts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.metrics().fmt(f)
     }
 }

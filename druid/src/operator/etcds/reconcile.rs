@@ -77,7 +77,7 @@ async fn try_reconcile(
         Ok(etcd) => (etcd.metadata.clone(), Ok(etcd)),
         Err(invalid) => (invalid.metadata.clone(), Err(invalid.error)),
     };
-    cache.clear_if_of_another(metadata.uid.as_ref());
+    cache.reset_unless_for(metadata.uid.as_ref());
     let deleted = metadata.deletion_timestamp.is_some();
     if let Ok(etcd) = &mut etcd
         && deleted

@@ -135,6 +135,7 @@ impl Reconcile<'_> {
             progress.refuse(self.key, problems.0.iter().map(ToString::to_string));
         }
         let all = children::children(&objects)?;
+        // Rendered objects are large, and many reconciles wait for the API server at once.
         drop(objects);
         let held = !progress.failures.is_empty();
         let all: Vec<_> = all

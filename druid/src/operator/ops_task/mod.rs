@@ -23,7 +23,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use druid_core::api::EtcdOpsTask;
 use druid_core::duration::GoDuration;
-use druid_core::operator::ops_task::{Limits, TaskMetrics};
+use druid_core::operator::ops_task::{Limits, PresentTasks, TaskMetrics};
 use druid_core::operator::render::HostPaths;
 use kube::Client;
 use kube::core::DeserializeGuard;
@@ -81,16 +81,17 @@ impl Counts {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The text of now.
-    pub(crate) fn text(&self) -> String {
-        let counted = self.lock();
-        let tasks = counted.tasks.values().flat_map(Store::state);
-        let tasks: Vec<_> = tasks.map(|it| watches::parse(&it)).collect();
-        counted.metrics.text(&tasks)
-    }
-
     fn with(&self, count: impl FnOnce(&mut TaskMetrics)) {
         count(&mut self.lock().metrics);
+    }
+}
+
+impl fmt::Display for Counts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let counted = self.lock();
+        let tasks = counted.tasks.values().flat_map(Store::state);
+        let present: PresentTasks = tasks.map(|it| watches::parse(&it)).collect();
+        write!(f, "{}{present}", counted.metrics)
     }
 }
 

@@ -11,6 +11,7 @@ mod pair;
 #[cfg(test)]
 mod tests;
 
+use std::fmt;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -75,13 +76,14 @@ impl Settings {
 pub(super) struct Counts(Arc<Mutex<WebhookMetrics>>);
 
 impl Counts {
-    /// The text of now.
-    pub(super) fn text(&self) -> String {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).text()
-    }
-
     fn with(&self, count: impl FnOnce(&mut WebhookMetrics)) {
         count(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner));
+    }
+}
+
+impl fmt::Display for Counts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).fmt(f)
     }
 }
 

@@ -212,7 +212,7 @@ async fn certificates_are_renewed_and_every_request_is_answered_meanwhile() {
     assert_eq!(served[0], served[1]);
     assert!((3..=4).contains(&served[0].len()), "{}", served[0].len());
     assert_eq!(most, 2);
-    let text = replicas[0].metrics.text();
+    let text = replicas[0].metrics.to_string();
     let expires = "etcddruid_webhook_certificate_expiry_timestamp_seconds ";
     let expires = text
         .lines()
@@ -358,5 +358,5 @@ async fn what_cannot_be_looked_up_is_refused_as_an_error_of_the_server() {
         assert!(message.contains("StatefulSet n/x"), "{message}");
     }
     let failed = "etcddruid_webhook_requests_total{decision=\"failed\",code=\"500\"} 2";
-    assert!(metrics.text().contains(failed));
+    assert!(metrics.to_string().contains(failed));
 }

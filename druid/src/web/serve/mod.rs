@@ -4,6 +4,7 @@
 pub(crate) mod certificate_error;
 mod clients;
 mod connections;
+pub(crate) mod gzip;
 mod response_budget;
 pub(crate) mod tls;
 

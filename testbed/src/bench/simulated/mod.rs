@@ -11,6 +11,7 @@ mod network;
 mod objects;
 mod sidecar;
 
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -21,6 +22,8 @@ use kube::{Client, Config};
 use serde_json::{Value, json};
 use testbed::cluster::{ControlPlane, ControlPlaneError};
 use thiserror::Error;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 use xtask::command::{self, CommandError};
 
 pub(super) use self::audit::{Audit, Requests};
@@ -31,6 +34,8 @@ use super::process::Process;
 
 /// So many requests at once.
 const AT_ONCE: usize = 16;
+/// The operator's.
+const METRICS_PORT: u16 = 18_080;
 
 /// Why it could not be measured.
 #[derive(Debug, Error)]
@@ -125,7 +130,7 @@ impl Bench {
         config["kind"] = json!("OperatorConfiguration");
         config["clientConnection"] = json!({ "qps": -1 });
         config["leaderElection"] = json!({ "enabled": true });
-        config["server"] = json!({ "metrics": { "port": 18_080 } });
+        config["server"] = json!({ "metrics": { "port": METRICS_PORT } });
         config["controllers"]["etcd"]["enableEtcdSpecAutoReconcile"] = json!(true);
         let path = self.dir.join("operator.yaml");
         std::fs::write(&path, config.to_string())
@@ -143,6 +148,24 @@ impl Bench {
             .stdout(Stdio::null());
         Ok(Process::start(&mut druid)?)
     }
+}
+
+/// Reads the operator's metrics as Prometheus does. Returns how many bytes were sent.
+pub(super) async fn scrape() -> Result<usize, FleetError> {
+    let mut answer = Vec::new();
+    let read = async {
+        let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, METRICS_PORT)).await?;
+        let request = b"GET /metrics HTTP/1.0\r\nAccept-Encoding: gzip\r\n\r\n";
+        stream.write_all(request).await?;
+        stream.read_to_end(&mut answer).await
+    };
+    let bytes = read.await.map_err(|it| FleetError::Io("/metrics", it))?;
+    let head = String::from_utf8_lossy(&answer[..bytes.min(256)]);
+    if !head.contains("content-encoding: gzip") {
+        let what = format!("/metrics is not compressed: {head}");
+        return Err(FleetError::Broken(what));
+    }
+    Ok(bytes)
 }
 
 async fn client(on: &ControlPlane) -> Result<Client, FleetError> {

@@ -3,7 +3,7 @@ use super::*;
 #[test]
 fn the_numbers_have_etcd_druids_names() {
     let mut metrics = CompactionMetrics::default();
-    assert_eq!(metrics.text(), "");
+    assert_eq!(metrics.to_string(), "");
     let took = |seconds, failure| {
         Conclusion::Job(Outcome {
             took: Some(std::time::Duration::from_secs(seconds)),
@@ -24,7 +24,7 @@ fn the_numbers_have_etcd_druids_names() {
     metrics.set_etcd("n", "a", true, Some(7));
     metrics.set_etcd("n", "b", true, Some(8));
     metrics.set_etcd("n", "c", false, None);
-    let text = metrics.text();
+    let text = metrics.to_string();
     let none = "succeeded=\"true\",failureReason=\"none\",etcd_namespace=\"n\",etcd=\"a\"";
     let evicted = "succeeded=\"false\",failureReason=\"evicted\",etcd_namespace=\"n\",etcd=\"a\"";
     for line in [
@@ -45,9 +45,9 @@ fn the_numbers_have_etcd_druids_names() {
     assert_eq!(text.matches("# TYPE").count(), 5, "{text}");
     assert_eq!(text.matches("jobs_total{").count(), 3, "{text}");
     metrics.forget("n", "a");
-    let text = metrics.text();
+    let text = metrics.to_string();
     assert!(!text.contains("etcd=\"a\"") && text.contains("jobs_total{"));
     metrics.forget("n", "b");
     metrics.forget("n", "c");
-    assert_eq!(metrics.text(), "");
+    assert_eq!(metrics.to_string(), "");
 }

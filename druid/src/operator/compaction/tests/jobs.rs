@@ -58,7 +58,7 @@ async fn many_events_make_a_job_and_what_becomes_of_it_is_told() {
             normal("SnapshotCompactionSucceeded"),
         ]
     );
-    let text = ns.counts.text();
+    let text = ns.counts.to_string();
     for line in [
         "etcddruid_compaction_jobs_total{succeeded=\"true\",failureReason=\"none\",etcd_namespace=\"jobs\",etcd=\"main\"} 1",
         "etcddruid_compaction_jobs_total{succeeded=\"false\",failureReason=\"processFailure\",etcd_namespace=\"jobs\",etcd=\"main\"} 1",
@@ -82,7 +82,7 @@ async fn an_operator_that_takes_over_makes_no_second_job_and_tells_how_the_first
     assert_eq!(ns.fixture.requests("create", "/jobs"), 1);
     assert!(
         ns.counts
-            .text()
+            .to_string()
             .contains("jobs_current{etcd_namespace=\"takeover\",etcd=\"main\"} 1")
     );
     drop(operator);

@@ -200,7 +200,7 @@ impl TestNamespace {
             assert!(
                 began.elapsed() < TIMEOUT,
                 "{name} is not as expected: {object:#}\n{}",
-                self.counts.text()
+                self.counts
             );
             tokio::time::sleep(Duration::from_millis(20)).await;
         }

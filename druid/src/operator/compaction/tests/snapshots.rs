@@ -37,7 +37,7 @@ async fn too_many_events_make_a_full_snapshot_however_often_that_fails() {
         ["POST /snapshot/full", "POST /snapshot/full"]
     );
     assert_eq!(ns.fixture.requests("create", "/jobs"), 0);
-    let text = ns.counts.text();
+    let text = ns.counts.to_string();
     let name = "etcddruid_compaction_full_snapshot_triggered_total";
     for succeeded in [true, false] {
         let line =

@@ -85,7 +85,7 @@ async fn full_delta_and_final_snapshots_are_taken_and_told_in_status() {
     assert_eq!((patches, fixture.requests("create", "/events")), (3, 8));
     let labels =
         "type=\"onDemandSnapshot\",state=\"Succeeded\",etcd=\"main\",etcd_namespace=\"taken\"";
-    let text = fixture.counts.text();
+    let text = fixture.counts.to_string();
     for line in [
         format!("etcddruid_operator_tasks_total{{{labels}}} 4"),
         format!("etcddruid_operator_task_duration_seconds_count{{{labels}}} 4"),
