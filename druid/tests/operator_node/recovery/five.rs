@@ -79,7 +79,10 @@ fn without_a_backup_two_of_five_go_on_if_that_is_allowed_also_after_a_task_that_
         succeeded(&ns, "recover")
     });
     let result = &status["result"];
-    assert_eq!(text(&result["recoveredFrom"]), survivor, "{status:#}");
+    // The follower's log may be as long as the leader's, and of equals the first is taken.
+    let first = before.keys().find(|it| !lost.contains(&it.as_str()));
+    let seed = text(&result["recoveredFrom"]);
+    assert!(seed == survivor || Some(&seed) == first, "{status:#}");
     assert_eq!(result["recoveredWith"], "Member", "{status:#}");
     assert!(result["backupRevision"].is_null(), "{status:#}");
     assert!(!text(&result["possibleLoss"]).is_empty(), "{status:#}");
