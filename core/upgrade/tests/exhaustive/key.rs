@@ -1,6 +1,9 @@
 //! What a state is known by.
 
-use std::hash::{Hash, Hasher};
+use std::collections::{HashMap, HashSet};
+use std::hash::{BuildHasherDefault, Hash, Hasher};
+use std::ops::Deref;
+use std::rc::Rc;
 
 /// Two 64-bit hashes: a search of millions of states must not take one for another.
 pub(crate) type Key = (u64, u64);
@@ -11,7 +14,58 @@ pub(crate) fn key(state: &impl Hash) -> Key {
     (both.0, both.1)
 }
 
-/// Two hashes at once, of the folded-multiply kind: what is hashed here are kilobytes a state.
+pub(crate) type KeyMap<T> = HashMap<Key, T, BuildHasherDefault<Mixed>>;
+pub(crate) type KeySet = HashSet<Key, BuildHasherDefault<Mixed>>;
+
+/// The hash of what is made of hashes.
+#[derive(Default)]
+pub(crate) struct Mixed(u64);
+
+impl Hasher for Mixed {
+    fn finish(&self) -> u64 {
+        self.0
+    }
+
+    fn write(&mut self, _: &[u8]) {
+        unreachable!("a key is two words");
+    }
+
+    fn write_u64(&mut self, word: u64) {
+        self.0 ^= word;
+    }
+}
+
+/// A large part of a state that most moves leave as it is: it is neither copied nor hashed again.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Shared<T>(Rc<(Key, T)>);
+
+impl<T: Hash> From<T> for Shared<T> {
+    fn from(value: T) -> Self {
+        Self(Rc::new((key(&value), value)))
+    }
+}
+
+impl<T> Clone for Shared<T> {
+    fn clone(&self) -> Self {
+        Self(Rc::clone(&self.0))
+    }
+}
+
+impl<T> Deref for Shared<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.0.1
+    }
+}
+
+impl<T> Hash for Shared<T> {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.0.0.hash(state);
+    }
+}
+
+/// Two hashes at once, of the folded-multiply kind: what is hashed here are hundreds of bytes a state.
 struct DoubleHash(u64, u64);
 
 impl DoubleHash {

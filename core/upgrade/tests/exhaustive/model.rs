@@ -7,6 +7,7 @@ mod cluster;
 mod decisions;
 
 use std::fmt;
+use std::rc::Rc;
 
 use cluster::{Cluster, Kind, Member, Snap, State, number};
 use decisions::decide;
@@ -16,6 +17,8 @@ use druid_upgrade::upgrade::{
     Act, DesiredState, Limits, Needs, Policy, Record, Replacement, SnapshotState, Step,
 };
 use jiff::{SignedDuration, Timestamp};
+
+use crate::key::Shared;
 
 /// Two releases, one series apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -171,11 +174,11 @@ struct Audit {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct ModelState {
     cluster: Cluster,
-    record: Record,
+    record: Shared<Record>,
     target: Kind,
     paused: bool,
     acknowledged: u32,
-    captured: Option<(Cluster, String)>,
+    captured: Option<Shared<(Cluster, String)>>,
     broken: Broken,
     late: bool,
     slow: bool,
@@ -245,12 +248,12 @@ impl ModelState {
                 agreed: from.version,
                 releases: setup.releases,
                 job: false,
-                snapshot_name: String::new(),
+                snapshot_name: String::new().into(),
                 snapshot: Snap::Absent,
                 diverged: false,
                 alarm: false,
             },
-            record: Record::new(from.member_template(), NOW),
+            record: Record::new(from.member_template(), NOW).into(),
             target,
             paused: false,
             acknowledged: 0,
@@ -362,7 +365,7 @@ impl ModelState {
         &self,
         what: Move,
         setup: &Setup,
-    ) -> Result<(Self, Option<Step>), String> {
+    ) -> Result<(Self, Option<Rc<Step>>), String> {
         let mut next = self.clone();
         let mut message = None;
         match what {
@@ -374,11 +377,11 @@ impl ModelState {
             }
             Move::Capture => {
                 next.left.stale -= 1;
-                next.captured = Some((self.cluster.clone(), self.record.snapshot_name()));
+                next.captured = Some((self.cluster.clone(), self.record.snapshot_name()).into());
             }
             Move::EngineActsOnCaptured => {
                 let captured = next.captured.take();
-                message = Some(next.engine(setup, captured.as_ref(), false)?);
+                message = Some(next.engine(setup, captured.as_deref(), false)?);
             }
             Move::Flip => {
                 next.left.flip -= 1;
@@ -574,7 +577,7 @@ impl ModelState {
             }
             self.audit.snapshot_had_time |= self.cluster.snapshot != Snap::Queued;
         }
-        let record = &mut self.record;
+        let mut record = Record::clone(&self.record);
         record.started = PAST;
         record.cleared = record.cleared.map(|_| PAST);
         record.begun = record.begun.take().map(|(what, _)| (what, PAST));
@@ -586,6 +589,7 @@ impl ModelState {
             SnapshotState::Missing => {}
             SnapshotState::Asked { at, .. } | SnapshotState::Verified { at, .. } => *at = PAST,
         }
+        self.record = record.into();
     }
 
     /// One round of the engine, as the driver does it: decide, look if asked to, write the record,
@@ -595,11 +599,11 @@ impl ModelState {
         setup: &Setup,
         captured: Option<&(Cluster, String)>,
         dies: bool,
-    ) -> Result<Step, String> {
+    ) -> Result<Rc<Step>, String> {
         let want = self.want(setup);
-        let before = self.record.current.clone();
+        let before = self.record.clone();
         let mut needs = Needs::Nothing;
-        let mut step = Step::Observe(Needs::Nothing);
+        let mut step = Rc::new(Step::Observe(Needs::Nothing));
         for _ in 0..4 {
             // Only the first look can be stale: one that was asked for is always live.
             let (cluster, snapshot) = match captured.filter(|_| needs == Needs::Nothing) {
@@ -611,18 +615,18 @@ impl ModelState {
             self.turn_page(&decision.record);
             self.record = decision.record;
             step = decision.step;
-            match &step {
+            match &*step {
                 Step::Observe(more) => needs = more.clone(),
                 Step::Done | Step::Act(_) | Step::Wait(_) | Step::Refuse(_) | Step::Halt(_) => {
                     break;
                 }
             }
         }
-        if let Step::Observe(needs) = &step {
+        if let Step::Observe(needs) = &*step {
             return Err(format!("looks for ever at {needs:?}"));
         }
-        let Step::Act(act) = step.clone() else {
-            if step == Step::Done && captured.is_none() {
+        let Step::Act(act) = &*step else {
+            if *step == Step::Done && captured.is_none() {
                 self.check_done()?;
             }
             return Ok(step);
@@ -638,7 +642,7 @@ impl ModelState {
                 return Ok(again.step);
             }
         }
-        self.act(&act, setup, before.as_ref())?;
+        self.act(act, setup, before.current.as_ref())?;
         Ok(step)
     }
 
@@ -666,8 +670,8 @@ impl ModelState {
         }
         match act {
             Act::TakeSnapshot(name) => {
-                if self.cluster.snapshot_name != *name {
-                    self.cluster.snapshot_name.clone_from(name);
+                if *self.cluster.snapshot_name != *name {
+                    self.cluster.snapshot_name = name.clone().into();
                     self.cluster.snapshot = if self.slow {
                         Snap::Queued
                     } else {
@@ -679,7 +683,7 @@ impl ModelState {
                 self.check_snapshots(want)?;
             }
             Act::VerifySnapshot(name) => {
-                if self.cluster.snapshot_name == *name && self.cluster.snapshot == Snap::Taken {
+                if *self.cluster.snapshot_name == *name && self.cluster.snapshot == Snap::Taken {
                     self.cluster.snapshot = Snap::Verifying;
                 }
             }
@@ -733,7 +737,7 @@ impl ModelState {
 
     /// All faults end but that of a release that does not start, and everything that can go on goes
     /// on; then one round of the engine.
-    pub(crate) fn fair(&self, setup: &Setup) -> Result<(Self, Step), String> {
+    pub(crate) fn fair(&self, setup: &Setup) -> Result<(Self, Rc<Step>), String> {
         let mut next = self.clone();
         next.paused = false;
         next.captured = None;

@@ -1,11 +1,11 @@
 //! Breadth-first search, so that the first violation found has the shortest way to it.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::VecDeque;
 use std::fmt::Write as _;
 
 use druid_upgrade::upgrade::{Halt, Step, WaitReason};
 
-use crate::key::{Key, key};
+use crate::key::{Key, KeyMap, KeySet, key};
 use crate::model::{Broken, ModelState, Move, Setup};
 
 /// Rounds after which a world without faults has to have come to an end.
@@ -15,7 +15,7 @@ const ROUNDS: usize = 60;
 /// violation.
 pub(crate) fn explore(setup: &Setup) -> Result<usize, String> {
     let start = ModelState::new(setup);
-    let mut came_from: HashMap<Key, (Key, Move)> = HashMap::new();
+    let mut came_from = KeyMap::default();
     let mut ends = Terminating::default();
     let mut queue = VecDeque::from([(key(&start), start.clone())]);
     came_from.insert(key(&start), (key(&start), Move::Start));
@@ -39,7 +39,7 @@ pub(crate) fn explore(setup: &Setup) -> Result<usize, String> {
 /// What was broken, and the way there, with what the engine said on it.
 fn report(
     setup: &Setup,
-    came_from: &HashMap<Key, (Key, Move)>,
+    came_from: &KeyMap<(Key, Move)>,
     mut here: Key,
     last: Option<Move>,
     what: &str,
@@ -70,13 +70,13 @@ fn report(
 
 /// The states that are known to come to an end once the faults are over.
 #[derive(Default)]
-struct Terminating(HashSet<Key>);
+struct Terminating(KeySet);
 
 impl Terminating {
     fn check(&mut self, model: &ModelState, setup: &Setup) -> Result<(), String> {
         let mut seen = Vec::new();
         let mut model = model.unburdened();
-        let mut last = Step::Done;
+        let mut last = None;
         for _ in 0..ROUNDS {
             let here = key(&model);
             if self.0.contains(&here) {
@@ -84,15 +84,16 @@ impl Terminating {
                 return Ok(());
             }
             seen.push(here);
-            let (next, step) = model.fair(setup)?;
+            let (next, shared) = model.fair(setup)?;
+            let step = &*shared;
             let waits =
-                |why: fn(&WaitReason) -> bool| matches!(&step, Step::Wait(it) if why(&it.why));
+                |why: fn(&WaitReason) -> bool| matches!(step, Step::Wait(it) if why(&it.why));
             // The way back holds nobody.
             let held = model.goes_up() && waits(|it| matches!(it, WaitReason::HeldLast { .. }))
                 || waits(|it| matches!(it, WaitReason::PausedAfter { .. }));
             let foreign = setup.broken != Broken::Nothing && next.has_foreign_failure();
             if let Step::Halt(Halt::StaysDown { member, .. } | Halt::PutBackFailed { member, .. }) =
-                &step
+                step
                 && next.is_up(member)
             {
                 return Err(format!("{step}, and {member} is up"));
@@ -104,9 +105,10 @@ impl Terminating {
                 self.0.extend(seen);
                 return Ok(());
             }
-            last = step;
+            last = Some(shared);
             model = next.unburdened();
         }
+        let last = last.as_deref().unwrap_or(&Step::Done);
         Err(format!("never comes to an end: {last}"))
     }
 }

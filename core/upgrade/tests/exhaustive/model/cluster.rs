@@ -12,6 +12,7 @@ use druid_upgrade::etcd::version::Version;
 use druid_upgrade::upgrade::Needs;
 
 use super::Releases;
+use crate::key::Shared;
 
 const REVISION: i64 = 10;
 
@@ -78,7 +79,7 @@ pub(super) struct Cluster {
     pub(super) releases: Releases,
     /// etcd's own downgrade job is under way.
     pub(super) job: bool,
-    pub(super) snapshot_name: String,
+    pub(super) snapshot_name: Shared<String>,
     pub(super) snapshot: Snap,
     pub(super) diverged: bool,
     pub(super) alarm: bool,
@@ -271,7 +272,7 @@ impl Cluster {
         };
         let linearizable = self.leader.is_some();
         let snapshot = match self.snapshot {
-            _ if snapshot_name != self.snapshot_name => SnapshotWork::Absent,
+            _ if snapshot_name != *self.snapshot_name => SnapshotWork::Absent,
             Snap::Absent => SnapshotWork::Absent,
             Snap::Queued => SnapshotWork::Queued("a compaction".to_owned()),
             Snap::Taking => SnapshotWork::Taking,

@@ -2,25 +2,32 @@
 //! are left, and what is kept to judge by.
 
 use std::cell::RefCell;
-use std::collections::HashMap;
+use std::rc::Rc;
 
-use druid_upgrade::upgrade::{Decision, DesiredState, Needs, Record};
+use druid_upgrade::upgrade::{DesiredState, Needs, Record, Step};
 
 use super::NOW;
 use super::cluster::Cluster;
-use crate::key::{Key, key};
+use crate::key::{KeyMap, Shared, key};
 
 /// So many are remembered.
 const CAPACITY: usize = 100_000;
 
+/// What was decided, cheap to copy.
+#[derive(Clone)]
+pub(super) struct Decision {
+    pub(super) record: Shared<Record>,
+    pub(super) step: Rc<Step>,
+}
+
 thread_local! {
-    static KNOWN: RefCell<HashMap<Key, Decision>> = RefCell::default();
+    static KNOWN: RefCell<KeyMap<Decision>> = RefCell::default();
 }
 
 /// `snapshot`: which was looked for, if not the record's.
 pub(super) fn decide(
     want: &DesiredState,
-    record: &Record,
+    record: &Shared<Record>,
     cluster: &Cluster,
     snapshot: Option<&String>,
     needs: &Needs,
@@ -32,7 +39,12 @@ pub(super) fn decide(
         let entry = known.entry(key(&(want, record, cluster, snapshot, needs)));
         let decision = entry.or_insert_with(|| {
             let snapshot = snapshot.map_or_else(|| record.snapshot_name(), Clone::clone);
-            druid_upgrade::upgrade::decide(want, record, &cluster.observe(snapshot, needs), NOW)
+            let observation = cluster.observe(snapshot, needs);
+            let decided = druid_upgrade::upgrade::decide(want, record, &observation, NOW);
+            Decision {
+                record: decided.record.into(),
+                step: Rc::new(decided.step),
+            }
         });
         decision.clone()
     })
