@@ -9,4 +9,4 @@ pub mod image;
 pub mod promtool;
 pub mod relay;
 
-pub use xtask::{CROWDED, cache, debian, etcd, hex, packages, root};
+pub use xtask::{CROWDED, cache, debian, etcd, hex, light_load_if_crowded, packages, root};

@@ -26,3 +26,8 @@ pub fn hex(bytes: &[u8]) -> String {
 
 /// The variable that tells tests that others run beside them.
 pub const CROWDED: &str = "DRUID_CROWDED";
+
+/// The flag for the load of a rehearsal then: at its usual rate it takes a processor for itself.
+pub fn light_load_if_crowded() -> Option<&'static str> {
+    std::env::var_os(CROWDED).map(|_| "--writes-per-second=100")
+}

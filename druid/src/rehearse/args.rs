@@ -85,6 +85,8 @@ pub(crate) struct Args {
     #[arg(long, value_name = "BYTES", default_value_t = 256,
           value_parser = value_size)]
     pub(super) value_size: u32,
+    #[command(flatten)]
+    pub(super) rate: super::load::Rate,
     /// Hold it under this fault. May be given several times.
     #[arg(long, value_name = "NAME", value_enum)]
     pub(super) fault: Vec<Fault>,
@@ -217,6 +219,8 @@ impl Args {
         let keys = self.keys();
         flag("keys", keys.map(|it| it.to_string()));
         flag("value-size", keys.map(|_| self.value_size.to_string()));
+        let rate = self.rate.unless_default();
+        flag("writes-per-second", rate.map(|it| it.to_string()));
         flag("seed", Some(seed.to_string()));
         for fault in &self.fault {
             flag("fault", Some(fault.name().to_owned()));
@@ -259,6 +263,7 @@ mod tests {
             "10",
             "--value-size",
             "1Ki",
+            "--writes-per-second=100",
             "--hold-last",
             "--seed",
             "7",
@@ -269,6 +274,7 @@ mod tests {
         assert_eq!(&words[..2], ["druid", "rehearse"]);
         let again = Cli::parse_from(&words[1..]).args;
         assert_eq!(again.command(7), command);
+        assert_eq!(again.rate.unless_default(), Some(100));
         assert_eq!(again.from_store.as_deref(), Some("/back ups/it's"));
         assert_eq!(
             (again.value_size, again.etcd.len(), again.hold_last),

@@ -261,7 +261,7 @@ async fn prepare(
     journal.begin("load", None);
     let load = Load::start(
         host.clients.clone(),
-        LoadSpec::with_seed(seed),
+        LoadSpec::with_seed(seed).at(args.rate),
         journal.origin,
     )
     .await?;

@@ -206,6 +206,13 @@ impl Setup {
             .ok_or(SetupError::NotInstalled)?
             .build;
         let seed = started.subsec_nanosecond().unsigned_abs();
+        let mut arguments = vec![
+            "load".to_owned(),
+            format!("--members={}", members.join(",")),
+            format!("--seed={seed}"),
+            format!("--origin={started}"),
+        ];
+        arguments.extend(xtask::light_load_if_crowded().map(str::to_owned));
         let pod = json!({
             "apiVersion": "v1", "kind": "Pod",
             "metadata": { "name": LOAD, "namespace": NAMESPACE },
@@ -220,12 +227,7 @@ impl Setup {
                     "imagePullPolicy": "IfNotPresent",
                     "stdin": true,
                     "stdinOnce": true,
-                    "args": [
-                        "load",
-                        format!("--members={}", members.join(",")),
-                        format!("--seed={seed}"),
-                        format!("--origin={started}"),
-                    ],
+                    "args": arguments,
                 }],
             },
         });

@@ -19,7 +19,7 @@ use thiserror::Error;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{Load, LoadSpec, evidence};
+use super::{Load, LoadSpec, Rate, evidence};
 use crate::clock;
 use crate::etcd::{self, Client, Endpoint};
 use crate::rehearse::witness::check::check;
@@ -37,6 +37,8 @@ pub(crate) struct Args {
     /// The moment that times count from
     #[arg(long)]
     origin: Timestamp,
+    #[command(flatten)]
+    rate: Rate,
 }
 
 /// How long the name of a member may stand for the address of the pod before.
@@ -211,7 +213,7 @@ impl Running {
             .and_then(|age| Instant::now().checked_sub(age))
             .ok_or(LoadError::Origin(args.origin))?;
         let poller = MemberPoller::start(members.clone(), MemberTimeline::note_all);
-        let spec = LoadSpec::with_seed(args.seed);
+        let spec = LoadSpec::with_seed(args.seed).at(args.rate);
         let load = Load::start(members.clone(), spec, origin).await?;
         Ok(Self {
             load,

@@ -39,6 +39,27 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the load may take to start, to catch up, or to read what is there.
 const DEADLINE: Duration = Duration::from_secs(20);
 
+/// How much a load writes, unless somebody says otherwise.
+const WRITES_PER_SECOND: u32 = 450;
+
+/// How hard the clients of a load work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::Args)]
+pub(crate) struct Rate {
+    /// About how many writes the clients try a second, all together: 100 to 5000. Reads keep pace.
+    ///
+    /// The fewer, the less exactly a gap in writes is measured.
+    #[arg(long, value_name = "N", default_value_t = WRITES_PER_SECOND,
+          value_parser = clap::value_parser!(u32).range(100..=5000))]
+    writes_per_second: u32,
+}
+
+impl Rate {
+    /// What a command line has to say for it.
+    pub(crate) fn unless_default(self) -> Option<u32> {
+        Some(self.writes_per_second).filter(|it| *it != WRITES_PER_SECOND)
+    }
+}
+
 /// What the load is made of. All rates are per second and client.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct LoadSpec {
@@ -81,6 +102,17 @@ impl LoadSpec {
             reads_per_second: 50,
             watchers: 3,
             value_size: 64,
+        }
+    }
+
+    /// The same clients, each as much faster or slower.
+    pub(crate) fn at(self, rate: Rate) -> Self {
+        let scaled = |it: u32| (it * rate.writes_per_second).div_ceil(WRITES_PER_SECOND);
+        Self {
+            writes_per_second: scaled(self.writes_per_second),
+            register_operations_per_second: scaled(self.register_operations_per_second),
+            reads_per_second: scaled(self.reads_per_second),
+            ..self
         }
     }
 }

@@ -427,3 +427,13 @@ async fn a_load_with_nobody_to_talk_to_does_not_start() {
     let none = Load::start(Vec::new(), spec, Instant::now()).await;
     assert!(matches!(none, Err(Error::NoMembers)));
 }
+
+#[test]
+fn the_clients_together_try_about_as_many_writes_as_are_asked_for() {
+    for writes_per_second in [100, WRITES_PER_SECOND, 5000] {
+        let spec = LoadSpec::with_seed(1).at(Rate { writes_per_second });
+        let tried = u32::from(spec.writers) * spec.writes_per_second
+            + u32::from(spec.register_clients) * spec.register_operations_per_second / 2;
+        assert!(tried.abs_diff(writes_per_second) < 25, "{tried}");
+    }
+}
