@@ -1,27 +1,16 @@
 //! Both programs of a member and genuine etcd with TLS everywhere, as an operator sets it up.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    reason = "this is how a test fails"
-)]
-
-mod common_agent;
-mod common_authority;
-mod common_manual;
-mod common_preflight;
-
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use common_agent::{Pod, Pods};
-use common_authority::Authority;
-use common_manual::{example, run_in};
-use common_preflight::Release::{V3_4_34, V3_5_27};
-use common_preflight::{Release, until};
+use crate::common_agent::{Pod, Pods};
+use crate::common_authority::Authority;
+use crate::common_manual::{example, run_in};
+use crate::common_preflight::Release::{V3_4_34, V3_5_27};
+use crate::common_preflight::{Release, until};
 use nix::sys::signal::Signal;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};

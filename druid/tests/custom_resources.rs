@@ -1,18 +1,10 @@
 //! The API server answers our custom resource definitions as it answers those of etcd-druid, v0.37.1 and v0.39.2.
-#![allow(
-    clippy::panic,
-    clippy::unwrap_used,
-    reason = "a test that cannot ask fails"
-)]
-
-mod common_cluster;
-mod common_kube;
 
 use std::process::Command;
 
+use crate::common_cluster::Cluster;
+use crate::common_kube::{client, define, goldens, resources, yaml, yaml_files};
 use assert_cmd::cargo::cargo_bin;
-use common_cluster::Cluster;
-use common_kube::{client, define, goldens, resources, yaml, yaml_files};
 use kube::api::{Api, DeleteParams, DynamicObject, Patch, PatchParams, PostParams};
 use kube::{Client, Error};
 use serde_json::{Value, json};

@@ -1,28 +1,16 @@
 //! `kill -9` at every step of what changes a store or a data directory: both stay whole, and the same
 //! command does the rest. The steps are the system calls that change a file; see `common_trace`.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    reason = "a test that cannot go on fails"
-)]
-
-mod common_gateway;
-mod common_live;
-mod common_preflight;
-mod common_trace;
-mod common_workdir;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::SystemTime;
 
-use common_live::Live;
-use common_preflight::{Release, until};
-use common_trace::{Call, Continuation, Step, Traced, assert_synced, each_step, trace};
-use common_workdir::{Workdir, druid, files, json, large, run, succeed, tree};
+use crate::common_live::Live;
+use crate::common_preflight::{Release, until};
+use crate::common_trace::{Call, Continuation, Step, Traced, assert_synced, each_step, trace};
+use crate::common_workdir::{Workdir, druid, files, json, large, run, succeed, tree};
 
 /// The objects of a store by their names, without uploads that did not end.
 type Objects = BTreeMap<PathBuf, Vec<u8>>;

@@ -1,15 +1,5 @@
 //! `kubectl druid` against a real API server: what it shows, what it writes, and what it says when it
 //! cannot.
-#![allow(
-    clippy::panic,
-    clippy::unwrap_used,
-    reason = "a test that cannot ask fails"
-)]
-
-mod common_authority;
-mod common_cluster;
-mod common_kube;
-mod common_manual;
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{IpAddr, TcpListener, TcpStream, UdpSocket};
@@ -18,10 +8,10 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
+use crate::common_authority::Authority;
+use crate::common_cluster::Cluster;
+use crate::common_kube::{client, define, resources};
 use assert_cmd::cargo::cargo_bin;
-use common_authority::Authority;
-use common_cluster::Cluster;
-use common_kube::{client, define, resources};
 use kube::Client;
 use kube::api::{DeleteParams, DynamicObject, ListParams, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
@@ -1616,10 +1606,11 @@ async fn a_move_into_another_kubernetes_makes_the_target_there() {
     create(&client, "shoot", &source).await;
     set(&client, "shoot", "Etcd", "main", &well()).await;
     let plugin = [("kubectl druid", "KUBECONFIG=this:other druid kubectl")];
-    let command = common_manual::example("move.md", "--to-context", &plugin);
+    let command = crate::common_manual::example("move.md", "--to-context", &plugin);
     // No operator runs there, so no member ever joins.
-    let run =
-        || common_manual::run_in(directory.path(), &format!("{command} --timeout 1s 2>&1"), 1);
+    let run = || {
+        crate::common_manual::run_in(directory.path(), &format!("{command} --timeout 1s 2>&1"), 1)
+    };
 
     let mut patch = json!({ "spec": { "memberNamePrefix": "new" } });
     write("target.yaml", patch.to_string());
@@ -1631,7 +1622,7 @@ async fn a_move_into_another_kubernetes_makes_the_target_there() {
     write("target.yaml", patch.to_string());
     let progress = run();
     assert!(progress.contains("the target is made"), "{progress}");
-    let target = stored(&common_kube::client(&there).await, "shoot", "main").await;
+    let target = stored(&crate::common_kube::client(&there).await, "shoot", "main").await;
     let members = json!([{ "name": "main-0", "peerUrls": ["http://old.example:2380"] }]);
     assert_eq!(
         target["spec"]["etcd"]["bootstrapWithExistingCluster"],

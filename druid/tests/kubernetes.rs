@@ -1,7 +1,4 @@
 //! The API server that tests run against is a real one.
-#![allow(clippy::unwrap_used, reason = "a test that cannot ask fails")]
-
-mod common_cluster;
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -9,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common_cluster::Cluster;
+use crate::common_cluster::Cluster;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};

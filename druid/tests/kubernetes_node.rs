@@ -1,7 +1,4 @@
 //! The node that tests run pods on is a real one: volumes, names, services, and etcd from our image.
-#![allow(clippy::unwrap_used, reason = "a test that cannot ask fails")]
-
-mod common_cluster;
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -9,7 +6,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use common_cluster::{Cluster, eventually};
+use crate::common_cluster::{Cluster, eventually};
 use serde_json::{Value, json};
 use testbed::cluster::Traces;
 
@@ -236,7 +233,7 @@ fn holds_a_node_until_it_is_killed() {
 #[test]
 fn nothing_is_left_of_a_node_whose_test_was_killed_or_dropped_it() {
     let mut held = Command::new(std::env::current_exe().unwrap())
-        .args(["--ignored", "--exact", "holds_a_node_until_it_is_killed"])
+        .args(["--ignored", "::holds_a_node_until_it_is_killed"])
         .args(["--nocapture", "--test-threads=1"])
         .stdin(Stdio::null())
         .stdout(Stdio::piped())

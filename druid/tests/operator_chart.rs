@@ -1,13 +1,8 @@
 //! The Helm chart installs the operator on a real node, switches its gate, and goes again, by the commands of the manual.
-#![allow(clippy::unwrap_used, reason = "a test that cannot ask fails")]
 
-mod common_cluster;
-mod common_manual;
-mod common_operator;
-
-use common_cluster::Cluster;
-use common_manual::{arguments, example};
-use common_operator::{Operator, eventually};
+use crate::common_cluster::Cluster;
+use crate::common_manual::{arguments, example};
+use crate::common_operator::{Operator, eventually};
 use serde_json::{Value, json};
 use testbed::deploy::{self, Build, NAME, NAMESPACE};
 

@@ -1,14 +1,4 @@
 //! `druid operator`, the program: how it begins, who leads, how it ends.
-#![allow(
-    clippy::panic,
-    clippy::unwrap_used,
-    reason = "a test that cannot ask fails"
-)]
-
-mod common_cluster;
-mod common_kube;
-mod common_preflight;
-mod common_relay;
 
 use std::fs::File;
 use std::net::TcpListener;
@@ -16,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
+use crate::common_cluster::{Cluster, eventually};
+use crate::common_preflight::http_get;
+use crate::common_relay::{Mode, relay};
 use assert_cmd::cargo::cargo_bin;
-use common_cluster::{Cluster, eventually};
-use common_preflight::http_get;
-use common_relay::{Mode, relay};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
@@ -168,8 +158,8 @@ fn define(cluster: &Cluster) {
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
-        let client = common_kube::client(cluster).await;
-        common_kube::define(&client).await;
+        let client = crate::common_kube::client(cluster).await;
+        crate::common_kube::define(&client).await;
     });
 }
 
@@ -292,7 +282,7 @@ fn definitions_that_are_missing_or_not_ours_are_named_with_the_remedy() {
     };
     ends_with("there is no custom resource etcds.druid.gardener.cloud");
 
-    let mut definitions = common_kube::definitions();
+    let mut definitions = crate::common_kube::definitions();
     let status = "/spec/versions/0/schema/openAPIV3Schema/properties/status/properties";
     for definition in &mut definitions {
         if definition["spec"]["names"]["kind"] == "Etcd" {

@@ -1,13 +1,10 @@
 //! The operator dies after its writes to the API server, during an upgrade and the way back: the end is
 //! the same, each member is restarted once, and one snapshot is taken.
-#![allow(clippy::unwrap_used, reason = "a test that cannot ask fails")]
-
-mod common_cluster;
 
 use std::collections::BTreeMap;
 use std::fs;
 
-use common_cluster::{Cluster, eventually};
+use crate::common_cluster::{Cluster, eventually};
 use serde_json::{Value, json};
 use testbed::deploy::{self, Build, NAME, NAMESPACE};
 
@@ -150,7 +147,7 @@ fn an_operator_that_dies_again_and_again_restarts_each_member_once() {
     }
 }
 
-/// Some ten minutes: `cargo test --test operator_crashes -- --ignored`.
+/// Some ten minutes: `cargo test --test integration operator_crashes -- --ignored`.
 #[test]
 #[ignore = "takes ten minutes"]
 fn an_operator_that_dies_after_any_one_write_restarts_each_member_once() {

@@ -1,13 +1,10 @@
 //! The manifests in `deploy/` run the operator on a real node.
-#![allow(clippy::unwrap_used, reason = "a test that cannot ask fails")]
-
-mod common_cluster;
 
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use common_cluster::{Cluster, eventually};
+use crate::common_cluster::{Cluster, eventually};
 use serde_json::Value;
 use testbed::deploy::{self, Build, NAME, NAMESPACE};
 

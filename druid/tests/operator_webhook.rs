@@ -1,16 +1,5 @@
 //! `druid operator` protects what belongs to an Etcd: a genuine API server asks two replicas with the rights
 //! of the manifests.
-#![allow(
-    clippy::panic,
-    clippy::unwrap_used,
-    reason = "a test that cannot ask fails"
-)]
-
-mod common_authority;
-mod common_balancer;
-mod common_cluster;
-mod common_kube;
-mod common_preflight;
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -22,11 +11,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
+use crate::common_authority::Authority;
+use crate::common_balancer::Balancer;
+use crate::common_cluster::{Cluster, eventually};
+use crate::common_preflight::{free_ports, http_get};
 use assert_cmd::cargo::cargo_bin;
-use common_authority::Authority;
-use common_balancer::Balancer;
-use common_cluster::{Cluster, eventually};
-use common_preflight::{free_ports, http_get};
 use druid_core::operator::render::owner_labels;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -198,7 +187,7 @@ impl Fixture {
         let cluster = Cluster::start();
         let dir = tempfile::tempdir().unwrap();
         tokio::runtime::Runtime::new().unwrap().block_on(async {
-            common_kube::define(&common_kube::client(&cluster).await).await;
+            crate::common_kube::define(&crate::common_kube::client(&cluster).await).await;
         });
         let kubeconfig = restricted(&cluster, dir.path());
         let ports = free_ports(4);

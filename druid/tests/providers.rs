@@ -1,31 +1,18 @@
 //! A backup through every provider, from a genuine etcd to a genuine etcd, with a real server between.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    reason = "a test that cannot go on fails"
-)]
-
-mod common_gateway;
-mod common_live;
-mod common_preflight;
-mod common_relay;
-mod common_stores;
-mod common_workdir;
-
 use std::fs::File;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use common_gateway as gateway;
-use common_live::{assert_same, restored_by};
-use common_preflight::Release::{V3_4_34, V3_5_27};
-use common_preflight::{Cluster, Release, until};
-use common_relay::{Mode, Relay, relay};
-use common_stores::{
+use crate::common_gateway as gateway;
+use crate::common_live::{assert_same, restored_by};
+use crate::common_preflight::Release::{V3_4_34, V3_5_27};
+use crate::common_preflight::{Cluster, Release, until};
+use crate::common_relay::{Mode, Relay, relay};
+use crate::common_stores::{
     AlibabaServer, AzureServer, BUCKET, GoogleServer, OpenStack, S3_KEY, S3_SECRET, S3Server,
 };
-use common_workdir::{druid, json, refused, stderr, succeed, value};
+use crate::common_workdir::{druid, json, refused, stderr, succeed, value};
 use serde_json::Value;
 
 /// How a store is reached at a server, or at what stands before it.

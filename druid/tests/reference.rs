@@ -1,16 +1,6 @@
 //! `docs/reference/` is made from the code: what commands say of themselves, what the configuration and
 //! the custom resources have, what is told to Prometheus, and every reason that is ever given.
 //! `UPDATE_GOLDEN=1` writes it anew.
-#![allow(
-    clippy::panic,
-    clippy::unwrap_used,
-    reason = "a test that cannot read fails"
-)]
-
-#[path = "common_preflight/mod.rs"]
-mod common_preflight;
-#[path = "monitoring/exported.rs"]
-mod exported;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -29,6 +19,8 @@ use druid_core::operator::status::operation::{Code, Component};
 use druid_core::upgrade::ShownPhase;
 use serde_json::Value;
 
+use crate::monitoring::exported;
+
 /// What stands above each page.
 const NOTE: &str =
     "<!-- Made from the code by druid/tests/reference.rs: UPDATE_GOLDEN=1 writes it anew. -->";
@@ -46,7 +38,7 @@ fn is(page: &str, text: &str) {
     let found = std::fs::read_to_string(&path).unwrap_or_default();
     assert!(
         found == text,
-        "{page} is not what the code says: UPDATE_GOLDEN=1 cargo test --test reference"
+        "{page} is not what the code says: UPDATE_GOLDEN=1 cargo test --test integration reference::"
     );
 }
 

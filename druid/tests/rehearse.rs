@@ -1,11 +1,8 @@
 //! `druid rehearse`, held on real processes: the undisturbed runs, every fault, and bad input. One
 //! rehearsal at a time: they are to be disturbed by their faults and not by each other.
 
-mod common_manual;
-mod common_rehearse;
-
-use common_manual::{arguments, example};
-use common_rehearse::{RehearsalRun, no_orphans, rehearse, rehearse_in};
+use crate::common_manual::{arguments, example};
+use crate::common_rehearse::{RehearsalRun, no_orphans, rehearse, rehearse_in};
 use druid_core::etcd::version::Version;
 use druid_core::rehearse::report::{Outcome, Pass, Report};
 
@@ -57,7 +54,8 @@ const ALL: &[Pass] = &[Pass::Upgrade, Pass::Rollback, Pass::UpgradeAgain];
 
 #[test]
 fn three_members_go_up_back_and_up_again() {
-    let rehearsal = rehearse(&["--keys", "2000", "--seed", "7"]);
+    let full_load = ["--writes-per-second", "450"];
+    let rehearsal = rehearse(&[["--keys", "2000"], ["--seed", "7"], full_load].concat());
     let report = passed(&rehearsal, ALL);
     assert_eq!(report.seed, 7);
     for roll in &report.rolls {
@@ -458,7 +456,7 @@ fn it_pauses_after_as_many_as_asked() {
 
 #[test]
 fn bad_input_is_named_and_leaves_nothing_behind() {
-    let (old, new) = (common_rehearse::old(), common_rehearse::new());
+    let (old, new) = (crate::common_rehearse::old(), crate::common_rehearse::new());
     let table: &[(&[&str], i32, &str)] = &[
         (&["--from", "3.x"], 64, "`3.x` is not an etcd version"),
         (&["--members", "4"], 64, "choose 1, 3 or 5"),
@@ -518,7 +516,7 @@ fn bad_input_is_named_and_leaves_nothing_behind() {
 fn an_interrupted_run_leaves_nothing_behind() {
     for (signal, code) in [("INT", 130), ("TERM", 130)] {
         let dir = tempfile::tempdir().unwrap();
-        let mut run = common_rehearse::start(dir.path(), &["--keys", "200"]);
+        let mut run = crate::common_rehearse::start(dir.path(), &["--keys", "200"]);
         run.wait_for("restart etcd-");
         run.signal(signal);
         assert_eq!(run.wait(), Some(code));
@@ -531,7 +529,7 @@ fn an_interrupted_run_leaves_nothing_behind() {
 #[test]
 fn a_killed_run_leaves_no_process_behind() {
     let dir = tempfile::tempdir().unwrap();
-    let mut run = common_rehearse::start(dir.path(), &["--keys", "200"]);
+    let mut run = crate::common_rehearse::start(dir.path(), &["--keys", "200"]);
     run.wait_for("restart etcd-");
     run.signal("KILL");
     assert_eq!(run.wait(), None);

@@ -1,15 +1,7 @@
 //! A real API server takes what we render, and stores of it what we think that it stores.
-#![allow(
-    clippy::panic,
-    clippy::unwrap_used,
-    reason = "a test that cannot ask fails"
-)]
 
-mod common_cluster;
-mod common_kube;
-
-use common_cluster::Cluster;
-use common_kube::{client, goldens};
+use crate::common_cluster::Cluster;
+use crate::common_kube::{client, goldens};
 use druid_core::api::Etcd;
 use druid_core::operator::images::ImageVector;
 use druid_core::operator::render::{

@@ -1,16 +1,6 @@
 //! `druid verify`, `inspect` and `restore` as programs: exit codes, what they print, and what a full
 //! disk leaves behind.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    reason = "a test that cannot go on fails"
-)]
-
-mod common_gateway;
-mod common_preflight;
-mod common_workdir;
-
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
@@ -18,8 +8,8 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
-use common_preflight::{Cluster, Node, Release, free_ports, keeps};
-use common_workdir::{
+use crate::common_preflight::{Cluster, Node, Release, free_ports, keeps};
+use crate::common_workdir::{
     DELTA, FULL, Workdir, druid, files, genuine, json, large, run, stderr, stdout, tree,
 };
 use flate2::Compression;
@@ -487,7 +477,7 @@ fn three_members_restored_apart_by_the_command_form_a_cluster() {
 /// What etcd says that its revision is.
 fn revision(node: &Node) -> i64 {
     let body = serde_json::json!({"key": "YQ=="});
-    let answer = common_gateway::call(&node.client_url, "/v3/kv/range", &body);
+    let answer = crate::common_gateway::call(&node.client_url, "/v3/kv/range", &body);
     answer["header"]["revision"]
         .as_str()
         .unwrap()

@@ -1,28 +1,19 @@
 //! `druid server` with a store, beside `druid start-etcd` with genuine etcd: what was acknowledged and
 //! covered comes back.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    reason = "this is how a test fails"
-)]
-
-mod common_agent;
-mod common_preflight;
-
 use std::fmt::Write as _;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use common_agent::backed::{
+use crate::common_agent::backed::{
     ask, await_based, delete, everything, is_covered, kill_all, names, put, terminate_server,
     with_store,
 };
-use common_agent::{Pod, Pods};
-use common_preflight::Release::{V3_4_34, V3_5_27};
-use common_preflight::until;
+use crate::common_agent::{Pod, Pods};
+use crate::common_preflight::Release::{V3_4_34, V3_5_27};
+use crate::common_preflight::until;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -373,9 +364,9 @@ fn periods_and_limits_work_without_anybody_asking() {
     member.await_ready();
     await_based(member);
     let last = put(member, "a", "1");
-    let period = common_agent::time("the period has passed", || is_covered(member, last));
+    let period = crate::common_agent::time("the period has passed", || is_covered(member, last));
     let last = put(member, "b", &"x".repeat(8000));
-    let limit = common_agent::time("the limit was reached", || is_covered(member, last));
+    let limit = crate::common_agent::time("the limit was reached", || is_covered(member, last));
     println!("after {period:?} by the period, after {limit:?} by the limit");
     assert!(period < Duration::from_secs(5) && limit < Duration::from_millis(1500));
 }

@@ -1,29 +1,18 @@
 //! `druid server` with an S3 store, and with an etcd that wants a password: what was acknowledged and
 //! covered comes back.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    reason = "this is how a test fails"
-)]
-
-mod common_agent;
-mod common_preflight;
-mod common_relay;
-mod common_stores;
-
 use std::fs;
 use std::time::{Duration, Instant};
 
-use common_agent::backed::{
+use crate::common_agent::backed::{
     ask, await_based, enable_auth, everything, is_covered, kill_all, log_in, names, put,
     terminate_server, with_store,
 };
-use common_agent::{Pod, Pods, get};
-use common_preflight::Release::{V3_4_34, V3_5_27};
-use common_preflight::{Release, until};
-use common_relay::{Mode, relay};
-use common_stores::{S3_SECRET, S3Server};
+use crate::common_agent::{Pod, Pods, get};
+use crate::common_preflight::Release::{V3_4_34, V3_5_27};
+use crate::common_preflight::{Release, until};
+use crate::common_relay::{Mode, relay};
+use crate::common_stores::{S3_SECRET, S3Server};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};

@@ -1,22 +1,13 @@
 //! `druid start-etcd` with genuine etcd, beside `druid server`.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    reason = "this is how a test fails"
-)]
-
-mod common_agent;
-mod common_preflight;
-
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use common_agent::{Pods, get, is_alive, send};
-use common_preflight::Release::{V3_4_34, V3_5_27};
-use common_preflight::{Release, until};
+use crate::common_agent::{Pods, get, is_alive, send};
+use crate::common_preflight::Release::{V3_4_34, V3_5_27};
+use crate::common_preflight::{Release, until};
 use nix::sys::signal::Signal;
 
 /// Until a linearizable read through a bare etcd succeeds.
@@ -174,16 +165,20 @@ fn stop_is_for_post_alone() {
 #[test]
 fn readiness_follows_the_majority_both_ways() {
     let mut pods = Pods::new(V3_5_27, 3);
-    pods.members.iter_mut().for_each(common_agent::Pod::start);
-    pods.members.iter().for_each(common_agent::Pod::await_ready);
+    pods.members
+        .iter_mut()
+        .for_each(crate::common_agent::Pod::start);
+    pods.members
+        .iter()
+        .for_each(crate::common_agent::Pod::await_ready);
     for index in [1, 2] {
         pods.members[index].signal_etcd(Signal::SIGTERM);
         pods.members[index].etcd_ended();
     }
-    let down = common_agent::time("the rest is not ready", || !pods.members[0].is_ready());
+    let down = crate::common_agent::time("the rest is not ready", || !pods.members[0].is_ready());
     pods.members[1].start_etcd();
     pods.members[1].await_ready();
-    let up = common_agent::time("the rest is ready again", || pods.members[0].is_ready());
+    let up = crate::common_agent::time("the rest is ready again", || pods.members[0].is_ready());
     println!("not ready {down:?} after the majority was lost, ready {up:?} after it was back");
     assert!(down < Duration::from_secs(5) && up < Duration::from_secs(2));
 }

@@ -1,18 +1,6 @@
 //! `druid compact` and `copy` as programs: exit codes, what they print and what they leave in a
 //! store.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    reason = "a test that cannot go on fails"
-)]
-
-mod common_gateway;
-mod common_live;
-mod common_preflight;
-mod common_stores;
-mod common_workdir;
-
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -20,11 +8,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use common_gateway as gateway;
-use common_live::{Live, assert_same, restored};
-use common_preflight::Release;
-use common_stores::{BUCKET, S3Server};
-use common_workdir::{
+use crate::common_gateway as gateway;
+use crate::common_live::{Live, assert_same, restored};
+use crate::common_preflight::Release;
+use crate::common_stores::{BUCKET, S3Server};
+use crate::common_workdir::{
     DELTA, FULL, Workdir, druid, files, genuine, json, large, misused, refused, stderr, stdout,
     succeed, verified,
 };

@@ -53,10 +53,10 @@ enum Task {
     /// that repeats it, and ends with a table of what each part took. Tests start real etcd and
     /// kube-apiserver processes on free ports of 127.0.0.1.
     ///
-    /// `cargo xtask test rehearse kill` runs the test programs with these words in their names, and
-    /// nothing else.
+    /// `cargo xtask test rehearse kill` runs the parts of that table with these words in their names,
+    /// and nothing else.
     Test {
-        /// Only test programs with one of these words in their name
+        /// Only the parts with one of these words in their name
         words: Vec<String>,
     },
     /// Change the decision code in every small way and see whether the tests notice

@@ -1,9 +1,9 @@
 //! `cargo xtask test`: everything that must pass before a change lands.
 #![expect(clippy::print_stdout, reason = "what a developer command says")]
 
+mod build;
 mod job;
 mod processors;
-mod programs;
 mod run;
 mod table;
 
@@ -13,8 +13,8 @@ use std::time::Instant;
 use xtask::command::{CommandError, cargo, line, run as run_command};
 use xtask::packages::PackageError;
 
+use self::build::Built;
 use self::job::Job;
-use self::programs::TestProgram;
 use self::table::Table;
 use crate::deny;
 
@@ -45,19 +45,24 @@ pub(crate) fn run(words: &[String]) -> Result<ExitCode, Box<dyn std::error::Erro
     for (name, command) in stages.into_iter().flatten() {
         stage(name, command, &mut table)?;
     }
-    println!("== tests are built");
+    println!("== tests are built, and all code is linted");
     let building = Instant::now();
-    let (mut programs, testbed) = TestProgram::build()?;
-    programs.retain(|it| words.is_empty() || words.iter().any(|word| it.name().contains(word)));
-    table.stage("building the tests", building.elapsed());
-    let mut jobs: Vec<_> = programs.into_iter().map(Job::Tests).collect();
+    let built = Built::now()?;
+    if words.is_empty() {
+        built.without_warnings()?;
+    }
+    table.stage("building and linting", building.elapsed());
     if words.is_empty() {
         // Tests would get it too, without a word. By `cargo xtask`, thirty crates would be compiled once more.
-        let mut kubernetes = Command::new(testbed);
+        let mut kubernetes = Command::new(built.program("testbed")?);
         kubernetes.args(["cluster", "build"]);
         stage("Kubernetes", kubernetes, &mut table)?;
-        jobs.extend([Job::Lints, Job::Documentation]);
     }
+    let mut jobs = Vec::new();
+    for executable in built.executables.iter().filter(|it| it.is_test) {
+        jobs.extend(Job::all_of(executable)?);
+    }
+    jobs.retain(|it| words.is_empty() || words.iter().any(|word| it.name().contains(word)));
     let failed = run::all(jobs, &mut table)?;
     println!("{table}");
     println!("All of it took {:.0} s.", began.elapsed().as_secs_f64());

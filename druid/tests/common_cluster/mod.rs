@@ -15,7 +15,9 @@ mod read;
 #[allow(unused_imports, reason = "each test file uses its part")]
 pub(crate) use node::{eventually, within};
 
+use std::collections::BTreeMap;
 use std::io::Write as _;
+use std::panic::Location;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
@@ -43,6 +45,26 @@ enum Running {
     Node(Box<Node>),
 }
 
+/// The cluster that the tests of each file have in common, as long as one of them runs.
+struct ByFile(Mutex<BTreeMap<&'static str, Weak<Cluster>>>);
+
+impl ByFile {
+    const fn new() -> Self {
+        Self(Mutex::new(BTreeMap::new()))
+    }
+
+    #[track_caller]
+    fn get_or_start(&self, start: impl FnOnce() -> Option<Cluster>) -> Option<Arc<Cluster>> {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let shared = all.entry(Location::caller().file()).or_default();
+        shared.upgrade().or_else(|| {
+            let fresh = Arc::new(start()?);
+            *shared = Arc::downgrade(&fresh);
+            Some(fresh)
+        })
+    }
+}
+
 impl Cluster {
     /// One of its own: 5 s, and some minutes when the components are not built yet.
     pub(crate) fn start() -> Self {
@@ -63,14 +85,10 @@ impl Cluster {
 
     /// One for all tests of a file that run at the same time; the last one ends it. Each test
     /// should use a namespace of its own.
+    #[track_caller]
     pub(crate) fn shared() -> Arc<Self> {
-        static SHARED: Mutex<Weak<Cluster>> = Mutex::new(Weak::new());
-        let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
-        shared.upgrade().unwrap_or_else(|| {
-            let fresh = Arc::new(Self::start());
-            *shared = Arc::downgrade(&fresh);
-            fresh
-        })
+        static SHARED: ByFile = ByFile::new();
+        SHARED.get_or_start(|| Some(Self::start())).unwrap()
     }
 
     /// Its files.

@@ -4,13 +4,13 @@ use std::io::Write as _;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use testbed::cluster::{Node, NodeError, Traces};
 use testbed::image;
 
-use super::{Cluster, Running};
+use super::{ByFile, Cluster, Running};
 
 /// How long anything may take to become so.
 const TIMEOUT: Duration = Duration::from_mins(2);
@@ -19,17 +19,10 @@ impl Cluster {
     /// One with a node and our images, for all tests of a file that run at the same time: 10 s, and
     /// some minutes when the components are not built yet. Each test should use a namespace of its
     /// own. Nothing, with the reason printed, where the machine cannot run containers.
+    #[track_caller]
     pub(crate) fn node() -> Option<Arc<Self>> {
-        static SHARED: Mutex<Weak<Cluster>> = Mutex::new(Weak::new());
-        let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(one) = shared.upgrade() {
-            return Some(one);
-        }
-        let one = Self::start_node()?;
-        one.load_images(&image::RELEASES);
-        let one = Arc::new(one);
-        *shared = Arc::downgrade(&one);
-        Some(one)
+        static SHARED: ByFile = ByFile::new();
+        SHARED.get_or_start(|| Self::start_node().inspect(|it| it.load_images(&image::RELEASES)))
     }
 
     /// Gives the node our images with these releases of etcd.

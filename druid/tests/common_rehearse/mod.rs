@@ -64,6 +64,9 @@ pub(crate) fn rehearse_in(
     if !words.contains(&"--dir") {
         command.arg("--dir").arg(dir.unwrap_or(labs.path()));
     }
+    if !words.contains(&"--writes-per-second") {
+        command.args(testbed::light_load_if_crowded());
+    }
     let output = command.args(words).stdin(Stdio::null()).output().unwrap();
     no_orphans(labs.path());
     let left: Vec<_> = std::fs::read_dir(labs.path()).unwrap().collect();
@@ -161,6 +164,7 @@ pub(crate) fn start(dir: &Path, words: &[&str]) -> Running {
         ])
         .arg("--dir")
         .arg(dir)
+        .args(testbed::light_load_if_crowded())
         .args(words)
         .stdin(Stdio::null())
         .stderr(Stdio::piped())

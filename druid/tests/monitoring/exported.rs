@@ -1,8 +1,6 @@
 //! What there is to be scraped: our own numbers with every value that they can have, and those of real etcd
 //! processes of both releases.
 
-#![allow(dead_code, reason = "each test file uses its part")]
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

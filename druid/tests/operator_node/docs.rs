@@ -11,7 +11,7 @@ use crate::common_operator::etcd::Address;
 use crate::common_operator::namespace::{Namespace, condition};
 use crate::common_operator::writer::Writer;
 use crate::common_operator::{NEW, OLD, Operator};
-use crate::recovery::{await_loss, destroy, leader, others};
+use crate::operator_node::recovery::{await_loss, destroy, leader, others};
 
 /// kubectl with its plugin, in the namespace of a test.
 pub(crate) struct Shell {

@@ -10,7 +10,7 @@ use crate::common_operator::etcd::{self, Address};
 use crate::common_operator::namespace::{Namespace, TASKS, condition, text};
 use crate::common_operator::writer::Writer;
 use crate::common_operator::{Operator, eventually};
-use crate::tasks::{await_success, create};
+use crate::operator_node::tasks::{await_success, create};
 
 /// So many values of a tenth of a megabyte under four keys.
 const PIECES: usize = 400;

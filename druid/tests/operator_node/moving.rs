@@ -7,8 +7,8 @@ use crate::common_operator::etcd::Address;
 use crate::common_operator::namespace::{Namespace, condition};
 use crate::common_operator::writer::Writer;
 use crate::common_operator::{Operator, eventually};
-use crate::docs::Shell;
-use crate::tls::on_all_paths;
+use crate::operator_node::docs::Shell;
+use crate::operator_node::tls::on_all_paths;
 
 fn wrong_certificates_change_nothing(ns: &Namespace, shell: &Shell) {
     shell.run(

@@ -12,7 +12,7 @@ use crate::common_operator::etcd::{self, Address};
 use crate::common_operator::namespace::{Namespace, condition, text};
 use crate::common_operator::writer::Writer;
 use crate::common_operator::{NEW, OLD, Operator, get};
-use crate::edits::upgrade;
+use crate::operator_node::edits::upgrade;
 
 /// Every change of the members' pods, with the time at which it was seen.
 struct PodWatch {

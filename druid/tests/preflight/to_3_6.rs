@@ -5,9 +5,9 @@ use std::net::TcpStream;
 
 use serde_json::{Value, json};
 
-use super::common_preflight::Release::{self, V3_4_34, V3_5_27, V3_5_34, V3_6_15};
-use super::common_preflight::{Cluster, until};
 use super::{CommandOutput, ask, gateway};
+use crate::common_preflight::Release::{self, V3_4_34, V3_5_27, V3_5_34, V3_6_15};
+use crate::common_preflight::{Cluster, until};
 
 fn to_3_6(cluster: &Cluster, more: &[&str]) -> CommandOutput {
     let dirs = cluster

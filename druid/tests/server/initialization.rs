@@ -9,11 +9,11 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use serde_json::json;
 
-use super::common_agent::backed::{ask, await_based, call, kill_all, names, put, with_store};
-use super::common_agent::{Pod, Pods, get};
-use super::common_preflight::Release::V3_5_27;
-use super::common_preflight::until;
 use super::leases::Leases;
+use crate::common_agent::backed::{ask, await_based, call, kill_all, names, put, with_store};
+use crate::common_agent::{Pod, Pods, get};
+use crate::common_preflight::Release::V3_5_27;
+use crate::common_preflight::until;
 
 const HEARTBEAT: [&str; 2] = [
     "--enable-member-lease-renewal=true",

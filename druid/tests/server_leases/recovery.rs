@@ -5,11 +5,11 @@ use std::fs;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use super::common_agent::backed::{ask, await_based, call, put, with_store};
-use super::common_agent::{Pod, get};
-use super::common_preflight::Release::V3_5_27;
-use super::common_preflight::until;
 use super::{FLAGS, Namespace, kubeconfig, leads, three_with_one_store};
+use crate::common_agent::backed::{ask, await_based, call, put, with_store};
+use crate::common_agent::{Pod, get};
+use crate::common_preflight::Release::V3_5_27;
+use crate::common_preflight::until;
 
 const INSTRUCTION: &str = "druid.gardener.cloud/recovery";
 const REPORT: &str = "druid.gardener.cloud/recovery-report";

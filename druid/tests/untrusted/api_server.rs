@@ -16,10 +16,10 @@ use crate::common_cluster::{Cluster, eventually};
 use crate::common_kube::{client, define};
 use crate::common_preflight::{Release, free_ports};
 use crate::common_workdir::Workdir;
-use crate::damage::{Damage, SECRET, for_any, message, taint};
-use crate::files::{self, expand, written};
-use crate::output::{Running, assert_clean, druid, judge_all};
-use crate::server::{Server, response};
+use crate::untrusted::damage::{Damage, SECRET, for_any, message, taint};
+use crate::untrusted::files::{self, expand, written};
+use crate::untrusted::output::{Running, assert_clean, druid, judge_all};
+use crate::untrusted::server::{Server, response};
 
 /// Which texts are changed.
 #[derive(Clone, Copy, Debug)]

@@ -6,8 +6,8 @@ use std::path::Path;
 use crate::common_agent::backed::{ask, await_based, kill_all, put, with_store};
 use crate::common_preflight::{Cluster, Release};
 use crate::common_workdir::{Workdir, files};
-use crate::damage::{Damage, ESCAPES, SECRET, damage, for_any};
-use crate::output::{assert_clean, druid, judge_all};
+use crate::untrusted::damage::{Damage, ESCAPES, SECRET, damage, for_any};
+use crate::untrusted::output::{assert_clean, druid, judge_all};
 
 /// Writes a file, with the damage around the first secret in it.
 fn write_damaged(path: &Path, content: &[u8], damage: &Damage) {

@@ -4,9 +4,9 @@ use std::fs;
 use std::process::Command;
 
 use crate::common_workdir::Workdir;
-use crate::damage::{Damage, SECRET, damage, for_any};
-use crate::output::{druid, judge_all};
-use crate::server::{Server, response};
+use crate::untrusted::damage::{Damage, SECRET, damage, for_any};
+use crate::untrusted::output::{druid, judge_all};
+use crate::untrusted::server::{Server, response};
 
 /// A kind of file, and the commands that read it as `$FILE`. Addresses come before the `|` of the content, and only
 /// what follows it is damaged: nobody but the test's own server at `$HOST` is asked for anything.

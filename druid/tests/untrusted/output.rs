@@ -9,7 +9,7 @@ use tempfile::NamedTempFile;
 
 use crate::common_preflight::until;
 use crate::common_workdir::{self, Workdir};
-use crate::damage::SECRET;
+use crate::untrusted::damage::SECRET;
 
 /// `druid` in a directory, by a line as a shell takes it: variables first. It has no others.
 pub(crate) fn druid(workdir: &Workdir, line: &str) -> Command {

@@ -9,10 +9,10 @@ use proptest::sample::select;
 use serde_json::json;
 
 use crate::common_preflight::free_ports;
-use crate::damage::{Damage, ESCAPES, SECRET, damage, for_any, message};
-use crate::files::{CREDENTIALS, expand, written};
-use crate::output::{Running, druid, judge_all};
-use crate::server::{Server, response};
+use crate::untrusted::damage::{Damage, ESCAPES, SECRET, damage, for_any, message};
+use crate::untrusted::files::{CREDENTIALS, expand, written};
+use crate::untrusted::output::{Running, druid, judge_all};
+use crate::untrusted::server::{Server, response};
 
 #[derive(Clone, Copy, Debug)]
 enum Format {

@@ -1,13 +1,14 @@
-//! What the check runs beside one another: the programs of the tests, and what reads the sources.
+//! What the check runs beside one another: the tests of one program, or of one of its modules, in one process.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use rustix::fs::StatVfsMountFlags;
-use xtask::command::{cargo, line};
+use xtask::command::{CommandError, output};
 
-use super::programs::TestProgram;
+use super::build::{self, Executable};
 
 /// Files that are in memory. Tests sync thousands of small ones, and would wait minutes for the disk.
 const MEMORY: &str = "/dev/shm";
@@ -15,92 +16,136 @@ const MEMORY: &str = "/dev/shm";
 /// More than they ever have at once.
 const ROOM: u64 = 8 << 30;
 
+/// The tests that share a node and its operator.
+const ON_A_NODE: &str = "operator_node";
+/// Those that need the operator for themselves. They get a node of their own.
+const ALONE: &str = "operator_node alone";
+/// The unit tests that have no clock, and so can yield to those that have.
+const SIMULATION: &str = "simulation";
+
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Job {
-    Tests(TestProgram),
-    Lints,
-    Documentation,
+pub(crate) struct Job {
+    executable: Executable,
+    /// What these tests are called among those of their package.
+    part: String,
+    tests: Vec<String>,
 }
 
 impl Job {
-    pub(crate) fn name(&self) -> String {
-        match self {
-            Self::Tests(program) => program.name(),
-            Self::Lints => "lints".to_owned(),
-            Self::Documentation => "documentation".to_owned(),
+    /// Together they have every test of the program once.
+    pub(crate) fn all_of(executable: &Executable) -> Result<Vec<Self>, CommandError> {
+        let listed = output(Command::new(&executable.path).arg("--list"))?;
+        let tests = listed.lines().filter_map(|it| it.strip_suffix(": test"));
+        Ok(Self::split(executable, tests))
+    }
+
+    fn split<'a>(executable: &Executable, tests: impl Iterator<Item = &'a str>) -> Vec<Self> {
+        let mut parts = BTreeMap::<_, Vec<_>>::new();
+        for test in tests {
+            let part = parts.entry(part(executable, test)).or_default();
+            part.push(test.to_owned());
         }
+        let job = |(part, tests): (&str, _)| Self {
+            executable: executable.clone(),
+            part: part.to_owned(),
+            tests,
+        };
+        parts.into_iter().map(job).collect()
+    }
+
+    /// `druid rehearse`, or `druid-core` for the unit tests of that library.
+    pub(crate) fn name(&self) -> String {
+        let name = format!("{} {}", self.executable.package, self.part);
+        name.trim_end().to_owned()
     }
 
     /// What repeats it.
     pub(crate) fn again(&self) -> String {
-        match self {
-            Self::Tests(program) => program.again(),
-            Self::Lints | Self::Documentation => line(&self.command(None)),
-        }
+        format!("cargo xtask test '{}'", self.name())
     }
 
-    /// Whether it waits for nobody and has no deadlines, and so can yield to what has.
+    /// Whether it waits for nobody and has no deadlines, and so can yield to what has. Decisions are made without
+    /// a clock, and so are their tests.
     pub(crate) fn only_computes(&self) -> bool {
-        match self {
-            Self::Tests(program) => program.only_computes(),
-            Self::Lints | Self::Documentation => true,
-        }
+        ["druid-core", "druid-upgrade"].contains(&self.executable.package.as_str())
+            || self.part == SIMULATION
+    }
+
+    /// Whether it begins with a node, and needs nothing of what it will need later.
+    fn has_a_node(&self) -> bool {
+        [ON_A_NODE, ALONE].contains(&self.part.as_str())
+    }
+
+    /// Whether it is about what a kill leaves on a file system. Nodes have their volumes on a disk in any case.
+    fn needs_a_disk(&self) -> bool {
+        self.part == "kill"
     }
 
     /// What it takes of the machine once it is busy. A node runs several clusters, and looks idle between them.
     pub(crate) fn weight(&self) -> usize {
-        match self {
-            Self::Tests(program) if program.has_a_node() => 2,
-            Self::Tests(_) | Self::Lints | Self::Documentation => {
-                usize::from(!self.only_computes())
-            }
+        if self.has_a_node() {
+            2
+        } else {
+            usize::from(!self.only_computes())
         }
     }
 
     /// How much longer than others it is given to show how much it needs, before another one is started.
     pub(crate) fn time_to_settle(&self) -> Duration {
-        match self {
-            Self::Tests(program) if program.has_a_node() => Duration::from_secs(45),
-            Self::Tests(_) | Self::Lints | Self::Documentation => Duration::ZERO,
-        }
+        Duration::from_secs(if self.has_a_node() { 45 } else { 0 })
     }
 
-    /// `tests`: these alone, one after the other.
-    pub(crate) fn command(&self, tests: Option<&[String]>) -> Command {
-        match self {
-            Self::Tests(program) => command(program, tests),
-            Self::Lints => {
-                let mut clippy = cargo(["clippy", "--workspace", "--all-targets", "--locked"]);
-                clippy.args(["--quiet", "--", "-D", "warnings"]);
-                clippy.env("CARGO_INCREMENTAL", "0");
-                clippy
-            }
-            Self::Documentation => {
-                let mut doc = cargo(["doc", "--workspace", "--no-deps", "--locked", "--quiet"]);
-                doc.env("RUSTDOCFLAGS", "-D warnings");
-                doc.env("CARGO_INCREMENTAL", "0");
-                doc
-            }
+    /// How many tests at once: with more of them, three members of etcd each, pods miss their deadlines. Of those
+    /// that are alone, the second one waits for the operator, and keeps the node from being made anew.
+    fn threads(&self) -> usize {
+        if self.part == ON_A_NODE { 3 } else { 2 }
+    }
+
+    /// The same, with these tests only.
+    pub(crate) fn only(self, tests: Vec<String>) -> Self {
+        Self { tests, ..self }
+    }
+
+    /// `in_turn`: one test after the other.
+    pub(crate) fn command(&self, in_turn: bool) -> Command {
+        let mut command = if self.only_computes() {
+            let mut nice = Command::new("nice");
+            nice.args(["-n", "10"]).arg(&self.executable.path);
+            nice
+        } else {
+            Command::new(&self.executable.path)
+        };
+        if !self.needs_a_disk() && has_room(Path::new(MEMORY)) {
+            command.env("TMPDIR", MEMORY);
         }
+        // A change is judged by the same cases as the one before. Whoever runs a test by hand searches others.
+        command.env("PROPTEST_RNG_SEED", "1");
+        command.env(xtask::CROWDED, "1");
+        // Dozens of Go programs share the processors, and each would spin on all of them in search of work.
+        command.env("GOMAXPROCS", "1");
+        // For the tests that install druid.
+        command.envs(build::environment());
+        let threads = if in_turn { 1 } else { self.threads() };
+        command.arg(format!("--test-threads={threads}"));
+        command.arg("--exact").args(&self.tests);
+        command.current_dir(&self.executable.directory);
+        command
     }
 }
 
-fn command(program: &TestProgram, tests: Option<&[String]>) -> Command {
-    let mut command = Command::new(&program.executable);
-    if !program.needs_a_disk() && has_room(Path::new(MEMORY)) {
-        command.env("TMPDIR", MEMORY);
+/// With which others a test is run.
+fn part<'a>(executable: &'a Executable, test: &'a str) -> &'a str {
+    let target = &executable.target;
+    let modules: Vec<_> = test.split("::").collect();
+    let kind = target.kind.first().map_or("", String::as_str);
+    match (kind, target.name.as_str(), modules.as_slice()) {
+        ("test", "integration", [ON_A_NODE, "alone", ..]) => ALONE,
+        ("test", "integration", [module, _, ..]) => module,
+        ("test", name, _) => name,
+        ("bin", _, modules) if modules.contains(&SIMULATION) => SIMULATION,
+        ("bin", ..) => "(program)",
+        _ => "",
     }
-    // A change is judged by the same cases as the one before. Whoever runs a test by hand searches others.
-    command.env("PROPTEST_RNG_SEED", "1");
-    command.env(xtask::CROWDED, "1");
-    // Dozens of Go programs share the processors, and each would spin on all of them in search of work.
-    command.env("GOMAXPROCS", "1");
-    match tests {
-        None => command.args(program.arguments()),
-        Some(tests) => command.args(["--test-threads=1", "--exact"]).args(tests),
-    };
-    command.current_dir(&program.directory);
-    command
 }
 
 fn has_room(directory: &Path) -> bool {
@@ -110,20 +155,69 @@ fn has_room(directory: &Path) -> bool {
     })
 }
 
-/// The same command, run so that it yields.
-pub(crate) fn yielding(command: &Command) -> Command {
-    let mut nice = Command::new("nice");
-    nice.args(["-n", "10"])
-        .arg(command.get_program())
-        .args(command.get_args());
-    if let Some(directory) = command.get_current_dir() {
-        nice.current_dir(directory);
-    }
-    for (name, value) in command.get_envs() {
-        match value {
-            Some(value) => nice.env(name, value),
-            None => nice.env_remove(name),
+#[cfg(test)]
+mod tests {
+    use super::super::build::Target;
+    use super::*;
+
+    fn jobs(package: &str, kind: &str, name: &str, tests: &[&str]) -> Vec<Job> {
+        let executable = Executable {
+            package: package.to_owned(),
+            target: Target {
+                name: name.to_owned(),
+                kind: vec![kind.to_owned()],
+            },
+            is_test: true,
+            directory: "/a".into(),
+            path: "/t/x-1".into(),
         };
+        Job::split(&executable, tests.iter().copied())
     }
-    nice
+
+    fn names(jobs: &[Job]) -> Vec<String> {
+        jobs.iter().map(Job::name).collect()
+    }
+
+    #[test]
+    fn a_program_is_called_as_its_package_and_its_file() {
+        let of = |kind, name| names(&jobs("druid-core", kind, name, &["a::b", "c"]));
+        assert_eq!(of("lib", "druid_core"), ["druid-core"]);
+        assert_eq!(of("test", "wire"), ["druid-core wire"]);
+        assert_eq!(of("bin", "druid-core"), ["druid-core (program)"]);
+    }
+
+    #[test]
+    fn the_modules_of_the_integration_tests_are_jobs_that_have_all_of_them() {
+        let tests = [
+            "at_the_top",
+            "operator_node::tls::a",
+            "operator_node::alone::webhook::b",
+            "server::c",
+            "server::life::d",
+        ];
+        let jobs = jobs("druid", "test", "integration", &tests);
+        assert_eq!(
+            names(&jobs),
+            [
+                "druid integration",
+                "druid operator_node",
+                "druid operator_node alone",
+                "druid server"
+            ]
+        );
+        let run: Vec<_> = jobs.iter().flat_map(|it| &it.tests).collect();
+        assert_eq!(run, tests);
+        let weights: Vec<_> = jobs.iter().map(Job::weight).collect();
+        assert_eq!(weights, [1, 2, 2, 1]);
+    }
+
+    #[test]
+    fn the_simulation_yields_and_the_other_unit_tests_do_not() {
+        let tests = ["operator::etcds::simulation::a", "operator::etcds::b"];
+        let jobs = jobs("druid", "bin", "druid", &tests);
+        assert_eq!(names(&jobs), ["druid (program)", "druid simulation"]);
+        let programs: Vec<_> = jobs.iter().map(|it| it.command(false)).collect();
+        let programs: Vec<_> = programs.iter().map(Command::get_program).collect();
+        assert_eq!(programs, ["/t/x-1", "nice"]);
+    }
 }

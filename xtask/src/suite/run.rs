@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use xtask::root;
 
-use super::job::{Job, yielding};
+use super::job::Job;
 use super::processors::{Ticks, used_by};
 use super::table::{Counts, Table, Timing};
 
@@ -52,15 +52,15 @@ struct Running {
 pub(crate) fn all(jobs: Vec<Job>, table: &mut Table) -> io::Result<Vec<(Job, String)>> {
     let mut failed = Vec::new();
     for (job, tests) in together(jobs, table)? {
-        if !matches!(job, Job::Tests(_)) {
-            failed.push((job, String::new()));
-            continue;
-        }
         // What tests allow for a leader, a pod or a write is meant for a machine that does nothing else.
         println!("\n{}: once more, alone: {}", job.name(), tests.join(", "));
         // One that died has named none: all of its tests again.
-        let named = (!tests.is_empty()).then_some(tests.as_slice());
-        let mut alone = start(job, named)?;
+        let job = if tests.is_empty() {
+            job
+        } else {
+            job.only(tests)
+        };
+        let mut alone = start(job, true)?;
         let passed = alone.wait()?;
         let (job, output) = alone.end(table)?;
         if !passed {
@@ -84,8 +84,7 @@ impl Waiting {
         jobs.sort_by_key(|job| {
             let name = job.name();
             let place = LONGEST.iter().position(|it| *it == name);
-            let reads_sources = !matches!(job, Job::Tests(_));
-            (!reads_sources, place.unwrap_or(LONGEST.len()))
+            place.unwrap_or(LONGEST.len())
         });
         let (computations, tests) = jobs.into_iter().partition(Job::only_computes);
         Self {
@@ -119,7 +118,7 @@ fn together(jobs: Vec<Job>, table: &mut Table) -> io::Result<Vec<(Job, Vec<Strin
         let fits = may_start(weight, seen, idle);
         if fits && let Some(job) = waiting.tests.pop_front() {
             settled = Instant::now() + job.time_to_settle();
-            running.push(start(job, None)?);
+            running.push(start(job, false)?);
         }
         if fits || checked_at.elapsed() > POLL_INTERVAL {
             (checked_at, ticks) = (Instant::now(), Ticks::now());
@@ -133,7 +132,7 @@ fn together(jobs: Vec<Job>, table: &mut Table) -> io::Result<Vec<(Job, Vec<Strin
         if computations < capacity
             && let Some(job) = waiting.computations.pop_front()
         {
-            running.push(start(job, None)?);
+            running.push(start(job, false)?);
         }
         if reported.elapsed() > NEWS {
             reported = Instant::now();
@@ -159,20 +158,15 @@ fn may_start(weight: usize, seen: bool, idle: f64) -> bool {
     weight == 0 || weight < MAX_WEIGHT && seen && idle >= IDLE
 }
 
-/// `tests`: these alone, one after the other.
-fn start(job: Job, tests: Option<&[String]>) -> io::Result<Running> {
+/// `in_turn`: one test after the other.
+fn start(job: Job, in_turn: bool) -> io::Result<Running> {
     let logs = root().join("target/tests");
     fs::create_dir_all(&logs)?;
     let log = logs.join(format!("{}.log", job.name().replace(' ', "-")));
     // Not a pipe: what a test leaves running must not hold us up.
     let output = File::create(&log)?;
-    let command = job.command(tests);
-    let mut command = if job.only_computes() {
-        yielding(&command)
-    } else {
-        command
-    };
-    let child = command
+    let child = job
+        .command(in_turn)
         .stdin(Stdio::null())
         .stdout(output.try_clone()?)
         .stderr(output)
@@ -210,10 +204,9 @@ impl Running {
             busy: self.busy,
         };
         let name = self.job.name();
-        let counts = matches!(self.job, Job::Tests(_)).then(|| Counts::read(&output));
-        let result = counts.map(|it| format!(": {it}")).unwrap_or_default();
-        println!("{:5.0} s  {name}{result}", took.all.as_secs_f64());
-        table.tests_of(name, took, counts.unwrap_or_default());
+        let counts = Counts::read(&output);
+        println!("{:5.0} s  {name}: {counts}", took.all.as_secs_f64());
+        table.tests_of(name, took, counts);
         Ok((self.job, output))
     }
 }

@@ -111,9 +111,6 @@ impl fmt::Display for Table {
         programs.sort_by_key(|(_, took, _)| std::cmp::Reverse(*took));
         for (name, took, counts) in programs {
             let [all, busy] = [took.all, took.busy].map(|it| it.as_secs_f64());
-            // Lints and the like have no tests.
-            let counts = (*counts != Counts::default()).then(|| counts.to_string());
-            let counts = counts.unwrap_or_default();
             writeln!(f, "| {name} | {all:.0} | {busy:.0} | {counts} |")?;
         }
         Ok(())

@@ -1,5 +1,5 @@
 //! What a real API server cannot be made to do when it is wanted: lose every race, fail, say nothing.
-//! All else is in `tests/server_leases.rs`.
+//! All else is in `tests/server_leases/`.
 
 use std::collections::BTreeMap;
 use std::path::Path;

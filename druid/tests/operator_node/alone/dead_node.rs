@@ -7,10 +7,10 @@ use crate::common_operator::etcd::Address;
 use crate::common_operator::namespace::{Namespace, text};
 use crate::common_operator::writer::Writer;
 use crate::common_operator::{Operator, eventually};
-use crate::recovery::{
+use crate::operator_node::recovery::{
     await_end, await_free, await_loss, destroy, is_whole, leader, others, recover,
 };
-use crate::tasks::await_success;
+use crate::operator_node::tasks::await_success;
 
 /// A node that the API server knows, and that nobody works on.
 struct Dead<'a> {

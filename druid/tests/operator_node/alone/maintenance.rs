@@ -8,8 +8,8 @@ use crate::common_operator::Operator;
 use crate::common_operator::etcd::Address;
 use crate::common_operator::namespace::{Namespace, text};
 use crate::common_operator::writer::Writer;
-use crate::maintenance::{both, fragment, is_whole};
-use crate::tasks::{create, task};
+use crate::operator_node::maintenance::{both, fragment, is_whole};
+use crate::operator_node::tasks::{create, task};
 
 const TIMEOUT: Duration = Duration::from_mins(4);
 

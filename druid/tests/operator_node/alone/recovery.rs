@@ -10,8 +10,10 @@ use crate::common_operator::etcd::Address;
 use crate::common_operator::namespace::{Namespace, text};
 use crate::common_operator::writer::Writer;
 use crate::common_operator::{Operator, eventually};
-use crate::recovery::{TIMEOUT, await_loss, destroy, is_whole, leader, others, recover};
-use crate::tasks::{await_success, create, task};
+use crate::operator_node::recovery::{
+    TIMEOUT, await_loss, destroy, is_whole, leader, others, recover,
+};
+use crate::operator_node::tasks::{await_success, create, task};
 
 /// What is said of each kind of step.
 const STEPS: [&str; 7] = [

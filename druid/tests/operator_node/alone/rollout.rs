@@ -6,7 +6,7 @@ use super::image::nowhere;
 use crate::common_manual::blocks;
 use crate::common_operator::namespace::Namespace;
 use crate::common_operator::{NEW, Operator};
-use crate::docs::Shell;
+use crate::operator_node::docs::Shell;
 
 fn in_waves(objects: &mut [Value]) {
     let rollout = json!({

@@ -9,7 +9,7 @@ use crate::common_operator::Operator;
 use crate::common_operator::etcd::Address;
 use crate::common_operator::namespace::Namespace;
 use crate::common_operator::writer::Writer;
-use crate::docs::Shell;
+use crate::operator_node::docs::Shell;
 
 const LATER: [&str; 2] = ["3.5.34", "3.6.15"];
 

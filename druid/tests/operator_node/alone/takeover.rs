@@ -8,7 +8,7 @@ use crate::common_cluster::Cluster;
 use crate::common_manual::blocks;
 use crate::common_operator::namespace::{Namespace, condition};
 use crate::common_operator::{NEW, OLD, Operator, eventually};
-use crate::docs::Shell;
+use crate::operator_node::docs::Shell;
 
 /// The namespace and the name of the objects that were captured.
 const SPACE: &str = "golden";

@@ -12,8 +12,8 @@ use crate::common_operator::etcd::Address;
 use crate::common_operator::namespace::{Namespace, TASKS, text};
 use crate::common_operator::writer::Writer;
 use crate::common_operator::{Operator, eventually};
-use crate::tasks::{succeeded, task};
-use crate::tls::on_all_paths;
+use crate::operator_node::tasks::{succeeded, task};
+use crate::operator_node::tls::on_all_paths;
 
 /// Takes away half of every file below a directory.
 fn damage(directory: &Path) {

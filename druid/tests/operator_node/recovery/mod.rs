@@ -13,7 +13,7 @@ use crate::common_operator::etcd::{self, Address, Tls};
 use crate::common_operator::namespace::{Namespace, condition, text};
 use crate::common_operator::writer::Writer;
 use crate::common_operator::{Operator, eventually};
-use crate::tasks::{await_success, create, create_with, task};
+use crate::operator_node::tasks::{await_success, create, create_with, task};
 
 /// For a recovery in which the operator dies at every step, and another one is elected each time, or in which
 /// a member is told twice.

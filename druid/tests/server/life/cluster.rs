@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use super::plan::{Life, Step};
 use super::writer::{Writer, ask, keys};
 use crate::common_agent::{Pod, Pods, get, is_alive};
-use crate::leases::Leases;
+use crate::server::leases::Leases;
 
 /// Between two checks of what runs.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -4,7 +4,7 @@
 //! The check lives a few short ones. For a long run:
 //!
 //! ```text
-//! LIFE_MINUTES=120 LIFE_SEED=1 cargo test -p druid --test server lives -- --nocapture
+//! LIFE_MINUTES=120 LIFE_SEED=1 cargo test -p druid --test integration server::life -- --nocapture
 //! ```
 //!
 //! It lives one seed after the other, and ends with the first that fails, with the shortest sequence of its steps

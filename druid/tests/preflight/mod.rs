@@ -1,13 +1,5 @@
 //! `druid preflight` against clusters of genuine etcd processes that were started by hand.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    reason = "this is how a test fails"
-)]
-
-#[path = "../common_preflight/mod.rs"]
-mod common_preflight;
 mod to_3_6;
 
 use std::io::{Read, Seek, SeekFrom, Write};
@@ -16,9 +8,9 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use crate::common_preflight::Release::{V3_4_34, V3_5_27};
+use crate::common_preflight::{Cluster, free_ports, http_get, keeps, until};
 use assert_cmd::cargo::cargo_bin;
-use common_preflight::Release::{V3_4_34, V3_5_27};
-use common_preflight::{Cluster, free_ports, http_get, keeps, until};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 

@@ -1,29 +1,18 @@
 //! `druid server`, mostly beside `druid start-etcd` and genuine etcd.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    reason = "this is how a test fails"
-)]
-
-mod common_agent;
-mod common_preflight;
-#[path = "server/initialization.rs"]
 mod initialization;
-#[path = "server/leases.rs"]
 mod leases;
-#[path = "server/life/mod.rs"]
 mod life;
 
 use std::fs;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use crate::common_agent::backed::{call, enable_auth};
+use crate::common_agent::{Pod, Pods, get, time};
+use crate::common_preflight::Release::{V3_4_34, V3_5_27};
+use crate::common_preflight::{Release, until};
 use assert_cmd::cargo::cargo_bin;
-use common_agent::backed::{call, enable_auth};
-use common_agent::{Pod, Pods, get, time};
-use common_preflight::Release::{V3_4_34, V3_5_27};
-use common_preflight::{Release, until};
 use druid_core::etcd::cluster::{Answer, Answered, ClusterState};
 use druid_core::sidecar::member::{joined, parse_answer};
 use nix::sys::signal::{Signal, kill};
@@ -381,7 +370,7 @@ fn a_server_ends_at_once_when_it_is_asked_to() {
 #[test]
 fn the_operator_s_command_line_is_accepted() {
     let dir = tempfile::tempdir().unwrap();
-    let port = common_preflight::free_ports(1)[0];
+    let port = crate::common_preflight::free_ports(1)[0];
     let mut server = Command::new(cargo_bin("druid"))
         .args([
             "server",

@@ -1,16 +1,5 @@
 //! The leases of `druid server` in a real API server.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    reason = "this is how a test fails"
-)]
-
-mod common_agent;
-mod common_cluster;
-mod common_preflight;
-mod common_relay;
-#[path = "server_leases/recovery.rs"]
 mod recovery;
 
 use std::collections::BTreeMap;
@@ -20,13 +9,15 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::common_agent::backed::{
+    ask, await_based, call, is_covered, put, terminate_server, with_store,
+};
+use crate::common_agent::{Pod, Pods, get};
+use crate::common_cluster::Cluster;
+use crate::common_preflight::Release::{V3_4_34, V3_5_27};
+use crate::common_preflight::until;
+use crate::common_relay::{Mode, relay};
 use assert_cmd::cargo::cargo_bin;
-use common_agent::backed::{ask, await_based, call, is_covered, put, terminate_server, with_store};
-use common_agent::{Pod, Pods, get};
-use common_cluster::Cluster;
-use common_preflight::Release::{V3_4_34, V3_5_27};
-use common_preflight::until;
-use common_relay::{Mode, relay};
 use serde_json::{Value, json};
 
 const TLS_ENABLED: &str = "member.etcd.gardener.cloud/tls-enabled";

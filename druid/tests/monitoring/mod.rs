@@ -1,15 +1,6 @@
 //! The rules and the dashboard in `deploy/monitoring/` ask for what there is, and fire when they should.
-#![allow(
-    clippy::panic,
-    clippy::unwrap_used,
-    reason = "a test that cannot read fails"
-)]
 
-#[path = "../common_cluster/mod.rs"]
-mod common_cluster;
-#[path = "../common_preflight/mod.rs"]
-mod common_preflight;
-mod exported;
+pub(crate) mod exported;
 mod expression;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use common_cluster::Cluster;
+use crate::common_cluster::Cluster;
 use exported::Exported;
 use expression::Expression;
 use serde_json::Value;

@@ -1,13 +1,6 @@
 //! The manual: every link leads somewhere, `druid` has every command and flag that is written, and the
 //! commands on files run as they stand. Those on a cluster are run by `operator_node`.
-#![allow(
-    clippy::panic,
-    clippy::unwrap_used,
-    reason = "a test that cannot read fails"
-)]
 
-#[path = "../common_manual/mod.rs"]
-mod common_manual;
 mod images;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,8 +8,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use common_manual::examples::{README, examples};
-use common_manual::{Block, blocks, example, repository, run_in};
+use crate::common_manual::examples::{README, examples};
+use crate::common_manual::{Block, blocks, example, repository, run_in};
 
 /// Where the small genuine store of the pages is.
 const STORE: &str = "druid/tests/data/store";

@@ -1,0 +1,17 @@
+//! The operator on a real node: etcd in pods, from one release to the next and back, whatever happens.
+
+mod alone;
+mod copies;
+mod docs;
+mod edits;
+mod faults;
+mod gate;
+mod in_place;
+mod life;
+mod maintenance;
+mod moving;
+mod recovery;
+mod roll_times;
+mod scaling;
+mod tasks;
+mod tls;
