@@ -136,8 +136,9 @@ pub enum Next {
     VerifyBackup,
     /// Write these into the leases; `None` takes away what is there.
     Instruct(BTreeMap<MemberName, Option<Instruction>>),
-    /// Delete a pod or a claim.
-    Delete(Deletion),
+    /// Delete a pod or a claim of each of these members. Without a quorum each look at the cluster takes seconds, and
+    /// one member a look would use up the time that pods have to stop.
+    Delete(Vec<Deletion>),
     /// Let the status say this before anything else is done.
     Record(Box<TaskResult>),
     /// Compare the members' data.
@@ -186,8 +187,9 @@ impl Recovery {
     /// # Errors
     /// Why it cannot go on.
     pub fn next(&self, seen: &RecoveryInputs<'_>) -> Result<Next, RecoveryBlocker> {
-        if let Some(deletion) = deletion(&seen.there, |_| true) {
-            return Ok(Next::Delete(deletion));
+        let deletions: Vec<_> = deletions(&seen.there).collect();
+        if !deletions.is_empty() {
+            return Ok(Next::Delete(deletions));
         }
         match (seen.there.phase(), seen.there.seed()) {
             (Phase::Joining, _) => self.join(seen),
@@ -523,24 +525,23 @@ impl RecoveryInputs<'_> {
     }
 }
 
-/// What has to go and does not go yet. A claim first: it goes with the last pod that uses it.
-fn deletion(there: &RecoveryCluster<'_>, whose: impl Fn(&MemberName) -> bool) -> Option<Deletion> {
-    for (name, objects) in there.resources.iter().filter(|(name, _)| whose(name)) {
-        let Some(instruction) = objects.instruction_of(there.task) else {
-            continue;
-        };
-        let goes = |held: &Option<RemovableObject>, uid: &Option<String>| {
-            let held = held.as_ref().filter(|it| !it.leaves)?;
-            (Some(&held.uid) == uid.as_ref()).then(|| held.uid.clone())
-        };
-        if let Some(uid) = goes(&objects.claim, &instruction.volume) {
-            return Some(Deletion::Claim(name.clone(), uid));
-        }
-        if let Some(uid) = goes(&objects.pod, &instruction.pod) {
-            return Some(Deletion::Pod(name.clone(), uid));
-        }
+/// The next [`deletion`] of each member that has one.
+fn deletions(there: &RecoveryCluster<'_>) -> impl Iterator<Item = Deletion> {
+    let members = there.resources.iter();
+    members.filter_map(|(name, objects)| deletion(there.task, name, objects))
+}
+
+/// What of a member has to go and does not go yet. Its claim first: that goes with the last pod that uses it.
+fn deletion(task: &str, name: &MemberName, objects: &MemberResources) -> Option<Deletion> {
+    let instruction = objects.instruction_of(task)?;
+    let goes = |held: &Option<RemovableObject>, uid: &Option<String>| {
+        let held = held.as_ref().filter(|it| !it.leaves)?;
+        (Some(&held.uid) == uid.as_ref()).then(|| held.uid.clone())
+    };
+    if let Some(uid) = goes(&objects.claim, &instruction.volume) {
+        return Some(Deletion::Claim(name.clone(), uid));
     }
-    None
+    goes(&objects.pod, &instruction.pod).map(|uid| Deletion::Pod(name.clone(), uid))
 }
 
 /// The revision of the seed, once it has done as it was told and serves alone.
@@ -672,7 +673,10 @@ impl fmt::Display for Next {
         match self {
             Self::VerifyBackup => f.write_str("Restores the backup on trial"),
             Self::Instruct(all) => fmt_instructions(f, all),
-            Self::Delete(deletion) => fmt::Display::fmt(deletion, f),
+            Self::Delete(all) => {
+                let all: Vec<_> = all.iter().map(Deletion::object).collect();
+                write!(f, "Replaces {}", all.join(", "))
+            }
             Self::Record(result) => records(f, result),
             Self::Compare => f.write_str("Compares the members' data"),
             Self::Wait(what) => write!(f, "Waits for {what}"),
@@ -681,12 +685,18 @@ impl fmt::Display for Next {
     }
 }
 
+impl Deletion {
+    fn object(&self) -> String {
+        match self {
+            Self::Pod(name, _) => format!("the pod of {name}"),
+            Self::Claim(name, _) => format!("the volume of {name}"),
+        }
+    }
+}
+
 impl fmt::Display for Deletion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Pod(name, _) => write!(f, "Replaces the pod of {name}"),
-            Self::Claim(name, _) => write!(f, "Replaces the volume of {name}"),
-        }
+        write!(f, "Replaces {}", self.object())
     }
 }
 

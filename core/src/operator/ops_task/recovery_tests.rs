@@ -183,10 +183,9 @@ impl ModelState {
         }
     }
 
-    fn act(&mut self, next: &Next) {
-        match next {
-            Next::Instruct(all) => self.instruct(all),
-            Next::Delete(Deletion::Pod(name, uid)) => {
+    fn delete(&mut self, deletion: &Deletion) {
+        match deletion {
+            Deletion::Pod(name, uid) => {
                 let objects = self.resources.get_mut(name).unwrap();
                 assert_eq!(objects.pod.as_ref().map(|it| &it.uid), Some(uid));
                 self.counter += 1;
@@ -196,7 +195,7 @@ impl ModelState {
                     self.holds.insert(name.clone(), MemberData::Nothing);
                 }
             }
-            Next::Delete(Deletion::Claim(name, uid)) => {
+            Deletion::Claim(name, uid) => {
                 let claim = self
                     .resources
                     .get_mut(name)
@@ -207,6 +206,13 @@ impl ModelState {
                 assert_eq!(claim.uid, *uid);
                 claim.leaves = true;
             }
+        }
+    }
+
+    fn act(&mut self, next: &Next) {
+        match next {
+            Next::Instruct(all) => self.instruct(all),
+            Next::Delete(all) => all.iter().for_each(|it| self.delete(it)),
             Next::Record(result) => self.result = result.as_ref().clone(),
             Next::Compare => {
                 let (revision, hash) = (self.revision, 1);
@@ -267,10 +273,14 @@ impl ModelState {
             if crash > 0 && round % crash == 0 {
                 (asked, self.hashes) = (false, None);
             }
-            let next = self.next(wanted, asked).unwrap();
+            let mut next = self.next(wanted, asked).unwrap();
             if next == Next::Finished {
                 self.ends();
                 return steps;
+            }
+            let dies = crash > 0 && (round + 1) % crash == 0;
+            if let (Next::Delete(all), true) = (&mut next, dies) {
+                all.truncate(1);
             }
             self.act(&next);
             if next == Next::VerifyBackup {
@@ -307,6 +317,14 @@ fn held(uid: &str, ran: bool) -> RemovableObject {
         leaves: false,
         ran,
         ready: false,
+    }
+}
+
+fn deleted(step: &Next) -> &[Deletion] {
+    if let Next::Delete(all) = step {
+        all
+    } else {
+        &[]
     }
 }
 
@@ -358,15 +376,11 @@ fn whoever_is_ahead_of_the_backup_is_the_seed_and_the_others_join_it() {
         assert_eq!(result.recovered_revision, Some(110));
         assert!(model.resources.values().all(|it| it.instruction.is_none()));
         // Each pod once, and no volume.
-        let pods = steps
-            .iter()
-            .filter(|it| matches!(it, Next::Delete(Deletion::Pod(..))));
-        assert_eq!(pods.count(), 3);
-        assert!(
-            !steps
-                .iter()
-                .any(|it| matches!(it, Next::Delete(Deletion::Claim(..))))
-        );
+        let all: Vec<_> = steps.iter().flat_map(deleted).collect();
+        assert!(matches!(
+            all[..],
+            [Deletion::Pod(..), Deletion::Pod(..), Deletion::Pod(..)]
+        ));
     }
 }
 
@@ -413,24 +427,22 @@ fn volumes_are_replaced_if_asked_for_and_never_that_of_the_seed() {
     let steps = model.run(&wanted(false, true), 0);
     let claims: Vec<_> = steps
         .iter()
+        .flat_map(deleted)
         .filter_map(|it| {
-            if let Next::Delete(Deletion::Claim(name, uid)) = it {
+            if let Deletion::Claim(name, uid) = it {
                 return Some((name.0.as_str(), uid.as_str()));
             }
             None
         })
         .collect();
     assert_eq!(claims, [("m-0", "claim-0"), ("m-2", "claim-2")]);
-    let of = |step: &Next| steps.iter().position(|it| it == step).unwrap();
     let recorded = steps
         .iter()
         .position(|it| matches!(it, Next::Record(result) if result.recovered_from.is_some()));
-    let deleted = of(&Next::Delete(Deletion::Claim(
-        MemberName("m-0".to_owned()),
-        "claim-0".to_owned(),
-    )));
+    let claim = Deletion::Claim(MemberName("m-0".to_owned()), "claim-0".to_owned());
+    let gone = steps.iter().position(|it| deleted(it).contains(&claim));
     assert!(
-        recorded.unwrap() < deleted,
+        recorded.unwrap() < gone.unwrap(),
         "what they held is kept until the seed serves"
     );
     assert_eq!(model.cluster.len(), 3);
@@ -476,7 +488,7 @@ fn a_quorum_that_comes_back_ends_it_as_long_as_there_is_no_seed() {
     model.cluster = vec![MemberName("m-1".to_owned())];
     let deletion = model.next(&wanted(false, false), true).unwrap();
     assert!(
-        matches!(deletion, Next::Delete(Deletion::Pod(..))),
+        matches!(deleted(&deletion), [Deletion::Pod(..), ..]),
         "{deletion:?}"
     );
     for at in 0..3 {
@@ -598,12 +610,12 @@ fn a_member_whose_volume_is_lost_is_not_waited_for_and_gets_a_new_one() {
     model.act(&next);
     let claim = model.next(&wanted(false, false), true).unwrap();
     assert!(
-        matches!(claim, Next::Delete(Deletion::Claim(..))),
+        matches!(deleted(&claim), [Deletion::Claim(..)]),
         "{claim:?}"
     );
     model.act(&claim);
     let pod = model.next(&wanted(false, false), true).unwrap();
-    assert!(matches!(pod, Next::Delete(Deletion::Pod(..))), "{pod:?}");
+    assert!(matches!(deleted(&pod), [Deletion::Pod(..)]), "{pod:?}");
     // It does not go yet.
     model.resources_of(1).pod.as_mut().unwrap().leaves = true;
     let waits = model.next(&wanted(false, false), true).unwrap().to_string();
@@ -647,7 +659,7 @@ fn a_pod_that_came_while_it_was_told_is_replaced_once() {
         let name = MemberName("m-1".to_owned());
         let next = model.next(&wanted(false, false), true);
         let early = Deletion::Pod(name, "early".to_owned());
-        assert_eq!(next, Ok(Next::Delete(early)));
+        assert_eq!(next, Ok(Next::Delete(vec![early])));
     }
 }
 
@@ -1102,4 +1114,15 @@ fn how_long_it_may_take_is_read_with_the_field_that_is_wrong() {
             "{message}"
         );
     }
+}
+
+#[test]
+fn all_pods_are_replaced_after_one_look_so_that_the_last_has_as_long_to_stop_as_the_first() {
+    let holds = vec![data(2, 9, 90); 5];
+    let steps = ModelState::of(&holds, restorable_to(1)).run(&wanted(false, false), 0);
+    let deleting = steps.iter().filter(|it| !deleted(it).is_empty());
+    assert_eq!(
+        deleting.map(Next::to_string).collect::<Vec<_>>(),
+        ["Replaces the pod of m-0, the pod of m-1, the pod of m-2, the pod of m-3, the pod of m-4"]
+    );
 }

@@ -152,7 +152,11 @@ impl Work<'_> {
                 self.backup = Some(self.verified(&before).await);
             }
             Recover::Instruct(all) => self.cluster.instruct(found, &all).await?,
-            Recover::Delete(what) => self.cluster.delete(&what).await?,
+            Recover::Delete(all) => {
+                for what in &all {
+                    self.cluster.delete(what).await?;
+                }
+            }
             Recover::Compare => {
                 let hashes = observe::hashes(&found.members, &found.etcd, HASH).await;
                 self.hashes = Some(hashes);

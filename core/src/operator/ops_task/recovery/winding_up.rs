@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::member_resources::uid;
-use super::{Deletion, MemberResources, RecoveryCluster, deletion, result, seeded};
+use super::{Deletion, MemberResources, RecoveryCluster, deletion, deletions, result, seeded};
 use crate::api::TaskResult;
 use crate::etcd::member::MemberName;
 use crate::sidecar::recovery::{Instruction, Order, OrderProgress};
@@ -43,7 +43,7 @@ pub fn wind_up(there: &RecoveryCluster<'_>) -> WindUp {
 /// The seed has served: whoever is not told yet joins it all the same. An order to join that is not
 /// carried out stays: its member needs it whenever it comes up, and nothing is lost by it.
 fn joining(there: &RecoveryCluster<'_>) -> WindUp {
-    if let Some(deletion) = deletion(there, |_| true) {
+    if let Some(deletion) = deletions(there).next() {
         return WindUp::Delete(deletion);
     }
     let mut instructions = BTreeMap::new();
@@ -90,7 +90,7 @@ fn founding(there: &RecoveryCluster<'_>, seed: &MemberName, objects: &MemberReso
             Instruction::revoking(there.task, instruction.order, uid(objects.pod.as_ref()));
         return WindUp::Instruct(BTreeMap::from([(seed.clone(), Some(revoking))]));
     }
-    if let Some(deletion) = deletion(there, |name| name == seed) {
+    if let Some(deletion) = deletion(there.task, seed, objects) {
         return WindUp::Delete(deletion);
     }
     if objects.is_stopping(there.task) {

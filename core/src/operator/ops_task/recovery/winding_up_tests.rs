@@ -172,7 +172,8 @@ impl ModelState {
         });
         match next.ok()? {
             Next::Instruct(all) => Some(WindUp::Instruct(all)),
-            Next::Delete(deletion) => Some(WindUp::Delete(deletion)),
+            // Whatever happens may happen between two of them.
+            Next::Delete(all) => all.into_iter().next().map(WindUp::Delete),
             Next::Record(result) => Some(WindUp::Record(result)),
             Next::Wait(what) => Some(WindUp::Wait(what)),
             Next::VerifyBackup | Next::Compare | Next::Finished => None,
