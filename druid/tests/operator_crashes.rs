@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-use crate::common_cluster::{Cluster, eventually};
+use crate::common_cluster::Cluster;
+use crate::common_operator::eventually;
+use crate::common_operator::namespace::condition;
 use serde_json::{Value, json};
 use testbed::deploy::{self, Build, NAME, NAMESPACE};
 
@@ -55,9 +57,8 @@ fn etcd() -> Value {
     })
 }
 
-fn get(cluster: &Cluster, kind: &str, path: &str) -> String {
-    let path = format!("jsonpath={path}");
-    cluster.kubectl(&["--namespace", SPACE, "get", kind, "-o", &path])
+fn stored(cluster: &Cluster) -> Value {
+    cluster.get(SPACE, "etcds.druid.gardener.cloud", "main")
 }
 
 /// How often the operator has restarted each member, and how many tasks it has made.
@@ -87,9 +88,9 @@ fn acts(cluster: &Cluster) -> (BTreeMap<String, u32>, u32) {
     }
     for pod in ["main-0", "main-1", "main-2"] {
         let restarts = "{.status.containerStatuses[?(@.name==\"etcd\")].restartCount}";
-        let in_place: u32 = get(cluster, &format!("pod/{pod}"), restarts)
-            .parse()
-            .unwrap();
+        let path = format!("--output=jsonpath={restarts}");
+        let in_place = cluster.kubectl(&["--namespace", SPACE, "get", "pod", pod, &path]);
+        let in_place: u32 = in_place.parse().unwrap();
         *pods.entry(pod.to_owned()).or_default() += in_place;
     }
     (pods, tasks)
@@ -102,8 +103,8 @@ fn switched(cluster: &Cluster, gate: bool, dies: CrashPoint) -> (Vec<u32>, u32) 
     install(cluster, gate, dies);
     let target = if gate { "3.5.27" } else { "3.4.34" };
     eventually(&format!("all run {target}, {dies:?}"), || {
-        let phase = "{.status.upgrade.phase} {.status.upgrade.to}";
-        (get(cluster, "etcd/main", phase) == format!("Succeeded {target}")).then_some(())
+        let upgrade = &stored(cluster)["status"]["upgrade"];
+        (upgrade["phase"] == "Succeeded" && upgrade["to"] == target).then_some(())
     });
     let after = acts(cluster);
     let restarts = after
@@ -120,12 +121,10 @@ fn with_members(cluster: &Cluster) {
     });
     cluster.apply(&[ns, etcd()]);
     eventually("all members are ready", || {
-        let ready = "{.status.conditions[?(@.type==\"AllMembersReady\")].status}";
-        (get(cluster, "etcd/main", ready) == "True").then_some(())
+        (condition(&stored(cluster), "AllMembersReady") == "True").then_some(())
     });
     eventually("the first snapshot is told of", || {
-        let ready = "{.status.conditions[?(@.type==\"BackupReady\")].status}";
-        (get(cluster, "etcd/main", ready) == "True").then_some(())
+        (condition(&stored(cluster), "BackupReady") == "True").then_some(())
     });
 }
 

@@ -14,6 +14,9 @@ use super::{ByFile, Cluster, Running};
 
 /// How long anything may take to become so.
 const TIMEOUT: Duration = Duration::from_mins(2);
+/// Between two questions.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
+const LONGEST_PAUSE: Duration = Duration::from_millis(400);
 
 impl Cluster {
     /// One with a node and our images, for all tests of a file that run at the same time: 10 s, and
@@ -165,10 +168,12 @@ pub(crate) fn eventually<T>(what: &str, ask: impl FnMut() -> Option<T>) -> T {
 pub(crate) fn within<T>(timeout: Duration, what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
+        let asked = Instant::now();
         if let Some(answer) = ask() {
             return answer;
         }
         assert!(start.elapsed() < timeout, "not within {timeout:?}: {what}");
-        std::thread::sleep(Duration::from_millis(50));
+        // Whoever asks by kubectl would have a processor for itself.
+        std::thread::sleep((3 * asked.elapsed()).clamp(SHORTEST_PAUSE, LONGEST_PAUSE));
     }
 }

@@ -13,7 +13,7 @@ const PREFIX: &str = "written/";
 /// Three members write each of them to their disks, and others need the machine too.
 const PAUSE: Duration = Duration::from_millis(20);
 /// Beside other tests. A write costs three members 8 ms of a processor.
-const PAUSE_IF_CROWDED: Duration = Duration::from_millis(50);
+const PAUSE_IF_CROWDED: Duration = Duration::from_millis(100);
 /// The variable that says how many milliseconds a gap may have. It is for a machine that does nothing else.
 const MAX_GAP: &str = "DRUID_MAX_GAP_MS";
 /// A longer gap is told of.

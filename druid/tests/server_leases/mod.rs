@@ -60,16 +60,8 @@ impl Namespace {
 
     /// All leases by name.
     fn leases(&self) -> BTreeMap<String, Value> {
-        let reply = self
-            .cluster
-            .kubectl(&["get", "leases", "-n", self.name, "-o", "json"]);
-        let list: Value = serde_json::from_str(&reply).unwrap();
-        let items = list["items"].as_array().unwrap().iter();
-        items
-            .map(|it| {
-                let name = it["metadata"]["name"].as_str().unwrap();
-                (name.to_owned(), it.clone())
-            })
+        let all = self.cluster.list(self.name, "leases").into_iter();
+        all.map(|it| (it["metadata"]["name"].as_str().unwrap().to_owned(), it))
             .collect()
     }
 

@@ -21,7 +21,8 @@ use super::tools::{Tools, ToolsError};
 
 /// It takes 5 s on two idle cores.
 const READY_WITHIN: Duration = Duration::from_secs(90);
-const POLL_EVERY: Duration = Duration::from_millis(100);
+/// Each look is a kubectl, which takes 75 ms of a processor from what is waited for.
+pub(crate) const POLL_EVERY: Duration = Duration::from_millis(300);
 /// From closing its standard input to its end.
 const ENDED_WITHIN: Duration = Duration::from_secs(5);
 

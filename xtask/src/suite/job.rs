@@ -123,8 +123,9 @@ impl Job {
         command.env(xtask::CROWDED, "1");
         // Dozens of Go programs share the processors, and each would spin on all of them in search of work.
         command.env("GOMAXPROCS", "1");
-        // For the tests that install druid.
-        command.envs(build::environment());
+        if self.part == "install" {
+            command.envs(build::environment());
+        }
         let threads = if in_turn { 1 } else { self.threads() };
         command.arg(format!("--test-threads={threads}"));
         command.arg("--exact").args(&self.tests);

@@ -15,12 +15,18 @@ use super::processors::{Ticks, used_by};
 use super::table::{Counts, Table, Timing};
 
 /// Those that take the longest: whatever begins last should be short.
-const LONGEST: [&str; 8] = [
+const LONGEST: [&str; 14] = [
     "druid operator_node",
     "druid operator_node alone",
     "druid (program)",
     "druid rehearse",
     "testbed demo",
+    "druid providers",
+    "druid operator_crashes",
+    "druid server",
+    "druid kubectl",
+    "druid preflight",
+    "druid untrusted",
     "druid-upgrade exhaustive",
     "druid simulation",
     "druid-core ops_task",
@@ -30,10 +36,10 @@ const LONGEST: [&str; 8] = [
 const MAX_WEIGHT: usize = 4;
 
 /// One more is started when at least this part of the processors' time was not needed.
-const IDLE: f64 = 0.3;
+const IDLE: f64 = 0.2;
 
 /// The processors are looked at for so long at least.
-const POLL_INTERVAL: Duration = Duration::from_secs(4);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How often somebody who watches is told what is going on.
 const NEWS: Duration = Duration::from_mins(1);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde::Deserialize;
 
-use super::super::control_plane::kubectl;
+use super::super::control_plane::{POLL_EVERY, kubectl};
 use super::super::layout::Layout;
 use super::super::process::last_lines;
 use super::super::tools::Tools;
@@ -16,7 +16,7 @@ use super::{NodeError, Started, namespaces};
 
 /// From the start of the kubelet. It takes 5 s on two idle cores.
 pub(super) const WITHIN: Duration = Duration::from_mins(3);
-const POLL_EVERY: Duration = Duration::from_millis(100);
+
 /// Until images can be loaded.
 pub(super) fn await_containerd(started: &mut Started, layout: &Layout) -> Result<(), NodeError> {
     let start = Instant::now();
