@@ -178,8 +178,22 @@ mod tests {
     }
 
     #[test]
-    fn one_warning_is_too_many() {
-        let warning = r#"{"reason":"compiler-message","message":{"level":"warning"}}"#;
-        assert!(Built::read(warning).without_warnings().is_err());
+    fn a_build_has_the_warnings_of_clippy_and_of_rustdoc() {
+        let package = tempfile::tempdir().unwrap();
+        let manifest = "package = { name = 'a', edition = '2024' }\nlib.path = 'a.rs'\n[workspace]";
+        let source = "/// See [`Nothing`].\npub fn a() -> u8 { return 1; }";
+        std::fs::write(package.path().join("Cargo.toml"), manifest).unwrap();
+        std::fs::write(package.path().join("a.rs"), source).unwrap();
+        let mut build = cargo(["build", "--message-format=json", "--manifest-path"]);
+        build.arg(package.path().join("Cargo.toml"));
+        build.env("CARGO_TARGET_DIR", package.path().join("target"));
+        // The second time they are what cargo remembers.
+        for _ in 0..2 {
+            let said = output(build.envs(environment())).unwrap();
+            for lint in ["clippy::needless_return", "rustdoc::broken_intra_doc_links"] {
+                assert!(said.contains(lint), "{lint}: {said}");
+            }
+            assert!(Built::read(&said).without_warnings().is_err());
+        }
     }
 }
