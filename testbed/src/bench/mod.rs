@@ -8,7 +8,10 @@ mod process;
 mod simulated;
 pub(crate) mod upgrade;
 
+use std::io::{self, Read as _, Write as _};
+use std::net::{Ipv4Addr, TcpStream};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::builder::RangedU64ValueParser;
 use xtask::command::{CommandError, Profile, build_druid};
@@ -31,4 +34,15 @@ impl DruidArg {
 /// How many members a simulated Etcd can have.
 fn members() -> RangedU64ValueParser<usize> {
     (1..=7).into()
+}
+
+/// What a program on this machine answers to a client that takes gzip, as Prometheus does: head and body.
+fn get(port: u16, path: &str) -> io::Result<Vec<u8>> {
+    let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
+    stream.set_read_timeout(Some(Duration::from_secs(20)))?;
+    let headers = "Host: d\r\nAccept-Encoding: gzip\r\nConnection: close";
+    write!(stream, "GET /{path} HTTP/1.1\r\n{headers}\r\n\r\n")?;
+    let mut answer = Vec::new();
+    stream.read_to_end(&mut answer)?;
+    Ok(answer)
 }

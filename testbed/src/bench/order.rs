@@ -71,27 +71,13 @@ fn exercise_sidecar(mut command: Command, dir: &Path) -> Result<(), Box<dyn std:
             "snapshot/latest",
             "initialization/status",
         ] {
-            ask(port, path);
+            // What it answers does not matter.
+            drop(super::get(port, path));
         }
         std::thread::sleep(Duration::from_secs(10));
     }
     server.terminate()?;
     Ok(())
-}
-
-/// What it answers does not matter.
-fn ask(port: u16, path: &str) {
-    use std::io::{Read as _, Write as _};
-    let asked = || {
-        let mut stream = std::net::TcpStream::connect(("127.0.0.1", port))?;
-        stream.set_read_timeout(Some(Duration::from_secs(20)))?;
-        write!(
-            stream,
-            "GET /{path} HTTP/1.1\r\nHost: d\r\nConnection: close\r\n\r\n"
-        )?;
-        stream.read_to_end(&mut Vec::new())
-    };
-    drop(asked());
 }
 
 /// The functions of a program in a profile of callgrind, sorted, so that two lists can be compared. A name

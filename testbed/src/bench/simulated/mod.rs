@@ -11,7 +11,6 @@ mod network;
 mod objects;
 mod sidecar;
 
-use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -22,8 +21,6 @@ use kube::{Client, Config};
 use serde_json::{Value, json};
 use testbed::cluster::{ControlPlane, ControlPlaneError};
 use thiserror::Error;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 use xtask::command::{self, CommandError};
 
 pub(super) use self::audit::{Audit, Requests};
@@ -152,14 +149,10 @@ impl Bench {
 
 /// Reads the operator's metrics as Prometheus does. Returns how many bytes were sent.
 pub(super) async fn scrape() -> Result<usize, FleetError> {
-    let mut answer = Vec::new();
-    let read = async {
-        let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, METRICS_PORT)).await?;
-        let request = b"GET /metrics HTTP/1.0\r\nAccept-Encoding: gzip\r\n\r\n";
-        stream.write_all(request).await?;
-        stream.read_to_end(&mut answer).await
-    };
-    let bytes = read.await.map_err(|it| FleetError::Io("/metrics", it))?;
+    let asked = tokio::task::spawn_blocking(|| super::get(METRICS_PORT, "metrics")).await;
+    let answer = asked.map_err(std::io::Error::other).flatten();
+    let answer = answer.map_err(|it| FleetError::Io("/metrics", it))?;
+    let bytes = answer.len();
     let head = String::from_utf8_lossy(&answer[..bytes.min(256)]);
     if !head.contains("content-encoding: gzip") {
         let what = format!("/metrics is not compressed: {head}");
