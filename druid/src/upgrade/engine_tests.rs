@@ -155,8 +155,9 @@ impl LabPlatform {
             .expect("it came to no end")
     }
 
+    /// The engine asks again as long as it sees the same process, and that is one restart.
     fn restarted(&self) -> Vec<&MemberName> {
-        let acts = self.acts.iter();
+        let acts = self.acts.chunk_by(PartialEq::eq).map(|same| &same[0]);
         acts.filter_map(|act| match act {
             Act::Restart { member, .. } => Some(member),
             Act::TakeSnapshot(_)
@@ -275,7 +276,7 @@ async fn a_template_that_does_not_start_stops_at_one_member_until_it_is_correcte
     assert_eq!(here.roll(&corrected, &mut record).await, Step::Done);
     let restarted = here.restarted();
     assert_eq!(restarted[..2], [&first, &first]);
-    assert_eq!(restarted.len(), 4);
+    assert_eq!(restarted.len(), 4, "{:?}", here.acts);
     assert_eq!(restarted.last(), Some(&&leader));
     here.lab.shutdown().await;
 }
