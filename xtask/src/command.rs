@@ -171,6 +171,9 @@ pub fn build_druid_to_ship() -> Result<PathBuf, CommandError> {
 pub fn build_rehearsal() -> Result<PathBuf, CommandError> {
     let mut build = cargo(["build", "--locked", "--package=druid", "--bin=druid"]);
     build.args(["--no-default-features", "--target-dir=target/rehearse"]);
+    // Tests get back the time that it takes to optimise these. One rehearsal does not.
+    let slow = ["h2", "rustls", "tokio", "tonic"];
+    build.args(slow.map(|it| format!("--config=profile.dev.package.{it}.opt-level=0")));
     built(&mut build, "druid")
 }
 
