@@ -13,7 +13,7 @@ mod node;
 mod read;
 
 #[allow(unused_imports, reason = "each test file uses its part")]
-pub(crate) use node::{eventually, within};
+pub(crate) use node::{TIMEOUT, eventually, poll, within};
 
 use std::collections::BTreeMap;
 use std::io::Write as _;

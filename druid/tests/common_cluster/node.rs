@@ -13,7 +13,7 @@ use testbed::image;
 use super::{ByFile, Cluster, Running};
 
 /// How long anything may take to become so.
-const TIMEOUT: Duration = Duration::from_mins(2);
+pub(crate) const TIMEOUT: Duration = Duration::from_mins(2);
 /// Between two questions.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_millis(400);
@@ -165,7 +165,17 @@ pub(crate) fn eventually<T>(what: &str, ask: impl FnMut() -> Option<T>) -> T {
 }
 
 /// The same for what takes longer.
-pub(crate) fn within<T>(timeout: Duration, what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
+pub(crate) fn within<T>(timeout: Duration, what: &str, ask: impl FnMut() -> Option<T>) -> T {
+    poll(timeout, SHORTEST_PAUSE, what, ask)
+}
+
+/// The same with at least this pause between two questions.
+pub(crate) fn poll<T>(
+    timeout: Duration,
+    pause: Duration,
+    what: &str,
+    mut ask: impl FnMut() -> Option<T>,
+) -> T {
     let start = Instant::now();
     loop {
         let asked = Instant::now();
@@ -174,6 +184,6 @@ pub(crate) fn within<T>(timeout: Duration, what: &str, mut ask: impl FnMut() -> 
         }
         assert!(start.elapsed() < timeout, "not within {timeout:?}: {what}");
         // Whoever asks by kubectl would have a processor for itself.
-        std::thread::sleep((3 * asked.elapsed()).clamp(SHORTEST_PAUSE, LONGEST_PAUSE));
+        std::thread::sleep((3 * asked.elapsed()).min(LONGEST_PAUSE).max(pause));
     }
 }

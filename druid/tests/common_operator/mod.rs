@@ -165,16 +165,10 @@ impl Operator {
     }
 }
 
-/// Asks until there is an answer, and leaves the machine to others in between: some that ask run
-/// kubectl, which costs as much as a member.
-pub(crate) fn eventually<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
-    common_cluster::eventually(what, || {
-        let answer = ask();
-        if answer.is_none() {
-            std::thread::sleep(Duration::from_millis(300));
-        }
-        answer
-    })
+/// Asks until there is an answer, and leaves the machine to the members in between.
+pub(crate) fn eventually<T>(what: &str, ask: impl FnMut() -> Option<T>) -> T {
+    let pause = Duration::from_millis(350);
+    common_cluster::poll(common_cluster::TIMEOUT, pause, what, ask)
 }
 
 /// What is said there over HTTP, if there is an answer.

@@ -1,11 +1,11 @@
 //! Builds all tests, and lints all code on the way.
 
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use serde::Deserialize;
 use thiserror::Error;
-use xtask::command::{CommandError, cargo, line, output};
+use xtask::command::{CommandError, cargo, output};
 use xtask::root;
 
 /// What cargo has made.
@@ -81,21 +81,7 @@ impl Built {
     pub(crate) fn now() -> Result<Self, CommandError> {
         output(&mut command("json-render-diagnostics"))?;
         // Warnings are either shown or in the JSON. Cargo remembers them, so the second time compiles nothing.
-        let mut again = command("json");
-        let said = again.stderr(Stdio::piped()).output();
-        match said {
-            Ok(said) if said.status.success() => {
-                Ok(Self::read(&String::from_utf8_lossy(&said.stdout)))
-            }
-            Ok(said) => Err(CommandError::Failed {
-                line: line(&again),
-                status: said.status,
-            }),
-            Err(source) => Err(CommandError::Start {
-                line: line(&again),
-                source,
-            }),
-        }
+        Ok(Self::read(&output(command("json").arg("--quiet"))?))
     }
 
     fn read(lines: &str) -> Self {
@@ -184,7 +170,12 @@ mod tests {
         let source = "/// See [`Nothing`].\npub fn a() -> u8 { return 1; }";
         std::fs::write(package.path().join("Cargo.toml"), manifest).unwrap();
         std::fs::write(package.path().join("a.rs"), source).unwrap();
-        let mut build = cargo(["build", "--message-format=json", "--manifest-path"]);
+        let mut build = cargo([
+            "build",
+            "--quiet",
+            "--message-format=json",
+            "--manifest-path",
+        ]);
         build.arg(package.path().join("Cargo.toml"));
         build.env("CARGO_TARGET_DIR", package.path().join("target"));
         // The second time they are what cargo remembers.
