@@ -249,16 +249,21 @@ impl Round<'_> {
             return None;
         }
         self.record.phase = Phase::Preflight;
-        if self.record.inherited() && self.record.direction() == Direction::Downgrade {
-            if let Err(step) = version::step(self.record.from.version, self.record.to.version) {
+        let goes_down = self.record.direction() == Direction::Downgrade;
+        let ends = (self.record.from.version, self.record.to.version);
+        // Members come as the earlier release, and some have. Somebody's hand has left the rest on the later one.
+        if goes_down && self.seen.template.version == ends.1 && self.is_somebody_there() {
+            self.record.mixed.get_or_insert(ends);
+        }
+        if goes_down && self.record.inherited() {
+            if let Err(step) = version::step(ends.0, ends.1) {
                 return Some(Step::Refuse(vec![Refusal::VersionStepUnsupported(step)]));
             }
         } else {
-            let between = (self.record.from.version, self.record.to.version);
             let ask = preflight::PreflightRequest {
                 to: self.record.to.version,
                 config: None,
-                allowed_mixed: self.record.inherited().then_some(between),
+                allowed_mixed: self.record.inherited().then_some(ends),
             };
             let DeepReads::Preflight(deep) = &self.seen.deep_reads else {
                 let refusals = preflight::at_sight(&ask, &self.seen.etcd);

@@ -496,6 +496,19 @@ fn an_unfinished_attempt_is_inherited_between_its_own_two_releases_only() {
 }
 
 #[test]
+fn a_member_that_was_taken_up_by_hand_is_put_back_although_the_upgrade_is_called_off() {
+    let record = Record::new(MemberTemplate::plain(OLD), NOW);
+    let mut seen = seen(OLD);
+    let up = decide(&want(NEW), &record, &seen, NOW).record;
+    seen.runs(3, NEW, 2);
+    assert_eq!(step(&want(OLD), &up, &seen), restart(3, 2));
+    // Where members come as the later release, the others are those that somebody has changed.
+    seen.template = MemberTemplate::plain(NEW);
+    let there = Record::new(MemberTemplate::plain(NEW), NOW);
+    assert!(matches!(step(&want(OLD), &there, &seen), Step::Refuse(_)));
+}
+
+#[test]
 fn an_inherited_way_back_still_has_to_be_a_step() {
     let (bad_old, new) = (Version::new(3, 4, 20), NEW);
     let record = Record {
