@@ -1,6 +1,8 @@
 //! What the leases of the Kubernetes API say: the operator learns from them who leads, and up to
 //! which revisions there are snapshots. All are merge patches; the leases are made by the operator.
 
+use std::collections::BTreeMap;
+
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -68,11 +70,38 @@ pub fn leaves(lease: &Value) -> bool {
     annotations.is_some_and(|it| it.get(LEAVES).is_some_and(|it| !it.is_null()))
 }
 
-/// The patch of the lease of a member that leaves, or is wanted back. `version`: the resource version at which the
-/// lease was looked at.
-pub fn leave(so: bool, version: Option<&str>) -> Value {
-    let says = so.then_some("true");
-    json!({"metadata": {"resourceVersion": version, "annotations": {LEAVES: says}}})
+/// Whether a member stays in its cluster, by [`LEAVES`]. To a sidecar, every value of that is the same.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Membership {
+    /// It is a member, or may join.
+    Stays,
+    /// It does not join again, and may still be a member.
+    Leaves,
+    /// The cluster has said that it is no member any more.
+    Left,
+}
+
+impl Membership {
+    const LEFT: &str = "done";
+
+    /// What the annotations of a lease say.
+    pub fn of(annotations: &BTreeMap<String, String>) -> Self {
+        match annotations.get(LEAVES) {
+            None => Self::Stays,
+            Some(says) if says == Self::LEFT => Self::Left,
+            Some(_) => Self::Leaves,
+        }
+    }
+
+    /// The patch that makes a lease say it. `version`: the resource version at which the lease was looked at.
+    pub fn patch(self, version: Option<&str>) -> Value {
+        let says = match self {
+            Self::Stays => None,
+            Self::Leaves => Some("true"),
+            Self::Left => Some(Self::LEFT),
+        };
+        json!({"metadata": {"resourceVersion": version, "annotations": {LEAVES: says}}})
+    }
 }
 
 /// The patch of the lease of a member that does not run.

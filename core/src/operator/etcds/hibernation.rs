@@ -3,16 +3,19 @@
 use k8s_openapi::api::coordination::v1::Lease;
 
 use crate::operator::render::Spec;
+use crate::sidecar::lease::Membership;
 
 /// The number of members that have registered in their Leases, which stay while a cluster is
-/// hibernated: a quorum of them has to start together.
+/// hibernated: a quorum of them has to start together. The Lease of one that has left stays until its pod is gone.
 pub fn registered_members(spec: &Spec, leases: &[Lease]) -> u16 {
     let number = |lease: &Lease| {
         let name = lease.metadata.name.as_deref()?;
         let holder = lease.spec.as_ref()?.holder_identity.as_deref()?;
         let ordinal: u16 = name.rsplit_once('-')?.1.parse().ok()?;
         let ours = spec.member(ordinal) == name && !holder.is_empty();
-        ours.then(|| ordinal.saturating_add(1))
+        let left =
+            lease.metadata.annotations.as_ref().map(Membership::of) == Some(Membership::Left);
+        (ours && !left).then(|| ordinal.saturating_add(1))
     };
     leases.iter().filter_map(number).max().unwrap_or_default()
 }
@@ -43,5 +46,10 @@ mod tests {
         assert_eq!(registered_members(&spec, &leases), 0);
         leases.extend([lease("main-0", "a:Member"), lease("main-2", "b:Leader")]);
         assert_eq!(registered_members(&spec, &leases), 3);
+        for (says, members) in [("true", 3), ("done", 1)] {
+            let annotation = ("druid.gardener.cloud/leaves".to_owned(), says.to_owned());
+            leases[4].metadata.annotations = Some([annotation].into());
+            assert_eq!(registered_members(&spec, &leases), members, "{says}");
+        }
     }
 }

@@ -493,10 +493,12 @@ fn a_member_that_was_told_to_wait_waits_for_the_next_word() {
 
 #[test]
 fn who_leaves_is_a_member_until_it_has_left_and_does_not_join_again() {
-    let annotated = |says: Value| LeaseInstruction::of(&lease::leave(says == true, None));
-    let leaves = annotated(true.into());
+    use lease::Membership::{Leaves, Left, Stays};
+    let annotated = |says: lease::Membership| LeaseInstruction::of(&says.patch(None));
+    let leaves = annotated(Leaves);
     assert_eq!(leaves, LeaseInstruction::Leave);
-    assert_eq!(annotated(false.into()), LeaseInstruction::Nothing);
+    assert_eq!(annotated(Left), LeaseInstruction::Leave);
+    assert_eq!(annotated(Stays), LeaseInstruction::Nothing);
     let why = "503".to_owned();
     let unread = LeaseInstruction::Unknown(why.clone());
     for (instruction, cluster, next) in [

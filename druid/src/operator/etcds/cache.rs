@@ -1,6 +1,7 @@
 //! What is remembered of an Etcd between two reconciles.
 
 use druid_core::api;
+use druid_core::operator::etcds::RevisionHistory;
 use druid_core::operator::etcds::in_place::Patchability;
 use druid_core::operator::etcds::scale_in::ScaleInBlocker;
 use druid_core::upgrade::{DesiredState, Needs, Record, Step, UpgradeSummary};
@@ -38,6 +39,9 @@ pub(super) struct ReconcileCache {
     pub(super) unwritten: Option<Timestamp>,
     /// The volumes that have the size which is asked for: which size, and whose.
     pub(super) volumes: Option<String>,
+    /// Whether a Lease said, when they were last read, that its member leaves. The condition forgets that while the
+    /// cluster sleeps or has no StatefulSet.
+    pub(super) has_leaving_members: bool,
     /// Why no member could leave when all data were compared last, and until when they are not compared again.
     pub(super) incomparable: Option<(Timestamp, ScaleInBlocker)>,
     /// Why members could not be restarted when all data were read last.
@@ -45,6 +49,15 @@ pub(super) struct ReconcileCache {
 }
 
 impl ReconcileCache {
+    /// The record that goes on from the stored one, if there is one.
+    pub(super) fn unwritten_record(&self, etcd: &api::Etcd) -> Option<&UnwrittenRecord> {
+        let upgrade = etcd.status.as_ref().and_then(|it| it.upgrade.as_ref());
+        let stored = upgrade.and_then(|it| it.record.as_ref());
+        self.record
+            .as_deref()
+            .filter(|it| it.base.as_ref() == stored)
+    }
+
     /// Makes it that of the Etcd with this uid.
     pub(super) fn reset_unless_for(&mut self, uid: Option<&String>) {
         if self.uid.as_ref() != uid {
@@ -63,6 +76,8 @@ pub(super) struct UnwrittenRecord {
     /// The stored one that it goes on from.
     pub(super) base: Option<api::UpgradeRecord>,
     pub(super) record: Record,
+    /// As they were when the record was made. Older ones would name a release that it has left behind.
+    pub(super) revisions: RevisionHistory,
 }
 
 /// Why no member may be restarted. To find out takes a read of all data.

@@ -43,6 +43,7 @@ impl Platform for PodPlatform<'_, '_> {
         self.reconcile.cache.record = Some(Box::new(UnwrittenRecord {
             base: self.reconcile.stored(),
             record: record.clone(),
+            revisions: self.reconcile.revisions.clone(),
         }));
         Ok(())
     }

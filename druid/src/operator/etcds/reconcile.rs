@@ -181,13 +181,17 @@ impl<'a> Reconcile<'a> {
             .status
             .as_ref()
             .and_then(|it| it.upgrade.as_ref());
+        let revisions = cache.unwritten_record(&desired.etcd).map_or_else(
+            || RevisionHistory::read(upgrade.and_then(|it| it.revisions.as_deref())),
+            |it| it.revisions.clone(),
+        );
         let mut reconcile = Self {
             context,
             key,
             observed: ObservedCluster::of(context, &desired.spec, objects, cache).await,
             cache,
             host_paths: context.host_paths.clone(),
-            revisions: RevisionHistory::read(upgrade.and_then(|it| it.revisions.as_deref())),
+            revisions,
             template: MemberTemplate::plain(context.releases.base.0),
             desired,
         };

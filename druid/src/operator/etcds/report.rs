@@ -25,6 +25,7 @@ use super::cluster_objects;
 use super::invalid_spec::{failures, run_id};
 use super::progress::{Progress, WaitingFor};
 use super::reconcile::{Reconcile, ReconcileError};
+use super::scale_in::leaves;
 use crate::backup::schedule::CronSchedule;
 use crate::clock::now;
 
@@ -44,7 +45,10 @@ pub(super) struct Reported {
 impl Reconcile<'_> {
     /// Writes what there is to write, if it is time to.
     pub(super) async fn report(&mut self, progress: &Progress) -> Result<Reported, ReconcileError> {
-        let inputs = self.status_inputs(&self.context.apis.leases(self.key).await?, progress);
+        let leases = self.context.apis.leases(self.key).await?;
+        self.cache.has_leaving_members = leases.iter().any(leaves);
+        let inputs = self.status_inputs(&leases, progress);
+        drop(leases);
         let (status, until) = self.status(&inputs, progress)?;
         let shown_until = progress.shown.as_ref().and_then(|it| it.next_change);
         let at = now();
@@ -122,6 +126,7 @@ impl Reconcile<'_> {
         let stored = self.stored();
         if let Some(unwritten) = &mut self.cache.record {
             unwritten.base = stored;
+            unwritten.revisions.clone_from(&self.revisions);
         }
         let event = progress
             .shown

@@ -431,13 +431,10 @@ impl Reconcile<'_> {
 
     /// How far the engine is.
     pub(super) fn current_record(&self) -> Result<Record, String> {
-        let stored = self.stored();
-        if let Some(unwritten) = &self.cache.record
-            && unwritten.base == stored
-        {
+        if let Some(unwritten) = self.cache.unwritten_record(&self.desired.etcd) {
             return Ok(unwritten.record.clone());
         }
-        match stored {
+        match self.stored() {
             Some(stored) => stored
                 .read(&self.template.template)
                 .map_err(|it| it.to_string()),

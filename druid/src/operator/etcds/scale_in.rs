@@ -13,7 +13,7 @@ use druid_core::operator::etcds::{Pace, snapshot_task};
 use druid_core::operator::ops_task::at_work;
 use druid_core::operator::render::Spec;
 use druid_core::operator::status::ScaleIn;
-use druid_core::sidecar::lease::{self, LEAVES};
+use druid_core::sidecar::lease::Membership;
 use druid_core::upgrade::Needs;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
@@ -45,7 +45,8 @@ impl Reconcile<'_> {
         &mut self,
         progress: &mut Progress,
     ) -> Result<Option<Pace>, ReconcileError> {
-        let begun = scaling(&self.desired.etcd).is_some_and(|it| it != "ScalingOut");
+        let begun = self.cache.has_leaving_members
+            || scaling(&self.desired.etcd).is_some_and(|it| it != "ScalingOut");
         let newest = self.desired.fewer.as_deref();
         let (members, applies) = newest
             .map_or((self.desired.spec.replicas, self.desired.applies), |it| {
@@ -219,7 +220,7 @@ impl Reconcile<'_> {
         let leases = self.member_leases().await?;
         match leases.values().find(|it| it.name_any() == member.name.0) {
             Some(lease) if leaves(lease) => {}
-            Some(lease) => self.mark_leaving(lease, true).await?,
+            Some(lease) => self.mark(lease, Membership::Leaves).await?,
             // Somebody has deleted it: it is made first.
             None if self.desired.fewer.is_some()
                 && self.desired.spec.members().any(|it| it == member.name.0) =>
@@ -250,9 +251,8 @@ impl Reconcile<'_> {
         }))
     }
 
-    /// Tells a member that it leaves, or that it is wanted back.
-    async fn mark_leaving(&self, lease: &Lease, to_leave: bool) -> Result<(), ReconcileError> {
-        let patch = lease::leave(to_leave, lease.metadata.resource_version.as_deref());
+    async fn mark(&self, lease: &Lease, membership: Membership) -> Result<(), ReconcileError> {
+        let patch = membership.patch(lease.metadata.resource_version.as_deref());
         let (kind, name) = (ApiResource::erase::<Lease>(&()), lease.name_any());
         let apis = &self.context.apis;
         Ok(apis
@@ -270,14 +270,18 @@ impl Reconcile<'_> {
         let leases = self.member_leases().await?;
         let gone = leases.range(members..).map(|(_, it)| it);
         // One that was wanted back for a moment may be about to join.
-        let untold: Vec<_> = gone.filter(|it| !leaves(it)).collect();
+        let untold: Vec<_> = gone.clone().filter(|it| !leaves(it)).collect();
         if self.desired.fewer.is_some() && !untold.is_empty() {
             for lease in untold {
-                self.mark_leaving(lease, true).await?;
+                self.mark(lease, Membership::Leaves).await?;
             }
             return Ok(Some(Pace::Soon));
         }
         if let Some(newest) = self.desired.fewer.take() {
+            // Should the pods go before these Leases do, no member is left to say how many there are.
+            for lease in gone.filter(|it| Membership::of(it.annotations()) != Membership::Left) {
+                self.mark(lease, Membership::Left).await?;
+            }
             let written = std::mem::replace(&mut self.desired, *newest).etcd;
             self.written(written);
             self.observe_again().await?;
@@ -290,7 +294,7 @@ impl Reconcile<'_> {
         }
         for (ordinal, lease) in leaving {
             if *ordinal < members {
-                self.mark_leaving(lease, false).await?;
+                self.mark(lease, Membership::Stays).await?;
             } else if *ordinal >= self.observed.objects.wanted() {
                 self.clear(lease, &self.desired.spec.pod(*ordinal)).await?;
             }
@@ -340,8 +344,8 @@ fn scaling(etcd: &api::Etcd) -> Option<&str> {
 }
 
 /// Whether a member is told to leave.
-fn leaves(lease: &Lease) -> bool {
-    lease.annotations().contains_key(LEAVES)
+pub(super) fn leaves(lease: &Lease) -> bool {
+    Membership::of(lease.annotations()) != Membership::Stays
 }
 
 fn members_of(seen: &Observation) -> BTreeSet<MemberId> {
