@@ -5,7 +5,7 @@ use druid_core::etcd::version::Version;
 use druid_core::operator::etcds::{BASE, NEXT};
 use serde_json::{Value, json};
 
-use super::{Action, Node, Simulation, object_key, rustls_provider, seconds};
+use super::{Action, Event, Node, Simulation, object_key, rustls_provider, seconds};
 
 /// Plays a case with an operator that follows changes by itself, or with one that waits for approval.
 fn case(approved: bool, steps: impl AsyncFnOnce(&mut Simulation)) {
@@ -822,4 +822,41 @@ fn an_etcd_inherits_no_snapshot_of_another_of_its_name() {
         it.wait(30).await;
         assert_eq!(reads(it), [2]);
     });
+}
+
+/// What a search found, without the events that have no part in it.
+fn replay(seed: u64, events: &[Event]) {
+    rustls_provider();
+    super::run(seed, events).unwrap();
+}
+
+#[test]
+fn a_stateful_set_that_is_deleted_just_after_members_have_left_is_made_again() {
+    replay(
+        7172,
+        &[(1000, Action::Shrink(0)), (1000, Action::DeleteSet(0))],
+    );
+}
+
+#[test]
+fn members_that_have_left_just_before_a_sleep_join_when_they_are_wanted_back() {
+    replay(7172, &[(1000, Action::Shrink(0)), (1000, Action::Sleep(0))]);
+}
+
+#[test]
+fn a_stateful_set_that_is_deleted_between_two_rolls_is_made_with_the_release_of_the_first() {
+    let (far, pause) = (Action::Series(0, 6), Action::Pause(0, true));
+    replay(
+        8519,
+        &[(1000, far), (5000, pause), (1000, Action::DeleteSet(0))],
+    );
+}
+
+#[test]
+fn an_image_that_somebody_changed_is_put_back_when_the_upgrade_is_called_off() {
+    let [up, back] = [true, false].map(|it| Action::Upgrade(0, it));
+    replay(
+        10_985,
+        &[(1000, up), (254, Action::ChangeImage(0, 0)), (316, back)],
+    );
 }

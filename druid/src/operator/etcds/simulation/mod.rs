@@ -21,6 +21,7 @@ use druid_core::operator::rollout::Policy;
 use druid_core::operator::status::Thresholds;
 use jiff::{SignedDuration, Timestamp};
 use rand::rngs::SmallRng;
+use rand::seq::IteratorRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
@@ -40,6 +41,9 @@ const ETCDS: [(&str, u16); 2] = [("a", 3), ("b", 1)];
 const BOUND: SignedDuration = SignedDuration::from_mins(20);
 /// What is so for this long is told.
 const STATUS_LAG: SignedDuration = SignedDuration::from_secs(20);
+
+/// A search ends when so many seeds have failed.
+const ENOUGH_FAILURES: u32 = 5;
 
 /// What people and machines do.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -85,18 +89,25 @@ enum Action {
     Hang(u8, u8),
 }
 
-/// Something that happens so many seconds after what was before it.
-type Event = (u16, Action);
+/// Something that happens so many milliseconds after what was before it.
+type Event = (u32, Action);
+
+/// From this seed on, few kinds of action come in quick succession: of all kinds, three particular ones hardly ever meet,
+/// and whole seconds miss what lasts a moment.
+const FIRST_FOCUSED: u64 = 10_000;
 
 fn events(seed: u64) -> Vec<Event> {
     let mut rng = SmallRng::seed_from_u64(seed);
     let many = rng.random_range(2..7);
     // Every fourth seed goes beyond the feature gate.
     let far = seed % 4 == 3;
+    let focused = seed >= FIRST_FOCUSED;
     let mut all = vec![(
-        1,
+        1000,
         if far {
             Action::Series(0, 6)
+        } else if focused && seed % 4 == 2 {
+            Action::Shrink(0)
         } else if seed % 7 == 1 {
             Action::Rollout(0, 10)
         } else {
@@ -108,11 +119,15 @@ fn events(seed: u64) -> Vec<Event> {
     let mut faults = faults.chain([Node::StallsPulls]);
     let fault = faults.nth(usize::try_from(seed % 10).unwrap());
     all.extend(fault.map(|it| (0, Action::Node(it))));
+    let mut kinds: Vec<u8> = (0..23).collect();
+    if focused {
+        kinds = kinds.into_iter().choose_multiple(&mut rng, 4);
+    }
     for _ in 0..many {
         let of = usize::from(rng.random_ratio(1, 4));
         let member = rng.random_range(0..ETCDS[of].1);
         let long = [5, 60, 400][rng.random_range(0..3)];
-        let action = match rng.random_range(0..23) {
+        let action = match kinds[rng.random_range(0..kinds.len())] {
             0 | 1 | 4 | 13 | 17 if far => Action::Series(of, rng.random_range(4..8)),
             0 | 1 => Action::Upgrade(of, rng.random()),
             2 | 3 => Action::Pause(of, rng.random()),
@@ -136,7 +151,10 @@ fn events(seed: u64) -> Vec<Event> {
             21 => Action::Shrink(of),
             _ => Action::Hang(rng.random_range(1..40), rng.random_range(1..4)),
         };
-        let after = [0, 1, 2, 3, 30][rng.random_range(0..5)];
+        let mut after = [0, 1000, 2000, 3000, 30_000][rng.random_range(0..5)];
+        if focused && after < 30_000 {
+            after = rng.random_range(0..after + 500);
+        }
         all.push((after, action));
     }
     all
@@ -635,7 +653,7 @@ async fn play(seed: u64, events: &[Event]) -> Result<u32, String> {
     let mut it = Simulation::new(seed, !seed.is_multiple_of(3));
     let mut at = it.now + seconds(5);
     for (after, action) in events {
-        at += seconds(*after);
+        at += SignedDuration::from_millis((*after).into());
         while it.now < at {
             it.advance(at).await?;
         }
@@ -729,7 +747,7 @@ fn shortest(seed: u64, mut events: Vec<Event>, mut why: String) -> String {
     }
     let lines: Vec<_> = events
         .iter()
-        .map(|(after, action)| format!("  +{after} s {action:?}"))
+        .map(|(after, action)| format!("  +{after} ms {action:?}"))
         .collect();
     format!("seed {seed}: {why}, after\n{}", lines.join("\n"))
 }
@@ -739,6 +757,7 @@ fn search(seeds: std::ops::Range<u64>) {
     let began = std::time::Instant::now();
     let next = std::sync::atomic::AtomicU64::new(seeds.start);
     let reconciles = std::sync::atomic::AtomicU64::new(0);
+    let failed = std::sync::atomic::AtomicU32::new(0);
     let order = std::sync::atomic::Ordering::Relaxed;
     std::thread::scope(|scope| {
         for _ in 0..2 {
@@ -752,8 +771,10 @@ fn search(seeds: std::ops::Range<u64>) {
                     match run(seed, &events) {
                         Ok(took) => drop(reconciles.fetch_add(took.into(), order)),
                         Err(why) => {
-                            next.store(seeds.end, order);
-                            panic!("{}", shortest(seed, events, why));
+                            println!("{}", shortest(seed, events, why));
+                            if failed.fetch_add(1, order) + 1 >= ENOUGH_FAILURES {
+                                next.store(seeds.end, order);
+                            }
                         }
                     }
                 }
@@ -765,6 +786,7 @@ fn search(seeds: std::ops::Range<u64>) {
         "{} seeds, {reconciles} reconciles, {took:.1} s",
         seeds.end - seeds.start
     );
+    assert_eq!(failed.into_inner(), 0, "seeds have failed");
 }
 
 /// `DRUID_SEEDS=FIRST..END` searches others; with `--release` a seed takes a fraction of the time.
