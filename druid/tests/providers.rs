@@ -350,17 +350,14 @@ fn google_brings_back_what_it_was_given() {
 }
 
 #[test]
-fn swift_brings_back_what_it_was_given() {
+fn swift_takes_an_application_as_it_takes_a_user_and_brings_back_what_it_was_given() {
     if let Some(server) = OpenStack::start() {
+        takes_an_application(&server);
         goes_there_and_back(&Swift(server), V3_5_27);
     }
 }
 
-#[test]
-fn swift_takes_an_application_as_it_takes_a_user() {
-    let Some(server) = OpenStack::start() else {
-        return;
-    };
+fn takes_an_application(server: &OpenStack) {
     let reached = StoreAccess {
         scheme: "swift",
         flags: Vec::new(),

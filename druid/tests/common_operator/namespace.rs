@@ -65,6 +65,13 @@ impl Namespace {
         })
     }
 
+    /// The same with one member, for what does not depend on their number.
+    pub(crate) fn single(&self, etcd: &str) -> Value {
+        let mut spec = self.spec(etcd);
+        spec["replicas"] = json!(1);
+        spec
+    }
+
     fn container(&self, etcd: &str) -> String {
         format!("{}-{etcd}", self.name)
     }

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
+use crate::common_operator::eventually;
 use crate::common_operator::namespace::{Namespace, text};
-use crate::common_operator::{Operator, eventually};
 
 const KIND: &str = "etcdcopybackupstasks.druid.gardener.cloud";
 
@@ -24,15 +24,9 @@ fn files(directory: &Path) -> BTreeSet<String> {
     found
 }
 
-#[test]
-fn a_task_copies_the_backups_of_an_etcd_into_another_bucket() {
-    let Some(operator) = Operator::shared() else {
-        return;
-    };
-    let _shared = Operator::share();
-    let ns = Namespace::new(operator, "copied");
+/// Of the Etcd `main`. The task stays.
+pub(crate) fn a_task_copies_the_backups_into_another_bucket(ns: &Namespace) {
     let spec = ns.spec("main");
-    ns.ready("main", &spec);
     let source = eventually("there is a full snapshot", || {
         let files = files(&ns.bucket("main"));
         let whole = files.iter().any(|it| it.starts_with("Full-"));
@@ -40,7 +34,7 @@ fn a_task_copies_the_backups_of_an_etcd_into_another_bucket() {
     });
     let store = &spec["backup"]["store"];
     let mut target = store.clone();
-    target["container"] = json!("copied-other");
+    target["container"] = json!(format!("{}-other", ns.name));
     let task = json!({
         "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "EtcdCopyBackupsTask",
         "metadata": { "name": "copy", "namespace": ns.name },
@@ -64,7 +58,9 @@ fn a_task_copies_the_backups_of_an_etcd_into_another_bucket() {
         full(&copied).is_superset(&full(&source)),
         "{copied:?} {source:?}"
     );
-    ns.is_idle();
+}
+
+pub(crate) fn the_task_goes_after_its_job(ns: &Namespace) {
     ns.kubectl(&["delete", KIND, "copy"]);
     assert!(ns.list("jobs.batch").is_empty(), "the Job goes first");
 }

@@ -11,7 +11,6 @@ use crate::common_operator::etcd::Address;
 use crate::common_operator::namespace::{Namespace, condition};
 use crate::common_operator::writer::Writer;
 use crate::common_operator::{NEW, OLD, Operator};
-use crate::operator_node::recovery::{await_loss, destroy, leader, others};
 
 /// kubectl with its plugin, in the namespace of a test.
 pub(crate) struct Shell {
@@ -73,7 +72,7 @@ impl Shell {
 }
 
 /// A cluster that has been backed up once.
-fn backed_up(ns: &Namespace) -> Writer {
+pub(crate) fn backed_up(ns: &Namespace) -> Writer {
     ns.ready("main", &ns.spec("main"));
     ns.until("main", "is backed up", |it| {
         (condition(it, "BackupReady") == "True").then_some(())
@@ -82,45 +81,18 @@ fn backed_up(ns: &Namespace) -> Writer {
 }
 
 #[test]
-fn the_upgrade_guide_leads_up_and_back_again() {
+fn the_guide_to_the_plugin_leaves_a_cluster_as_it_was_and_the_upgrade_guide_leads_up_and_back() {
     let Some(operator) = Operator::shared() else {
         return;
     };
     let _shared = Operator::share();
     let ns = Namespace::new(operator, "guide-upgrade");
-    let writer = backed_up(&ns);
-    Shell::new(&ns).follow(blocks("upgrade.md"));
+    let (writer, shell) = (backed_up(&ns), Shell::new(&ns));
+    shell.follow(blocks("plugin.md"));
+    ns.await_ready("main");
+    shell.follow(blocks("upgrade.md"));
     ns.await_release("main", OLD);
     assert!(!ns.versions("main", None).contains(NEW));
-    writer.finish();
-}
-
-#[test]
-fn the_guide_to_the_plugin_leaves_the_cluster_as_it_was() {
-    let Some(operator) = Operator::shared() else {
-        return;
-    };
-    let _shared = Operator::share();
-    let ns = Namespace::new(operator, "guide-plugin");
-    let writer = backed_up(&ns);
-    Shell::new(&ns).follow(blocks("plugin.md"));
-    ns.await_ready("main");
-    writer.finish();
-}
-
-#[test]
-fn the_recovery_guide_brings_a_cluster_back() {
-    let Some(operator) = Operator::shared() else {
-        return;
-    };
-    let _shared = Operator::share();
-    let ns = Namespace::new(operator, "guide-recovery");
-    let writer = backed_up(&ns);
-    let survivor = leader(&ns);
-    destroy(&ns, &others(&survivor));
-    await_loss(&ns);
-    Shell::new(&ns).follow(blocks("recovery.md"));
-    ns.await_ready("main");
     writer.finish();
 }
 

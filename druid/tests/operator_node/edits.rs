@@ -35,7 +35,7 @@ pub(crate) fn held(ns: &Namespace, before: &BTreeMap<String, Pod>, tls: Option<&
 }
 
 #[test]
-fn the_way_back_from_the_middle_leaves_the_member_that_was_held_alone_also_under_restricted() {
+fn a_changed_image_is_put_back_and_the_way_back_leaves_the_held_member_alone_under_restricted() {
     let Some(operator) = Operator::shared() else {
         return;
     };
@@ -47,12 +47,13 @@ fn the_way_back_from_the_middle_leaves_the_member_that_was_held_alone_also_under
     let mut spec = ns.spec("main");
     spec["backup"] = json!({});
     ns.ready("main", &spec);
-    let (before, since) = (ns.pods("main"), ns.mark());
     let writer = Writer::start(Address::plain(ns.client("main")));
+    an_image_that_somebody_changes_in_a_pod_is_told_and_put_back(&ns);
+    let (before, since) = (ns.pods("main"), ns.mark());
     let last = held(&ns, &before, None);
 
     ns.patch("main", &upgrade(&json!({ "enabled": false })));
-    ns.await_phase("main", 2, OLD, "Succeeded");
+    ns.await_phase("main", 3, OLD, "Succeeded");
     assert_eq!(ns.versions("main", None), [OLD.to_owned()].into());
     assert_eq!(ns.pods("main")[&last], before[&last]);
     let after = ns.pods("main");
@@ -64,6 +65,28 @@ fn the_way_back_from_the_middle_leaves_the_member_that_was_held_alone_also_under
     assert_eq!(created.len(), 2, "{created:?}");
     assert!(created.values().all(|it| *it == 2), "{created:?}");
     writer.finish();
+}
+
+fn an_image_that_somebody_changes_in_a_pod_is_told_and_put_back(ns: &Namespace) {
+    let before = ns.pods("main");
+    ns.patch("main", &upgrade(&json!({ "paused": true })));
+    let image = before["main-1"].image.replace(OLD, NEW);
+    let patch = json!({ "spec": { "containers": [{ "name": "etcd", "image": image }] } });
+    ns.kubectl(&["patch", "pod", "main-1", "--patch", &patch.to_string()]);
+    ns.until("main", "says which release the member runs", |it| {
+        let members = it["status"]["upgrade"]["members"].as_array()?;
+        let changed = members.iter().find(|it| it["name"] == "main-1")?;
+        (changed["version"] == NEW).then_some(())
+    });
+
+    ns.patch("main", &upgrade(&json!({ "paused": false })));
+    ns.await_phase("main", 1, OLD, "Succeeded");
+    ns.await_ready("main");
+    assert_eq!(ns.versions("main", None), [OLD.to_owned()].into());
+    let after = ns.pods("main");
+    for same in ["main-0", "main-2"] {
+        assert_eq!(after[same], before[same]);
+    }
 }
 
 #[test]
@@ -102,39 +125,6 @@ fn what_is_changed_in_the_middle_is_there_in_the_end() {
 }
 
 #[test]
-fn an_image_that_somebody_changes_in_a_pod_is_told_and_put_back() {
-    let Some(operator) = Operator::shared() else {
-        return;
-    };
-    let _shared = Operator::share();
-    let ns = Namespace::new(operator, "drift");
-    ns.ready("main", &ns.spec("main"));
-    let (before, writer) = (
-        ns.pods("main"),
-        Writer::start(Address::plain(ns.client("main"))),
-    );
-    ns.patch("main", &upgrade(&json!({ "paused": true })));
-    let image = before["main-1"].image.replace(OLD, NEW);
-    let patch = json!({ "spec": { "containers": [{ "name": "etcd", "image": image }] } });
-    ns.kubectl(&["patch", "pod", "main-1", "--patch", &patch.to_string()]);
-    ns.until("main", "says which release the member runs", |it| {
-        let members = it["status"]["upgrade"]["members"].as_array()?;
-        let changed = members.iter().find(|it| it["name"] == "main-1")?;
-        (changed["version"] == NEW).then_some(())
-    });
-
-    ns.patch("main", &upgrade(&json!({ "paused": false })));
-    ns.await_phase("main", 1, OLD, "Succeeded");
-    ns.await_ready("main");
-    assert_eq!(ns.versions("main", None), [OLD.to_owned()].into());
-    let after = ns.pods("main");
-    for same in ["main-0", "main-2"] {
-        assert_eq!(after[same], before[same]);
-    }
-    writer.finish();
-}
-
-#[test]
 fn volumes_grow_where_their_class_lets_them_and_nothing_else_stops() {
     let Some(operator) = Operator::shared() else {
         return;
@@ -151,8 +141,7 @@ fn volumes_grow_where_their_class_lets_them_and_nothing_else_stops() {
         "storageCapacity": "2Gi", "etcd": { "resources": memory },
     } });
     for (etcd, class) in [("main", "grows"), ("fixed", "host-path")] {
-        let mut spec = ns.spec(etcd);
-        spec["replicas"] = json!(1);
+        let mut spec = ns.single(etcd);
         spec["storageCapacity"] = json!("1Gi");
         spec["storageClass"] = json!(class);
         ns.create(etcd, &spec);

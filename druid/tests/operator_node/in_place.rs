@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use serde_json::json;
 use testbed::cluster::processes;
 
 use crate::common_operator::etcd::Address;
@@ -18,9 +17,7 @@ fn a_member_whose_new_etcd_keeps_ending_is_put_back_in_a_new_pod() {
     };
     let _shared = Operator::share();
     let ns = Namespace::new(operator, "in-place");
-    let mut spec = ns.spec("main");
-    spec["replicas"] = json!(1);
-    ns.ready("main", &spec);
+    ns.ready("main", &ns.single("main"));
     let writer = Writer::start(Address::plain(ns.client("main")));
     let uid = ns.pods("main")["main-0"].uid.clone();
     let old = processes::of_pod(&uid, "etcd");

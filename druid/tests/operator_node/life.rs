@@ -13,13 +13,13 @@ fn replicas(count: u8) -> Value {
 }
 
 #[test]
-fn members_that_wake_up_run_what_they_ran_until_the_upgrade_may_go_on() {
+fn a_member_that_wakes_up_runs_what_it_ran_until_the_upgrade_may_go_on() {
     let Some(operator) = Operator::shared() else {
         return;
     };
     let _shared = Operator::share();
     let ns = Namespace::new(operator, "sleeps");
-    ns.ready("main", &ns.spec("main"));
+    ns.ready("main", &ns.single("main"));
     ns.patch("main", &replicas(0));
     eventually("all pods have ended", || {
         ns.pods("main").is_empty().then_some(())
@@ -38,7 +38,7 @@ fn members_that_wake_up_run_what_they_ran_until_the_upgrade_may_go_on() {
         let conditions = metrics.contains(&reported("druid_etcd_condition"));
         (metrics.contains(&none) && !conditions).then_some(())
     });
-    ns.patch("main", &replicas(3));
+    ns.patch("main", &replicas(1));
     ns.await_ready("main");
     assert_eq!(ns.versions("main", None), [OLD.to_owned()].into());
     let before = ns.pods("main");
@@ -46,7 +46,7 @@ fn members_that_wake_up_run_what_they_ran_until_the_upgrade_may_go_on() {
     eventually("all pods are made anew", || {
         let now = ns.pods("main");
         let other = |(name, pod): (&String, &Pod)| before[name].uid != pod.uid;
-        (now.len() == 3 && now.iter().all(other)).then_some(())
+        (now.len() == 1 && now.iter().all(other)).then_some(())
     });
     ns.await_ready("main");
     assert_eq!(ns.versions("main", None), [OLD.to_owned()].into());
@@ -63,15 +63,10 @@ fn two_in_one_namespace_go_at_once_and_one_without_a_store_takes_no_snapshot() {
     };
     let _shared = Operator::share();
     let ns = Namespace::new(operator, "two");
-    let mut plain = ns.spec("events");
+    let mut plain = ns.single("events");
     plain["backup"] = json!({});
-    plain["replicas"] = json!(1);
-    ns.create("main", &ns.spec("main"));
-    ns.create("other", &{
-        let mut spec = ns.spec("other");
-        spec["replicas"] = json!(1);
-        spec
-    });
+    ns.create("main", &ns.single("main"));
+    ns.create("other", &ns.single("other"));
     ns.create("events", &plain);
     let all = ["main", "other", "events"];
     for etcd in all {
@@ -99,7 +94,7 @@ fn what_belongs_to_one_is_put_right_at_once_and_goes_with_it() {
     };
     let _shared = Operator::share();
     let ns = Namespace::new(operator, "heals");
-    ns.ready("main", &ns.spec("main"));
+    ns.ready("main", &ns.single("main"));
     let before = ns.pods("main");
     let kinds = "services,configmaps,leases,statefulsets,serviceaccounts,roles,rolebindings,\
                  poddisruptionbudgets,pods";
@@ -137,7 +132,7 @@ fn what_belongs_to_one_is_put_right_at_once_and_goes_with_it() {
     }
     ns.await_ready("main");
     let of_it = "{etcd_namespace=\"heals\",etcd=\"main\"";
-    let ready = format!("druid_etcd_members_ready{of_it}}} 3\n");
+    let ready = format!("druid_etcd_members_ready{of_it}}} 1\n");
     eventually("the numbers tell of it", || {
         ns.operator.metrics()?.contains(&ready).then_some(())
     });
@@ -155,7 +150,7 @@ fn what_belongs_to_one_is_put_right_at_once_and_goes_with_it() {
         its().is_empty().then_some(())
     });
     eventually("its tasks are gone", || ns.tasks().is_empty().then_some(()));
-    assert_eq!(ns.list("persistentvolumeclaims").len(), 3);
+    assert_eq!(ns.list("persistentvolumeclaims").len(), 1);
     eventually("no number tells of it", || {
         (!ns.operator.metrics()?.contains(of_it)).then_some(())
     });

@@ -10,6 +10,7 @@ use crate::common_operator::etcd::{self, Address};
 use crate::common_operator::namespace::{Namespace, TASKS, condition, text};
 use crate::common_operator::writer::Writer;
 use crate::common_operator::{Operator, eventually};
+use crate::operator_node::copies;
 use crate::operator_node::tasks::{await_success, create};
 
 /// So many values of a tenth of a megabyte under four keys.
@@ -189,7 +190,7 @@ fn snapshots_are_compacted_into_one_by_a_job_that_goes_with_its_task() {
     };
     let _shared = Operator::share();
     let ns = Namespace::new(operator, "compacted");
-    ns.ready("main", &ns.spec("main"));
+    ns.ready("main", &ns.single("main"));
     let writer = Writer::start(Address::plain(ns.client("main")));
     create(
         &ns,
@@ -228,13 +229,13 @@ fn snapshots_are_compacted_into_one_by_a_job_that_goes_with_its_task() {
 }
 
 #[test]
-fn after_many_events_snapshots_are_compacted_into_one_without_anybody_asking() {
+fn after_many_events_snapshots_are_compacted_into_one_without_anybody_asking_and_can_be_copied() {
     let Some(operator) = Operator::shared() else {
         return;
     };
     let _shared = Operator::share();
     let ns = Namespace::new(operator, "many");
-    let mut spec = ns.spec("main");
+    let mut spec = ns.single("main");
     spec["backup"]["snapshotCompaction"] = json!({
         "eventsThreshold": 50, "resources": { "requests": { "cpu": "10m", "memory": "64Mi" } },
     });
@@ -271,7 +272,9 @@ fn after_many_events_snapshots_are_compacted_into_one_without_anybody_asking() {
     let jobs = || ns.list("jobs.batch");
     eventually("the Job goes", || jobs().is_empty().then_some(()));
     assert_eq!(ns.pods("main"), pods, "a pod was restarted");
+    copies::a_task_copies_the_backups_into_another_bucket(&ns);
     ns.is_idle();
+    copies::the_task_goes_after_its_job(&ns);
 }
 
 /// Whether a file with such a name is below.

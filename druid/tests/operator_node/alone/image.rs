@@ -1,10 +1,11 @@
 //! An image that is not there: one member finds out, or those of a cluster that is yet to come up.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
 
-use crate::common_operator::etcd::Address;
-use crate::common_operator::namespace::{Namespace, condition, enabled, text};
-use crate::common_operator::writer::Writer;
+use crate::common_operator::audit::Mark;
+use crate::common_operator::namespace::{Namespace, Pod, condition, text};
 use crate::common_operator::{NEW, OLD, Operator, eventually};
 
 /// Gives a release an image of etcd that is nowhere.
@@ -36,19 +37,12 @@ pub(super) fn change_images(objects: &mut [Value], change: impl FnOnce(&mut Vec<
     annotations["checksum/images"] = json!("changed");
 }
 
-#[test]
-fn an_image_that_cannot_be_had_costs_one_member_a_restart_and_no_more() {
-    let Some(operator) = Operator::shared() else {
-        return;
-    };
-    let _alone = Operator::alone();
-    let ns = Namespace::new(operator, "image");
-    ns.ready("main", &ns.spec("main"));
-    let (before, since) = (ns.pods("main"), ns.mark());
-    let writer = Writer::start(Address::plain(ns.client("main")));
-    ns.operator
-        .install_with(false, |all| nowhere(all, "etcd-wrapper-next"));
-    ns.patch("main", &enabled(true));
+/// `before`: the pods of the Etcd `main` before it was to go to a release whose image is nowhere.
+pub(super) fn costs_one_member_a_restart_and_no_more(
+    ns: &Namespace,
+    before: &BTreeMap<String, Pod>,
+    since: Mark,
+) {
     let upgrade = ns.await_phase("main", 1, NEW, "RolledBack");
     assert!(
         text(&upgrade["message"]).contains("ErrImagePull")
@@ -77,8 +71,6 @@ fn an_image_that_cannot_be_had_costs_one_member_a_restart_and_no_more() {
     eventually("it is well", || {
         (condition(&ns.etcd("main"), "AllMembersReady") == "True").then_some(())
     });
-    writer.finish();
-    ns.operator.install(false);
 }
 
 #[test]
@@ -90,7 +82,7 @@ fn pods_that_wait_for_an_image_are_made_anew_once_another_is_named() {
     let ns = Namespace::new(operator, "stranded");
     ns.operator
         .install_with(false, |all| nowhere(all, "etcd-wrapper"));
-    ns.create("main", &ns.spec("main"));
+    ns.create("main", &ns.single("main"));
     eventually("its pods wait for their image", || {
         let pods = ns.list("pods");
         let waits = |pod: &Value| {
@@ -98,7 +90,7 @@ fn pods_that_wait_for_an_image_are_made_anew_once_another_is_named() {
             let mut all = all.into_iter().flatten();
             all.any(|it| text(&it["state"]["waiting"]["reason"]).contains("ImagePull"))
         };
-        (pods.len() == 3 && pods.iter().all(waits)).then_some(())
+        (pods.len() == 1 && pods.iter().all(waits)).then_some(())
     });
     let before = ns.pods("main");
     ns.operator.install(false);

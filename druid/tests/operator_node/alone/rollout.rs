@@ -2,9 +2,11 @@
 
 use serde_json::{Value, json};
 
-use super::image::nowhere;
+use super::image::{costs_one_member_a_restart_and_no_more, nowhere};
 use crate::common_manual::blocks;
+use crate::common_operator::etcd::Address;
 use crate::common_operator::namespace::Namespace;
+use crate::common_operator::writer::Writer;
 use crate::common_operator::{NEW, Operator};
 use crate::operator_node::docs::Shell;
 
@@ -22,7 +24,7 @@ fn in_waves(objects: &mut [Value]) {
 }
 
 #[test]
-fn a_wave_with_a_bad_image_stops_the_rest_until_it_is_acknowledged() {
+fn a_bad_image_costs_one_member_a_restart_and_its_wave_stops_the_rest_until_it_is_acknowledged() {
     let Some(operator) = Operator::shared() else {
         return;
     };
@@ -38,12 +40,15 @@ fn a_wave_with_a_bad_image_stops_the_rest_until_it_is_acknowledged() {
     let (shell, mut guide) = (Shell::new(&ns), blocks("fleet.md").into_iter());
     shell.follow(guide.next());
     let untouched = ns.pods("other");
+    let (before, since) = (ns.pods("main"), ns.mark());
+    let writer = Writer::start(Address::plain(ns.client("main")));
 
     ns.operator.install_with(true, |all| {
         in_waves(all);
         nowhere(all, "etcd-wrapper-next");
     });
-    ns.await_phase("main", 1, NEW, "RolledBack");
+    costs_one_member_a_restart_and_no_more(&ns, &before, since);
+    writer.finish();
     shell.run(
         "kubectl druid upgrade status -A | grep 'stopped: 1 failed'",
         0,

@@ -61,7 +61,7 @@ fn nobody_is_restarted_while_a_pull_does_not_end() {
     ns.operator.install_with(false, |all| {
         in_registry(all, "etcd-wrapper-next", &registry.address.to_string());
     });
-    ns.ready("main", &ns.spec("main"));
+    ns.ready("main", &ns.single("main"));
     let before = ns.pods("main");
     let writer = Writer::start(Address::plain(ns.client("main")));
     ns.patch("main", &enabled(true));

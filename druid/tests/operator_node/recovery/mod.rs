@@ -9,10 +9,11 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
+use crate::common_manual::blocks;
 use crate::common_operator::etcd::{self, Address, Tls};
 use crate::common_operator::namespace::{Namespace, condition, text};
-use crate::common_operator::writer::Writer;
 use crate::common_operator::{Operator, eventually};
+use crate::operator_node::docs::{Shell, backed_up};
 use crate::operator_node::tasks::{await_success, create, create_with, task};
 
 /// For a recovery in which the operator dies at every step, and another one is elected each time, or in which
@@ -128,14 +129,13 @@ pub(crate) fn is_whole(ns: &Namespace) {
 }
 
 #[test]
-fn the_survivor_of_two_destroyed_volumes_goes_on_and_the_others_join_it() {
+fn by_the_guide_the_survivor_of_two_destroyed_volumes_goes_on_and_the_others_join_it() {
     let Some(operator) = Operator::shared() else {
         return;
     };
     let _shared = Operator::share();
     let ns = Namespace::new(operator, "survivor");
-    ns.ready("main", &ns.spec("main"));
-    let writer = Writer::start(Address::plain(ns.client("main")));
+    let (writer, shell) = (backed_up(&ns), Shell::new(&ns));
 
     // Nothing is changed while there is a quorum.
     let pods = ns.pods("main");
@@ -155,10 +155,14 @@ fn the_survivor_of_two_destroyed_volumes_goes_on_and_the_others_join_it() {
         "{output}"
     );
 
+    let mut guide = blocks("recovery.md").into_iter();
+    shell.follow(guide.by_ref().take(2));
     writer.gap();
     let began = Instant::now();
-    recover(&ns, "recover", &json!({}));
-    let status = await_success(&ns, "recover");
+    shell.follow(guide.next());
+    let mut tasks = ns.tasks().into_iter();
+    let (name, _) = tasks.find(|(_, state)| state != "Rejected").unwrap();
+    let status = await_success(&ns, &name);
     println!(
         "recovered within {:?}; no write was acknowledged for {:?}",
         began.elapsed(),
@@ -171,6 +175,7 @@ fn the_survivor_of_two_destroyed_volumes_goes_on_and_the_others_join_it() {
         result["backupRevision"].as_i64().unwrap() >= 1,
         "{status:#}"
     );
+    shell.follow(guide);
     is_whole(&ns);
     // Who led had every write that was acknowledged.
     writer.finish();

@@ -1,0 +1,209 @@
+//! One upgrade, and one thing after the other in its way. Each is there before the one before has gone, so no member
+//! may be touched until the last one has.
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::Signal;
+use serde_json::{Value, json};
+
+use crate::common_operator::audit::Mark;
+use crate::common_operator::etcd::Address;
+use crate::common_operator::namespace::{Namespace, condition, enabled, text};
+use crate::common_operator::writer::Writer;
+use crate::common_operator::{NEW, Operator, STATUS_LAG, eventually};
+
+/// Nobody waits so long for a write if no member goes, not on a busy machine either.
+const UNTOUCHED: Duration = Duration::from_secs(3);
+
+/// A store that nobody can write to, as long as there is this.
+struct Closed(PathBuf);
+
+impl Closed {
+    fn new(bucket: PathBuf) -> Self {
+        allow(&bucket, 0o500);
+        Self(bucket)
+    }
+}
+
+impl Drop for Closed {
+    fn drop(&mut self) {
+        allow(&self.0, 0o700);
+    }
+}
+
+/// Of a directory and all in it.
+fn allow(directory: &Path, mode: u32) {
+    std::fs::set_permissions(directory, PermissionsExt::from_mode(mode)).unwrap();
+    for entry in std::fs::read_dir(directory).unwrap().flatten() {
+        if entry.path().is_dir() {
+            allow(&entry.path(), mode);
+        }
+    }
+}
+
+#[test]
+fn an_upgrade_touches_nobody_while_something_is_in_its_way_and_goes_on_when_that_has_gone() {
+    let Some(operator) = Operator::shared() else {
+        return;
+    };
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "obstacles");
+    ns.ready("main", &ns.spec("main"));
+    a_lost_quorum_is_told_at_once_and_not_before(&ns);
+    let (before, since) = (ns.pods("main"), ns.mark());
+    let nobody_was_touched = || {
+        assert_eq!(ns.pods("main"), before);
+        assert_eq!(ns.first_restart(since), None);
+    };
+    let signal_sidecars = |signal| before.keys().for_each(|it| ns.signal_sidecar(it, signal));
+
+    let failed = three_failed_snapshots_halt_it(&ns);
+    nobody_was_touched();
+
+    signal_sidecars(Signal::SIGSTOP);
+    acknowledge_the_halt(&ns);
+    it_waits_for_a_sidecar_that_can_verify(&ns);
+    assert_eq!(ns.tasks(), failed);
+    nobody_was_touched();
+
+    ns.signal_etcd("main-1", Signal::SIGSTOP);
+    ns.await_unready("main-1");
+    signal_sidecars(Signal::SIGCONT);
+    let writer = Writer::start(Address::plain(ns.client("main")));
+    the_others_serve_while_it_waits_for("main-1", &ns, &writer);
+    nobody_was_touched();
+
+    ns.signal_etcd("main-1", Signal::SIGCONT);
+    kill_the_operator_at_each_step(&ns, since);
+    ns.await_phase("main", 2, NEW, "Succeeded");
+    ns.restarted_once("main", &before, since);
+    let mut tasks = ns.tasks();
+    tasks.retain(|name, _| !failed.contains_key(name));
+    assert_eq!(
+        tasks,
+        [(SNAPSHOT.to_owned(), "Succeeded".to_owned())].into()
+    );
+    writer.finish();
+}
+
+/// The task of the attempt after the halt.
+const SNAPSHOT: &str = "main-upgrade-2-try-1";
+
+fn a_lost_quorum_is_told_at_once_and_not_before(ns: &Namespace) {
+    let reported = |all: &str, quorum: &str| {
+        ns.until("main", "tells of its members", |it| {
+            let output = [condition(it, "AllMembersReady"), condition(it, "Ready")];
+            (output == [all, quorum]).then_some(())
+        });
+    };
+    ns.signal_etcd("main-2", Signal::SIGSTOP);
+    ns.await_unready("main-2");
+    reported("False", "True");
+    // Two of three are a quorum, however long that goes on.
+    std::thread::sleep(STATUS_LAG);
+    assert_eq!(condition(&ns.etcd("main"), "Ready"), "True");
+
+    ns.signal_etcd("main-1", Signal::SIGSTOP);
+    ns.await_unready("main-1");
+    let since = Instant::now();
+    reported("False", "False");
+    let took = since.elapsed();
+    eprintln!("told {took:?} after the pods were not ready");
+    assert!(took < STATUS_LAG, "{took:?}");
+
+    ns.signal_etcd("main-1", Signal::SIGCONT);
+    ns.signal_etcd("main-2", Signal::SIGCONT);
+    eventually("all pods are ready", || {
+        let pods = ns.list("pods");
+        let ready = |it: &Value| condition(it, "Ready") == "True";
+        pods.iter().all(ready).then_some(())
+    });
+    let since = Instant::now();
+    reported("True", "True");
+    let took = since.elapsed();
+    eprintln!("told {took:?} after the pods were ready");
+    assert!(took < STATUS_LAG, "{took:?}");
+}
+
+/// Returns the tasks.
+fn three_failed_snapshots_halt_it(ns: &Namespace) -> BTreeMap<String, String> {
+    let closed = Closed::new(ns.bucket("main"));
+    ns.patch("main", &enabled(true));
+    eventually("the third snapshot has failed", || {
+        (ns.tasks().get("main-upgrade-1-try-3")? == "Failed").then_some(())
+    });
+    let failed = Instant::now();
+    let upgrade = ns.await_phase("main", 1, NEW, "Blocked");
+    let took = failed.elapsed();
+    eprintln!("told {took:?} after the third failure");
+    assert!(took < STATUS_LAG, "{took:?}");
+    assert_eq!(upgrade["attempts"], 3);
+    assert_eq!(upgrade["reason"], "SnapshotFailed");
+    let etcd = ns.etcd("main");
+    assert_eq!(condition(&etcd, "UpgradeComplete"), "False");
+    assert_eq!(condition(&etcd, "Ready"), "True");
+    ns.await_event("Warning", "UpgradeHalted");
+    let halted = "druid_upgrade_halted{etcd_namespace=\"obstacles\",etcd=\"main\"} 1";
+    eventually("the numbers tell of it", || {
+        ns.operator.metrics()?.contains(halted).then_some(())
+    });
+    let tasks = ns.tasks();
+    assert_eq!(tasks.len(), 3, "{tasks:?}");
+    assert!(tasks.values().all(|it| it == "Failed"), "{tasks:?}");
+
+    // That it could go on now is not enough.
+    drop(closed);
+    std::thread::sleep(Duration::from_secs(6));
+    assert_eq!(ns.etcd("main")["status"]["upgrade"]["phase"], "Blocked");
+    assert_eq!(ns.tasks(), tasks);
+    tasks
+}
+
+fn acknowledge_the_halt(ns: &Namespace) {
+    let annotation = "druid.gardener.cloud/acknowledge-upgrade-halt";
+    ns.patch(
+        "main",
+        &json!({ "metadata": { "annotations": { annotation: "1" } } }),
+    );
+}
+
+/// Whether a snapshot could be verified is asked before one is taken.
+fn it_waits_for_a_sidecar_that_can_verify(ns: &Namespace) {
+    let why = ns.until("main", "is told why it waits", |it| {
+        let upgrade = &it["status"]["upgrade"];
+        let waits = upgrade["reason"] == "PreflightUnknown";
+        waits.then(|| text(&upgrade["message"]))
+    });
+    assert!(why.contains("no answer within"), "{why}");
+}
+
+fn the_others_serve_while_it_waits_for(member: &str, ns: &Namespace, writer: &Writer) {
+    writer.gap();
+    let why = ns.until("main", "is refused", |it| {
+        let upgrade = &it["status"]["upgrade"];
+        (upgrade["phase"] == "Refused").then(|| upgrade.clone())
+    });
+    assert!(
+        why["reason"].is_string() && text(&why["message"]).contains(member),
+        "{why}"
+    );
+    std::thread::sleep(Duration::from_secs(6));
+    writer.await_more();
+    // It would be the time of an election and more.
+    let gap = writer.gap();
+    assert!(gap < UNTOUCHED, "{gap:?}");
+}
+
+/// Each time as soon as it has done something more.
+fn kill_the_operator_at_each_step(ns: &Namespace, since: Mark) {
+    for done in 0..3 {
+        eventually("a member goes", || {
+            let asked = ns.tasks().contains_key(SNAPSHOT);
+            (asked && ns.restarts_since(since).len() >= done).then_some(())
+        });
+        ns.operator.kill();
+    }
+}

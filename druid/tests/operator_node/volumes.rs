@@ -1,0 +1,115 @@
+//! Volumes that are not there, or full. Members that are well stay so.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::common_operator::etcd::Address;
+use crate::common_operator::namespace::{Namespace, enabled, text};
+use crate::common_operator::writer::Writer;
+use crate::common_operator::{NEW, Operator};
+
+#[test]
+fn a_volume_that_is_not_there_is_told_with_what_kubernetes_says_of_it() {
+    let Some(operator) = Operator::shared() else {
+        return;
+    };
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "volumes");
+    let mut spec = ns.single("main");
+    spec["storageClass"] = json!("late");
+    ns.create("main", &spec);
+    let volumes = |etcd: &Value| {
+        let all = etcd["status"]["conditions"].as_array()?;
+        all.iter()
+            .find(|it| it["type"] == "DataVolumesReady")
+            .cloned()
+    };
+    let reported = ns.until("main", "tells of its volumes", |it| {
+        volumes(it).filter(|it| it["status"] == "False")
+    });
+    assert_eq!(reported["reason"], "FoundWarningsForDataVolumes");
+    let message = text(&reported["message"]);
+    let claim = "Warning for PVC volumes/main-main-0:";
+    let why = "storageclass.storage.k8s.io \"late\" not found";
+    assert!(
+        message.contains(claim) && message.contains(why),
+        "{message}"
+    );
+
+    let class = ns.kubectl(&["get", "storageclass", "host-path", "-o", "json"]);
+    let mut class: Value = serde_json::from_str(&class).unwrap();
+    class["metadata"] = json!({ "name": "late" });
+    ns.operator.cluster.apply(&[class]);
+    ns.await_ready("main");
+    ns.until("main", "has its volume", |it| {
+        volumes(it).filter(|it| it["status"] == "True")
+    });
+    ns.kubectl(&["delete", "storageclass", "late"]);
+}
+
+/// Volumes of a class of their own, that of one member on a small file system.
+fn small_volumes(ns: &Namespace, small: &str) {
+    let cluster = &ns.operator.cluster;
+    let volumes = (0..3).map(|ordinal| {
+        let directory = format!("/tmp/full-{ordinal}");
+        let created = cluster.on_node("mkdir", &["--mode=777", &directory]);
+        assert!(created.status.success(), "{created:?}");
+        if directory == small {
+            let options = ["-t", "tmpfs", "-o", "size=200m,mode=777", "tmpfs", small];
+            let created = cluster.on_node("mount", &options);
+            assert!(created.status.success(), "{created:?}");
+        }
+        json!({
+            "apiVersion": "v1", "kind": "PersistentVolume",
+            "metadata": { "name": format!("full-{ordinal}") },
+            "spec": {
+                "accessModes": ["ReadWriteOnce"],
+                "capacity": { "storage": "16Gi" },
+                "claimRef": { "namespace": ns.name, "name": format!("main-main-{ordinal}") },
+                "hostPath": { "path": directory },
+                "persistentVolumeReclaimPolicy": "Retain",
+                "storageClassName": "full",
+            },
+        })
+    });
+    cluster.apply(&volumes.collect::<Vec<_>>());
+}
+
+#[test]
+fn a_volume_that_is_full_stops_its_member_and_no_other() {
+    let Some(operator) = Operator::shared() else {
+        return;
+    };
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "full");
+    let small = "/tmp/full-1";
+    small_volumes(&ns, small);
+    let mut spec = ns.spec("main");
+    spec["storageClass"] = json!("full");
+    ns.ready("main", &spec);
+    let (before, since) = (ns.pods("main"), ns.mark());
+    let writer = Writer::start(Address::plain(ns.client("main")));
+    let ballast = format!("{small}/ballast");
+    let of = format!("of={ballast}");
+    let node = |program: &str, args: &[&str]| ns.operator.cluster.on_node(program, args);
+    let filled = node("dd", &["if=/dev/zero", &of, "bs=64k"]);
+    assert!(String::from_utf8_lossy(&filled.stderr).contains("No space left"));
+    ns.await_unready("main-1");
+
+    ns.patch("main", &enabled(true));
+    let why = ns.await_refusal("main", "main-1");
+    println!("{}", why["message"]);
+    std::thread::sleep(Duration::from_secs(6));
+    assert_eq!(ns.first_restart(since), None);
+    let now = ns.pods("main");
+    for healthy in ["main-0", "main-2"] {
+        assert_eq!(now[healthy], before[healthy]);
+    }
+    writer.await_more();
+
+    let removed = node("rm", &[&ballast]);
+    assert!(removed.status.success(), "{removed:?}");
+    ns.await_release("main", NEW);
+    writer.finish();
+}
