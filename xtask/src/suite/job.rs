@@ -16,6 +16,10 @@ const MEMORY: &str = "/dev/shm";
 /// More than they ever have at once.
 const ROOM: u64 = 8 << 30;
 
+/// Runs a program, and all that it starts, so that timers may be 2 ms late and whoever wakes up waits for his turn.
+/// Dozens of Go programs wake up thousands of times a second, and each time would take a processor from another.
+const FEWER_SWITCHES: &str = r#"echo 2000000 > /proc/$$/timerslack_ns; exec chrt --batch 0 "$@""#;
+
 /// The tests that share a node and its operator.
 const ON_A_NODE: &str = "operator_node";
 /// Those that need the operator for themselves. They get a node of their own.
@@ -108,13 +112,13 @@ impl Job {
 
     /// `in_turn`: one test after the other.
     pub(crate) fn command(&self, in_turn: bool) -> Command {
-        let mut command = if self.only_computes() {
-            let mut nice = Command::new("nice");
-            nice.args(["-n", "10"]).arg(&self.executable.path);
-            nice
-        } else {
-            Command::new(&self.executable.path)
+        let before: &[&str] = match (self.only_computes(), in_turn) {
+            (true, _) => &["nice", "-n", "10"],
+            (false, false) => &["sh", "-c", FEWER_SWITCHES, "sh"],
+            (false, true) => &["env"],
         };
+        let mut command = Command::new(before[0]);
+        command.args(&before[1..]).arg(&self.executable.path);
         if !self.needs_a_disk() && has_room(Path::new(MEMORY)) {
             command.env("TMPDIR", MEMORY);
         }
@@ -219,6 +223,6 @@ mod tests {
         assert_eq!(names(&jobs), ["druid (program)", "druid simulation"]);
         let programs: Vec<_> = jobs.iter().map(|it| it.command(false)).collect();
         let programs: Vec<_> = programs.iter().map(Command::get_program).collect();
-        assert_eq!(programs, ["/t/x-1", "nice"]);
+        assert_eq!(programs, ["sh", "nice"]);
     }
 }
