@@ -168,7 +168,8 @@ impl Round<'_> {
         let turned = self.record.to.version == replacement.from.version;
         let (before, now) = (replacement.from.version.minor, replacement.to.version.minor);
         let at_once = !takes_downgrade_job(now, before);
-        if !back && another && turned && at_once {
+        // One that is on its way down arrives first, if it can: the way up has a preflight and a snapshot.
+        if !back && another && turned && at_once && (before <= now || lost) {
             let problem = if lost {
                 problem
             } else {

@@ -509,6 +509,17 @@ fn a_member_that_was_taken_up_by_hand_is_put_back_although_the_upgrade_is_called
 }
 
 #[test]
+fn a_member_on_its_way_down_goes_up_again_behind_the_guards() {
+    let (record, mut seen) = replacing(NEW, OLD);
+    seen.silent(3);
+    let turned = decide(&want(NEW), &record, &seen, NOW);
+    assert!(matches!(why(&turned.step), WaitReason::ComingUp { .. }));
+    let late = NOW + SignedDuration::from_mins(3);
+    let step = decide(&want(NEW), &turned.record, &seen, late).step;
+    assert_eq!(step, Step::Act(Act::SetTemplate(NEW)));
+}
+
+#[test]
 fn an_inherited_way_back_still_has_to_be_a_step() {
     let (bad_old, new) = (Version::new(3, 4, 20), NEW);
     let record = Record {
