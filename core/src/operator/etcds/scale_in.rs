@@ -66,16 +66,15 @@ pub fn decide(inputs: &ScaleInInputs<'_>) -> Step {
     if let Some(task) = inputs.task {
         return Step::Wait(ScaleInBlocker::Task(task.to_owned()));
     }
-    if inputs.rolling {
-        return Step::Wait(ScaleInBlocker::Roll);
-    }
     let listed = match &inputs.seen.etcd.membership {
+        // Whatever a roll does: it may be waiting for a member that is wanted back, which joins once this is done.
+        Answered::Known(listed) if listed.iter().all(|it| !goes(inputs, it)) => return Step::Done,
+        Answered::Known(_) | Answered::Unknown(_) if inputs.rolling => {
+            return Step::Wait(ScaleInBlocker::Roll);
+        }
         Answered::Unknown(why) => return Step::Wait(ScaleInBlocker::MembersUnknown(why.clone())),
         Answered::Known(listed) => listed,
     };
-    if listed.iter().all(|it| !goes(inputs, it)) {
-        return Step::Done;
-    }
     let decided = RULES.iter().find_map(|rule| rule(inputs, listed));
     decided.unwrap_or_else(|| next(inputs, listed))
 }

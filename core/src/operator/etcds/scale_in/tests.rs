@@ -135,6 +135,11 @@ fn nobody_leaves_as_long_as_anything_stands_against_it() {
     assert_eq!(waits(decide(&inputs)), "NoMajorityLeft");
     inputs.rolling = true;
     assert_eq!(waits(decide(&inputs)), "PodsChange");
+    let nobody_leaves = ScaleInInputs {
+        leave: &BTreeSet::new(),
+        ..inputs
+    };
+    assert_eq!(decide(&nobody_leaves), Step::Done);
     inputs.task = Some("recover");
     assert_eq!(waits(decide(&inputs)), "TaskAtWork");
     inputs.suspended = true;

@@ -860,3 +860,20 @@ fn an_image_that_somebody_changed_is_put_back_when_the_upgrade_is_called_off() {
         &[(1000, up), (254, Action::ChangeImage(0, 0)), (316, back)],
     );
 }
+
+#[test]
+fn members_that_are_wanted_back_join_although_a_roll_has_begun_since_they_left() {
+    let events = [
+        (1000, Action::Upgrade(0, true)),
+        (0, Action::Node(Node::IgnoresPatches)),
+        (939, Action::Fail(0, 1)),
+        (32_011, Action::Shrink(0)),
+    ];
+    replay(13_264, &events);
+}
+
+#[test]
+fn a_changed_image_that_is_being_put_back_opens_no_way_around_the_snapshot() {
+    let (changed, up) = (Action::ChangeImage(0, 0), Action::Upgrade(0, true));
+    replay(14_806, &[(1807, changed), (1071, up)]);
+}
