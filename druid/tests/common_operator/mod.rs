@@ -31,6 +31,7 @@ pub(crate) const OLD: &str = "3.4.34";
 pub(crate) const NEW: &str = "3.5.27";
 /// How long what is told may be behind what is so.
 pub(crate) const STATUS_LAG: Duration = Duration::from_secs(5);
+const LEASE: &str = "druid-leader-election";
 const DEPLOYMENT: &str = "deployment/druid";
 
 /// Most tests want an operator that works, whoever restarts it. Some want none, or a broken one.
@@ -119,7 +120,7 @@ impl Operator {
         let leases = self.cluster.list(NAMESPACE, "leases");
         let lease = leases
             .into_iter()
-            .find(|it| it["metadata"]["name"] == "druid-leader-election")?;
+            .find(|it| it["metadata"]["name"] == LEASE)?;
         let holder = lease["spec"]["holderIdentity"].as_str()?;
         let (pod, _) = holder.split_once('_')?;
         let there = self.pods();
@@ -139,7 +140,8 @@ impl Operator {
         }
     }
 
-    /// The same, and another pod takes its place: Kubernetes makes one wait that dies often.
+    /// The same, and another pod takes its place: Kubernetes makes one wait that dies often. The Lease goes with it, so
+    /// that nobody waits for that to expire.
     pub(crate) fn replace(&self) {
         let before = self.pods();
         self.kill();
@@ -149,6 +151,9 @@ impl Operator {
             let delete = ["--namespace", NAMESPACE, "delete", "pod", &name];
             let _ = self.cluster.try_kubectl(&[&delete[..], &at_once].concat());
         }
+        let lease = ["--namespace", NAMESPACE, "delete", "lease", LEASE];
+        self.cluster
+            .kubectl(&[&lease[..], &["--ignore-not-found"]].concat());
     }
 
     /// What it counts.

@@ -61,5 +61,6 @@ fn with_deaths(ns: &Namespace, name: &str) -> (Value, usize) {
             ns.operator.replace();
             seen.push(step.to_owned());
         }
+        std::thread::sleep(Duration::from_millis(30));
     }
 }
