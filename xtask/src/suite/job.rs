@@ -18,7 +18,9 @@ const ROOM: u64 = 8 << 30;
 
 /// Runs a program, and all that it starts, so that timers may be 2 ms late and whoever wakes up waits for his turn.
 /// Dozens of Go programs wake up thousands of times a second, and each time would take a processor from another.
-const FEWER_SWITCHES: &str = r#"echo 2000000 > /proc/$$/timerslack_ns; exec chrt --batch 0 "$@""#;
+/// Where the machine cannot do that, the program runs all the same.
+const FEWER_SWITCHES: &str =
+    r#"echo 2000000 > /proc/$$/timerslack_ns; chrt --batch --pid 0 $$; exec "$@""#;
 
 /// The tests that share a node and its operator.
 const ON_A_NODE: &str = "operator_node";
