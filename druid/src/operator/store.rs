@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use super::object_key::ObjectKey;
-use super::workqueue::{self, Change};
+use super::workqueue::{self, Cause, Change};
 
 /// The namespaces whose Etcds are worked on: those that are named, or else all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -86,6 +86,11 @@ pub(crate) trait CachedObject: Clone + Send + Sync + 'static {
 
     /// Whether a reconcile is due now that the one has become the other.
     fn matters(&self, next: &Self) -> bool;
+
+    /// Whether the two differ only in what others report in the object, and not in what the operator renders of it.
+    fn differs_only_in_reports(&self, _next: &Self) -> bool {
+        false
+    }
 }
 
 /// The objects of one kind, as the watch last reported them.
@@ -236,6 +241,13 @@ impl<F: CachedObject> Listener<F> {
         if !matters {
             return;
         }
+        let both = before.as_ref().zip(next.as_ref());
+        let reported = both.is_some_and(|(before, next)| before.differs_only_in_reports(next));
+        let cause = match (self.synced.is_some(), reported) {
+            (true, _) => Cause::Listed,
+            (false, true) => Cause::Reported,
+            (false, false) => Cause::Changed,
+        };
         // An object may go from one Etcd to another.
         let mut etcds: Vec<_> = [before, next]
             .iter()
@@ -244,8 +256,7 @@ impl<F: CachedObject> Listener<F> {
             .collect();
         etcds.dedup();
         for etcd in etcds {
-            let listed = self.synced.is_some();
-            self.changed.send(Change { key: etcd, listed });
+            self.changed.send(Change { key: etcd, cause });
         }
     }
 }
@@ -368,7 +379,7 @@ mod tests {
         let events = stream::iter(events.chain(listing(6)).map(Ok));
         let known: Store<Number> = listen([events], &changed);
         known.listed().await;
-        let listed = [(); 3].map(|()| changes.try_recv().unwrap().listed);
+        let listed = [(); 3].map(|()| changes.try_recv().unwrap().cause == Cause::Listed);
         assert_eq!(listed, [true, false, false]);
     }
 

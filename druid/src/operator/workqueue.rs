@@ -69,8 +69,24 @@ pub(super) enum Urgency {
 #[derive(Debug)]
 pub(crate) struct Change {
     pub(super) key: ObjectKey,
-    /// It was only found by the first listing of a watch, and may be as it has long been.
-    pub(super) listed: bool,
+    pub(super) cause: Cause,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// An object was only found by the first listing of a watch, and may be as it has long been.
+    Listed,
+    /// Somebody has reported something in an object, as a member does in its Lease.
+    Reported,
+    /// Anything else.
+    Changed,
+}
+
+impl Change {
+    fn of(key: ObjectKey) -> Self {
+        let cause = Cause::Changed;
+        Self { key, cause }
+    }
 }
 
 /// Queues reconciles. Cheap to clone.
@@ -86,7 +102,7 @@ pub(super) fn channel() -> (Sender, Receiver) {
 
 impl Sender {
     pub(super) fn changed(&self, key: ObjectKey) {
-        self.send(Change { key, listed: false });
+        self.send(Change::of(key));
     }
 
     pub(super) fn send(&self, change: Change) {
@@ -149,7 +165,8 @@ struct Queue {
 }
 
 impl Queue {
-    fn put(&mut self, Change { key, listed }: Change, at: Instant, urgency: Urgency) {
+    fn put(&mut self, Change { key, cause }: Change, at: Instant, urgency: Urgency) {
+        let listed = cause == Cause::Listed;
         let priority = match urgency {
             Urgency::Disrupted => Priority::Disrupted,
             Urgency::Awaited if self.known.contains(&key) => Priority::Awaited,
@@ -204,7 +221,7 @@ impl Queue {
                 return;
             }
         };
-        self.put(Change { key, listed: false }, now + wait, urgency);
+        self.put(Change::of(key), now + wait, urgency);
     }
 }
 
@@ -288,12 +305,13 @@ mod tests {
 
     fn changed(name: &str) -> Change {
         let key = object_key(name);
-        Change { key, listed: false }
+        Change::of(key)
     }
 
     fn listed(name: &str) -> Change {
         let key = object_key(name);
-        Change { key, listed: true }
+        let cause = Cause::Listed;
+        Change { key, cause }
     }
 
     #[test]

@@ -15,7 +15,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Service, ServiceAccount};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
-use kube::api::{Api, ApiResource, DynamicObject};
+use kube::api::{Api, ApiResource, DynamicObject, ObjectMeta};
 use kube::core::DeserializeGuard;
 use kube::{Resource as _, ResourceExt as _};
 use serde_json::Value;
@@ -24,7 +24,7 @@ use super::Context;
 use crate::operator::object_key::ObjectKey;
 use crate::operator::store::{CachedObject, Store, listen, part_of};
 use crate::operator::watch::{Trimmed, map_event, watch, watch_config};
-use crate::operator::workqueue::{self, Urgency};
+use crate::operator::workqueue::{self, Cause, Urgency};
 
 /// So many objects are listed at once that are parsed into mere JSON, which takes several times the memory.
 const UNTYPED_PAGE: u32 = 50;
@@ -70,10 +70,12 @@ pub(super) fn watch_children(context: &Arc<Context>) -> Store<WatchedLease> {
         let events = apis.map(|it| watch(it, labelled.clone().page_size(UNTYPED_PAGE)));
         // Every reconcile reads these two itself.
         let is_read = ["StatefulSet", "Pod"].contains(&kind.kind.as_str());
-        drop(listen::<WatchedChild, _>(
-            events,
-            if is_read { queue } else { drifted },
-        ));
+        drop(if is_read {
+            listen::<WatchedChild, _>(events, queue)
+        } else {
+            let events = events.map(|it| it.map_ok(|event| map_event(event, without_status)));
+            listen(events, drifted)
+        });
     }
     drop(listen::<WatchedTask, _>(
         namespaces.watch(client, &watch_config()),
@@ -86,6 +88,14 @@ pub(super) fn watch_children(context: &Arc<Context>) -> Store<WatchedLease> {
     listen(leases, drifted)
 }
 
+/// The status of a disruption budget changes with every pod, and says nothing that the pods do not.
+fn without_status(mut object: DynamicObject) -> DynamicObject {
+    if let Some(fields) = object.data.as_object_mut() {
+        fields.remove("status");
+    }
+    object
+}
+
 /// Whom to tell of an Etcd whose objects may no longer be as they are rendered.
 fn drift(context: Arc<Context>) -> workqueue::Sender {
     let (drifted, mut all) = workqueue::channel();
@@ -93,7 +103,9 @@ fn drift(context: Arc<Context>) -> workqueue::Sender {
         while let Some(change) = all.recv().await
             && !context.queue.is_closed()
         {
-            context.in_sync.forget(&change.key);
+            if change.cause != Cause::Reported {
+                context.in_sync.forget(&change.key);
+            }
             context.queue.send(change);
         }
     });
@@ -190,13 +202,19 @@ impl CachedObject for WatchedChild {
 /// The fingerprint of an object, but for what changes by itself. In one run of the program.
 fn content(object: &DynamicObject) -> u64 {
     let mut hasher = DefaultHasher::new();
-    let metadata = &object.metadata;
-    (&metadata.uid, &metadata.labels, &metadata.annotations).hash(&mut hasher);
+    (ownership(&object.metadata), &object.metadata.annotations).hash(&mut hasher);
+    hash(&object.data, &mut hasher);
+    hasher.finish()
+}
+
+/// The fingerprint of which object it is, whose, and whether it stays.
+fn ownership(metadata: &ObjectMeta) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (&metadata.uid, &metadata.labels).hash(&mut hasher);
     metadata.deletion_timestamp.is_some().hash(&mut hasher);
     for owner in metadata.owner_references.iter().flatten() {
         owner.uid.hash(&mut hasher);
     }
-    hash(&object.data, &mut hasher);
     hasher.finish()
 }
 
@@ -229,6 +247,8 @@ fn hash(value: &Value, hasher: &mut DefaultHasher) {
 #[derive(Clone, Debug)]
 pub(super) struct WatchedLease {
     etcd: Box<str>,
+    /// All that the operator renders of it.
+    ownership: u64,
     held: u64,
     pub(super) renewed: Option<Timestamp>,
     /// At this age its member counts as unknown.
@@ -241,13 +261,13 @@ impl CachedObject for WatchedLease {
     fn of((unknown, lease): Self::Object) -> Option<(ObjectKey, Self)> {
         let etcd = part_of(&lease.metadata)?;
         let mut hasher = DefaultHasher::new();
-        let metadata = &lease.metadata;
-        (&metadata.uid, &metadata.labels, &metadata.annotations).hash(&mut hasher);
+        lease.metadata.annotations.hash(&mut hasher);
         let spec = lease.spec.as_ref();
         spec.and_then(|it| it.holder_identity.as_ref())
             .hash(&mut hasher);
         let watched = Self {
             etcd,
+            ownership: ownership(&lease.metadata),
             held: hasher.finish(),
             renewed: spec.and_then(|it| it.renew_time.as_ref()).map(|it| it.0),
             unknown,
@@ -265,7 +285,11 @@ impl CachedObject for WatchedLease {
             (Some(before), Some(after)) => after.duration_since(before) > self.unknown / 12 * 11,
             (before, after) => before.is_some() != after.is_some(),
         };
-        paused || (&self.etcd, self.held) != (&next.etcd, next.held)
+        paused || (self.ownership, self.held) != (next.ownership, next.held)
+    }
+
+    fn differs_only_in_reports(&self, next: &Self) -> bool {
+        self.ownership == next.ownership
     }
 }
 
@@ -302,9 +326,46 @@ impl CachedObject for WatchedTask {
 
 #[cfg(test)]
 mod tests {
+    use kube::runtime::watcher::Event;
     use serde_json::json;
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_new_holder_of_a_lease_is_a_report_and_a_new_owner_is_a_change() {
+        let lease = |holder: &str, owner: &str| {
+            let owners = json!([{ "apiVersion": "v1", "kind": "Etcd", "name": "e", "uid": owner }]);
+            let metadata = json!({ "labels": { names::PART_OF: "e" }, "ownerReferences": owners });
+            let lease = json!({ "metadata": metadata, "spec": { "holderIdentity": holder } });
+            (SignedDuration::ZERO, serde_json::from_value(lease).unwrap())
+        };
+        let events = [
+            Event::InitApply(lease("a", "1")),
+            Event::InitDone,
+            Event::Apply(lease("b", "1")),
+            Event::Apply(lease("b", "2")),
+            Event::Delete(lease("b", "2")),
+        ];
+        let (sender, mut changes) = workqueue::channel();
+        listen::<WatchedLease, _>([futures_util::stream::iter(events.map(Ok))], &sender);
+        drop(sender);
+        let mut causes = Vec::new();
+        while let Some(change) = changes.recv().await {
+            causes.push(change.cause);
+        }
+        let changed = Cause::Changed;
+        assert_eq!(causes, [Cause::Listed, Cause::Reported, changed, changed]);
+    }
+
+    #[test]
+    fn the_status_of_a_budget_is_no_drift_and_its_spec_is() {
+        let budget = |least: u8, healthy: u8| {
+            let it = json!({ "metadata": {}, "spec": { "minAvailable": least }, "status": { "currentHealthy": healthy } });
+            content(&without_status(serde_json::from_value(it).unwrap()))
+        };
+        assert_eq!(budget(2, 3), budget(2, 2));
+        assert_ne!(budget(2, 3), budget(1, 3));
+    }
 
     #[test]
     fn a_renewal_matters_only_if_its_member_may_have_been_called_unknown() {
