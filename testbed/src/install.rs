@@ -259,11 +259,9 @@ pub(crate) fn apply(cluster: &Target, objects: &[Value]) -> Result<(), Box<dyn E
 }
 
 fn feed(mut kubectl: Command, objects: &[Value]) -> Result<(), Box<dyn Error>> {
-    let list = serde_json::json!({ "apiVersion": "v1", "kind": "List", "items": objects });
-    Ok(xtask::command::feed(
-        &mut kubectl,
-        list.to_string().as_bytes(),
-    )?)
+    // For a `List`, kubectl would fetch and parse the schemas of the whole API.
+    let all: Vec<_> = objects.iter().map(Value::to_string).collect();
+    Ok(xtask::command::feed(&mut kubectl, all.concat().as_bytes())?)
 }
 
 /// Waits for it. If it does not come, says what the cluster knows of it.

@@ -193,6 +193,10 @@ impl Plan {
             // In MB. Requests are counted in it, so it is not to be cut.
             "--audit-log-maxsize=4096".to_owned(),
         ];
+        if std::env::var_os(xtask::CROWDED).is_some() {
+            // Queueing requests fairly takes processor time, and only benchmarks make enough of them to be queued.
+            arguments.push("--enable-priority-and-fairness=false".to_owned());
+        }
         match self.site {
             Site::Machine => arguments.extend([
                 "--bind-address=127.0.0.1".to_owned(),

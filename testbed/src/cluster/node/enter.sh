@@ -42,6 +42,10 @@ mount --rbind /dev "$root/dev"
 mount -t proc proc "$root/proc"
 mount -t sysfs sysfs "$root/sys"
 mount --rbind /sys/fs/cgroup "$root/sys/fs/cgroup"
+# crun takes either kind of hierarchy, but not the newer one beside the older ones.
+if mountpoint -q "$root/sys/fs/cgroup/unified"; then
+    umount "$root/sys/fs/cgroup/unified"
+fi
 mount --bind "$cluster/var" "$root/var"
 # Volumes are in /tmp, and have the disk to themselves, as etcd asks: containerd syncs the whole file system of a
 # container that ends, and every member's fsync would wait for that.

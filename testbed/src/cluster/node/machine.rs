@@ -15,7 +15,7 @@ const PROGRAMS: [(&str, &str); 8] = [
     ("conntrack", "conntrack"),
     ("containerd", "containerd"),
     ("ctr", "containerd"),
-    ("runc", "runc"),
+    ("crun", "crun"),
 ];
 
 /// Where distributions keep the plugins that connect containers, and the package.
@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn a_machine_that_cannot_says_why_and_what_to_do() {
-        let refusal = NoContainerSupport::Packages(vec!["runc", "iptables"]).to_string();
-        assert!(refusal.ends_with(": runc, iptables"), "{refusal}");
+        let refusal = NoContainerSupport::Packages(vec!["crun", "iptables"]).to_string();
+        assert!(refusal.ends_with(": crun, iptables"), "{refusal}");
     }
 }

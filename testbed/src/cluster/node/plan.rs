@@ -172,6 +172,8 @@ state = "/run/containerd"
 [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
   runtime_type = "io.containerd.runc.v2"
 [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]
+  # Starts a container with a fraction of the processor time that runc takes.
+  BinaryName = "crun"
   SystemdCgroup = false
 "#,
             seen().containerd_socket().display(),
