@@ -9,14 +9,13 @@
     reason = "a test that cannot start fails"
 )]
 
+mod admin;
 mod node;
-mod read;
 
 #[allow(unused_imports, reason = "each test file uses its part")]
 pub(crate) use node::{TIMEOUT, eventually, poll, within};
 
 use std::collections::BTreeMap;
-use std::io::Write as _;
 use std::panic::Location;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
@@ -26,14 +25,14 @@ use serde_json::Value;
 use tempfile::TempDir;
 use testbed::cluster::{ControlPlane, ControlPlaneError, Layout, Node};
 
-use self::read::Reader;
+use self::admin::Admin;
 
 /// The name of the administrator's certificate and key.
 const ADMIN: &str = "admin";
 
 pub(crate) struct Cluster {
     running: Running,
-    reader: OnceLock<Reader>,
+    admin: OnceLock<Admin>,
 }
 
 enum Running {
@@ -79,7 +78,7 @@ impl Cluster {
                 control_plane,
                 _dir: dir,
             },
-            reader: OnceLock::new(),
+            admin: OnceLock::new(),
         }
     }
 
@@ -139,36 +138,18 @@ impl Cluster {
         }
     }
 
-    /// The same, with a limit.
-    fn kubectl_command(&self) -> Command {
-        let mut kubectl = self.kubectl_alone();
-        kubectl.arg("--request-timeout=20s");
-        kubectl
-    }
-
     /// Runs kubectl as the administrator, whatever comes of it.
     pub(crate) fn try_kubectl(&self, args: &[&str]) -> Output {
-        let mut kubectl = self.kubectl_command();
+        let mut kubectl = self.kubectl_alone();
+        kubectl.arg("--request-timeout=20s");
         kubectl.args(args).stdin(Stdio::null()).output().unwrap()
     }
 
     /// Makes or changes these objects.
     pub(crate) fn apply(&self, objects: &[Value]) {
-        let mut kubectl = self.kubectl_command();
-        kubectl.args(["apply", "-f", "-"]);
-        let mut child = kubectl
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let list = serde_json::json!({ "apiVersion": "v1", "kind": "List", "items": objects });
-        let mut stdin = child.stdin.take().unwrap();
-        stdin.write_all(list.to_string().as_bytes()).unwrap();
-        drop(stdin);
-        let output = child.wait_with_output().unwrap();
-        let text = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{text}");
+        for object in objects {
+            self.admin().apply(object);
+        }
     }
 
     /// What kubectl prints; it has to succeed.
@@ -183,18 +164,18 @@ impl Cluster {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    fn reader(&self) -> &Reader {
-        self.reader.get_or_init(|| Reader::new(&self.kubeconfig()))
+    pub(crate) fn admin(&self) -> &Admin {
+        self.admin.get_or_init(|| Admin::new(&self.kubeconfig()))
     }
 
     /// One object; it has to be there.
     pub(crate) fn get(&self, namespace: &str, kind: &str, name: &str) -> Value {
-        self.reader().get(namespace, kind, name)
+        self.admin().get(namespace, kind, name)
     }
 
     /// All objects of a kind in a namespace.
     pub(crate) fn list(&self, namespace: &str, kind: &str) -> Vec<Value> {
-        self.reader().list(namespace, kind)
+        self.admin().list(namespace, kind)
     }
 
     /// A token of a service account, which is made if it is not there. No controller makes

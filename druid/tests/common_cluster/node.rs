@@ -41,7 +41,7 @@ impl Cluster {
         match Node::start() {
             Ok(node) => Some(Self {
                 running: Running::Node(Box::new(node)),
-                reader: OnceLock::new(),
+                admin: OnceLock::new(),
             }),
             Err(NodeError::NoContainerSupport(why)) => {
                 // What tests print is kept from people unless they fail.

@@ -16,6 +16,7 @@ use crate::common_cluster::Cluster;
 
 const KIND: &str = "etcds.druid.gardener.cloud";
 pub(crate) const TASKS: &str = "etcdopstasks.druid.gardener.cloud";
+const COPY_TASKS: &str = "etcdcopybackupstasks.druid.gardener.cloud";
 
 /// A pod, as far as tests compare it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -124,8 +125,7 @@ impl Namespace {
     }
 
     pub(crate) fn patch(&self, etcd: &str, patch: &Value) {
-        let patch = patch.to_string();
-        self.kubectl(&["patch", KIND, etcd, "--type=merge", "--patch", &patch]);
+        self.cluster().admin().merge(self.name, KIND, etcd, patch);
     }
 
     /// Asks an Etcd until it answers.
@@ -350,16 +350,10 @@ impl Drop for Namespace {
             eprintln!("{}", String::from_utf8_lossy(&output.stdout));
             eprintln!("{}", self.operator.says());
         }
-        // Room for others. Its Etcds have finalizers, which the operator takes off.
-        let what: &[&str] = if super::roles::are_asked_for() {
-            // Its Role would go with the namespace.
-            &[KIND, "--all", "--namespace", self.name]
-        } else {
-            &["namespace", self.name]
-        };
-        let _ = self
-            .cluster()
-            .try_kubectl(&[&["delete", "--wait=false"], what].concat());
+        // Room for others. The namespace stays: to empty one, Kubernetes asks for every kind, again and again.
+        for kind in [KIND, TASKS, COPY_TASKS] {
+            self.cluster().admin().delete_all(self.name, kind);
+        }
     }
 }
 

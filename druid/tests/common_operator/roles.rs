@@ -7,13 +7,9 @@ use testbed::deploy::{CHART, NAME, NAMESPACE};
 
 use crate::common_cluster::Cluster;
 
-pub(super) fn are_asked_for() -> bool {
-    std::env::var_os("DRUID_ROLES").is_some()
-}
-
 /// Puts the chart's Roles in the place of the manifests' rights.
 pub(super) fn limit_if_asked(cluster: &Cluster, objects: &mut Vec<Value>) {
-    if !are_asked_for() {
+    if std::env::var_os("DRUID_ROLES").is_none() {
         return;
     }
     let mut namespaces = namespaces(&testbed::root().join("druid/tests/operator_node"));
@@ -69,7 +65,7 @@ fn namespaces(path: &Path) -> Vec<String> {
     let text = std::fs::read_to_string(path).unwrap();
     let naming = text
         .lines()
-        .filter(|it| it.contains("Space::new(") || it.starts_with("const SPACE"));
+        .filter(|it| it.contains("Namespace::new(") || it.starts_with("const SPACE"));
     naming
         .filter_map(|it| Some(it.split('"').nth(1)?.to_owned()))
         .collect()

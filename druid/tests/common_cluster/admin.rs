@@ -1,21 +1,25 @@
-//! Objects as the API server has them, read without kubectl: most of what tests do is to look again, and
-//! each kubectl costs as much as all else that a test does in that time.
+//! What tests ask of the API server most often, without kubectl: each kubectl takes more processor time than dozens
+//! of requests.
 
 use std::path::Path;
 
 use http::Request;
+use http::header::CONTENT_TYPE;
+use http::request::Builder;
+use kube::api::{ApiResource, DynamicObject};
 use kube::config::{KubeConfigOptions, Kubeconfig};
-use kube::{Client, Config};
+use kube::core::TypeMeta;
+use kube::{Client, Config, Resource as _};
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
 /// An administrator.
-pub(crate) struct Reader {
+pub(crate) struct Admin {
     client: Client,
     runtime: Runtime,
 }
 
-impl Reader {
+impl Admin {
     pub(crate) fn new(kubeconfig: &Path) -> Self {
         let runtime = Runtime::new().unwrap();
         let kubeconfig = Kubeconfig::read_from(kubeconfig).unwrap();
@@ -29,21 +33,52 @@ impl Reader {
 
     /// One object; it has to be there.
     pub(crate) fn get(&self, namespace: &str, kind: &str, name: &str) -> Value {
-        self.ask(&format!("{}/{name}", path(namespace, kind)))
+        self.read(&format!("{}/{name}", path(namespace, kind)))
     }
 
     /// All of a kind in a namespace.
     pub(crate) fn list(&self, namespace: &str, kind: &str) -> Vec<Value> {
-        let mut list = self.ask(&path(namespace, kind));
+        let mut list = self.read(&path(namespace, kind));
         let items = list["items"].take();
         serde_json::from_value(items).unwrap()
     }
 
-    fn ask(&self, path: &str) -> Value {
-        let request = Request::get(path).body(Vec::new()).unwrap();
-        self.runtime
-            .block_on(self.client.request(request))
+    /// Makes or changes an object, whoever has set its fields before. One of a namespace has to name it.
+    pub(crate) fn apply(&self, object: &Value) {
+        let types: TypeMeta = serde_json::from_value(object.clone()).unwrap();
+        let kind = ApiResource::from_gvk(&types.try_into().unwrap());
+        let namespace = object["metadata"]["namespace"].as_str();
+        let all = DynamicObject::url_path(&kind, namespace);
+        let name = object["metadata"]["name"].as_str().unwrap();
+        let path = format!("{all}/{name}?fieldManager=tests&force=true&fieldValidation=Strict");
+        self.patch(&path, "application/apply-patch+yaml", object);
+    }
+
+    /// Changes an object by a merge patch.
+    pub(crate) fn merge(&self, namespace: &str, kind: &str, name: &str, patch: &Value) {
+        let path = format!("{}/{name}", path(namespace, kind));
+        self.patch(&path, "application/merge-patch+json", patch);
+    }
+
+    /// Asks for all of a kind in a namespace to go, whatever comes of it.
+    pub(crate) fn delete_all(&self, namespace: &str, kind: &str) {
+        let _ = self.ask(Request::delete(path(namespace, kind)), Vec::new());
+    }
+
+    fn patch(&self, path: &str, content_type: &str, patch: &Value) {
+        let request = Request::patch(path).header(CONTENT_TYPE, content_type);
+        self.ask(request, patch.to_string().into_bytes())
+            .unwrap_or_else(|error| panic!("{path}: {error}"));
+    }
+
+    fn read(&self, path: &str) -> Value {
+        self.ask(Request::get(path), Vec::new())
             .unwrap_or_else(|error| panic!("{path}: {error}"))
+    }
+
+    fn ask(&self, request: Builder, body: Vec<u8>) -> kube::Result<Value> {
+        let request = request.body(body).map_err(kube::Error::HttpError)?;
+        self.runtime.block_on(self.client.request(request))
     }
 }
 
