@@ -49,6 +49,7 @@ mod server_stores;
 mod snapshot;
 mod start_etcd;
 mod stores_commands;
+mod stores_installed;
 mod untrusted;
 
 /// Cargo does not look for tests here: a file that is not named above would never run.

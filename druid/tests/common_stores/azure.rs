@@ -1,6 +1,7 @@
 //! Azurite, which Microsoft makes to stand for Azure Blob Storage in tests.
 
 use std::net::SocketAddrV4;
+use std::path::PathBuf;
 use std::process::Command;
 
 use base64::Engine as _;
@@ -26,9 +27,14 @@ pub(crate) struct AzureServer {
 }
 
 impl AzureServer {
+    /// Where its files are, if there can be one on this machine.
+    pub(crate) fn installed() -> Option<PathBuf> {
+        tools::npm("azure")
+    }
+
     /// Starts one, if there can be one on this machine.
     pub(crate) fn start() -> Option<Self> {
-        let modules = tools::npm("azure")?;
+        let modules = Self::installed()?;
         let dir = TempDir::new().unwrap();
         let address = free_address();
         let mut command = Command::new("node");

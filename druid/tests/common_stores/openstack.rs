@@ -31,9 +31,14 @@ pub(crate) struct OpenStack {
 }
 
 impl OpenStack {
+    /// Where their files are, if there can be any on this machine.
+    pub(crate) fn installed() -> Option<PathBuf> {
+        tools::python("openstack", prepare_identity)
+    }
+
     /// Starts them, if there can be any on this machine.
     pub(crate) fn start() -> Option<Self> {
-        let tool = tools::python("openstack", prepare_identity)?;
+        let tool = Self::installed()?;
         let dir = TempDir::new().unwrap();
         let [identity, proxy] = [(); 2].map(|()| free_address());
         let ports = KEEPERS.map(|it| (it, free_address()));
@@ -42,7 +47,7 @@ impl OpenStack {
         let start = |kind: &str, address, text: String| {
             let settings = dir.path().join(format!("{kind}.conf"));
             fs::write(&settings, text).unwrap();
-            let mut command = Command::new(tool.join(format!("bin/swift-{kind}-server")));
+            let mut command = program(&tool, &format!("swift-{kind}-server"));
             command.arg(settings).env("PYTHONWARNINGS", "ignore");
             let log = dir.path().join(format!("{kind}.log"));
             Process::spawn(&mut command, address, &log)
@@ -203,13 +208,20 @@ impl OpenStack {
     }
 }
 
+/// One of the virtual environment. What it imports is compiled once.
+fn program(tool: &Path, name: &str) -> Command {
+    let mut command = Command::new(tool.join("bin").join(name));
+    command.env_remove("PYTHONDONTWRITEBYTECODE");
+    command
+}
+
 /// The database and the keys that every Keystone here begins with.
 fn prepare_identity(tool: &Path) {
     let seed = tool.join("identity");
     fs::create_dir_all(seed.join("keys")).unwrap();
     let settings = identity_settings(&seed);
     let manage = |words: &[&str]| {
-        let mut command = Command::new(tool.join("bin/keystone-manage"));
+        let mut command = program(tool, "keystone-manage");
         command.arg("--config-file").arg(&settings).args(words);
         tools::run(command, "see the log beside its configuration");
     };
@@ -259,7 +271,7 @@ fn start_identity(tool: &Path, directory: &Path, address: SocketAddrV4) -> Proce
          run_simple('127.0.0.1', {}, application, threaded=True)",
         address.port()
     );
-    let mut command = Command::new(tool.join("bin/python"));
+    let mut command = program(tool, "python");
     command
         .args(["-W", "ignore", "-c", &serve])
         .env("OS_KEYSTONE_CONFIG_FILES", identity_settings(&place));
@@ -279,7 +291,7 @@ fn write_rings(tool: &Path, directory: &Path, ports: &[(&str, SocketAddrV4)]) {
         )
     };
     let rings: Vec<String> = ports.iter().map(ring).collect();
-    let program = format!(
+    let script = format!(
         "from swift.common.ring import RingBuilder\n{}",
         rings.concat()
     );
@@ -290,8 +302,8 @@ fn write_rings(tool: &Path, directory: &Path, ports: &[(&str, SocketAddrV4)]) {
          [swift-constraints]\ncontainer_listing_limit = {PAGE}\n"
     );
     fs::write(directory.join("swift.conf"), text).unwrap();
-    let mut command = Command::new(tool.join("bin/python"));
-    command.args(["-W", "ignore", "-c", &program]);
+    let mut command = program(tool, "python");
+    command.args(["-W", "ignore", "-c", &script]);
     tools::run(command, "see the program");
 }
 

@@ -54,6 +54,8 @@ pub(super) fn python(folder: &str, finish: impl FnOnce(&Path)) -> Option<PathBuf
         let mut install = Command::new(directory.join("bin/pip"));
         install
             .args(["install", "--quiet", "--no-deps", "--only-binary=:all:"])
+            // Python compiles what it imports, which is a small part.
+            .arg("--no-compile")
             .args(["--disable-pip-version-check", "--requirement"])
             .arg(pinned(folder).join("requirements.txt"));
         run(install, "is the package index of Python reached?");

@@ -28,6 +28,8 @@ const ON_A_NODE: &str = "operator_node";
 const ALONE: &str = "operator_node alone";
 /// The unit tests that have no clock, and so can yield to those that have.
 const SIMULATION: &str = "simulation";
+/// What builds and installs the object stores that others start.
+const STORES: &str = "stores_installed";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Job {
@@ -74,7 +76,7 @@ impl Job {
     /// a clock, and so are their tests.
     pub(crate) fn only_computes(&self) -> bool {
         ["druid-core", "druid-upgrade"].contains(&self.executable.package.as_str())
-            || self.part == SIMULATION
+            || [SIMULATION, STORES].contains(&self.part.as_str())
     }
 
     /// Whether it begins with a node, and needs nothing of what it will need later.

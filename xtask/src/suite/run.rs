@@ -15,7 +15,7 @@ use super::processors::{Ticks, used_by};
 use super::table::{Counts, Table, Timing};
 
 /// Those that take the longest: whatever begins last should be short.
-const LONGEST: [&str; 14] = [
+const LONGEST: [&str; 15] = [
     "druid operator_node",
     "druid operator_node alone",
     "druid (program)",
@@ -27,6 +27,7 @@ const LONGEST: [&str; 14] = [
     "druid kubectl",
     "druid preflight",
     "druid untrusted",
+    "druid stores_installed",
     "druid-upgrade exhaustive",
     "druid simulation",
     "druid-core ops_task",
