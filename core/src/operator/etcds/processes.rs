@@ -159,7 +159,7 @@ pub fn changed_by_hand(
     let changed = (another || missing()) && etcd(pod.spec.as_ref()) != etcd(template);
     changed.then(|| MemberTemplate {
         version: says.unwrap_or(created),
-        template: TemplateHash("changed by hand".to_owned()),
+        template: TemplateHash::changed_by_hand(),
     })
 }
 

@@ -21,6 +21,13 @@ pub struct MemberTemplate {
 #[serde(transparent)]
 pub struct TemplateHash(pub String);
 
+impl TemplateHash {
+    /// That of a member whose image somebody has changed. It is in stored records.
+    pub fn changed_by_hand() -> Self {
+        Self("changed by hand".to_owned())
+    }
+}
+
 impl MemberTemplate {
     /// The template of a member of which there is nothing to say but its release.
     pub fn plain(version: Version) -> Self {

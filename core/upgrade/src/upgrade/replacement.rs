@@ -6,7 +6,7 @@ use jiff::Timestamp;
 
 use super::{Act, Halt, MemberPhase, MemberProblem, Phase, Replacement, Round, Step, WaitReason};
 use crate::etcd::cluster::{AlarmKind, Answered, DeepReads, Process};
-use crate::etcd::member_template::MemberTemplate;
+use crate::etcd::member_template::{MemberTemplate, TemplateHash};
 use crate::etcd::version::{Direction, takes_downgrade_job};
 use crate::upgrade::Needs;
 
@@ -129,9 +129,37 @@ impl Round<'_> {
         !takes_downgrade_job(now, before) || self.can_read(before) && (kept || ends)
     }
 
+    /// Whether only somebody's hand had taken it to the release that it ran, and not the others. To put it back there,
+    /// the template of all would have to be of a release that has had no preflight and no snapshot.
+    fn had_strayed(&self, replacement: &Replacement) -> bool {
+        let mut others = self.seen.processes.iter();
+        let stayed = others.any(|(name, process)| {
+            *name != replacement.member && process.version() == Some(replacement.to.version)
+        });
+        stayed && replacement.from.template == TemplateHash::changed_by_hand()
+    }
+
     /// No member takes writes: that says nothing of the one being replaced.
     fn full(&self) -> bool {
         self.seen.etcd.has_alarm(AlarmKind::NoSpace)
+    }
+
+    /// Whether waiting will not mend it.
+    fn is_hopeless(&self, problem: &MemberProblem) -> bool {
+        match problem {
+            MemberProblem::Failing { exits, .. } => *exits >= self.want.limits.exits,
+            MemberProblem::OtherVersion(_) => true,
+            MemberProblem::Absent
+            | MemberProblem::NotStarted(_)
+            | MemberProblem::Silent(_)
+            | MemberProblem::Learner
+            | MemberProblem::NotListed
+            | MemberProblem::NotReady(_)
+            | MemberProblem::NoLeader
+            | MemberProblem::Behind(_)
+            | MemberProblem::NoWrites(_)
+            | MemberProblem::TargetChanged => false,
+        }
     }
 
     /// It is not well (yet): wait, replace it once more, put it back, or give up.
@@ -147,29 +175,17 @@ impl Round<'_> {
             Process::Absent | Process::Running { .. } | Process::Failing { .. } => None,
         };
         let late = self.now.duration_since(self.started(&replacement, process)) > limits.member;
-        let hopeless = match &problem {
-            MemberProblem::Failing { exits, .. } => *exits >= limits.exits,
-            MemberProblem::OtherVersion(_) => true,
-            MemberProblem::Absent
-            | MemberProblem::NotStarted(_)
-            | MemberProblem::Silent(_)
-            | MemberProblem::Learner
-            | MemberProblem::NotListed
-            | MemberProblem::NotReady(_)
-            | MemberProblem::NoLeader
-            | MemberProblem::Behind(_)
-            | MemberProblem::NoWrites(_)
-            | MemberProblem::TargetChanged => false,
-        };
+        let hopeless = self.is_hopeless(&problem);
         let lost = hopeless || late;
         let back = replacement.failed.is_some();
         let another = replacement.from.version != replacement.to.version;
-        let can_go_back = self.can_go_back(&replacement, process);
+        let can_go_back =
+            self.can_go_back(&replacement, process) && !self.had_strayed(&replacement);
         let turned = self.record.to.version == replacement.from.version;
         let (before, now) = (replacement.from.version.minor, replacement.to.version.minor);
         let at_once = !takes_downgrade_job(now, before);
         // One that is on its way down arrives first, if it can: the way up has a preflight and a snapshot.
-        if !back && another && turned && at_once && (before <= now || lost) {
+        if !back && another && turned && at_once && (before <= now || lost && can_go_back) {
             let problem = if lost {
                 problem
             } else {

@@ -15,6 +15,7 @@ use jiff::{SignedDuration, Timestamp};
 use super::*;
 use crate::etcd::cluster::{Hashes, Listed, Process, SnapshotWork, Verifier};
 use crate::etcd::member::MemberId;
+use crate::etcd::member_template::TemplateHash;
 pub(super) use crate::examples::*;
 use crate::problem::Diagnostic as _;
 
@@ -517,6 +518,23 @@ fn a_member_on_its_way_down_goes_up_again_behind_the_guards() {
     let late = NOW + SignedDuration::from_mins(3);
     let step = decide(&want(NEW), &turned.record, &seen, late).step;
     assert_eq!(step, Step::Act(Act::SetTemplate(NEW)));
+}
+
+#[test]
+fn a_member_that_was_changed_by_hand_and_fails_goes_back_only_where_no_other_has_stayed() {
+    let (mut record, mut seen) = replacing(NEW, OLD);
+    record.current.as_mut().unwrap().from.template = TemplateHash::changed_by_hand();
+    seen.silent(3);
+    let record = decide(&want(OLD), &record, &seen, NOW).record;
+    let late = NOW + SignedDuration::from_mins(3);
+    let step = decide(&want(OLD), &record, &seen, late).step;
+    assert_eq!(step, Step::Act(Act::SetTemplate(NEW)));
+    seen.runs(1, OLD, 1);
+    for target in [OLD, NEW] {
+        let record = decide(&want(target), &record, &seen, NOW).record;
+        let step = decide(&want(target), &record, &seen, late).step;
+        assert!(matches!(step, Step::Halt(Halt::StaysDown { .. })), "{step}");
+    }
 }
 
 #[test]

@@ -508,6 +508,33 @@ fn an_image_that_somebody_changed_is_told_and_put_back() {
 }
 
 #[test]
+fn a_changed_member_that_does_not_come_back_opens_no_way_up_for_the_others() {
+    for upgrade in [false, true] {
+        case(true, async |it| {
+            it.perform(Action::ChangeImage(0, 1));
+            while it
+                .cluster()
+                .members
+                .get("a-1")
+                .is_none_or(|it| it.version == NEXT)
+            {
+                let soon = it.now + jiff::SignedDuration::from_millis(50);
+                it.advance(soon).await.unwrap();
+            }
+            let until = it.now + seconds(300);
+            it.cluster().fail("a-1", until);
+            it.perform(Action::Upgrade(0, upgrade));
+            it.wait(200).await;
+            let upgrade_status = it.get("etcds", "a")["status"]["upgrade"].take();
+            assert_eq!(upgrade_status["reason"], "StaysDown", "{upgrade_status}");
+            it.perform(Action::DeletePod(0, 0));
+            it.wait(200).await;
+            assert_eq!(it.versions("a"), [if upgrade { NEXT } else { BASE }; 3]);
+        });
+    }
+}
+
+#[test]
 fn a_snapshot_is_taken_before_it_sleeps() {
     case(true, async |it| {
         let until = it.now + seconds(20);
