@@ -14,6 +14,8 @@ use super::signed::hmac;
 use super::{BUCKET, free_address, http, tools, write_fields};
 
 const ACCOUNT: &str = "tester";
+/// How many names it gives at once here; it is 5000 where nobody changes it.
+pub(crate) const PAGE: usize = 500;
 /// The bytes of its key.
 const KEY: &[u8; 64] = b"tester-key-tester-key-tester-key-tester-key-tester-key-tester-ke";
 /// Of the protocol.
@@ -37,9 +39,14 @@ impl AzureServer {
         let modules = Self::installed()?;
         let dir = TempDir::new().unwrap();
         let address = free_address();
+        // It has no flag for the size of a page.
+        let script = format!(
+            "require('./utils/constants').DEFAULT_LIST_BLOBS_MAX_RESULTS = {PAGE}; require('./main')"
+        );
         let mut command = Command::new("node");
         command
-            .arg(modules.join("node_modules/azurite/dist/src/blob/main.js"))
+            .current_dir(modules.join("node_modules/azurite/dist/src/blob"))
+            .args(["--eval", &script, "--", "main.js"])
             .args(["--blobHost", "127.0.0.1"])
             .args(["--blobPort", &address.port().to_string()])
             .args(["--silent", "--disableTelemetry", "--location"])

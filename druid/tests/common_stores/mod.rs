@@ -18,17 +18,16 @@ mod signed;
 mod tools;
 
 use std::fs;
-use std::net::{Ipv4Addr, SocketAddrV4, TcpListener};
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::{AtomicU32, Ordering};
 
 use tempfile::TempDir;
 
 #[allow(unused_imports, reason = "each test file uses its part")]
 pub(crate) use alibaba::AlibabaServer;
 #[allow(unused_imports, reason = "each test file uses its part")]
-pub(crate) use azure::AzureServer;
+pub(crate) use azure::{AzureServer, PAGE as AZURE_PAGE};
 #[allow(unused_imports, reason = "each test file uses its part")]
 pub(crate) use google::GoogleServer;
 #[allow(unused_imports, reason = "each test file uses its part")]
@@ -187,17 +186,8 @@ fn collect(directory: &Path, files: &mut Vec<PathBuf>) {
 
 /// A port that nobody listens on, below those of outgoing connections.
 pub(crate) fn free_address() -> SocketAddrV4 {
-    // Tests of one process run beside each other: none gets a port that another one got.
-    static TAKEN: AtomicU32 = AtomicU32::new(0);
-    loop {
-        let next = TAKEN.fetch_add(1, Ordering::Relaxed);
-        let port = 16_000 + std::process::id().wrapping_mul(61).wrapping_add(next) % 14_000;
-        let port = u16::try_from(port).unwrap();
-        let address = SocketAddrV4::new(Ipv4Addr::LOCALHOST, port);
-        if TcpListener::bind(address).is_ok() {
-            return address;
-        }
-    }
+    let [port] = testbed::cluster::ports::free().unwrap();
+    SocketAddrV4::new(Ipv4Addr::LOCALHOST, port)
 }
 
 /// Credentials as files of a directory; which.

@@ -251,7 +251,7 @@ fn identity_settings(directory: &Path) -> PathBuf {
          [fernet_receipts]\nkey_repository = {at}/keys\n\
          [credential]\nkey_repository = {at}/keys\n\
          [identity]\npassword_hash_rounds = 4\n\
-         [cache]\nenabled = false\n"
+         [cache]\nbackend = dogpile.cache.memory\n"
     );
     fs::write(&settings, text).unwrap();
     settings

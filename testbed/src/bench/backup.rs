@@ -2,7 +2,6 @@
 #![expect(clippy::print_stdout, reason = "what a developer command says")]
 
 use std::fs;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
@@ -394,7 +393,7 @@ impl Etcd {
 }
 
 pub(crate) fn free_port() -> std::io::Result<u16> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
+    crate::cluster::ports::free().map(|[port]| port)
 }
 
 fn is_full(entry: &std::io::Result<fs::DirEntry>) -> bool {

@@ -7,12 +7,12 @@ use super::credentials::Env;
 use super::flags::{Provider, StoreFlags};
 use super::location::Location;
 use super::test_servers::{
-    AlibabaServer, AzureServer, BUCKET, GoogleServer, OpenStack, SWIFT_PAGE,
+    AZURE_PAGE, AlibabaServer, AzureServer, BUCKET, GoogleServer, OpenStack, SWIFT_PAGE,
 };
 use super::tests::{ProviderQuirks, USUAL, behaves, flags};
 
 const AZURE: ProviderQuirks = ProviderQuirks {
-    page: 5000,
+    page: AZURE_PAGE,
     backslash: false,
     ..USUAL
 };

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep};
 use super::binaries::{Binaries, BinaryError};
 use super::config::{Config, InitialClusterState, TOKEN, Tuning};
 use super::events::{Event, EventKind, Events};
-use super::ports::{Addresses, ReservedPorts};
+use super::ports::{Addresses, PortClaims, ReservedPorts};
 use super::seed::{Seed, SeedError, Seeded};
 use super::snapshot::Snapshots;
 use super::supervisor::{Image, MemberError, Plan, Shared, Supervisor};
@@ -154,6 +154,7 @@ pub(crate) enum LabError {
 struct Member {
     addresses: Addresses,
     supervisor: Supervisor,
+    _claims: PortClaims,
 }
 
 /// A member that is not in the cluster yet; its ports are held.
@@ -275,11 +276,12 @@ impl Lab {
                 InitialClusterState::New,
                 &tuning,
             )?;
-            drop(held);
+            let claims = held.hand_over();
             let supervisor = Supervisor::start(plan, image.clone(), lab.shared.clone());
             let member = Member {
                 addresses,
                 supervisor,
+                _claims: claims,
             };
             lab.members.insert(name, member);
         }
@@ -554,11 +556,12 @@ impl Lab {
             tuning,
         )?;
         let image = lock(&self.shared.template).clone();
-        drop(held);
+        let claims = held.hand_over();
         let supervisor = Supervisor::start(plan, image, self.shared.clone());
         let member = Member {
             addresses,
             supervisor,
+            _claims: claims,
         };
         lock(&self.strays).insert(name, member);
         Ok(())

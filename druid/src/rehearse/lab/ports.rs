@@ -3,11 +3,14 @@
 //! They are taken from below the range that the kernel gives to outgoing connections. A member's
 //! port from within that range can be handed to a client while the member restarts: then it cannot
 //! listen again, and a client that reconnects to it can even end up connected to itself.
+//!
+//! While a member restarts, nobody listens on its ports. A rehearsal beside this one could take them, and would then
+//! be sent this one's writes. So whoever takes a port also binds the UDP port of that number, and keeps that.
 
 use std::fs;
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
-use std::net::{Ipv4Addr, SocketAddrV4, TcpListener};
+use std::net::{Ipv4Addr, SocketAddrV4, TcpListener, UdpSocket};
 use std::ops::Range;
 
 /// The two ports of a member. Dropping it lets them go.
@@ -15,6 +18,13 @@ use std::ops::Range;
 pub(crate) struct ReservedPorts {
     client: TcpListener,
     peer: TcpListener,
+    claims: PortClaims,
+}
+
+/// As long as it is there, no other rehearsal takes the ports of a member.
+#[derive(Debug)]
+pub(crate) struct PortClaims {
+    _sockets: Vec<UdpSocket>,
 }
 
 /// The addresses of a member.
@@ -42,10 +52,20 @@ impl ReservedPorts {
     /// Two free ports.
     pub(crate) fn pick() -> io::Result<Self> {
         let range = below_ephemeral();
+        let ((client, one), (peer, other)) = (bind_one(&range)?, bind_one(&range)?);
+        let claims = PortClaims {
+            _sockets: vec![one, other],
+        };
         Ok(Self {
-            client: bind_one(&range)?,
-            peer: bind_one(&range)?,
+            client,
+            peer,
+            claims,
         })
+    }
+
+    /// Stops listening, so that the member can.
+    pub(crate) fn hand_over(self) -> PortClaims {
+        self.claims
     }
 
     pub(crate) fn addresses(&self) -> io::Result<Addresses> {
@@ -63,24 +83,37 @@ impl ReservedPorts {
     /// For a test that needs a port which is taken.
     #[cfg(test)]
     pub(crate) fn of(client: TcpListener, peer: TcpListener) -> Self {
-        Self { client, peer }
+        let claims = PortClaims {
+            _sockets: Vec::new(),
+        };
+        Self {
+            client,
+            peer,
+            claims,
+        }
     }
 }
 
 /// How many ports are tried before the kernel is asked for any.
 const TRIES: usize = 200;
 
-fn bind_one(range: &Range<u16>) -> io::Result<TcpListener> {
+fn bind_one(range: &Range<u16>) -> io::Result<(TcpListener, UdpSocket)> {
     let size = u64::from(range.end - range.start);
     for attempt in 0..TRIES {
         // Anywhere: whoever looks for a port at the same time should look elsewhere.
         let offset = RandomState::new().hash_one(attempt) % size;
         let port = range.start + u16::try_from(offset).unwrap_or(0);
-        if let Ok(listener) = TcpListener::bind((Ipv4Addr::LOCALHOST, port)) {
-            return Ok(listener);
+        if let Ok(bound) = bind(port) {
+            return Ok(bound);
         }
     }
-    TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
+    bind(0)
+}
+
+/// UDP first: even a moment of listening on the port of another rehearsal could keep its member from starting.
+pub(super) fn bind(port: u16) -> io::Result<(TcpListener, UdpSocket)> {
+    let claim = UdpSocket::bind((Ipv4Addr::LOCALHOST, port))?;
+    Ok((TcpListener::bind(claim.local_addr()?)?, claim))
 }
 
 /// The unprivileged ports below those of outgoing connections; Linux's default if it is not told,

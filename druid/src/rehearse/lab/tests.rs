@@ -451,6 +451,16 @@ async fn nothing_outlives_a_parent_that_is_killed() {
     assert_eq!(labs(), 0);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn no_other_rehearsal_takes_the_port_of_a_member_that_is_down() {
+    let lab = Lab::start(spec(Size::One, V34)).await.unwrap();
+    let url = &lab.client_urls()[&name(0)];
+    let port: u16 = url.rsplit(':').next().unwrap().parse().unwrap();
+    lab.hold_down(&name(0)).await.unwrap();
+    drop(TcpListener::bind((Ipv4Addr::LOCALHOST, port)).unwrap());
+    assert!(super::ports::bind(port).is_err());
+}
+
 fn taken() -> (TcpListener, u16) {
     let other = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let port = other.local_addr().unwrap().port();
