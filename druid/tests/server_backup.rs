@@ -392,7 +392,8 @@ fn a_snapshot_is_read_again_all_of_it() {
     });
     assert_eq!(ask(member, &asked), expected);
     let mut flipped = stored.clone();
-    flipped[stored.len() / 2] ^= 1;
+    // In gzip's checksum, at the end. Another bit may say the same zeros in another way.
+    flipped[stored.len() - 6] ^= 1;
     fs::write(&path, flipped).unwrap();
     let reply = member.ask(&asked);
     assert_eq!(reply.status, 500, "{}", reply.body);

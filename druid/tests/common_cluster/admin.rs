@@ -2,6 +2,7 @@
 //! of requests.
 
 use std::path::Path;
+use std::sync::{LazyLock, mpsc};
 
 use http::Request;
 use http::header::CONTENT_TYPE;
@@ -16,19 +17,25 @@ use tokio::runtime::Runtime;
 /// An administrator.
 pub(crate) struct Admin {
     client: Client,
-    runtime: Runtime,
+}
+
+/// Waits for it on another thread: the caller may be in a runtime of its own.
+fn complete<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> T {
+    static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().unwrap());
+    let (sender, receiver) = mpsc::channel();
+    RUNTIME.spawn(async move { sender.send(future.await).is_ok() });
+    receiver.recv().unwrap()
 }
 
 impl Admin {
     pub(crate) fn new(kubeconfig: &Path) -> Self {
-        let runtime = Runtime::new().unwrap();
         let kubeconfig = Kubeconfig::read_from(kubeconfig).unwrap();
-        let options = KubeConfigOptions::default();
-        let config = Config::from_custom_kubeconfig(kubeconfig, &options);
-        // The client starts tasks.
-        let _inside = runtime.enter();
-        let client = Client::try_from(runtime.block_on(config).unwrap()).unwrap();
-        Self { client, runtime }
+        complete(async {
+            let options = KubeConfigOptions::default();
+            let config = Config::from_custom_kubeconfig(kubeconfig, &options).await;
+            let client = Client::try_from(config.unwrap()).unwrap();
+            Self { client }
+        })
     }
 
     /// One object; it has to be there.
@@ -78,7 +85,8 @@ impl Admin {
 
     fn ask(&self, request: Builder, body: Vec<u8>) -> kube::Result<Value> {
         let request = request.body(body).map_err(kube::Error::HttpError)?;
-        self.runtime.block_on(self.client.request(request))
+        let client = self.client.clone();
+        complete(async move { client.request(request).await })
     }
 }
 

@@ -98,11 +98,11 @@ fn objects() -> Vec<Value> {
     let store =
         json!({ "prefix": "p", "provider": "S3", "container": "bucket", "secretRef": secret });
     let key = format!("-----BEGIN PRIVATE KEY----- {SECRET}");
-    let ours = |kind: &str, name: &str, spec: Value| json!({ "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": kind, "metadata": { "name": name }, "spec": spec });
+    let ours = |kind: &str, name: &str, spec: Value| json!({ "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": kind, "metadata": { "name": name, "namespace": "default" }, "spec": spec });
     let etcd = |etcd: Value| json!({ "labels": { "a": "b" }, "replicas": 1, "etcd": etcd, "backup": { "store": store } });
     vec![
         json!({
-            "apiVersion": "v1", "kind": "Secret", "metadata": secret,
+            "apiVersion": "v1", "kind": "Secret", "metadata": { "name": "secret", "namespace": "default" },
             "stringData": { "ca.crt": key, "tls.crt": key, "tls.key": key, "secretAccessKey": SECRET },
         }),
         ours("Etcd", "main", etcd(json!({}))),
