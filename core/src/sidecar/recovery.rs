@@ -300,10 +300,22 @@ impl Report {
         serde_json::from_str(annotation(lease, REPORT)?).ok()
     }
 
-    /// The merge patch of a lease.
-    pub fn patch(&self) -> Value {
+    /// Whether it is the report on this instruction.
+    pub fn answers(&self, instruction: &Instruction) -> bool {
+        (&self.task, self.order, self.revokes)
+            == (&instruction.task, instruction.order, instruction.revokes)
+    }
+
+    /// The merge patch of this version of a lease, unless that says so already, or tells its member something else by
+    /// now: nobody would take a late report away again.
+    pub fn patch(&self, lease: &Value) -> Option<Value> {
+        let instruction = Instruction::of(lease).ok()??;
+        if !self.answers(&instruction) || Self::of(lease).as_ref() == Some(self) {
+            return None;
+        }
         let text = serde_json::to_string(self).unwrap_or_default();
-        json!({"metadata": {"annotations": {REPORT: text}}})
+        let version = lease.pointer("/metadata/resourceVersion");
+        Some(json!({"metadata": {"resourceVersion": version, "annotations": {REPORT: text}}}))
     }
 }
 
@@ -381,9 +393,34 @@ mod tests {
             OrderProgress::Failed { why },
         ] {
             let report = instruction.report(course);
-            assert_eq!(Report::of(&report.patch()), Some(report));
+            let lease = Instruction::patch(Some(&instruction), None);
+            assert_eq!(Report::of(&report.patch(&lease).unwrap()), Some(report));
         }
         assert_eq!(Report::of(&json!({})), None);
+    }
+
+    #[test]
+    fn a_report_is_written_once_and_only_beside_its_instruction() {
+        let hold = Instruction::new("t", Order::Hold);
+        let report = hold.report(OrderProgress::Done);
+        let lease = |instruction| Instruction::patch(instruction, Some("7"));
+        let others = [
+            Instruction::new("other", Order::Hold),
+            Instruction::new("t", Order::Join),
+            Instruction::revoking("t", Order::Alone, None),
+        ];
+        for other in others.iter().map(Some).chain([None]) {
+            assert_eq!(report.patch(&lease(other)), None, "{other:?}");
+        }
+        let with_a_note_of_the_operator = Instruction {
+            pod: Some("p".to_owned()),
+            ..hold
+        };
+        let mut lease = lease(Some(&with_a_note_of_the_operator));
+        let mut patch = report.patch(&lease).unwrap();
+        assert_eq!(patch["metadata"]["resourceVersion"], "7");
+        lease["metadata"]["annotations"][REPORT] = patch["metadata"]["annotations"][REPORT].take();
+        assert_eq!(report.patch(&lease), None);
     }
 
     #[test]

@@ -7,9 +7,10 @@ use druid_core::etcd::Revision;
 use druid_core::etcd::member::{MemberId, MemberName};
 use druid_core::sidecar::initialize::LeaseInstruction;
 use druid_core::sidecar::lease::{self, Heartbeat, LeaseState, RunHistory};
-use druid_core::sidecar::recovery::{Instruction, Report};
+use druid_core::sidecar::recovery::Report;
 use jiff::Timestamp;
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 
 use super::api_server::{ApiError, ApiServer};
 use super::clients::Clients;
@@ -22,6 +23,8 @@ use crate::clock;
 const DEADLINE: Duration = Duration::from_secs(10);
 /// Before a lease that could not be written is tried again.
 const RETRY: Duration = Duration::from_mins(1);
+/// Before a report that nobody has heard is said again.
+const REPORT_RETRY: Duration = Duration::from_secs(1);
 /// How often a conflict is tried again at once.
 const CONFLICTS: u32 = 5;
 
@@ -41,6 +44,7 @@ pub(crate) struct Progress {
 pub(crate) struct Leases {
     api: Option<ApiServer>,
     deadline: Duration,
+    report_retry: tokio::sync::Mutex<Option<JoinHandle<()>>>,
 }
 
 impl Leases {
@@ -48,6 +52,7 @@ impl Leases {
         Self {
             api,
             deadline: DEADLINE,
+            report_retry: <_>::default(),
         }
     }
 
@@ -70,33 +75,38 @@ impl Leases {
         }
     }
 
-    /// What the operator tells a member to do before its etcd starts. `Err`: why it is not known.
-    pub(super) async fn instruction(
-        &self,
-        member: &MemberName,
-    ) -> Result<Option<Instruction>, String> {
-        let Some(api) = &self.api else {
-            return Ok(None);
-        };
-        match api.lease(&member.0, self.deadline).await {
-            Ok(lease) => Instruction::of(&lease).map_err(|error| error.to_string()),
-            Err(ApiError::NoLease { .. }) => Ok(None),
-            Err(error) => Err(error.to_string()),
+    /// Tells the operator how an order goes. If nobody hears it, it is said again beside everything else, until it is
+    /// heard or out of date: the operator may be waiting for it, and etcd may be what the API server waits for.
+    pub(super) async fn report(self: &Arc<Self>, member: &MemberName, report: Report) {
+        let mut retry = self.report_retry.lock().await;
+        if let Some(of_an_older_report) = retry.take() {
+            of_an_older_report.abort();
         }
+        let Err(error) = self.try_report(member, &report).await else {
+            return;
+        };
+        tracing::warn!(%error, "the operator cannot be told; it is tried again");
+        let (leases, member) = (Arc::clone(self), member.clone());
+        *retry = Some(tokio::spawn(async move {
+            loop {
+                tokio::time::sleep(REPORT_RETRY).await;
+                if leases.try_report(&member, &report).await.is_ok() {
+                    return;
+                }
+            }
+        }));
     }
 
-    /// Tells the operator how that goes, unless the lease says so already.
-    pub(crate) async fn report(
-        &self,
-        member: &MemberName,
-        report: &Report,
-    ) -> Result<(), ApiError> {
+    async fn try_report(&self, member: &MemberName, report: &Report) -> Result<(), ApiError> {
         let Some(api) = &self.api else { return Ok(()) };
-        let lease = api.lease(&member.0, self.deadline).await?;
-        if Report::of(&lease).as_ref() == Some(report) {
-            return Ok(());
+        let lease = match api.lease(&member.0, self.deadline).await {
+            Err(ApiError::NoLease { .. }) => return Ok(()),
+            lease => lease?,
+        };
+        match report.patch(&lease) {
+            Some(patch) => api.patch(&member.0, &patch, self.deadline).await,
+            None => Ok(()),
         }
-        api.patch(&member.0, &report.patch(), self.deadline).await
     }
 
     /// Tells the operator of the start of a member. Whoever starts it again says it again.

@@ -1,17 +1,11 @@
 //! Follows the operator while it recovers the cluster from the loss of its quorum: before etcd starts,
 //! this member's lease may have an instruction. `druid_core::sidecar::recovery` is what they agree on.
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use druid_core::sidecar::initialize::{Action, LeaseInstruction};
 use druid_core::sidecar::recovery::{Order, OrderProgress};
 
 use super::initialization::{InitError, Parts};
 use super::mounted::MemberConfig;
-
-/// Before what nobody has heard is said again.
-const AGAIN: Duration = Duration::from_secs(1);
 
 impl Parts {
     /// Waits, which the volume remembers, and says what it holds.
@@ -67,39 +61,16 @@ impl Parts {
         self.data.hold(false).await.map_err(InitError::Data)
     }
 
-    /// If nobody hears it, it is said again beside everything else, until it is heard or the member is told
-    /// something else: the operator may be waiting for it, and etcd may be what the API server waits for.
+    /// Says how it goes, if there is an order.
     pub(super) async fn report(
         &self,
         instruction: &LeaseInstruction,
         course: OrderProgress,
         ours: &MemberConfig,
     ) {
-        let LeaseInstruction::Order(instruction) = instruction else {
-            return;
-        };
-        let report = instruction.report(course);
-        let Err(error) = self.leases.report(&ours.name, &report).await else {
-            return;
-        };
-        tracing::warn!(%error, "the operator cannot be told; it is tried again");
-        let (leases, name, instruction) = (
-            Arc::clone(&self.leases),
-            ours.name.clone(),
-            instruction.clone(),
-        );
-        tokio::spawn(async move {
-            loop {
-                tokio::time::sleep(AGAIN).await;
-                match leases.instruction(&name).await {
-                    Ok(Some(now)) if now == instruction => {}
-                    Ok(Some(_) | None) => return,
-                    Err(_) => continue,
-                }
-                if leases.report(&name, &report).await.is_ok() {
-                    return;
-                }
-            }
-        });
+        if let LeaseInstruction::Order(instruction) = instruction {
+            let report = instruction.report(course);
+            self.leases.report(&ours.name, report).await;
+        }
     }
 }

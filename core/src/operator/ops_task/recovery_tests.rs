@@ -1081,7 +1081,8 @@ fn a_place_is_read_from_its_objects() {
     );
     let instruction = Instruction::new(TASK, Order::Hold);
     let report = instruction.report(OrderProgress::Done);
-    let mut lease = report.patch();
+    let told = Instruction::patch(Some(&instruction), None);
+    let mut lease = report.patch(&told).unwrap();
     lease["metadata"]["annotations"][crate::sidecar::recovery::INSTRUCTION] =
         instruction.to_text().into();
     let lease: Lease = serde_json::from_value(lease).unwrap();

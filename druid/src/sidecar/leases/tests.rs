@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
 
+use druid_core::sidecar::recovery::{Instruction, Order, OrderProgress};
 use http::{Method, Request, StatusCode};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
@@ -202,4 +203,22 @@ async fn an_api_server_that_says_nothing_is_given_up_and_tried_again_later() {
     drop(sender);
     let ended = tokio::time::timeout(Duration::from_secs(5), following).await;
     ended.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn a_report_that_was_not_heard_is_not_said_over_a_newer_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let instruction = Instruction::new("t", Order::Restore);
+    let told = Instruction::patch(Some(&instruction), Some("1"));
+    let (leases, keeper, _stop) = api(dir.path(), &[("a-0", told)]).await;
+    let (leases, member) = (Arc::new(leases), MemberName("a-0".to_owned()));
+    let why = "the store is away".to_owned();
+    let [failed, done] =
+        [OrderProgress::Failed { why }, OrderProgress::Done].map(|it| instruction.report(it));
+    *keeper.conflicts.lock().unwrap() = 1;
+    leases.report(&member, failed).await;
+    assert_eq!(Report::of(&keeper.of("a-0")), None);
+    leases.report(&member, done.clone()).await;
+    tokio::time::sleep(2 * REPORT_RETRY).await;
+    assert_eq!(Report::of(&keeper.of("a-0")), Some(done));
 }

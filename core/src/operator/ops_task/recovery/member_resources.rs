@@ -80,9 +80,7 @@ impl MemberResources {
     /// What it answers to what it is told for this task.
     pub fn answer(&self, task: &str) -> Option<&OrderProgress> {
         let (instruction, says) = (self.instruction_of(task)?, self.says.as_ref()?);
-        let to_that = (&says.task, says.order, says.revokes)
-            == (&instruction.task, instruction.order, instruction.revokes);
-        to_that.then_some(&says.course)
+        says.answers(instruction).then_some(&says.course)
     }
 
     /// What it has said that it holds, while it waits for this task.
