@@ -131,7 +131,7 @@ impl Round<'_> {
 
     /// Whether only somebody's hand had taken it to the release that it ran, and not the others. To put it back there,
     /// the template of all would have to be of a release that has had no preflight and no snapshot.
-    fn had_strayed(&self, replacement: &Replacement) -> bool {
+    fn was_changed_by_hand_alone(&self, replacement: &Replacement) -> bool {
         let mut others = self.seen.processes.iter();
         let stayed = others.any(|(name, process)| {
             *name != replacement.member && process.version() == Some(replacement.to.version)
@@ -179,8 +179,8 @@ impl Round<'_> {
         let lost = hopeless || late;
         let back = replacement.failed.is_some();
         let another = replacement.from.version != replacement.to.version;
-        let can_go_back =
-            self.can_go_back(&replacement, process) && !self.had_strayed(&replacement);
+        let can_go_back = self.can_go_back(&replacement, process)
+            && !self.was_changed_by_hand_alone(&replacement);
         let turned = self.record.to.version == replacement.from.version;
         let (before, now) = (replacement.from.version.minor, replacement.to.version.minor);
         let at_once = !takes_downgrade_job(now, before);
