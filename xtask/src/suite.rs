@@ -5,6 +5,7 @@ mod build;
 mod job;
 mod processors;
 mod run;
+mod sparse_files;
 mod table;
 
 use std::process::{Command, ExitCode, Stdio};

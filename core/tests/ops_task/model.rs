@@ -178,7 +178,7 @@ impl ModelState {
     }
 
     pub(crate) fn state(&self, index: usize) -> Option<State> {
-        self.task(index).state()
+        State::parse(self.objects[index].status.as_ref()?.state.as_deref()?)
     }
 
     pub(crate) fn is_over(&self, index: usize) -> bool {

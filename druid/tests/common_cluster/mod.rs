@@ -17,9 +17,9 @@ pub(crate) use node::{TIMEOUT, eventually, poll, within};
 
 use std::collections::BTreeMap;
 use std::panic::Location;
-use std::path::PathBuf;
-use std::process::{Command, Output, Stdio};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Output, Stdio};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use serde_json::Value;
 use tempfile::TempDir;
@@ -44,24 +44,16 @@ enum Running {
     Node(Box<Node>),
 }
 
-/// The cluster that the tests of each file have in common, as long as one of them runs.
-struct ByFile(Mutex<BTreeMap<&'static str, Weak<Cluster>>>);
-
-impl ByFile {
-    const fn new() -> Self {
-        Self(Mutex::new(BTreeMap::new()))
-    }
-
-    #[track_caller]
-    fn get_or_start(&self, start: impl FnOnce() -> Option<Cluster>) -> Option<Arc<Cluster>> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let shared = all.entry(Location::caller().file()).or_default();
-        shared.upgrade().or_else(|| {
-            let fresh = Arc::new(start()?);
-            *shared = Arc::downgrade(&fresh);
-            Some(fresh)
-        })
-    }
+/// What is in a static is never dropped. This process sees its input end when ours does, as the servers' do.
+fn remove_at_exit(directory: &Path) -> Child {
+    Command::new("sh")
+        .args(["-c", r#"cat; sleep 1; rm -rf "$0""#])
+        .arg(directory)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap()
 }
 
 impl Cluster {
@@ -82,12 +74,17 @@ impl Cluster {
         }
     }
 
-    /// One for all tests of a file that run at the same time; the last one ends it. Each test
-    /// should use a namespace of its own.
+    /// One for all tests of a file, until the process ends. Each test should use a namespace of its own.
     #[track_caller]
     pub(crate) fn shared() -> Arc<Self> {
-        static SHARED: ByFile = ByFile::new();
-        SHARED.get_or_start(|| Some(Self::start())).unwrap()
+        static BY_FILE: Mutex<BTreeMap<&str, (Arc<Cluster>, Child)>> = Mutex::new(BTreeMap::new());
+        let mut all = BY_FILE.lock().unwrap_or_else(PoisonError::into_inner);
+        let (cluster, _) = all.entry(Location::caller().file()).or_insert_with(|| {
+            let cluster = Self::start();
+            let remover = remove_at_exit(cluster.layout().directory());
+            (Arc::new(cluster), remover)
+        });
+        Arc::clone(cluster)
     }
 
     /// Its files.

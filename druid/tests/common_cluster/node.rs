@@ -1,16 +1,18 @@
 //! What tests want of a cluster that runs pods.
 
+use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::net::{IpAddr, Ipv4Addr};
+use std::panic::Location;
 use std::path::PathBuf;
 use std::process::Stdio;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use testbed::cluster::{Node, NodeError, Traces};
 use testbed::image;
 
-use super::{ByFile, Cluster, Running};
+use super::{Cluster, Running};
 
 /// How long anything may take to become so.
 pub(crate) const TIMEOUT: Duration = Duration::from_mins(2);
@@ -24,8 +26,15 @@ impl Cluster {
     /// own. Nothing, with the reason printed, where the machine cannot run containers.
     #[track_caller]
     pub(crate) fn node() -> Option<Arc<Self>> {
-        static SHARED: ByFile = ByFile::new();
-        SHARED.get_or_start(|| Self::start_node().inspect(|it| it.load_images(&image::RELEASES)))
+        static BY_FILE: Mutex<BTreeMap<&str, Weak<Cluster>>> = Mutex::new(BTreeMap::new());
+        let mut all = BY_FILE.lock().unwrap_or_else(PoisonError::into_inner);
+        let shared = all.entry(Location::caller().file()).or_default();
+        shared.upgrade().or_else(|| {
+            let fresh = Arc::new(Self::start_node()?);
+            fresh.load_images(&image::RELEASES);
+            *shared = Arc::downgrade(&fresh);
+            Some(fresh)
+        })
     }
 
     /// Gives the node our images with these releases of etcd.

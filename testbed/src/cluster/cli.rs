@@ -143,10 +143,9 @@ fn status(clusters: &Clusters, name: Option<&ClusterName>) -> Result<ExitCode, N
         println!("{none}");
         return Ok(ExitCode::FAILURE);
     }
-    let tools = Tools::find()?;
     let mut code = ExitCode::SUCCESS;
     for (name, record) in all {
-        if !is_well(clusters, &name, &record, &tools) {
+        if !is_well(clusters, &name, &record) {
             code = ExitCode::FAILURE;
         }
     }
@@ -154,10 +153,10 @@ fn status(clusters: &Clusters, name: Option<&ClusterName>) -> Result<ExitCode, N
 }
 
 /// Says what runs and what is missing.
-fn is_well(clusters: &Clusters, name: &ClusterName, record: &Record, tools: &Tools) -> bool {
+fn is_well(clusters: &Clusters, name: &ClusterName, record: &Record) -> bool {
     let ended = record.ended().map(|it| format!("{it} has ended"));
     let missing = ended.or_else(|| {
-        let missing = record.kind.missing(tools, &clusters.layout(name));
+        let missing = record.kind.missing(&clusters.layout(name));
         missing.map(ToOwned::to_owned)
     });
     let server = record.server.as_deref().unwrap_or("no address yet");

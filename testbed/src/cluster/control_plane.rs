@@ -3,9 +3,8 @@
 //! collected as garbage, a namespace that is deleted stays `Terminating`.
 
 use std::io;
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 use thiserror::Error;
@@ -15,13 +14,13 @@ use super::layout::{Layout, write_private};
 use super::node::namespaces;
 use super::pki::{self, PkiError};
 use super::ports;
+use super::probe;
 use super::process::{Component, ProcessError, last_lines};
 use super::site::{NODE_PORT, Site};
 use super::tools::{Tools, ToolsError};
 
 /// It takes 5 s on two idle cores.
 const READY_WITHIN: Duration = Duration::from_secs(90);
-/// Each look is a kubectl, which takes 75 ms of a processor from what is waited for.
 pub(crate) const POLL_EVERY: Duration = Duration::from_millis(300);
 /// From closing its standard input to its end.
 const ENDED_WITHIN: Duration = Duration::from_secs(5);
@@ -237,9 +236,7 @@ impl Plan {
                     });
                 }
             }
-            // kubectl costs more than a connection.
-            let listens = TcpStream::connect((self.site.address(), self.port)).is_ok();
-            if listens && is_ready(&self.tools, &self.layout) {
+            if is_ready(&self.layout) {
                 return Ok(());
             }
             if start.elapsed() > READY_WITHIN {
@@ -253,18 +250,9 @@ impl Plan {
 }
 
 /// Whether the API server answers that it is ready, and the namespace `default` is there.
-pub(crate) fn is_ready(tools: &Tools, layout: &Layout) -> bool {
-    ["/readyz", "/api/v1/namespaces/default"]
-        .iter()
-        .all(|path| {
-            kubectl(tools, layout)
-                .args(["get", "--request-timeout=5s", "--raw", path])
-                .stdin(Stdio::null())
-                .stdout(Stdio::null())
-                .stderr(Stdio::null())
-                .status()
-                .is_ok_and(|status| status.success())
-        })
+pub(crate) fn is_ready(layout: &Layout) -> bool {
+    let paths = ["/readyz", "/api/v1/namespaces/default"];
+    paths.iter().all(|path| probe::get(layout, path).is_some())
 }
 
 /// kubectl as the administrator. It leaves nothing in the home directory and takes nothing from it.

@@ -17,6 +17,7 @@ mod named;
 mod node;
 mod pki;
 pub mod ports;
+mod probe;
 pub(crate) mod process;
 pub mod processes;
 mod record;

@@ -96,13 +96,13 @@ impl Kind {
     }
 
     /// The first thing that is not as it should be.
-    pub(crate) fn missing(self, tools: &Tools, layout: &Layout) -> Option<&'static str> {
-        if !is_ready(tools, layout) {
+    pub(crate) fn missing(self, layout: &Layout) -> Option<&'static str> {
+        if !is_ready(layout) {
             return Some("the API server does not say that it is ready");
         }
         match self {
             Self::ControlPlane => None,
-            Self::Node => node::ready::missing(tools, layout).map(|(what, _)| what),
+            Self::Node => node::ready::missing(layout).map(|(what, _)| what),
         }
     }
 }
@@ -146,7 +146,7 @@ impl Clusters {
                 let (name, kind) = (name.clone(), record.kind);
                 return Err(NamedError::OtherKind { name, kind });
             }
-            if kind.missing(&tools, &layout).is_none() {
+            if kind.missing(&layout).is_none() {
                 return Ok(Up::Before);
             }
         }

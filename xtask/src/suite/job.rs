@@ -22,6 +22,10 @@ const ROOM: u64 = 8 << 30;
 const FEWER_SWITCHES: &str =
     r#"echo 2000000 > /proc/$$/timerslack_ns; chrt --batch --pid 0 $$; exec "$@""#;
 
+/// A search has gigabytes of small objects, and is a seventh quicker with them in pages of 2 MiB.
+const LARGE_PAGES: &str =
+    "glibc.malloc.hugetlb=1:glibc.malloc.top_pad=67108864:glibc.malloc.tcache_count=4096";
+
 /// The tests that share a node and its operator.
 const ON_A_NODE: &str = "operator_node";
 /// Those that need the operator for themselves. They get a node of their own.
@@ -89,6 +93,12 @@ impl Job {
         self.part == "kill"
     }
 
+    /// Whether it starts dozens, none of which is to find its volume full.
+    pub(crate) fn starts_many_etcds(&self) -> bool {
+        let parts = ["(program)", "preflight", "providers", "rehearse"];
+        self.executable.package == "druid" && parts.contains(&self.part.as_str())
+    }
+
     /// What it takes of the machine once it is busy. A node runs several clusters, and looks idle between them.
     pub(crate) fn weight(&self) -> usize {
         if self.has_a_node() {
@@ -131,6 +141,9 @@ impl Job {
         command.env(xtask::CROWDED, "1");
         // Dozens of Go programs share the processors, and each would spin on all of them in search of work.
         command.env("GOMAXPROCS", "1");
+        if self.only_computes() {
+            command.env("GLIBC_TUNABLES", LARGE_PAGES);
+        }
         if self.part == "install" {
             command.envs(build::environment());
         }

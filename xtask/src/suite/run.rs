@@ -12,6 +12,7 @@ use xtask::root;
 
 use super::job::Job;
 use super::processors::{Ticks, used_by};
+use super::sparse_files;
 use super::table::{Counts, Table, Timing};
 
 /// Those that take the longest: whatever begins last should be short.
@@ -172,12 +173,16 @@ fn start(job: Job, in_turn: bool) -> io::Result<Running> {
     let log = logs.join(format!("{}.log", job.name().replace(' ', "-")));
     // Not a pipe: what a test leaves running must not hold us up.
     let output = File::create(&log)?;
-    let child = job
-        .command(in_turn)
+    let mut command = job.command(in_turn);
+    command
         .stdin(Stdio::null())
         .stdout(output.try_clone()?)
-        .stderr(output)
-        .spawn()?;
+        .stderr(output);
+    let child = if job.starts_many_etcds() {
+        sparse_files::spawn(&mut command)?
+    } else {
+        command.spawn()?
+    };
     Ok(Running {
         job,
         child,

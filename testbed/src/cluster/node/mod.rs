@@ -302,7 +302,7 @@ fn bring_up(
         started.begin(component, layout, remember)?;
     }
     apply(tools, layout, "StorageClass", &plan::storage_class())?;
-    ready::await_node(started, tools, layout)
+    ready::await_node(started, layout)
 }
 
 fn apply(

@@ -2,15 +2,14 @@
 
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
-use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use serde::Deserialize;
 
-use super::super::control_plane::{POLL_EVERY, kubectl};
+use super::super::control_plane::POLL_EVERY;
 use super::super::layout::Layout;
+use super::super::probe;
 use super::super::process::last_lines;
-use super::super::tools::Tools;
 use super::plan::NODE;
 use super::{NodeError, Started, namespaces};
 
@@ -41,15 +40,11 @@ fn not_ready(missing: &'static str, layout: &Layout, component: &str) -> NodeErr
 }
 
 /// Until a pod would run.
-pub(super) fn await_node(
-    started: &mut Started,
-    tools: &Tools,
-    layout: &Layout,
-) -> Result<(), NodeError> {
+pub(super) fn await_node(started: &mut Started, layout: &Layout) -> Result<(), NodeError> {
     let start = Instant::now();
     loop {
         started.check(layout)?;
-        match missing(tools, layout) {
+        match missing(layout) {
             None => return Ok(()),
             Some((what, component)) if start.elapsed() > WITHIN => {
                 return Err(not_ready(what, layout, component));
@@ -60,17 +55,8 @@ pub(super) fn await_node(
 }
 
 /// What a pod would wait for, and the component that should have seen to it.
-pub(crate) fn missing(tools: &Tools, layout: &Layout) -> Option<(&'static str, &'static str)> {
-    let get = |path: &str| {
-        kubectl(tools, layout)
-            .args(["get", "--request-timeout=5s", "--raw", path])
-            .stdin(Stdio::null())
-            .stderr(Stdio::null())
-            .output()
-            .ok()
-            .filter(|output| output.status.success())
-            .map(|output| output.stdout)
-    };
+pub(crate) fn missing(layout: &Layout) -> Option<(&'static str, &'static str)> {
+    let get = |path: &str| probe::get(layout, path);
     if get(&format!("/api/v1/nodes/{NODE}")).is_none_or(|node| !is_ready(&node)) {
         return Some(("the node does not say that it is ready", "kubelet"));
     }
@@ -82,7 +68,7 @@ pub(crate) fn missing(tools: &Tools, layout: &Layout) -> Option<(&'static str, &
 }
 
 /// Of a `Node` in JSON.
-fn is_ready(node: &[u8]) -> bool {
+fn is_ready(node: &str) -> bool {
     #[derive(Deserialize)]
     struct Node {
         status: Status,
@@ -98,7 +84,7 @@ fn is_ready(node: &[u8]) -> bool {
         kind: String,
         status: String,
     }
-    serde_json::from_slice::<Node>(node).is_ok_and(|node| {
+    serde_json::from_str::<Node>(node).is_ok_and(|node| {
         let mut conditions = node.status.conditions.iter();
         conditions.any(|it| it.kind == "Ready" && it.status == "True")
     })
