@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 fn main() -> Result<(), Box<dyn Error>> {
     order();
+    skip_relocations();
     let generated = PathBuf::from(env::var("OUT_DIR")?);
     fs::write(generated.join("etcd.rs"), releases())?;
     println!("cargo:rerun-if-changed=proto/etcd.proto");
@@ -27,7 +28,6 @@ fn main() -> Result<(), Box<dyn Error>> {
 /// a dependency the list is made anew, and until then it costs a few megabytes and nothing else.
 fn order() {
     println!("cargo:rerun-if-changed=functions.txt");
-    let is = |name: &str, value: &str| env::var(name).is_ok_and(|it| it == value);
     // Where rustc links with LLD, unless somebody has chosen otherwise.
     let lld = is("TARGET", "x86_64-unknown-linux-gnu")
         && env::var_os("CARGO_ENCODED_RUSTFLAGS").is_none_or(|it| it.is_empty())
@@ -43,9 +43,20 @@ fn order() {
     }
 }
 
+/// Links the programs of the dev profile to a fixed address: tests start thousands, and each would spend a third of
+/// its start on 200,000 relocations.
+fn skip_relocations() {
+    if is("PROFILE", "debug") && is("TARGET", "x86_64-unknown-linux-gnu") {
+        println!("cargo:rustc-link-arg=-no-pie");
+    }
+}
+
+fn is(variable: &str, value: &str) -> bool {
+    env::var(variable).is_ok_and(|it| it == value)
+}
+
 /// The releases of etcd that there are for the machine that this is built for.
 fn releases() -> String {
-    let is = |name: &str, value: &str| env::var(name).is_ok_and(|it| it == value);
     // The crates know the machine that builds.
     let same = is("CARGO_CFG_TARGET_OS", env::consts::OS)
         && is("CARGO_CFG_TARGET_ARCH", env::consts::ARCH);

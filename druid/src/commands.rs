@@ -206,3 +206,13 @@ fn follows(arg: &clap::Arg) -> Ignored {
         Ignored::Alone
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_flags_clash() {
+        Cli::command().debug_assert();
+    }
+}
