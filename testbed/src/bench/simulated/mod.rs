@@ -177,6 +177,12 @@ fn define_resources(druid: &Path, on: &ControlPlane) -> Result<(), FleetError> {
     )?;
     let mut wait = on.kubectl();
     wait.args(["wait", "--for=condition=Established", "crd", "--all"]);
-    command::output(wait.arg("--timeout=60s"))?;
+    wait.arg("--timeout=3s");
+    // kubectl does not wait for a definition whose conditions are still null: it fails.
+    let mut tries = 1..20;
+    while let Err(error) = command::output(&mut wait) {
+        tries.next().ok_or(error)?;
+        std::thread::sleep(std::time::Duration::from_millis(500));
+    }
     Ok(())
 }
