@@ -1,7 +1,7 @@
 //! Runs other programs, cargo above all.
 
 use std::ffi::OsString;
-use std::io::Write as _;
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::PathBuf;
 use std::process::{Command, ExitCode, ExitStatus, Stdio};
 
@@ -82,6 +82,26 @@ pub fn output(command: &mut Command) -> Result<String, CommandError> {
             line: line(command),
             status: output.status,
         })
+    }
+}
+
+/// Runs it to its end and hands over each line as it is printed; it has to succeed.
+pub fn each_line(command: &mut Command, mut read: impl FnMut(&str)) -> Result<(), CommandError> {
+    let line = line(command);
+    let start = |source| CommandError::Start {
+        line: line.clone(),
+        source,
+    };
+    let mut child = command.stdout(Stdio::piped()).spawn().map_err(start)?;
+    if let Some(output) = child.stdout.take() {
+        let lines = BufReader::new(output).lines().map_while(Result::ok);
+        lines.for_each(|it| read(&it));
+    }
+    let status = child.wait().map_err(start)?;
+    if status.success() {
+        Ok(())
+    } else {
+        Err(CommandError::Failed { line, status })
     }
 }
 

@@ -8,6 +8,7 @@ mod run;
 mod sparse_files;
 mod table;
 
+use std::panic::resume_unwind;
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Instant;
 
@@ -27,15 +28,50 @@ fn stages() -> Result<[(&'static str, Command); 2], PackageError> {
     ])
 }
 
-fn stage(name: &'static str, mut command: Command, table: &mut Table) -> Result<(), CommandError> {
-    let (line, began) = (line(&command), Instant::now());
-    println!("== {name}: {line}");
-    let status = run_command(command.stdin(Stdio::null()))?;
-    if !status.success() {
-        return Err(CommandError::Failed { line, status });
-    }
+fn stage(name: &'static str, command: Command, table: &mut Table) -> Result<(), CommandError> {
+    let began = Instant::now();
+    println!("== {name}: {}", line(&command));
+    succeeds(command)?;
     table.stage(name, began.elapsed());
     Ok(())
+}
+
+fn succeeds(mut command: Command) -> Result<(), CommandError> {
+    let status = run_command(command.stdin(Stdio::null()))?;
+    if !status.success() {
+        let line = line(&command);
+        return Err(CommandError::Failed { line, status });
+    }
+    Ok(())
+}
+
+/// For the `whole` check, warnings fail it, and Kubernetes is fetched with the processor time that the compiler leaves.
+/// Tests would fetch it too, without a word.
+fn build(whole: bool, table: &mut Table) -> Result<Built, Box<dyn std::error::Error>> {
+    println!("== tests are built, and all code is linted");
+    let began = Instant::now();
+    std::thread::scope(|scope| {
+        let mut fetching = None;
+        let built = Built::now(|it| {
+            if whole && it.is_program("testbed") {
+                // By `cargo xtask`, thirty crates would be compiled once more.
+                let mut fetch = Command::new("nice");
+                fetch.args(["-n", "19"]).arg(&it.path);
+                fetch.args(["cluster", "build"]);
+                fetching = Some(scope.spawn(|| succeeds(fetch)));
+            }
+        })?;
+        if whole {
+            built.without_warnings()?;
+        }
+        table.stage("building and linting", began.elapsed());
+        if let Some(fetching) = fetching {
+            let began = Instant::now();
+            fetching.join().unwrap_or_else(|it| resume_unwind(it))?;
+            table.stage("the rest of fetching Kubernetes", began.elapsed());
+        }
+        Ok(built)
+    })
 }
 
 /// Runs them all, then the tests. With `words` only the tests that have one of them in their name.
@@ -46,19 +82,7 @@ pub(crate) fn run(words: &[String]) -> Result<ExitCode, Box<dyn std::error::Erro
     for (name, command) in stages.into_iter().flatten() {
         stage(name, command, &mut table)?;
     }
-    println!("== tests are built, and all code is linted");
-    let building = Instant::now();
-    let built = Built::now()?;
-    if words.is_empty() {
-        built.without_warnings()?;
-    }
-    table.stage("building and linting", building.elapsed());
-    if words.is_empty() {
-        // Tests would get it too, without a word. By `cargo xtask`, thirty crates would be compiled once more.
-        let mut kubernetes = Command::new(built.program("testbed")?);
-        kubernetes.args(["cluster", "build"]);
-        stage("Kubernetes", kubernetes, &mut table)?;
-    }
+    let built = build(words.is_empty(), &mut table)?;
     let mut jobs = Vec::new();
     for executable in built.executables.iter().filter(|it| it.is_test) {
         jobs.extend(Job::all_of(executable)?);

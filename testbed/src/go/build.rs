@@ -12,8 +12,8 @@ use super::progress::Progress;
 use super::{Module, Programs};
 
 /// Tests wait longer for the compiler than for what it makes. So nothing is written for debuggers, and functions are
-/// not inlined, but for those of Go's own library, where most of the time goes when a program runs.
-const COMPILER_FLAGS: [&str; 2] = ["-gcflags=all=-dwarf=false -l", "-gcflags=std=-dwarf=false"];
+/// not inlined.
+const COMPILER_FLAGS: &str = "-gcflags=all=-dwarf=false -l";
 
 /// The compiler and the linker collect garbage less often, up to so much memory each.
 const MEMORY: [(&str, &str); 2] = [("GOGC", "400"), ("GOMEMLIMIT", "2GiB")];
@@ -27,12 +27,10 @@ pub(super) struct Recipe {
 
 impl Recipe {
     pub(super) fn new(module: &Module, source: &Path) -> Self {
-        let [all, std] = COMPILER_FLAGS;
         let flags = [
             "-trimpath",
             "-buildvcs=false",
-            all,
-            std,
+            COMPILER_FLAGS,
             &format!("-tags={}", module.tags),
             "-ldflags=-s -w",
         ];

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use serde::Deserialize;
 use thiserror::Error;
-use xtask::command::{CommandError, cargo, output};
+use xtask::command::{CommandError, cargo, each_line, output};
 use xtask::root;
 
 /// What cargo has made.
@@ -78,8 +78,11 @@ fn command(message_format: &str) -> Command {
 }
 
 impl Built {
-    pub(crate) fn now() -> Result<Self, CommandError> {
-        output(&mut command("json-render-diagnostics"))?;
+    /// `linked` hears of each executable as soon as it is there.
+    pub(crate) fn now(mut linked: impl FnMut(&Executable)) -> Result<Self, CommandError> {
+        each_line(&mut command("json-render-diagnostics"), |line| {
+            Self::read(line).executables.iter().for_each(&mut linked);
+        })?;
         // Warnings are either shown or in the JSON. Cargo remembers them, so the second time compiles nothing.
         Ok(Self::read(&output(command("json").arg("--quiet"))?))
     }
@@ -101,12 +104,12 @@ impl Built {
             warnings => Err(Warnings(warnings)),
         }
     }
+}
 
-    /// Where a program of the workspace is.
-    pub(crate) fn program(&self, program: &'static str) -> Result<&PathBuf, CommandError> {
-        let mut programs = self.executables.iter().filter(|it| !it.is_test);
-        let found = programs.find(|it| it.target.name == program);
-        Ok(&found.ok_or(CommandError::NoExecutable { program })?.path)
+impl Executable {
+    /// Whether it is this program, and not its tests.
+    pub(crate) fn is_program(&self, name: &str) -> bool {
+        !self.is_test && self.target.name == name
     }
 }
 
@@ -158,8 +161,9 @@ mod tests {
         let packages: Vec<_> = built.executables.iter().map(|it| &it.package).collect();
         assert_eq!(packages, ["testbed", "testbed", "druid-core"]);
         assert_eq!(built.executables[0].directory, PathBuf::from("/a/b"));
-        assert!(built.program("testbed").unwrap().ends_with("testbed-false"));
-        assert!(built.program("other").is_err());
+        let program = |name| built.executables.iter().find(|it| it.is_program(name));
+        assert!(program("testbed").unwrap().path.ends_with("testbed-false"));
+        assert_eq!(program("other"), None);
         assert!(built.without_warnings().is_ok());
     }
 

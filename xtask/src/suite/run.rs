@@ -16,7 +16,7 @@ use super::sparse_files;
 use super::table::{Counts, Table, Timing};
 
 /// Those that take the longest: whatever begins last should be short.
-const LONGEST: [&str; 15] = [
+const LONGEST: [&str; 20] = [
     "druid operator_node",
     "druid operator_node alone",
     "druid (program)",
@@ -28,6 +28,11 @@ const LONGEST: [&str; 15] = [
     "druid kubectl",
     "druid preflight",
     "druid untrusted",
+    "testbed fleet",
+    "testbed cluster",
+    "druid server_leases",
+    "xtask install",
+    "xtask",
     "druid stores_installed",
     "druid-upgrade exhaustive",
     "druid simulation",
