@@ -362,8 +362,12 @@ async fn etcd_that_restarts_is_watched_on_without_a_hole() {
     }
     fixture.cluster.restart(0, Release::V3_5_27);
     let last = put(&fixture.etcd, "a", "3").await;
-    let delta = taken(fixture.handle.delta(TIMEOUT).await);
-    assert_eq!(delta.name.last().get(), last);
+    // What the request that was given up has begun may have stored it already.
+    let answer = fixture.handle.delta(TIMEOUT).await;
+    assert!(!matches!(answer, Answer::Refused(_)), "{answer:?}");
+    let stored = fixture.listing().await;
+    let (_, deltas) = stored.tail();
+    assert_eq!(deltas.last().unwrap().key.name.last().get(), last);
     let (_cluster, root, listing) = fixture.stop().await;
     assert_eq!(listing.bases().count(), 1);
     assert_eq!(
