@@ -182,6 +182,17 @@ fn what_holds_for_every_combination() {
 }
 
 #[test]
+fn data_that_was_checked_and_is_no_older_than_the_store_is_never_replaced() {
+    let whole = readable(OnDemand::Found(revision(60)), OnDemand::Found(()));
+    for inputs in everything().into_iter().filter(|it| it.data == whole) {
+        let replaced = matches!(decide(&inputs), Ok(Decision::Do(it)) if it != Action::Keep);
+        // Their cluster answers, and has all that they could have.
+        let no_voter = matches!(inputs.cluster, Cluster::NotListed | Cluster::Elsewhere);
+        assert_eq!(replaced, inputs.several && no_voter, "{inputs:?}");
+    }
+}
+
+#[test]
 fn the_only_member() {
     let holds = |it| Store::Holds(revision(it));
     let fresh = || readable(OnDemand::NotYet, OnDemand::NotYet);
