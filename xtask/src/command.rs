@@ -58,71 +58,61 @@ pub fn line(command: &Command) -> String {
         .join(" ")
 }
 
-/// Runs it to its end, with our own input and output.
-pub fn run(command: &mut Command) -> Result<ExitStatus, CommandError> {
-    command.status().map_err(|source| CommandError::Start {
+fn not_started(command: &Command) -> impl Fn(std::io::Error) -> CommandError {
+    move |source| CommandError::Start {
         line: line(command),
         source,
-    })
+    }
+}
+
+fn succeeded(command: &Command, status: ExitStatus) -> Result<(), CommandError> {
+    status
+        .success()
+        .then_some(())
+        .ok_or_else(|| CommandError::Failed {
+            line: line(command),
+            status,
+        })
+}
+
+/// Runs it to its end, with our own input and output.
+pub fn run(command: &mut Command) -> Result<ExitStatus, CommandError> {
+    command.status().map_err(not_started(command))
+}
+
+/// The same without input; it has to succeed.
+pub fn succeed(command: &mut Command) -> Result<(), CommandError> {
+    let status = run(command.stdin(Stdio::null()))?;
+    succeeded(command, status)
 }
 
 /// Runs it to its end and takes what it prints; it has to succeed.
 pub fn output(command: &mut Command) -> Result<String, CommandError> {
-    let output = command
-        .stderr(Stdio::inherit())
-        .output()
-        .map_err(|source| CommandError::Start {
-            line: line(command),
-            source,
-        })?;
-    if output.status.success() {
-        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
-    } else {
-        Err(CommandError::Failed {
-            line: line(command),
-            status: output.status,
-        })
-    }
+    let output = command.stderr(Stdio::inherit()).output();
+    let output = output.map_err(not_started(command))?;
+    succeeded(command, output.status)?;
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 /// Runs it to its end and hands over each line as it is printed; it has to succeed.
 pub fn each_line(command: &mut Command, mut read: impl FnMut(&str)) -> Result<(), CommandError> {
-    let line = line(command);
-    let start = |source| CommandError::Start {
-        line: line.clone(),
-        source,
-    };
-    let mut child = command.stdout(Stdio::piped()).spawn().map_err(start)?;
+    let child = command.stdout(Stdio::piped()).spawn();
+    let mut child = child.map_err(not_started(command))?;
     if let Some(output) = child.stdout.take() {
         let lines = BufReader::new(output).lines().map_while(Result::ok);
         lines.for_each(|it| read(&it));
     }
-    let status = child.wait().map_err(start)?;
-    if status.success() {
-        Ok(())
-    } else {
-        Err(CommandError::Failed { line, status })
-    }
+    succeeded(command, child.wait().map_err(not_started(command))?)
 }
 
 /// Runs it to its end and gives it something to read; it has to succeed. What it prints is left out.
 pub fn feed(command: &mut Command, text: &[u8]) -> Result<(), CommandError> {
-    let line = line(command);
-    let start = |source| CommandError::Start {
-        line: line.clone(),
-        source,
-    };
-    let command = command.stdin(Stdio::piped()).stdout(Stdio::null());
-    let mut child = command.spawn().map_err(start)?;
+    let child = command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn();
+    let mut child = child.map_err(not_started(command))?;
     if let Some(mut input) = child.stdin.take() {
-        input.write_all(text).map_err(start)?;
+        input.write_all(text).map_err(not_started(command))?;
     }
-    let status = child.wait().map_err(start)?;
-    if status.success() {
-        Ok(())
-    } else {
-        Err(CommandError::Failed { line, status })
-    }
+    succeeded(command, child.wait().map_err(not_started(command))?)
 }
 
 /// Where a tool that cargo installs is; builds it into target/tools if it is not there yet.
@@ -131,14 +121,7 @@ pub fn installed(tool: &str, version: &str) -> Result<PathBuf, CommandError> {
     let program = tools.join("bin").join(tool);
     if !program.exists() {
         let mut install = cargo(["install", "--locked", tool, "--version", version]);
-        install.arg("--root").arg(&tools);
-        let status = run(&mut install)?;
-        if !status.success() {
-            return Err(CommandError::Failed {
-                line: line(&install),
-                status,
-            });
-        }
+        succeed(install.arg("--root").arg(&tools))?;
     }
     Ok(program)
 }
@@ -150,10 +133,7 @@ pub fn become_it(mut command: Command) -> Result<ExitCode, CommandError> {
     {
         use std::os::unix::process::CommandExt as _;
         let source = command.exec();
-        Err(CommandError::Start {
-            line: line(&command),
-            source,
-        })
+        Err(not_started(&command)(source))
     }
     #[cfg(not(unix))]
     {

@@ -9,10 +9,10 @@ mod sparse_files;
 mod table;
 
 use std::panic::resume_unwind;
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{Command, ExitCode};
 use std::time::Instant;
 
-use xtask::command::{CommandError, cargo, line, run as run_command};
+use xtask::command::{CommandError, cargo, line, succeed};
 use xtask::packages::PackageError;
 
 use self::build::Built;
@@ -28,20 +28,11 @@ fn stages() -> Result<[(&'static str, Command); 2], PackageError> {
     ])
 }
 
-fn stage(name: &'static str, command: Command, table: &mut Table) -> Result<(), CommandError> {
+fn stage(name: &'static str, mut command: Command, table: &mut Table) -> Result<(), CommandError> {
     let began = Instant::now();
     println!("== {name}: {}", line(&command));
-    succeeds(command)?;
+    succeed(&mut command)?;
     table.stage(name, began.elapsed());
-    Ok(())
-}
-
-fn succeeds(mut command: Command) -> Result<(), CommandError> {
-    let status = run_command(command.stdin(Stdio::null()))?;
-    if !status.success() {
-        let line = line(&command);
-        return Err(CommandError::Failed { line, status });
-    }
     Ok(())
 }
 
@@ -58,7 +49,7 @@ fn build(whole: bool, table: &mut Table) -> Result<Built, Box<dyn std::error::Er
                 let mut fetch = Command::new("nice");
                 fetch.args(["-n", "19"]).arg(&it.path);
                 fetch.args(["cluster", "build"]);
-                fetching = Some(scope.spawn(|| succeeds(fetch)));
+                fetching = Some(scope.spawn(move || succeed(&mut fetch)));
             }
         })?;
         if whole {

@@ -1,17 +1,16 @@
 //! What tests ask of the API server most often, without kubectl: each kubectl takes more processor time than dozens
 //! of requests.
 
-use std::path::Path;
 use std::sync::{LazyLock, mpsc};
 
 use http::Request;
 use http::header::CONTENT_TYPE;
 use http::request::Builder;
 use kube::api::{ApiResource, DynamicObject};
-use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::core::TypeMeta;
-use kube::{Client, Config, Resource as _};
+use kube::{Client, Resource as _};
 use serde_json::Value;
+use testbed::cluster::Layout;
 use tokio::runtime::Runtime;
 
 /// An administrator.
@@ -28,12 +27,9 @@ fn complete<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static)
 }
 
 impl Admin {
-    pub(crate) fn new(kubeconfig: &Path) -> Self {
-        let kubeconfig = Kubeconfig::read_from(kubeconfig).unwrap();
-        complete(async {
-            let options = KubeConfigOptions::default();
-            let config = Config::from_custom_kubeconfig(kubeconfig, &options).await;
-            let client = Client::try_from(config.unwrap()).unwrap();
+    pub(crate) fn new(layout: Layout) -> Self {
+        complete(async move {
+            let client = Client::try_from(layout.client_config().await.unwrap()).unwrap();
             Self { client }
         })
     }

@@ -162,7 +162,7 @@ impl Cluster {
     }
 
     pub(crate) fn admin(&self) -> &Admin {
-        self.admin.get_or_init(|| Admin::new(&self.kubeconfig()))
+        self.admin.get_or_init(|| Admin::new(self.layout().clone()))
     }
 
     /// One object; it has to be there.

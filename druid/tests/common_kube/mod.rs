@@ -12,10 +12,9 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use assert_cmd::cargo::cargo_bin;
+use kube::Client;
 use kube::api::{Api, ApiResource, DynamicObject, Patch, PatchParams};
-use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::core::GroupVersionKind;
-use kube::{Client, Config};
 use serde_json::Value;
 
 use super::common_cluster::Cluster;
@@ -25,10 +24,7 @@ const DEADLINE: Duration = Duration::from_secs(20);
 
 /// A client with the rights of the administrator.
 pub(crate) async fn client(cluster: &Cluster) -> Client {
-    let kubeconfig = Kubeconfig::read_from(cluster.kubeconfig()).unwrap();
-    let mut config = Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default())
-        .await
-        .unwrap();
+    let mut config = cluster.layout().client_config().await.unwrap();
     config.connect_timeout = Some(DEADLINE);
     config.read_timeout = Some(DEADLINE);
     config.write_timeout = Some(DEADLINE);

@@ -4,6 +4,9 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
+use kube::Config;
+use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
+
 /// The directory of a cluster. Whatever the cluster writes is in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layout {
@@ -27,6 +30,16 @@ impl Layout {
     /// copied elsewhere.
     pub fn kubeconfig(&self) -> PathBuf {
         self.directory.join("kubeconfig")
+    }
+
+    /// The same for a client in this process.
+    pub async fn client_config(&self) -> Result<Config, KubeconfigError> {
+        let file = Kubeconfig::read_from(self.kubeconfig())?;
+        let mut config =
+            Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
+        // It is on this machine.
+        config.proxy_url = None;
+        Ok(config)
     }
 
     /// One line of JSON for each request that was answered.

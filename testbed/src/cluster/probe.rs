@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use http::Request;
-use kube::config::{KubeConfigOptions, Kubeconfig};
-use kube::{Client, Config};
+use kube::Client;
 
 use super::layout::Layout;
 
@@ -22,12 +21,7 @@ pub(crate) fn get(layout: &Layout, path: &str) -> Option<String> {
 }
 
 async fn ask(layout: &Layout, path: &str) -> Option<String> {
-    let kubeconfig = Kubeconfig::read_from(layout.kubeconfig()).ok()?;
-    let options = KubeConfigOptions::default();
-    let config = Config::from_custom_kubeconfig(kubeconfig, &options).await;
-    let mut config = config.ok()?;
-    // It is on this machine.
-    config.proxy_url = None;
+    let config = layout.client_config().await.ok()?;
     let request = Request::get(path).body(Vec::new()).ok()?;
     let client = Client::try_from(config).ok()?;
     client.request_text(request).await.ok()

@@ -16,8 +16,7 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 
 use http::header::{HeaderValue, USER_AGENT};
-use kube::config::{KubeConfigOptions, Kubeconfig};
-use kube::{Client, Config};
+use kube::Client;
 use serde_json::{Value, json};
 use testbed::cluster::{ControlPlane, ControlPlaneError};
 use thiserror::Error;
@@ -162,8 +161,7 @@ pub(super) async fn scrape() -> Result<usize, FleetError> {
 }
 
 async fn client(on: &ControlPlane) -> Result<Client, FleetError> {
-    let file = Kubeconfig::read_from(on.layout().kubeconfig())?;
-    let mut config = Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
+    let mut config = on.layout().client_config().await?;
     let name = HeaderValue::from_static(audit::SIMULATION);
     config.headers.push((USER_AGENT, name));
     Ok(Client::try_from(config)?)
