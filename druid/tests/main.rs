@@ -32,8 +32,6 @@ mod manual;
 mod monitoring;
 mod operator_chart;
 mod operator_command;
-mod operator_crashes;
-mod operator_deployment;
 mod operator_node;
 mod operator_webhook;
 mod preflight;

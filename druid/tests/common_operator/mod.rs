@@ -32,7 +32,7 @@ pub(crate) const NEW: &str = "3.5.27";
 /// How long what is told may be behind what is so.
 pub(crate) const STATUS_LAG: Duration = Duration::from_secs(5);
 const LEASE: &str = "druid-leader-election";
-const DEPLOYMENT: &str = "deployment/druid";
+pub(crate) const DEPLOYMENT: &str = "deployment/druid";
 
 /// Most tests want an operator that works, whoever restarts it. Some want none, or a broken one.
 static ACCESS: RwLock<()> = RwLock::new(());

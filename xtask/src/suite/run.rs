@@ -16,14 +16,13 @@ use super::sparse_files;
 use super::table::{Counts, Table, Timing};
 
 /// Those that take the longest: whatever begins last should be short.
-const LONGEST: [&str; 20] = [
+const LONGEST: [&str; 19] = [
     "druid operator_node",
     "druid operator_node alone",
     "druid (program)",
     "druid rehearse",
     "testbed demo",
     "druid providers",
-    "druid operator_crashes",
     "druid server",
     "druid kubectl",
     "druid preflight",

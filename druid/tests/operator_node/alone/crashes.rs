@@ -1,0 +1,97 @@
+//! The operator dies after its writes to the API server, during an upgrade and the way back: the end is
+//! the same, each member is restarted once, and one snapshot is taken.
+
+use serde_json::{Value, json};
+
+use crate::common_operator::audit::{self, Mark};
+use crate::common_operator::namespace::{Namespace, condition};
+use crate::common_operator::{NEW, OLD, Operator};
+
+/// When it dies.
+#[derive(Clone, Copy, Debug)]
+enum CrashPoint {
+    /// After every so many writes.
+    Every(u32),
+    /// After so many writes, once.
+    Once(u32),
+}
+
+impl CrashPoint {
+    fn arm(self, objects: &mut [Value]) {
+        let (name, count) = match self {
+            Self::Every(count) => ("DRUID_TEST_DIES_EVERY_WRITES", count),
+            Self::Once(count) => ("DRUID_TEST_DIES_AFTER_WRITES", count),
+        };
+        let deployment = objects.iter_mut().find(|it| it["kind"] == "Deployment");
+        let pod = &mut deployment.unwrap()["spec"]["template"]["spec"];
+        let env = pod["containers"][0]["env"].as_array_mut().unwrap();
+        env.push(json!({ "name": name, "value": count.to_string() }));
+    }
+}
+
+/// How often the operator has restarted each member, and how many tasks it has made.
+fn acts(ns: &Namespace, since: Mark) -> ([usize; 3], usize) {
+    let cluster = &ns.operator.cluster;
+    let mut done = audit::of_operator(cluster, since, ns.name);
+    done.retain(|it| it.code < 300);
+    let done = |verb: &'static str, resource: &'static str| {
+        let all = done.iter();
+        all.filter(move |it| it.verb == verb && it.resource == resource)
+    };
+    let restarts = ["main-0", "main-1", "main-2"].map(|pod| {
+        let object = cluster.get(ns.name, "pod", pod);
+        let containers = object["status"]["containerStatuses"].as_array().unwrap();
+        let etcd = containers.iter().find(|it| it["name"] == "etcd").unwrap();
+        let in_place = usize::try_from(etcd["restartCount"].as_u64().unwrap()).unwrap();
+        in_place + done("delete", "pods").filter(|it| it.name == pod).count()
+    });
+    (restarts, done("create", "etcdopstasks").count())
+}
+
+/// Switches the gate while the operator dies, until all members are there. Returns how often each was
+/// restarted, and how many snapshots were asked for.
+fn switched(ns: &Namespace, gate: bool, dies: CrashPoint) -> ([usize; 3], usize) {
+    let since = ns.mark();
+    let (before, _) = acts(ns, since);
+    ns.operator.install_with(gate, |all| dies.arm(all));
+    ns.await_release("main", if gate { NEW } else { OLD });
+    let (after, tasks) = acts(ns, since);
+    ([0, 1, 2].map(|it| after[it] - before[it]), tasks)
+}
+
+fn both_ways(ns: &Namespace, points: impl IntoIterator<Item = CrashPoint>) {
+    let mut spec = ns.spec("main");
+    // It follows the gate.
+    spec.as_object_mut().unwrap().remove("upgrade");
+    ns.ready("main", &spec);
+    ns.until("main", "tells of the first snapshot", |it| {
+        (condition(it, "BackupReady") == "True").then_some(())
+    });
+    for dies in points {
+        assert_eq!(switched(ns, true, dies), ([1; 3], 1), "up, {dies:?}");
+        assert_eq!(switched(ns, false, dies), ([1; 3], 0), "back, {dies:?}");
+    }
+    ns.operator.install(false);
+}
+
+#[test]
+fn an_operator_that_dies_again_and_again_restarts_each_member_once() {
+    let Some(operator) = Operator::shared() else {
+        return;
+    };
+    let _alone = Operator::alone();
+    let ns = Namespace::new(operator, "crashes");
+    both_ways(&ns, [2, 3].map(CrashPoint::Every));
+}
+
+/// Some ten minutes: `cargo test --test integration alone::crashes -- --ignored`.
+#[test]
+#[ignore = "takes ten minutes"]
+fn an_operator_that_dies_after_any_one_write_restarts_each_member_once() {
+    let Some(operator) = Operator::shared() else {
+        return;
+    };
+    let _alone = Operator::alone();
+    let ns = Namespace::new(operator, "one-crash");
+    both_ways(&ns, (1..=24).map(CrashPoint::Once));
+}
