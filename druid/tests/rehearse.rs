@@ -54,8 +54,9 @@ const ALL: &[Pass] = &[Pass::Upgrade, Pass::Rollback, Pass::UpgradeAgain];
 
 #[test]
 fn three_members_go_up_back_and_up_again() {
-    let full_load = ["--writes-per-second", "450"];
-    let rehearsal = rehearse(&[["--keys", "2000"], ["--seed", "7"], full_load].concat());
+    // Every rehearsal here is given a place for its report.
+    let instead = [("--report report", "--seed 7 --writes-per-second 450")];
+    let rehearsal = documented(&example("rehearsal.md", "--report", &instead));
     let report = passed(&rehearsal, ALL);
     assert_eq!(report.seed, 7);
     for roll in &report.rolls {

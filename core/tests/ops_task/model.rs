@@ -240,7 +240,16 @@ impl ModelState {
 
     /// Decides, writes, acts. Returns when to come back.
     pub(crate) fn reconcile(&mut self, index: usize, how: ReconcileFault) -> Option<Timestamp> {
-        let decision = self.decided(index);
+        self.carry_out(index, self.decided(index), how)
+    }
+
+    /// The same with what was decided.
+    pub(crate) fn carry_out(
+        &mut self,
+        index: usize,
+        decision: Decision,
+        how: ReconcileFault,
+    ) -> Option<Timestamp> {
         if let Some(mut status) = decision.status {
             if self.prunes {
                 status.failed_attempts = None;

@@ -160,7 +160,12 @@ fn ends(model: &ModelState) -> ModelState {
                 model.meet(index, AttemptFault::Does);
             }
             for _ in 0..6 {
-                again.extend(model.reconcile(index, ReconcileFault::Well));
+                let decision = model.decided(index);
+                let idle = decision.status.is_none() && decision.act.is_none();
+                again.extend(model.carry_out(index, decision, ReconcileFault::Well));
+                if idle {
+                    break;
+                }
             }
         }
         let over = (0..model.objects.len()).all(|it| model.is_over(it));

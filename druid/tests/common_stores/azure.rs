@@ -15,7 +15,7 @@ use super::{BUCKET, free_address, http, tools, write_fields};
 
 const ACCOUNT: &str = "tester";
 /// How many names it gives at once here; it is 5000 where nobody changes it.
-pub(crate) const PAGE: usize = 500;
+pub(crate) const PAGE: usize = 50;
 /// The bytes of its key.
 const KEY: &[u8; 64] = b"tester-key-tester-key-tester-key-tester-key-tester-key-tester-ke";
 /// Of the protocol.

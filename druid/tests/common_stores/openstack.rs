@@ -19,7 +19,7 @@ const REGION: &str = "eu";
 /// The kinds of servers below the proxy.
 const KEEPERS: [&str; 3] = ["account", "container", "object"];
 /// How many names Swift gives at once here; it is 10 000 where nobody changes it.
-pub(crate) const PAGE: usize = 500;
+pub(crate) const PAGE: usize = 50;
 
 /// Both, with an account and an empty container.
 #[derive(Debug)]

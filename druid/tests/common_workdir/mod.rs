@@ -20,6 +20,8 @@ use druid_core::etcd::mvcc::{KeyValue, RowKey, bucket};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use jiff::Timestamp;
+use rand::rngs::SmallRng;
+use rand::{RngCore as _, SeedableRng as _};
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
 
@@ -152,13 +154,10 @@ pub(crate) fn gz(bytes: &[u8]) -> Vec<u8> {
     encoder.finish().unwrap()
 }
 
+/// A KiB that does not pack.
 pub(crate) fn value(of: i64) -> Vec<u8> {
-    let mut value = Vec::new();
-    while value.len() < 1024 {
-        value.extend(Sha256::digest(
-            [of.to_le_bytes(), value.len().to_le_bytes()].concat(),
-        ));
-    }
+    let mut value = vec![0; 1024];
+    SmallRng::seed_from_u64(of.cast_unsigned()).fill_bytes(&mut value);
     value
 }
 

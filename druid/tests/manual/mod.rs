@@ -178,21 +178,19 @@ fn every_alert_is_in_the_manual() {
 
 #[test]
 fn the_commands_on_files_run_as_they_stand() {
-    for page in ["stores.md", "rehearsal.md"] {
-        let checkout = tempfile::tempdir().unwrap();
-        let store = checkout.path().join(STORE);
-        fs::create_dir_all(store.join("v2")).unwrap();
-        for file in fs::read_dir(repository().join(STORE).join("v2")).unwrap() {
-            let file = file.unwrap();
-            fs::copy(file.path(), store.join("v2").join(file.file_name())).unwrap();
-        }
-        for block in blocks(page) {
-            // A part of an object, which is for nobody to run.
-            let Block::Shell(commands, code) = block else {
-                continue;
-            };
-            run_in(checkout.path(), &commands, code);
-        }
+    let checkout = tempfile::tempdir().unwrap();
+    let store = checkout.path().join(STORE);
+    fs::create_dir_all(store.join("v2")).unwrap();
+    for file in fs::read_dir(repository().join(STORE).join("v2")).unwrap() {
+        let file = file.unwrap();
+        fs::copy(file.path(), store.join("v2").join(file.file_name())).unwrap();
+    }
+    for block in blocks("stores.md") {
+        // A part of an object, which is for nobody to run.
+        let Block::Shell(commands, code) = block else {
+            continue;
+        };
+        run_in(checkout.path(), &commands, code);
     }
 }
 

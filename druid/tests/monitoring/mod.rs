@@ -11,7 +11,7 @@ use std::process::{Command, Output};
 use crate::common_cluster::Cluster;
 use exported::Exported;
 use expression::Expression;
-use serde_json::Value;
+use serde_json::{Value, json};
 use testbed::deploy::monitoring;
 use testbed::promtool::{NoPromtool, promtool};
 
@@ -192,9 +192,9 @@ fn tool() -> Option<PathBuf> {
 }
 
 /// The rules as Prometheus itself reads them, in a directory.
-fn write_rules(directory: &Path) -> PathBuf {
+fn write_rules(directory: &Path, rules: &Value) -> PathBuf {
     let path = directory.join("rules.yaml");
-    let text = serde_saphyr::to_string(&monitoring::rules()["spec"]).unwrap();
+    let text = serde_saphyr::to_string(rules).unwrap();
     fs::write(&path, text).unwrap();
     path
 }
@@ -209,7 +209,7 @@ fn said(output: &Output) -> String {
 fn prometheus_accepts_the_rules() {
     let Some(promtool) = tool() else { return };
     let directory = tempfile::tempdir().unwrap();
-    let rules = write_rules(directory.path());
+    let rules = write_rules(directory.path(), &monitoring::rules()["spec"]);
     let output = Command::new(promtool)
         .args(["check", "rules", "--lint-fatal"])
         .arg(rules)
@@ -224,7 +224,6 @@ fn prometheus_accepts_the_rules() {
 fn every_alert_fires_when_it_should_and_not_when_it_should_not() {
     let Some(promtool) = tool() else { return };
     let directory = tempfile::tempdir().unwrap();
-    write_rules(directory.path());
     let cases = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/monitoring/alerts");
     let alerts = alerts();
     let files = fs::read_dir(&cases).unwrap().count();
@@ -235,6 +234,9 @@ fn every_alert_fires_when_it_should_and_not_when_it_should_not() {
         let mut file: Value = serde_saphyr::from_str(&text).unwrap();
         whole(&file, alert);
         annotate(&mut file, alert);
+        // No rule reads what another one gives, and promtool would evaluate all of them for each minute.
+        let alone = json!({ "groups": [{ "name": name, "rules": [alert] }] });
+        write_rules(directory.path(), &alone);
         let path = directory.path().join(format!("{name}.yaml"));
         fs::write(&path, serde_saphyr::to_string(&file).unwrap()).unwrap();
         let output = Command::new(&promtool)
