@@ -10,10 +10,11 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{ConfigMap, Service, ServiceAccount};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
-use kube::api::{ApiResource, DynamicObject};
+use kube::api::{ApiResource, DynamicObject, ObjectMeta};
 use kube::{Resource, ResourceExt as _};
 use serde::Serialize;
 use serde_json::Value;
+use thiserror::Error;
 
 use super::apis::{Apis, MANAGER};
 
@@ -112,86 +113,95 @@ const PODS: u8 = 2;
 /// So many requests at once, as in an observation. Each takes a connection to the API server, which then stays.
 const AT_ONCE: usize = 3;
 
+/// The Etcd whose objects they are, as a reconcile has seen it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Owner<'a> {
+    pub(super) etcd: &'a Identity,
+    pub(super) set: Option<&'a StatefulSet>,
+}
+
+/// The StatefulSet has changed since it was observed, and is not written. It says which release and how many members
+/// there are: what an operator writes late, after another one has taken over, would take those back.
+#[derive(Debug, Error, PartialEq, Eq)]
+#[error("the StatefulSet has changed meanwhile")]
+pub(super) struct Outdated;
+
 /// Makes all of them what they are rendered to be, the pods only if what they need is there. Returns
 /// what failed.
-pub(super) async fn sync(apis: &Apis, etcd: &Identity, all: &[Child]) -> Vec<Failure> {
-    staged(all, 3, |it| one(apis, etcd, it)).await
+pub(super) async fn sync(
+    apis: &Apis,
+    owner: Owner<'_>,
+    all: &[Child],
+) -> Result<Vec<Failure>, Outdated> {
+    staged(all, 3, |it| one(apis, owner, it)).await
 }
 
 /// Makes the pods of an Etcd that has none yet, and what they need, with as few requests as that takes:
 /// the sooner they start when many Etcds are made at once. Nothing else is done. Returns what failed.
-pub(super) async fn begin(apis: &Apis, etcd: &Identity, all: &[Child]) -> Vec<Failure> {
-    staged(all, PODS, |it| new(apis, etcd, it)).await
+pub(super) async fn begin(
+    apis: &Apis,
+    owner: Owner<'_>,
+    all: &[Child],
+) -> Result<Vec<Failure>, Outdated> {
+    staged(all, PODS, |it| new(apis, owner, it)).await
 }
 
-async fn staged<'a, F>(all: &'a [Child], last: u8, each: impl Fn(&'a Child) -> F) -> Vec<Failure>
+async fn staged<'a, F>(
+    all: &'a [Child],
+    last: u8,
+    each: impl Fn(&'a Child) -> F,
+) -> Result<Vec<Failure>, Outdated>
 where
-    F: Future<Output = Option<Failure>>,
+    F: Future<Output = Result<Option<Failure>, Outdated>>,
 {
+    let mut failures = Vec::new();
     for number in 0..=last {
         let these = all.iter().filter(|it| stage(it.component) == number);
         let these: Vec<_> = these.collect();
-        let mut failures = Vec::new();
         for some in these.chunks(AT_ONCE) {
-            let results = join_all(some.iter().copied().map(&each)).await;
-            failures.extend(results.into_iter().flatten());
+            for result in join_all(some.iter().copied().map(&each)).await {
+                failures.extend(result?);
+            }
         }
         if !failures.is_empty() {
-            return failures;
+            break;
         }
     }
-    Vec::new()
+    Ok(failures)
 }
 
 /// Makes one of them that is most probably not there. What is there is looked at first.
-async fn new(apis: &Apis, etcd: &Identity, child: &Child) -> Option<Failure> {
+async fn new(apis: &Apis, owner: Owner<'_>, child: &Child) -> Result<Option<Failure>, Outdated> {
     let (kind, name, rendered) = (&child.kind, &child.name, child.rendered.clone());
-    let applied = apis.apply(&etcd.namespace, kind, name, rendered, None);
+    let applied = apis.apply(&owner.etcd.namespace, kind, name, rendered, None);
     match applied.await {
-        Ok(()) => None,
-        Err(_) => one(apis, etcd, child).await,
+        Ok(()) => Ok(None),
+        Err(_) => one(apis, owner, child).await,
     }
 }
 
 /// Makes one of them what it is rendered to be. No request if it is.
-pub(super) async fn one(apis: &Apis, etcd: &Identity, child: &Child) -> Option<Failure> {
-    let namespace = &etcd.namespace;
-    let Child {
-        component,
-        kind,
-        name,
-        rendered,
-    } = child;
-    let failure = |code, cause: String| {
-        let message = format!("{} {namespace}/{name}", kind.kind);
-        tracing::warn!(
-            namespace,
-            name,
-            kind = kind.kind,
-            cause,
-            "an object is not as it should be"
-        );
-        Some(Failure {
-            code,
-            message,
-            cause,
-        })
-    };
+pub(super) async fn one(
+    apis: &Apis,
+    owner: Owner<'_>,
+    child: &Child,
+) -> Result<Option<Failure>, Outdated> {
+    let (namespace, kind, name) = (&owner.etcd.namespace, &child.kind, &child.name);
+    let failed = |cause| Ok(Some(child.failure(namespace, Code::Sync, cause)));
     let there = match apis.child(namespace, kind, name).await {
         Ok(there) => there,
-        Err(error) => return failure(Code::Get(*component), error.to_string()),
+        Err(error) => return Ok(Some(child.failure(namespace, Code::Get, error.to_string()))),
     };
-    let uid = there.as_ref().and_then(DynamicObject::uid);
-    let (mut first, mut rendered) = (None, rendered.clone());
-    if let Some(there) = there {
-        if let Err(foreign) = is_its_own(&there.metadata, etcd) {
-            return failure(Code::Sync(*component), foreign.to_string());
+    let (mut first, mut rendered) = (None, child.rendered.clone());
+    if let Some(there) = &there {
+        if let Err(foreign) = is_its_own(&there.metadata, owner.etcd) {
+            return failed(foreign.to_string());
         }
         if there.metadata.deletion_timestamp.is_some() {
-            return failure(Code::Sync(*component), "it is being deleted".to_owned());
+            return failed("it is being deleted".to_owned());
         }
-        match drift(rendered, &there) {
-            Ok(Drift { differences, .. }) if differences.is_empty() => return None,
+        match drift(rendered, there) {
+            Ok(Drift { differences, .. }) if differences.is_empty() => return Ok(None),
             Ok(Drift {
                 there,
                 applied,
@@ -209,18 +219,49 @@ pub(super) async fn one(apis: &Apis, etcd: &Identity, child: &Child) -> Option<F
                     "brought to what it should be"
                 );
             }
-            Err(error) => return failure(Code::Sync(*component), error.to_string()),
+            Err(error) => return failed(error.to_string()),
+        }
+    }
+    let there = there.map(|it| it.metadata);
+    let is_set = child.component == Component::StatefulSet;
+    if is_set {
+        let version = |it: &ObjectMeta| (it.uid.clone(), it.generation);
+        if there.as_ref().map(version) != owner.set.map(|it| version(&it.metadata)) {
+            return Err(Outdated);
+        }
+        if let Some(there) = &there {
+            rendered["metadata"]["resourceVersion"] = there.resource_version.clone().into();
         }
     }
     if let Some(patch) = first
         && let Err(error) = apis.change(namespace, kind, name, &patch).await
     {
-        return failure(Code::Sync(*component), error.to_string());
+        return failed(error.to_string());
     }
+    let uid = there.and_then(|it| it.uid);
     let applied = apis.apply(namespace, kind, name, rendered, uid.as_deref());
     match applied.await {
-        Ok(()) => None,
-        Err(error) => failure(Code::Sync(*component), error.to_string()),
+        Ok(()) => Ok(None),
+        Err(error) if is_set && error.status() == Some(409) => Err(Outdated),
+        Err(error) => failed(error.to_string()),
+    }
+}
+
+impl Child {
+    fn failure(&self, namespace: &str, code: fn(Component) -> Code, cause: String) -> Failure {
+        let (kind, name) = (&self.kind.kind, &self.name);
+        tracing::warn!(
+            namespace,
+            name,
+            kind,
+            cause,
+            "an object is not as it should be"
+        );
+        Failure {
+            code: code(self.component),
+            message: format!("{kind} {namespace}/{name}"),
+            cause,
+        }
     }
 }
 
@@ -301,6 +342,10 @@ mod tests {
         }
     }
 
+    fn without_set(etcd: &Identity) -> Owner<'_> {
+        Owner { etcd, set: None }
+    }
+
     /// All objects of an Etcd.
     fn all_of(etcd: &Identity) -> Vec<Child> {
         let etcd = serde_json::from_value(json!({
@@ -343,10 +388,10 @@ mod tests {
             (theirs.metadata.labels, theirs.metadata.owner_references) = (None, None);
             let theirs = api.create(&<_>::default(), &theirs).await.unwrap();
             for applied in [
-                new(&apis, &etcd, child).await,
-                one(&apis, &etcd, child).await,
+                new(&apis, without_set(&etcd), child).await,
+                one(&apis, without_set(&etcd), child).await,
             ] {
-                let failed = applied.unwrap();
+                let failed = applied.unwrap().unwrap();
                 assert_eq!(failed.code, Code::Sync(child.component));
                 assert!(
                     failed.cause.starts_with("somebody else made it"),
@@ -359,8 +404,18 @@ mod tests {
         let etcd = identity("free", "default");
         let all = all_of(&etcd);
         for _ in 0..2 {
-            assert!(begin(&apis, &etcd, &all).await.is_empty());
-            assert!(sync(&apis, &etcd, &all).await.is_empty());
+            assert!(
+                begin(&apis, without_set(&etcd), &all)
+                    .await
+                    .unwrap()
+                    .is_empty()
+            );
+            assert!(
+                sync(&apis, without_set(&etcd), &all)
+                    .await
+                    .unwrap()
+                    .is_empty()
+            );
         }
         // Who manages which field is held in memory only while an object is compared.
         let key = ObjectKey {
@@ -370,6 +425,41 @@ mod tests {
         let set = apis.stateful_set(&key).await.unwrap().unwrap();
         let lease = &apis.leases(&key).await.unwrap()[0];
         assert!(set.managed_fields().is_empty() && lease.managed_fields().is_empty());
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_stateful_set_is_written_only_by_who_has_seen_it_as_it_is() {
+        // Another test may have done so.
+        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+        let cluster = tokio::task::spawn_blocking(Cluster::shared).await.unwrap();
+        let client = common_kube::client(&cluster).await;
+        cluster.kubectl(&["create", "namespace", "late"]);
+        let apis = Apis::new(client.clone(), "test", None);
+        let etcd = identity("late", "main");
+        let child = all_of(&etcd).pop().unwrap();
+        let write = async |replicas: u8, set: Option<&StatefulSet>| {
+            let mut child = child.clone();
+            child.rendered["spec"]["replicas"] = json!(replicas);
+            let written = one(&apis, Owner { etcd: &etcd, set }, &child).await;
+            written.map(|failed| assert!(failed.is_none(), "{failed:?}"))
+        };
+        let api = Api::<StatefulSet>::namespaced(client, "late");
+        write(1, None).await.unwrap();
+        let first = api.get("main").await.unwrap();
+        assert_eq!(write(3, None).await, Err(Outdated));
+
+        // What its controller says of it changes nothing that was decided by.
+        let status = Patch::Merge(json!({ "status": { "replicas": 1 } }));
+        let params = PatchParams::default();
+        api.patch_status("main", &params, &status).await.unwrap();
+        write(3, Some(&first)).await.unwrap();
+        let second = api.get("main").await.unwrap();
+        assert_eq!(write(5, Some(&first)).await, Err(Outdated));
+        assert_eq!(api.get("main").await.unwrap(), second);
+
+        api.delete("main", &<_>::default()).await.unwrap();
+        assert_eq!(write(5, Some(&second)).await, Err(Outdated));
+        assert_eq!(api.get_opt("main").await.unwrap(), None);
     }
 
     #[tokio::test(flavor = "multi_thread")]
@@ -383,7 +473,7 @@ mod tests {
         let etcd = identity(SPACE, "main");
         for (name, headless) in [("main-client", false), ("main-peer", true)] {
             let wanted = service(name, headless);
-            let heal = || one(&apis, &etcd, &wanted);
+            let heal = async || one(&apis, without_set(&etcd), &wanted).await.unwrap();
             assert_eq!(heal().await.map(|it| it.cause), None);
             let first = read(&client, name).await;
             let ports = |list: Value| Patch::Merge(json!({ "spec": { "ports": list } }));

@@ -292,7 +292,7 @@ impl Reconcile<'_> {
         let apis = &self.context.apis;
         for component in [Component::StatefulSet, Component::ConfigMap] {
             for child in all.iter().filter(|it| it.component == component) {
-                let failed = children::one(apis, &self.desired.spec.identity, child).await;
+                let failed = children::one(apis, self.owner(), child).await?;
                 progress.failures.extend(failed);
             }
         }

@@ -13,6 +13,7 @@ use serde_json::json;
 use thiserror::Error;
 
 use super::cache::ReconcileCache;
+use super::children::Outdated;
 use super::cluster_objects::cluster_objects;
 use super::members::ReachableMembers;
 use super::observed::ObservedCluster;
@@ -31,6 +32,8 @@ pub(super) enum ReconcileError {
     /// The StatefulSet's controller has not seen the newest template.
     #[error("the StatefulSet's controller is behind")]
     Behind,
+    #[error(transparent)]
+    Outdated(#[from] Outdated),
     /// Something cannot be written as JSON.
     #[error(transparent)]
     Json(#[from] serde_json::Error),
@@ -54,7 +57,9 @@ pub(super) async fn reconcile(context: &Context, key: &ObjectKey) -> Next {
             tracing::debug!(%error, name = key.name, "it has changed meanwhile");
             Next::RequeueAfter(Duration::ZERO)
         }
-        Err(ReconcileError::Behind) => Next::RequeueAfter(Duration::from_millis(100)),
+        Err(ReconcileError::Behind | ReconcileError::Outdated(_)) => {
+            Next::RequeueAfter(Duration::from_millis(100))
+        }
         Err(error) => {
             context.metrics.reconciled(true);
             tracing::warn!(%error, namespace = key.namespace, name = key.name, "a reconcile failed");

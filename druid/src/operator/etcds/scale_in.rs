@@ -326,6 +326,9 @@ impl Reconcile<'_> {
             .filter(|_| self.desired.spec.deletes_volumes)
             && let Some(claim) = apis.claim(namespace, &name).await?
         {
+            // This changes nothing, and fails unless the Lease is as it was seen: else the claim may be a new member's.
+            self.mark(lease, Membership::of(lease.annotations()))
+                .await?;
             tracing::info!(
                 namespace,
                 name,

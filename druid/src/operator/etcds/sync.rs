@@ -15,7 +15,7 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 use kube::api::ApiResource;
 
-use super::children::{self, Child};
+use super::children::{self, Child, Owner};
 use super::cluster_objects::cluster_objects;
 use super::progress::Progress;
 use super::reconcile::{Reconcile, ReconcileError};
@@ -50,6 +50,13 @@ impl Reconcile<'_> {
             live_images: &releases.of(release).1,
             settings: &self.context.render,
             host_paths: &self.host_paths,
+        }
+    }
+
+    pub(super) fn owner(&self) -> Owner<'_> {
+        Owner {
+            etcd: &self.desired.spec.identity,
+            set: self.observed.objects.set.as_ref(),
         }
     }
 
@@ -142,15 +149,15 @@ impl Reconcile<'_> {
             .into_iter()
             .filter(|it| !held || it.component != Component::StatefulSet)
             .collect();
-        let (apis, etcd) = (&self.context.apis, &self.desired.spec.identity);
+        let apis = &self.context.apis;
         // Only the first reconcile hopes that nothing is there: one that ended early left something.
         if !held && is_new && self.observed.objects.set.is_none() {
-            progress.failures = children::begin(apis, etcd, &all).await;
+            progress.failures = children::begin(apis, self.owner(), &all).await?;
             if progress.failures.is_empty() {
                 return Ok(Applied::Pods);
             }
         } else {
-            let failed = children::sync(apis, etcd, &all).await;
+            let failed = children::sync(apis, self.owner(), &all).await?;
             progress.failures.extend(failed);
         }
         drop(all);

@@ -904,3 +904,40 @@ fn a_changed_image_that_is_being_put_back_opens_no_way_around_the_snapshot() {
     let (changed, up) = (Action::ChangeImage(0, 0), Action::Upgrade(0, true));
     replay(14_806, &[(1807, changed), (1071, up)]);
 }
+
+#[test]
+fn the_late_write_of_an_operator_that_hung_takes_the_stateful_set_nowhere() {
+    rustls_provider();
+    // It hangs at its write of the StatefulSet, while the next one removes two members and goes to 3.6.
+    let events = [
+        (1000, Action::Series(0, 6)),
+        (237, Action::ApiErrors(13)),
+        (68, Action::Shrink(0)),
+        (2189, Action::Hang(18, 3)),
+        (932, Action::ApiErrors(1)),
+    ];
+    super::run(45547, &events).unwrap();
+}
+
+#[test]
+fn an_operator_that_hung_deletes_no_volume_of_a_member_that_has_come_since() {
+    case(true, async |it| {
+        let claim = |it: &Simulation| it.get("persistentvolumeclaims", "a-a-1");
+        let old = claim(it);
+        it.edit(0, |it| {
+            it["spec"]["persistentVolumeClaimRetentionPolicy"] = json!({ "whenScaled": "Delete" });
+        });
+        it.wait(5).await;
+        it.operator.connection.hang_at("persistentvolumeclaims");
+        it.operator.connection.goes_on_with(3);
+        it.scale(0, 1);
+        it.wait(8).await;
+        assert!(it.old_leader.is_some() && claim(it).is_null());
+        it.scale(0, 3);
+        it.wait(5).await;
+        let new = claim(it);
+        assert!(it.old_leader.is_some() && !new.is_null() && new != old);
+        it.wait(30).await;
+        assert_eq!(claim(it), new);
+    });
+}

@@ -35,6 +35,8 @@ struct State {
     dies: Option<u8>,
     /// So many requests until it hangs.
     hangs: Option<u8>,
+    /// Or it hangs at the next request for this kind.
+    hangs_at: Option<&'static str>,
     /// So many requests that it makes after that.
     more: u8,
     /// So many requests until it ends.
@@ -69,6 +71,10 @@ impl ApiConnection {
         self.state().hangs = Some(requests);
     }
 
+    pub(super) fn hang_at(&self, kind: &'static str) {
+        self.state().hangs_at = Some(kind);
+    }
+
     pub(super) fn goes_on_with(&self, more: u8) {
         self.state().more = more;
     }
@@ -99,11 +105,12 @@ impl ApiConnection {
         self.wakes.notify_one();
     }
 
-    async fn hang_or_end(&self) {
+    async fn hang_or_end(&self, kind: &str) {
         let hangs = {
             let mut state = self.state();
             state.hangs = state.hangs.map(|it| it.saturating_sub(1));
-            let hangs = state.hangs == Some(0);
+            let hangs =
+                state.hangs == Some(0) || state.hangs_at.take_if(|it| *it == kind).is_some();
             if hangs {
                 (state.hangs, state.hung) = (None, true);
             }
@@ -120,7 +127,7 @@ impl ApiConnection {
     }
 
     async fn answer(&self, request: Request) -> Result<String, Rejection> {
-        self.hang_or_end().await;
+        self.hang_or_end(&request.kind).await;
         let is_write = request.is_write();
         let patches_pod = request.kind == "pods" && request.method == Method::PATCH;
         let patches_images = patches_pod && !request.body["spec"].is_null();
@@ -141,9 +148,9 @@ impl ApiConnection {
                     method, kind, name, ..
                 } = &request;
                 let name = name.as_deref().unwrap_or_default();
-                state
-                    .writes
-                    .push(format!("{method} {kind}/{name} {}", request.body));
+                let write = format!("{method} {kind}/{name} {}", request.body);
+                super::trace(cluster.now, format_args!("{write}"));
+                state.writes.push(write);
                 if kind == "pods" && (*method == Method::DELETE || patches_images) {
                     cluster.check_restart(name);
                 }

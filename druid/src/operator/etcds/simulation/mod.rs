@@ -9,6 +9,7 @@ mod cluster;
 mod connection;
 mod server;
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -44,6 +45,17 @@ const STATUS_LAG: SignedDuration = SignedDuration::from_secs(20);
 
 /// A search ends when so many seeds have failed.
 const ENOUGH_FAILURES: u32 = 5;
+
+thread_local! {
+    /// Whether this run prints what happens.
+    static TRACES: Cell<bool> = const { Cell::new(false) };
+}
+
+fn trace(now: Timestamp, what: std::fmt::Arguments<'_>) {
+    if TRACES.get() {
+        println!("{} {what}", now.strftime("%M:%S%.3f"));
+    }
+}
 
 /// What people and machines do.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -308,6 +320,7 @@ impl Simulation {
     fn perform(&mut self, action: Action) {
         let now = self.now;
         let etcd = |of: usize| ETCDS[of].0;
+        trace(now, format_args!("{action:?}"));
         match action {
             Action::Upgrade(of, on) => {
                 self.edit(of, |it| it["spec"]["upgrade"]["enabled"] = json!(on));
@@ -745,6 +758,11 @@ fn shortest(seed: u64, mut events: Vec<Event>, mut why: String) -> String {
             at += 1;
         }
     }
+    if std::env::var_os("DRUID_TRACE").is_some() {
+        TRACES.set(true);
+        let _ = run(seed, &events);
+        TRACES.set(false);
+    }
     let lines: Vec<_> = events
         .iter()
         .map(|(after, action)| format!("  +{after} ms {action:?}"))
@@ -789,7 +807,8 @@ fn search(seeds: std::ops::Range<u64>) {
     assert_eq!(failed.into_inner(), 0, "seeds have failed");
 }
 
-/// `DRUID_SEEDS=FIRST..END` searches others; with `--release` a seed takes a fraction of the time.
+/// `DRUID_SEEDS=FIRST..END` searches others; with `--release` a seed takes a fraction of the time. With `DRUID_TRACE=1`
+/// the shortest sequence of a seed that fails is told with every write of the operator.
 #[test]
 fn whatever_happens_the_operator_keeps_its_promises() {
     let asked = std::env::var("DRUID_SEEDS").ok();
