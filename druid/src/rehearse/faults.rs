@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::ValueEnum;
+use druid_core::etcd::cluster::Switch;
 use druid_core::etcd::member::MemberName;
 use druid_core::rehearse::report::Outcome;
 use thiserror::Error;
@@ -148,7 +149,10 @@ pub(super) async fn inject(
             let member = client.status(DEADLINE).await?.id;
             client.alarm_raise(member, DEADLINE).await?;
         }
-        Fault::Auth => client.auth_enable("rehearsal", DEADLINE).await?,
+        Fault::Auth => {
+            client.auth_enable("rehearsal", DEADLINE).await?;
+            until_all_authenticate(clients).await;
+        }
         Fault::Learner => {
             let learner = lab.new_member(MemberName("learner".to_owned()))?;
             add_learner(client, &learner.peer_url()).await?;
@@ -179,6 +183,18 @@ async fn add_learner(client: &Client, peer_url: &str) -> Result<(), etcd::Error>
             Ok(_) => return Ok(()),
             Err(error) if tokio::time::Instant::now() > give_up => return Err(error),
             Err(_) => tokio::time::sleep(Duration::from_millis(250)).await,
+        }
+    }
+}
+
+/// A member that switches authentication on during a check of `/readyz` fails that check.
+async fn until_all_authenticate(clients: &[(MemberName, Client)]) {
+    let give_up = tokio::time::Instant::now() + DEADLINE;
+    for (_, client) in clients {
+        while client.auth_probe(DEADLINE).await == Ok(Switch::Off)
+            && tokio::time::Instant::now() < give_up
+        {
+            tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 }
