@@ -3,6 +3,7 @@
 use druid_core::api::names;
 use druid_core::etcd::version::Version;
 use druid_core::operator::etcds::{BASE, NEXT};
+use http::Method;
 use serde_json::{Value, json};
 
 use super::{Action, Event, Node, Simulation, object_key, rustls_provider, seconds};
@@ -906,9 +907,29 @@ fn a_changed_image_that_is_being_put_back_opens_no_way_around_the_snapshot() {
 }
 
 #[test]
-fn the_late_write_of_an_operator_that_hung_takes_the_stateful_set_nowhere() {
+fn a_write_of_the_stateful_set_that_arrives_late_takes_no_upgrade_back() {
+    case(true, async |it| {
+        it.operator
+            .connection
+            .hang_at(Method::PATCH, "statefulsets");
+        it.operator.connection.goes_on_with(1);
+        it.perform(Action::Edit(1));
+        it.wait(3).await;
+        it.perform(Action::Upgrade(1, true));
+        it.wait(10).await;
+        assert!(it.old_leader.is_some() && it.versions("b") == [NEXT]);
+        let generation =
+            |it: &Simulation| it.get("statefulsets", "b")["metadata"]["generation"].take();
+        let before = generation(it);
+        it.wait(30).await;
+        assert_eq!(generation(it), before);
+    });
+}
+
+#[test]
+fn an_operator_that_hung_does_not_write_the_stateful_set_by_what_it_saw_before() {
     rustls_provider();
-    // It hangs at its write of the StatefulSet, while the next one removes two members and goes to 3.6.
+    // It hangs before it compares the StatefulSet, while the next one removes two members and goes to 3.6.
     let events = [
         (1000, Action::Series(0, 6)),
         (237, Action::ApiErrors(13)),
@@ -928,7 +949,9 @@ fn an_operator_that_hung_deletes_no_volume_of_a_member_that_has_come_since() {
             it["spec"]["persistentVolumeClaimRetentionPolicy"] = json!({ "whenScaled": "Delete" });
         });
         it.wait(5).await;
-        it.operator.connection.hang_at("persistentvolumeclaims");
+        it.operator
+            .connection
+            .hang_at(Method::GET, "persistentvolumeclaims");
         it.operator.connection.goes_on_with(3);
         it.scale(0, 1);
         it.wait(8).await;

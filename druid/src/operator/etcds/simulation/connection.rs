@@ -35,8 +35,8 @@ struct State {
     dies: Option<u8>,
     /// So many requests until it hangs.
     hangs: Option<u8>,
-    /// Or it hangs at the next request for this kind.
-    hangs_at: Option<&'static str>,
+    /// Or it hangs at the next request with this method for this kind.
+    hangs_at: Option<(Method, &'static str)>,
     /// So many requests that it makes after that.
     more: u8,
     /// So many requests until it ends.
@@ -71,8 +71,8 @@ impl ApiConnection {
         self.state().hangs = Some(requests);
     }
 
-    pub(super) fn hang_at(&self, kind: &'static str) {
-        self.state().hangs_at = Some(kind);
+    pub(super) fn hang_at(&self, method: Method, kind: &'static str) {
+        self.state().hangs_at = Some((method, kind));
     }
 
     pub(super) fn goes_on_with(&self, more: u8) {
@@ -105,12 +105,12 @@ impl ApiConnection {
         self.wakes.notify_one();
     }
 
-    async fn hang_or_end(&self, kind: &str) {
+    async fn hang_or_end(&self, request: &Request) {
         let hangs = {
             let mut state = self.state();
             state.hangs = state.hangs.map(|it| it.saturating_sub(1));
-            let hangs =
-                state.hangs == Some(0) || state.hangs_at.take_if(|it| *it == kind).is_some();
+            let is_it = |it: &mut (Method, &str)| it.0 == request.method && it.1 == request.kind;
+            let hangs = state.hangs == Some(0) || state.hangs_at.take_if(is_it).is_some();
             if hangs {
                 (state.hangs, state.hung) = (None, true);
             }
@@ -127,7 +127,7 @@ impl ApiConnection {
     }
 
     async fn answer(&self, request: Request) -> Result<String, Rejection> {
-        self.hang_or_end(&request.kind).await;
+        self.hang_or_end(&request).await;
         let is_write = request.is_write();
         let patches_pod = request.kind == "pods" && request.method == Method::PATCH;
         let patches_images = patches_pod && !request.body["spec"].is_null();
