@@ -342,6 +342,17 @@ mod tests {
         }
     }
 
+    /// A client of a real API server, in which these namespaces are made.
+    async fn client_with(namespaces: &[&str]) -> Client {
+        // Another test may have done so.
+        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+        let cluster = tokio::task::spawn_blocking(Cluster::shared).await.unwrap();
+        for namespace in namespaces {
+            cluster.kubectl(&["create", "namespace", namespace]);
+        }
+        common_kube::client(&cluster).await
+    }
+
     fn without_set(etcd: &Identity) -> Owner<'_> {
         Owner { etcd, set: None }
     }
@@ -368,12 +379,7 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn an_object_of_somebody_else_stays_as_it_is_whatever_its_kind() {
-        // Another test may have done so.
-        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-        let cluster = tokio::task::spawn_blocking(Cluster::shared).await.unwrap();
-        let client = common_kube::client(&cluster).await;
-        cluster.kubectl(&["create", "namespace", "foreign"]);
-        cluster.kubectl(&["create", "namespace", "free"]);
+        let client = client_with(&["foreign", "free"]).await;
         let apis = Apis::new(client.clone(), "test", None);
         let etcd = identity("foreign", "default");
         let all = all_of(&etcd);
@@ -429,11 +435,7 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_stateful_set_is_written_only_by_who_has_seen_it_as_it_is() {
-        // Another test may have done so.
-        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-        let cluster = tokio::task::spawn_blocking(Cluster::shared).await.unwrap();
-        let client = common_kube::client(&cluster).await;
-        cluster.kubectl(&["create", "namespace", "late"]);
+        let client = client_with(&["late"]).await;
         let apis = Apis::new(client.clone(), "test", None);
         let etcd = identity("late", "main");
         let child = all_of(&etcd).pop().unwrap();
@@ -464,11 +466,7 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn ports_and_selector_of_a_service_are_put_right_whatever_somebody_did() {
-        // Another test may have done so.
-        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-        let cluster = tokio::task::spawn_blocking(Cluster::shared).await.unwrap();
-        let client = common_kube::client(&cluster).await;
-        cluster.kubectl(&["create", "namespace", SPACE]);
+        let client = client_with(&[SPACE]).await;
         let apis = Apis::new(client.clone(), "test", None);
         let etcd = identity(SPACE, "main");
         for (name, headless) in [("main-client", false), ("main-peer", true)] {
