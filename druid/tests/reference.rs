@@ -380,6 +380,9 @@ fn errors(text: &mut String) {
         text,
         &[&halted, "an upgrade has halted; why is in `status.upgrade`"],
     );
+    let forbidden = code(&Code::Forbidden.to_string());
+    let cause = "the operator lacks a required RBAC permission; the description names it";
+    row(text, &[&forbidden, cause]);
 }
 
 #[test]

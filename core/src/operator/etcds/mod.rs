@@ -17,6 +17,7 @@ mod releases;
 mod revisions;
 pub mod scale_in;
 mod snapshot;
+pub mod state;
 mod target;
 mod template_hash;
 mod upgrade_slots;

@@ -41,7 +41,7 @@ impl Owner {
 }
 
 /// The metadata of an object of an Etcd.
-pub(super) fn of_etcd(identity: &Identity, name: String, component: &str) -> ObjectMeta {
+pub(crate) fn of_etcd(identity: &Identity, name: String, component: &str) -> ObjectMeta {
     metadata(Owner::Etcd, identity, name, component)
 }
 

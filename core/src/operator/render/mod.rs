@@ -56,6 +56,7 @@ pub use healing::{applicable, before_apply};
 pub use image_check_job::{IMAGE_CHECK, image_check_job};
 pub use inputs::{BUCKETS, HostPaths, Images, Release, RenderInputs, Settings};
 pub use lease::{member_leases, snapshot_leases};
+pub(crate) use meta::of_etcd as owned_metadata;
 pub use meta::owner_labels;
 pub use objects::{Objects, Runtime, Services, objects};
 pub use ownership::{NotOwned, is_its_own};

@@ -15,6 +15,7 @@ use super::spec::{
 use super::store::{self, Store};
 use super::{advertised, external_members};
 use crate::api::{self, names};
+use crate::operator::etcds::state::upgrade_settings;
 use crate::quantity::Quantity;
 
 /// The key of an authority's certificate in its Secret, if none is given.
@@ -55,7 +56,7 @@ impl Spec {
             has_store: wanted.backup.store.is_some(),
             snapshot_first: !annotated(etcd, names::SKIP_UPDATE_SNAPSHOT),
             pods: pods(wanted, &identity.name),
-            upgrade: wanted.upgrade.as_ref().map(upgrade).unwrap_or_default(),
+            upgrade: upgrade(&upgrade_settings(etcd)),
             notices: Vec::new(),
             identity,
         };
@@ -208,7 +209,7 @@ fn client_service(wanted: &api::EtcdSpec, reader: &mut Reader) -> ClientService 
 fn upgrade(wanted: &api::Upgrade) -> UpgradeSpec {
     UpgradeSpec {
         enabled: wanted.enabled,
-        // The API server takes nothing else.
+        // The CRD and `upgrade_settings` accept nothing else.
         version: wanted.version.as_ref().and_then(|it| it.parse().ok()),
         paused: wanted.paused.unwrap_or(false),
         hold_last: wanted.hold_last.unwrap_or(false),

@@ -6,6 +6,7 @@ use kube_core::ResourceExt as _;
 use super::policy::Policy;
 use crate::api::{Etcd, Time, UpgradeStatus, names};
 use crate::etcd::version::Version;
+use crate::operator::etcds::state::upgrade_settings;
 use crate::upgrade::ShownPhase;
 
 /// What the operator's configuration asks of Etcds.
@@ -22,7 +23,7 @@ pub struct Target {
 impl Target {
     /// The release that it asks of an Etcd. Nothing if the Etcd chooses its own: that one waits for no wave.
     pub fn of(&self, etcd: &Etcd) -> Option<Version> {
-        let requested = etcd.spec.upgrade.clone().unwrap_or_default();
+        let requested = upgrade_settings(etcd);
         match requested.enabled {
             _ if requested.version.is_some() || etcd.spec.etcd.image.is_some() => None,
             Some(false) => None,
@@ -127,13 +128,7 @@ fn skipped(etcd: &Etcd, upgrade: &UpgradeStatus) -> Option<&'static str> {
             annotated(names::SUSPEND_RECONCILE),
             "its reconciliation is suspended",
         ),
-        (
-            etcd.spec
-                .upgrade
-                .as_ref()
-                .is_some_and(|it| it.paused == Some(true)),
-            "it is paused",
-        ),
+        (upgrade_settings(etcd).paused == Some(true), "it is paused"),
         (
             upgrade.reason.as_deref() == Some("HeldLast"),
             "its last member is held",

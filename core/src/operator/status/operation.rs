@@ -179,6 +179,8 @@ pub enum Code {
     Delete(Component),
     /// An upgrade has halted.
     UpgradeHalted,
+    /// The operator lacks an RBAC permission that it requires.
+    Forbidden,
 }
 
 impl Code {
@@ -189,6 +191,7 @@ impl Code {
             Self::Sync(_) => "Sync",
             Self::Delete(_) => "TriggerDelete",
             Self::UpgradeHalted => "Upgrade",
+            Self::Forbidden => "Authorize",
         }
     }
 }
@@ -200,6 +203,7 @@ impl fmt::Display for Code {
             Self::Sync(of) => write!(f, "ERR_SYNC_{}", of.code()),
             Self::Delete(of) => write!(f, "ERR_DELETE_{}", of.code()),
             Self::UpgradeHalted => f.write_str("ERR_UPGRADE_HALTED"),
+            Self::Forbidden => f.write_str("ERR_FORBIDDEN"),
         }
     }
 }

@@ -1,13 +1,19 @@
 //! The API server, as far as Etcds need it. Each request has a deadline.
 
+use std::sync::{Arc, Mutex, PoisonError};
+
 use druid_core::api::{Etcd, EtcdOpsTask, EtcdStatus};
+use druid_core::operator::etcds::state;
 use druid_core::operator::ops_task::Task;
 use druid_core::operator::render::owner_labels;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{Event as CoreEvent, PersistentVolumeClaim, Pod, Secret};
+use k8s_openapi::api::core::v1::{
+    ConfigMap, Endpoints, Event as CoreEvent, PersistentVolumeClaim, Pod, Secret,
+};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::{
     Api, ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PatchParams, PostParams,
@@ -19,6 +25,7 @@ use kube::{Client, Resource, ResourceExt as _};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use crate::clock::now;
 use crate::operator::events::EventRecorder;
 use crate::operator::object_key::ObjectKey;
 use crate::operator::request::{ApiError, gone_is_fine, within};
@@ -27,11 +34,16 @@ use crate::operator::watch::without_managed_fields;
 /// Who owns the fields that are applied.
 pub(super) const MANAGER: &str = "druid";
 
+/// How long an optional permission counts as denied before the request is retried.
+const DENIAL_TTL: SignedDuration = SignedDuration::from_mins(10);
+
 /// Cheap to clone.
 #[derive(Clone)]
 pub(in crate::operator) struct Apis {
     pub(in crate::operator) client: Client,
     reports: EventRecorder,
+    /// When RBAC last denied a list of `EndpointSlices`.
+    slices_denied_at: Arc<Mutex<Option<Timestamp>>>,
 }
 
 impl Apis {
@@ -44,6 +56,7 @@ impl Apis {
         Self {
             reports: EventRecorder::new(client.clone(), controller, instance),
             client,
+            slices_denied_at: Arc::default(),
         }
     }
 
@@ -75,6 +88,42 @@ impl Apis {
         key: &ObjectKey,
     ) -> Result<Option<DeserializeGuard<Etcd>>, ApiError> {
         self.get("get the Etcd", &key.namespace, &key.name).await
+    }
+
+    /// The same, with the fields that its CRD may have pruned, for callers that do not write the operator's state.
+    #[expect(dead_code, reason = "tasks are to read the Etcd by it")]
+    pub(in crate::operator) async fn restored_etcd(
+        &self,
+        key: &ObjectKey,
+    ) -> Result<Option<DeserializeGuard<Etcd>>, ApiError> {
+        let mut found = self.etcd(key).await?;
+        if let Some(DeserializeGuard(Ok(etcd))) = &mut found {
+            state::restore(etcd, self.state_config_map(key).await?.as_ref());
+        }
+        Ok(found)
+    }
+
+    pub(super) async fn state_config_map(
+        &self,
+        etcd: &ObjectKey,
+    ) -> Result<Option<ConfigMap>, ApiError> {
+        let name = state::config_map_name(&etcd.name);
+        self.get("get the state ConfigMap", &etcd.namespace, &name)
+            .await
+    }
+
+    /// Updates a ConfigMap at its resource version, or creates it if it has no resource version.
+    pub(super) async fn write_config_map(&self, new: &ConfigMap) -> Result<ConfigMap, ApiError> {
+        let api = self.of::<ConfigMap>(&new.namespace().unwrap_or_default());
+        let written = if new.metadata.resource_version.is_some() {
+            let (name, params) = (new.name_any(), PatchParams::default());
+            let patch = Patch::Merge(new);
+            within("patch the ConfigMap", api.patch(&name, &params, &patch)).await
+        } else {
+            let params = PostParams::default();
+            within("create the ConfigMap", api.create(&params, new)).await
+        };
+        written.map(without_managed_fields)
     }
 
     pub(super) async fn stateful_set(
@@ -153,8 +202,36 @@ impl Apis {
         Ok(found.into_iter().map(without_managed_fields).collect())
     }
 
-    /// The addresses behind a Service that take traffic.
-    pub(super) async fn behind(
+    /// The ready addresses of a Service, from its `EndpointSlices` or, if RBAC denies those, from its Endpoints.
+    /// `None` if neither is available.
+    pub(super) async fn ready_addresses(
+        &self,
+        namespace: &str,
+        service: &str,
+    ) -> Result<Option<Vec<String>>, ApiError> {
+        let denied_at = || {
+            let denied_at = self.slices_denied_at.lock();
+            denied_at.unwrap_or_else(PoisonError::into_inner)
+        };
+        let is_denied = denied_at().is_some_and(|at| now().duration_since(at) < DENIAL_TTL);
+        if !is_denied {
+            match self.slice_addresses(namespace, service).await {
+                Err(error) if error.status() == Some(403) => *denied_at() = Some(now()),
+                listed => return listed.map(Some),
+            }
+        }
+        let endpoints = match self.get("get the Endpoints", namespace, service).await {
+            Err(error) if error.status() == Some(403) => None,
+            found => found?,
+        };
+        Ok(endpoints.map(|endpoints: Endpoints| {
+            let subsets = endpoints.subsets.into_iter().flatten();
+            let ready = subsets.flat_map(|it| it.addresses.unwrap_or_default());
+            ready.map(|it| it.ip).collect()
+        }))
+    }
+
+    async fn slice_addresses(
         &self,
         namespace: &str,
         service: &str,

@@ -30,8 +30,8 @@ pub(super) struct ClusterObjects {
     pub(super) pods: BTreeMap<String, Pod>,
     /// Whether pods with its labels run that are not of that StatefulSet, such as those that are yet to be adopted.
     pub(super) has_orphans: bool,
-    /// The addresses behind the Service for clients.
-    pub(super) behind: Vec<String>,
+    /// The ready addresses of the client Service. `None` if they are not available: pod readiness then decides alone.
+    ready_addresses: Option<Vec<String>>,
 }
 
 /// Reads it from the API server.
@@ -41,10 +41,10 @@ pub(super) async fn cluster_objects(
     spec: &Spec,
 ) -> Result<ClusterObjects, ApiError> {
     let service = spec.identity.client_service();
-    let (set, pods, behind) = tokio::try_join!(
+    let (set, pods, ready_addresses) = tokio::try_join!(
         apis.stateful_set(key),
         apis.pods(key),
-        apis.behind(&key.namespace, &service),
+        apis.ready_addresses(&key.namespace, &service),
     )?;
     let set = set.filter(|it| is_its_own(&it.metadata, &spec.identity).is_ok());
     let uid = set
@@ -59,7 +59,7 @@ pub(super) async fn cluster_objects(
         set,
         pods: pods.into_iter().map(|it| (it.name_any(), it)).collect(),
         has_orphans: others.iter().any(is_orphan),
-        behind,
+        ready_addresses,
     })
 }
 
@@ -188,7 +188,8 @@ impl ClusterObjects {
             return Err("its pod is not ready".to_owned());
         };
         let address = endpoint(pod).unwrap_or_default();
-        if self.behind.iter().any(|it| it == address) {
+        let ready = self.ready_addresses.as_ref();
+        if ready.is_none_or(|all| all.iter().any(|it| it == address)) {
             Ok(())
         } else {
             Err("its pod is not behind the Service for clients yet".to_owned())

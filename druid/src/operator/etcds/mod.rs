@@ -32,12 +32,13 @@ mod sidecar;
 #[cfg(test)]
 mod simulation;
 mod source;
+mod state;
 mod sync;
 mod watches;
 mod write_gap;
 
 use std::collections::HashMap;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -113,8 +114,8 @@ struct Context {
     rollout: Option<Rollout>,
     /// Queues a reconcile.
     queue: workqueue::Sender,
-    /// Whether the definition in the API server is older than the field of the followed spec, and drops it.
-    forgets_specs: AtomicBool,
+    /// Whether the Etcd CRD pruned the mirror of the operator's state from the last status that was written.
+    status_is_pruned: AtomicBool,
 }
 
 impl Context {
@@ -160,7 +161,7 @@ impl Context {
             limits: Limits::default(),
             rolling: Mutex::new(UpgradeSlots::new(most)),
             queue,
-            forgets_specs: AtomicBool::new(false),
+            status_is_pruned: AtomicBool::new(false),
         }
     }
 
@@ -191,6 +192,10 @@ impl Context {
         self.in_sync.forget(key);
         self.metrics.forget(key);
         self.leave(key);
+    }
+
+    fn status_is_pruned(&self) -> bool {
+        self.status_is_pruned.load(Ordering::Relaxed)
     }
 
     /// Whether the release of this Etcd may be changed now.

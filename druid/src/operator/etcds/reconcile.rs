@@ -9,6 +9,7 @@ use druid_core::operator::etcds::{
     EffectiveSpec, RevisionHistory, effective_spec, is_reconcile_requested,
 };
 use druid_core::operator::render::HostPaths;
+use druid_core::operator::status::operation::{Code, Component, Failure};
 use serde_json::json;
 use thiserror::Error;
 
@@ -19,7 +20,8 @@ use super::members::ReachableMembers;
 use super::observed::ObservedCluster;
 use super::progress::{Progress, WaitingFor};
 use super::removal::{leaves_first, remove};
-use super::{Context, hibernation};
+use super::state::{StateError, StateStore};
+use super::{Context, hibernation, invalid_spec};
 use crate::operator::object_key::ObjectKey;
 use crate::operator::request::ApiError;
 use crate::operator::workqueue::Next;
@@ -37,6 +39,26 @@ pub(super) enum ReconcileError {
     /// Something cannot be written as JSON.
     #[error(transparent)]
     Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    State(#[from] StateError),
+}
+
+impl ReconcileError {
+    /// The entry for `status.lastErrors`, if retries alone cannot fix this error.
+    fn failure(&self) -> Option<Failure> {
+        let (code, message) = match self {
+            Self::Api(error) if error.status() == Some(403) => {
+                return Some(invalid_spec::forbidden(self.to_string()));
+            }
+            Self::State(_) => (Code::Get(Component::ConfigMap), "the operator's state"),
+            Self::Api(_) | Self::Behind | Self::Outdated(_) | Self::Json(_) => return None,
+        };
+        Some(Failure {
+            code,
+            message: message.to_owned(),
+            cause: self.to_string(),
+        })
+    }
 }
 
 /// Reconciles once. What is remembered is kept however that ends.
@@ -57,12 +79,17 @@ pub(super) async fn reconcile(context: &Context, key: &ObjectKey) -> Next {
             tracing::debug!(%error, name = key.name, "it has changed meanwhile");
             Next::RequeueAfter(Duration::ZERO)
         }
-        Err(ReconcileError::Behind | ReconcileError::Outdated(_)) => {
-            Next::RequeueAfter(Duration::from_millis(100))
-        }
+        Err(
+            ReconcileError::Behind
+            | ReconcileError::Outdated(_)
+            | ReconcileError::State(StateError::Outdated),
+        ) => Next::RequeueAfter(Duration::from_millis(100)),
         Err(error) => {
             context.metrics.reconciled(true);
             tracing::warn!(%error, namespace = key.namespace, name = key.name, "a reconcile failed");
+            if let Some(failure) = error.failure() {
+                Box::pin(invalid_spec::report_failure(context, key, failure)).await;
+            }
             Next::Failed
         }
     }
@@ -122,15 +149,16 @@ async fn try_reconcile(
         context.apis.publish_event(&etcd, &event).await;
     }
     let is_new = !guarded(&etcd);
-    let etcd = with_finalizer(context, etcd).await?;
+    let mut etcd = with_finalizer(context, etcd).await?;
+    let state = Box::pin(StateStore::load(&context.apis, &mut etcd)).await?;
     match effective_spec(&etcd, context.config.auto_reconcile || deleted) {
         Err(problems) => {
-            let next = super::invalid_spec::unusable(context, &etcd, &problems).await;
+            let next = invalid_spec::unusable(context, &etcd, &problems).await;
             Ok(Some(next?))
         }
         Ok(desired) => {
             let (mut reconcile, progress) =
-                Box::pin(Reconcile::begin(context, key, desired, cache)).await?;
+                Box::pin(Reconcile::begin(context, key, desired, state, cache)).await?;
             Box::pin(reconcile.run(progress, is_new)).await.map(Some)
         }
     }
@@ -159,6 +187,7 @@ pub(super) struct Reconcile<'a> {
     pub(super) cache: &'a mut ReconcileCache,
     /// The Etcd as it was last read or written, with the spec that is followed.
     pub(super) desired: EffectiveSpec,
+    pub(super) state: StateStore,
     pub(super) observed: ObservedCluster,
     /// Where on nodes its Local store is, once its Secrets were read.
     pub(super) host_paths: HostPaths,
@@ -173,6 +202,7 @@ impl<'a> Reconcile<'a> {
         context: &'a Context,
         key: &'a ObjectKey,
         desired: EffectiveSpec,
+        state: StateStore,
         cache: &'a mut ReconcileCache,
     ) -> Result<(Self, Progress), ReconcileError> {
         let objects = cluster_objects(&context.apis, key, &desired.spec).await?;
@@ -199,6 +229,7 @@ impl<'a> Reconcile<'a> {
             revisions,
             template: MemberTemplate::plain(context.releases.base.0),
             desired,
+            state,
         };
         reconcile.template = reconcile.template()?;
         let progress = Progress {
@@ -245,6 +276,7 @@ impl<'a> Reconcile<'a> {
 
     /// Keeps the Etcd as it was written, and goes on with the spec that is followed.
     pub(super) fn written(&mut self, mut etcd: api::Etcd) {
+        self.state.fill(&mut etcd);
         std::mem::swap(&mut etcd.spec, &mut self.desired.etcd.spec);
         self.desired.etcd = etcd;
     }

@@ -76,6 +76,10 @@ impl Reconcile<'_> {
             since,
             at,
         );
+        let writing = match writing {
+            StatusWrite::Nothing if !self.is_written(&status) => StatusWrite::Now,
+            StatusWrite::Nothing | StatusWrite::Now | StatusWrite::At(_) => writing,
+        };
         match writing {
             StatusWrite::Nothing => self.cache.unwritten = None,
             StatusWrite::Now => Box::pin(self.put(&status, progress)).await?,
@@ -92,10 +96,18 @@ impl Reconcile<'_> {
     pub(super) async fn write_status(&mut self, progress: &Progress) -> Result<(), ReconcileError> {
         let inputs = self.status_inputs(&self.context.apis.leases(self.key).await?, progress);
         let (status, _) = self.status(&inputs, progress)?;
-        if self.desired.etcd.status.as_ref() != Some(&status) {
+        if !self.is_written(&status) {
             Box::pin(self.put(&status, progress)).await?;
         }
         Ok(())
+    }
+
+    /// Whether the state ConfigMap and the status already hold this status, as far as the CRD allows.
+    fn is_written(&self, status: &EtcdStatus) -> bool {
+        let etcd = &self.desired.etcd;
+        etcd.status.as_ref() == Some(status)
+            && self.state.is_stored(etcd, status)
+            && (self.state.is_mirrored(status) || self.context.status_is_pruned())
     }
 
     async fn put(
@@ -108,19 +120,15 @@ impl Reconcile<'_> {
         let before = before.and_then(|it| it.upgrade.clone());
         let observed = |it: Option<&EtcdStatus>| it.and_then(|it| it.observed_generation);
         let is_new = observed(self.desired.etcd.status.as_ref()) != observed(Some(status));
-        let written = self
-            .context
-            .apis
-            .write_status(&self.desired.etcd, status)
-            .await?;
-        let keeps = written
-            .status
-            .as_ref()
-            .is_some_and(|it| it.observed_spec.is_some());
-        if status.observed_spec.is_some() && !keeps {
-            self.context.forgets_specs.store(true, Ordering::Relaxed);
-        }
+        let (apis, identity) = (&self.context.apis, &self.desired.spec.identity);
+        let written = self.state.write(apis, identity, &self.desired.etcd, status);
+        let written = written.await?;
         self.written(written);
+        if status.observed_spec.is_some() || status.upgrade.is_some() {
+            let is_pruned = !self.state.is_mirrored(status);
+            let flag = &self.context.status_is_pruned;
+            flag.store(is_pruned, Ordering::Relaxed);
+        }
         self.cache.unwritten = None;
         // The record that was written is what is gone on from.
         let stored = self.stored();
@@ -181,9 +189,6 @@ impl Reconcile<'_> {
                 &self.desired.etcd.spec,
                 self.desired.etcd.metadata.generation,
             )?;
-        }
-        if self.context.forgets_specs.load(Ordering::Relaxed) {
-            after.observed_spec = None;
         }
         let revisions = self.revisions.written();
         if !revisions.is_empty() {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use druid_core::api::conditions::{Kind, find};
 use druid_core::api::{Etcd, EtcdOpsTask, names};
-use druid_core::operator::etcds::is_reconcile_requested;
+use druid_core::operator::etcds::{is_reconcile_requested, state};
 use druid_core::operator::rollout::Entry;
 use futures_util::TryStreamExt as _;
 use jiff::{SignedDuration, Timestamp};
@@ -47,7 +47,14 @@ pub(super) fn watch_etcds(context: &Arc<Context>) -> Store<WatchedEtcd> {
 /// Watches everything that belongs to Etcds. Returns the cache of Leases.
 pub(super) fn watch_children(context: &Arc<Context>) -> Store<WatchedLease> {
     let (client, namespaces, queue) = (&context.apis.client, &context.namespaces, &context.queue);
-    let labelled = watch_config().labels(&format!("{}={}", names::MANAGED_BY, names::MANAGER));
+    // Only the reconcile writes the state ConfigMap, so a change of it needs no further reconcile.
+    let labelled = watch_config().labels(&format!(
+        "{}={},{}!={}",
+        names::MANAGED_BY,
+        names::MANAGER,
+        names::COMPONENT,
+        state::COMPONENT
+    ));
     let drifted = &drift(Arc::clone(context));
     let kinds = [
         ApiResource::erase::<StatefulSet>(&()),
@@ -261,7 +268,12 @@ impl CachedObject for WatchedLease {
     fn of((unknown, lease): Self::Object) -> Option<(ObjectKey, Self)> {
         let etcd = part_of(&lease.metadata)?;
         let mut hasher = DefaultHasher::new();
-        lease.metadata.annotations.hash(&mut hasher);
+        // A reconcile must not trigger the next one by the calls that it relays through the Lease.
+        for annotation in lease.annotations() {
+            if !annotation.0.starts_with("druid.gardener.cloud/relay") {
+                annotation.hash(&mut hasher);
+            }
+        }
         let spec = lease.spec.as_ref();
         spec.and_then(|it| it.holder_identity.as_ref())
             .hash(&mut hasher);

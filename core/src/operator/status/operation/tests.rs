@@ -47,6 +47,7 @@ fn what_etcd_druid_says_is_said_in_its_words() {
         ),
         (Code::Get(Component::ConfigMap), "ERR_GET_CONFIGMAP"),
         (Code::UpgradeHalted, "ERR_UPGRADE_HALTED"),
+        (Code::Forbidden, "ERR_FORBIDDEN"),
     ] {
         assert_eq!(code.to_string(), word);
     }

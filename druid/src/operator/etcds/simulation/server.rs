@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use druid_core::operator::etcds::state;
 use druid_core::operator::render::stored;
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
@@ -283,6 +284,9 @@ impl Server {
     }
 
     fn notify(&mut self, key: &Key, object: &Value) {
+        if object["metadata"]["labels"]["app.kubernetes.io/component"] == state::COMPONENT {
+            return;
+        }
         let part_of = object["metadata"]["labels"]["app.kubernetes.io/part-of"].as_str();
         let owner = object["metadata"]["ownerReferences"][0]["name"].as_str();
         let etcd = match key.0.as_str() {

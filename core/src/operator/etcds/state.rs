@@ -1,0 +1,254 @@
+//! The operator's durable state for one Etcd, stored in a ConfigMap that the Etcd owns.
+//!
+//! etcd-druid's CRDs prune `status.upgrade` and `status.observedSpec`, and Gardener can reinstall those CRDs at any
+//! time. The ConfigMap is therefore the source of truth, and the status is a mirror of it. The operator writes the
+//! ConfigMap first, so after a crash the mirror can be one write behind.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::ConfigMap;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use thiserror::Error;
+
+use crate::api::{Etcd, EtcdStatus, Upgrade, UpgradeRecord, UpgradeStatus};
+use crate::etcd::version::{Minor, Version};
+use crate::operator::render::{Identity, owned_metadata};
+
+/// The value of the ConfigMap's component label.
+pub const COMPONENT: &str = "etcd-operator-state";
+/// Annotation of an Etcd: `spec.upgrade` as JSON, for CRDs that prune that field.
+pub const UPGRADE_ANNOTATION: &str = "druid.gardener.cloud/upgrade";
+/// The ConfigMap's only key.
+const KEY: &str = "state.json";
+
+/// The name of the ConfigMap that holds the state of this Etcd.
+pub fn config_map_name(etcd_name: &str) -> String {
+    format!("{etcd_name}-druid-state")
+}
+
+/// Everything that the operator must remember about an Etcd across restarts.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct State {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    observed_generation: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    observed_spec: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    upgrade: Option<UpgradeStatus>,
+    /// The last valid value of [`UPGRADE_ANNOTATION`]. gardenlet sometimes replaces all annotations of an Etcd, and
+    /// that must not resume a paused upgrade.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    upgrade_annotation: Option<String>,
+    /// The etcd version that was the target when a version was last approved.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub approved_version: Option<Version>,
+    /// A fingerprint of the pod spec, by StatefulSet revision.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub pod_specs: BTreeMap<String, String>,
+}
+
+/// The content of the ConfigMap: the state, and the Etcd as the writer had read it.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Document {
+    etcd_uid: String,
+    etcd_generation: i64,
+    /// The record in the status before this write. A status that still has this record is behind the ConfigMap.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    replaced_record: Option<UpgradeRecord>,
+    state: State,
+}
+
+/// The state that a ConfigMap holds for an Etcd.
+#[derive(Debug, Default, PartialEq)]
+pub struct Loaded {
+    /// What the ConfigMap holds. Empty if the ConfigMap is missing or belongs to an earlier Etcd of the same name.
+    pub stored: State,
+    /// The state to continue from: `stored`, except where the status is newer.
+    pub current: State,
+    /// Whether the Etcd and the ConfigMap disagree in a way that an outdated copy of the Etcd would explain too.
+    /// The caller must confirm that its copy is current before it acts on `current`.
+    pub needs_confirmation: bool,
+}
+
+/// The ConfigMap does not hold a valid state.
+#[derive(Debug, Error)]
+#[error(
+    "ConfigMap {name} does not hold valid operator state ({cause}); restore its key {KEY}, or delete the ConfigMap \
+     while no upgrade is in progress"
+)]
+pub struct InvalidState {
+    name: String,
+    cause: String,
+}
+
+impl State {
+    /// Loads the state of `etcd`, which must be as the API server returned it.
+    ///
+    /// The status wins where another operator wrote it later. That migrates Etcds of druid versions that kept their
+    /// state only in the status, and it covers a switch to such a version, or to etcd-druid, and back.
+    pub fn load(etcd: &Etcd, config_map: Option<&ConfigMap>) -> Result<Loaded, InvalidState> {
+        let mirror = Self::default().updated(etcd, etcd.status.as_ref());
+        let document = config_map.map(Document::parse).transpose()?;
+        let own = |it: &Document| etcd.metadata.uid.as_ref() == Some(&it.etcd_uid);
+        let Some(document) = document.filter(own) else {
+            return Ok(Loaded {
+                current: mirror,
+                ..Loaded::default()
+            });
+        };
+        let mut current = document.state.clone();
+        let has_newer_record = mirror.record().is_some_and(|it| document.predates(it));
+        if has_newer_record {
+            current.upgrade = mirror.upgrade;
+            current.approved_version = None;
+        }
+        if mirror.observed_generation > current.observed_generation {
+            current.observed_generation = mirror.observed_generation;
+            current.observed_spec = mirror.observed_spec;
+            current.approved_version = None;
+        }
+        let is_later = Some(document.etcd_generation) > etcd.metadata.generation;
+        Ok(Loaded {
+            stored: document.state,
+            current,
+            needs_confirmation: has_newer_record || is_later,
+        })
+    }
+
+    /// Fills in the fields of `etcd` that its CRD may have pruned.
+    pub fn fill(&self, etcd: &mut Etcd) {
+        if etcd.status.is_some() || self.observed_spec.is_some() || self.upgrade.is_some() {
+            let status = etcd.status.get_or_insert_default();
+            status.observed_spec.clone_from(&self.observed_spec);
+            status.upgrade.clone_from(&self.upgrade);
+        }
+        if let Some(value) = &self.upgrade_annotation {
+            let annotations = etcd.metadata.annotations.get_or_insert_default();
+            let entry = annotations.entry(UPGRADE_ANNOTATION.to_owned());
+            entry.or_insert_with(|| value.clone());
+        }
+    }
+
+    /// This state with the durable parts of `status` and of the annotations of `etcd`.
+    #[must_use]
+    pub fn updated(&self, etcd: &Etcd, status: Option<&EtcdStatus>) -> Self {
+        let annotation = annotation(etcd).filter(|it| parse_settings(it).is_ok());
+        Self {
+            observed_generation: status.and_then(|it| it.observed_generation),
+            observed_spec: status.and_then(|it| it.observed_spec.clone()),
+            upgrade: status.and_then(|it| it.upgrade.clone()),
+            upgrade_annotation: annotation.or(self.upgrade_annotation.as_ref()).cloned(),
+            approved_version: self.approved_version,
+            pod_specs: self.pod_specs.clone(),
+        }
+    }
+
+    /// The ConfigMap that holds this state. `etcd` must be as the API server returned it.
+    pub fn config_map(
+        &self,
+        identity: &Identity,
+        etcd: &Etcd,
+    ) -> Result<ConfigMap, serde_json::Error> {
+        let upgrade = etcd.status.as_ref().and_then(|it| it.upgrade.as_ref());
+        let document = Document {
+            etcd_uid: identity.uid.clone(),
+            etcd_generation: etcd.metadata.generation.unwrap_or_default(),
+            replaced_record: upgrade.and_then(|it| it.record.clone()),
+            state: self.clone(),
+        };
+        Ok(ConfigMap {
+            metadata: owned_metadata(identity, config_map_name(&identity.name), COMPONENT),
+            data: Some([(KEY.to_owned(), serde_json::to_string(&document)?)].into()),
+            ..ConfigMap::default()
+        })
+    }
+
+    fn record(&self) -> Option<&UpgradeRecord> {
+        self.upgrade.as_ref()?.record.as_ref()
+    }
+}
+
+impl Document {
+    fn parse(config_map: &ConfigMap) -> Result<Self, InvalidState> {
+        let text = config_map.data.as_ref().and_then(|it| it.get(KEY));
+        let parsed = match text {
+            Some(text) => serde_json::from_str(text).map_err(|it| it.to_string()),
+            None => Err("the key is missing".to_owned()),
+        };
+        parsed.map_err(|cause| InvalidState {
+            name: config_map.metadata.name.clone().unwrap_or_default(),
+            cause,
+        })
+    }
+
+    /// Whether another operator wrote `mirrored` into the status after this document was stored.
+    fn predates(&self, mirrored: &UpgradeRecord) -> bool {
+        let own = self.state.record();
+        own != Some(mirrored)
+            && self.replaced_record.as_ref() != Some(mirrored)
+            && own.is_none_or(|it| it.attempt <= mirrored.attempt)
+    }
+}
+
+/// Fills in the fields of `etcd` that its CRD may have pruned, for readers that never write the state.
+/// An invalid ConfigMap changes nothing; the operator reports it in `status.lastErrors`.
+pub fn restore(etcd: &mut Etcd, config_map: Option<&ConfigMap>) {
+    if let Ok(loaded) = State::load(etcd, config_map) {
+        loaded.current.fill(etcd);
+    }
+}
+
+/// The upgrade settings of an Etcd. A field of `spec.upgrade` takes precedence over [`UPGRADE_ANNOTATION`].
+/// An invalid annotation pauses upgrades, because it may be a mistyped pause.
+pub fn upgrade_settings(etcd: &Etcd) -> Upgrade {
+    let spec = etcd.spec.upgrade.clone().unwrap_or_default();
+    let annotated = match annotation(etcd).map(|it| parse_settings(it)) {
+        None => return spec,
+        Some(Ok(settings)) => settings,
+        Some(Err(_)) => Upgrade {
+            paused: Some(true),
+            ..Upgrade::default()
+        },
+    };
+    Upgrade {
+        enabled: spec.enabled.or(annotated.enabled),
+        version: spec.version.or(annotated.version),
+        paused: spec.paused.or(annotated.paused),
+        hold_last: spec.hold_last.or(annotated.hold_last),
+        replace_pods: spec.replace_pods.or(annotated.replace_pods),
+    }
+}
+
+/// Why [`UPGRADE_ANNOTATION`] is invalid, if it is.
+pub fn upgrade_annotation_error(etcd: &Etcd) -> Option<String> {
+    parse_settings(annotation(etcd)?).err()
+}
+
+fn annotation(etcd: &Etcd) -> Option<&String> {
+    etcd.metadata.annotations.as_ref()?.get(UPGRADE_ANNOTATION)
+}
+
+/// The API server does not validate annotations, so unknown fields and invalid versions are rejected here.
+fn parse_settings(text: &str) -> Result<Upgrade, String> {
+    let fields: serde_json::Map<String, Value> =
+        serde_json::from_str(text).map_err(|it| it.to_string())?;
+    let settings: Upgrade =
+        serde_json::from_value(fields.clone().into()).map_err(|it| it.to_string())?;
+    let known = serde_json::to_value(&settings).map_err(|it| it.to_string())?;
+    let is_unknown = |(name, value): &(&String, &Value)| !value.is_null() && known[*name].is_null();
+    if let Some((name, _)) = fields.iter().find(is_unknown) {
+        return Err(format!("unknown field {name:?}"));
+    }
+    match &settings.version {
+        Some(version) if version.parse::<Minor>().is_err() => Err(format!(
+            "{version:?} is not a minor version such as \"3.5\""
+        )),
+        Some(_) | None => Ok(settings),
+    }
+}
+
+#[cfg(test)]
+mod tests;
