@@ -23,5 +23,6 @@ pub mod member;
 pub mod membership;
 pub mod metrics;
 pub mod recovery;
+pub mod relay;
 pub mod snapshot;
 pub mod yaml;
