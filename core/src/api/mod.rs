@@ -38,8 +38,8 @@ pub use etcd::{
 };
 pub use number::Int32;
 pub use ops_task::{
-    EtcdOpsTask, EtcdOpsTaskConfig, EtcdOpsTaskSpec, EtcdOpsTaskStatus, OnDemandMaintenance,
-    OnDemandSnapshot, OnDemandSnapshotCompaction, RecoverFromQuorumLoss, TaskMember, TaskOperation,
-    TaskResult, TaskSnapshot,
+    EtcdOpsTask, EtcdOpsTaskConfig, EtcdOpsTaskSpec, EtcdOpsTaskStatus, InvalidConfigAnnotation,
+    OnDemandMaintenance, OnDemandSnapshot, OnDemandSnapshotCompaction, RecoverFromQuorumLoss,
+    TaskMember, TaskOperation, TaskResult, TaskSnapshot,
 };
 pub use time::Time;

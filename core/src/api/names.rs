@@ -41,6 +41,8 @@ pub const MOVED_FROM: &str = "druid.gardener.cloud/moved-from";
 /// Annotation of an `EtcdOpsTask`: with the value `true`, confirms that a cluster may be recovered from
 /// the loss of its quorum.
 pub const CONFIRM_RECOVERY: &str = "druid.gardener.cloud/confirm-recovery";
+/// Annotation of an `EtcdOpsTask`: `spec.config` as JSON, for operations that etcd-druid's CRD does not accept.
+pub const TASK_CONFIG: &str = "druid.gardener.cloud/task-config";
 
 /// Annotation of an `EtcdCopyBackupsTask`: with the value `true`, it copies although the target has backups
 /// that the source never had, and may lose them.

@@ -4,9 +4,13 @@
     reason = "columns have the same type or priority"
 )]
 
+mod pruning;
+
 use kube_derive::CustomResource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+pub use pruning::InvalidConfigAnnotation;
 
 use super::common::LastError;
 use super::number::Int32;

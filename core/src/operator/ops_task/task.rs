@@ -117,15 +117,18 @@ pub enum Stage {
 }
 
 impl Task {
-    /// Parses one.
+    /// Parses a task, including the fields that its CRD may have pruned.
     pub fn of(object: &EtcdOpsTask) -> Self {
+        let config = object.effective_config();
+        let object = object.clone().restored();
         let status = object.status.clone().unwrap_or_default();
         let created = created(&object.metadata);
         let etcd = object.spec.etcd_name.clone().filter(|it| !it.is_empty());
         let stage = stage(&status, created);
-        let wanted = match &etcd {
-            Some(_) => wanted(&object.spec.config, is_confirmed(&object.metadata, &stage)),
-            None => Err(Unsupported::NoEtcd),
+        let wanted = match (&etcd, config) {
+            (Some(_), Ok(config)) => wanted(&config, is_confirmed(&object.metadata, &stage)),
+            (Some(_), Err(invalid)) => Err(invalid.into()),
+            (None, _) => Err(Unsupported::NoEtcd),
         };
         Self {
             etcd,
@@ -221,6 +224,7 @@ impl Task {
             Err(
                 Unsupported::Unreadable(_)
                 | Unsupported::Unknown
+                | Unsupported::Annotation(_)
                 | Unsupported::Several
                 | Unsupported::NoEtcd,
             ) => "unknown",

@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 
-use crate::api::names;
+use crate::api::{InvalidConfigAnnotation, names};
 
 /// Why a task cannot be done, whatever its Etcd.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -19,6 +19,12 @@ pub enum Unsupported {
          the task"
     )]
     Unknown,
+    /// The annotation that holds the config is invalid.
+    #[error(
+        "annotation {name} is invalid: {0}; create a new task with a corrected annotation",
+        name = names::TASK_CONFIG
+    )]
+    Annotation(#[from] InvalidConfigAnnotation),
     /// Several members of the one-of.
     #[error("spec.config names several operations; make one task for each")]
     Several,

@@ -2,8 +2,10 @@
 
 use druid_core::api::{Etcd, EtcdOpsTaskStatus, names};
 use druid_core::duration::GoDuration;
+use druid_core::operator::etcds::state;
 use druid_core::operator::ops_task::{Cluster, EtcdLookup, State, TaskEvent};
 use druid_core::operator::render::HostPaths;
+use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions};
 use kube::core::DeserializeGuard;
 use kube::runtime::events::{Event, EventType};
@@ -57,7 +59,13 @@ impl Apis {
     pub(super) async fn etcd(&self, namespace: &str, name: &str) -> Result<EtcdLookup, ApiError> {
         let api: Api<DeserializeGuard<Etcd>> = Api::namespaced(self.client.clone(), namespace);
         match within("get the Etcd", api.get(name)).await {
-            Ok(DeserializeGuard(Ok(etcd))) => Ok(EtcdLookup::There(Cluster::of(&etcd))),
+            Ok(DeserializeGuard(Ok(mut etcd))) => {
+                let config_maps = Api::<ConfigMap>::namespaced(self.client.clone(), namespace);
+                let name = state::config_map_name(name);
+                let stored = within("get the state ConfigMap", config_maps.get_opt(&name)).await?;
+                state::restore(&mut etcd, stored.as_ref());
+                Ok(EtcdLookup::There(Cluster::of(&etcd)))
+            }
             Ok(DeserializeGuard(Err(invalid))) => Ok(EtcdLookup::Unreadable(invalid.error)),
             Err(error) => match error.status() {
                 Some(404) => Ok(EtcdLookup::Missing {
@@ -79,6 +87,10 @@ impl Apis {
         status: &EtcdOpsTaskStatus,
     ) -> Result<(), ApiError> {
         let (api, name) = self.of(object);
+        let status = match &object.0 {
+            Ok(task) => task.status_to_store(status.clone()),
+            Err(_) => status.clone(),
+        };
         let patch = json!({
             "metadata": { "resourceVersion": object.meta().resource_version },
             "status": status,
