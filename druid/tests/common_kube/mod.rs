@@ -7,6 +7,8 @@
     reason = "a test that cannot ask fails"
 )]
 
+pub(crate) mod etcd_druid;
+
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -45,10 +47,20 @@ pub(crate) fn definitions() -> Vec<Value> {
 
 /// Applies the definitions that `druid crds` prints and waits until they are served.
 pub(crate) async fn define(client: &Client) {
+    apply_definitions(client, definitions()).await;
+}
+
+/// Applies CRDs that behave like etcd-druid's. If they replace other CRDs, they take effect a moment later.
+pub(crate) async fn define_like_etcd_druid(client: &Client) {
+    let derived = definitions().into_iter().map(etcd_druid::like_etcd_druid);
+    apply_definitions(client, derived.collect()).await;
+}
+
+async fn apply_definitions(client: &Client, definitions: Vec<Value>) {
     let kind = GroupVersionKind::gvk("apiextensions.k8s.io", "v1", "CustomResourceDefinition");
     let api = Api::<DynamicObject>::all_with(client.clone(), &ApiResource::from_gvk(&kind));
     let params = PatchParams::apply("druid-tests").force();
-    for definition in definitions() {
+    for definition in definitions {
         let name = definition["metadata"]["name"].as_str().unwrap().to_owned();
         api.patch(&name, &params, &Patch::Apply(&definition))
             .await
