@@ -258,6 +258,47 @@ fn initialize_restores_a_member_without_data_and_leaves_one_that_has_it() {
     assert!(tree(&workdir.path("volume/data")) == restored);
 }
 
+/// gardenadm's configuration file has `https` client URLs, and its container has no certificates.
+#[test]
+fn initialize_needs_no_certificates_unless_it_may_have_to_query_the_cluster() {
+    let workdir = Workdir::genuine();
+    let ports = free_ports(2);
+    let peer = format!("http://127.0.0.1:{}", ports[1]);
+    let initialize = |cluster: &str, kubeconfig: &str| {
+        let file = serde_json::json!({
+            "advertise-client-urls": { "a": [format!("https://127.0.0.1:{}", ports[0])] },
+            "initial-advertise-peer-urls": { "a": [peer] },
+            "initial-cluster": cluster,
+        });
+        fs::write(workdir.path("etcd.yaml"), file.to_string()).unwrap();
+        let flags = [
+            "initialize",
+            "--storage-provider=Local",
+            &format!("--store-container={}", workdir.text("store")),
+            &format!("--data-dir={}", workdir.text("volume/data")),
+            &format!("--restoration-temp-snapshots-dir={}", workdir.text("spool")),
+            &format!("--endpoints=http://127.0.0.1:{}", ports[0]),
+        ];
+        let mut command = druid(&flags);
+        command.env("ETCD_CONF", workdir.path("etcd.yaml"));
+        command.env("POD_NAME", "a").env("KUBECONFIG", kubeconfig);
+        command.output().unwrap()
+    };
+    let (single, several) = (
+        format!("a={peer}"),
+        format!("a={peer},b=http://127.0.0.2:1"),
+    );
+    for (cluster, kubeconfig) in [(&several, ""), (&single, "kubeconfig")] {
+        let output = initialize(cluster, kubeconfig);
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        assert!(stderr(&output).contains("--cacert"), "{output:?}");
+        assert!(!workdir.path("volume/data").exists());
+    }
+    let output = initialize(&single, "");
+    assert_eq!(output.status.code(), Some(0), "{output:?}");
+    assert!(workdir.path("volume/data/member/snap/db").exists());
+}
+
 #[test]
 fn the_name_of_an_object_moves_no_cursor_and_forges_no_line() {
     let workdir = Workdir::genuine();

@@ -7,7 +7,6 @@ use druid_core::etcd::member::MemberName;
 use druid_core::sidecar::defragment::{
     Answered, DefragmentScope, Next, Round, goes_on, same_release, well,
 };
-use druid_core::sidecar::metrics::Gauge;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use thiserror::Error;
@@ -157,9 +156,6 @@ impl Defragmenter {
         let local = self.clients.local();
         let listed = local.member_list(ANSWER).await;
         let listed = listed.map_err(|error| error.to_string())?;
-        let count = u32::try_from(listed.len()).unwrap_or(u32::MAX);
-        self.metrics
-            .with(|it| it.set(Gauge::ClusterSize, f64::from(count)));
         let mut members = Vec::new();
         for member in listed {
             if member.client_urls.is_empty() {

@@ -2,9 +2,13 @@
 
 use std::fs;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
-use druid_core::sidecar::metrics::{Counter, Metrics, Process};
+use druid_core::sidecar::metrics::{Counter, Gauge, Metrics, Process};
 use jiff::Timestamp;
+
+use super::clients::Clients;
+use super::mounted::Source;
 
 /// Cheap to clone.
 #[derive(Clone, Debug)]
@@ -48,6 +52,31 @@ impl SharedMetrics {
             resident_bytes: pages.unwrap_or(0_u64) * PAGE,
             open_files: fs::read_dir("/proc/self/fd").map_or(0, |files| files.count() as u64),
             started: self.started.as_duration().as_secs_f64(),
+        }
+    }
+}
+
+/// Sets `etcdbr_cluster_size` from the mounted configuration at once. The returned task then follows the
+/// local member's member list, and keeps the last value while the member does not respond.
+pub(super) fn track_cluster_size(
+    metrics: SharedMetrics,
+    clients: Arc<Clients>,
+    source: &Source,
+    period: Duration,
+) -> impl Future<Output = ()> + use<> {
+    let set = move |members: usize| {
+        let members = u32::try_from(members).unwrap_or(u32::MAX);
+        metrics.with(|it| it.set(Gauge::ClusterSize, f64::from(members)));
+    };
+    if let Ok(ours) = source.ours() {
+        set(ours.file.others(&ours.name, None).len() + 1);
+    }
+    async move {
+        loop {
+            tokio::time::sleep(period).await;
+            if let Ok(members) = clients.local().member_list(period).await {
+                set(members.len());
+            }
         }
     }
 }

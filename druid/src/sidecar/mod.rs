@@ -29,7 +29,7 @@ mod stored;
 mod verifier;
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -117,9 +117,9 @@ pub(crate) fn argv(all: Vec<OsString>) -> Result<Vec<OsString>, String> {
     let found = config_file::flags(&file).map_err(|error| failed(error.to_string()))?;
     if !found.unknown.is_empty() {
         let unknown = found.unknown.join(", ");
-        crate::exit::fail(failed(format!(
-            "nobody knows {unknown}, which has no effect"
-        )));
+        crate::logging::start_logrus();
+        let warning = failed(format!("nobody knows {unknown}, which has no effect"));
+        tracing::warn!("{warning}");
     }
     let flags = found.flags.into_iter().map(OsString::from);
     Ok(all.iter().take(2).cloned().chain(flags).collect())
@@ -132,7 +132,7 @@ fn is_config_file(word: &OsString) -> bool {
 
 /// Runs until it is told to stop.
 pub(crate) async fn run(args: Args, ignored: Vec<String>) -> ExitCode {
-    crate::logging::start();
+    crate::logging::start_logrus();
     for flag in ignored {
         tracing::info!("--{flag} has no effect here and is ignored");
     }
@@ -148,7 +148,7 @@ pub(crate) async fn run(args: Args, ignored: Vec<String>) -> ExitCode {
 
 /// Brings the data in order once, as it is done before etcd starts.
 pub(crate) async fn initialize(args: InitializeArgs) -> ExitCode {
-    crate::logging::start();
+    crate::logging::start_logrus();
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o077));
     match initialized(&args).await {
         Ok(true) => ExitCode::SUCCESS,
@@ -171,7 +171,14 @@ async fn initialized(args: &InitializeArgs) -> Result<bool, ServerError> {
     });
     let source = source.or(&args.name, keys)?;
     let mut tasks = JoinSet::new();
-    let prepared = Prepared::new(&args.server, source, environment, &mut tasks)?;
+    let mut server = args.server.clone();
+    // The start decision queries the cluster only for one of several members, or for a recovery order in
+    // a Lease. Otherwise the file's client URLs are unused, and need no certificates: gardenadm mounts none.
+    let is_single = source.read().is_ok_and(|file| !file.several());
+    if is_single && !environment.has_credentials() && server.service_endpoints.is_empty() {
+        server.service_endpoints.clone_from(&args.server.endpoints);
+    }
+    let prepared = Prepared::new(&server, source, environment, &mut tasks)?;
     let mode = match args.validation_mode.as_str() {
         "sanity" => Mode::Sanity,
         _ => Mode::Full,
@@ -339,6 +346,12 @@ impl Shared {
             deadline: args.etcd_defrag_timeout.0,
         };
         tasks.spawn(defragmenter.run(self.leadership.clone()));
+        tasks.spawn(metrics::track_cluster_size(
+            self.metrics.clone(),
+            clients(),
+            &self.source,
+            args.reelection_period.0,
+        ));
         tasks.spawn(peer_urls::correct(
             clients(),
             self.source.clone(),
@@ -491,6 +504,12 @@ impl Environment {
     fn source(&self) -> Source {
         let (path, pod) = (self.etcd_conf.clone(), self.pod.clone());
         Source::new(path, pod, self.peer_service.clone())
+    }
+
+    /// Whether the API server could accept a request. A static pod has no service account token.
+    fn has_credentials(&self) -> bool {
+        let token = Path::new("/var/run/secrets/kubernetes.io/serviceaccount/token");
+        self.kubeconfig.is_some() || token.try_exists().unwrap_or(true)
     }
 
     fn api_server(&self) -> Result<Option<ApiServer>, ApiError> {

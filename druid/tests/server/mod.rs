@@ -63,6 +63,22 @@ fn three_members_without_data_are_given_their_configuration_within_three_seconds
 }
 
 #[test]
+fn the_cluster_size_and_the_log_format_are_right_before_etcd_starts() {
+    let mut pods = Pods::new(V3_5_27, 3);
+    let member = &mut pods.members[0];
+    member.start_server();
+    until("the server listens", || {
+        get(member.sidecar, "/healthz").is_some()
+    });
+    let metrics = member.ask("/metrics").body;
+    assert!(metrics.contains("\netcdbr_cluster_size 3\n"), "{metrics}");
+    let log = member.log("server");
+    assert!(log.contains("Z\" level=info msg=\"serving port="), "{log}");
+    let is_logrus = |line: &str| line.starts_with("time=\"") && line.ends_with('"');
+    assert!(log.lines().all(is_logrus), "{log}");
+}
+
+#[test]
 fn the_paths_answer_as_etcd_backup_restore_does() {
     let mut pods = Pods::new(V3_5_27, 1);
     let member = &mut pods.members[0];
@@ -297,6 +313,11 @@ fn a_cluster_grows_by_learners_that_get_a_vote() {
                 .contains("this learner may vote now")
         });
     }
+    // The first sidecar started with a configuration of one member.
+    until("the cluster size is current", || {
+        let metrics = pods.members[0].ask("/metrics").body;
+        metrics.contains("\netcdbr_cluster_size 3\n")
+    });
     // Now two are enough.
     pods.members[0].signal_etcd(Signal::SIGTERM);
     pods.members[0].etcd_ended();
