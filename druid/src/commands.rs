@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use clap::{CommandFactory as _, Parser, Subcommand};
+use clap::{Args as _, CommandFactory as _, Parser, Subcommand};
 use druid_core::sidecar::argv::{Ignored, sift};
 
 use crate::backup::commands;
@@ -82,6 +82,7 @@ pub(crate) fn run(line: Vec<OsString>) -> ExitCode {
             Err(error) => misread(&error),
         };
     }
+    let line = with_implied_operator(line);
     let first = line.get(1).and_then(|name| name.to_str());
     if matches!(first, Some("server" | "operator" | "snapshot")) {
         memory::give_back();
@@ -97,6 +98,21 @@ pub(crate) fn run(line: Vec<OsString>) -> ExitCode {
         Ok(command) => done(command, ignored),
         Err(error) => misread(&error),
     }
+}
+
+/// etcd-druid has no subcommands, and Gardener starts its image with flags only. So a command line that
+/// begins with a flag of the operator runs the operator.
+fn with_implied_operator(mut line: Vec<OsString>) -> Vec<OsString> {
+    let first = line.get(1).and_then(|word| word.to_str());
+    let Some(flag) = first.and_then(|word| word.strip_prefix("--")) else {
+        return line;
+    };
+    let name = flag.split_once('=').map_or(flag, |(name, _)| name);
+    let operator = operator::Args::augment_args(clap::Command::new("operator"));
+    if operator.get_arguments().any(|it| is_called(it, name)) {
+        line.insert(1, "operator".into());
+    }
+    line
 }
 
 fn done(command: Command, ignored: Vec<String>) -> ExitCode {
@@ -214,5 +230,28 @@ mod tests {
     #[test]
     fn no_flags_clash() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn a_command_line_of_operator_flags_runs_the_operator() {
+        let words = |line: &str| line.split(' ').map(OsString::from).collect::<Vec<_>>();
+        for line in [
+            "druid --config=/operator_config/config.yaml",
+            "druid --config config.yaml",
+            "druid --enable-leader-election --etcd-workers=3",
+        ] {
+            let command = parse(with_implied_operator(words(line)));
+            assert!(matches!(command, Ok(Command::Operator(_))), "{line}");
+        }
+        for line in [
+            "druid",
+            "druid --help",
+            "druid -h",
+            "druid --version",
+            "druid --unknown",
+            "druid server --config=a",
+        ] {
+            assert_eq!(with_implied_operator(words(line)), words(line));
+        }
     }
 }

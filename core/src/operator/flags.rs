@@ -113,11 +113,12 @@ impl DeprecatedFlags {
             })),
         }
         match Config::read(file) {
-            // What it would rather have is a file.
-            Ok(LoadedConfig { config, .. }) if problems.is_empty() => Ok(LoadedConfig {
-                config,
-                warnings: Vec::new(),
-            }),
+            Ok(mut loaded) if problems.is_empty() => {
+                // The other warnings are about fields of the file, which the user has not written.
+                let is_about_gate = |it: &_| matches!(it, ConfigWarning::ForeignGate { .. });
+                loaded.warnings.retain(is_about_gate);
+                Ok(loaded)
+            }
             Ok(_) => Err(ConfigErrors(problems)),
             Err(ConfigErrors(found)) => {
                 problems.extend(found.into_iter().map(|problem| by_flag(&rows, problem)));

@@ -53,7 +53,7 @@ impl Gate {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[allow(missing_docs, reason = "the messages say it")]
 pub enum GateError {
-    /// There is no such gate.
+    /// A misspelling of one of our gates.
     #[error("there is no feature gate {name:?}: write one of {}", names())]
     Unknown { name: String },
     #[error("feature gate {} is always on: leave it out", gate.word())]
@@ -70,6 +70,41 @@ fn names() -> String {
     Gate::ALL.map(Gate::word).join(", ")
 }
 
+/// The largest edit distance at which a name counts as a misspelling of a gate.
+const MAX_TYPOS: usize = 3;
+
+/// Whether a name is neither one of our gates nor a near miss of one. Gardener passes the gates of newer
+/// etcd-druid versions through, so such a name must not stop the operator. A misspelling must: an
+/// ignored `UpgradeEtcdVersion=false` would be a rollback that silently does not happen.
+pub fn is_foreign(name: &str) -> bool {
+    let letters = |text: &str| {
+        text.to_lowercase()
+            .replace(|it: char| !it.is_alphanumeric(), "")
+    };
+    let name = letters(name);
+    Gate::ALL.into_iter().all(|gate| {
+        let ours = letters(gate.word());
+        let is_truncated = ours.contains(&name) && name.len() * 2 >= ours.len();
+        !is_truncated && edit_distance(&name, &ours) > MAX_TYPOS
+    })
+}
+
+/// The Levenshtein distance, in bytes.
+fn edit_distance(one: &str, other: &str) -> usize {
+    let mut row: Vec<usize> = (1..=other.len()).collect();
+    let mut distance = other.len();
+    for (done, letter) in one.bytes().enumerate() {
+        let mut diagonal = done;
+        distance = done + 1;
+        for (above, wanted) in row.iter_mut().zip(other.bytes()) {
+            let replaced = diagonal + usize::from(letter != wanted);
+            distance = replaced.min(distance + 1).min(*above + 1);
+            diagonal = std::mem::replace(above, distance);
+        }
+    }
+    distance
+}
+
 /// The feature gates as they are set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Gates {
@@ -77,15 +112,16 @@ pub struct Gates {
 }
 
 impl Gates {
-    /// From what is set. All that is wrong is told of.
+    /// Parses the configured gates, and ignores those for which [`is_foreign`] holds.
     ///
     /// # Errors
-    /// A gate is unknown, or is to be off and cannot be.
+    /// Every gate that is misspelled, or is locked and set to false.
     pub fn new(set: &BTreeMap<String, bool>) -> Result<Self, Vec<GateError>> {
         let mut gates = Self::default();
         let mut errors = Vec::new();
         for (name, on) in set {
             match Gate::ALL.into_iter().find(|gate| gate.word() == name) {
+                None if is_foreign(name) => {}
                 None => errors.push(GateError::Unknown { name: name.clone() }),
                 Some(Gate::UpgradeEtcdVersion) => gates.upgrade_etcd_version = Some(*on),
                 Some(Gate::UseEtcdWrapper) if *on => {}
@@ -243,7 +279,27 @@ mod tests {
             let errors = gates(text).unwrap_err();
             assert!(errors[0].starts_with(expected), "{errors:?}");
         }
-        assert_eq!(gates("a=true,b=true").unwrap_err().len(), 2);
+        let two = gates("UpgradeEtcd=true,UseEtcdWraper=true");
+        assert_eq!(two.unwrap_err().len(), 2);
         assert_eq!(gates("a,b").unwrap_err().len(), 2);
+    }
+
+    #[test]
+    fn a_near_miss_is_an_error_and_a_foreign_gate_is_ignored() {
+        for name in [
+            "upgrade-etcd-version",
+            "UpgradeEtcdVersions",
+            "UpgradeEctdVersion",
+            "UpdateEtcdVersion",
+            "UpgradeEtcd",
+            "EtcdWrapper",
+        ] {
+            assert!(gates(&format!("{name}=true")).is_err(), "{name}");
+        }
+        for name in ["QuorumAwareUpdatesWithOnDelete", "UseEtcdSteward", "Etcd"] {
+            assert_eq!(gates(&format!("{name}=true")), Ok(Gates::default()));
+        }
+        assert_eq!(edit_distance("kitten", "sitting"), 3);
+        assert_eq!((edit_distance("", "ab"), edit_distance("ab", "")), (2, 2));
     }
 }

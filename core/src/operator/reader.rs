@@ -75,8 +75,15 @@ pub enum FieldProblem {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[allow(missing_docs, reason = "the messages say it")]
 pub enum ConfigWarning {
-    #[error("{field} is no field of the operator's configuration and has no effect: remove it")]
+    #[error(
+        "{field} is no field of the operator's configuration and has no effect: check the spelling, unless \
+         it belongs to a newer etcd-druid"
+    )]
     Unknown { field: String },
+    #[error(
+        "feature gate {name:?} is unknown and has no effect; it may belong to a newer etcd-druid"
+    )]
+    ForeignGate { name: String },
     /// Known by another name; taken as that.
     #[error("{field} is not the name of the field: write {instead}")]
     Misspelled { field: String, instead: String },
@@ -104,6 +111,21 @@ impl Notes {
             field: field.into(),
             wrong: wrong.into(),
         });
+    }
+
+    /// Reads the fields of a section, and drops their problems if the section is disabled. etcd-druid
+    /// does not validate such a section, and Gardener writes zero values into it.
+    pub(super) fn validated_if<T>(
+        &mut self,
+        enabled: bool,
+        read: impl FnOnce(&mut Self) -> T,
+    ) -> T {
+        let before = self.problems.len();
+        let value = read(self);
+        if !enabled {
+            self.problems.truncate(before);
+        }
+        value
     }
 }
 

@@ -10,6 +10,8 @@ use druid_core::operator::DeprecatedFlags;
 /// Takes the place of etcd-druid: the same custom resources, configuration file, flags, image vector
 /// and lease. The custom resources have to be defined first: druid crds | kubectl apply --server-side
 /// -f -
+///
+/// The word `operator` may be omitted if a flag follows, as in Gardener's `druid --config=FILE`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
 With leaderElection.enabled, several may run: one works, the others stand by and are ready. Who leads \

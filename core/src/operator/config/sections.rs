@@ -8,7 +8,7 @@ use super::{
 };
 use crate::duration::GoDuration;
 use crate::operator::election::Terms;
-use crate::operator::gates::Gates;
+use crate::operator::gates::{Gates, is_foreign};
 use crate::operator::reader::{ConfigWarning, FieldProblem, Notes, Section};
 use crate::operator::rollout::Policy;
 use crate::operator::status::Thresholds;
@@ -29,7 +29,8 @@ pub(super) fn config(root: &mut Section, notes: &mut Notes) -> Config {
     let compaction = compaction(&mut controllers, notes);
     let mut copy = controllers.section("etcdCopyBackupsTask", notes);
     let copies = copy.flag("enabled", notes);
-    let copy_task_workers = copy.workers("concurrentSyncs", 3, notes);
+    let copy_task_workers =
+        notes.validated_if(copies, |notes| copy.workers("concurrentSyncs", 3, notes));
     copy.end(notes);
     let mut secret = controllers.section("secret", notes);
     let secret_workers = secret.workers("concurrentSyncs", 10, notes);
@@ -105,42 +106,45 @@ fn client(root: &mut Section, notes: &mut Notes) -> Client {
 fn election(root: &mut Section, notes: &mut Notes) -> Option<Election> {
     let mut section = root.section("leaderElection", notes);
     let enabled = section.flag("enabled", notes);
+    let read = notes.validated_if(enabled, |notes| election_fields(&mut section, notes));
+    section.end(notes);
+    enabled.then_some(read)
+}
+
+fn election_fields(section: &mut Section, notes: &mut Notes) -> Election {
     let terms = Terms {
         lease: section.duration("leaseDuration", seconds(15), notes),
         deadline: section.duration("renewDeadline", seconds(10), notes),
         retry: section.duration("retryPeriod", seconds(2), notes),
     };
-    if enabled {
-        let longer = [
-            (
-                "leaseDuration",
-                terms.lease,
-                "renewDeadline",
-                terms.deadline,
-            ),
-            ("renewDeadline", terms.deadline, "retryPeriod", terms.retry),
-        ];
-        for (field, length, other, than) in longer {
-            if length <= than {
-                let other = section.path(other);
-                let (found, than) = (
-                    GoDuration(length.unsigned_abs()),
-                    GoDuration(than.unsigned_abs()),
-                );
-                notes.wrong(
-                    section.path(field),
-                    FieldProblem::NotLonger { found, other, than },
-                );
-            }
+    let longer = [
+        (
+            "leaseDuration",
+            terms.lease,
+            "renewDeadline",
+            terms.deadline,
+        ),
+        ("renewDeadline", terms.deadline, "retryPeriod", terms.retry),
+    ];
+    for (field, length, other, than) in longer {
+        if length <= than {
+            let other = section.path(other);
+            let (found, than) = (
+                GoDuration(length.unsigned_abs()),
+                GoDuration(than.unsigned_abs()),
+            );
+            notes.wrong(
+                section.path(field),
+                FieldProblem::NotLonger { found, other, than },
+            );
         }
     }
     section.word("resourceLock", &[("leases", ())], (), notes);
     let lease = section.text("resourceName", notes);
-    section.end(notes);
-    enabled.then(|| Election {
+    Election {
         terms,
         lease: lease.unwrap_or_else(|| "druid-leader-election".to_owned()),
-    })
+    }
 }
 
 fn servers(root: &mut Section, notes: &mut Notes) -> (WebhookServer, Listen) {
@@ -212,6 +216,12 @@ fn rollout(root: &mut Section, notes: &mut Notes) -> Option<Policy> {
 fn compaction(controllers: &mut Section, notes: &mut Notes) -> Option<Compaction> {
     let mut section = controllers.section("compaction", notes);
     let enabled = section.flag("enabled", notes);
+    let read = notes.validated_if(enabled, |notes| compaction_fields(&mut section, notes));
+    section.end(notes);
+    enabled.then_some(read)
+}
+
+fn compaction_fields(section: &mut Section, notes: &mut Notes) -> Compaction {
     let mut events = |field, default| {
         let number = section.number(field, (1, i64::MAX), notes);
         number.unwrap_or(default)
@@ -220,15 +230,13 @@ fn compaction(controllers: &mut Section, notes: &mut Notes) -> Option<Compaction
         events("eventsThreshold", 1_000_000),
         events("triggerFullSnapshotThreshold", 3_000_000),
     );
-    let read = Compaction {
+    Compaction {
         workers: section.workers("concurrentSyncs", 3, notes),
         events,
         full_snapshot_events,
         deadline: section.duration("activeDeadlineDuration", seconds(3 * 3600), notes),
         metrics_wait: section.any_duration("metricsScrapeWaitDuration", seconds(0), notes),
-    };
-    section.end(notes);
-    enabled.then_some(read)
+    }
 }
 
 /// An empty list is another thing than none: there may be no Local stores then.
@@ -255,9 +263,13 @@ fn protection(root: &mut Section, notes: &mut Notes) -> Option<Protection> {
         section.path("serviceAccountInfo"),
         section.path("reconcilerServiceAccountFQDN"),
     ];
-    let by_parts = account_by_parts(&mut section, notes);
-    let by_name = account_by_name(&mut section, notes);
-    let exempt = section.texts("exemptServiceAccounts", notes);
+    let (by_parts, by_name, exempt) = notes.validated_if(enabled, |notes| {
+        (
+            account_by_parts(&mut section, notes),
+            account_by_name(&mut section, notes),
+            section.texts("exemptServiceAccounts", notes),
+        )
+    });
     let path = section.path("enabled");
     section.end(notes);
     webhooks.end(notes);
@@ -328,6 +340,9 @@ fn account_by_name(section: &mut Section, notes: &mut Notes) -> RawServiceAccoun
 
 fn gates(root: &mut Section, notes: &mut Notes) -> Gates {
     let set = root.switches("featureGates", notes);
+    let foreign = set.keys().filter(|name| is_foreign(name)).cloned();
+    let warnings = foreign.map(|name| ConfigWarning::ForeignGate { name });
+    notes.warnings.extend(warnings);
     Gates::new(&set).unwrap_or_else(|errors| {
         for error in errors {
             notes.wrong("featureGates", error);

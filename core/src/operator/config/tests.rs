@@ -280,11 +280,11 @@ fn what_cannot_be_is_refused_with_field_and_remedy() {
             "controllers.etcdOpsTask.requeueInterval: \"0s\" is no length of time above zero",
         ),
         (
-            json!({"controllers": {"compaction": {"metricsScrapeWaitDuration": 30}}}),
+            json!({"controllers": {"compaction": {"enabled": true, "metricsScrapeWaitDuration": 30}}}),
             "controllers.compaction.metricsScrapeWaitDuration: \"30\" is no length",
         ),
         (
-            json!({"controllers": {"compaction": {"eventsThreshold": 0}}}),
+            json!({"controllers": {"compaction": {"enabled": true, "eventsThreshold": 0}}}),
             "controllers.compaction.eventsThreshold: 0 cannot be: write a number from 1",
         ),
         (
@@ -325,8 +325,8 @@ fn what_cannot_be_is_refused_with_field_and_remedy() {
             "logging.logFormat: \"xml\" is not known",
         ),
         (
-            json!({"featureGates": {"Nonsense": true}}),
-            "featureGates: there is no feature gate \"Nonsense\": write one of UseEtcdWrapper, \
+            json!({"featureGates": {"UpgradeEtcdVersoin": true}}),
+            "featureGates: there is no feature gate \"UpgradeEtcdVersoin\": write one of UseEtcdWrapper, \
              UpgradeEtcdVersion",
         ),
         (
@@ -338,7 +338,10 @@ fn what_cannot_be_is_refused_with_field_and_remedy() {
             "featureGates.UpgradeEtcdVersion: \"maybe\" is not true or false",
         ),
         (
-            json!({"webhooks": {"etcdComponentProtection": {"exemptServiceAccounts": [1]}}}),
+            json!({"webhooks": {"etcdComponentProtection": {
+                "enabled": true, "serviceAccountInfo": {"name": "a", "namespace": "b"},
+                "exemptServiceAccounts": [1],
+            }}}),
             "webhooks.etcdComponentProtection.exemptServiceAccounts: a list is not a list of texts",
         ),
     ] {
@@ -424,7 +427,15 @@ fn what_is_hardly_meant_is_told_of() {
         (
             json!({"controllers": {"etcd": {"concurrentsyncs": 3}}}),
             "controllers.etcd.concurrentsyncs is no field of the operator's configuration and has no \
-             effect: remove it",
+             effect: check the spelling",
+        ),
+        (
+            json!({"controllers": {"ondelete": {"concurrentSyncs": 3}}}),
+            "controllers.ondelete is no field",
+        ),
+        (
+            json!({"featureGates": {"QuorumAwareUpdatesWithOnDelete": true}}),
+            "feature gate \"QuorumAwareUpdatesWithOnDelete\" is unknown and has no effect",
         ),
         (json!({"whatever": {"a": 1}}), "whatever is no field"),
         (
@@ -472,17 +483,23 @@ fn no_directory_for_local_stores_is_another_thing_than_any() {
 }
 
 #[test]
-fn what_is_switched_off_is_still_checked() {
-    let config = read(json!({"controllers": {
-        "compaction": {"enabled": false, "eventsThreshold": 5},
-        "etcdCopyBackupsTask": {"enabled": false, "concurrentSyncs": 5},
-    }}));
-    assert_eq!((config.compaction, config.copy_task_workers), (None, None));
-    let wrong = json!({"controllers": {"compaction": {"concurrentSyncs": 0}}});
-    assert_eq!(problems(wrong).len(), 1);
-    // The defaults of an election that is not held need not agree with what is said.
-    assert_eq!(
-        read(json!({"leaderElection": {"leaseDuration": "5s"}})).election,
-        None
-    );
+fn a_disabled_section_is_not_validated() {
+    let sections = |enabled: Value| {
+        json!({
+            "controllers": {
+                "compaction": {
+                    "enabled": enabled, "triggerFullSnapshotThreshold": 0, "activeDeadlineDuration": "0s",
+                },
+                "etcdCopyBackupsTask": {"enabled": enabled, "concurrentSyncs": 0},
+            },
+            "leaderElection": {"enabled": enabled, "leaseDuration": "5s", "retryPeriod": "0s"},
+            "webhooks": {"etcdComponentProtection": {
+                "enabled": enabled, "serviceAccountInfo": {"name": "", "namespace": ""},
+            }},
+        })
+    };
+    assert_eq!(read(sections(json!(false))), read(json!({})));
+    assert_eq!(problems(sections(json!(true))).len(), 7);
+    // An invalid `enabled` does not disable its own validation.
+    assert_eq!(problems(sections(json!("maybe"))).len(), 4);
 }

@@ -129,3 +129,14 @@ fn what_is_wrong_is_told_of_the_flag() {
     };
     assert_eq!(problems(&both).len(), 2);
 }
+
+#[test]
+fn a_foreign_feature_gate_is_a_warning() {
+    let flags = DeprecatedFlags {
+        feature_gates: Some("QuorumAwareUpdatesWithOnDelete=true".to_owned()),
+        ..DeprecatedFlags::default()
+    };
+    let name = "QuorumAwareUpdatesWithOnDelete".to_owned();
+    let warnings = flags.config().unwrap().warnings;
+    assert_eq!(warnings, [ConfigWarning::ForeignGate { name }]);
+}
