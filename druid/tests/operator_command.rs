@@ -269,7 +269,7 @@ fn outside_of_a_pod_it_asks_for_a_kubeconfig() {
 }
 
 #[test]
-fn definitions_that_are_missing_or_not_ours_are_named_with_the_remedy() {
+fn missing_crds_end_the_operator_and_crds_without_our_fields_are_logged() {
     let cluster = Cluster::start();
     let ends_with = |part: &str| {
         let mut operator = Operator::start(&cluster.kubeconfig(), "default", "alone");
@@ -291,7 +291,11 @@ fn definitions_that_are_missing_or_not_ours_are_named_with_the_remedy() {
         }
     }
     cluster.apply(&definitions);
-    ends_with("has no field status.upgrade");
+    let operator = Operator::start(&cluster.kubeconfig(), "default", "alone");
+    operator.is("ok: leads");
+    let log = operator.log();
+    let lines = log.iter().filter(|it| it["fields"] == "status.upgrade");
+    assert_eq!(lines.count(), 1, "{log:#?}");
 }
 
 #[test]

@@ -19,14 +19,11 @@ pub enum DefinitionProblem {
     /// It does not have our version.
     #[error("custom resource {name} is not served as {VERSION}: {REMEDY}")]
     NotServed { name: &'static str },
-    /// The API server would drop what is written into a field.
+    /// The operator may not read the CRD, so it cannot tell a missing CRD from one that is being established.
     #[error(
-        "custom resource {name} has no field {field}, so the API server would drop it: {REMEDY}"
+        "API discovery does not list {name} as {VERSION}; if its CRD is not installed: {REMEDY}"
     )]
-    NoField {
-        name: &'static str,
-        field: &'static str,
-    },
+    NotDiscovered { name: &'static str },
     /// It was applied a moment ago.
     #[error("custom resource {name} is not served yet")]
     NotYet { name: &'static str },
@@ -36,8 +33,8 @@ impl DefinitionProblem {
     /// Whether it passes by itself.
     pub fn passes(self) -> bool {
         match self {
-            Self::NotYet { .. } => true,
-            Self::Missing { .. } | Self::NotServed { .. } | Self::NoField { .. } => false,
+            Self::NotYet { .. } | Self::NotDiscovered { .. } => true,
+            Self::Missing { .. } | Self::NotServed { .. } => false,
         }
     }
 }
@@ -58,7 +55,7 @@ pub const NEEDED: [RequiredDefinition; 2] = [
     RequiredDefinition {
         name: "etcds.druid.gardener.cloud",
         kind: Kind::Etcd,
-        fields: &["spec.upgrade", "status.upgrade"],
+        fields: &["spec.upgrade", "status.upgrade", "status.observedSpec"],
     },
     RequiredDefinition {
         name: "etcdopstasks.druid.gardener.cloud",
@@ -75,11 +72,24 @@ pub const NEEDED_FOR_COPIES: RequiredDefinition = RequiredDefinition {
 };
 
 impl RequiredDefinition {
-    /// Judges the definition as the API server has it; `None`: it has none.
+    /// Checks that API discovery lists the resource, given the plural names of our group and version.
     ///
     /// # Errors
-    /// What is wrong with it.
-    pub fn check(&self, stored: Option<&Value>) -> Result<(), DefinitionProblem> {
+    /// The resource is not listed.
+    pub fn check_discovered(&self, plurals: &[String]) -> Result<(), DefinitionProblem> {
+        let name = self.name;
+        let is_ours = |plural: &String| name.split('.').next() == Some(plural);
+        let is_listed = plurals.iter().any(is_ours);
+        is_listed
+            .then_some(())
+            .ok_or(DefinitionProblem::NotDiscovered { name })
+    }
+
+    /// Checks the stored CRD (`None`: there is none), and returns those of our fields that it prunes.
+    ///
+    /// # Errors
+    /// The resource is not served.
+    pub fn check(&self, stored: Option<&Value>) -> Result<Vec<&'static str>, DefinitionProblem> {
         let name = self.name;
         let stored = stored.ok_or(DefinitionProblem::Missing { name })?;
         let versions = stored["spec"]["versions"].as_array();
@@ -89,19 +99,15 @@ impl RequiredDefinition {
             .find(|it| it["name"] == VERSION && it["served"] == true)
             .ok_or(DefinitionProblem::NotServed { name })?;
         let schema = &ours["schema"]["openAPIV3Schema"];
-        for field in self.fields {
+        let is_pruned = |field: &&str| {
             let mut steps = field.split('.');
-            if steps
-                .try_fold(schema, |at, step| at["properties"].get(step))
-                .is_none()
-            {
-                return Err(DefinitionProblem::NoField { name, field });
-            }
-        }
+            let found = steps.try_fold(schema, |at, step| at["properties"].get(step));
+            found.is_none()
+        };
         let conditions = stored["status"]["conditions"].as_array();
         let established = |it: &Value| it["type"] == "Established" && it["status"] == "True";
         if conditions.into_iter().flatten().any(established) {
-            Ok(())
+            Ok(self.fields.iter().copied().filter(is_pruned).collect())
         } else {
             Err(DefinitionProblem::NotYet { name })
         }
@@ -125,7 +131,7 @@ mod tests {
         for needed in NEEDED.into_iter().chain([NEEDED_FOR_COPIES]) {
             let stored = stored(needed.kind);
             assert_eq!(stored["metadata"]["name"], needed.name);
-            assert_eq!(needed.check(Some(&stored)), Ok(()));
+            assert_eq!(needed.check(Some(&stored)), Ok(Vec::new()));
         }
     }
 
@@ -144,8 +150,11 @@ mod tests {
         let status = "/spec/versions/0/schema/openAPIV3Schema/properties/status/properties";
         let fields = foreign.pointer_mut(status).and_then(Value::as_object_mut);
         fields.unwrap().remove("upgrade");
-        let (pruned, _) = problems_of(etcds, Some(&foreign));
-        assert!(pruned.contains("no field status.upgrade") && pruned.contains(remedy));
+        assert_eq!(etcds.check(Some(&foreign)), Ok(vec!["status.upgrade"]));
+
+        let discovered = ["etcds".to_owned(), "etcdopstasks/status".to_owned()];
+        assert_eq!(etcds.check_discovered(&discovered), Ok(()));
+        assert!(tasks.check_discovered(&discovered).unwrap_err().passes());
 
         let mut other = stored(Kind::Etcd);
         other["spec"]["versions"][0]["served"] = json!(false);

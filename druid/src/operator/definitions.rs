@@ -1,29 +1,24 @@
 //! Whether the custom resources are defined as the operator needs them. What is decided is in
 //! [`druid_core::operator::definitions`].
 
-use std::time::Duration;
-
+use druid_core::api::Etcd;
 use druid_core::backoff::Backoff;
 use druid_core::operator::definitions::{DefinitionProblem, NEEDED, NEEDED_FOR_COPIES};
 use kube::api::{Api, ApiResource, DynamicObject};
 use kube::core::GroupVersionKind;
-use kube::{Client, Error};
+use kube::{Client, Resource as _};
 use thiserror::Error;
 
-const ANSWER: Duration = Duration::from_secs(10);
+use super::request::{ApiError, within};
+
 const BACKOFF: Backoff = Backoff::from_millis(200, 5_000);
 
 #[derive(Debug, Error)]
 enum DefinitionsNotReady {
     #[error(transparent)]
     SpecError(#[from] DefinitionProblem),
-    #[error("the API server does not tell how custom resource {name} is defined: {source}")]
-    Api { name: &'static str, source: Error },
-    #[error(
-        "the API server does not tell how custom resource {name} is defined within {} s",
-        ANSWER.as_secs()
-    )]
-    Late { name: &'static str },
+    #[error(transparent)]
+    Api(#[from] ApiError),
 }
 
 /// Until they are, or it is certain that they will not be by themselves. An API server that is away
@@ -47,13 +42,36 @@ async fn check(client: &Client, copies: bool) -> Result<(), DefinitionsNotReady>
     let kind = GroupVersionKind::gvk("apiextensions.k8s.io", "v1", "CustomResourceDefinition");
     let api = Api::<DynamicObject>::all_with(client.clone(), &ApiResource::from_gvk(&kind));
     let copies = copies.then_some(NEEDED_FOR_COPIES);
+    let (mut pruned, mut is_forbidden) = (Vec::new(), false);
     for needed in NEEDED.into_iter().chain(copies) {
-        let name = needed.name;
-        let stored = match tokio::time::timeout(ANSWER, api.get_opt(name)).await {
-            Ok(answer) => answer.map_err(|source| DefinitionsNotReady::Api { name, source })?,
-            Err(_) => return Err(DefinitionsNotReady::Late { name }),
-        };
-        needed.check(stored.as_ref().map(|it| &it.data))?;
+        match within("get a CRD", api.get_opt(needed.name)).await {
+            Err(error) if error.status() == Some(403) => {
+                is_forbidden = true;
+                needed.check_discovered(&discover(client).await?)?;
+            }
+            stored => pruned.extend(needed.check(stored?.as_ref().map(|it| &it.data))?),
+        }
+    }
+    if !pruned.is_empty() {
+        tracing::info!(
+            fields = pruned.join(", "),
+            "the installed CRDs prune druid's own fields; to use them, apply the output of `druid crds`"
+        );
+    } else if is_forbidden {
+        tracing::info!(
+            "the operator may not read CRDs; the kinds are served, but etcd-druid's CRDs would prune \
+             druid's own fields, such as spec.upgrade"
+        );
     }
     Ok(())
+}
+
+/// The plural names that our API group serves. Discovery needs no RBAC permission.
+async fn discover(client: &Client) -> Result<Vec<String>, ApiError> {
+    let version = Etcd::api_version(&());
+    match within("API discovery", client.list_api_group_resources(&version)).await {
+        Ok(list) => Ok(list.resources.into_iter().map(|it| it.name).collect()),
+        Err(error) if error.status() == Some(404) => Ok(Vec::new()),
+        Err(error) => Err(error),
+    }
 }

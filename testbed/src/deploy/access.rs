@@ -87,8 +87,9 @@ fn rights() -> Rights {
         // Those that an Etcd refers to get a finalizer; nothing else in them is written.
         (("", "secrets"), &["get", "list", "patch", "watch"]),
         (("discovery.k8s.io", "endpointslices"), &READ),
-        // Those about claims are read.
+        // The operator writes its own Events, and reads those about PVCs.
         (("", "events"), &["create", "list", "patch"]),
+        // Earlier versions write their Events here; without it, a rollback of the image would lose them.
         (("events.k8s.io", "events"), &["create", "patch"]),
     ];
     all.into_iter()
