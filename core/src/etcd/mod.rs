@@ -4,6 +4,7 @@
 //! `core/upgrade/src/etcd/`.
 
 pub mod bolt;
+pub mod call;
 pub mod data_dir;
 pub mod mvcc;
 mod revision;

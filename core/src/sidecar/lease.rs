@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
+use super::relay;
 use crate::etcd::Revision;
 use crate::etcd::member::MemberId;
 use crate::lines::excerpt;
@@ -115,11 +116,12 @@ pub fn heartbeat(beat: &Heartbeat, now: Timestamp) -> Value {
     let role = if beat.leads { "Leader" } else { "Member" };
     let tls =
         !beat.peer_urls.is_empty() && beat.peer_urls.iter().all(|url| url.starts_with("https://"));
+    let renewed = micro_time(now);
     json!({
-        "metadata": {"annotations": {TLS_ENABLED: tls.to_string(), START: null}},
+        "metadata": {"annotations": {TLS_ENABLED: tls.to_string(), START: null, relay::PREFIX: renewed}},
         "spec": {
             "holderIdentity": format!("{}:{:x}:{role}", beat.member, beat.cluster),
-            "renewTime": micro_time(now),
+            "renewTime": renewed,
         },
     })
 }
@@ -203,6 +205,7 @@ mod tests {
             "metadata": {"annotations": {
                 "member.etcd.gardener.cloud/tls-enabled": "true",
                 "druid.gardener.cloud/start": null,
+                "druid.gardener.cloud/relay": "2026-11-24T06:07:08.123456Z",
             }},
             "spec": {
                 "holderIdentity": "8e9e05c52164694d:cdf818194e3a8c32:Leader",

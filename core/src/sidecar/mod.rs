@@ -6,7 +6,8 @@
 //! [`config`] (what is it started with), [`membership`] (what a member list says of this member),
 //! [`history`] (whether the other members ever ran), [`caller`] (who may have something changed),
 //! [`marker`] (was it stopped in good order), [`lease`], [`recovery`] (what it is told when
-//! quorum is lost), [`snapshot`] (how an object is told over HTTP), [`member`] (how a member is), [`metrics`].
+//! quorum is lost), [`relay`] (calls through the Lease),
+//! [`snapshot`] (how an object is told over HTTP), [`member`] (how a member is), [`metrics`].
 
 pub mod argv;
 pub mod caller;

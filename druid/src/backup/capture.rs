@@ -261,6 +261,7 @@ impl Work {
             | Kind::Unauthenticated(_)
             | Kind::PermissionDenied(_)
             | Kind::BadAnswer(_)
+            | Kind::NotRelayed(_)
             | Kind::Other { .. } => WatchEnd::Failed(error.to_string()),
         };
         self.send_event(CaptureEvent::Ended(end)).await;

@@ -4,6 +4,7 @@ use std::error::Error as StdError;
 use std::io;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tonic::{Code, Status};
 
@@ -26,7 +27,8 @@ pub(crate) struct Error {
 }
 
 /// What went wrong.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub(crate) enum Kind {
     /// No answer in time; connecting counts.
     #[error("no answer within {0:?}")]
@@ -71,8 +73,32 @@ pub(crate) enum Kind {
     /// It answered, and not in the way that it should.
     #[error("unexpected answer: {0}")]
     BadAnswer(String),
+    /// The call did not pass through the relay, or its reply did not. This is no evidence about the member.
+    #[error("{0}")]
+    NotRelayed(String),
     #[error("{code:?}: {message}")]
-    Other { code: Code, message: String },
+    Other {
+        #[serde(with = "grpc_code")]
+        code: Code,
+        message: String,
+    },
+}
+
+mod grpc_code {
+    use serde::{Deserialize as _, Deserializer, Serializer};
+    use tonic::Code;
+
+    #[expect(
+        clippy::trivially_copy_pass_by_ref,
+        reason = "serde requires this signature"
+    )]
+    pub(super) fn serialize<S: Serializer>(code: &Code, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_i32((*code).into())
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Code, D::Error> {
+        i32::deserialize(from).map(Code::from)
+    }
 }
 
 impl Error {
@@ -84,6 +110,7 @@ impl Error {
             | Kind::RequestTimedOut(_)
             | Kind::LeaderChanged
             | Kind::BadAnswer(_)
+            | Kind::NotRelayed(_)
             // Some of those that are refused at the quota are applied.
             | Kind::NoSpace => true,
             Kind::Other { code, .. } => {
@@ -114,6 +141,7 @@ impl Error {
             | Kind::RequestTimedOut(_)
             | Kind::LeaderChanged
             | Kind::NoLeader
+            | Kind::NotRelayed(_)
             | Kind::FutureRevision => true,
             Kind::Other { code, .. } => {
                 matches!(

@@ -5,7 +5,7 @@ use std::time::Duration;
 use druid_core::etcd::version::{Minor, Version};
 use http::StatusCode;
 use hyper::body::Bytes;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::error::{Error, Kind, of_transport};
 use super::{Endpoint, TlsConfig};
@@ -186,7 +186,7 @@ fn quota_of(metrics: &[u8]) -> Option<u64> {
 }
 
 /// How many compactions of its database a member has ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Compactions {
     /// So many, since it started.
     ended: u64,

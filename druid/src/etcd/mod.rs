@@ -2,7 +2,8 @@
 //! behind the caller's back, each call has a deadline that includes connecting, and each failure
 //! says which call, which member, and whether a write may have gone in.
 //!
-//! Beside it: [`observe`] asks a whole cluster, [`data_dir`] is what a member keeps on disk, [`shim`] starts
+//! Beside it: [`transport`] is the route-independent interface,
+//! [`observe`] asks a whole cluster, [`data_dir`] is what a member keeps on disk, [`shim`] starts
 //! an etcd that ends with its parent.
 
 pub(crate) mod data_dir;
@@ -15,6 +16,7 @@ pub(crate) mod members;
 pub(crate) mod observe;
 pub(crate) mod shim;
 mod tls;
+pub(crate) mod transport;
 mod types;
 mod watch;
 

@@ -5,20 +5,19 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::time::Duration;
 
+use druid_core::etcd::call::Call;
 use druid_core::etcd::cluster::{
-    Alarm, Answer, Answered, ClusterState, DeepReads, Hashes, Listed, PreflightReads, Status,
-    Switch,
+    Answer, Answered, ClusterState, DeepReads, Hashes, Listed, PreflightReads, Switch,
 };
 use druid_core::etcd::hashkv::{self, Hash, MAX_ROUNDS, Round, RoundResult};
 use druid_core::etcd::member::MemberName;
-use druid_core::etcd::version::{Minor, Version};
+use druid_core::etcd::version::Minor;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::etcd::{Client, Error, Kind, Member};
-
-/// The key that probe writes go to. It is no key of Kubernetes.
-pub(crate) const PROBE_KEY: &str = "druid.gardener.cloud/probe";
+pub(crate) use crate::etcd::transport::PROBE_KEY;
+use crate::etcd::transport::{Membership, Probe, Transport, call, status};
+use crate::etcd::{Client, Error, HashKv, Kind, Member};
 
 /// How far apart the two readings of the raft term are.
 const TERMS_APART: Duration = Duration::from_secs(1);
@@ -26,15 +25,11 @@ const TERMS_APART: Duration = Duration::from_secs(1);
 /// The pause before `HashKV` is asked again at a newer revision.
 const BETWEEN_ROUNDS: Duration = Duration::from_millis(300);
 
-/// How often a member that has not reached a revision yet is asked again.
-const CATCH_UP: Duration = Duration::from_millis(20);
 /// So many bytes a second a member reads of its database at the least.
 const SLOWEST: u64 = 32 << 20;
-/// In less time nobody answers.
-const SHORTEST: Duration = Duration::from_millis(50);
 
 /// Who is asked, and as whom.
-pub(crate) type Members = [(MemberName, Client)];
+pub(crate) type Members<T = Client> = [(MemberName, T)];
 
 /// What the members answer, and the member list with its addresses.
 #[derive(Clone, Debug)]
@@ -45,17 +40,36 @@ pub(crate) struct Survey {
     pub(crate) listed: Vec<Member>,
 }
 
+#[cfg(feature = "full")]
+impl Survey {
+    /// Adds why members were also silent in a survey over another route.
+    pub(crate) fn add_reasons(&mut self, other: &Self) {
+        for (name, answer) in &mut self.etcd.members {
+            if let (Answer::Silent(why), Some(Answer::Silent(more))) =
+                (answer, other.etcd.members.get(name))
+                && why != more
+            {
+                *why = format!("{why}; {more}");
+            }
+        }
+    }
+}
+
 /// What the members answer. Takes at most three deadlines, whoever hangs.
-pub(crate) async fn etcd(members: &Members, deadline: Duration) -> ClusterState {
+pub(crate) async fn etcd(members: &Members<impl Transport>, deadline: Duration) -> ClusterState {
     survey(members, deadline).await.etcd
 }
 
 /// As [`etcd`], with addresses.
-pub(crate) async fn survey(members: &Members, deadline: Duration) -> Survey {
-    let answers = each(members, |client| status(client, deadline)).await;
+pub(crate) async fn survey(members: &Members<impl Transport>, deadline: Duration) -> Survey {
+    let answers = each(
+        members,
+        |client| async move { status(&client, deadline).await },
+    )
+    .await;
     let mut why = "no member answers".to_owned();
     for client in healthy(members, &answers).into_iter().take(2) {
-        match cluster_wide(&client, deadline).await {
+        match call::<Membership>(&client, Call::Membership, deadline).await {
             Ok((listed, alarms)) => {
                 let membership = listed.iter().map(line).collect();
                 return Survey {
@@ -80,10 +94,34 @@ pub(crate) async fn survey(members: &Members, deadline: Duration) -> Survey {
     }
 }
 
+/// Separates raft lag from the skew of a slow transport. Statuses that were read at different moments differ by the
+/// writes in between, so under load the member that answered first always appears to lag. Each such member is
+/// queried once more, and lags only if it still has not applied what was committed during the survey.
+#[cfg(feature = "full")]
+pub(crate) async fn confirm_lag(
+    members: &Members<impl Transport>,
+    seen: &mut ClusterState,
+    deadline: Duration,
+) {
+    let lags = |name: &MemberName| seen.lag(seen.members.get(name)?.status()?);
+    let suspects = members.iter().filter(|(name, _)| lags(name).is_some());
+    let suspects: Vec<_> = suspects.cloned().collect();
+    let committed = seen.committed();
+    let query = |client| async move { status(&client, deadline).await };
+    for (name, again) in each(&suspects, query).await {
+        if let (Some(Answer::Status(first)), Some(again)) =
+            (seen.members.get_mut(&name), again.status())
+        {
+            first.raft_applied_index = again.raft_applied_index.min(committed);
+            first.raft_index = first.raft_index.max(first.raft_applied_index);
+        }
+    }
+}
+
 /// What a preflight reads on demand. It takes a second and, where a member hangs, two deadlines.
 /// Writes nothing unless `probe_writes` is set.
 pub(crate) async fn deep(
-    members: &Members,
+    members: &Members<impl Transport>,
     seen: &Survey,
     deadline: Duration,
     probe_writes: bool,
@@ -91,7 +129,7 @@ pub(crate) async fn deep(
     let first = healthy(members, &seen.etcd.members).into_iter().next();
     let auth = async {
         match &first {
-            Some(client) => known(client.auth_probe(deadline).await),
+            Some(client) => known(call(client, Call::Auth, deadline).await),
             None => Answered::Unknown("no member answers".to_owned()),
         }
     };
@@ -122,7 +160,11 @@ pub(crate) async fn deep(
 
 /// Whether a member that was just restarted takes writes and holds what the others hold. Writes
 /// [`PROBE_KEY`].
-pub(crate) async fn member(name: &MemberName, members: &Members, deadline: Duration) -> DeepReads {
+pub(crate) async fn member(
+    name: &MemberName,
+    members: &Members<impl Transport>,
+    deadline: Duration,
+) -> DeepReads {
     let seen = etcd(members, deadline).await;
     let client = members.iter().find(|(member, _)| member == name);
     let write = match client {
@@ -138,11 +180,11 @@ pub(crate) async fn member(name: &MemberName, members: &Members, deadline: Durat
 
 /// How many raft snapshots each member has saved since it started.
 pub(crate) async fn raft_snapshots(
-    members: &Members,
+    members: &Members<impl Transport>,
     deadline: Duration,
 ) -> BTreeMap<MemberName, Answered<u64>> {
-    let ask = |client: Client| async move {
-        match client.http().raft_snapshots(deadline).await {
+    let ask = |client| async move {
+        match call::<Option<u64>>(&client, Call::RaftSnapshots, deadline).await {
             Ok(Some(count)) => Answered::Known(count),
             Ok(None) => Answered::Unknown("the metric is not there".to_owned()),
             Err(error) => Answered::Unknown(error.to_string()),
@@ -152,7 +194,11 @@ pub(crate) async fn raft_snapshots(
 }
 
 /// Compares `HashKV` over all voters.
-pub(crate) async fn hashes(members: &Members, seen: &ClusterState, deadline: Duration) -> Hashes {
+pub(crate) async fn hashes(
+    members: &Members<impl Transport>,
+    seen: &ClusterState,
+    deadline: Duration,
+) -> Hashes {
     let voter = |name: &MemberName| {
         let status = seen.members.get(name).and_then(Answer::status);
         status.is_some_and(|status| !status.learner)
@@ -197,14 +243,20 @@ fn reading(seen: &ClusterState) -> Duration {
 
 /// One round, and whether another would end the same way.
 async fn round(
-    first: &Client,
-    voters: &Members,
+    first: &impl Transport,
+    voters: &Members<impl Transport>,
     deadline: Duration,
     reading: Duration,
 ) -> Result<(Round, bool), Error> {
-    let (_, revision) = first.get(PROBE_KEY.as_bytes(), true, deadline).await?;
+    let Probe { revision, .. } = call(first, Call::ReadProbe, deadline).await?;
     let deadline = deadline + reading;
-    let hash = |client: Client| async move { hash_at(&client, revision, deadline).await };
+    let hash = |client| async move {
+        let found: HashKv = call(&client, Call::Hash(revision), deadline).await?;
+        Ok::<_, Error>(Hash {
+            hash: found.hash,
+            compact_revision: found.compact_revision,
+        })
+    };
     let hashes = each(voters, hash).await;
     let passing = |kind: &Kind| matches!(kind, Kind::Compacted(_) | Kind::FutureRevision);
     let hopeless = hashes
@@ -217,97 +269,9 @@ async fn round(
     Ok((Round { revision, answers }, hopeless))
 }
 
-/// A member's hash at a revision that it may yet have to reach.
-async fn hash_at(client: &Client, revision: i64, deadline: Duration) -> Result<Hash, Error> {
-    let started = tokio::time::Instant::now();
-    let mut left = deadline;
-    loop {
-        match client.hash_kv(revision, left).await {
-            Ok(found) => {
-                return Ok(Hash {
-                    hash: found.hash,
-                    compact_revision: found.compact_revision,
-                });
-            }
-            Err(error) => {
-                left = deadline.saturating_sub(started.elapsed() + CATCH_UP);
-                if error.kind != Kind::FutureRevision || left < SHORTEST {
-                    return Err(error);
-                }
-                sleep(CATCH_UP).await;
-            }
-        }
-    }
-}
-
-async fn status(client: Client, deadline: Duration) -> Answer {
-    let (status, versions, ready, quota) = tokio::join!(
-        client.status(deadline),
-        client.http().version(deadline),
-        client.http().readyz(deadline),
-        client.quota(deadline),
-    );
-    let (status, versions) = match (status, versions) {
-        (Ok(status), Ok(versions)) => (status, versions),
-        (Ok(_), Err(error)) => return Answer::Silent(format!("{error}{}", http_hint(&error))),
-        (Err(error), _) => return Answer::Silent(error.to_string()),
-    };
-    let version: Version = match status.version.parse() {
-        Ok(version) => version,
-        Err(error) => return Answer::Silent(error.to_string()),
-    };
-    Answer::Status(Status {
-        id: status.id,
-        version,
-        cluster_version: versions.cluster,
-        leader: status.leader,
-        term: status.term,
-        raft_index: status.raft_index,
-        raft_applied_index: status.raft_applied_index,
-        revision: status.revision,
-        db_size: status.db_size,
-        db_size_in_use: status.db_size_in_use,
-        quota: quota.unwrap_or_default(),
-        storage_version: status.storage_version,
-        downgrade: status.downgrade,
-        learner: status.learner,
-        ready: ready.unwrap_or_else(|error| Err(error.to_string())),
-        errors: status.errors,
-    })
-}
-
-/// What to do about a member that speaks gRPC, and no HTTP on the same address.
-fn http_hint(error: &Error) -> &'static str {
-    let answered = matches!(
-        error.kind,
-        Kind::Unavailable(_) | Kind::BadAnswer(_) | Kind::Other { .. }
-    );
-    if answered {
-        "; if it has listen-client-http-urls, name them with --http-endpoints"
-    } else {
-        ""
-    }
-}
-
-/// The member list and the alarms of one member, both after a linearizable read on it.
-async fn cluster_wide(
-    client: &Client,
-    deadline: Duration,
-) -> Result<(Vec<Member>, Vec<Alarm>), Error> {
-    let both = async {
-        let listed = client.member_list(deadline).await?;
-        let alarms = client.alarms(deadline).await?;
-        Ok((listed, alarms))
-    };
-    match tokio::time::timeout(deadline, both).await {
-        Ok(answers) => answers,
-        Err(_) => Err(client.error("MemberList", Kind::DeadlineExceeded(deadline))),
-    }
-}
-
-async fn probe(
-    through: &Client,
-    members: &Members,
+async fn probe<T: Transport>(
+    through: &T,
+    members: &Members<T>,
     seen: &ClusterState,
     deadline: Duration,
 ) -> Answered<()> {
@@ -315,14 +279,13 @@ async fn probe(
         .into_iter()
         .find(|other| other.endpoint() != through.endpoint())
         .unwrap_or_else(|| through.clone());
-    let pair = (PROBE_KEY.as_bytes().to_vec(), b"probe".to_vec());
     let outcome = async {
-        let written = through.txn_put(&[pair], deadline).await?;
-        let (kv, _) = reader.get(PROBE_KEY.as_bytes(), true, deadline).await?;
-        Ok::<_, Error>((written, kv))
+        let written: i64 = call(through, Call::WriteProbe, deadline).await?;
+        let read: Probe = call(&reader, Call::ReadProbe, deadline).await?;
+        Ok::<_, Error>((written, read.written))
     };
     match outcome.await {
-        Ok((written, Some(kv))) if kv.mod_revision >= written => Answered::Known(()),
+        Ok((written, Some(read))) if read >= written => Answered::Known(()),
         Ok((written, _)) => Answered::Unknown(format!(
             "the write at revision {written} through {} could not be read through {}",
             through.endpoint(),
@@ -334,7 +297,7 @@ async fn probe(
 
 /// Whether etcd's own downgrade is under way, of every member of 3.5 or later that answers.
 async fn downgrade_jobs(
-    members: &Members,
+    members: &Members<impl Transport>,
     seen: &ClusterState,
     deadline: Duration,
 ) -> BTreeMap<MemberName, Answered<Switch>> {
@@ -354,7 +317,7 @@ async fn downgrade_jobs(
         jobs.spawn(async move {
             let job = match agreed {
                 _ if tells => Answered::Known(job),
-                Some(agreed) => known(client.downgrade_job(agreed, deadline).await),
+                Some(agreed) => known(call(&client, Call::DowngradeJob(agreed), deadline).await),
                 None => Answered::Unknown("the cluster has no version yet".to_owned()),
             };
             (name, job)
@@ -364,29 +327,32 @@ async fn downgrade_jobs(
 }
 
 /// The highest raft term as it was seen, and again a second later.
-async fn terms(members: &Members, seen: &ClusterState, deadline: Duration) -> (u64, u64) {
+async fn terms(
+    members: &Members<impl Transport>,
+    seen: &ClusterState,
+    deadline: Duration,
+) -> (u64, u64) {
     sleep(TERMS_APART).await;
     let answered: Vec<_> = members
         .iter()
         .filter(|(name, _)| seen.members.get(name).and_then(Answer::status).is_some())
         .cloned()
         .collect();
-    let again = each(
-        &answered,
-        |client| async move { client.status(deadline).await },
-    )
+    let again = each(&answered, |client| async move {
+        status(&client, deadline).await
+    })
     .await;
     let before = seen.answers().map(|(_, status)| status.term).max();
     let after = again
-        .into_values()
-        .flatten()
+        .values()
+        .filter_map(Answer::status)
         .map(|status| status.term)
         .max();
     (before.unwrap_or_default(), after.unwrap_or_default())
 }
 
 /// The members that answered, those first that are ready and vote.
-fn healthy(members: &Members, answers: &BTreeMap<MemberName, Answer>) -> Vec<Client> {
+fn healthy<T: Transport>(members: &Members<T>, answers: &BTreeMap<MemberName, Answer>) -> Vec<T> {
     let mut found: Vec<_> = members
         .iter()
         .filter_map(|(name, client)| {
@@ -399,7 +365,10 @@ fn healthy(members: &Members, answers: &BTreeMap<MemberName, Answer>) -> Vec<Cli
 }
 
 /// Asks all members at the same time.
-async fn each<T, F>(members: &Members, ask: impl Fn(Client) -> F) -> BTreeMap<MemberName, T>
+async fn each<M: Transport, T, F>(
+    members: &Members<M>,
+    ask: impl Fn(M) -> F,
+) -> BTreeMap<MemberName, T>
 where
     T: Send + 'static,
     F: Future<Output = T> + Send + 'static,

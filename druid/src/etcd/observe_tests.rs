@@ -1,6 +1,8 @@
 use std::time::Instant;
 
+use druid_core::etcd::cluster::Status;
 use druid_core::etcd::member::MemberId;
+use druid_core::etcd::version::Version;
 use nix::sys::signal::Signal;
 
 use super::*;

@@ -3,6 +3,7 @@
 use druid_core::etcd::cluster::{Alarm, AlarmKind};
 use druid_core::etcd::member::{MemberId, MemberName};
 use druid_core::etcd::version::Minor;
+use serde::{Deserialize, Serialize};
 
 use super::pb;
 
@@ -105,7 +106,7 @@ pub(crate) struct MemberStatus {
 }
 
 /// A line of the member list.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Member {
     /// Its number.
     pub(crate) id: MemberId,
@@ -120,7 +121,7 @@ pub(crate) struct Member {
 }
 
 /// The answer to `HashKV`. Only pairs with the same `compact_revision` can be compared.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HashKv {
     /// The hash of all that is left of the store up to the revision asked for.
     pub(crate) hash: u32,

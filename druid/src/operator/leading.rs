@@ -12,7 +12,9 @@ use druid_core::operator::ops_task::{
     leading, pod_addresses, taken,
 };
 use druid_core::operator::render::owner_labels;
+use druid_core::sidecar::relay::SidecarRequest;
 use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use http::Request;
 use http::header::CONTENT_LENGTH;
 use http_body_util::Full;
@@ -21,6 +23,7 @@ use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::Client;
 use kube::api::{Api, ListParams};
 
+use super::relay::{Channel, Relay, RelayError, Timer};
 use super::request::{ApiError, within};
 use crate::web::{Answer, HttpClient, HttpError, Trust};
 
@@ -31,6 +34,8 @@ pub(super) const LISTING: Duration = Duration::from_secs(15);
 pub(super) const MARGIN: Duration = Duration::from_secs(1);
 /// For a sidecar to say whether it leads.
 const HEALTH: Duration = Duration::from_secs(3);
+/// For any sidecar to show that the direct route is open.
+const ROUTE_PROBE: Duration = Duration::from_millis(1500);
 
 /// Where the sidecars of an Etcd are.
 #[derive(Clone, Debug)]
@@ -44,21 +49,45 @@ pub(crate) enum Sidecars {
     Loopback(super::ops_task::tests::Ports),
 }
 
-/// A sidecar: the one beside the leading member, unless somebody says otherwise.
+/// One sidecar, over the route that reaches it.
 #[derive(Debug)]
-pub(super) struct SidecarClient {
-    /// Trusts it.
-    pub(super) http_client: HttpClient,
-    /// What paths are appended to.
-    pub(super) base: String,
+pub(super) enum SidecarClient {
+    Direct {
+        /// Trusts the sidecar.
+        http_client: HttpClient,
+        /// What paths are appended to.
+        base: String,
+    },
+    Relayed(Channel),
 }
 
 impl SidecarClient {
+    /// Makes one request. The error says why there is no answer.
+    pub(super) async fn request(
+        &self,
+        request: SidecarRequest,
+        deadline: Duration,
+    ) -> Result<Answer, NoAnswer> {
+        match self {
+            Self::Relayed(channel) => Ok(channel.request(request, deadline).await?),
+            Self::Direct { http_client, base } => {
+                let url = format!("{base}{}", request.path());
+                let head = if request.is_mutating() {
+                    Request::post(url).header(CONTENT_LENGTH, 0)
+                } else {
+                    Request::get(url)
+                };
+                let request = head.body(Full::default()).map_err(HttpError::from)?;
+                Ok(http_client.send(request, deadline).await?)
+            }
+        }
+    }
+
     /// What it answers at `/snapshot/latest`. It lists the store for that.
     pub(super) async fn latest(&self, deadline: Duration) -> Result<Answer, TaskFailure> {
-        let url = format!("{}/snapshot/latest", self.base);
-        let answer = self.http_client.get(&url, deadline).await;
-        answer.map_err(|error| unanswered(&error))
+        Ok(self
+            .request(SidecarRequest::LatestSnapshots, deadline)
+            .await?)
     }
 
     /// Asks it for a snapshot. Whoever asks has a deadline of its own, [`MARGIN`] before this one.
@@ -67,13 +96,30 @@ impl SidecarClient {
         take: SnapshotRequest,
         deadline: Duration,
     ) -> Result<TaskOutput, TaskFailure> {
-        let request = Request::post(format!("{}{}", self.base, take.path()))
-            .header(CONTENT_LENGTH, 0)
-            .body(Full::default())
-            .map_err(|error| TaskFailure::Request(error.to_string()))?;
-        let answer = self.http_client.send(request, deadline).await;
-        let answer = answer.map_err(|error| unanswered(&error))?;
+        let request = match take {
+            SnapshotRequest::Full { is_final } => SidecarRequest::FullSnapshot { is_final },
+            SnapshotRequest::Delta => SidecarRequest::DeltaSnapshot,
+        };
+        let answer = self.request(request, deadline).await?;
         taken(take, answer.status.as_u16(), &answer.body)
+    }
+}
+
+/// Why a sidecar did not answer.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum NoAnswer {
+    #[error(transparent)]
+    Direct(#[from] HttpError),
+    #[error(transparent)]
+    Relayed(#[from] RelayError),
+}
+
+impl From<NoAnswer> for TaskFailure {
+    fn from(error: NoAnswer) -> Self {
+        match error {
+            NoAnswer::Direct(error) => unanswered(&error),
+            NoAnswer::Relayed(error) => Self::Unreached(error.to_string()),
+        }
     }
 }
 
@@ -83,31 +129,80 @@ pub(super) async fn find(
     sidecars: &Sidecars,
     sidecar: &Sidecar,
 ) -> Result<SidecarClient, TaskFailure> {
-    let (http_client, bases) = all(client, sidecars, sidecar).await?;
-    let asked = bases
+    let mut all = all(client, sidecars, sidecar).await?;
+    let asked = all
         .iter()
-        .map(|(pod, base)| async { (pod.clone(), says(&http_client, base.as_deref()).await) });
-    let message: BTreeMap<_, _> = join_all(asked).await.into_iter().collect();
-    let base = bases.get(leading(&message)?).cloned().flatten();
-    let base = base.unwrap_or_default();
-    Ok(SidecarClient { http_client, base })
+        .map(|(pod, sidecar)| async { (pod.clone(), role(sidecar.as_ref()).await) });
+    let roles: BTreeMap<_, _> = join_all(asked).await.into_iter().collect();
+    let pod = leading(&roles)?;
+    let found = all.remove(pod).flatten();
+    found.ok_or_else(|| TaskFailure::Unreached(format!("pod {pod} has no address")))
 }
 
-/// What the paths of each sidecar are appended to, by pod; `None` for one without an address.
-pub(super) type Bases = BTreeMap<String, Option<String>>;
+/// The sidecars by pod; `None` for a pod without an address.
+pub(super) type SidecarClients = BTreeMap<String, Option<SidecarClient>>;
 
-/// All of them, each reached as its pod was made, and a client that trusts them.
+/// What the paths of each sidecar are appended to, by pod; `None` for one without an address.
+type Bases = BTreeMap<String, Option<String>>;
+
+/// All sidecars. If none is reachable directly, those that support the relay are called through their Leases.
+/// This route is independent of the route to etcd: a `NetworkPolicy` may allow one port and not the other.
 pub(super) async fn all(
     client: &Client,
     sidecars: &Sidecars,
     sidecar: &Sidecar,
-) -> Result<(HttpClient, Bases), TaskFailure> {
+) -> Result<SidecarClients, TaskFailure> {
+    let ((http_client, bases), pods) = addresses(client, sidecars, sidecar).await?;
+    let direct = |base| SidecarClient::Direct {
+        http_client: http_client.clone(),
+        base,
+    };
+    let all = bases.into_iter().map(|(pod, base)| (pod, base.map(direct)));
+    let mut all: SidecarClients = all.collect();
+    if pods.is_empty() || is_any_reachable(&all).await {
+        return Ok(all);
+    }
+    let relay = Relay::open(client, &sidecar.namespace, &sidecar.etcd, Timer::Real).await;
+    let relay = relay.map_err(|error| refused("Leases", &error, TaskFailure::Unreached))?;
+    for pod in &pods {
+        let channel = relay.channel(pod);
+        let found = pod.metadata.name.as_ref().and_then(|it| all.get_mut(it));
+        if let Some(Some(sidecar)) = found.filter(|_| channel.is_available()) {
+            *sidecar = SidecarClient::Relayed(channel);
+        }
+    }
+    Ok(all)
+}
+
+/// The probe is a request that every sidecar answers without any work. An untrusted certificate also proves that the route is open.
+async fn is_any_reachable(all: &SidecarClients) -> bool {
+    let sidecars = all.values().flatten();
+    let mut probes: FuturesUnordered<_> = sidecars
+        .map(|it| it.request(SidecarRequest::Verify(None), ROUTE_PROBE))
+        .collect();
+    while let Some(answer) = probes.next().await {
+        if let Ok(_) | Err(NoAnswer::Direct(HttpError::Untrusted { .. })) = answer {
+            return true;
+        }
+    }
+    false
+}
+
+/// The direct route to each sidecar, as its pod was created, and the pods.
+async fn addresses(
+    client: &Client,
+    sidecars: &Sidecars,
+    sidecar: &Sidecar,
+) -> Result<((HttpClient, Bases), Vec<Pod>), TaskFailure> {
     match sidecars {
         Sidecars::Pods => {
             let set = stateful_set(client, &sidecar.namespace, &sidecar.etcd).await?;
-            in_pods(client, sidecar, &set, &pods(client, sidecar).await?).await
+            let pods = pods(client, sidecar).await?;
+            Ok((in_pods(client, sidecar, &set, &pods).await?, pods))
         }
-        Sidecars::Observed(set, pods) => in_pods(client, sidecar, set, pods).await,
+        Sidecars::Observed(set, pods) => {
+            Ok((in_pods(client, sidecar, set, pods).await?, pods.clone()))
+        }
         #[cfg(test)]
         Sidecars::Loopback(ports) => {
             let (namespace, etcd) = (&sidecar.namespace, &sidecar.etcd);
@@ -120,19 +215,17 @@ pub(super) async fn all(
             };
             let addresses = ports.of(namespace, etcd).into_iter();
             let bases = addresses.map(|(pod, at)| (pod, at.map(|at| format!("{scheme}://{at}"))));
-            Ok((
-                trusting(client, sidecar, &cas, None).await?,
-                bases.collect(),
-            ))
+            let http_client = trusting(client, sidecar, &cas, None).await?;
+            Ok(((http_client, bases.collect()), Vec::new()))
         }
     }
 }
 
-async fn says(http_client: &HttpClient, base: Option<&str>) -> SidecarRole {
-    let Some(base) = base else {
+async fn role(sidecar: Option<&SidecarClient>) -> SidecarRole {
+    let Some(sidecar) = sidecar else {
         return SidecarRole::Unknown("it has no address".to_owned());
     };
-    match http_client.get(&format!("{base}/healthz"), HEALTH).await {
+    match sidecar.request(SidecarRequest::Health, HEALTH).await {
         Ok(answer) => SidecarRole::of(answer.status.as_u16()),
         Err(error) => SidecarRole::Unknown(error.to_string()),
     }
@@ -280,8 +373,7 @@ fn refused(what: &str, error: &ApiError, other: fn(String) -> TaskFailure) -> Ta
     }
 }
 
-/// Why a sidecar did not answer.
-pub(super) fn unanswered(error: &HttpError) -> TaskFailure {
+fn unanswered(error: &HttpError) -> TaskFailure {
     match error {
         HttpError::Deadline { .. } | HttpError::Untrusted { .. } | HttpError::Failed { .. } => {
             TaskFailure::Unreached(error.to_string())

@@ -65,6 +65,14 @@ impl Service for Api {
         if let Err(unknown) = allowed(caller, uri.path()) {
             return serve::text(StatusCode::FORBIDDEN, format!("{unknown}\n"));
         }
+        self.route(&request.map(drop)).await
+    }
+}
+
+impl Api {
+    /// Answers a request whose caller is authorized.
+    pub(super) async fn route(&self, request: &Request<()>) -> Answer {
+        let uri = request.uri();
         let query = uri.query().unwrap_or_default();
         match uri.path() {
             "/healthz" => self.healthz().await,
@@ -86,14 +94,14 @@ impl Service for Api {
             "/member/files" => self.member_files().await,
             delegate::HISTORY => self.history().await,
             "/snapshot/full" => match is_final(query) {
-                Ok(is_final) => self.snapshot(&request, move |it| it.full(is_final)).await,
+                Ok(is_final) => self.snapshot(request, move |it| it.full(is_final)).await,
                 Err(why) => serve::text(StatusCode::BAD_REQUEST, why),
             },
-            "/snapshot/delta" => self.snapshot(&request, |it| it.delta()).await,
+            "/snapshot/delta" => self.snapshot(request, |it| it.delta()).await,
             "/snapshot/verify" => match parameter(query, "name") {
                 Some(name) if !name.is_empty() => {
                     let name = name.to_owned();
-                    self.snapshot(&request, move |it| it.verify(name)).await
+                    self.snapshot(request, move |it| it.verify(name)).await
                 }
                 Some(_) | None => {
                     let why = "say which: /snapshot/verify?name=NAME\n";
@@ -102,13 +110,11 @@ impl Service for Api {
             },
             "/backup/restorable" => self.restorable().await,
             "/backup/access" => self.access().await,
-            "/snapshot/latest" => self.latest(&request).await,
+            "/snapshot/latest" => self.latest(request).await,
             _ => serve::text(StatusCode::NOT_FOUND, "404 page not found\n"),
         }
     }
-}
 
-impl Api {
     /// By what the member says now. By the last look alone, no sidecar would lead for seconds after an election,
     /// or two would.
     async fn leads(&self) -> bool {
@@ -167,7 +173,7 @@ impl Api {
 
     /// By the leader's sidecar, which knows the digests of what it wrote; by ours if that is not reached:
     /// the store is the same.
-    async fn latest(&self, request: &Request<Incoming>) -> Answer {
+    async fn latest(&self, request: &Request<()>) -> Answer {
         let Some(snapshots) = &self.snapshots else {
             return serve::text(StatusCode::METHOD_NOT_ALLOWED, NO_STORE);
         };
@@ -246,7 +252,7 @@ impl Api {
     /// By us if our member leads, else by the leader's sidecar.
     async fn snapshot(
         &self,
-        request: &Request<Incoming>,
+        request: &Request<()>,
         take: impl for<'a> FnOnce(&'a dyn Snapshots) -> BoxFuture<'a, Result<Value, NoSnapshot>> + Send,
     ) -> Answer {
         let Some(snapshots) = &self.snapshots else {

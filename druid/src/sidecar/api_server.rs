@@ -1,4 +1,4 @@
-//! The Kubernetes API, as far as leases need it: read one, patch one. What a whole client library
+//! The Kubernetes API, as far as leases need it: read one, patch one, watch one. What a whole client library
 //! holds in memory would be more than all the rest of the server.
 
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use bytes::Bytes;
 use druid_core::sidecar::kubeconfig::{DataOrFile, Kubeconfig, KubeconfigError};
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{Method, Request, StatusCode};
-use http_body_util::Full;
+use http_body_util::{BodyExt as _, Full};
 use serde_json::Value;
 use thiserror::Error;
 
@@ -18,6 +18,13 @@ use crate::web::{HttpClient, HttpError, Trust};
 
 /// Where a pod finds its credentials.
 const MOUNTED: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+
+/// The API server ends a watch after this time.
+const WATCH_DURATION: Duration = Duration::from_mins(5);
+/// The time allowed for a watch to start, and to end after [`WATCH_DURATION`].
+const WATCH_MARGIN: Duration = Duration::from_secs(10);
+/// No watch event is larger than the largest object that an API server stores.
+const MAX_EVENT_BYTES: usize = 4 << 20;
 
 /// Why a lease could not be read or written.
 #[derive(Debug, Error)]
@@ -124,18 +131,53 @@ impl ApiServer {
         Ok(())
     }
 
-    async fn send(
+    /// Passes the lease to `changed` as it is now and after each change, until the watch ends.
+    pub(crate) async fn watch(&self, name: &str, changed: impl Fn(&Value)) -> Result<(), ApiError> {
+        let query = format!(
+            "?watch=true&fieldSelector=metadata.name%3D{name}&timeoutSeconds={}",
+            WATCH_DURATION.as_secs()
+        );
+        let request = self.request(&Method::GET, &query, Bytes::new())?;
+        let answer = self.web()?.stream(request, WATCH_MARGIN).await?;
+        if !answer.status().is_success() {
+            return Err(ApiError::Status {
+                method: Method::GET,
+                name: name.to_owned(),
+                status: answer.status(),
+                text: "the watch was refused".to_owned(),
+            });
+        }
+        let (mut body, mut pending) = (answer.into_body(), Vec::new());
+        let end = tokio::time::Instant::now() + WATCH_DURATION + WATCH_MARGIN;
+        while pending.len() < MAX_EVENT_BYTES
+            && let Ok(Some(Ok(frame))) = tokio::time::timeout_at(end, body.frame()).await
+        {
+            pending.extend_from_slice(&frame.into_data().unwrap_or_default());
+            while let Some(end) = pending.iter().position(|byte| *byte == b'\n') {
+                let line: Vec<u8> = pending.drain(..=end).collect();
+                let event: Value = serde_json::from_slice(&line).unwrap_or_default();
+                match event["type"].as_str() {
+                    Some("ADDED" | "MODIFIED") => changed(&event["object"]),
+                    Some("DELETED") => changed(&Value::Null),
+                    Some(_) | None => return Ok(()),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// `suffix` follows the path of the namespace's leases.
+    fn request(
         &self,
-        method: Method,
-        name: &str,
+        method: &Method,
+        suffix: &str,
         body: Bytes,
-        deadline: Duration,
-    ) -> Result<Value, ApiError> {
+    ) -> Result<Request<Full<Bytes>>, ApiError> {
         let url = format!(
-            "{}/apis/coordination.k8s.io/v1/namespaces/{}/leases/{name}",
+            "{}/apis/coordination.k8s.io/v1/namespaces/{}/leases{suffix}",
             self.access.server, self.namespace
         );
-        let mut request = Request::builder().method(method.clone()).uri(url);
+        let mut request = Request::builder().method(method).uri(url);
         if method == Method::PATCH {
             request = request.header(CONTENT_TYPE, "application/merge-patch+json");
         }
@@ -145,10 +187,18 @@ impl ApiServer {
             let token = String::from_utf8_lossy(&token);
             request = request.header(AUTHORIZATION, format!("Bearer {}", token.trim()));
         }
-        let answer = self
-            .web()?
-            .send(request.body(Full::new(body))?, deadline)
-            .await?;
+        Ok(request.body(Full::new(body))?)
+    }
+
+    async fn send(
+        &self,
+        method: Method,
+        name: &str,
+        body: Bytes,
+        deadline: Duration,
+    ) -> Result<Value, ApiError> {
+        let request = self.request(&method, &format!("/{name}"), body)?;
+        let answer = self.web()?.send(request, deadline).await?;
         let name = name.to_owned();
         match answer.status {
             status if status.is_success() => serde_json::from_slice(&answer.body)

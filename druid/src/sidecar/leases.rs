@@ -56,6 +56,10 @@ impl Leases {
         }
     }
 
+    pub(super) fn api(&self) -> Option<&ApiServer> {
+        self.api.as_ref()
+    }
+
     /// What a member's lease says of its past, and what it tells it to do.
     pub(crate) async fn read(&self, member: &MemberName) -> (RunHistory, LeaseInstruction) {
         let Some(api) = &self.api else {

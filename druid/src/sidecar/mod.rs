@@ -21,6 +21,7 @@ mod mounted;
 mod parts;
 mod peer_urls;
 mod recovery;
+pub(crate) mod relay;
 mod secondary;
 mod snapshot_metrics;
 mod snapshots;
@@ -231,8 +232,12 @@ pub(crate) async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
     shared.start(args, schedule, &mut tasks);
     let telling = shared.report_snapshots(args, snapshots.as_ref());
     let api = shared.api(delegate, initialization, snapshots.clone(), refresh);
+    let api = Arc::new(api);
+    if args.enable_member_lease_renewal {
+        tasks.spawn(relay::serve(Arc::clone(&shared.leases), Arc::clone(&api)));
+    }
     tracing::info!(port = args.server_port, "serving");
-    let server = tokio::spawn(serve::serve(listener, certificates, Arc::new(api), stopped));
+    let server = tokio::spawn(serve::serve(listener, certificates, api, stopped));
     until_stopped(&stop).await?;
     if let Some(snapshots) = snapshots {
         flush(snapshots.as_ref()).await;

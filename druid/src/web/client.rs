@@ -217,6 +217,23 @@ impl HttpClient {
         }
     }
 
+    /// Sends a request whose answer is a stream. The deadline covers only the head of the answer.
+    #[cfg(feature = "full")]
+    pub(crate) async fn stream(
+        &self,
+        request: Request<Full<Bytes>>,
+        deadline: Duration,
+    ) -> Result<http::Response<hyper::body::Incoming>, HttpError> {
+        let url = request.uri().to_string();
+        match tokio::time::timeout(deadline, self.pool.request(request)).await {
+            Ok(answer) => answer.map_err(|cause| HttpError::Failed {
+                url,
+                cause: cause.into(),
+            }),
+            Err(_) => Err(HttpError::Deadline { url, deadline }),
+        }
+    }
+
     async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<Answer, BoxError> {
         let (head, body) = self.pool.request(request).await?.into_parts();
         Ok(Answer {

@@ -18,7 +18,7 @@ pub fn service_account(spec: &Spec, settings: &Settings) -> ServiceAccount {
     }
 }
 
-/// What they may do: read and renew the Leases of their Etcd, and see what they are part of. Not those of
+/// What they may do: read, watch and renew the Leases of their Etcd, and see what they are part of. Not those of
 /// another one in their namespace: its members obey what a recovery writes there.
 pub fn role(spec: &Spec) -> Role {
     let mut rules = role_rules();
@@ -59,7 +59,7 @@ pub fn role_rules() -> Vec<PolicyRule> {
         ..PolicyRule::default()
     };
     vec![
-        rule("coordination.k8s.io", "leases", &["get", "patch"]),
+        rule("coordination.k8s.io", "leases", &["get", "patch", "watch"]),
         rule("apps", "statefulsets", &["get"]),
         rule("", "pods", &["get"]),
     ]

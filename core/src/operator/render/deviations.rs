@@ -98,7 +98,7 @@ const ROLE: &str = "Role";
 const SET: &str = "StatefulSet";
 
 /// All of them.
-pub const FIELDS: [Deviation; 33] = [
+pub const FIELDS: [Deviation; 34] = [
     // (etcd-druid: the pod of a Job counts as a member, so that one member more may be evicted.)
     added(
         BUDGET,
@@ -125,6 +125,7 @@ pub const FIELDS: [Deviation; 33] = [
     // A member may read and write what is its own, and nothing else in its namespace.
     added(ROLE, "/rules/*/resourceNames", ANY),
     changed(ROLE, "/rules/*/verbs/*", r#""list""#, r#""patch""#),
+    changed(ROLE, "/rules/*/verbs/*", r#""patch""#, r#""watch""#),
     removed(ROLE, "/rules/*/verbs/*", r#""list""#),
     removed(ROLE, "/rules/*/verbs/*", r#""patch""#),
     removed(ROLE, "/rules/*/verbs/*", r#""update""#),

@@ -91,7 +91,6 @@ impl Apis {
     }
 
     /// The same, with the fields that its CRD may have pruned, for callers that do not write the operator's state.
-    #[expect(dead_code, reason = "tasks are to read the Etcd by it")]
     pub(in crate::operator) async fn restored_etcd(
         &self,
         key: &ObjectKey,

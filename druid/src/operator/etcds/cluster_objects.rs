@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use druid_core::api::names;
-use druid_core::etcd::cluster::{Answer, ClusterState, Process};
+use druid_core::etcd::cluster::{Answer, Answered, ClusterState, Process};
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_template::{MemberTemplate, TemplateHash};
 use druid_core::etcd::version::Version;
@@ -16,10 +16,11 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 
 use super::apis::Apis;
-use super::members::ReachableMembers;
+use super::members::{Certificates, Clients, ReachableMembers};
 use super::network::Network;
 use crate::etcd::observe::Survey;
 use crate::operator::object_key::ObjectKey;
+use crate::operator::relay::Relay;
 use crate::operator::request::ApiError;
 
 /// What the API server has.
@@ -165,6 +166,31 @@ impl ClusterObjects {
         let silent = others.map(|(name, why)| (name.clone(), Answer::Silent(why.clone())));
         survey.etcd.members.extend(silent);
         survey
+    }
+
+    /// Queries the members through their Leases, and leaves `clients` on that route. If a call to a serving member
+    /// is lost, all members count as silent: a partial survey would report a healthy member as down.
+    pub(super) async fn survey_through_relay(
+        &self,
+        network: &Network,
+        client: &kube::Client,
+        spec: &Spec,
+        clients: &mut Clients,
+        certificates: &Certificates,
+    ) -> Result<Survey, ApiError> {
+        let (namespace, name) = (&spec.identity.namespace, &spec.identity.name);
+        let relay = Relay::open(client, namespace, name, network.timer()).await?;
+        clients.relay = Some(Box::new(relay));
+        let reached = clients.of(spec, &self.pods, certificates);
+        let mut survey = self.survey(network, spec, &reached).await;
+        if let Some(why) = clients.relay.as_ref().and_then(|it| it.failure()) {
+            for answer in survey.etcd.members.values_mut() {
+                *answer = Answer::Silent(why.to_owned());
+            }
+            survey.etcd.membership = Answered::Unknown(why.to_owned());
+            survey.etcd.alarms = Answered::Unknown(why.to_owned());
+        }
+        Ok(survey)
     }
 
     /// The size of the volumes that the StatefulSet makes, bytes.

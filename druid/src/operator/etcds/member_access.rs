@@ -1,6 +1,6 @@
 //! Access to the members of an Etcd for tasks and compaction.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use druid_core::api;
 use druid_core::etcd::cluster::ClusterState;
@@ -12,6 +12,7 @@ use druid_core::operator::ops_task::{
 };
 use druid_core::operator::render::{HostPaths, Provider, Settings, Spec};
 use druid_core::sidecar::recovery::Instruction;
+use jiff::SignedDuration;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
@@ -22,14 +23,21 @@ use super::apis::Apis;
 use super::cluster_objects::{self, ClusterObjects};
 use super::members::{self, Clients};
 use super::network::Network;
-use crate::etcd::Client;
+use crate::clock::now;
 use crate::operator::object_key::ObjectKey;
+use crate::operator::relay::{MemberClient, is_serving};
+
+/// A sidecar renews its Lease only while its member knows a leader. A member whose Lease is younger than this may
+/// be serving, whatever its pod's readiness.
+const FRESH_LEASE: SignedDuration = SignedDuration::from_secs(30);
 
 /// An Etcd that is asked again and again.
 pub(in crate::operator) struct Cluster {
     apis: Apis,
     key: ObjectKey,
     clients: Clients,
+    /// Whether members answered only through the relay at the last survey.
+    is_blocked: bool,
 }
 
 impl Cluster {
@@ -47,6 +55,7 @@ impl Cluster {
                 name: name.to_owned(),
             },
             clients: Clients::default(),
+            is_blocked: false,
         }
     }
 
@@ -56,27 +65,41 @@ impl Cluster {
     /// If they cannot be asked, or are being restarted for an upgrade.
     pub(in crate::operator) async fn ask(
         &mut self,
-    ) -> Result<(Vec<(MemberName, Client)>, ClusterState), TaskFailure> {
+    ) -> Result<(Vec<(MemberName, MemberClient)>, ClusterState), TaskFailure> {
         let etcd = self.etcd().await?;
         if ops_task::Cluster::of(&etcd).rolling {
             return Err(TaskFailure::Rolling);
         }
         let (spec, objects) = self.objects(&etcd).await?;
-        Ok(Box::pin(self.reach(&spec, &objects)).await)
+        Box::pin(self.reach(&spec, &objects, false)).await
     }
 
-    /// The members that have an address, and what all of them answer.
+    /// The members that have an address, and what all of them answer. They are called through their Leases if none
+    /// answers directly although one may be serving.
     async fn reach(
         &mut self,
         spec: &Spec,
         objects: &ClusterObjects,
-    ) -> (Vec<(MemberName, Client)>, ClusterState) {
-        let namespace = &spec.identity.namespace;
+        has_fresh_lease: bool,
+    ) -> Result<(Vec<(MemberName, MemberClient)>, ClusterState), TaskFailure> {
+        let (namespace, network) = (&spec.identity.namespace, &Network::Real);
         let certificates =
             members::certificates(&self.apis, namespace, objects.pods.values()).await;
+        let may_serve = has_fresh_lease || objects.pods.values().any(is_serving);
+        self.clients.relay = None;
+        if !(self.is_blocked && may_serve) {
+            let reached = self.clients.of(spec, &objects.pods, &certificates);
+            let survey = objects.survey(network, spec, &reached).await;
+            if survey.etcd.answers().next().is_some() || !may_serve {
+                return Ok((reached.members, survey.etcd));
+            }
+        }
+        let (client, clients) = (&self.apis.client, &mut self.clients);
+        let survey = objects.survey_through_relay(network, client, spec, clients, &certificates);
+        let survey = survey.await.map_err(|error| failed(&error))?;
+        self.is_blocked = survey.etcd.answers().next().is_some();
         let reached = self.clients.of(spec, &objects.pods, &certificates);
-        let survey = objects.survey(&Network::Real, spec, &reached).await;
-        (reached.members, survey.etcd)
+        Ok((reached.members, survey.etcd))
     }
 
     /// The places of its members as they are now, and what they answer.
@@ -88,7 +111,7 @@ impl Cluster {
         let (spec, objects) = self.objects(&etcd).await?;
         let leases = self.apis.leases(&self.key).await;
         let leases = leases.map_err(|error| failed(&error))?;
-        let mut resources = BTreeMap::new();
+        let (mut resources, mut fresh) = (BTreeMap::new(), BTreeSet::new());
         for ordinal in 0..spec.replicas {
             let (member, pod) = (spec.member(ordinal), spec.pod(ordinal));
             let claim = match objects.claim_of(&pod) {
@@ -100,13 +123,18 @@ impl Cluster {
             };
             let lease = leases.iter().find(|it| it.name_any() == member);
             let owned = MemberResources::of(objects.pods.get(&pod), claim.as_ref(), lease);
+            let renewed = lease.and_then(|it| it.spec.as_ref()?.renew_time.as_ref());
+            if renewed.is_some_and(|it| now().duration_since(it.0) < FRESH_LEASE) {
+                fresh.insert(MemberName(member.clone()));
+            }
             resources.insert(MemberName(member), owned);
         }
-        let (members, etcd) = Box::pin(self.reach(&spec, &objects)).await;
+        let (members, etcd) = Box::pin(self.reach(&spec, &objects, !fresh.is_empty())).await?;
         Ok(Survivors {
             resources,
             members,
             etcd,
+            fresh,
         })
     }
 
@@ -122,9 +150,26 @@ impl Cluster {
     ) -> Result<(), TaskFailure> {
         let lease = ApiResource::erase::<Lease>(&());
         let namespace = &self.key.namespace;
+        let is_relayed = found.members.iter().any(|(_, it)| it.relay.is_some());
+        let newer = if is_relayed {
+            let leases = self.apis.leases(&self.key).await;
+            leases.map_err(|error| failed(&error))?
+        } else {
+            Vec::new()
+        };
         for (member, instruction) in all {
             let owned = found.resources.get(member);
-            let version = owned.and_then(|it| it.version.as_deref());
+            // Relayed calls have changed the resource version. The newer one stands in while the instruction and
+            // the report are unchanged.
+            let newer = newer.iter().find(|it| it.name_any() == member.0);
+            let newer = newer.map(|it| MemberResources::of(None, None, Some(it)));
+            let newer = newer.filter(|new| {
+                owned.is_some_and(|old| old.instruction == new.instruction && old.says == new.says)
+            });
+            let version = newer
+                .as_ref()
+                .or(owned)
+                .and_then(|it| it.version.as_deref());
             let patch = Instruction::patch(instruction.as_ref(), version);
             let changed = self.apis.change(namespace, &lease, &member.0, &patch);
             changed.await.map_err(|error| TaskFailure::Object {
@@ -205,7 +250,7 @@ impl Cluster {
             namespace: self.key.namespace.clone(),
             name: self.key.name.clone(),
         };
-        let found = Box::pin(self.apis.etcd(&self.key)).await;
+        let found = Box::pin(self.apis.restored_etcd(&self.key)).await;
         let found = found.map_err(|error| failed(&error))?;
         let read = found.ok_or_else(missing)?.0;
         read.map_err(|invalid| TaskFailure::EtcdUnreadable(invalid.error))
@@ -231,9 +276,26 @@ pub(in crate::operator) struct Survivors {
     /// By member.
     pub(in crate::operator) resources: BTreeMap<MemberName, MemberResources>,
     /// Those that have an address.
-    pub(in crate::operator) members: Vec<(MemberName, Client)>,
+    pub(in crate::operator) members: Vec<(MemberName, MemberClient)>,
     /// What they answer.
     pub(in crate::operator) etcd: ClusterState,
+    /// The members whose Leases were renewed within [`FRESH_LEASE`].
+    fresh: BTreeSet<MemberName>,
+}
+
+impl Survivors {
+    /// Records that neither route reaches a member. If its Lease is fresh, its pod counts as ready, so a recovery
+    /// does not take its silence for quorum loss.
+    pub(in crate::operator) fn note_unreachable(&mut self, member: &MemberName, why: &str) {
+        let pod = self
+            .resources
+            .get_mut(member)
+            .and_then(|it| it.pod.as_mut());
+        if let Some(pod) = pod.filter(|_| self.fresh.contains(member)) {
+            tracing::info!(%member, why, "the member may be serving, and neither route reaches it");
+            pod.ready = true;
+        }
+    }
 }
 
 fn failed(error: &dyn std::error::Error) -> TaskFailure {

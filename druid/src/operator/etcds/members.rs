@@ -11,6 +11,7 @@ use thiserror::Error;
 
 use super::apis::Apis;
 use crate::etcd::{Client, Pem, TlsConfig, TlsError};
+use crate::operator::relay::{MemberClient, Relay};
 use crate::operator::request::ApiError;
 
 const KEY: &str = "tls.key";
@@ -128,6 +129,8 @@ fn value(secret: &Secret, name: &str, key: &str) -> Result<Vec<u8>, MembersError
 #[derive(Debug, Default)]
 pub(super) struct Clients {
     known: BTreeMap<MemberName, CachedClient>,
+    /// Set while the members are called through their Leases.
+    pub(super) relay: Option<Box<Relay>>,
 }
 
 #[derive(Debug)]
@@ -142,7 +145,7 @@ struct CachedClient {
 /// The members that can be reached.
 #[derive(Debug, Default)]
 pub(super) struct ReachableMembers {
-    pub(super) members: Vec<(MemberName, Client)>,
+    pub(super) members: Vec<(MemberName, MemberClient)>,
     /// Why not, of all others.
     pub(super) others: BTreeMap<MemberName, String>,
 }
@@ -164,13 +167,22 @@ impl Clients {
         for ordinal in 0..spec.replicas {
             let name = MemberName(spec.member(ordinal));
             let before = known.remove(&name);
-            let found = match pods.get(&spec.pod(ordinal)) {
+            let pod = pods.get(&spec.pod(ordinal));
+            let found = match pod {
                 None => Err("it has no pod".to_owned()),
                 Some(pod) => reach(spec, pod, before, certificates),
             };
             match found {
                 Ok(it) => {
-                    reached.members.push((name.clone(), it.client.clone()));
+                    let client = MemberClient {
+                        direct: it.client.clone(),
+                        relay: self
+                            .relay
+                            .as_ref()
+                            .zip(pod)
+                            .map(|(it, pod)| it.channel(pod)),
+                    };
+                    reached.members.push((name.clone(), client));
                     self.known.insert(name, it);
                 }
                 Err(why) => drop(reached.others.insert(name, why)),

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use druid_core::etcd::call::Call;
 use druid_core::etcd::cluster::{
     Answered, ClusterState, DeepReads, Hashes, PreflightReads, SnapshotWork, Verifier,
 };
@@ -13,8 +14,10 @@ use druid_core::upgrade::member_files::Repair;
 use tokio::sync::watch;
 
 use super::sidecar::{self, EtcdSidecars};
+use crate::etcd::Error;
 use crate::etcd::observe::{self, Survey};
-use crate::etcd::{Client, Error};
+use crate::etcd::transport::call;
+use crate::operator::relay::{MemberClient, Timer};
 use crate::upgrade::downgrade_job::set_downgrade_job;
 use crate::upgrade::repair::repair;
 
@@ -22,7 +25,7 @@ use crate::upgrade::repair::repair;
 const DEADLINE: Duration = Duration::from_millis(1500);
 
 /// Members, with how each is reached.
-type Members = [(MemberName, Client)];
+type Members = [(MemberName, MemberClient)];
 
 /// Who asks.
 pub(super) enum Network {
@@ -33,9 +36,27 @@ pub(super) enum Network {
     Simulated(super::simulation::Members),
 }
 
+fn is_relayed(members: &Members) -> bool {
+    members.iter().any(|(_, it)| it.relay.is_some())
+}
+
 impl Network {
+    /// How a relayed call waits for its response.
+    pub(super) fn timer(&self) -> Timer {
+        match self {
+            Self::Real => Timer::Real,
+            #[cfg(test)]
+            Self::Simulated(_) => Timer::Real,
+        }
+    }
+
     /// What the members answer.
     pub(super) async fn survey(&self, members: &Members) -> Survey {
+        if is_relayed(members) {
+            let mut survey = observe::survey(members, DEADLINE).await;
+            observe::confirm_lag(members, &mut survey.etcd, DEADLINE).await;
+            return survey;
+        }
         match self {
             Self::Real => observe::survey(members, DEADLINE).await,
             #[cfg(test)]
@@ -71,9 +92,9 @@ impl Network {
     }
 
     /// Hands the leadership over to the member of this status.
-    pub(super) async fn move_leader(&self, from: &Client, to: MemberId) -> Result<(), Error> {
+    pub(super) async fn move_leader(&self, from: &MemberClient, to: MemberId) -> Result<(), Error> {
         match self {
-            Self::Real => from.move_leader(to, DEADLINE).await,
+            Self::Real => call(from, Call::MoveLeader(to), DEADLINE).await,
             #[cfg(test)]
             Self::Simulated(it) => {
                 it.move_leader(to);
@@ -92,9 +113,13 @@ impl Network {
     }
 
     /// Removes a member, through another one.
-    pub(super) async fn remove(&self, through: &Client, member: MemberId) -> Result<(), Error> {
+    pub(super) async fn remove(
+        &self,
+        through: &MemberClient,
+        member: MemberId,
+    ) -> Result<(), Error> {
         match self {
-            Self::Real => through.member_remove(member, DEADLINE).await,
+            Self::Real => call(through, Call::RemoveMember(member), DEADLINE).await,
             #[cfg(test)]
             Self::Simulated(it) => {
                 it.remove(member);

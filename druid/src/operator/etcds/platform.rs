@@ -19,6 +19,7 @@ use super::sidecar::EtcdSidecars;
 use crate::clock::now;
 use crate::etcd::observe::Members;
 use crate::operator::leading::Sidecars;
+use crate::operator::relay::MemberClient;
 use crate::upgrade::engine::Platform;
 
 /// A reconcile while the engine drives it.
@@ -102,6 +103,9 @@ impl Reconcile<'_> {
         if self.observed.objects.newest().is_none() {
             return Err(ReconcileError::Behind);
         }
+        let (spec, cache) = (&self.desired.spec, &mut *self.cache);
+        Box::pin(self.observed.fall_back_to_relay(self.context, spec, cache)).await?;
+        self.require_complete_observation()?;
         self.note_revision();
         let members = self.members().members;
         let network = &self.context.network;
@@ -118,6 +122,7 @@ impl Reconcile<'_> {
             Needs::Data => DeepReads::Data(network.hashes(&members, &survey.etcd).await),
             Needs::Member(name) => network.member(name, &members).await,
         };
+        self.require_complete_observation()?;
         let work = self.snapshot_work(snapshot).await?;
         Ok(Observation {
             template: self.template.clone(),
@@ -136,6 +141,18 @@ impl Reconcile<'_> {
         })
     }
 
+    /// A lost call makes a healthy member look silent, and the engine would restart or revert that member. The next
+    /// observation tries the direct route again.
+    fn require_complete_observation(&mut self) -> Result<(), ReconcileError> {
+        let relay = self.cache.clients.relay.as_ref();
+        let Some(why) = relay.and_then(|it| it.failure()).map(str::to_owned) else {
+            return Ok(());
+        };
+        self.cache.clients.relay = None;
+        tracing::warn!(why, "the members were not observed");
+        Err(ReconcileError::Behind)
+    }
+
     async fn act(&mut self, act: &Act, progress: &mut Progress) -> Result<(), ReconcileError> {
         if let Act::SetTemplate(version) = act
             && let Err(why) = self.context.releases.can_run(*version, self.own_image())
@@ -149,7 +166,8 @@ impl Reconcile<'_> {
             progress.refuse(self.key, [self.unapproved()]);
             return Ok(());
         }
-        if matches!(act, Act::Restart { .. } | Act::MoveLeader { .. }) {
+        let is_direct = self.cache.clients.relay.is_none();
+        if is_direct && matches!(act, Act::Restart { .. } | Act::MoveLeader { .. }) {
             self.measure_write_gap();
         }
         self.write_status(progress).await?;
@@ -198,7 +216,12 @@ impl Reconcile<'_> {
     }
 
     /// Whether it was done is seen in the next observation.
-    pub(super) async fn move_leader(&self, members: &Members, from: &MemberName, to: &MemberName) {
+    pub(super) async fn move_leader(
+        &self,
+        members: &Members<MemberClient>,
+        from: &MemberName,
+        to: &MemberName,
+    ) {
         let client = members.iter().find(|(name, _)| name == from);
         let survey = &self.observed.survey;
         let successor = survey.listed.iter().find(|it| it.name == *to);

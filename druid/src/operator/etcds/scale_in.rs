@@ -22,8 +22,8 @@ use kube::api::ApiResource;
 use super::progress::Progress;
 use super::reconcile::{Reconcile, ReconcileError};
 use crate::clock::now;
-use crate::etcd::Client;
 use crate::etcd::observe::Members;
+use crate::operator::relay::MemberClient;
 use crate::operator::workqueue::Next;
 
 impl Reconcile<'_> {
@@ -132,7 +132,7 @@ impl Reconcile<'_> {
     async fn departure(
         &mut self,
         members: u16,
-    ) -> Result<(Step, Vec<(MemberName, Client)>), ReconcileError> {
+    ) -> Result<(Step, Vec<(MemberName, MemberClient)>), ReconcileError> {
         let tasks = self.context.apis.tasks(&self.key.namespace).await?;
         let task = at_work(&self.key.name, &tasks).map(str::to_owned);
         let name = self.snapshot_name();
@@ -215,7 +215,7 @@ impl Reconcile<'_> {
     async fn remove(
         &self,
         member: &Listed,
-        clients: &Members,
+        clients: &Members<MemberClient>,
     ) -> Result<Option<Pace>, ReconcileError> {
         let leases = self.member_leases().await?;
         match leases.values().find(|it| it.name_any() == member.name.0) {

@@ -7,6 +7,7 @@ use druid_core::api::TaskSnapshot;
 use druid_core::etcd::cluster::{Answered, SnapshotWork, Verifier};
 use druid_core::etcd::member_files::MemberFiles;
 use druid_core::operator::ops_task::{Limits, Sidecar, TaskFailure, no_may_pass};
+use druid_core::sidecar::relay::SidecarRequest;
 use druid_core::upgrade::refusal::Refusal;
 use futures_util::future::join_all;
 use jiff::SignedDuration;
@@ -14,7 +15,7 @@ use kube::Client;
 use serde::Deserialize;
 use tokio::time::Instant;
 
-use crate::operator::leading::{self, SidecarClient, Sidecars, unanswered};
+use crate::operator::leading::{self, Sidecars};
 
 /// For a snapshot to be read again; the largest take minutes.
 const READ: Duration = Duration::from_mins(15);
@@ -39,16 +40,13 @@ pub(super) async fn verifier(
     sidecars: &Sidecars,
     sidecar: &Sidecar,
 ) -> Answered<Verifier> {
-    let SidecarClient { http_client, base } = match leading::find(client, sidecars, sidecar).await {
+    let leading = match leading::find(client, sidecars, sidecar).await {
         Ok(leading) => leading,
         Err(problem) => return Answered::Unknown(problem.to_string()),
     };
-    match http_client
-        .get(&format!("{base}/snapshot/verify"), ANSWER)
-        .await
-    {
+    match leading.request(SidecarRequest::Verify(None), ANSWER).await {
         Ok(answer) => Verifier::of(answer.status.as_u16()),
-        Err(error) => Answered::Unknown(unanswered(&error).to_string()),
+        Err(error) => Answered::Unknown(TaskFailure::from(error).to_string()),
     }
 }
 
@@ -58,7 +56,7 @@ pub(super) async fn member_files(
     pods: &[String],
 ) -> Vec<Answered<MemberFiles>> {
     let read = |body: &[u8]| serde_json::from_slice(body).map_err(|it| it.to_string());
-    ask_each(asked, pods, "/member/files", LOG, read).await
+    ask_each(asked, pods, &SidecarRequest::MemberFiles, LOG, read).await
 }
 
 /// etcd's configuration as it is mounted in each of these pods.
@@ -67,30 +65,37 @@ pub(super) async fn mounted_configs(
     pods: &[String],
 ) -> Vec<Answered<String>> {
     let read = |body: &[u8]| Ok(String::from_utf8_lossy(body).into_owned());
-    ask_each(asked, pods, "/config/mounted", ANSWER, read).await
+    ask_each(asked, pods, &SidecarRequest::MountedConfig, ANSWER, read).await
 }
 
 /// Lets the sidecars ask their members now who leads, and not within 5 s. Until then that of the former leader keeps
 /// a watch open, for which an etcd that is asked to stop waits 7 s.
 pub(super) async fn refresh_leadership(asked: &EtcdSidecars<'_>, pods: &[String]) {
-    ask_each(asked, pods, "/healthz", Duration::from_secs(1), |_| Ok(())).await;
+    ask_each(
+        asked,
+        pods,
+        &SidecarRequest::Health,
+        Duration::from_secs(1),
+        |_| Ok(()),
+    )
+    .await;
 }
 
 async fn ask_each<T>(
     asked: &EtcdSidecars<'_>,
     pods: &[String],
-    path: &str,
+    request: &SidecarRequest,
     deadline: Duration,
     read: fn(&[u8]) -> Result<T, String>,
 ) -> Vec<Answered<T>> {
     let all = &leading::all(asked.client, &asked.at, &asked.sidecar).await;
     let answers = pods.iter().map(|pod| async move {
-        let (http_client, bases) = all.as_ref().map_err(ToString::to_string)?;
-        let base = bases
+        let all = all.as_ref().map_err(ToString::to_string)?;
+        let sidecar = all
             .get(pod)
             .and_then(Option::as_ref)
             .ok_or("its pod has no address")?;
-        let answer = http_client.get(&format!("{base}{path}"), deadline).await;
+        let answer = sidecar.request(request.clone(), deadline).await;
         let answer = answer.map_err(|it| it.to_string())?;
         match answer.status.as_u16() {
             200 => read(&answer.body),
@@ -215,10 +220,10 @@ async fn read_once(
     left: Duration,
 ) -> Result<Read, VerifyError> {
     let leading = leading::find(client, sidecars, sidecar).await;
-    let SidecarClient { http_client, base } = leading.map_err(VerifyError::Trouble)?;
-    let url = format!("{base}/snapshot/verify?name={name}");
-    let answer = http_client.get(&url, left).await;
-    let answer = answer.map_err(|error| VerifyError::Trouble(unanswered(&error)))?;
+    let leading = leading.map_err(VerifyError::Trouble)?;
+    let request = SidecarRequest::Verify(Some(name.to_owned()));
+    let answer = leading.request(request, left).await;
+    let answer = answer.map_err(|error| VerifyError::Trouble(error.into()))?;
     match answer.status.as_u16() {
         200 => serde_json::from_slice(&answer.body)
             .map_err(|error| VerifyError::Odd(format!("{error}: {}", answer.text()))),

@@ -13,6 +13,7 @@ use super::progress::Progress;
 use super::reconcile::{Reconcile, ReconcileError};
 use crate::etcd::observe::Survey;
 use crate::etcd::{Client, Endpoint};
+use crate::operator::relay::MemberClient;
 
 /// So many URLs are tried for one answer: as many as `clientEndpoints` may have.
 const MOST_URLS: usize = 10;
@@ -70,7 +71,7 @@ impl Reconcile<'_> {
     pub(super) async fn with_source(
         &mut self,
         seen: &mut Observation,
-    ) -> Vec<(MemberName, Client)> {
+    ) -> Vec<(MemberName, MemberClient)> {
         let mut members = self.members().members;
         if self.desired.spec.source.is_empty() {
             return members;
@@ -112,7 +113,7 @@ impl Reconcile<'_> {
     }
 
     /// What answers at each of these URLs, by the URL.
-    async fn ask_at(&self, urls: &[String]) -> (Vec<(MemberName, Client)>, Survey) {
+    async fn ask_at(&self, urls: &[String]) -> (Vec<(MemberName, MemberClient)>, Survey) {
         let tls = client_tls(&self.context.apis, &self.desired.spec).await;
         let client = |url: &str| {
             let endpoint = url.parse::<Endpoint>().map_err(|it| it.to_string())?;
@@ -121,7 +122,7 @@ impl Reconcile<'_> {
         let (mut clients, mut unusable) = (Vec::new(), Vec::new());
         for url in urls.iter().take(MOST_URLS) {
             match client(url) {
-                Ok(client) => clients.push((MemberName(url.clone()), client)),
+                Ok(client) => clients.push((MemberName(url.clone()), client.into())),
                 Err(why) => unusable.push((MemberName(url.clone()), Answer::Silent(why))),
             }
         }

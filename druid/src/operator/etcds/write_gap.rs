@@ -7,13 +7,13 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use crate::etcd::Client;
+use crate::operator::relay::MemberClient;
 
 /// No shorter gap can be seen.
 const EVERY: Duration = Duration::from_millis(50);
 const DEADLINE: Duration = Duration::from_secs(2);
 
-type Members = Vec<(MemberName, Client)>;
+type Members = Vec<(MemberName, MemberClient)>;
 
 /// Runs until it is dropped.
 #[derive(Debug)]
@@ -51,7 +51,7 @@ async fn measure(members: watch::Receiver<Members>, longest: watch::Sender<i64>)
             Some(answer) = requests.join_next() => answer.unwrap_or(false),
             _ = ticks.tick() => {
                 for (_, client) in members.borrow().clone() {
-                    requests.spawn(async move { client.alarms(DEADLINE).await.is_ok() });
+                    requests.spawn(async move { client.direct.alarms(DEADLINE).await.is_ok() });
                 }
                 false
             }

@@ -18,7 +18,7 @@ use super::running_tasks::ProgressReporter;
 use crate::clock::now;
 use crate::operator::etcds::Cluster;
 use crate::operator::jobs;
-use crate::operator::leading::{self, LISTING, SidecarClient, Sidecars};
+use crate::operator::leading::{self, LISTING, Sidecars};
 use crate::operator::request::{ApiError, within};
 
 /// How often the Job is looked at.
@@ -104,17 +104,12 @@ async fn compacted_snapshot(
     attempt: &Attempt,
     began: Timestamp,
 ) -> Result<Snapshot, TaskFailure> {
-    let (http_client, bases) = leading::all(&apis.client, sidecars, &attempt.sidecar).await?;
+    let all = leading::all(&apis.client, sidecars, &attempt.sidecar).await?;
     let mut result = Err(TaskFailure::BackupsUnknown(
         "no sidecar has an address".to_owned(),
     ));
-    for base in bases.into_values().flatten() {
-        let answer = SidecarClient {
-            http_client: http_client.clone(),
-            base,
-        }
-        .latest(LISTING)
-        .await;
+    for sidecar in all.into_values().flatten() {
+        let answer = sidecar.latest(LISTING).await;
         result = answer.and_then(|it| newest(began, it.status.as_u16(), &it.body));
         match &result {
             Err(problem) if problem.may_pass() => {}

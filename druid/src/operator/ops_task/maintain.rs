@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use druid_core::api::TaskResult;
-use druid_core::etcd::cluster::ClusterState;
+use druid_core::etcd::call::Call;
+use druid_core::etcd::cluster::{Answer, ClusterState};
 use druid_core::etcd::member::MemberName;
 use druid_core::operator::ops_task::{
     Attempt, Backups, Covered, Maintenance, Next, Progress, TaskFailure, TaskOutput, covered,
@@ -15,9 +16,11 @@ use tokio::time::{Instant, sleep};
 use super::api::Apis;
 use super::running_tasks::ProgressReporter;
 use crate::clock::now;
-use crate::etcd::{self, Client, Compactions, Kind};
+use crate::etcd::transport::call;
+use crate::etcd::{self, Compactions, Kind};
 use crate::operator::etcds::Cluster;
 use crate::operator::leading::{self, LISTING, Sidecars};
+use crate::operator::relay::MemberClient;
 
 /// For an answer that costs nothing.
 const ANSWER: Duration = Duration::from_secs(5);
@@ -31,11 +34,15 @@ const FREEING: Duration = Duration::from_mins(5);
 /// Where the members come from: asked before every step.
 pub(super) trait MemberSource {
     /// The members as they are now, and what they answer.
-    async fn observe(&mut self) -> Result<(Vec<(MemberName, Client)>, ClusterState), TaskFailure>;
+    async fn observe(
+        &mut self,
+    ) -> Result<(Vec<(MemberName, MemberClient)>, ClusterState), TaskFailure>;
 }
 
 impl MemberSource for Cluster {
-    async fn observe(&mut self) -> Result<(Vec<(MemberName, Client)>, ClusterState), TaskFailure> {
+    async fn observe(
+        &mut self,
+    ) -> Result<(Vec<(MemberName, MemberClient)>, ClusterState), TaskFailure> {
         self.ask().await
     }
 }
@@ -133,7 +140,7 @@ impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
     async fn step(
         &mut self,
         next: &Next,
-        members: &[(MemberName, Client)],
+        members: &[(MemberName, MemberClient)],
         seen: &ClusterState,
     ) -> Result<(), etcd::Error> {
         let of = |wanted: &MemberName| {
@@ -148,10 +155,7 @@ impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
                     return Ok(());
                 };
                 let before = compactions(members).await;
-                match client
-                    .compact(*revision, true, self.left().min(FREEING))
-                    .await
-                {
+                match call(client, Call::Compact(*revision), self.left().min(FREEING)).await {
                     Ok(()) => self.freed(members, &before).await,
                     // Somebody has, as far or farther.
                     Err(error) if matches!(error.kind, Kind::Compacted(_)) => {}
@@ -161,13 +165,18 @@ impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
             }
             Next::HandOver { from, to } => {
                 if let (Some((client, _)), Some((_, heir))) = (of(from), of(to)) {
-                    client.move_leader(heir.id, ANSWER).await?;
+                    call::<()>(client, Call::MoveLeader(heir.id), ANSWER).await?;
                 }
             }
             Next::Defragment(name) => {
                 if let Some((client, status)) = of(name) {
-                    client.defragment(self.left()).await?;
-                    let after = client.status(ANSWER).await?;
+                    call::<()>(client, Call::Defragment, self.left()).await?;
+                    let after = match call(client, Call::Status, ANSWER).await? {
+                        Answer::Status(after) => after,
+                        Answer::Silent(why) => {
+                            return Err(client.direct.error("Status", Kind::Unavailable(why)));
+                        }
+                    };
                     self.result
                         .defragmented(name, status.db_size, after.db_size);
                 }
@@ -177,7 +186,7 @@ impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
                     return Ok(());
                 };
                 for member in full {
-                    client.alarm_disarm(*member, ANSWER).await?;
+                    call::<()>(client, Call::Disarm(*member), ANSWER).await?;
                 }
                 self.result.cleared(full.len());
             }
@@ -188,7 +197,7 @@ impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
 
     /// Waits until every member has freed what was compacted: they do that each for itself, and what is
     /// freed after a defragmentation is not given back.
-    async fn freed(&self, members: &[(MemberName, Client)], before: &CompactionCounts) {
+    async fn freed(&self, members: &[(MemberName, MemberClient)], before: &CompactionCounts) {
         let began = Instant::now();
         loop {
             let now = compactions(members).await;
@@ -215,9 +224,10 @@ impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
 /// The compactions of each member that tells of them.
 type CompactionCounts = BTreeMap<MemberName, Compactions>;
 
-async fn compactions(members: &[(MemberName, Client)]) -> CompactionCounts {
-    let ask = async |(name, client): &(MemberName, Client)| {
-        let count = client.http().compactions(ANSWER).await.ok().flatten();
+async fn compactions(members: &[(MemberName, MemberClient)]) -> CompactionCounts {
+    let ask = async |(name, client): &(MemberName, MemberClient)| {
+        let count = call::<Option<Compactions>>(client, Call::Compactions, ANSWER).await;
+        let count = count.ok().flatten();
         count.map(|count| (name.clone(), count))
     };
     let all = futures_util::future::join_all(members.iter().map(ask)).await;

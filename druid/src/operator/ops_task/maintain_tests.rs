@@ -8,6 +8,7 @@ use druid_core::etcd::cluster::{AlarmKind, Answered, Hashes};
 use druid_core::operator::ops_task::CompactionTarget;
 
 use super::*;
+use crate::etcd::Client;
 use crate::etcd::observe;
 use crate::etcd::tests::common::{Cluster as Members, Release};
 use crate::etcd::{Keys, RangeOptions};
@@ -33,8 +34,11 @@ impl Fixed {
 }
 
 impl MemberSource for Fixed {
-    async fn observe(&mut self) -> Result<(Vec<(MemberName, Client)>, ClusterState), TaskFailure> {
-        Ok((self.0.clone(), observe::etcd(&self.0, D).await))
+    async fn observe(
+        &mut self,
+    ) -> Result<(Vec<(MemberName, MemberClient)>, ClusterState), TaskFailure> {
+        let members = self.0.iter().cloned().map(|(name, it)| (name, it.into()));
+        Ok((members.collect(), observe::etcd(&self.0, D).await))
     }
 }
 

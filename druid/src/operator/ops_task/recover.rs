@@ -4,12 +4,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use druid_core::etcd::call::Call;
 use druid_core::etcd::cluster::Hashes;
 use druid_core::etcd::member::MemberName;
 use druid_core::operator::ops_task::{
     Attempt, Backup, NotRestorable, Phase, Progress, Recover, Recovering, Recovery,
     RecoveryCluster, TRIAL, TaskFailure, TaskOutput, restorable,
 };
+use druid_core::sidecar::relay::SidecarRequest;
 use futures_util::future::join_all;
 use jiff::Timestamp;
 use tokio::time::sleep;
@@ -17,8 +19,9 @@ use tokio::time::sleep;
 use super::api::Apis;
 use super::running_tasks::ProgressReporter;
 use crate::clock::now;
-use crate::etcd::Client;
-use crate::etcd::observe::{self, PROBE_KEY};
+use crate::etcd::observe::{self, Members};
+use crate::etcd::transport::{Probe, Transport, call};
+use crate::etcd::{Error, Kind};
 use crate::operator::etcds::{Cluster, Survivors};
 use crate::operator::leading::{self, Sidecars};
 
@@ -91,8 +94,18 @@ impl Work<'_> {
             what: format!("reading EtcdOpsTask {}", owner.name),
             why: "it is gone".to_owned(),
         })?;
-        let found = self.cluster.survivors().await?;
-        let serving = serving(&found.members, self.timeout).await;
+        let mut found = self.cluster.survivors().await?;
+        let reads = quorum_reads(&found.members, self.timeout).await;
+        for (member, read) in &reads {
+            if let Err(Error {
+                kind: Kind::NotRelayed(why),
+                ..
+            }) = read
+            {
+                found.note_unreachable(member, why);
+            }
+        }
+        let serving = successful(reads);
         self.timeout = ANSWER;
         let there = RecoveryCluster {
             task: &owner.uid,
@@ -171,18 +184,15 @@ impl Work<'_> {
     /// Lets the first sidecar that answers restore the backup on trial.
     async fn verified(&self, before: &Backup) -> Backup {
         let all = leading::all(&self.apis.client, self.sidecars, &self.attempt.sidecar).await;
-        let (http_client, bases) = match all {
+        let all = match all {
             Ok(all) => all,
             Err(problem) => return before.later(problem.to_string()),
         };
         let mut later = "no container backup-restore runs that could be asked".to_owned();
         let (mut refused, mut damaged) = (None, None);
-        for (pod, base) in bases
-            .into_iter()
-            .filter_map(|(pod, base)| Some((pod, base?)))
-        {
-            let url = format!("{base}/backup/restorable");
-            let answer = match http_client.get(&url, TRIAL.unsigned_abs()).await {
+        for (pod, sidecar) in all.into_iter().filter_map(|(pod, it)| Some((pod, it?))) {
+            let answer = sidecar.request(SidecarRequest::Restorable, TRIAL.unsigned_abs());
+            let answer = match answer.await {
                 Ok(answer) => answer,
                 Err(error) => {
                     later = format!("{pod}: {error}");
@@ -211,13 +221,23 @@ impl Work<'_> {
 
 /// Who answers a read that needs a quorum, and at which revision.
 pub(super) async fn serving(
-    members: &[(MemberName, Client)],
+    members: &Members<impl Transport>,
     deadline: Duration,
 ) -> BTreeMap<MemberName, i64> {
-    let ask = async |(name, client): &(MemberName, Client)| {
-        let read = client.get(PROBE_KEY.as_bytes(), true, deadline).await;
-        read.ok().map(|(_, revision)| (name.clone(), revision))
-    };
-    let all = join_all(members.iter().map(ask)).await;
-    all.into_iter().flatten().collect()
+    successful(quorum_reads(members, deadline).await)
+}
+
+type QuorumReads = Vec<(MemberName, Result<Probe, Error>)>;
+
+async fn quorum_reads(members: &Members<impl Transport>, deadline: Duration) -> QuorumReads {
+    let mut reads = Vec::new();
+    for (name, client) in members {
+        reads.push(async move { (name.clone(), call(client, Call::ReadProbe, deadline).await) });
+    }
+    join_all(reads).await
+}
+
+fn successful(reads: QuorumReads) -> BTreeMap<MemberName, i64> {
+    let revision = |(name, read): (_, Result<Probe, Error>)| Some((name, read.ok()?.revision));
+    reads.into_iter().filter_map(revision).collect()
 }

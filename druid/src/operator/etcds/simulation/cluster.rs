@@ -26,8 +26,8 @@ use tokio::sync::watch;
 
 pub(super) use self::kubelet::Node;
 use super::server::{Key, Request, Server};
-use crate::etcd::Client;
 use crate::etcd::observe::Survey;
+use crate::operator::relay::MemberClient;
 
 /// A pod goes within this time.
 const GRACE: SignedDuration = SignedDuration::from_millis(300);
@@ -653,7 +653,7 @@ pub(super) fn version(image: &Value) -> Version {
 #[derive(Clone)]
 pub(in super::super) struct Members(pub(super) Arc<Mutex<FakeCluster>>);
 
-fn etcd_of(members: &[(MemberName, Client)]) -> String {
+fn etcd_of(members: &[(MemberName, MemberClient)]) -> String {
     let first = members
         .first()
         .and_then(|(name, _)| name.0.rsplit_once('-'));
@@ -665,16 +665,17 @@ impl Members {
         self.0.lock().expect("nobody has panicked")
     }
 
-    pub(in super::super) fn survey(&self, members: &[(MemberName, Client)]) -> Survey {
+    pub(in super::super) fn survey(&self, members: &[(MemberName, MemberClient)]) -> Survey {
         let mut cluster = self.cluster();
         cluster.asked = cluster.now;
         let etcd = etcd_of(members);
         let leader = cluster.leader(&etcd).cloned();
         let number = |pod: &String| MemberId(cluster.members[pod].number);
         let leads = leader.as_ref().map_or(MemberId::NOBODY, number);
-        let answer = |(name, client): &(MemberName, Client)| {
+        let answer = |(name, client): &(MemberName, MemberClient)| {
             let member = cluster.members.get(&name.0).filter(|_| cluster.up(&name.0));
-            let Some(member) = member.filter(|it| it.tls == client.endpoint().is_tls()) else {
+            let Some(member) = member.filter(|it| it.tls == client.direct.endpoint().is_tls())
+            else {
                 return (name.clone(), Answer::Silent("no answer".to_owned()));
             };
             let status = Status {
@@ -727,10 +728,11 @@ impl Members {
         }
     }
 
-    pub(in super::super) fn deep(&self, members: &[(MemberName, Client)]) -> PreflightReads {
+    pub(in super::super) fn deep(&self, members: &[(MemberName, MemberClient)]) -> PreflightReads {
         let mut cluster = self.cluster();
         cluster.deep_reads += 1;
-        let off = |(name, _): &(MemberName, Client)| (name.clone(), Answered::Known(Switch::Off));
+        let off =
+            |(name, _): &(MemberName, MemberClient)| (name.clone(), Answered::Known(Switch::Off));
         PreflightReads {
             hashes: Self::hashes(),
             auth: Answered::Known(if cluster.auth.is_some() {
@@ -763,7 +765,7 @@ impl Members {
 
     pub(in super::super) fn set_downgrade_job(
         &self,
-        members: &[(MemberName, Client)],
+        members: &[(MemberName, MemberClient)],
         to: Option<Minor>,
     ) {
         let (mut cluster, etcd) = (self.cluster(), etcd_of(members));
