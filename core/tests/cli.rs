@@ -620,6 +620,33 @@ fn what_is_so_already_is_not_written_and_what_was_dropped_is_seen() {
 }
 
 #[test]
+fn pause_and_resume_keep_the_other_settings_of_the_upgrade_annotation() {
+    let annotations = |value: &str| json!({ "druid.gardener.cloud/upgrade": value });
+    let annotated = |value: &str| json!({ "metadata": { "annotations": annotations(value) } });
+    let (pinned, paused) = (r#"{"version":"3.5"}"#, r#"{"paused":true,"version":"3.5"}"#);
+    let mut object = etcd("main", &well());
+    object["metadata"]["annotations"] = annotations(pinned);
+    let fallback = ChangeRequest::Pause.fallback(&read(&object)).unwrap();
+    let text = fallback["metadata"]["annotations"]["druid.gardener.cloud/upgrade"].as_str();
+    assert_eq!(text.unwrap().parse::<Value>().ok(), paused.parse().ok());
+    assert_eq!(ChangeRequest::Resume.fallback(&read(&object)), None);
+
+    object["metadata"]["annotations"] = annotations(paused);
+    assert!(is_already(ChangeRequest::Pause, &object));
+    assert_eq!(patch(ChangeRequest::Resume, &object), annotated(pinned));
+    object["spec"]["upgrade"] = json!({ "paused": false });
+    assert_eq!(patch(ChangeRequest::Resume, &object), annotated(pinned));
+    object["spec"]["upgrade"] = json!({ "paused": true });
+    let mut both = annotated(pinned);
+    both["spec"] = json!({ "upgrade": { "paused": false } });
+    assert_eq!(patch(ChangeRequest::Resume, &object), both);
+
+    object["metadata"]["annotations"] = annotations(r#"{"verison":"3.5"}"#);
+    let error = decided(ChangeRequest::Resume, &object).unwrap_err();
+    assert!(error.to_string().contains("verison"), "{error}");
+}
+
+#[test]
 fn annotations_are_put_on_and_taken_off_once() {
     let suspend = "druid.gardener.cloud/suspend-etcd-spec-reconcile";
     let disable = "druid.gardener.cloud/disable-etcd-component-protection";

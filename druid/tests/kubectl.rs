@@ -1,6 +1,8 @@
 //! `kubectl druid` against a real API server: what it shows, what it writes, and what it says when it
 //! cannot.
 
+mod etcd_druid_crds;
+
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{IpAddr, TcpListener, TcpStream, UdpSocket};
 use std::os::unix::fs::symlink;
@@ -456,31 +458,6 @@ async fn an_upgrade_is_shown_paused_resumed_and_acknowledged() {
     ask(&["resume", "main"]);
     let resumed = stored(&client, "upgrade", "main").await;
     assert_eq!(resumed["spec"]["upgrade"], json!({ "paused": false }));
-}
-
-/// A definition as etcd-druid has it drops what it does not know.
-#[tokio::test]
-async fn a_definition_without_our_fields_is_noticed() {
-    let cluster = Cluster::start();
-    let client = client(&cluster).await;
-    define(&client).await;
-    let crd = "etcds.druid.gardener.cloud";
-    let at = "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/upgrade";
-    let remove = json!([{ "op": "remove", "path": at }]).to_string();
-    cluster.kubectl(&["patch", "crd", crd, "--type=json", "-p", &remove]);
-    made(&client, "default", "main", &well()).await;
-    // The new definition counts a moment after it is written.
-    for _ in 0..50 {
-        let output = druid(&cluster, "default", &["upgrade", "pause", "main"]).output();
-        let output = output.unwrap();
-        if !output.status.success() {
-            assert!(said(&output).1.contains("druid crds etcds"), "{output:?}");
-            return;
-        }
-        succeeds(druid(&cluster, "default", &["upgrade", "resume", "main"]));
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    panic!("it was never noticed");
 }
 
 /// A child that ends with the test.

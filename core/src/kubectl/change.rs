@@ -6,7 +6,8 @@ use thiserror::Error;
 
 use super::etcd_object::{annotation, is_acknowledged, is_paused};
 use super::target::{Key, qualified_name};
-use crate::api::{Etcd, names};
+use crate::api::{Etcd, Upgrade, names};
+use crate::operator::etcds::state::{UPGRADE_ANNOTATION, upgrade_annotation_error};
 use crate::upgrade::ShownPhase;
 
 /// What a person wants of an Etcd.
@@ -43,8 +44,7 @@ pub enum NotHalted {
     Phase(String),
     /// The number of the attempt is not there.
     #[error(
-        "status.upgrade.record is missing, so the number of the attempt is not known; apply the \
-         definitions that `druid crds` prints"
+        "the upgrade record is missing, so the number of the attempt is unknown; check the operator's log"
     )]
     NoRecord,
 }
@@ -64,6 +64,9 @@ pub enum InvalidChange {
     /// It goes.
     #[error("it is being deleted, so nothing is reconciled any more")]
     Deleting,
+    /// An invalid annotation pauses upgrades, and overwriting it would discard its other settings.
+    #[error("annotation {UPGRADE_ANNOTATION} is invalid ({0}); correct it with kubectl edit etcd")]
+    UpgradeAnnotation(String),
 }
 
 /// What is to be done.
@@ -101,8 +104,8 @@ impl ChangeRequest {
     /// If it makes no sense for this Etcd.
     pub fn decide(self, etcd: &Etcd) -> Result<PlannedChange, InvalidChange> {
         Ok(match self {
-            Self::Pause => pause(etcd, true),
-            Self::Resume => pause(etcd, false),
+            Self::Pause => pause(etcd),
+            Self::Resume => resume(etcd)?,
             Self::Acknowledge => acknowledge(etcd)?,
             Self::Trigger => trigger(etcd)?,
             Self::Suspend => mark(etcd, names::SUSPEND_RECONCILE, true, SUSPENDED),
@@ -110,6 +113,21 @@ impl ChangeRequest {
             Self::Protect => mark(etcd, names::DISABLE_PROTECTION, false, UNPROTECTED),
             Self::Unprotect => mark(etcd, names::DISABLE_PROTECTION, true, UNPROTECTED),
         })
+    }
+
+    /// Whether the decision depends on the operator's state ConfigMap.
+    pub fn needs_stored_state(self) -> bool {
+        matches!(self, Self::Pause | Self::Resume | Self::Acknowledge)
+    }
+
+    /// The patch to send instead if the API server did not keep the planned one. `etcd` is the one that
+    /// [`Self::decide`] got.
+    pub fn fallback(self, etcd: &Etcd) -> Option<Value> {
+        let settings = Upgrade {
+            paused: Some(true),
+            ..annotated_settings(etcd).ok()?
+        };
+        (self == Self::Pause).then(|| annotate_settings(&settings))
     }
 
     /// Whether the API server has kept it: etcd-druid's definition knows no `spec.upgrade`, and drops it.
@@ -211,25 +229,47 @@ fn acknowledge(etcd: &Etcd) -> Result<PlannedChange, NotHalted> {
     })
 }
 
-/// Pauses or resumes.
-fn pause(etcd: &Etcd, paused: bool) -> PlannedChange {
-    if is_paused(etcd) == paused {
-        let how = if paused {
-            "is paused already"
-        } else {
-            "is not paused"
-        };
-        return PlannedChange::Already(how.to_owned());
+fn pause(etcd: &Etcd) -> PlannedChange {
+    if is_paused(etcd) {
+        return PlannedChange::Already("is paused already".to_owned());
     }
-    let says = if paused {
-        "is paused: a member in hand is finished, no further one is touched"
-    } else {
-        "is resumed"
-    };
     PlannedChange::Write {
-        patch: json!({ "spec": { "upgrade": { "paused": paused } } }),
-        says: says.to_owned(),
+        patch: json!({ "spec": { "upgrade": { "paused": true } } }),
+        says: "is paused: a member in hand is finished, no further one is touched".to_owned(),
     }
+}
+
+/// Clears the pause in the spec and in the annotation. A pause that `spec.upgrade` only overrides would return as
+/// soon as a CRD prunes that field.
+fn resume(etcd: &Etcd) -> Result<PlannedChange, InvalidChange> {
+    let mut annotated = annotated_settings(etcd)?;
+    // The operator remembers a removed annotation, so the annotation stays, without the pause.
+    let mut patch = match annotated.paused.take() {
+        Some(true) => annotate_settings(&annotated),
+        Some(false) | None => Value::Null,
+    };
+    if etcd.spec.upgrade.as_ref().and_then(|it| it.paused) == Some(true) {
+        patch["spec"] = json!({ "upgrade": { "paused": false } });
+    }
+    if patch.is_null() {
+        return Ok(PlannedChange::Already("is not paused".to_owned()));
+    }
+    let says = "is resumed".to_owned();
+    Ok(PlannedChange::Write { patch, says })
+}
+
+/// The settings in [`UPGRADE_ANNOTATION`] alone.
+fn annotated_settings(etcd: &Etcd) -> Result<Upgrade, InvalidChange> {
+    if let Some(error) = upgrade_annotation_error(etcd) {
+        return Err(InvalidChange::UpgradeAnnotation(error));
+    }
+    let settings =
+        annotation(etcd, UPGRADE_ANNOTATION).and_then(|it| serde_json::from_str(it).ok());
+    Ok(settings.unwrap_or_default())
+}
+
+fn annotate_settings(settings: &Upgrade) -> Value {
+    annotate(UPGRADE_ANNOTATION, &json!(settings).to_string().into())
 }
 
 /// What came of a request.

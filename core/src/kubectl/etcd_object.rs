@@ -5,6 +5,7 @@ use kube_core::{DeserializeGuard, Resource as _};
 use serde_json::Value;
 
 use crate::api::{Etcd, EtcdStatus, names};
+use crate::operator::etcds::state::upgrade_settings;
 
 /// An Etcd as the API server has it. One that a later release has written may not be readable, and
 /// hides no other.
@@ -73,6 +74,5 @@ pub(crate) fn is_acknowledged(etcd: &Etcd, attempt: i64) -> bool {
 
 /// Whether a person wants no further member to be touched.
 pub(crate) fn is_paused(etcd: &Etcd) -> bool {
-    let upgrade = etcd.spec.upgrade.as_ref();
-    upgrade.and_then(|it| it.paused).unwrap_or(false)
+    upgrade_settings(etcd).paused == Some(true)
 }

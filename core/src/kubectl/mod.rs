@@ -22,6 +22,7 @@ mod resources;
 pub mod restore_plan;
 pub mod rollout;
 mod snapshot;
+mod stored_state;
 pub(crate) mod table;
 pub mod takeover;
 mod target;
@@ -43,6 +44,7 @@ pub use resources::{
     Filter, NoFilter, OwnedObject, OwnedObjects, Resource, Unlisted, owned_objects, part_of, raw,
 };
 pub use snapshot::{SnapshotKind, snapshot_task};
+pub use stored_state::StoredStates;
 pub use target::{
     Consent, Key, Name, NoName, NotChosen, Scope, TargetArgs, Targets, Unanswered, consent, is_yes,
 };

@@ -4,8 +4,10 @@
 use serde_json::{Value, json};
 use thiserror::Error;
 
+use super::etcd_object::annotation;
 use crate::api::conditions::{Kind, find};
 use crate::api::{Etcd, ExistingCluster, ExistingMember, names};
+use crate::operator::etcds::state::UPGRADE_ANNOTATION;
 use crate::operator::render::{Source, Spec, client_urls, peer_urls};
 use crate::problem::Diagnostic as _;
 
@@ -220,7 +222,12 @@ pub fn target(source: &Etcd, namespace: &str, name: &str) -> Result<Etcd, Refusa
     target.metadata.namespace = Some(namespace.to_owned());
     target.metadata.labels.clone_from(&source.metadata.labels);
     let from = source.metadata.uid.clone().unwrap_or_default();
-    target.metadata.annotations = Some([(names::MOVED_FROM.to_owned(), from)].into());
+    let annotations = target.metadata.annotations.get_or_insert_default();
+    annotations.insert(names::MOVED_FROM.to_owned(), from);
+    // The annotation stands in for `spec.upgrade`, which the target inherits too.
+    if let Some(settings) = annotation(source, UPGRADE_ANNOTATION) {
+        annotations.insert(UPGRADE_ANNOTATION.to_owned(), settings.to_owned());
+    }
     Ok(target)
 }
 

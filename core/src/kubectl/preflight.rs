@@ -15,6 +15,7 @@ use super::table::{Cell, lines};
 use crate::api::conditions::{self, Kind};
 use crate::api::{Condition, Etcd, EtcdStatus, UpgradeStatus, names};
 use crate::lines::Lines;
+use crate::operator::etcds::state::upgrade_settings;
 use crate::operator::render::Spec;
 use crate::operator::status::Lookup;
 use crate::problem::Diagnostic as _;
@@ -106,7 +107,7 @@ impl PreflightReport {
 
     /// What a person has said.
     fn check_requests(&mut self, etcd: &Etcd) {
-        let upgrade = etcd.spec.upgrade.as_ref();
+        let upgrade = upgrade_settings(etcd);
         let found = [
             (
                 etcd.metadata.deletion_timestamp.is_some(),
@@ -117,7 +118,7 @@ impl PreflightReport {
                 UpgradeBlocker::Suspended,
             ),
             (
-                upgrade.is_some_and(|it| it.enabled == Some(false) && it.version.is_none()),
+                upgrade.enabled == Some(false) && upgrade.version.is_none(),
                 UpgradeBlocker::OptedOut,
             ),
             (is_paused(etcd), UpgradeBlocker::Paused),

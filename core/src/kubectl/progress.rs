@@ -181,7 +181,7 @@ impl Progress {
         }
         if self.paused {
             notes.push(format!(
-                "spec.upgrade.paused is set; to go on: kubectl druid upgrade resume {name} -n {namespace}"
+                "upgrades are paused; to resume: kubectl druid upgrade resume {name} -n {namespace}"
             ));
         }
         notes

@@ -49,7 +49,7 @@ impl Cluster {
     }
 
     /// The objects of a kind in a namespace, or in all.
-    fn of<K>(&self, namespace: Option<&str>) -> Api<K>
+    pub(super) fn of<K>(&self, namespace: Option<&str>) -> Api<K>
     where
         K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
     {
@@ -70,11 +70,7 @@ impl Cluster {
 
     /// One that has to be there, and readable.
     pub(super) async fn readable(&self, name: &str) -> Result<Box<Etcd>, KubectlError> {
-        let etcd = self.etcd(name).await?.etcd;
-        etcd.map_err(|why| KubectlError::Unreadable {
-            name: name.to_owned(),
-            why,
-        })
+        parsed(self.etcd(name).await?)
     }
 
     /// Those that are there, and why others are not.
@@ -220,7 +216,7 @@ impl Cluster {
             .listed("list EtcdOpsTasks", &api, ListParams::default())
             .await?;
         let read = found.into_iter().filter_map(|it| match it.0 {
-            Ok(task) => Some(task),
+            Ok(task) => Some(task.restored()),
             Err(invalid) => {
                 let name = invalid.metadata.name.unwrap_or_default();
                 eprint_line(format_args!(
@@ -233,12 +229,20 @@ impl Cluster {
         Ok(read.collect())
     }
 
-    /// Makes a task, as it is stored.
+    /// Creates a task. If the CRD does not accept its config, the task carries the config in an annotation.
     pub(super) async fn create(&self, task: &EtcdOpsTask) -> Result<EtcdOpsTask, KubectlError> {
         let (api, params) = (self.tasks(), PostParams::default());
-        let created = api.create(&params, task);
-        let created = self.within("create an EtcdOpsTask", created).await;
-        created.map_err(|error| {
+        let create = async {
+            match api.create(&params, task).await {
+                Err(error) if is_config_pruned(&error) => {
+                    let annotated = task.clone().with_config_in_annotation();
+                    api.create(&params, &annotated).await
+                }
+                created => created,
+            }
+        };
+        let created = self.within("create an EtcdOpsTask", create).await;
+        created.map(EtcdOpsTask::restored).map_err(|error| {
             if error.is_missing() {
                 KubectlError::NoNamespace(self.namespace.clone())
             } else {
@@ -250,7 +254,8 @@ impl Cluster {
     /// A task as it is now, unless it is gone.
     pub(super) async fn task(&self, name: &str) -> Result<Option<EtcdOpsTask>, KubectlError> {
         let api = self.tasks();
-        self.within("get the EtcdOpsTask", api.get_opt(name)).await
+        let found = self.within("get the EtcdOpsTask", api.get_opt(name)).await;
+        Ok(found?.map(EtcdOpsTask::restored))
     }
 
     /// What belongs to an Etcd, of one kind: the names, and when each was made. What is in the objects is
@@ -291,7 +296,7 @@ impl Cluster {
     }
 
     /// All pages.
-    async fn listed<K>(
+    pub(super) async fn listed<K>(
         &self,
         what: &'static str,
         api: &Api<K>,
@@ -371,6 +376,22 @@ impl Cluster {
             namespace: self.namespace.clone(),
         }
     }
+}
+
+/// Whether the API server rejected `spec.config` itself, and not one of its fields. The API server first prunes an
+/// operation that the CRD lacks, and then finds the config empty.
+fn is_config_pruned(error: &Error) -> bool {
+    let Error::Api(status) = error else {
+        return false;
+    };
+    let mut causes = status.details.iter().flat_map(|it| &it.causes);
+    status.code == 422 && causes.any(|it| it.field == "spec.config")
+}
+
+/// The Etcd, if it is readable.
+pub(super) fn parsed(object: EtcdObject) -> Result<Box<Etcd>, KubectlError> {
+    let EtcdObject { name, etcd, .. } = object;
+    etcd.map_err(|why| KubectlError::Unreadable { name, why })
 }
 
 /// What could not be read is not known, and why.

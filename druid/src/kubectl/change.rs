@@ -8,7 +8,7 @@ use druid_core::kubectl::{
 use druid_core::lines::{Line, Lines};
 use futures_util::{StreamExt as _, stream};
 
-use super::api::AT_ONCE;
+use super::api::{AT_ONCE, parsed};
 use super::args::{ChangeArgs, Format};
 use super::connect::Cluster;
 use super::error::KubectlError;
@@ -72,18 +72,28 @@ async fn one(
     request: ChangeRequest,
 ) -> Result<PlannedChange, KubectlError> {
     let cluster = cluster.at(namespace);
-    let etcd = cluster.readable(name).await?;
+    let etcd = if request.needs_stored_state() {
+        parsed(cluster.etcd_to_change(name).await?)?
+    } else {
+        cluster.readable(name).await?
+    };
     let decided = request
         .decide(&etcd)
         .map_err(|why| KubectlError::InvalidChange {
             name: format!("{namespace}/{name}"),
             why,
         })?;
-    if let PlannedChange::Write { patch, .. } = &decided {
-        let answered = cluster.patch(name, patch).await?.etcd;
-        if !answered.is_ok_and(|it| request.is_kept(&it)) {
-            return Err(KubectlError::Dropped(format!("{namespace}/{name}")));
+    let PlannedChange::Write { patch, .. } = &decided else {
+        return Ok(decided);
+    };
+    for patch in [Some(patch.clone()), request.fallback(&etcd)]
+        .into_iter()
+        .flatten()
+    {
+        let answered = cluster.patch(name, &patch).await?.etcd;
+        if answered.is_ok_and(|it| request.is_kept(&it)) {
+            return Ok(decided);
         }
     }
-    Ok(decided)
+    Err(KubectlError::NotKept(format!("{namespace}/{name}")))
 }

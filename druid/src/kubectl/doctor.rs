@@ -23,7 +23,7 @@ pub(super) const ACTION: u8 = 3;
 pub(super) async fn run(cluster: &Cluster, args: &DoctorArgs) -> Result<ExitCode, KubectlError> {
     let members = Members::new(&args.endpoints, &args.reach)?;
     let (cluster, name) = cluster.of_one(&args.etcd.name);
-    let etcd = cluster.etcd(&name).await?;
+    let etcd = cluster.restored_etcd(&name).await?;
     let (pods, leases, tasks, events, certificates, asked, access) = tokio::join!(
         cluster.pods(&name),
         cluster.leases(&name),

@@ -125,12 +125,17 @@ pub(super) enum KubectlError {
     /// The Etcd is not what we think an Etcd is.
     #[error("Etcd {name} cannot be read ({why}); update kubectl-druid")]
     Unreadable { name: String, why: String },
-    /// The definition of Etcds is an older one.
+    /// The API server accepted a change and stored something else.
     #[error(
-        "the API server has dropped spec.upgrade of Etcd {0}: its definition is not druid's; apply \
-         it: druid crds etcds | kubectl apply --server-side -f -"
+        "the API server did not store the change of Etcd {0}; check whether an admission webhook reverts it"
     )]
-    Dropped(String),
+    NotKept(String),
+    /// The installed CRD prunes a field that the command needs.
+    #[error(
+        "the installed Etcd CRD has no field {0}; this command needs druid's CRD: druid crds etcds | kubectl \
+         apply --server-side --force-conflicts -f -"
+    )]
+    Pruned(String),
     /// The members cannot be asked.
     #[error(transparent)]
     Members(#[from] MembersError),
@@ -194,7 +199,8 @@ impl KubectlError {
             | Self::Forbidden { .. }
             | Self::Unauthorized { .. }
             | Self::Unreadable { .. }
-            | Self::Dropped(_)
+            | Self::NotKept(_)
+            | Self::Pruned(_)
             | Self::Members(_)
             | Self::InvalidChange { .. }
             | Self::NotChosen(_)

@@ -13,7 +13,7 @@ use crate::clock;
 
 pub(super) async fn run(cluster: &Cluster, args: &ListArgs) -> Result<ExitCode, KubectlError> {
     let targets = args.etcds.given().to_read(&cluster.namespace);
-    let sighted = cluster.found(&targets).await?;
+    let sighted = cluster.restored_etcds(&targets).await?;
     let mut sets = Vec::new();
     for namespace in targets.namespaces() {
         match cluster.stateful_sets(namespace.as_deref()).await {

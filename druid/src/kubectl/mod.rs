@@ -21,6 +21,7 @@ mod rollout;
 mod several;
 mod sidecar;
 mod snapshot;
+mod stored_state;
 mod takeover;
 mod task;
 mod tasks;

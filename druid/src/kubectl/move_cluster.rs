@@ -13,6 +13,7 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use serde_json::{Value, json};
 
+use super::api::parsed;
 use super::args::{Format, MoveArgs};
 use super::connect::{Cluster, Connection};
 use super::error::KubectlError;
@@ -64,6 +65,7 @@ async fn drive(from: &Side, to: &Side, args: &MoveArgs) -> Result<(), KubectlErr
             .await?;
         let says = match move_cluster::next(goal, &source, target.as_ref())? {
             Step::Create => {
+                let source = parsed(from.cluster.etcd_to_change(&from.name).await?)?;
                 let created = to
                     .create(&source, from.cluster.server != to.cluster.server, args)
                     .await?;
@@ -162,13 +164,24 @@ impl Side {
         if let Some(missing) = missing_secrets(&target, &there).first() {
             return Err(Refusal::InvalidSpec(missing.with_remedy()).into());
         }
-        let params = PostParams {
-            dry_run: args.dry_run,
-            ..PostParams::default()
+        let create = async |dry_run| {
+            let (api, field_manager) = (self.api(), None);
+            let params = PostParams {
+                dry_run,
+                field_manager,
+            };
+            let created = api.create(&params, &target);
+            self.cluster.within("create the Etcd", created).await
         };
-        self.cluster
-            .within("create the Etcd", self.api().create(&params, &target))
-            .await?;
+        // A target without its advertised URLs would add a member that the source cannot reach.
+        let spec = |etcd: &Etcd| json!({ "spec": etcd.spec });
+        if let Some(path) = removed_path(&spec(&target), &spec(&create(true).await?)) {
+            let field = path.trim_start_matches('/').replace('/', ".");
+            return Err(KubectlError::Pruned(field));
+        }
+        if !args.dry_run {
+            create(false).await?;
+        }
         Ok(target)
     }
 
@@ -226,13 +239,15 @@ fn patched(target: &Etcd, patch: &Value) -> Result<Etcd, String> {
     let mut merged = json!(target);
     json_patch::merge(&mut merged, patch);
     let read: Etcd = serde_json::from_value(merged.clone()).map_err(|it| it.to_string())?;
-    let lost = json_patch::diff(&merged, &json!(read))
-        .0
-        .into_iter()
-        .find(|it| matches!(it, json_patch::PatchOperation::Remove(_)));
-    lost.map_or(Ok(read), |it| {
-        Err(format!("an Etcd has no field {}", it.path()))
-    })
+    let lost = removed_path(&merged, &json!(read));
+    lost.map_or(Ok(read), |it| Err(format!("an Etcd has no field {it}")))
+}
+
+/// The JSON pointer of a field that `before` has and `after` lacks.
+fn removed_path(before: &Value, after: &Value) -> Option<String> {
+    let mut changes = json_patch::diff(before, after).0.into_iter();
+    let removal = changes.find(|it| matches!(it, json_patch::PatchOperation::Remove(_)));
+    removal.map(|it| it.path().to_string())
 }
 
 #[cfg(test)]

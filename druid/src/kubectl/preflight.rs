@@ -15,7 +15,7 @@ pub(super) async fn run(
     output: Format,
 ) -> Result<ExitCode, KubectlError> {
     let (cluster, name) = cluster.of_one(&etcd.name);
-    let etcd = cluster.etcd(&name).await?;
+    let etcd = cluster.restored_etcd(&name).await?;
     let (stateful_set, pods) = tokio::join!(cluster.stateful_set(&name), cluster.pods(&name));
     let judged = judge(&PreflightInputs {
         etcd,

@@ -29,7 +29,7 @@ pub(super) async fn plan(cluster: &Cluster, args: &PlanArgs) -> Result<ExitCode,
         selector: None,
     });
     let (etcds, sets, pods) = tokio::try_join!(
-        cluster.found(&everywhere),
+        cluster.restored_etcds(&everywhere),
         cluster.stateful_sets(None),
         cluster.all_pods()
     )?;

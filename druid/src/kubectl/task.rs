@@ -18,6 +18,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const UNSEEN: Duration = Duration::from_secs(10);
 /// What is said then.
 const NOBODY: &str = "no operator has looked at it yet; does druid operator run?";
+/// The operator ignored the config in the annotation, so its success would not be that of the requested operation.
+const PLACEHOLDER_ADMITTED: &str = "the running operator does not support this operation and takes a delta snapshot \
+                                    instead; run the current version of druid as the operator";
 
 /// Makes it, and follows it if that is wanted.
 pub(super) async fn run(
@@ -72,6 +75,13 @@ async fn follow(
                 });
             }
             Ok(Some(now)) => {
+                let is_snapshot = |it: &EtcdOpsTask| it.spec.config.on_demand_snapshot.is_some();
+                if is_snapshot(&now) && !is_snapshot(seen) {
+                    return Err(KubectlError::Task {
+                        task: task.to_owned(),
+                        message: PLACEHOLDER_ADMITTED.to_owned(),
+                    });
+                }
                 *seen = now;
                 match TaskSummary::of(seen) {
                     TaskSummary::Succeeded(text) => return Ok(text),

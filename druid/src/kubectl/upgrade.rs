@@ -14,14 +14,15 @@ use crate::clock;
 
 pub(super) async fn status(cluster: &Cluster, args: &StatusArgs) -> Result<ExitCode, KubectlError> {
     let targets = args.etcds.given().to_read(&cluster.namespace);
-    let sighted = cluster.found(&targets).await?;
-    let failed = print_errors(&sighted.failed);
     if args.watch {
-        if failed {
+        let sighted = cluster.found(&targets).await?;
+        if print_errors(&sighted.failed) {
             return Ok(ExitCode::FAILURE);
         }
         return Ok(watch::run(cluster, &targets, sighted.found, args.output).await);
     }
+    let sighted = cluster.restored_etcds(&targets).await?;
+    let failed = print_errors(&sighted.failed);
     let all = Progress::all(&sighted.found);
     show(&all, args.output, || bars(&all, clock::now(), colours()));
     if let (

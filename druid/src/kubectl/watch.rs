@@ -5,11 +5,14 @@ use std::io;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use druid_core::kubectl::{Changes, Documents, EtcdObject, Key, Progress, Scope, Targets, bars};
+use druid_core::kubectl::{
+    Changes, Documents, EtcdObject, Key, Progress, Scope, StoredStates, Targets, bars,
+};
 use druid_core::lines::Line;
 use futures_util::StreamExt as _;
 use futures_util::stream::{BoxStream, select_all};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
+use k8s_openapi::api::core::v1::ConfigMap;
 use kube::runtime::WatchStreamExt as _;
 use kube::runtime::watcher::{self, Event, watcher};
 
@@ -54,7 +57,11 @@ async fn follow(
 ) -> io::Result<()> {
     let watches = watches(cluster, targets);
     let mut screen = Screen::new(format);
-    let mut etcds = Etcds::new(watches.len(), found);
+    let states = cluster.readable_states(targets, &found).await;
+    // Under etcd-druid's CRD, an upgrade can advance without any change of the Etcd.
+    let state_watches = states.iter().flat_map(|_| state_watches(cluster, targets));
+    let mut state_events = select_all(state_watches);
+    let mut etcds = Etcds::new(watches.len(), found, states.unwrap_or_default());
     screen.show(&etcds)?;
     let each = watches
         .into_iter()
@@ -68,18 +75,24 @@ async fn follow(
                 Some((at, Ok(event))) => if etcds.apply(at, event) {
                     screen.show(&etcds)?;
                 },
-                Some((_, Err(error))) => screen.problem(&meaning(cluster, error)),
+                Some((_, Err(error))) => screen.problem(&meaning(cluster, "watch Etcds", error)),
                 None => return Ok(()),
+            },
+            Some(event) = state_events.next() => match event {
+                Ok(event) => if etcds.apply_state(event) {
+                    screen.show(&etcds)?;
+                },
+                Err(error) => screen.problem(&meaning(cluster, "watch ConfigMaps", error)),
             },
             _ = tick.tick() => screen.tick(&etcds),
         }
     }
 }
 
-type Watch = BoxStream<'static, watcher::Result<Event<Object>>>;
+type Watch<K> = BoxStream<'static, watcher::Result<Event<K>>>;
 
 /// One for each Etcd that was named, or one for all that are found.
-fn watches(cluster: &Cluster, targets: &Targets) -> Vec<Watch> {
+fn watches(cluster: &Cluster, targets: &Targets) -> Vec<Watch<Object>> {
     let config = || watcher::Config::default().timeout(WATCH);
     let watch = |namespace: Option<&str>, config| {
         let api = cluster.etcds(namespace);
@@ -106,9 +119,34 @@ fn watches(cluster: &Cluster, targets: &Targets) -> Vec<Watch> {
     }
 }
 
+/// One watch of the state `ConfigMaps` for each namespace, or one for all namespaces.
+fn state_watches(cluster: &Cluster, targets: &Targets) -> Vec<Watch<ConfigMap>> {
+    let watch = |namespace: Option<String>| {
+        let config = watcher::Config::default().timeout(WATCH);
+        let config = config.labels(&StoredStates::selector());
+        let api = cluster.of(namespace.as_deref());
+        watcher(api, config).default_backoff().boxed()
+    };
+    targets.namespaces().into_iter().map(watch).collect()
+}
+
+/// An Etcd as the API server returned it, and with the fields that its CRD may have pruned.
+struct KnownEtcd {
+    returned: EtcdObject,
+    restored: EtcdObject,
+}
+
+impl KnownEtcd {
+    fn entry(returned: EtcdObject, states: &StoredStates) -> (Key, Self) {
+        let restored = states.restore(returned.clone());
+        (returned.key(), Self { returned, restored })
+    }
+}
+
 /// What is known.
 struct Etcds {
-    known: BTreeMap<Key, EtcdObject>,
+    known: BTreeMap<Key, KnownEtcd>,
+    states: StoredStates,
     /// What a listing under way has brought so far, watch by watch.
     listed: Vec<BTreeMap<Key, EtcdObject>>,
     /// What each watch has told of.
@@ -117,8 +155,9 @@ struct Etcds {
 
 impl Etcds {
     /// Before any of so many watches has told anything.
-    fn new(watches: usize, found: Vec<EtcdObject>) -> Self {
-        let known: BTreeMap<_, _> = found.into_iter().map(|it| (it.key(), it)).collect();
+    fn new(watches: usize, found: Vec<EtcdObject>, states: StoredStates) -> Self {
+        let entries = found.into_iter().map(|it| KnownEtcd::entry(it, &states));
+        let known: BTreeMap<_, _> = entries.collect();
         let mut keys = vec![BTreeSet::new(); watches];
         for (at, key) in known.keys().enumerate() {
             // One watch has told of all, or each of one, in the same order.
@@ -128,6 +167,7 @@ impl Etcds {
         }
         Self {
             known,
+            states,
             listed: vec![BTreeMap::new(); watches],
             keys,
         }
@@ -150,13 +190,14 @@ impl Etcds {
                 }
                 let listed = std::mem::take(listed);
                 *keys = listed.keys().cloned().collect();
-                self.known.extend(listed);
+                let entry = |it| KnownEtcd::entry(it, &self.states);
+                self.known.extend(listed.into_values().map(entry));
                 return true;
             }
             Event::Apply(object) => {
-                let found = EtcdObject::of(object);
-                keys.insert(found.key());
-                self.known.insert(found.key(), found);
+                let (key, found) = KnownEtcd::entry(EtcdObject::of(object), &self.states);
+                keys.insert(key.clone());
+                self.known.insert(key, found);
                 return true;
             }
             Event::Delete(object) => {
@@ -169,8 +210,26 @@ impl Etcds {
         false
     }
 
+    /// Applies a change of a state ConfigMap, and returns whether the output may have changed.
+    fn apply_state(&mut self, event: Event<ConfigMap>) -> bool {
+        let is_listing = matches!(event, Event::InitApply(_));
+        let key = match event {
+            Event::Init => return false,
+            Event::InitDone => return true,
+            Event::InitApply(config_map) | Event::Apply(config_map) => {
+                self.states.insert(config_map)
+            }
+            Event::Delete(config_map) => self.states.remove(&config_map),
+        };
+        let Some(etcd) = key.and_then(|it| self.known.get_mut(&it)) else {
+            return false;
+        };
+        etcd.restored = self.states.restore(etcd.returned.clone());
+        !is_listing
+    }
+
     fn progress(&self) -> Vec<Progress> {
-        Progress::all(self.known.values())
+        Progress::all(self.known.values().map(|it| &it.restored))
     }
 }
 
@@ -250,7 +309,7 @@ impl Screen {
     }
 }
 
-fn meaning(cluster: &Cluster, error: watcher::Error) -> String {
+fn meaning(cluster: &Cluster, what: &'static str, error: watcher::Error) -> String {
     let error = match error {
         watcher::Error::InitialListFailed(error)
         | watcher::Error::WatchStartFailed(error)
@@ -258,7 +317,7 @@ fn meaning(cluster: &Cluster, error: watcher::Error) -> String {
         watcher::Error::WatchError(status) => kube::Error::Api(status),
         error @ watcher::Error::NoResourceVersion => return error.to_string(),
     };
-    cluster.failed("watch Etcds", error).to_string()
+    cluster.failed(what, error).to_string()
 }
 
 fn draw(bar: &ProgressBar, all: &[Progress]) {

@@ -245,7 +245,7 @@ pub enum Finding {
     #[error("the last change of the spec is not reconciled yet")]
     NotReconciled,
     /// A person has paused it.
-    #[error("upgrades are paused: spec.upgrade.paused is true")]
+    #[error("upgrades are paused")]
     Paused,
     /// The upgrade waits for something.
     #[error("the upgrade waits{} ({reason}): {message}{}", since(from.as_ref()), until(to.as_ref()))]

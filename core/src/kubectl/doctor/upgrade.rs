@@ -48,7 +48,8 @@ pub(super) fn findings(progress: &Progress) -> Vec<(Finding, EvidenceSource)> {
     let how = |finding| (finding, EvidenceSource::Field("status.upgrade"));
     let mut found: Vec<_> = found.into_iter().map(how).collect();
     if progress.paused {
-        found.push((Finding::Paused, EvidenceSource::Field("spec.upgrade")));
+        let field = "spec.upgrade or the annotation druid.gardener.cloud/upgrade";
+        found.push((Finding::Paused, EvidenceSource::Field(field)));
     }
     found
 }

@@ -4,6 +4,7 @@ use serde::{Serialize, Serializer};
 use thiserror::Error;
 
 use crate::api::{Condition, names};
+use crate::operator::etcds::state::UPGRADE_ANNOTATION;
 use crate::operator::render::SpecError;
 use crate::problem::Diagnostic;
 
@@ -21,10 +22,10 @@ pub enum UpgradeBlocker {
     #[error("the Etcd has the annotation {}", names::SUSPEND_RECONCILE)]
     Suspended,
     /// A person does not want it.
-    #[error("spec.upgrade.enabled is false")]
+    #[error("enabled is false in spec.upgrade or in the annotation {UPGRADE_ANNOTATION}")]
     OptedOut,
     /// A person wants to look first.
-    #[error("spec.upgrade.paused is true")]
+    #[error("paused is true in spec.upgrade or in the annotation {UPGRADE_ANNOTATION}")]
     Paused,
     /// The spec cannot work.
     #[error("{0}")]
@@ -147,7 +148,7 @@ impl Diagnostic for UpgradeBlocker {
             Self::Unreadable(_) => "update kubectl-druid, or correct the Etcd".to_owned(),
             Self::Deleting => "leave it alone, or make another Etcd when it is gone".to_owned(),
             Self::Suspended => format!("remove the annotation {}", names::SUSPEND_RECONCILE),
-            Self::OptedOut => "set spec.upgrade.enabled to true, or remove it".to_owned(),
+            Self::OptedOut => "set enabled to true there".to_owned(),
             Self::Paused => "kubectl druid upgrade resume".to_owned(),
             Self::Spec(problem) => problem.remedy(),
             Self::NoStatus | Self::NoCondition(_) => {

@@ -40,8 +40,8 @@ pub use maintenance::{Backups, CompactionTarget, Maintenance, Next};
 pub use metrics::{Labels, PresentTasks, TaskMetrics};
 pub use progress::Progress;
 pub use recovery::{
-    Backup, Deletion, MemberResources, Next as Recover, Phase, Recovery, RecoveryCluster,
-    RecoveryInputs as Recovering, RemovableObject, TRIAL, WindUp, wind_up,
+    Backup, ClaimRemoval, Deletion, MemberResources, Next as Recover, Phase, Recovery,
+    RecoveryCluster, RecoveryInputs as Recovering, RemovableObject, TRIAL, WindUp, wind_up,
 };
 pub use recovery_blocker::RecoveryBlocker;
 pub use status::TaskEvent;

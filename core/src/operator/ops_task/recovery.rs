@@ -51,12 +51,23 @@ pub struct Recovery {
     pub allow_data_loss: bool,
     /// Whether members that join again get new volumes.
     pub remove_volumes: bool,
+    /// Who deletes the PVC of a member that gets a new volume.
+    pub claim_removal: ClaimRemoval,
     /// For pods to stop.
     pub stop: SignedDuration,
     /// For a pod to come up.
     pub pod: SignedDuration,
     /// For the cluster to be whole.
     pub whole: SignedDuration,
+}
+
+/// Who deletes PVCs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClaimRemoval {
+    /// The operator.
+    Automatic,
+    /// A person, because RBAC does not allow the operator to. Gardener's role is such a case.
+    Manual,
 }
 
 /// The backup.
@@ -163,6 +174,7 @@ impl Recovery {
         Ok(Self {
             allow_data_loss: asked.allow_data_loss.unwrap_or(false),
             remove_volumes: asked.remove_volumes.unwrap_or(false),
+            claim_removal: ClaimRemoval::Automatic,
             stop: length("scaleDownTimeout", &asked.scale_down_timeout)?,
             pod: length("podReadyTimeout", &asked.pod_ready_timeout)?,
             whole: length("etcdReadyTimeout", &asked.etcd_ready_timeout)?,
@@ -187,7 +199,7 @@ impl Recovery {
     /// # Errors
     /// Why it cannot go on.
     pub fn next(&self, seen: &RecoveryInputs<'_>) -> Result<Next, RecoveryBlocker> {
-        let deletions: Vec<_> = deletions(&seen.there).collect();
+        let deletions: Vec<_> = deletions(&seen.there, self.claim_removal).collect();
         if !deletions.is_empty() {
             return Ok(Next::Delete(deletions));
         }
@@ -337,7 +349,6 @@ impl Recovery {
 
     /// The seed serves, and the status says so.
     fn join(&self, seen: &RecoveryInputs<'_>) -> Result<Next, RecoveryBlocker> {
-        let task = seen.there.task;
         // What it was told is done, and a volume that it gets later is not to do it again.
         if let Some((seed, _)) = seen.there.seed() {
             return Ok(Next::Instruct(BTreeMap::from([(seed.clone(), None)])));
@@ -351,9 +362,8 @@ impl Recovery {
                 RecoveryBlocker::NotWhole(lacks)
             })
         };
-        let replaced = seen.named(|objects| objects.is_being_replaced(task));
-        if !replaced.is_empty() {
-            return late(format!("the volumes of {replaced} to be replaced"));
+        if let Some(replacement) = awaited_replacement(&seen.there, self.claim_removal) {
+            return late(replacement);
         }
         if let Err(lacks) = whole(seen) {
             return late(lacks);
@@ -525,10 +535,38 @@ impl RecoveryInputs<'_> {
     }
 }
 
-/// The next [`deletion`] of each member that has one.
-fn deletions(there: &RecoveryCluster<'_>) -> impl Iterator<Item = Deletion> {
+/// The next [`deletion`] of each member that has one. A member whose PVC needs manual deletion keeps its pod until
+/// then: a new pod would use the old PVC and block its deletion.
+fn deletions(there: &RecoveryCluster<'_>, removal: ClaimRemoval) -> impl Iterator<Item = Deletion> {
     let members = there.resources.iter();
-    members.filter_map(|(name, objects)| deletion(there.task, name, objects))
+    let all = members.filter_map(|(name, objects)| deletion(there.task, name, objects));
+    all.filter(move |it| removal == ClaimRemoval::Automatic || matches!(it, Deletion::Pod(..)))
+}
+
+/// Describes the volume replacements that are not complete, with the remedy if they need manual intervention.
+fn awaited_replacement(there: &RecoveryCluster<'_>, removal: ClaimRemoval) -> Option<String> {
+    let (mut members, mut claims) = (Vec::new(), Vec::new());
+    for (name, objects) in there.resources {
+        if objects.is_being_replaced(there.task) {
+            members.push(name.0.as_str());
+        }
+        if let Some(Deletion::Claim(..)) = deletion(there.task, name, objects) {
+            claims.extend(objects.claim.as_ref().map(|it| it.name.as_str()));
+        }
+    }
+    if members.is_empty() {
+        return None;
+    }
+    let awaited = format!("the volumes of {} to be replaced", members.join(", "));
+    if removal == ClaimRemoval::Automatic || claims.is_empty() {
+        return Some(awaited);
+    }
+    Some(format!(
+        "{awaited} (the operator lacks the RBAC permission to delete persistentvolumeclaims; lift the \
+         protection with `kubectl druid component-protection remove`, then run `kubectl delete pvc {}` in this \
+         namespace)",
+        claims.join(" ")
+    ))
 }
 
 /// What of a member has to go and does not go yet. Its claim first: that goes with the last pod that uses it.

@@ -18,6 +18,7 @@ fn wanted(allow_data_loss: bool, remove_volumes: bool) -> Recovery {
     Recovery {
         allow_data_loss,
         remove_volumes,
+        claim_removal: ClaimRemoval::Automatic,
         stop: SignedDuration::from_secs(60),
         pod: SignedDuration::from_secs(180),
         whole: SignedDuration::from_secs(300),
@@ -163,14 +164,21 @@ impl ModelState {
     }
 
     fn wind_up(&self) -> WindUp {
+        self.wind_up_with(ClaimRemoval::Automatic)
+    }
+
+    fn wind_up_with(&self, removal: ClaimRemoval) -> WindUp {
         let serving = self.cluster.iter().map(|it| (it.clone(), self.revision));
-        wind_up(&RecoveryCluster {
-            task: TASK,
-            result: &self.result,
-            resources: &self.resources,
-            etcd: &self.etcd(),
-            serving: &serving.collect(),
-        })
+        wind_up(
+            &RecoveryCluster {
+                task: TASK,
+                result: &self.result,
+                resources: &self.resources,
+                etcd: &self.etcd(),
+                serving: &serving.collect(),
+            },
+            removal,
+        )
     }
 
     fn instruct(&mut self, all: &BTreeMap<MemberName, Option<Instruction>>) {
@@ -313,6 +321,7 @@ impl ModelState {
 
 fn held(uid: &str, ran: bool) -> RemovableObject {
     RemovableObject {
+        name: format!("name-of-{uid}"),
         uid: uid.to_owned(),
         leaves: false,
         ran,
@@ -1044,6 +1053,7 @@ fn a_place_is_read_from_its_objects() {
     let waits = pod(json!({ "waiting": {} }));
     let objects = MemberResources::of(Some(&waits), None, None);
     let expected = RemovableObject {
+        name: String::new(),
         uid: "p".to_owned(),
         leaves: true,
         ran: false,
@@ -1126,4 +1136,35 @@ fn all_pods_are_replaced_after_one_look_so_that_the_last_has_as_long_to_stop_as_
         deleting.map(Next::to_string).collect::<Vec<_>>(),
         ["Replaces the pod of m-0, the pod of m-1, the pod of m-2, the pod of m-3, the pod of m-4"]
     );
+}
+
+#[test]
+fn without_permission_to_delete_pvcs_only_a_lost_volume_needs_manual_intervention() {
+    let wanted = Recovery {
+        claim_removal: ClaimRemoval::Manual,
+        ..wanted(false, false)
+    };
+    let holds = [data(2, 9, 7), data(1, 5, 3), MemberData::Nothing];
+    let mut model = ModelState::of(&holds, restorable_to(7));
+    model.clone().run(&wanted, 0);
+
+    model.resources_of(2).lost = Some("its claim has lost its volume".to_owned());
+    let mut next = Next::Compare;
+    for _ in 0..40 {
+        next = model.next(&wanted, true).unwrap();
+        let is_claim = |it: &Deletion| matches!(it, Deletion::Claim(..));
+        assert!(!deleted(&next).iter().any(is_claim), "{next}");
+        model.act(&next);
+        model.obey();
+    }
+    assert_eq!(model.cluster.len(), 2, "the other members have a quorum");
+    let remedy = "`kubectl delete pvc name-of-claim-2`";
+    assert!(next.to_string().contains(remedy), "{next}");
+    let cleanup = model.wind_up_with(ClaimRemoval::Manual);
+    assert!(cleanup.to_string().contains(remedy), "{cleanup}");
+
+    let member = MemberName("m-2".to_owned());
+    model.delete(&Deletion::Claim(member, "claim-2".to_owned()));
+    model.run(&wanted, 0);
+    assert_eq!(model.cluster.len(), 3);
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use druid_core::operator::ops_task::{
-    Act, Decision, EtcdLookup, State, Task, TaskEvent, TaskInputs, decide,
+    Act, Decision, EtcdLookup, Kind, State, Task, TaskEvent, TaskInputs, decide,
 };
 use jiff::{SignedDuration, Timestamp};
 use kube::runtime::reflector::{ObjectRef, Store};
@@ -113,7 +113,10 @@ async fn carry_out(
         Some(Act::RemoveFinalizer) => context.apis.remove_finalizer(object).await?,
         Some(Act::WindUp) => return Ok(Box::pin(wind_up(object, task, context)).await),
         Some(Act::Delete) => context.apis.delete(object).await?,
-        Some(Act::Start(what)) => {
+        Some(Act::Start(mut what)) => {
+            if let Kind::Recovery(recovery) = &mut what.operation.kind {
+                recovery.claim_removal = context.apis.claim_removal(&task.namespace).await;
+            }
             let (apis, sidecars) = (context.apis.clone(), context.settings.sidecars.clone());
             let number = what.number;
             let work = |sender| attempt(apis, sidecars, *what, sender);

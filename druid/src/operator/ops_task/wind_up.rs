@@ -41,13 +41,14 @@ pub(super) async fn step(apis: &Apis, object: &Object, task: &Task) -> Result<bo
         return rest(apis, object, task).await;
     }
     let result = task.result();
-    let next = wind_up(&RecoveryCluster {
+    let there = RecoveryCluster {
         task: &task.uid,
         result: &result,
         resources: &found.resources,
         etcd: &found.etcd,
         serving: &serving(&found.members, ANSWER).await,
-    });
+    };
+    let next = wind_up(&there, apis.claim_removal(&task.namespace).await);
     tracing::info!(name = task.name, etcd, "winding up: {next}");
     match next {
         WindUp::Instruct(all) => cluster.instruct(&found, &all).await?,

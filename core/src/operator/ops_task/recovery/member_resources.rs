@@ -28,6 +28,8 @@ pub struct MemberResources {
 /// An object that may have to go.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemovableObject {
+    /// Its name.
+    pub name: String,
     /// What it never shares with another of the same name.
     pub uid: String,
     /// Whether it is being deleted.
@@ -113,6 +115,7 @@ impl MemberResources {
 impl RemovableObject {
     fn of(metadata: &ObjectMeta) -> Self {
         Self {
+            name: metadata.name.clone().unwrap_or_default(),
             uid: metadata.uid.clone().unwrap_or_default(),
             leaves: metadata.deletion_timestamp.is_some(),
             ran: false,

@@ -9,7 +9,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::member_resources::uid;
-use super::{Deletion, MemberResources, RecoveryCluster, deletion, deletions, result, seeded};
+use super::{
+    ClaimRemoval, Deletion, MemberResources, RecoveryCluster, awaited_replacement, deletion,
+    deletions, result, seeded,
+};
 use crate::api::TaskResult;
 use crate::etcd::member::MemberName;
 use crate::sidecar::recovery::{Instruction, Order, OrderProgress};
@@ -30,9 +33,9 @@ pub enum WindUp {
 }
 
 /// Decides what is next.
-pub fn wind_up(there: &RecoveryCluster<'_>) -> WindUp {
+pub fn wind_up(there: &RecoveryCluster<'_>, removal: ClaimRemoval) -> WindUp {
     if there.result.recovered_from.is_some() {
-        return joining(there);
+        return joining(there, removal);
     }
     match there.seed() {
         Some((name, objects)) => founding(there, name, objects),
@@ -42,12 +45,12 @@ pub fn wind_up(there: &RecoveryCluster<'_>) -> WindUp {
 
 /// The seed has served: whoever is not told yet joins it all the same. An order to join that is not
 /// carried out stays: its member needs it whenever it comes up, and nothing is lost by it.
-fn joining(there: &RecoveryCluster<'_>) -> WindUp {
-    if let Some(deletion) = deletions(there).next() {
+fn joining(there: &RecoveryCluster<'_>, removal: ClaimRemoval) -> WindUp {
+    if let Some(deletion) = deletions(there, removal).next() {
         return WindUp::Delete(deletion);
     }
     let mut instructions = BTreeMap::new();
-    let mut replaced = Vec::new();
+    let mut is_replacing = false;
     for (name, objects) in there.resources {
         let Some(instruction) = objects.instruction_of(there.task) else {
             continue;
@@ -56,7 +59,7 @@ fn joining(there: &RecoveryCluster<'_>) -> WindUp {
         if objects.founds(there.task).is_some() || (instruction.order == Order::Join && done) {
             instructions.insert(name.clone(), None);
         } else if instruction.order == Order::Hold && objects.is_being_replaced(there.task) {
-            replaced.push(name.0.as_str());
+            is_replacing = true;
         } else if instruction.order == Order::Hold {
             let join = Instruction::new(there.task, Order::Join);
             instructions.insert(name.clone(), Some(join));
@@ -65,13 +68,8 @@ fn joining(there: &RecoveryCluster<'_>) -> WindUp {
     if !instructions.is_empty() {
         return WindUp::Instruct(instructions);
     }
-    if replaced.is_empty() {
-        return WindUp::Done;
-    }
-    WindUp::Wait(format!(
-        "the volumes of {} to be replaced",
-        replaced.join(", ")
-    ))
+    let awaited = awaited_replacement(there, removal).filter(|_| is_replacing);
+    awaited.map_or(WindUp::Done, WindUp::Wait)
 }
 
 fn founding(there: &RecoveryCluster<'_>, seed: &MemberName, objects: &MemberResources) -> WindUp {

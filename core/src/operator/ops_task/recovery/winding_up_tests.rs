@@ -100,6 +100,7 @@ impl ModelState {
     fn resources(&self) -> BTreeMap<MemberName, MemberResources> {
         let objects = |member: &Member| MemberResources {
             pod: Some(RemovableObject {
+                name: "pod".to_owned(),
                 uid: format!("pod-{}", member.pod),
                 leaves: false,
                 ran: true,
@@ -150,12 +151,13 @@ impl ModelState {
             serving: &serving,
         };
         if self.ended {
-            return Some(wind_up(&there));
+            return Some(wind_up(&there, ClaimRemoval::Automatic));
         }
         let timeout = SignedDuration::from_secs(60);
         let wanted = Recovery {
             allow_data_loss: false,
             remove_volumes: false,
+            claim_removal: ClaimRemoval::Automatic,
             stop: timeout,
             pod: timeout,
             whole: timeout,
@@ -416,13 +418,16 @@ fn next(
     let mut resources = model.resources();
     change(&mut resources);
     let serving = BTreeMap::from([(name(0), 7)]);
-    wind_up(&RecoveryCluster {
-        task: TASK,
-        result: &model.result,
-        resources: &resources,
-        etcd: &model.etcd(),
-        serving: &serving,
-    })
+    wind_up(
+        &RecoveryCluster {
+            task: TASK,
+            result: &model.result,
+            resources: &resources,
+            etcd: &model.etcd(),
+            serving: &serving,
+        },
+        ClaimRemoval::Automatic,
+    )
 }
 
 /// A vote that is lost with its volume would cost the quorum again.
@@ -436,6 +441,7 @@ fn a_volume_that_goes_is_replaced_before_its_member_joins() {
     });
     let claim = |leaves| {
         Some(RemovableObject {
+            name: "claim".to_owned(),
             uid: "claim".to_owned(),
             leaves,
             ran: false,

@@ -59,7 +59,7 @@ pub(in crate::operator) struct Fixture {
     pub(super) limits: Limits,
     pub(super) workers: u16,
     ports: Ports,
-    cluster: Arc<Cluster>,
+    pub(super) cluster: Arc<Cluster>,
 }
 
 /// Ends with its process when dropped, as far as a task can.
@@ -73,15 +73,23 @@ impl Drop for Operator {
 
 impl Fixture {
     pub(in crate::operator) async fn new(namespace: &str) -> Self {
-        // Another test may have done so.
-        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let cluster = tokio::task::spawn_blocking(Cluster::shared).await.unwrap();
-        let kubeconfig = Kubeconfig::read_from(cluster.kubeconfig()).unwrap();
-        let options = KubeConfigOptions::default();
-        let config = Config::from_custom_kubeconfig(kubeconfig, &options)
-            .await
-            .unwrap();
-        let client = Client::try_from(config).unwrap();
+        Self::within(cluster, namespace).await
+    }
+
+    /// For a test that replaces the CRDs.
+    pub(super) async fn with_own_api_server(namespace: &str) -> Self {
+        let cluster = tokio::task::spawn_blocking(Cluster::start).await.unwrap();
+        Self::within(Arc::new(cluster), namespace).await
+    }
+
+    /// Sends all later requests, including those of later operators, with the permissions of this user.
+    pub(super) async fn act_as(&mut self, user: &str) {
+        self.client = client(&self.cluster, Some(user)).await;
+    }
+
+    async fn within(cluster: Arc<Cluster>, namespace: &str) -> Self {
+        let client = client(&cluster, None).await;
         define(&client).await;
         let object: Namespace =
             serde_json::from_value(json!({ "metadata": { "name": namespace } })).unwrap();
@@ -279,6 +287,18 @@ impl Fixture {
             .map(|it| (text(it.type_), text(it.reason)))
             .collect()
     }
+}
+
+async fn client(cluster: &Cluster, user: Option<&str>) -> Client {
+    // Another test may have done so.
+    let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+    let kubeconfig = Kubeconfig::read_from(cluster.kubeconfig()).unwrap();
+    let options = KubeConfigOptions::default();
+    let mut config = Config::from_custom_kubeconfig(kubeconfig, &options)
+        .await
+        .unwrap();
+    config.auth_info.impersonate = user.map(str::to_owned);
+    Client::try_from(config).unwrap()
 }
 
 /// The codes of a status, in order.

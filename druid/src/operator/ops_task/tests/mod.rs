@@ -5,6 +5,7 @@ mod compaction;
 mod failures;
 pub(in crate::operator) mod fixture;
 mod kinds;
+mod pruning;
 mod queueing;
 mod recovery;
 mod restarts;
