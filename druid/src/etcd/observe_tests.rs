@@ -8,6 +8,7 @@ use nix::sys::signal::Signal;
 use super::*;
 
 use crate::etcd::tests::common::{Cluster, Release};
+use crate::etcd::transport::Reply;
 
 const D: Duration = Duration::from_secs(2);
 
@@ -207,4 +208,47 @@ fn the_larger_the_data_the_more_time_a_member_has_to_read_it() {
     assert_eq!(reading(&seen(1 << 20)), Duration::ZERO);
     let large = reading(&seen(8 << 30));
     assert!(large >= Duration::from_mins(2), "{large:?}");
+}
+
+/// A member that answers every call with this status.
+#[derive(Clone)]
+struct Applying(Client, Status);
+
+impl Transport for Applying {
+    fn endpoint(&self) -> &crate::etcd::Endpoint {
+        self.0.endpoint()
+    }
+
+    async fn execute(&self, _: Call, _: Duration) -> Result<Reply, Error> {
+        Ok(Reply::Status(Answer::Status(self.1.clone())))
+    }
+}
+
+#[tokio::test]
+async fn skew_between_answers_is_no_lag_and_a_stuck_member_still_lags() {
+    let at = |index: u64| -> Status {
+        serde_json::from_value(serde_json::json!({
+            "id": MemberId(1), "version": "3.5.27", "leader": MemberId(1), "term": 1, "raft_index": index,
+            "raft_applied_index": index, "revision": 1, "db_size": 1, "db_size_in_use": 1, "learner": false,
+            "ready": { "Ok": null }, "errors": [],
+        }))
+        .unwrap()
+    };
+    let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+    let client = Client::new("http://127.0.0.1:1".parse().unwrap(), None).unwrap();
+    let indexes = [
+        ("early", 1000, 9000),
+        ("late", 5000, 9000),
+        ("stuck", 1000, 1000),
+    ];
+    let first = indexes.map(|(name, first, _)| (name.into(), Answer::Status(at(first))));
+    let members = indexes.map(|(name, _, next)| (name.into(), Applying(client.clone(), at(next))));
+    let mut seen = ClusterState {
+        members: first.into(),
+        membership: Answered::Unknown(String::new()),
+        alarms: Answered::Unknown(String::new()),
+    };
+    confirm_lag(&members, &mut seen, D).await;
+    let lags: Vec<_> = seen.answers().map(|(_, it)| seen.lag(it)).collect();
+    assert_eq!(lags, [None, None, Some(4000)]);
 }

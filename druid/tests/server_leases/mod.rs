@@ -1,6 +1,7 @@
 //! The leases of `druid server` in a real API server.
 
 mod recovery;
+mod relay;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -92,6 +93,14 @@ impl Namespace {
         let audit = fs::read_to_string(self.cluster.audit_log()).unwrap();
         let path = format!("/namespaces/{}/leases/{name}\"", self.name);
         audit.lines().filter(|it| it.contains(&path)).count()
+    }
+
+    /// The same for patches only: the relay reads a Lease that it may not watch.
+    fn patches(&self, name: &str) -> usize {
+        let audit = fs::read_to_string(self.cluster.audit_log()).unwrap();
+        let path = format!("/namespaces/{}/leases/{name}\"", self.name);
+        let is_patch = |it: &&str| it.contains(&path) && it.contains(r#""verb":"patch""#);
+        audit.lines().filter(is_patch).count()
     }
 
     /// Lets a service account do this to leases.
@@ -283,9 +292,9 @@ fn a_lease_that_is_forbidden_or_missing_is_named_and_told_once_it_may_be() {
     put(member, "a", "1");
     ask(member, "/snapshot/delta");
     says(&["the lease of deltas is not renewed", "a-delta-snap", "403"]);
-    let (beats, before) = (namespace.requests("a-0"), namespace.requests("a-full-snap"));
+    let (beats, before) = (namespace.patches("a-0"), namespace.requests("a-full-snap"));
     std::thread::sleep(Duration::from_secs(3));
-    let beats = namespace.requests("a-0") - beats;
+    let beats = namespace.patches("a-0") - beats;
     assert!((2..=4).contains(&beats), "{beats} beats in 3 s");
     assert_eq!(namespace.requests("a-full-snap"), before, "in 3 s");
 

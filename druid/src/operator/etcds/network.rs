@@ -41,12 +41,17 @@ fn is_relayed(members: &Members) -> bool {
 }
 
 impl Network {
+    /// Relayed calls run the real code even in a simulation, whose sidecars respond through its API server.
+    fn over(&self, is_relayed: bool) -> &Self {
+        if is_relayed { &Self::Real } else { self }
+    }
+
     /// How a relayed call waits for its response.
     pub(super) fn timer(&self) -> Timer {
         match self {
             Self::Real => Timer::Real,
             #[cfg(test)]
-            Self::Simulated(_) => Timer::Real,
+            Self::Simulated(it) => Timer::Simulated(it.relay_hook()),
         }
     }
 
@@ -66,7 +71,7 @@ impl Network {
 
     /// What a preflight reads on demand.
     pub(super) async fn deep(&self, members: &Members, survey: &Survey) -> PreflightReads {
-        match self {
+        match self.over(is_relayed(members)) {
             Self::Real => observe::deep(members, survey, DEADLINE, false).await,
             #[cfg(test)]
             Self::Simulated(it) => it.deep(members),
@@ -75,7 +80,7 @@ impl Network {
 
     /// Whether all members hold the same data.
     pub(super) async fn hashes(&self, members: &Members, seen: &ClusterState) -> Hashes {
-        match self {
+        match self.over(is_relayed(members)) {
             Self::Real => observe::hashes(members, seen, DEADLINE).await,
             #[cfg(test)]
             Self::Simulated(_) => super::simulation::Members::hashes(),
@@ -84,7 +89,7 @@ impl Network {
 
     /// Whether a member that was just restarted takes writes and holds what the others hold.
     pub(super) async fn member(&self, name: &MemberName, members: &Members) -> DeepReads {
-        match self {
+        match self.over(is_relayed(members)) {
             Self::Real => observe::member(name, members, DEADLINE).await,
             #[cfg(test)]
             Self::Simulated(_) => super::simulation::Members::member(name),
@@ -93,7 +98,7 @@ impl Network {
 
     /// Hands the leadership over to the member of this status.
     pub(super) async fn move_leader(&self, from: &MemberClient, to: MemberId) -> Result<(), Error> {
-        match self {
+        match self.over(from.relay.is_some()) {
             Self::Real => call(from, Call::MoveLeader(to), DEADLINE).await,
             #[cfg(test)]
             Self::Simulated(it) => {
@@ -118,7 +123,7 @@ impl Network {
         through: &MemberClient,
         member: MemberId,
     ) -> Result<(), Error> {
-        match self {
+        match self.over(through.relay.is_some()) {
             Self::Real => call(through, Call::RemoveMember(member), DEADLINE).await,
             #[cfg(test)]
             Self::Simulated(it) => {
@@ -130,7 +135,7 @@ impl Network {
 
     /// Starts etcd's downgrade job, or cancels it.
     pub(super) async fn set_downgrade_job(&self, members: &Members, to: Option<Minor>) {
-        match self {
+        match self.over(is_relayed(members)) {
             Self::Real => set_downgrade_job(members, to).await,
             #[cfg(test)]
             Self::Simulated(it) => it.set_downgrade_job(members, to),

@@ -2,6 +2,7 @@
 //! version, snapshots are taken.
 
 mod kubelet;
+pub(super) mod relay;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
@@ -17,6 +18,7 @@ use druid_core::etcd::version::{Minor, Version, takes_downgrade_job};
 use druid_core::operator::etcds::{BASE, NEXT};
 use druid_core::operator::rollout::Policy;
 use druid_core::sidecar::lease::LEAVES;
+use druid_core::sidecar::relay::PREFIX;
 use druid_core::upgrade::member_files::Repair;
 use jiff::{SignedDuration, Timestamp};
 use rand::rngs::SmallRng;
@@ -83,6 +85,7 @@ pub(super) struct FakeCluster {
     pub(super) now: Timestamp,
     rng: SmallRng,
     pub(super) node: Node,
+    pub(super) sidecars: relay::Sidecars,
     /// With one, operators start with the feature gate on.
     pub(super) rollout: Option<Policy>,
     /// By pod.
@@ -136,6 +139,7 @@ impl FakeCluster {
             now,
             rng: SmallRng::seed_from_u64(seed),
             node: Node::Well,
+            sidecars: relay::Sidecars::default(),
             rollout: None,
             members: BTreeMap::new(),
             data: BTreeMap::new(),
@@ -461,6 +465,7 @@ impl FakeCluster {
 
     /// A member starts on what is on its volume.
     pub(super) fn starts(&mut self, pod: &str, version: Version) {
+        self.sidecars.restart(pod);
         let before = self.data.insert(pod.to_owned(), version);
         let Some((etcd, _)) = pod.rsplit_once('-') else {
             return;
@@ -527,6 +532,11 @@ impl FakeCluster {
                         it["spec"]["holderIdentity"] = json!(holder);
                         it["spec"]["renewTime"] = json!(renewed);
                     });
+                    if !self.sidecars.foreign.contains(&pod) {
+                        self.edit_lease_unwatched(&pod, |it| {
+                            it["metadata"]["annotations"][PREFIX] = json!(renewed);
+                        });
+                    }
                 }
             }
         }
@@ -653,7 +663,7 @@ pub(super) fn version(image: &Value) -> Version {
 #[derive(Clone)]
 pub(in super::super) struct Members(pub(super) Arc<Mutex<FakeCluster>>);
 
-fn etcd_of(members: &[(MemberName, MemberClient)]) -> String {
+fn etcd_of<T>(members: &[(MemberName, T)]) -> String {
     let first = members
         .first()
         .and_then(|(name, _)| name.0.rsplit_once('-'));
@@ -666,16 +676,26 @@ impl Members {
     }
 
     pub(in super::super) fn survey(&self, members: &[(MemberName, MemberClient)]) -> Survey {
+        let uses_tls = |it: &MemberClient| Some(it.direct.endpoint().is_tls());
+        let members = members
+            .iter()
+            .map(|(name, it)| (name.clone(), uses_tls(it)));
+        self.answers(&members.collect::<Vec<_>>())
+    }
+
+    /// With each member, whether the operator's direct connection uses TLS; `None` if its own sidecar calls it.
+    fn answers(&self, members: &[(MemberName, Option<bool>)]) -> Survey {
         let mut cluster = self.cluster();
         cluster.asked = cluster.now;
         let etcd = etcd_of(members);
         let leader = cluster.leader(&etcd).cloned();
         let number = |pod: &String| MemberId(cluster.members[pod].number);
         let leads = leader.as_ref().map_or(MemberId::NOBODY, number);
-        let answer = |(name, client): &(MemberName, MemberClient)| {
+        let answer = |(name, tls): &(MemberName, Option<bool>)| {
             let member = cluster.members.get(&name.0).filter(|_| cluster.up(&name.0));
-            let Some(member) = member.filter(|it| it.tls == client.direct.endpoint().is_tls())
-            else {
+            let Some(member) = member.filter(|it| {
+                tls.is_none_or(|tls| it.tls == tls && !cluster.sidecars.network_blocked)
+            }) else {
                 return (name.clone(), Answer::Silent("no answer".to_owned()));
             };
             let status = Status {
@@ -763,9 +783,9 @@ impl Members {
         }
     }
 
-    pub(in super::super) fn set_downgrade_job(
+    pub(in super::super) fn set_downgrade_job<T>(
         &self,
-        members: &[(MemberName, MemberClient)],
+        members: &[(MemberName, T)],
         to: Option<Minor>,
     ) {
         let (mut cluster, etcd) = (self.cluster(), etcd_of(members));

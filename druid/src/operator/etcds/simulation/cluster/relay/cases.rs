@@ -1,0 +1,132 @@
+//! The operator behind a blocked network.
+
+use druid_core::etcd::version::Version;
+use druid_core::operator::etcds::{BASE, NEXT};
+use druid_core::sidecar::relay::PREFIX;
+use jiff::SignedDuration;
+
+use super::super::super::{Action, Simulation, runtime, rustls_provider, seconds};
+use super::SidecarFault;
+
+fn blocked(steps: impl AsyncFnOnce(&mut Simulation)) {
+    rustls_provider();
+    runtime().block_on(async {
+        let mut it = Simulation::new(1, true);
+        it.cluster().sidecars.network_blocked = true;
+        run_for(&mut it, 10).await;
+        steps(&mut it).await;
+    });
+}
+
+async fn run_for(it: &mut Simulation, long: u16) {
+    let until = it.now + seconds(long);
+    while it.now < until {
+        it.advance(until).await.unwrap();
+    }
+}
+
+fn versions(it: &Simulation) -> Vec<Version> {
+    let cluster = it.cluster();
+    let pods = cluster.listed("a").into_iter().filter(|it| cluster.up(it));
+    pods.map(|pod| cluster.members[&pod].version).collect()
+}
+
+fn writes_with(it: &Simulation, text: &str) -> usize {
+    let writes = it.operator.connection.writes();
+    writes.iter().filter(|it| it.contains(text)).count()
+}
+
+fn has_open_exchanges(it: &Simulation) -> bool {
+    let cluster = it.cluster();
+    let mut leases = cluster.server.all("leases");
+    leases.any(|(_, lease)| lease.to_string().contains(&format!("{PREFIX}-")))
+}
+
+#[test]
+fn an_upgrade_and_its_rollback_work_through_the_leases() {
+    blocked(async |it| {
+        for (enabled, version) in [(true, NEXT), (false, BASE)] {
+            it.perform(Action::Upgrade(0, enabled));
+            run_for(it, 60).await;
+            assert_eq!(versions(it), [version; 3]);
+            assert_eq!(it.open(), None);
+        }
+        assert!(writes_with(it, "moveLeader") > 0);
+        assert!(!has_open_exchanges(it));
+    });
+}
+
+#[test]
+fn an_idle_etcd_never_uses_the_relay() {
+    blocked(async |it| {
+        assert_eq!(writes_with(it, PREFIX), 0);
+        it.perform(Action::Edit(0));
+        run_for(it, 120).await;
+        assert_eq!(it.open(), None);
+        let before = it.operator.connection.writes();
+        run_for(it, 300).await;
+        it.operator.changed.insert("a".to_owned());
+        it.reconcile("a").await;
+        assert_eq!(it.operator.connection.writes(), before);
+    });
+}
+
+#[test]
+fn an_open_network_never_uses_the_relay() {
+    blocked(async |it| {
+        it.cluster().sidecars.network_blocked = false;
+        it.perform(Action::Upgrade(0, true));
+        it.perform(Action::Upgrade(1, true));
+        run_for(it, 60).await;
+        assert_eq!((it.open(), writes_with(it, PREFIX)), (None, 0));
+    });
+}
+
+#[test]
+fn a_scale_in_works_through_the_leases() {
+    blocked(async |it| {
+        it.perform(Action::Shrink(0));
+        run_for(it, 60).await;
+        assert_eq!(it.cluster().listed("a"), ["a-0"]);
+    });
+}
+
+#[test]
+fn a_late_or_replaying_sidecar_pauses_the_upgrade_and_reverts_no_member() {
+    for fault in [SidecarFault::Late, SidecarFault::Replays] {
+        blocked(async |it| {
+            it.perform(Action::Upgrade(0, true));
+            while !versions(it).contains(&NEXT) {
+                let until = it.now + SignedDuration::from_millis(10);
+                it.advance(until).await.unwrap();
+            }
+            let cluster = it.cluster();
+            let upgraded = cluster.members.iter().find(|(_, it)| it.version == NEXT);
+            let pod = upgraded.unwrap().0.clone();
+            drop(cluster);
+            it.cluster().sidecars.faults.insert(pod.clone(), fault);
+            let before = versions(it);
+            let limit = it.operator.context.limits.member.as_secs();
+            run_for(it, u16::try_from(limit + 30).unwrap()).await;
+            assert_eq!(versions(it), before, "{fault:?}");
+
+            it.cluster().sidecars.faults.clear();
+            run_for(it, 90).await;
+            assert_eq!((versions(it), it.open()), (vec![NEXT; 3], None));
+        });
+    }
+}
+
+#[test]
+fn foreign_sidecars_are_not_called_and_the_status_names_the_cause() {
+    blocked(async |it| {
+        let pods = it.cluster().listed("a");
+        it.cluster().sidecars.foreign.extend(pods);
+        run_for(it, 20).await;
+        it.perform(Action::Upgrade(0, true));
+        run_for(it, 20).await;
+        assert_eq!((versions(it), writes_with(it, PREFIX)), (vec![BASE; 3], 0));
+        let etcd = it.cluster().server.get("etcds", "a").unwrap().to_string();
+        assert!(etcd.contains("does not relay calls"), "{etcd}");
+    });
+}
