@@ -462,6 +462,59 @@ fn kubeconfig_as(cluster: &Cluster, dir: &TempDir, namespace: &str, account: &st
 }
 
 #[test]
+fn gardeners_role_is_enough_and_a_missing_permission_is_logged_until_it_is_granted() {
+    let cluster = Cluster::shared();
+    define(&cluster);
+    let namespace = "gardener";
+    cluster.kubectl(&["create", "namespace", namespace]);
+    let grant = |rules: &[Value]| {
+        let version = "rbac.authorization.k8s.io/v1";
+        let metadata = json!({ "name": "operator", "namespace": namespace });
+        cluster.apply(&[
+            json!({ "apiVersion": version, "kind": "Role", "metadata": metadata, "rules": rules }),
+            json!({
+                "apiVersion": version, "kind": "RoleBinding", "metadata": metadata,
+                "roleRef": { "apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": "operator" },
+                "subjects": [{ "kind": "ServiceAccount", "name": "operator", "namespace": namespace }],
+            }),
+        ]);
+    };
+    let rules = crate::common_operator::gardener::rules();
+    let mut fewer = rules.clone();
+    fewer.retain(|it| it["resources"][0] != "secrets");
+    grant(&fewer);
+    let dir = tempfile::tempdir().unwrap();
+    let kubeconfig = kubeconfig_as(&cluster, &dir, namespace, "operator");
+    let more = ", compaction: { enabled: true }, etcdCopyBackupsTask: { enabled: true }";
+    let operator = Operator::with(&kubeconfig, namespace, "o", "{ enabled: true }", more);
+    let count = |part: &str| {
+        let log = operator.log();
+        log.iter()
+            .filter(|it| it.to_string().contains(part))
+            .count()
+    };
+    let logged = |part: &str| eventually(part, || (count(part) > 0).then_some(()));
+    logged("lacks the RBAC permission to watch secrets");
+    logged("secrets is forbidden");
+    grant(&rules);
+    logged("the operator has all required RBAC permissions");
+    for once in [
+        "may not read CRDs",
+        "read from Endpoints",
+        "instead of restarted in place",
+        "volumes are not expanded",
+        "volumes are not removed",
+    ] {
+        assert_eq!(count(once), 1, "{once}: {:#?}", operator.log());
+    }
+    cluster.apply(&[task(namespace, "one")]);
+    eventually("an Event is recorded", || {
+        let events = cluster.list(namespace, "events.events.k8s.io");
+        events.into_iter().find(|it| it["reason"] == "Rejected")
+    });
+}
+
+#[test]
 fn the_rights_in_the_manifests_are_enough_for_jobs() {
     let cluster = Cluster::shared();
     define(&cluster);

@@ -18,6 +18,7 @@ pub mod images;
 pub mod jobs;
 pub mod metrics;
 pub mod ops_task;
+pub mod permissions;
 mod pods;
 mod reader;
 pub mod render;

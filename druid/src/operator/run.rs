@@ -1,5 +1,7 @@
 //! From the start of the operator to its end.
 
+pub(super) mod permissions;
+
 use std::num::NonZeroU16;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitCode};
@@ -12,6 +14,7 @@ use druid_core::operator::config::{Election, Listen};
 use druid_core::operator::definitions::DefinitionProblem;
 use druid_core::operator::images::{ImageVector, ImageVectorError};
 use druid_core::operator::ops_task::Limits;
+use druid_core::operator::permissions::{Permission, used};
 use druid_core::operator::render::{HostPaths, Release};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::{Api, Client};
@@ -21,6 +24,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
+use self::permissions::Permissions;
 use super::args::Args;
 use super::client::{ClientError, Clients, clients};
 use super::health::{Health, Stage, WebhookReadiness};
@@ -157,6 +161,8 @@ async fn operate(args: &Args, configured: LoadedSettings) -> Result<(), Operator
         etcds: etcds_of(&config, images, &bounds, &myself, health.etcds.clone()),
         tasks: tasks(&config, &bounds, &myself, health.tasks.clone()),
         compaction: compaction_of(&config, &bounds, &myself, health.compaction.clone()),
+        permissions: Permissions::default(),
+        used_permissions: used(&config),
         namespaces: bounds.namespaces,
         client: clients.work.clone(),
         sender,
@@ -332,6 +338,8 @@ struct Operator {
     compaction: Option<compaction::Settings>,
     copies: Option<copy_task::Settings>,
     secrets: secrets::Settings,
+    permissions: Permissions,
+    used_permissions: Vec<Permission>,
     namespaces: Namespaces,
     client: Client,
     sender: watch::Sender<Stage>,
@@ -351,6 +359,12 @@ impl Operator {
             defined = definitions::until_defined(&clients.lease, self.copies.is_some()) => defined?,
             () = stop_requested(&mut stopped) => return Ok(()),
         }
+        // The reviews bypass the rate limit, so that they do not delay the first reconciles.
+        tokio::spawn(self.permissions.clone().check(
+            clients.lease.clone(),
+            self.namespaces.clone(),
+            self.used_permissions.clone(),
+        ));
         match election {
             None => self.work().await,
             Some(Election { terms, lease }) => {

@@ -42,6 +42,10 @@ pub(crate) async fn round<P: Platform>(
         }
     }
     platform.act(act).await?;
+    if let Some(after) = record.after_act(act) {
+        platform.record(&after).await?;
+        *record = after;
+    }
     Ok(decided)
 }
 

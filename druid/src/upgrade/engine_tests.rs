@@ -203,6 +203,20 @@ async fn another_template_restarts_each_member_once_and_the_leader_last() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_hung_member_is_restarted_first() {
+    let mut here = LabPlatform::start(spec(Size::Three, V34)).await;
+    let leader = here.leader().await;
+    let mut names = here.clients.iter().map(|(name, _)| name);
+    let hung = names.find(|name| **name != leader).unwrap().clone();
+    here.lab.pause(&hung).unwrap();
+    let want = here.ask_for("more memory");
+    assert_eq!(here.roll(&want, &mut started()).await, Step::Done);
+    let restarted = here.restarted();
+    assert_eq!((restarted[0], restarted.len()), (&hung, 3), "{restarted:?}");
+    here.lab.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_larger_quota_is_rolled_out_although_the_database_is_full() {
     let small = Spec {
         tuning: Tuning {

@@ -12,6 +12,7 @@
 
 pub(crate) mod audit;
 pub(crate) mod etcd;
+pub(crate) mod gardener;
 pub(crate) mod namespace;
 mod roles;
 pub(crate) mod writer;
@@ -122,6 +123,7 @@ impl Operator {
             .into_iter()
             .find(|it| it["metadata"]["name"] == LEASE)?;
         let holder = lease["spec"]["holderIdentity"].as_str()?;
+        // Without POD_NAME the identity begins with the host name, which is the pod's name too.
         let (pod, _) = holder.split_once('_')?;
         let there = self.pods();
         let lives = there.iter().any(|it| {

@@ -4,6 +4,7 @@ mod alone;
 mod copies;
 mod docs;
 mod edits;
+mod gardener;
 mod gate;
 mod in_place;
 mod life;

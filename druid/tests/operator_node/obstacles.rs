@@ -19,10 +19,10 @@ use crate::common_operator::{NEW, Operator, STATUS_LAG, eventually};
 const UNTOUCHED: Duration = Duration::from_secs(3);
 
 /// A store that nobody can write to, as long as there is this.
-struct Closed(PathBuf);
+pub(super) struct Closed(PathBuf);
 
 impl Closed {
-    fn new(bucket: PathBuf) -> Self {
+    pub(super) fn new(bucket: PathBuf) -> Self {
         allow(&bucket, 0o500);
         Self(bucket)
     }

@@ -171,6 +171,12 @@ impl Round<'_> {
         else {
             return None;
         };
+        if matches!(
+            self.seen.problem(member),
+            Some(MemberProblem::Silent(_) | MemberProblem::NotReady(_))
+        ) {
+            self.record.note_due_restart(member, *incarnation, self.now);
+        }
         self.record.touched = true;
         self.record
             .members

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::step::{Halt, MemberProblem};
+use super::step::{Act, Halt, MemberProblem};
 use crate::etcd::member::MemberName;
 use crate::etcd::member_template::MemberTemplate;
 use crate::etcd::version::{Direction, Version};
@@ -100,6 +100,7 @@ pub struct Record {
     pub current: Option<Replacement>,
     /// The snapshot, or the process of the member that is being replaced, and since when it was seen under way: its
     /// time counts from then. Not stored: whoever takes over gives it the same time again.
+    /// Between the decision to restart an unresponsive member and the request, it names that restart.
     #[serde(default)]
     pub begun: Option<(String, Timestamp)>,
     /// How far each member is, for people; members that need nothing are not in it.
@@ -235,6 +236,39 @@ impl Record {
         format!("upgrade-{}-try-{}", self.attempt, self.snapshot.tries)
     }
 
+    /// Notes a decision to restart a process that runs and is already unhealthy. Until the restart is
+    /// requested, the member's silence does not mean that it is shutting down.
+    pub(super) fn note_due_restart(
+        &mut self,
+        member: &MemberName,
+        incarnation: u64,
+        now: Timestamp,
+    ) {
+        self.begun = Some((due_restart(member, incarnation), now));
+    }
+
+    /// Whether the restart of this process was decided while it was unhealthy, and not requested yet.
+    pub(super) fn is_restart_due(&self, member: &MemberName, incarnation: u64) -> bool {
+        let begun = self.begun.as_ref();
+        begun.is_some_and(|(what, _)| *what == due_restart(member, incarnation))
+    }
+
+    /// The record once the platform has carried out `act`, if that changes it. It need not survive a
+    /// crash: a restart that is requested twice names the same process.
+    pub fn after_act(&self, act: &Act) -> Option<Self> {
+        let Act::Restart {
+            member,
+            incarnation,
+        } = act
+        else {
+            return None;
+        };
+        self.is_restart_due(member, *incarnation).then(|| Self {
+            begun: None,
+            ..self.clone()
+        })
+    }
+
     /// The next attempt. A member that is being replaced stays that: whoever disturbed it has to
     /// see it well again.
     #[must_use]
@@ -264,4 +298,8 @@ impl Record {
             ..Self::new(to, now)
         }
     }
+}
+
+fn due_restart(member: &MemberName, incarnation: u64) -> String {
+    format!("restart of {member} {incarnation}")
 }

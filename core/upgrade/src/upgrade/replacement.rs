@@ -24,7 +24,7 @@ impl Round<'_> {
             (Some(member_template), None)
                 if *member_template == replacement.from && *member_template != ought =>
             {
-                return self.not_begun(&replacement);
+                return self.not_begun(&replacement, process);
             }
             (Some(member_template), Some(problem)) if member_template.version != ought.version => {
                 let well = self.seen.problem(&replacement.member).is_none();
@@ -64,8 +64,9 @@ impl Round<'_> {
 
     /// It still is what it was. If it is well it was never disturbed and all is open again. One
     /// that was to go because it is not well is asked again: whoever decided that may have died
-    /// before asking.
-    fn not_begun(&mut self, replacement: &Replacement) -> Option<Step> {
+    /// before asking. The engine also decides a second time before it requests a restart, and that
+    /// decision must not take a hung member for one that is shutting down.
+    fn not_begun(&mut self, replacement: &Replacement, process: &Process) -> Option<Step> {
         let problem = self.seen.problem(&replacement.member)?;
         let member = replacement.member.clone();
         // One that ends by itself is not on its way down by our hand.
@@ -75,7 +76,9 @@ impl Round<'_> {
         );
         let late = self.now.duration_since(replacement.since) > self.want.limits.wait;
         let open = !self.want.policy.paused && self.may_go_unwell(&member, &problem);
-        if open && (ends || late) {
+        let due = matches!(process, Process::Running { incarnation, .. }
+            if self.record.is_restart_due(&member, *incarnation));
+        if open && (ends || late || due) {
             return self.templated().or_else(|| self.replace(&member));
         }
         if let Some(step) = self.quorum_first() {

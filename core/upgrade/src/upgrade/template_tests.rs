@@ -696,6 +696,39 @@ fn a_member_that_was_to_go_although_it_was_down_is_asked_again() {
 }
 
 #[test]
+fn the_restart_of_a_hung_member_is_decided_again_until_it_is_requested() {
+    let same_version = (of(OLD, "a"), of(OLD, "b"), None);
+    let rollback = (of(NEW, "a"), of(OLD, "a"), Some((OLD, NEW)));
+    for (from, to, mixed) in [same_version, rollback] {
+        let mut seen = all(&from);
+        seen.template = to.clone();
+        seen.silent(3);
+        let want = DesiredState {
+            target: to.clone(),
+            ..want(OLD)
+        };
+        let mut record = Record {
+            mixed,
+            ..between(&from, &to)
+        };
+        // The second pass is the retry, for a process that is still there after the wait.
+        for now in [NOW, late()] {
+            let first = decide(&want, &record, &seen, now);
+            let second = decide(&want, &first.record, &seen, now);
+            assert_eq!([&first.step, &second.step], [&restart(3, 1); 2]);
+            let act = |incarnation| Act::Restart {
+                member: name(3),
+                incarnation,
+            };
+            assert_eq!(second.record.after_act(&act(2)), None);
+            record = second.record.after_act(&act(1)).unwrap();
+            let third = decide(&want, &record, &seen, now);
+            assert_eq!(why(&third.step).code(), "GoingDown");
+        }
+    }
+}
+
+#[test]
 fn without_quorum_every_member_that_ends_by_itself_gets_its_template() {
     let (a, b) = (of(OLD, "a"), of(OLD, "b"));
     let (record, mut seen) = is_replacing(&a, &b);

@@ -639,10 +639,20 @@ impl ModelState {
             self.turn_page(&again.record);
             self.record = again.record;
             if again.step != step {
+                // Nothing has changed between two live observations, so every round would end here.
+                if captured.is_none() {
+                    return Err(format!(
+                        "decides to {act}, and from its own record: {}",
+                        again.step
+                    ));
+                }
                 return Ok(again.step);
             }
         }
         self.act(act, setup, before.current.as_ref())?;
+        if let Some(after) = self.record.after_act(act) {
+            self.record = after.into();
+        }
         Ok(step)
     }
 

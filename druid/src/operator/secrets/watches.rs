@@ -69,7 +69,7 @@ async fn of_etcds(
                 drop(known);
                 enqueue(&queue, &key.namespace);
             }
-            Err(error) => tracing::debug!(%error, "Etcds are listened to again"),
+            Err(error) => tracing::warn!(%error, "the watch of Etcds failed and is retried"),
         }
     }
 }
@@ -109,7 +109,7 @@ async fn of_secrets(
                 }
             }
             Ok(Event::Init | Event::InitDone | Event::Delete(_)) => {}
-            Err(error) => tracing::debug!(%error, "Secrets are listened to again"),
+            Err(error) => tracing::warn!(%error, "the watch of Secrets failed and is retried"),
         }
     }
 }

@@ -99,7 +99,7 @@ async fn listen<K>(
     while let Some(event) = events.next().await {
         match event {
             Ok(_) => changed.notify_one(),
-            Err(error) => tracing::debug!(%error, "the webhook's objects are listened to again"),
+            Err(error) => tracing::warn!(%error, "a watch of the webhook failed and is retried"),
         }
     }
 }
