@@ -210,6 +210,7 @@ fn inputs_of(case: &str, folder: &Path, etcd: &Etcd) -> StatusInputs {
         addresses: Vec::new(),
         source: Vec::new(),
         held: None,
+        version_change_pending: false,
         backup: backup(etcd, &leases),
         leases: member_leases(&leases),
         stateful_set: match golden.etcd {

@@ -5,6 +5,7 @@
 //! The decisions themselves are elsewhere: [`crate::operator::render`] says what there is to be,
 //! [`crate::upgrade`] which member may go, [`crate::operator::status`] what people are told.
 
+mod approval;
 mod claims;
 mod connection;
 mod effective_spec;
@@ -13,9 +14,11 @@ pub mod in_place;
 pub mod join;
 mod pace;
 mod processes;
+mod readiness_update;
 mod releases;
 mod revisions;
 pub mod scale_in;
+mod scale_out;
 mod snapshot;
 pub mod state;
 mod target;
@@ -29,8 +32,10 @@ pub use effective_spec::{EffectiveSpec, effective_spec, is_reconcile_requested, 
 pub use hibernation::registered_members;
 pub use pace::{Pace, StatusWrite};
 pub use processes::{Process, changed_by_hand, endpoint, incarnation, process, stranded};
+pub use readiness_update::{MemberObjects, ReadinessStep, readiness_step};
 pub use releases::{BASE, NEXT, NoImage, OwnImage, Releases, UnknownRelease, release_of};
 pub use revisions::{MemberTemplate, RevisionHistory};
+pub use scale_out::{DeferredScaleOut, ScaleOutInputs, defer_scale_out};
 pub use snapshot::{SNAPSHOT_KEPT, snapshot_task, snapshot_work, task_name};
-pub use template_hash::template_hash;
+pub use template_hash::{pod_spec_hash, template_hash};
 pub use upgrade_slots::{UpgradeProgress, UpgradeSlots, moves};

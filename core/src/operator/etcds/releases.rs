@@ -1,12 +1,14 @@
 //! The releases of etcd that the operator has images of, and which of them a StatefulSet has.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::ConfigMap;
 use thiserror::Error;
 
 use super::revisions::RevisionHistory;
+use crate::api::names;
 use crate::etcd::version::{Minor, Version};
 use crate::operator::images::{ImageVector, ImageVectorError};
-use crate::operator::render::{Images, Release};
+use crate::operator::render::{Images, Release, checksum};
 
 /// The release in the image `etcd-wrapper` if the image vector does not say it: that of etcd-druid v0.37.1.
 pub const BASE: Version = Version::new(3, 4, 34);
@@ -127,6 +129,36 @@ impl Releases {
                 has,
             }),
         }
+    }
+}
+
+impl Releases {
+    /// The etcd version in a StatefulSet that etcd-druid wrote, for a takeover of members that cannot be asked.
+    /// `None` unless the pod template was rendered with this ConfigMap.
+    ///
+    /// etcd-druid sets `backend-bbolt-freelist-type` only while its feature gate is on, and etcd-wrapper has
+    /// etcd 3.5 from v0.7.0 on.
+    pub fn rendered_by_etcd_druid(&self, set: &StatefulSet, config: &ConfigMap) -> Option<Version> {
+        let annotations = set
+            .spec
+            .as_ref()?
+            .template
+            .metadata
+            .as_ref()?
+            .annotations
+            .as_ref()?;
+        if *annotations.get(names::CONFIG_CHECKSUM)? != checksum(config) {
+            return None;
+        }
+        let mut lines = config.data.as_ref()?.values().flat_map(|it| it.lines());
+        let has_key = lines.any(|it| it.starts_with("backend-bbolt-freelist-type:"));
+        let wrapper = image(Some(set), "etcd")?.rsplit_once("etcd-wrapper:v0.");
+        let wrapper = wrapper.and_then(|(_, tag)| tag.split('.').next()?.parse::<u32>().ok());
+        Some(if has_key || wrapper >= Some(7) {
+            self.next.0
+        } else {
+            self.base.0
+        })
     }
 }
 

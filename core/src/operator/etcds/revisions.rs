@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::api::RevisionRecord;
+use super::template_hash;
+use crate::api::{EtcdSpec, RevisionRecord};
 pub use crate::etcd::member_template::MemberTemplate;
 use crate::etcd::member_template::TemplateHash;
 use crate::etcd::version::{Version, takes_downgrade_job};
@@ -43,6 +44,44 @@ impl RevisionHistory {
         self.0.insert(newest.to_owned(), member_template);
         self.0
             .retain(|name, _| name == newest || of_pods.contains(name.as_str()));
+    }
+
+    /// The template of this spec: its fingerprint, followed by the number of requested restarts if there were any.
+    /// The history keeps that number, because it always has the newest revision.
+    pub fn template_hash(&self, spec: &EtcdSpec) -> Result<TemplateHash, serde_json::Error> {
+        Self::numbered(spec, self.restarts())
+    }
+
+    /// The template that restarts all members although the spec is unchanged.
+    pub fn restart_hash(&self, spec: &EtcdSpec) -> Result<TemplateHash, serde_json::Error> {
+        Self::numbered(spec, self.restarts().saturating_add(1))
+    }
+
+    fn numbered(spec: &EtcdSpec, restarts: u32) -> Result<TemplateHash, serde_json::Error> {
+        let hash = template_hash(spec)?;
+        Ok(match restarts {
+            0 => hash,
+            _ => TemplateHash(format!("{}+{restarts}", hash.0)),
+        })
+    }
+
+    fn restarts(&self) -> u32 {
+        let number = |it: &MemberTemplate| it.template.0.rsplit_once('+')?.1.parse().ok();
+        self.0.values().filter_map(number).max().unwrap_or_default()
+    }
+
+    /// Whether a pod counts as updated although its pod spec differs from that of the `newest` revision, for example
+    /// by an image or by its placement. `pod_specs` has the fingerprints by revision; an unknown one differs.
+    pub fn hides_changes<'a>(
+        &self,
+        newest: &str,
+        pod_specs: &BTreeMap<String, String>,
+        of_pods: impl Iterator<Item = &'a str>,
+    ) -> bool {
+        of_pods.filter(|it| *it != newest).any(|revision| {
+            self.0.get(revision) == self.0.get(newest)
+                && pod_specs.get(revision) != pod_specs.get(newest)
+        })
     }
 
     /// The release of members of which no StatefulSet tells any more. Of two it is the earlier one: the

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use k8s_openapi::api::apps::v1::StatefulSet;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
@@ -26,7 +27,7 @@ const ELSEWHERE: [&[&str]; 9] = [
 const DIGITS: usize = 16;
 
 /// The fingerprint of what a person asks of the pods. It is made from the spec alone, and not from
-/// what is rendered: another image vector or another release of druid must restart nobody.
+/// what is rendered: by itself, another image vector or another version of druid must restart no member.
 ///
 /// # Errors
 /// If the spec cannot be written as JSON.
@@ -35,15 +36,26 @@ pub fn template_hash(spec: &EtcdSpec) -> Result<TemplateHash, serde_json::Error>
     for path in ELSEWHERE {
         remove(&mut spec, path);
     }
+    Ok(TemplateHash(fingerprint(&spec)))
+}
+
+/// The fingerprint of the pod spec in a StatefulSet as the API server stores it, with its images and with whatever
+/// mutating webhooks have added. It ignores the configuration checksum, which changes with the number of members.
+pub fn pod_spec_hash(set: &StatefulSet) -> Result<String, serde_json::Error> {
+    let pod = set.spec.as_ref().map(|it| &it.template.spec);
+    Ok(fingerprint(&serde_json::to_value(pod)?))
+}
+
+fn fingerprint(value: &Value) -> String {
     let mut digest = Sha256::new();
-    feed(&spec, &mut digest);
+    feed(value, &mut digest);
     let digest = digest.finalize();
     let mut text = String::new();
     for byte in digest.iter().take(DIGITS / 2) {
         // Writing to a text cannot fail.
         let _ = write!(text, "{byte:02x}");
     }
-    Ok(TemplateHash(text))
+    text
 }
 
 fn remove(value: &mut Value, path: &[&str]) {

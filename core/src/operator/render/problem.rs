@@ -5,6 +5,7 @@ use std::fmt;
 use thiserror::Error;
 
 use crate::etcd::version::Minor;
+use crate::operator::etcds::state::UPGRADE_ANNOTATION;
 use crate::problem::Diagnostic;
 
 /// Something in an object that the API server admits and that cannot work.
@@ -136,6 +137,9 @@ pub enum SpecError {
     /// A series of etcd that the operator has no image of.
     #[error("etcd {series} is asked for, and the operator's image vector has no release of it")]
     NoImage { series: Minor },
+    /// The annotation that stands in for `spec.upgrade` cannot be parsed.
+    #[error("annotation {UPGRADE_ANNOTATION} is invalid, so upgrades are paused: {cause}")]
+    InvalidUpgradeAnnotation { cause: String },
     /// A volume that does not grow.
     #[error("PersistentVolumeClaim {claim} does not grow to {wanted}: {why}")]
     VolumeStays {
@@ -174,6 +178,7 @@ impl SpecError {
             Self::FewerThanMembers { .. } => "spec.replicas",
             Self::VolumeSmaller { .. } | Self::VolumeStays { .. } => "spec.storageCapacity",
             Self::NoImage { .. } => "spec.upgrade.version",
+            Self::InvalidUpgradeAnnotation { .. } => "metadata.annotations",
         }
     }
 }
@@ -207,6 +212,7 @@ impl Diagnostic for SpecError {
             Self::VolumeSmaller { .. } => "VolumeSmaller",
             Self::VolumeStays { .. } => "VolumeStays",
             Self::NoImage { .. } => "NoImage",
+            Self::InvalidUpgradeAnnotation { .. } => "InvalidUpgradeAnnotation",
         }
     }
 
@@ -267,7 +273,10 @@ impl Diagnostic for SpecError {
                  all of them; then lower it"
             ),
             Self::VolumeSmaller { has, .. } => format!("set spec.storageCapacity to {has}"),
-Self::NoImage { series } => format!("add an image named etcd-wrapper-{series}.PATCH to it"),
+            Self::NoImage { series } => format!("add an image named etcd-wrapper-{series}.PATCH to it"),
+            Self::InvalidUpgradeAnnotation { .. } => {
+                r#"set it to the fields of spec.upgrade as JSON, such as {"paused":true}"#.to_owned()
+            }
             Self::VolumeStays { .. } => {
                 "set spec.storageCapacity to what the volumes have, or let their StorageClass grow \
                  volumes (allowVolumeExpansion)"

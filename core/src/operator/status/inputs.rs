@@ -72,6 +72,9 @@ pub struct StatusInputs {
     pub source: Vec<JoinedMember>,
     /// What keeps members from joining that cluster.
     pub held: Option<String>,
+    /// Whether an approved change of the etcd version is unfinished. The pod template gets the new version only after
+    /// the preflight and the snapshot, so the pods alone do not show that.
+    pub version_change_pending: bool,
     /// Whether anything but the `ConfigMap` and a StatefulSet without replicas is wanted. If not,
     /// the status stays as it is.
     pub runtime_components: bool,

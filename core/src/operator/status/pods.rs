@@ -21,6 +21,7 @@ pub(super) fn all_updated(inputs: &StatusInputs) -> Finding {
         }
         Lookup::Found(set)
             if observed(set)
+                && !inputs.version_change_pending
                 && (updated(inputs, set) == inputs.replicas || !inputs.addresses.is_empty()) =>
         {
             let message = "All members reflect latest desired spec";

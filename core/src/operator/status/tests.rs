@@ -46,6 +46,7 @@ fn inputs() -> StatusInputs {
         addresses: Vec::new(),
         source: Vec::new(),
         held: None,
+        version_change_pending: false,
         backup: None,
         leases: (0..3)
             .map(|it| (MemberName(format!("e-{it}")), lease(it)))

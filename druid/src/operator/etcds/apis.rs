@@ -106,9 +106,16 @@ impl Apis {
         &self,
         etcd: &ObjectKey,
     ) -> Result<Option<ConfigMap>, ApiError> {
-        let name = state::config_map_name(&etcd.name);
-        self.get("get the state ConfigMap", &etcd.namespace, &name)
+        self.config_map(&etcd.namespace, &state::config_map_name(&etcd.name))
             .await
+    }
+
+    pub(super) async fn config_map(
+        &self,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<ConfigMap>, ApiError> {
+        self.get("get a ConfigMap", namespace, name).await
     }
 
     /// Updates a ConfigMap at its resource version, or creates it if it has no resource version.

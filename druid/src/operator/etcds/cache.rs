@@ -29,6 +29,8 @@ pub(super) struct ReconcileCache {
     pub(super) verified: Option<(String, Verified)>,
     pub(super) prepared: Prepared,
     pub(super) write_gap: Option<WriteGap>,
+    /// The generation of the Etcd for which the StatefulSet was rewritten, while a reconcile annotation is pending.
+    pub(super) rewritten: Option<i64>,
     /// What the next round needs to know.
     pub(super) needs: Needs,
     /// Set if all was well, and as people are told.

@@ -24,6 +24,8 @@ pub(super) struct Child {
     pub(super) kind: ApiResource,
     pub(super) name: String,
     pub(super) rendered: Value,
+    /// Apply the object even if it does not differ, so that mutating webhooks run again.
+    pub(super) rewrite: bool,
 }
 
 fn child<K>(component: Component, object: &K) -> Result<Child, serde_json::Error>
@@ -35,6 +37,7 @@ where
         kind: ApiResource::erase::<K>(&()),
         name: object.name_any(),
         rendered: serde_json::to_value(object)?,
+        rewrite: false,
     })
 }
 
@@ -201,7 +204,14 @@ pub(super) async fn one(
             return failed("it is being deleted".to_owned());
         }
         match drift(rendered, there) {
-            Ok(Drift { differences, .. }) if differences.is_empty() => return Ok(None),
+            Ok(Drift { differences, .. }) if differences.is_empty() && !child.rewrite => {
+                return Ok(None);
+            }
+            Ok(Drift {
+                differences,
+                applied,
+                ..
+            }) if differences.is_empty() => rendered = applied,
             Ok(Drift {
                 there,
                 applied,

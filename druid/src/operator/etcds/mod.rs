@@ -19,6 +19,7 @@ mod network;
 mod observed;
 mod platform;
 mod progress;
+mod readiness_update;
 mod reconcile;
 mod release;
 mod removal;
@@ -28,6 +29,7 @@ mod restart;
 mod roll;
 mod rollout;
 mod scale_in;
+mod scale_out;
 mod sidecar;
 #[cfg(test)]
 mod simulation;

@@ -1,5 +1,6 @@
 //! How far a reconcile has come. Each step takes it and returns the next; the status is made of the last one.
 
+use druid_core::operator::etcds::DeferredScaleOut;
 use druid_core::operator::render::SpecError;
 use druid_core::operator::status::ScaleIn;
 use druid_core::operator::status::metrics::Expiries;
@@ -13,6 +14,8 @@ use crate::operator::object_key::ObjectKey;
 pub(super) struct Progress {
     /// Whether members are leaving for good, or have to.
     pub(super) scales: Option<ScaleIn>,
+    /// Set while new members wait for an update of the existing ones.
+    pub(super) deferred_scale_out: Option<DeferredScaleOut>,
     /// Whether all objects are as this generation of the Etcd asks for.
     pub(super) followed: bool,
     /// When certificates expire, once the Secrets were read.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use druid_core::api::{self, names};
 use druid_core::etcd::member_template::MemberTemplate;
+use druid_core::etcd::version::Version;
 use druid_core::operator::etcds::{
     EffectiveSpec, RevisionHistory, effective_spec, is_reconcile_requested,
 };
@@ -21,7 +22,7 @@ use super::observed::ObservedCluster;
 use super::progress::{Progress, WaitingFor};
 use super::removal::{leaves_first, remove};
 use super::state::{StateError, StateStore};
-use super::{Context, hibernation, invalid_spec};
+use super::{Context, hibernation, invalid_spec, scale_out};
 use crate::operator::object_key::ObjectKey;
 use crate::operator::request::ApiError;
 use crate::operator::workqueue::Next;
@@ -194,6 +195,8 @@ pub(super) struct Reconcile<'a> {
     pub(super) revisions: RevisionHistory,
     /// The template of the newest revision.
     pub(super) template: MemberTemplate,
+    /// During a takeover, the etcd version that etcd-druid's objects show.
+    pub(super) inherited_version: Option<Version>,
 }
 
 impl<'a> Reconcile<'a> {
@@ -220,6 +223,11 @@ impl<'a> Reconcile<'a> {
             || RevisionHistory::read(upgrade.and_then(|it| it.revisions.as_deref())),
             |it| it.revisions.clone(),
         );
+        let deferred = scale_out::deferred(&context.apis, key, &desired, &objects, &revisions);
+        let deferred_scale_out = Box::pin(deferred).await?;
+        if let Some(deferred) = deferred_scale_out {
+            (desired.spec.replicas, desired.newest) = (deferred.replicas, false);
+        }
         let mut reconcile = Self {
             context,
             key,
@@ -228,12 +236,16 @@ impl<'a> Reconcile<'a> {
             host_paths: context.host_paths.clone(),
             revisions,
             template: MemberTemplate::plain(context.releases.base.0),
+            inherited_version: None,
             desired,
             state,
         };
+        reconcile.inherited_version = reconcile.read_inherited_version().await?;
         reconcile.template = reconcile.template()?;
+        reconcile.note_approval();
         let progress = Progress {
             waiting_for: awake.map(WaitingFor::Others),
+            deferred_scale_out,
             ..Progress::default()
         };
         Ok((reconcile, progress))
@@ -286,6 +298,11 @@ impl<'a> Reconcile<'a> {
         if !progress.followed || !is_reconcile_requested(&self.desired.etcd) {
             return Ok(());
         }
+        // Whether the rewritten template restarts members is known once the StatefulSet's controller has seen it.
+        let objects = &self.observed.objects;
+        if objects.newest().is_none() && !objects.pods.is_empty() {
+            return Ok(());
+        }
         // During a roll the status is written late, and without the annotation only the status knows of the approval.
         self.write_status(progress).await?;
         let annotations = self
@@ -309,6 +326,7 @@ impl<'a> Reconcile<'a> {
         let apis = &self.context.apis;
         let written = apis.write_metadata(&self.desired.etcd, metadata).await?;
         self.written(written);
+        self.cache.rewritten = None;
         Ok(())
     }
 }

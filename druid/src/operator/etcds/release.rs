@@ -2,7 +2,8 @@
 
 use druid_core::etcd::member_template::{MemberTemplate, TemplateHash};
 use druid_core::etcd::version::Version;
-use druid_core::operator::etcds::{NoImage, release_of, template_hash};
+use druid_core::operator::etcds::{NoImage, is_reconcile_requested, pod_spec_hash, release_of};
+use druid_core::operator::gates::Gates;
 use druid_core::operator::render::{Release, SpecError};
 use druid_core::problem::Diagnostic as _;
 
@@ -12,8 +13,8 @@ use super::progress::Progress;
 use super::reconcile::{Reconcile, ReconcileError};
 
 impl Reconcile<'_> {
-    /// The release that somebody asks for.
-    fn asked(&self) -> Result<Option<Release>, SpecError> {
+    /// The version that the spec or the operator's configuration specifies, approved or not.
+    fn configured(&self) -> Result<Option<Release>, SpecError> {
         let Context {
             releases,
             config,
@@ -26,6 +27,64 @@ impl Reconcile<'_> {
             *gates,
             self.current_release().unwrap_or_default(),
         )
+    }
+
+    /// The version that is specified and approved.
+    fn asked(&self) -> Result<Option<Release>, SpecError> {
+        let configured = self.configured()?;
+        let (Some(target), Ok(Some(template))) = (configured, self.current_release()) else {
+            return Ok(configured);
+        };
+        let Context {
+            releases,
+            config,
+            rollout,
+            ..
+        } = self.context;
+        let (etcd, settings) = (&self.desired.etcd, self.desired.spec.upgrade);
+        let by_spec = releases.asked(settings, None, Gates::default(), Some(template));
+        let is_approved = config.auto_reconcile
+            || is_reconcile_requested(etcd)
+            || rollout.as_ref().is_some_and(|it| it.governs(etcd))
+            || by_spec == Ok(configured);
+        if is_approved {
+            return Ok(configured);
+        }
+        let (record, last) = (self.current_record(), self.state.current.approved_version);
+        Ok(Some(releases.approved_target(
+            target,
+            template,
+            record.ok().as_ref(),
+            last,
+        )))
+    }
+
+    /// Remembers the target, which stays approved after the reconcile annotation is removed.
+    pub(super) fn note_approval(&mut self) {
+        let version = self.context.releases.of(self.wanted()).0;
+        self.state.current.approved_version = Some(version);
+    }
+
+    /// The version that the operator's configuration specifies, if it waits for the reconcile annotation.
+    pub(super) fn unapproved_version(&self) -> Option<Version> {
+        let configured = self.version(self.configured().ok()??);
+        (configured != self.version(self.wanted())).then_some(configured)
+    }
+
+    /// Reads the etcd version from etcd-druid's objects, if nothing else shows it.
+    pub(super) async fn read_inherited_version(&self) -> Result<Option<Version>, ReconcileError> {
+        let is_unknown = self.revisions.is_empty() && self.current_release() == Ok(None);
+        let set = self.observed.objects.set.as_ref();
+        let Some(set) = set.filter(|_| is_unknown && self.own_image().is_none()) else {
+            return Ok(None);
+        };
+        let name = self.desired.spec.identity.config_map();
+        let config = self
+            .context
+            .apis
+            .config_map(&self.key.namespace, &name)
+            .await?;
+        Ok(config.and_then(|it| self.context.releases.rendered_by_etcd_druid(set, &it)))
     }
 
     /// The release that it is to run in the end: if nobody asks for one, that which it has.
@@ -88,7 +147,10 @@ impl Reconcile<'_> {
     /// The latest release that a member runs.
     fn runs(&self) -> Option<Version> {
         let answers = self.observed.survey.etcd.answers();
-        answers.map(|(_, status)| status.version).max()
+        answers
+            .map(|(_, status)| status.version)
+            .max()
+            .or(self.inherited_version)
     }
 
     /// The version of etcd that pods of a release run. Somebody may have chosen an image himself: it
@@ -128,7 +190,7 @@ impl Reconcile<'_> {
             Some(member_template) => member_template.template.clone(),
             // Taken over: what was there followed the spec, or nobody knows.
             None if observed == self.desired.etcd.metadata.generation => {
-                template_hash(&self.desired.etcd.spec)?
+                self.revisions.template_hash(&self.desired.etcd.spec)?
             }
             None => TemplateHash("unknown".to_owned()),
         };
@@ -158,6 +220,26 @@ impl Reconcile<'_> {
             .filter_map(cluster_objects::revision);
         self.revisions.note(&newest, member_template, pods);
         self.write_status(progress).await
+    }
+
+    /// On a requested reconcile, changes the template if a pod lacks images or placement that the StatefulSet has.
+    /// Without a request those changes restart no member.
+    pub(super) fn restart_outdated_pods(&mut self) -> Result<(), ReconcileError> {
+        let objects = &self.observed.objects;
+        let Some((set, newest)) = objects.set.as_ref().zip(objects.newest()) else {
+            return Ok(());
+        };
+        let pod_specs = &mut self.state.current.pod_specs;
+        pod_specs.insert(newest.to_owned(), pod_spec_hash(set)?);
+        pod_specs.retain(|revision, _| self.revisions.0.contains_key(revision));
+        let of_pods = objects.pods.values().filter_map(cluster_objects::revision);
+        if is_reconcile_requested(&self.desired.etcd)
+            && self.revisions.hides_changes(newest, pod_specs, of_pods)
+        {
+            self.template.template = self.revisions.restart_hash(&self.desired.etcd.spec)?;
+            self.note_revision();
+        }
+        Ok(())
     }
 
     /// Notes what the newest revision makes.

@@ -240,11 +240,27 @@ impl Reconcile<'_> {
                 Outcome::Failed(impossible.collect())
             }
             Outcome::Succeeded if !approved => Outcome::Approved(self.unapproved()),
-            Outcome::Processing(_)
-            | Outcome::Succeeded
-            | Outcome::Approved(_)
-            | Outcome::Waiting(_) => going,
+            Outcome::Succeeded => self.withheld_version().map_or(going, Outcome::Approved),
+            Outcome::Processing(_) | Outcome::Approved(_) | Outcome::Waiting(_) => going,
         }
+    }
+
+    /// Why the members do not get the etcd version that the operator's configuration specifies, and the remedy.
+    fn withheld_version(&self) -> Option<String> {
+        if let Some(version) = self
+            .pending_version()
+            .filter(|_| self.context.status_is_pruned())
+        {
+            return Some(format!(
+                "the rollout of etcd {version} needs druid's CRDs: install them, or remove `rollout` from the \
+                 operator's configuration"
+            ));
+        }
+        let version = self.unapproved_version()?;
+        let (name, value) = (names::OPERATION, names::OPERATION_RECONCILE);
+        Some(format!(
+            "the change to etcd {version} waits for the annotation {name}={value}"
+        ))
     }
 
     /// What nobody has approved, and how that is done.
@@ -260,6 +276,9 @@ impl Reconcile<'_> {
     fn behind(&self, progress: &Progress) -> Option<String> {
         if let Some(scales) = &progress.scales {
             return Some(scales.to_string());
+        }
+        if let Some(deferred) = progress.deferred_scale_out {
+            return Some(deferred.to_string());
         }
         let wanted = usize::from(self.desired.spec.replicas);
         if !self.desired.spec.has_pods() || wanted == 0 {
@@ -363,6 +382,7 @@ impl Reconcile<'_> {
             addresses: spec.addresses.clone(),
             source: spec.source.kept.clone(),
             held: self.held(progress),
+            version_change_pending: self.is_changing_version(),
             runtime_components: spec.runtime_components,
             backup,
             leases: members.collect(),

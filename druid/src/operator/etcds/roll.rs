@@ -7,7 +7,7 @@ use druid_core::etcd::member_template::MemberTemplate;
 use druid_core::etcd::version::{Direction, Version};
 use druid_core::operator::etcds::{Pace, UpgradeProgress, moves, stranded};
 use druid_core::operator::ops_task::{at_work, recovering};
-use druid_core::operator::rollout::Permit;
+use druid_core::operator::rollout::{Permit, Turn};
 use druid_core::upgrade::refusal::Refusal;
 use druid_core::upgrade::{
     DesiredState, Needs, Phase, Policy, Record, Step, Wait, WaitReason, member_files,
@@ -19,6 +19,7 @@ use serde_json::json;
 use super::cache::{Prepared, Refused};
 use super::platform::PodPlatform;
 use super::progress::{Progress, WaitingFor};
+use super::readiness_update::ReadinessUpdate;
 use super::reconcile::{Reconcile, ReconcileError};
 use super::write_gap::WriteGap;
 use super::{cluster_objects, warning};
@@ -46,7 +47,14 @@ impl Reconcile<'_> {
             .as_ref()
             .filter(|it| it.governs(&self.desired.etcd));
         rollout.map_or(Permit::Roll, |it| {
-            it.turn(self.key).permit(
+            // The rollout reads `status.upgrade` of all Etcds. Without it, waves and limits would not hold.
+            let is_pruned = self.context.status_is_pruned();
+            let turn = if is_pruned {
+                Turn::Later
+            } else {
+                it.turn(self.key)
+            };
+            turn.permit(
                 record,
                 self.version(self.release()),
                 self.next_version(record),
@@ -58,6 +66,16 @@ impl Reconcile<'_> {
     pub(super) fn pending_version(&self) -> Option<Version> {
         let record = self.current_record().ok()?;
         (self.permit(&record) != Permit::Roll).then(|| self.version(self.wanted()))
+    }
+
+    /// Whether an approved change of the etcd version is unfinished, and does not wait for its turn in a rollout.
+    pub(super) fn is_changing_version(&self) -> bool {
+        let is_unfinished =
+            |it: Record| it.phase != Phase::Done && it.direction() != Direction::Same;
+        let differs = self.version(self.release()) != self.version(self.wanted());
+        self.desired.spec.running() > 0
+            && self.pending_version().is_none()
+            && (differs || self.current_record().is_ok_and(is_unfinished))
     }
 
     /// Begins to measure the longest write gap of an upgrade, if the rollout has a limit for it. A single member is
@@ -156,8 +174,16 @@ impl Reconcile<'_> {
         let there =
             self.template == want.target && self.templates_of_pods().all(|it| it == want.target);
         let complete = self.observed.objects.pods.len() == usize::from(self.desired.spec.replicas);
+        let is_idle = there && (settled || record.attempt == 0);
+        let is_idle = is_idle
+            || match Box::pin(self.update_on_readiness(progress)).await? {
+                ReadinessUpdate::InProgress => true,
+                // The engine could not confirm that update, and has nothing else to do.
+                ReadinessUpdate::Done => there && record.phase == Phase::Done,
+                ReadinessUpdate::NotApplicable => false,
+            };
         // A cluster that is yet to come up is no roll.
-        if there && (settled || record.attempt == 0) || !complete && record.attempt == 0 {
+        if is_idle || !complete && record.attempt == 0 {
             self.context.leave(self.key);
             if there {
                 self.replace_stranded(&newest, progress).await?;
@@ -371,7 +397,7 @@ impl Reconcile<'_> {
 
     /// Whether a task works on the members: no member is restarted meanwhile. With one being replaced, whether
     /// that task is a recovery.
-    async fn others_work(
+    pub(super) async fn others_work(
         &self,
         is_replacing: bool,
         progress: &mut Progress,

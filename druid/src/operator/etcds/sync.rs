@@ -6,7 +6,9 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::time::Duration;
 
 use druid_core::etcd::member_template::MemberTemplate;
-use druid_core::operator::etcds::{Growth, growth, registered_members, template_hash};
+use druid_core::operator::etcds::{
+    Growth, growth, is_reconcile_requested, registered_members, state,
+};
 use druid_core::operator::render::{self, Provider, Release, RenderInputs, SpecError};
 use druid_core::operator::status::metrics::Expiries;
 use druid_core::operator::status::operation::Component;
@@ -83,9 +85,12 @@ impl Reconcile<'_> {
         }
         Box::pin(self.check_source(&mut progress)).await?;
         self.check_release(&mut progress);
+        let invalid = state::upgrade_annotation_error(&self.desired.etcd);
+        let invalid = invalid.map(|cause| SpecError::InvalidUpgradeAnnotation { cause });
+        progress.impossible.extend(invalid);
         let release = self.release();
         let in_sync = &self.context.in_sync;
-        if in_sync.is_due(self.key, self.inputs(release), now()) {
+        if in_sync.is_due(self.key, self.inputs(release), now()) || self.must_rewrite() {
             let applied = Box::pin(self.apply(release, &mut progress, is_new)).await;
             if !matches!(applied, Ok(Applied::All)) || !progress.failures.is_empty() {
                 in_sync.forget(self.key);
@@ -99,16 +104,24 @@ impl Reconcile<'_> {
             let before = self.template.clone();
             self.template = MemberTemplate {
                 version: self.version(release),
-                template: template_hash(&self.desired.etcd.spec)?,
+                template: self.revisions.template_hash(&self.desired.etcd.spec)?,
             };
             if self.template != before {
                 tracing::info!(name = self.key.name, version = %self.template.version,
                     template = self.template.template.0, "another template");
             }
             self.note_revision();
+            self.restart_outdated_pods()?;
             progress.impossible.extend(self.grow().await?);
         }
         Ok(Continue(progress))
+    }
+
+    /// Whether the StatefulSet has yet to be rewritten for a requested reconcile. Gardener's webhook sets zones and
+    /// tolerations only when the StatefulSet is written.
+    fn must_rewrite(&self) -> bool {
+        let etcd = &self.desired.etcd;
+        is_reconcile_requested(etcd) && self.cache.rewritten != etcd.metadata.generation
     }
 
     /// A fingerprint of all that its objects are rendered from, and of the StatefulSet as it is.
@@ -141,7 +154,10 @@ impl Reconcile<'_> {
         if let Err(problems) = &objects.stateful_set {
             progress.refuse(self.key, problems.0.iter().map(ToString::to_string));
         }
-        let all = children::children(&objects)?;
+        let mut all = children::children(&objects)?;
+        for child in &mut all {
+            child.rewrite = child.component == Component::StatefulSet && self.must_rewrite();
+        }
         // Rendered objects are large, and many reconciles wait for the API server at once.
         drop(objects);
         let held = !progress.failures.is_empty();
@@ -166,6 +182,11 @@ impl Reconcile<'_> {
                 cluster_objects(&self.context.apis, self.key, &self.desired.spec).await?;
             self.forget_addresses().await?;
             self.observed.fresh = false;
+            let etcd = &self.desired.etcd;
+            self.cache.rewritten = etcd
+                .metadata
+                .generation
+                .filter(|_| is_reconcile_requested(etcd));
         }
         Ok(Applied::All)
     }

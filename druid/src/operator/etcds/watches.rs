@@ -8,6 +8,7 @@ use druid_core::api::conditions::{Kind, find};
 use druid_core::api::{Etcd, EtcdOpsTask, names};
 use druid_core::operator::etcds::{is_reconcile_requested, state};
 use druid_core::operator::rollout::Entry;
+use druid_core::sidecar::relay;
 use futures_util::TryStreamExt as _;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -270,7 +271,7 @@ impl CachedObject for WatchedLease {
         let mut hasher = DefaultHasher::new();
         // A reconcile must not trigger the next one by the calls that it relays through the Lease.
         for annotation in lease.annotations() {
-            if !annotation.0.starts_with("druid.gardener.cloud/relay") {
+            if !annotation.0.starts_with(relay::PREFIX) {
                 annotation.hash(&mut hasher);
             }
         }

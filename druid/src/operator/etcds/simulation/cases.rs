@@ -1,5 +1,7 @@
 //! What went wrong once, step by step. Each case fails if what mends it is taken out.
 
+mod gardener;
+
 use druid_core::api::names;
 use druid_core::etcd::version::Version;
 use druid_core::operator::etcds::{BASE, NEXT};

@@ -143,6 +143,10 @@ impl ApiConnection {
                 ][usize::from(state.refused % 3)]);
             }
             let mut cluster = self.cluster.lock().unwrap();
+            let is_denied = |it: &(Method, &str)| it.0 == request.method && it.1 == request.kind;
+            if cluster.server.denied.iter().any(is_denied) {
+                return Err((403, "Forbidden"));
+            }
             if is_write {
                 let Request {
                     method, kind, name, ..

@@ -16,10 +16,12 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use druid_core::operator::config::EtcdController;
 use druid_core::operator::etcds::Releases;
+use druid_core::operator::etcds::state::UPGRADE_ANNOTATION;
 use druid_core::operator::gates::Gates;
 use druid_core::operator::images::ImageVector;
 use druid_core::operator::rollout::Policy;
 use druid_core::operator::status::Thresholds;
+use http::Method;
 use jiff::{SignedDuration, Timestamp};
 use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom as _;
@@ -42,6 +44,15 @@ const ETCDS: [(&str, u16); 2] = [("a", 3), ("b", 1)];
 const BOUND: SignedDuration = SignedDuration::from_mins(20);
 /// What is so for this long is told.
 const STATUS_LAG: SignedDuration = SignedDuration::from_secs(20);
+
+/// The requests of the operator that Gardener's role denies.
+const NOT_IN_GARDENER_ROLE: [(Method, &str); 5] = [
+    (Method::GET, "endpointslices"),
+    (Method::GET, "controllerrevisions"),
+    (Method::PATCH, "pods"),
+    (Method::PATCH, "persistentvolumeclaims"),
+    (Method::DELETE, "persistentvolumeclaims"),
+];
 
 /// A search ends when so many seeds have failed.
 const ENOUGH_FAILURES: u32 = 5;
@@ -99,6 +110,10 @@ enum Action {
     Die(u8),
     /// It hangs after so many requests while another takes over, and then makes so many more.
     Hang(u8, u8),
+    /// etcd-druid's CRDs are installed, or ours again.
+    PruneFields(bool),
+    /// The operator loses the permissions that Gardener's role lacks.
+    GardenerRole,
 }
 
 /// Something that happens so many milliseconds after what was before it.
@@ -169,7 +184,33 @@ fn events(seed: u64) -> Vec<Event> {
         }
         all.push((after, action));
     }
+    // A rollout needs our CRDs. These come last in the random sequence, so that a seed keeps its other actions.
+    if seed % 5 < 2 && !matches!(all[0].1, Action::Rollout(..)) {
+        for action in [Action::PruneFields(true), Action::GardenerRole] {
+            let at = if seed.is_multiple_of(5) {
+                0
+            } else {
+                rng.random_range(0..all.len())
+            };
+            all.insert(at, (0, action));
+        }
+    }
     all
+}
+
+/// How the operator is deployed, apart from automatic reconciliation.
+#[derive(Clone, Copy, Debug, Default)]
+struct Deployment {
+    gate: Option<bool>,
+    sidecar_image: Option<&'static str>,
+}
+
+/// `spec.upgrade` of an Etcd, or the annotation that stands in for it.
+fn upgrade_settings(etcd: &Value) -> Value {
+    match etcd["metadata"]["annotations"][UPGRADE_ANNOTATION].as_str() {
+        Some(text) => serde_json::from_str(text).unwrap(),
+        None => etcd["spec"]["upgrade"].clone(),
+    }
 }
 
 type Reconciling = Pin<Box<dyn Future<Output = Next>>>;
@@ -187,17 +228,21 @@ struct Operator {
 
 impl Operator {
     /// Snapshots are given up after a minute, as nothing in here is large.
-    fn start(cluster: &Arc<Mutex<FakeCluster>>, approved: bool) -> Self {
+    fn start(cluster: &Arc<Mutex<FakeCluster>>, approved: bool, deployment: Deployment) -> Self {
         let connection = Arc::new(ApiConnection::new(Arc::clone(cluster)));
         let (queue, changes) = workqueue::channel();
         let later = ["3.5.34", "3.6.15", "3.7.2"]
             .map(|it| json!({ "name": format!("etcd-wrapper-{it}"), "ref": it }));
+        let sidecar = deployment.sidecar_image;
+        let sidecar = sidecar.map(|it| json!({ "name": "etcd-backup-restore", "ref": it }));
+        let overrides: Vec<_> = later.into_iter().chain(sidecar).collect();
         let images = ImageVector::default()
-            .overridden_by(ImageVector::parse(&json!({ "images": later })).unwrap());
+            .overridden_by(ImageVector::parse(&json!({ "images": overrides })).unwrap());
         let rollout = cluster.lock().unwrap().rollout.clone();
-        let gates = rollout
-            .iter()
-            .map(|_| ("UpgradeEtcdVersion".to_owned(), true));
+        let gate = deployment.gate.or(rollout.as_ref().map(|_| true));
+        let gates = gate
+            .into_iter()
+            .map(|on| ("UpgradeEtcdVersion".to_owned(), on));
         let settings = Settings {
             config: EtcdController {
                 workers: 1.try_into().unwrap(),
@@ -257,6 +302,7 @@ struct Simulation {
     /// One that hangs in the middle of a reconcile, until when.
     old_leader: Option<(Reconciling, Arc<ApiConnection>, Timestamp, u8)>,
     approved: bool,
+    deployment: Deployment,
     /// Until when no watch tells anything.
     watch_outage: Timestamp,
     /// Since when each Etcd has a quorum, or has none, and the operator could have told.
@@ -292,7 +338,8 @@ impl Simulation {
         }
         let cluster = Arc::new(Mutex::new(cluster));
         Self {
-            operator: Operator::start(&cluster, approved),
+            operator: Operator::start(&cluster, approved, Deployment::default()),
+            deployment: Deployment::default(),
             cluster,
             now,
             old_leader: None,
@@ -307,9 +354,21 @@ impl Simulation {
         self.cluster.lock().unwrap()
     }
 
+    /// Edits an Etcd. Where the CRD prunes `spec.upgrade`, that field goes into the annotation, as the plugin does it.
     fn edit(&self, of: usize, edit: impl FnOnce(&mut Value)) {
-        let now = self.now;
-        self.cluster().server.edit("etcds", ETCDS[of].0, now, edit);
+        let server = &mut self.cluster().server;
+        let prunes = server.prunes;
+        server.edit("etcds", ETCDS[of].0, self.now, |it| {
+            if !prunes {
+                return edit(it);
+            }
+            it["spec"]["upgrade"] = upgrade_settings(it);
+            edit(it);
+            let settings = it["spec"]["upgrade"].take();
+            if settings.is_object() {
+                it["metadata"]["annotations"][UPGRADE_ANNOTATION] = json!(settings.to_string());
+            }
+        });
     }
 
     fn delete(&self, kind: &str, name: String) {
@@ -378,6 +437,27 @@ impl Simulation {
                 // It is known by its line who hangs.
                 self.operator.connection.goes_on_with(more);
             }
+            Action::PruneFields(on) => self.install_crds(on),
+            Action::GardenerRole => self.cluster().server.denied = NOT_IN_GARDENER_ROLE.into(),
+        }
+    }
+
+    fn install_crds(&self, prunes: bool) {
+        self.cluster().server.prunes = prunes;
+        for (etcd, _) in ETCDS {
+            // Pruning a field changes no generation.
+            let server = &mut self.cluster().server;
+            let object = server
+                .objects
+                .get_mut(&("etcds".to_owned(), etcd.to_owned()));
+            if let (Some(object), true) = (object, prunes) {
+                let settings = object["spec"].as_object_mut().unwrap().remove("upgrade");
+                let settings = settings.unwrap_or_else(|| json!({})).to_string();
+                object["metadata"]["annotations"][UPGRADE_ANNOTATION] = json!(settings);
+            }
+            server.edit("etcds", etcd, self.now, |it| {
+                it["metadata"]["annotations"]["crds"] = json!(prunes.to_string());
+            });
         }
     }
 
@@ -441,6 +521,11 @@ impl Simulation {
         }
         let mut cluster = self.cluster();
         cluster.auth = None;
+        // A volume that cannot be expanded is an error until the permission is granted.
+        cluster
+            .server
+            .denied
+            .retain(|it| it.1 != "persistentvolumeclaims");
         cluster.node = Node::Well;
         (cluster.volumes_from, cluster.snapshots_from) = (self.now, self.now);
         drop(cluster);
@@ -509,7 +594,7 @@ impl Simulation {
 
     /// Another operator takes over, and knows nothing.
     fn restart(&mut self) {
-        self.operator = Operator::start(&self.cluster, self.approved);
+        self.operator = Operator::start(&self.cluster, self.approved, self.deployment);
     }
 
     /// What the watch of Leases knows, unless it tells nothing.
@@ -626,7 +711,7 @@ impl Simulation {
             {
                 return says("is not whole");
             }
-            let requested = &object["spec"]["upgrade"];
+            let requested = &upgrade_settings(object);
             let wanted =
                 requested["version"]
                     .as_str()

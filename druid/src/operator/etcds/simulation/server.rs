@@ -23,6 +23,12 @@ pub(super) struct Server {
     pub(super) changed: BTreeSet<String>,
     /// Those of them whose change is of an object that a reconcile does not always read.
     pub(super) drifted: BTreeSet<String>,
+    /// Whether the Etcd CRD is etcd-druid's, which prunes our fields.
+    pub(super) prunes: bool,
+    /// The requests that RBAC denies the operator, by method and resource.
+    pub(super) denied: Vec<(http::Method, &'static str)>,
+    /// The tolerations that a mutating webhook sets whenever a StatefulSet is applied.
+    pub(super) webhook_tolerations: Option<Value>,
 }
 
 /// What is asked for.
@@ -138,7 +144,8 @@ impl Server {
     pub(super) fn write(&mut self, request: Request, now: Timestamp) -> Result<Value, Rejection> {
         let Request { kind, body, .. } = request;
         if kind == "events" {
-            self.events.push(body["note"].to_string());
+            self.events
+                .push(body.get("note").unwrap_or(&body["message"]).to_string());
             return Ok(body);
         }
         let Some(name) = request.name else {
@@ -158,6 +165,10 @@ impl Server {
             let mut object = there.clone().unwrap_or_else(|| json!({}));
             merge(&mut object, &body, false);
             stored::fill(&mut object);
+            if let ("statefulsets", Some(tolerations)) = (key.0.as_str(), &self.webhook_tolerations)
+            {
+                object["spec"]["template"]["spec"]["tolerations"] = tolerations.clone();
+            }
             // What a StatefulSet keeps for ever.
             let claims = |it: &Value| it["spec"]["volumeClaimTemplates"].clone();
             if there.is_some_and(|it| claims(&it) != claims(&object)) {
@@ -232,6 +243,9 @@ impl Server {
     }
 
     pub(super) fn put(&mut self, key: Key, mut object: Value, now: Timestamp) -> Value {
+        if self.prunes && key.0 == "etcds" {
+            prune(&mut object);
+        }
         let before = self.objects.get(&key);
         let metadata = object["metadata"].as_object_mut().expect("metadata");
         match before {
@@ -297,6 +311,18 @@ impl Server {
         self.changed.extend(etcd.map(str::to_owned));
         if !["etcds", "etcdopstasks", "statefulsets", "pods"].contains(&key.0.as_str()) {
             self.drifted.extend(etcd.map(str::to_owned));
+        }
+    }
+}
+
+fn prune(etcd: &mut Value) {
+    for (parent, field) in [
+        ("spec", "upgrade"),
+        ("status", "upgrade"),
+        ("status", "observedSpec"),
+    ] {
+        if let Some(Value::Object(parent)) = etcd.get_mut(parent) {
+            parent.remove(field);
         }
     }
 }

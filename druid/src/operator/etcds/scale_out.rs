@@ -1,0 +1,45 @@
+//! Observes what [`druid_core::operator::etcds::defer_scale_out`] decides from.
+
+use druid_core::operator::etcds::{
+    DeferredScaleOut, EffectiveSpec, RevisionHistory, ScaleOutInputs, defer_scale_out,
+};
+
+use super::apis::Apis;
+use super::cluster_objects::{ClusterObjects, revision};
+use super::reconcile::ReconcileError;
+use crate::operator::object_key::ObjectKey;
+
+/// Whether the spec adds members that have to wait for an update of the existing ones.
+pub(super) async fn deferred(
+    apis: &Apis,
+    key: &ObjectKey,
+    desired: &EffectiveSpec,
+    objects: &ClusterObjects,
+    revisions: &RevisionHistory,
+) -> Result<Option<DeferredScaleOut>, ReconcileError> {
+    let (spec, running) = (&desired.spec, objects.wanted());
+    // Until its controller has seen the StatefulSet, no member exists.
+    let set = objects.set.as_ref().and_then(|it| it.status.as_ref());
+    let exists = set.is_some_and(|it| it.update_revision.is_some());
+    if !exists || !desired.applies || spec.running() <= running || !spec.source.is_empty() {
+        return Ok(None);
+    }
+    let pods = (0..running).map(|ordinal| {
+        let pod = objects.pods.get(&spec.pod(ordinal))?;
+        Some(&revisions.0.get(revision(pod)?)?.template)
+    });
+    let upgrade = desired
+        .etcd
+        .status
+        .as_ref()
+        .and_then(|it| it.upgrade.as_ref());
+    let record = upgrade.and_then(|it| it.record.as_ref());
+    Ok(defer_scale_out(&ScaleOutInputs {
+        spec,
+        template: &revisions.template_hash(&desired.etcd.spec)?,
+        running,
+        pods: pods.collect(),
+        is_replacing: record.is_some_and(|it| it.current.is_some()),
+        leases: &apis.leases(key).await?,
+    }))
+}
