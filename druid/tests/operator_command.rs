@@ -496,8 +496,24 @@ fn gardeners_role_is_enough_and_a_missing_permission_is_logged_until_it_is_grant
     let logged = |part: &str| eventually(part, || (count(part) > 0).then_some(()));
     logged("lacks the RBAC permission to watch secrets");
     logged("secrets is forbidden");
+    // A hibernated Etcd without TLS reads no Secret, so only the permission check can report this.
+    cluster.apply(&[json!({
+        "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "Etcd",
+        "metadata": { "name": "idle", "namespace": namespace },
+        "spec": { "replicas": 0, "labels": {}, "etcd": {}, "backup": {} },
+    })]);
+    let errors = || {
+        cluster.get(namespace, "etcds.druid.gardener.cloud", "idle")["status"]["lastErrors"].clone()
+    };
+    eventually("the status names the permission", || {
+        errors()
+            .to_string()
+            .contains("permission to watch secrets")
+            .then_some(())
+    });
     grant(&rules);
     logged("the operator has all required RBAC permissions");
+    eventually("the error is cleared", || errors().is_null().then_some(()));
     for once in [
         "may not read CRDs",
         "read from Endpoints",

@@ -1,5 +1,5 @@
 //! Publishes Events in the core API group. kube's recorder writes to `events.k8s.io`, which Gardener's
-//! ClusterRole does not allow. Both groups serve the same objects.
+//! `ClusterRole` does not allow. Both groups serve the same objects.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -161,7 +161,6 @@ async fn operate(args: &Args, configured: LoadedSettings) -> Result<(), Operator
         etcds: etcds_of(&config, images, &bounds, &myself, health.etcds.clone()),
         tasks: tasks(&config, &bounds, &myself, health.tasks.clone()),
         compaction: compaction_of(&config, &bounds, &myself, health.compaction.clone()),
-        permissions: Permissions::default(),
         used_permissions: used(&config),
         namespaces: bounds.namespaces,
         client: clients.work.clone(),
@@ -270,6 +269,7 @@ fn etcds_of(
         known_clients: config.known_clients,
         instance: myself.pod.clone(),
         metrics,
+        permissions: Permissions::default(),
     }
 }
 
@@ -338,7 +338,6 @@ struct Operator {
     compaction: Option<compaction::Settings>,
     copies: Option<copy_task::Settings>,
     secrets: secrets::Settings,
-    permissions: Permissions,
     used_permissions: Vec<Permission>,
     namespaces: Namespaces,
     client: Client,
@@ -360,7 +359,7 @@ impl Operator {
             () = stop_requested(&mut stopped) => return Ok(()),
         }
         // The reviews bypass the rate limit, so that they do not delay the first reconciles.
-        tokio::spawn(self.permissions.clone().check(
+        tokio::spawn(self.etcds.permissions.clone().check(
             clients.lease.clone(),
             self.namespaces.clone(),
             self.used_permissions.clone(),

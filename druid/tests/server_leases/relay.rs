@@ -1,6 +1,7 @@
 //! The sidecar's side of the relay, with real etcd. The test plays the operator.
 
 use std::fs;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use druid_core::etcd::call::Call;
@@ -68,7 +69,8 @@ impl Lease<'_> {
     }
 
     fn exchange(&self, operation: Operation) -> Value {
-        let nonce = Nonce::new(jiff::Timestamp::now().as_nanosecond().unsigned_abs());
+        static EXCHANGES: AtomicU64 = AtomicU64::new(1000);
+        let nonce = Nonce::new(EXCHANGES.fetch_add(1, Ordering::Relaxed).into());
         let mut request = request(operation);
         let mut response = self.send(&nonce, &request);
         if let Response::Offered(process) = response {
@@ -183,7 +185,7 @@ fn without_the_watch_verb_the_lease_is_polled_and_unconfirmed_mutations_are_not_
     let member = &mut pods.members[0];
     namespace.name.clone_into(&mut member.namespace);
     let user = json!({ "tokenFile": "token" });
-    member.kubeconfig = Some(kubeconfig(cluster, &dir, &cluster.server(), &user));
+    member.kubeconfig = Some(kubeconfig(cluster, &dir, cluster.server(), &user));
     member.start();
     member.await_ready();
     await_based(member);

@@ -1,7 +1,7 @@
 //! A rolling update on one etcd version, guarded only by pod readiness and member Leases.
 //!
 //! It applies when the operator cannot reach the members and a sidecar cannot relay calls, as right after a takeover
-//! from etcd-druid under Gardener's NetworkPolicies. The upgrade engine would then wait for ever, and only this update
+//! from etcd-druid under Gardener's `NetworkPolicies`. The upgrade engine would then wait for ever, and only this update
 //! can bring a sidecar that relays. It offers what etcd-druid offers, one member at a time while all others are ready,
 //! and it restarts the leader last. It keeps no record: the pods and the Leases show how far it is.
 

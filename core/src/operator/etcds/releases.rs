@@ -272,6 +272,29 @@ mod tests {
     }
 
     #[test]
+    fn the_version_at_a_takeover_is_read_from_matching_objects_only() {
+        let config = |file: &str| ConfigMap {
+            data: Some([("etcd.conf.yaml".to_owned(), file.to_owned())].into()),
+            ..ConfigMap::default()
+        };
+        let gate_off = config("name: a\n");
+        let gate_on = config("name: a\nbackend-bbolt-freelist-type: map\n");
+        for (tag, rendered_with, found, expected) in [
+            ("v0.6.2", &gate_off, &gate_off, Some(BASE)),
+            ("v0.7.0", &gate_off, &gate_off, Some(NEXT)),
+            ("latest", &gate_on, &gate_on, Some(NEXT)),
+            ("v0.6.2", &gate_off, &gate_on, None),
+        ] {
+            let mut set = set(&format!("mirror/etcd-wrapper:{tag}"), "sidecar", "a");
+            let annotations = [(names::CONFIG_CHECKSUM.to_owned(), checksum(rendered_with))];
+            let template = &mut set.spec.as_mut().unwrap().template;
+            template.metadata.get_or_insert_default().annotations = Some(annotations.into());
+            let version = releases().rendered_by_etcd_druid(&set, found);
+            assert_eq!(version, expected, "{tag}");
+        }
+    }
+
+    #[test]
     fn the_version_in_an_image_is_ours_or_in_its_tag() {
         let of = |image: &str| releases().version_in(image).map(|it| it.to_string());
         let next = images(2).etcd;

@@ -175,7 +175,8 @@ impl Apis {
         namespace: &str,
         name: &str,
     ) -> Result<Option<EtcdOpsTask>, ApiError> {
-        self.get("get the EtcdOpsTask", namespace, name).await
+        let task = self.get("get the EtcdOpsTask", namespace, name).await?;
+        Ok(task.map(EtcdOpsTask::restored))
     }
 
     /// The tasks of a namespace; what cannot be read as one is none.

@@ -58,6 +58,7 @@ pub(super) use member_access::{Cluster, Survivors};
 pub(crate) use metrics::Counts;
 
 use crate::operator::object_key::ObjectKey;
+use crate::operator::run::permissions::Permissions;
 use crate::operator::store::{Namespaces, Store};
 use crate::operator::workqueue::{self, Urgency};
 use cache::ReconcileCache;
@@ -94,6 +95,8 @@ pub(crate) struct Settings {
     pub(crate) instance: Option<String>,
     /// Counts for `/metrics`.
     pub(crate) metrics: Counts,
+    /// The required RBAC permissions that the operator lacks.
+    pub(crate) permissions: Permissions,
 }
 
 /// What every reconcile has in common.
@@ -106,6 +109,7 @@ struct Context {
     namespaces: Namespaces,
     host_paths: HostPaths,
     metrics: Counts,
+    permissions: Permissions,
     caches: Mutex<HashMap<ObjectKey, Box<ReconcileCache>>>,
     in_sync: InSync,
     network: Network,
@@ -157,6 +161,7 @@ impl Context {
             namespaces: settings.namespaces,
             host_paths: settings.host_paths,
             metrics: settings.metrics,
+            permissions: settings.permissions,
             caches: Mutex::default(),
             in_sync: InSync::default(),
             network,
@@ -278,7 +283,19 @@ async fn reconcile_all(context: Arc<Context>, changes: workqueue::Receiver) {
     tokio::select! {
         () = workqueue::run(changes, most.max(AT_ONCE), urgency, reconcile) => {}
         () = roll_out(&context, &etcds) => {}
+        () = report_permissions(&context, &etcds) => {}
         () = watch_children => {}
+    }
+}
+
+/// Reconciles every Etcd when the missing permissions change, so that its status names them.
+async fn report_permissions(context: &Context, etcds: &Store<WatchedEtcd>) {
+    let mut changes = context.permissions.changes();
+    // The context holds a sender, so the channel stays open.
+    while changes.changed().await.is_ok() {
+        for key in etcds.all(|_| Some(())).unwrap_or_default().into_keys() {
+            context.queue.changed(key);
+        }
     }
 }
 

@@ -35,7 +35,6 @@ pub(super) struct ObservedCluster {
 
 impl ObservedCluster {
     /// Whether no member answered over the direct route, or that route is known to be blocked.
-    #[allow(dead_code, reason = "the rolling update on Leases will use it")]
     pub(super) fn is_unreachable(&self) -> bool {
         self.is_relayed || self.survey.etcd.answers().next().is_none()
     }

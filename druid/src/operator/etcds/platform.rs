@@ -149,8 +149,9 @@ impl Reconcile<'_> {
             return Ok(());
         };
         self.cache.clients.relay = None;
-        tracing::warn!(why, "the members were not observed");
-        Err(ReconcileError::Behind)
+        let (namespace, name) = (&self.key.namespace, &self.key.name);
+        tracing::warn!(namespace, name, why, "the members were not observed");
+        Err(ReconcileError::Unobserved(why))
     }
 
     async fn act(&mut self, act: &Act, progress: &mut Progress) -> Result<(), ReconcileError> {

@@ -42,6 +42,9 @@ pub(super) enum ReconcileError {
     Json(#[from] serde_json::Error),
     #[error(transparent)]
     State(#[from] StateError),
+    /// A relayed call to a serving member was lost, so the observation is no evidence about that member.
+    #[error("the operator cannot reach the members directly, and {0}")]
+    Unobserved(String),
 }
 
 impl ReconcileError {
@@ -52,7 +55,11 @@ impl ReconcileError {
                 return Some(invalid_spec::forbidden(self.to_string()));
             }
             Self::State(_) => (Code::Get(Component::ConfigMap), "the operator's state"),
-            Self::Api(_) | Self::Behind | Self::Outdated(_) | Self::Json(_) => return None,
+            Self::Api(_)
+            | Self::Behind
+            | Self::Outdated(_)
+            | Self::Json(_)
+            | Self::Unobserved(_) => return None,
         };
         Some(Failure {
             code,

@@ -22,7 +22,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
 
 use super::cluster_objects;
-use super::invalid_spec::{failures, run_id};
+use super::invalid_spec::{failures, forbidden, run_id};
 use super::progress::{Progress, WaitingFor};
 use super::reconcile::{Reconcile, ReconcileError};
 use super::scale_in::leaves;
@@ -213,7 +213,9 @@ impl Reconcile<'_> {
 
     /// How it is going.
     pub(super) fn outcome(&self, progress: &Progress) -> Outcome {
-        let mut impossible = failures(self.impossible(progress)).peekable();
+        let denied = self.context.permissions.missing(&self.key.namespace);
+        let denied = denied.into_iter().map(forbidden);
+        let mut impossible = failures(self.impossible(progress)).chain(denied).peekable();
         let going = match &progress.waiting_for {
             Some(WaitingFor::Turn(why) | WaitingFor::Others(why))
                 if progress.failures.is_empty() =>

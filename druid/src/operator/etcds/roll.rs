@@ -208,7 +208,13 @@ impl Reconcile<'_> {
             return Ok(());
         }
         tracing::debug!(name = self.key.name, newest, "a roll");
-        Box::pin(self.rounds(&want, record, progress)).await
+        match Box::pin(self.rounds(&want, record, progress)).await {
+            Err(error @ ReconcileError::Unobserved(_)) => {
+                progress.waiting_for = Some(WaitingFor::Others(error.to_string()));
+                Ok(())
+            }
+            result => result,
+        }
     }
 
     /// Takes a slot for a change of the release, or says what is waited for. A snapshot ahead of its roll needs none.

@@ -61,7 +61,13 @@ impl Reconcile<'_> {
         if !asked || sleeps || self.observed.objects.set.is_none() {
             return Ok(None);
         }
-        let (step, clients) = self.departure(members).await?;
+        let (step, clients) = match self.departure(members).await {
+            Err(error @ ReconcileError::Unobserved(_)) => {
+                let unknown = ScaleInBlocker::MembersUnknown(error.to_string());
+                (Step::Wait(unknown), Vec::new())
+            }
+            result => result?,
+        };
         let waits = |waits| {
             Some(ScaleIn {
                 members,

@@ -2,7 +2,6 @@
 //! [`druid_core::operator::permissions`].
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use druid_core::backoff::Backoff;
 use druid_core::operator::permissions::{self, Permission};
@@ -12,6 +11,7 @@ use k8s_openapi::api::authorization::v1::{
 };
 use kube::api::PostParams;
 use kube::{Api, Client};
+use tokio::sync::watch;
 
 use crate::operator::request::{ApiError, within};
 use crate::operator::store::Namespaces;
@@ -24,18 +24,22 @@ type Denied = BTreeMap<Option<String>, BTreeSet<Permission>>;
 
 /// The result of the last check. Cheap to clone; by default nothing is missing.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Permissions(Arc<Mutex<Denied>>);
+pub(crate) struct Permissions(watch::Sender<Denied>);
 
 impl Permissions {
     /// One sentence, with its remedy, for each required permission that is missing in the namespace.
-    #[allow(dead_code, reason = "for the status of an Etcd")]
     pub(crate) fn missing(&self, namespace: &str) -> Vec<String> {
-        let denied = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let denied = self.0.borrow();
         let applies = |scope: &Option<String>| scope.as_deref().is_none_or(|it| it == namespace);
         let denied = denied.iter().filter(|(scope, _)| applies(scope));
         denied
             .flat_map(|(_, it)| permissions::missing(it))
             .collect()
+    }
+
+    /// Reports each change of the missing permissions.
+    pub(crate) fn changes(&self) -> watch::Receiver<Denied> {
+        self.0.subscribe()
     }
 
     /// Checks and logs the permissions. Only missing required permissions are checked again, so an
@@ -59,8 +63,10 @@ impl Permissions {
                     }
                     denied.retain(|it| it.reduces.is_none());
                     open = denied.iter().copied().collect();
-                    let mut shared = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-                    shared.insert(scope.map(str::to_owned), denied);
+                    self.0.send_if_modified(|all| {
+                        let before = all.insert(scope.map(str::to_owned), denied.clone());
+                        before.unwrap_or_default() != denied
+                    });
                 }
                 Err(error) => tracing::warn!(namespace, %error, "the RBAC permissions are unknown"),
             }

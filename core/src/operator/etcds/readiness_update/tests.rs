@@ -80,9 +80,9 @@ fn restarted(members: &[(State, bool)], leader: usize, target: &MemberTemplate) 
             }
         });
     let members: Vec<_> = members.collect();
-    let now = Timestamp::from_second(NOW).unwrap();
+    let now = Timestamp::constant(NOW, 0);
     match readiness_step(&members, target, SignedDuration::from_mins(1), now)? {
-        ReadinessStep::Restart(pod) => pod.metadata.name.as_ref().unwrap().parse().ok(),
+        ReadinessStep::Restart(pod) => pod.metadata.name.as_ref()?.parse().ok(),
         ReadinessStep::Done | ReadinessStep::Wait(_) => None,
     }
 }

@@ -29,6 +29,7 @@ use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 pub(super) use self::cluster::Members;
+use self::cluster::relay::SidecarFault;
 use self::cluster::{FakeCluster, Node};
 use self::connection::ApiConnection;
 pub(super) use self::connection::secrets;
@@ -114,6 +115,10 @@ enum Action {
     PruneFields(bool),
     /// The operator loses the permissions that Gardener's role lacks.
     GardenerRole,
+    /// No direct call reaches a member from now on.
+    BlockNetwork,
+    /// This member's sidecar misbehaves on relayed calls until all faults end.
+    Sidecar(usize, u16, SidecarFault),
 }
 
 /// Something that happens so many milliseconds after what was before it.
@@ -195,6 +200,19 @@ fn events(seed: u64) -> Vec<Event> {
             all.insert(at, (0, action));
         }
     }
+    if seed % 15 < 4 {
+        let at = if seed.is_multiple_of(5) {
+            0
+        } else {
+            rng.random_range(0..all.len())
+        };
+        all.insert(at, (0, Action::BlockNetwork));
+        if seed.is_multiple_of(2) {
+            let fault = [SidecarFault::Late, SidecarFault::Replays][rng.random_range(0..2)];
+            let action = Action::Sidecar(0, rng.random_range(0..ETCDS[0].1), fault);
+            all.insert(rng.random_range(0..=all.len()), (1000, action));
+        }
+    }
     all
 }
 
@@ -261,6 +279,7 @@ impl Operator {
             known_clients: false,
             instance: None,
             metrics: <_>::default(),
+            permissions: <_>::default(),
         };
         let network = Network::Simulated(Members(Arc::clone(cluster)));
         let client = connection::client(&connection);
@@ -439,6 +458,11 @@ impl Simulation {
             }
             Action::PruneFields(on) => self.install_crds(on),
             Action::GardenerRole => self.cluster().server.denied = NOT_IN_GARDENER_ROLE.into(),
+            Action::BlockNetwork => self.cluster().sidecars.network_blocked = true,
+            Action::Sidecar(of, member, fault) => {
+                let pod = format!("{}-{member}", etcd(of));
+                self.cluster().sidecars.faults.insert(pod, fault);
+            }
         }
     }
 
@@ -521,6 +545,7 @@ impl Simulation {
         }
         let mut cluster = self.cluster();
         cluster.auth = None;
+        cluster.sidecars.faults.clear();
         // A volume that cannot be expanded is an error until the permission is granted.
         cluster
             .server

@@ -144,8 +144,7 @@ impl Server {
     pub(super) fn write(&mut self, request: Request, now: Timestamp) -> Result<Value, Rejection> {
         let Request { kind, body, .. } = request;
         if kind == "events" {
-            self.events
-                .push(body.get("note").unwrap_or(&body["message"]).to_string());
+            self.events.push(body["message"].to_string());
             return Ok(body);
         }
         let Some(name) = request.name else {

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{Action, Simulation, case};
 
-/// Runs a case without automatic reconciliation, with etcd-druid's CRDs and with Gardener's role.
+/// Runs a case without automatic reconciliation, with etcd-druid's CRDs, Gardener's role and its network.
 fn under_gardener(steps: impl AsyncFnOnce(&mut Simulation)) {
     case(false, async |it| {
         for of in 0..2 {
@@ -15,6 +15,7 @@ fn under_gardener(steps: impl AsyncFnOnce(&mut Simulation)) {
         }
         it.perform(Action::PruneFields(true));
         it.perform(Action::GardenerRole);
+        it.perform(Action::BlockNetwork);
         it.set_gate(false);
         it.wait(10).await;
         steps(it).await;
@@ -208,6 +209,35 @@ fn new_images_and_placement_arrive_with_the_reconcile_annotation() {
 }
 
 #[test]
+fn a_takeover_replaces_the_sidecars_on_pod_readiness_and_then_upgrades() {
+    under_gardener(async |it| {
+        let pods = it.cluster().listed("a");
+        it.cluster().sidecars.foreign.extend(pods);
+        it.wait(30).await;
+        it.delete("configmaps", state::config_map_name("a"));
+        it.left_by_etcd_druid("a");
+        it.cluster()
+            .server
+            .edit("statefulsets", "a", it.now, |set| {
+                let etcd = &mut set["spec"]["template"]["spec"]["containers"][0];
+                etcd["image"] = json!("registry.example/etcd-wrapper:v0.6.2");
+            });
+        it.set_gate(true);
+        let (before, leader) = (it.members("a").1, it.cluster().leader("a").cloned());
+        it.wait(120).await;
+        assert_eq!(it.members("a").1, before);
+
+        let writes = it.deploy(0, |_| {}).await;
+        let deleted = deleted_pods(&writes);
+        assert_eq!((deleted.len(), Some(deleted[2])), (6, leader.as_deref()));
+        let on_readiness = writes.iter().filter(|it| it.starts_with("POST events"));
+        let on_readiness = on_readiness.filter(|it| it.contains("on pod readiness"));
+        assert_eq!(on_readiness.count(), 3);
+        assert_eq!(it.versions("a"), [NEXT; 3]);
+    });
+}
+
+#[test]
 fn the_existing_member_is_updated_before_members_are_added() {
     under_gardener(async |it| {
         it.cluster().older_pods_stay.insert("b".to_owned());
@@ -231,7 +261,7 @@ fn a_required_permission_that_is_missing_is_named_in_the_status() {
         for (method, resource) in [(Method::GET, "pods"), (Method::DELETE, "pods")] {
             it.cluster().server.denied.push((method, resource));
             it.request_reconcile(0, |spec| {
-                spec["labels"]["step"] = json!(it.now.as_second().to_string())
+                spec["labels"]["step"] = json!(it.now.as_second().to_string());
             });
             it.wait(60).await;
             let errors = it.errors("a");

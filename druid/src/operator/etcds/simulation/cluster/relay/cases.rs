@@ -100,15 +100,18 @@ fn a_late_or_replaying_sidecar_pauses_the_upgrade_and_reverts_no_member() {
                 let until = it.now + SignedDuration::from_millis(10);
                 it.advance(until).await.unwrap();
             }
-            let cluster = it.cluster();
-            let upgraded = cluster.members.iter().find(|(_, it)| it.version == NEXT);
-            let pod = upgraded.unwrap().0.clone();
-            drop(cluster);
+            let pod = {
+                let cluster = it.cluster();
+                let upgraded = cluster.members.iter().find(|(_, it)| it.version == NEXT);
+                upgraded.unwrap().0.clone()
+            };
             it.cluster().sidecars.faults.insert(pod.clone(), fault);
             let before = versions(it);
             let limit = it.operator.context.limits.member.as_secs();
             run_for(it, u16::try_from(limit + 30).unwrap()).await;
             assert_eq!(versions(it), before, "{fault:?}");
+            let etcd = it.cluster().server.get("etcds", "a").unwrap().to_string();
+            assert!(etcd.contains("did not respond through Lease"), "{etcd}");
 
             it.cluster().sidecars.faults.clear();
             run_for(it, 90).await;
