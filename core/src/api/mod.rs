@@ -21,6 +21,7 @@ mod schema;
 mod time;
 
 pub mod names;
+pub mod upgrade_settings;
 
 pub use common::{Condition, LastError, LastOperation, SecretReference, Store};
 pub use copy_task::{

@@ -6,8 +6,8 @@ use thiserror::Error;
 
 use super::etcd_object::{annotation, is_acknowledged, is_paused};
 use super::target::{Key, qualified_name};
+use crate::api::upgrade_settings::{UPGRADE_ANNOTATION, upgrade_annotation_error};
 use crate::api::{Etcd, Upgrade, names};
-use crate::operator::etcds::state::{UPGRADE_ANNOTATION, upgrade_annotation_error};
 use crate::upgrade::ShownPhase;
 
 /// What a person wants of an Etcd.

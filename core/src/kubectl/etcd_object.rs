@@ -4,8 +4,8 @@ use jiff::Timestamp;
 use kube_core::{DeserializeGuard, Resource as _};
 use serde_json::Value;
 
+use crate::api::upgrade_settings::upgrade_settings;
 use crate::api::{Etcd, EtcdStatus, names};
-use crate::operator::etcds::state::upgrade_settings;
 
 /// An Etcd as the API server has it. One that a later release has written may not be readable, and
 /// hides no other.

@@ -6,8 +6,8 @@ use thiserror::Error;
 
 use super::etcd_object::annotation;
 use crate::api::conditions::{Kind, find};
+use crate::api::upgrade_settings::UPGRADE_ANNOTATION;
 use crate::api::{Etcd, ExistingCluster, ExistingMember, names};
-use crate::operator::etcds::state::UPGRADE_ANNOTATION;
 use crate::operator::render::{Source, Spec, client_urls, peer_urls};
 use crate::problem::Diagnostic as _;
 

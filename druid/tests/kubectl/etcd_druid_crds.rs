@@ -3,8 +3,9 @@
 use std::process::Stdio;
 use std::sync::Arc;
 
+use druid_core::api::upgrade_settings::UPGRADE_ANNOTATION;
 use druid_core::api::{Etcd, EtcdOpsTask, names};
-use druid_core::operator::etcds::state::{State, UPGRADE_ANNOTATION};
+use druid_core::operator::etcds::state::State;
 use druid_core::operator::render::Identity;
 use kube::Client;
 use serde_json::{Value, json};

@@ -3,8 +3,8 @@
 use serde::{Serialize, Serializer};
 use thiserror::Error;
 
+use crate::api::upgrade_settings::UPGRADE_ANNOTATION;
 use crate::api::{Condition, names};
-use crate::operator::etcds::state::UPGRADE_ANNOTATION;
 use crate::operator::render::SpecError;
 use crate::problem::Diagnostic;
 

@@ -46,6 +46,16 @@ impl RevisionHistory {
             .retain(|name, _| name == newest || of_pods.contains(name.as_str()));
     }
 
+    /// Forgets the history if it knows none of the revisions in use: another operator has replaced all pods since it
+    /// was stored. The cluster is then taken over again, without a restart.
+    pub fn forget_if_foreign<'a>(&mut self, in_use: impl Iterator<Item = &'a str>) {
+        let in_use: Vec<_> = in_use.collect();
+        // One name can be the newest revision of a hibernated cluster, whose version only the history knows.
+        if in_use.len() > 1 && !in_use.iter().any(|it| self.0.contains_key(*it)) {
+            self.0.clear();
+        }
+    }
+
     /// The template of this spec: its fingerprint, followed by the number of requested restarts if there were any.
     /// The history keeps that number, because it always has the newest revision.
     pub fn template_hash(&self, spec: &EtcdSpec) -> Result<TemplateHash, serde_json::Error> {

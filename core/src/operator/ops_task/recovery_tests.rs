@@ -1160,7 +1160,11 @@ fn without_permission_to_delete_pvcs_only_a_lost_volume_needs_manual_interventio
     assert_eq!(model.cluster.len(), 2, "the other members have a quorum");
     let remedy = "`kubectl delete pvc name-of-claim-2`";
     assert!(next.to_string().contains(remedy), "{next}");
-    let cleanup = model.wind_up_with(ClaimRemoval::Manual);
+    let mut failed = model.clone();
+    while let WindUp::Instruct(all) = failed.wind_up_with(ClaimRemoval::Manual) {
+        failed.instruct(&all);
+    }
+    let cleanup = failed.wind_up_with(ClaimRemoval::Manual);
     assert!(cleanup.to_string().contains(remedy), "{cleanup}");
 
     let member = MemberName("m-2".to_owned());

@@ -14,8 +14,8 @@ use super::spec::{
 };
 use super::store::{self, Store};
 use super::{advertised, external_members};
+use crate::api::upgrade_settings::upgrade_settings;
 use crate::api::{self, names};
-use crate::operator::etcds::state::upgrade_settings;
 use crate::quantity::Quantity;
 
 /// The key of an authority's certificate in its Secret, if none is given.

@@ -4,8 +4,8 @@ use std::fmt;
 
 use thiserror::Error;
 
+use crate::api::upgrade_settings::UPGRADE_ANNOTATION;
 use crate::etcd::version::Minor;
-use crate::operator::etcds::state::UPGRADE_ANNOTATION;
 use crate::problem::Diagnostic;
 
 /// Something in an object that the API server admits and that cannot work.

@@ -373,7 +373,7 @@ fn members_may_do_something_with_their_own_leases_alone() {
     assert_eq!(
         says,
         [
-            of("get patch", 11, "src-main-0", "main-full-snap"),
+            of("get patch watch", 11, "src-main-0", "main-full-snap"),
             of("get", 1, "main", "main"),
             of("get", 9, "main-0", "main-8"),
         ]

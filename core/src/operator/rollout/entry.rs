@@ -4,9 +4,9 @@ use jiff::{SignedDuration, Timestamp};
 use kube_core::ResourceExt as _;
 
 use super::policy::Policy;
+use crate::api::upgrade_settings::upgrade_settings;
 use crate::api::{Etcd, Time, UpgradeStatus, names};
 use crate::etcd::version::Version;
-use crate::operator::etcds::state::upgrade_settings;
 use crate::upgrade::ShownPhase;
 
 /// What the operator's configuration asks of Etcds.

@@ -16,7 +16,7 @@ use thiserror::Error;
 
 use super::cache::ReconcileCache;
 use super::children::Outdated;
-use super::cluster_objects::cluster_objects;
+use super::cluster_objects::{cluster_objects, revision};
 use super::members::ReachableMembers;
 use super::observed::ObservedCluster;
 use super::progress::{Progress, WaitingFor};
@@ -226,9 +226,16 @@ impl<'a> Reconcile<'a> {
             .status
             .as_ref()
             .and_then(|it| it.upgrade.as_ref());
-        let revisions = cache.unwritten_record(&desired.etcd).map_or_else(
+        let mut revisions = cache.unwritten_record(&desired.etcd).map_or_else(
             || RevisionHistory::read(upgrade.and_then(|it| it.revisions.as_deref())),
             |it| it.revisions.clone(),
+        );
+        revisions.forget_if_foreign(
+            objects
+                .pods
+                .values()
+                .filter_map(revision)
+                .chain(objects.newest()),
         );
         let deferred = scale_out::deferred(&context.apis, key, &desired, &objects, &revisions);
         let deferred_scale_out = Box::pin(deferred).await?;

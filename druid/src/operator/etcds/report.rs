@@ -249,10 +249,7 @@ impl Reconcile<'_> {
 
     /// Why the members do not get the etcd version that the operator's configuration specifies, and the remedy.
     fn withheld_version(&self) -> Option<String> {
-        if let Some(version) = self
-            .pending_version()
-            .filter(|_| self.context.status_is_pruned())
-        {
+        if let Some(version) = self.pending_version().filter(|_| self.state.is_pruned()) {
             return Some(format!(
                 "the rollout of etcd {version} needs druid's CRDs: install them, or remove `rollout` from the \
                  operator's configuration"

@@ -6,6 +6,7 @@ use druid_core::api::conditions::{Kind, find};
 use druid_core::operator::etcds::scale_in::ScaleInBlocker;
 use druid_core::operator::etcds::{Pace, StatusWrite, moves, ready};
 use druid_core::operator::status::operation::Outcome;
+use druid_core::upgrade::Step;
 use jiff::{SignedDuration, Timestamp};
 
 use super::Context;
@@ -75,6 +76,10 @@ impl Reconcile<'_> {
             || matches!(progress.waiting_for, Some(WaitingFor::Others(_)))
         {
             pace = pace.or(Pace::Seldom);
+        }
+        // No watch reports the end of the update that a scale-out waits for.
+        if progress.deferred_scale_out.is_some() && progress.step == Some(Step::Done) {
+            pace = pace.or(Pace::Soon);
         }
         if self.impossible(progress).next().is_some() {
             pace = pace.or(Pace::Rarely);

@@ -48,8 +48,7 @@ impl Reconcile<'_> {
             .filter(|it| it.governs(&self.desired.etcd));
         rollout.map_or(Permit::Roll, |it| {
             // The rollout reads `status.upgrade` of all Etcds. Without it, waves and limits would not hold.
-            let is_pruned = self.context.status_is_pruned();
-            let turn = if is_pruned {
+            let turn = if self.state.is_pruned() {
                 Turn::Later
             } else {
                 it.turn(self.key)

@@ -74,6 +74,13 @@ impl StateStore {
         self.stored_status.as_ref() == Some(status)
     }
 
+    /// Whether the status lacks the mirror of the stored state, as it does with etcd-druid's CRDs.
+    pub(super) fn is_pruned(&self) -> bool {
+        let status = self.stored_status.as_ref();
+        self.config_map.is_some()
+            && status.is_none_or(|it| it.upgrade.is_none() && it.observed_spec.is_none())
+    }
+
     /// Writes the ConfigMap, if the state has changed, and then the status. Each write fails with a conflict if its
     /// object has changed since it was read. Returns the Etcd as the API server has it.
     pub(super) async fn write(

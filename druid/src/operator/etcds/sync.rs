@@ -5,10 +5,9 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::time::Duration;
 
+use druid_core::api::upgrade_settings::upgrade_annotation_error;
 use druid_core::etcd::member_template::MemberTemplate;
-use druid_core::operator::etcds::{
-    Growth, growth, is_reconcile_requested, registered_members, state,
-};
+use druid_core::operator::etcds::{Growth, growth, is_reconcile_requested, registered_members};
 use druid_core::operator::render::{self, Provider, Release, RenderInputs, SpecError};
 use druid_core::operator::status::metrics::Expiries;
 use druid_core::operator::status::operation::Component;
@@ -85,7 +84,7 @@ impl Reconcile<'_> {
         }
         Box::pin(self.check_source(&mut progress)).await?;
         self.check_release(&mut progress);
-        let invalid = state::upgrade_annotation_error(&self.desired.etcd);
+        let invalid = upgrade_annotation_error(&self.desired.etcd);
         let invalid = invalid.map(|cause| SpecError::InvalidUpgradeAnnotation { cause });
         progress.impossible.extend(invalid);
         let release = self.release();

@@ -13,6 +13,7 @@ use super::{Action, Event, Node, Simulation, object_key, rustls_provider, second
 /// Plays a case with an operator that follows changes by itself, or with one that waits for approval.
 fn case(approved: bool, steps: impl AsyncFnOnce(&mut Simulation)) {
     rustls_provider();
+    super::TRACES.set(std::env::var_os("DRUID_TRACE").is_some());
     let runtime = super::runtime();
     runtime.block_on(async {
         let mut it = Simulation::new(1, approved);
@@ -76,16 +77,16 @@ impl Simulation {
         self.get("etcds", etcd)["status"]["lastErrors"].to_string()
     }
 
-    /// Leaves a cluster as etcd-druid v0.39 does: with images and a template of its own, and a status that
+    /// Leaves a cluster as etcd-druid does: with images and a template of its own, and a status that
     /// knows nothing of ours.
-    fn left_by_etcd_druid(&mut self, etcd: &str) {
+    fn left_by_etcd_druid(&mut self, etcd: &str, wrapper: &str) {
         let now = self.now;
         let mut cluster = self.cluster();
         cluster.older_pods_stay.insert(etcd.to_owned());
         cluster.server.edit("statefulsets", etcd, now, |it| {
             it["spec"]["updateStrategy"] = json!({ "type": "RollingUpdate" });
             let containers = &mut it["spec"]["template"]["spec"]["containers"];
-            containers[0]["image"] = json!("registry.example/etcd-wrapper:v0.8.2");
+            containers[0]["image"] = json!(format!("registry.example/etcd-wrapper:{wrapper}"));
             containers[0]["readinessProbe"]["periodSeconds"] = json!(5);
             containers[1]["image"] = json!("registry.example/etcdbrctl:v0.45.1");
             let env = containers[1]["env"].as_array_mut().unwrap();
@@ -280,7 +281,7 @@ fn what_etcd_druid_made_goes_on_as_it_is() {
         });
         it.wait(90).await;
         let before = it.members("a");
-        it.left_by_etcd_druid("a");
+        it.left_by_etcd_druid("a", "v0.8.2");
         it.wait(300).await;
         assert_eq!(it.members("a"), before);
         assert_eq!(it.versions("a"), [NEXT; 3]);
@@ -297,7 +298,7 @@ fn what_etcd_druid_made_goes_on_as_it_is() {
 #[test]
 fn an_etcd_that_shares_its_cluster_keeps_its_members_as_they_are() {
     case(true, async |it| {
-        it.left_by_etcd_druid("a");
+        it.left_by_etcd_druid("a", "v0.8.2");
         let before = it.members("a").1;
         it.edit(0, |it| {
             it["spec"]["etcd"]["quota"] = json!("7Gi");

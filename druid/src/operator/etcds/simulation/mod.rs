@@ -14,9 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use druid_core::api::upgrade_settings::UPGRADE_ANNOTATION;
 use druid_core::operator::config::EtcdController;
 use druid_core::operator::etcds::Releases;
-use druid_core::operator::etcds::state::UPGRADE_ANNOTATION;
 use druid_core::operator::gates::Gates;
 use druid_core::operator::images::ImageVector;
 use druid_core::operator::rollout::Policy;

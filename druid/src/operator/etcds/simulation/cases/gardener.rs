@@ -187,6 +187,9 @@ fn a_pause_survives_gardenlet_replacing_the_annotations() {
 fn new_images_and_placement_arrive_with_the_reconcile_annotation() {
     under_gardener(async |it| {
         let before = it.members("a").1;
+        it.cluster()
+            .older_pods_stay
+            .extend(["a", "b"].map(str::to_owned));
         it.deployment.sidecar_image = Some("example.org/druid:new");
         it.restart();
         it.wait(120).await;
@@ -215,13 +218,7 @@ fn a_takeover_replaces_the_sidecars_on_pod_readiness_and_then_upgrades() {
         it.cluster().sidecars.foreign.extend(pods);
         it.wait(30).await;
         it.delete("configmaps", state::config_map_name("a"));
-        it.left_by_etcd_druid("a");
-        it.cluster()
-            .server
-            .edit("statefulsets", "a", it.now, |set| {
-                let etcd = &mut set["spec"]["template"]["spec"]["containers"][0];
-                etcd["image"] = json!("registry.example/etcd-wrapper:v0.6.2");
-            });
+        it.left_by_etcd_druid("a", "v0.6.2");
         it.set_gate(true);
         let (before, leader) = (it.members("a").1, it.cluster().leader("a").cloned());
         it.wait(120).await;
@@ -230,8 +227,8 @@ fn a_takeover_replaces_the_sidecars_on_pod_readiness_and_then_upgrades() {
         let writes = it.deploy(0, |_| {}).await;
         let deleted = deleted_pods(&writes);
         assert_eq!((deleted.len(), Some(deleted[2])), (6, leader.as_deref()));
-        let on_readiness = writes.iter().filter(|it| it.starts_with("POST events"));
-        let on_readiness = on_readiness.filter(|it| it.contains("on pod readiness"));
+        let events = it.cluster().server.events.clone();
+        let on_readiness = events.iter().filter(|it| it.contains("on pod readiness"));
         assert_eq!(on_readiness.count(), 3);
         assert_eq!(it.versions("a"), [NEXT; 3]);
     });

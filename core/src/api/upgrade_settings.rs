@@ -1,0 +1,63 @@
+//! The upgrade settings of an Etcd: `spec.upgrade`, and the annotation that replaces it where the CRD prunes it.
+
+use serde_json::Value;
+
+use super::etcd::{Etcd, Upgrade};
+use crate::etcd::version::Minor;
+
+/// Annotation of an Etcd: `spec.upgrade` as JSON, for CRDs that prune that field.
+pub const UPGRADE_ANNOTATION: &str = "druid.gardener.cloud/upgrade";
+
+/// The upgrade settings of an Etcd. A field of `spec.upgrade` takes precedence over [`UPGRADE_ANNOTATION`].
+/// An invalid annotation pauses upgrades, because it may be a mistyped pause.
+pub fn upgrade_settings(etcd: &Etcd) -> Upgrade {
+    let spec = etcd.spec.upgrade.clone().unwrap_or_default();
+    let annotated = match annotation(etcd).map(|it| parse_settings(it)) {
+        None => return spec,
+        Some(Ok(settings)) => settings,
+        Some(Err(_)) => Upgrade {
+            paused: Some(true),
+            ..Upgrade::default()
+        },
+    };
+    Upgrade {
+        enabled: spec.enabled.or(annotated.enabled),
+        version: spec.version.or(annotated.version),
+        paused: spec.paused.or(annotated.paused),
+        hold_last: spec.hold_last.or(annotated.hold_last),
+        replace_pods: spec.replace_pods.or(annotated.replace_pods),
+    }
+}
+
+/// Why [`UPGRADE_ANNOTATION`] is invalid, if it is.
+pub fn upgrade_annotation_error(etcd: &Etcd) -> Option<String> {
+    parse_settings(annotation(etcd)?).err()
+}
+
+/// The value of [`UPGRADE_ANNOTATION`], if it is valid.
+pub fn valid_upgrade_annotation(etcd: &Etcd) -> Option<&String> {
+    annotation(etcd).filter(|it| parse_settings(it).is_ok())
+}
+
+fn annotation(etcd: &Etcd) -> Option<&String> {
+    etcd.metadata.annotations.as_ref()?.get(UPGRADE_ANNOTATION)
+}
+
+/// The API server does not validate annotations, so unknown fields and invalid versions are rejected here.
+fn parse_settings(text: &str) -> Result<Upgrade, String> {
+    let fields: serde_json::Map<String, Value> =
+        serde_json::from_str(text).map_err(|it| it.to_string())?;
+    let settings: Upgrade =
+        serde_json::from_value(fields.clone().into()).map_err(|it| it.to_string())?;
+    let known = serde_json::to_value(&settings).map_err(|it| it.to_string())?;
+    let is_unknown = |(name, value): &(&String, &Value)| !value.is_null() && known[*name].is_null();
+    if let Some((name, _)) = fields.iter().find(is_unknown) {
+        return Err(format!("unknown field {name:?}"));
+    }
+    match &settings.version {
+        Some(version) if version.parse::<Minor>().is_err() => Err(format!(
+            "{version:?} is not a minor version such as \"3.5\""
+        )),
+        Some(_) | None => Ok(settings),
+    }
+}
