@@ -4,8 +4,9 @@ use serde_json::json;
 use super::*;
 use crate::api::Upgrade;
 use crate::api::upgrade_settings::{upgrade_annotation_error, upgrade_settings};
-use crate::operator::etcds::{BASE, MemberTemplate};
-use crate::operator::render::Spec;
+use crate::operator::etcds::{BASE, MemberTemplate, Releases, RevisionHistory};
+use crate::operator::images::ImageVector;
+use crate::operator::render::{Release, Spec};
 use crate::upgrade::Record;
 
 fn etcd(generation: i64, status: Option<EtcdStatus>) -> Etcd {
@@ -162,4 +163,29 @@ fn an_invalid_annotation_pauses_upgrades_and_names_the_cause() {
         let error = upgrade_annotation_error(&etcd).unwrap();
         assert!(error.contains(cause), "{error}");
     }
+}
+
+/// The file is an Etcd as the operator of commit bbd4d04 left it when it was killed after the first restart.
+#[test]
+fn an_upgrade_that_a_released_operator_left_half_done_is_migrated_and_stays_approved() {
+    let text = include_str!("../../../../tests/data/half-upgraded-etcd-bbd4d04.json");
+    let mut etcd: Etcd = serde_json::from_str(text).unwrap();
+    let written = etcd.status.clone().unwrap();
+    let state = State::load(&etcd, None).unwrap().current;
+    let identity = Spec::parse(&etcd).unwrap().identity;
+    let config_map = state.config_map(&identity, &etcd).unwrap();
+    etcd.status = Some(pruned(written.clone()));
+    restore(&mut etcd, Some(&config_map));
+    assert_eq!(etcd.status.as_ref(), Some(&written));
+
+    let upgrade = written.upgrade.unwrap();
+    let revisions = RevisionHistory::read(upgrade.revisions.as_deref());
+    let template = revisions.template_hash(&etcd.spec).unwrap();
+    let record = upgrade.record.unwrap().read(&template).unwrap();
+    assert_eq!(record.to.template, template, "no member restarts twice");
+    assert_eq!(record.current.as_ref().unwrap().member.0, "etcd-main-1");
+    let releases = Releases::new(&ImageVector::default()).unwrap();
+    let (next, approved) = (Release::Next, state.approved_version);
+    let target = releases.approved_target(next, next, Some(&record), approved);
+    assert_eq!(target, next);
 }

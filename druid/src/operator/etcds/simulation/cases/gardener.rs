@@ -248,6 +248,7 @@ fn the_existing_member_is_updated_before_members_are_added() {
         let (before, after) = writes.split_at(writes.iter().position(scales).unwrap());
         assert_eq!(deleted_pods(before), ["b-0"]);
         assert!(deleted_pods(after).is_empty());
+        it.wait(5).await;
         assert_eq!(it.versions("b"), [BASE; 3]);
     });
 }
