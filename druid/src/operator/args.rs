@@ -11,7 +11,7 @@ use druid_core::operator::DeprecatedFlags;
 /// and lease. The custom resources have to be defined first: druid crds | kubectl apply --server-side
 /// -f -
 ///
-/// The word `operator` may be omitted if a flag follows, as in Gardener's `druid --config=FILE`.
+/// The word `operator` may be omitted if a flag follows, as in Gardener's `--config=FILE`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
 With leaderElection.enabled, several may run: one works, the others stand by and are ready. Who leads \

@@ -2,7 +2,6 @@ use jiff::Timestamp;
 use serde_json::json;
 
 use super::*;
-use crate::api::Upgrade;
 use crate::api::upgrade_settings::{upgrade_annotation_error, upgrade_settings};
 use crate::operator::etcds::{BASE, MemberTemplate, Releases, RevisionHistory};
 use crate::operator::images::ImageVector;

@@ -189,7 +189,13 @@ fn events(seed: u64) -> Vec<Event> {
         }
         all.push((after, action));
     }
-    // A rollout needs our CRDs. These come last in the random sequence, so that a seed keeps its other actions.
+    add_gardener_conditions(seed, &mut rng, &mut all);
+    all
+}
+
+/// These come last in the random sequence, so that a seed keeps its other actions.
+fn add_gardener_conditions(seed: u64, rng: &mut SmallRng, all: &mut Vec<Event>) {
+    // A rollout needs our CRDs.
     if seed % 5 < 2 && !matches!(all[0].1, Action::Rollout(..)) {
         for action in [Action::PruneFields(true), Action::GardenerRole] {
             let at = if seed.is_multiple_of(5) {
@@ -213,7 +219,6 @@ fn events(seed: u64) -> Vec<Event> {
             all.insert(rng.random_range(0..=all.len()), (1000, action));
         }
     }
-    all
 }
 
 /// How the operator is deployed, apart from automatic reconciliation.
