@@ -18,6 +18,7 @@ mod jobs;
 mod leading;
 mod object_key;
 pub(crate) mod ops_task;
+mod permissions;
 mod relay;
 pub(crate) mod request;
 mod run;

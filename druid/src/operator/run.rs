@@ -1,7 +1,5 @@
 //! From the start of the operator to its end.
 
-pub(super) mod permissions;
-
 use std::num::NonZeroU16;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitCode};
@@ -24,12 +22,12 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
-use self::permissions::Permissions;
 use super::args::Args;
 use super::client::{ClientError, Clients, clients};
 use super::health::{Health, Stage, WebhookReadiness};
 use super::identity::OperatorIdentity;
 use super::leading::Sidecars;
+use super::permissions::Permissions;
 use super::settings::{self, LoadedSettings};
 use super::store::Namespaces;
 use super::{compaction, copy_task, definitions, election, etcds, ops_task, secrets, webhook};

@@ -4,7 +4,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 
 use druid_core::api::upgrade_settings::UPGRADE_ANNOTATION;
-use druid_core::api::{Etcd, EtcdOpsTask, names};
+use druid_core::api::{Etcd, EtcdOpsTask};
 use druid_core::operator::etcds::state::State;
 use druid_core::operator::render::Identity;
 use kube::Client;
@@ -59,7 +59,7 @@ async fn a_stored_halt_is_shown_and_acknowledged() {
         let (out, error) = said(&druid(&cluster, "halt", args).output().unwrap());
         assert!(out.contains(expected), "{args:?}: {out}{error}");
     }
-    let acknowledged = annotation(&client, "halt", "main", names::ACKNOWLEDGE_HALT).await;
+    let acknowledged = annotation(&client, "halt", "main", "acknowledge-upgrade-halt").await;
     assert_eq!(acknowledged, "7");
 }
 
@@ -78,7 +78,7 @@ async fn a_watch_follows_the_state_config_map() {
 async fn a_pause_is_an_annotation_and_is_resumed_after_its_removal() {
     let (cluster, client) = start("pause").await;
     let run = |verb| succeeds(druid(&cluster, "pause", &["upgrade", verb, "main"]));
-    let settings = async || annotation(&client, "pause", "main", UPGRADE_ANNOTATION).await;
+    let settings = async || annotation(&client, "pause", "main", "upgrade").await;
     assert!(run("pause").contains("is paused: "));
     assert_eq!(settings().await, r#"{"paused":true}"#);
 

@@ -177,7 +177,7 @@ fn it_waits_for_a_sidecar_that_can_verify(ns: &Namespace) {
         let waits = upgrade["reason"] == "PreflightUnknown";
         waits.then(|| text(&upgrade["message"]))
     });
-    assert!(why.contains("no answer within"), "{why}");
+    assert!(why.contains("the sidecar did not respond"), "{why}");
 }
 
 fn the_others_serve_while_it_waits_for(member: &str, ns: &Namespace, writer: &Writer) {

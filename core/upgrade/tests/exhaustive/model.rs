@@ -639,8 +639,8 @@ impl ModelState {
             self.turn_page(&again.record);
             self.record = again.record;
             if again.step != step {
-                // Nothing has changed between two live observations, so every round would end here.
-                if captured.is_none() {
+                // Nothing has changed between two live observations, so the member would never be restarted.
+                if captured.is_none() && matches!(act, Act::Restart { .. }) {
                     return Err(format!(
                         "decides to {act}, and from its own record: {}",
                         again.step

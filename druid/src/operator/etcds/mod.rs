@@ -58,7 +58,7 @@ pub(super) use member_access::{Cluster, Survivors};
 pub(crate) use metrics::Counts;
 
 use crate::operator::object_key::ObjectKey;
-use crate::operator::run::permissions::Permissions;
+use crate::operator::permissions::Permissions;
 use crate::operator::store::{Namespaces, Store};
 use crate::operator::workqueue::{self, Urgency};
 use cache::ReconcileCache;

@@ -41,10 +41,22 @@ pub(super) enum ReconcileError {
     #[error(transparent)]
     Json(#[from] serde_json::Error),
     #[error(transparent)]
-    State(#[from] StateError),
+    State(StateError),
     /// A relayed call to a serving member was lost, so the observation is no evidence about that member.
     #[error("the operator cannot reach the members directly, and {0}")]
     Unobserved(String),
+}
+
+impl From<StateError> for ReconcileError {
+    fn from(error: StateError) -> Self {
+        match error {
+            StateError::Api(error) => Self::Api(error),
+            StateError::Json(error) => Self::Json(error),
+            StateError::Invalid(_) | StateError::NotOwned(..) | StateError::Outdated => {
+                Self::State(error)
+            }
+        }
+    }
 }
 
 impl ReconcileError {
@@ -237,7 +249,15 @@ impl<'a> Reconcile<'a> {
                 .filter_map(revision)
                 .chain(objects.newest()),
         );
-        let deferred = scale_out::deferred(&context.apis, key, &desired, &objects, &revisions);
+        let template = revisions.template_hash(&desired.etcd.spec)?;
+        let deferred = scale_out::deferred(
+            &context.apis,
+            key,
+            &desired,
+            &objects,
+            &revisions,
+            &template,
+        );
         let deferred_scale_out = Box::pin(deferred).await?;
         if let Some(deferred) = deferred_scale_out {
             (desired.spec.replicas, desired.newest) = (deferred.replicas, false);

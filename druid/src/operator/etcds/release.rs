@@ -226,12 +226,10 @@ impl Reconcile<'_> {
     /// Without a request those changes restart no member.
     pub(super) fn restart_outdated_pods(&mut self) -> Result<(), ReconcileError> {
         let objects = &self.observed.objects;
-        let Some((set, newest)) = objects.set.as_ref().zip(objects.newest()) else {
+        let Some(newest) = objects.newest() else {
             return Ok(());
         };
-        let pod_specs = &mut self.state.current.pod_specs;
-        pod_specs.insert(newest.to_owned(), pod_spec_hash(set)?);
-        pod_specs.retain(|revision, _| self.revisions.0.contains_key(revision));
+        let pod_specs = &self.state.current.pod_specs;
         let of_pods = objects.pods.values().filter_map(cluster_objects::revision);
         if is_reconcile_requested(&self.desired.etcd)
             && self.revisions.hides_changes(newest, pod_specs, of_pods)
@@ -252,6 +250,12 @@ impl Reconcile<'_> {
                 .values()
                 .filter_map(cluster_objects::revision);
             self.revisions.note(&newest, self.template.clone(), pods);
+            // The fingerprints change together with the revisions, so that they cause no write of their own.
+            let set = self.observed.objects.set.as_ref();
+            let hash = set.and_then(|it| pod_spec_hash(it).ok());
+            let pod_specs = &mut self.state.current.pod_specs;
+            pod_specs.extend(hash.map(|it| (newest, it)));
+            pod_specs.retain(|revision, _| self.revisions.0.contains_key(revision));
         }
     }
 }

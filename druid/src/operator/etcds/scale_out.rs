@@ -1,13 +1,14 @@
 //! Observes what [`druid_core::operator::etcds::defer_scale_out`] decides from.
 
+use druid_core::etcd::member_template::TemplateHash;
 use druid_core::operator::etcds::{
     DeferredScaleOut, EffectiveSpec, RevisionHistory, ScaleOutInputs, defer_scale_out,
 };
 
 use super::apis::Apis;
 use super::cluster_objects::{ClusterObjects, revision};
-use super::reconcile::ReconcileError;
 use crate::operator::object_key::ObjectKey;
+use crate::operator::request::ApiError;
 
 /// Whether the spec adds members that have to wait for an update of the existing ones.
 pub(super) async fn deferred(
@@ -16,7 +17,8 @@ pub(super) async fn deferred(
     desired: &EffectiveSpec,
     objects: &ClusterObjects,
     revisions: &RevisionHistory,
-) -> Result<Option<DeferredScaleOut>, ReconcileError> {
+    template: &TemplateHash,
+) -> Result<Option<DeferredScaleOut>, ApiError> {
     let (spec, running) = (&desired.spec, objects.wanted());
     // Until its controller has seen the StatefulSet, no member exists.
     let set = objects.set.as_ref().and_then(|it| it.status.as_ref());
@@ -36,7 +38,7 @@ pub(super) async fn deferred(
     let record = upgrade.and_then(|it| it.record.as_ref());
     Ok(defer_scale_out(&ScaleOutInputs {
         spec,
-        template: &revisions.template_hash(&desired.etcd.spec)?,
+        template,
         running,
         pods: pods.collect(),
         is_replacing: record.is_some_and(|it| it.current.is_some()),

@@ -7,12 +7,16 @@ use kube::api::ObjectMeta;
 use thiserror::Error;
 
 use super::apis::Apis;
-use super::reconcile::ReconcileError;
 use crate::operator::object_key::ObjectKey;
+use crate::operator::request::ApiError;
 
 /// Why the state of an Etcd cannot be used.
 #[derive(Debug, Error)]
 pub(super) enum StateError {
+    #[error(transparent)]
+    Api(#[from] ApiError),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
     #[error(transparent)]
     Invalid(#[from] InvalidState),
     #[error("the operator cannot store its state in ConfigMap {0}: {1}")]
@@ -37,15 +41,15 @@ pub(super) struct StateStore {
 
 impl StateStore {
     /// Reads the state of `etcd`, and fills in the fields that its CRD has pruned.
-    pub(super) async fn load(apis: &Apis, etcd: &mut Etcd) -> Result<Self, ReconcileError> {
+    pub(super) async fn load(apis: &Apis, etcd: &mut Etcd) -> Result<Self, StateError> {
         let key = ObjectKey::of(&etcd.metadata);
         let config_map = apis.state_config_map(&key).await?;
-        let loaded = State::load(etcd, config_map.as_ref()).map_err(StateError::from)?;
+        let loaded = State::load(etcd, config_map.as_ref())?;
         if loaded.needs_confirmation {
             // An operator that was suspended between the two reads has an old Etcd and its successor's ConfigMap.
             let again = apis.etcd(&key).await?.and_then(|it| it.0.ok());
             if again.and_then(|it| it.metadata.resource_version) != etcd.metadata.resource_version {
-                return Err(StateError::Outdated.into());
+                return Err(StateError::Outdated);
             }
         }
         let mut store = Self {
@@ -89,7 +93,7 @@ impl StateStore {
         identity: &Identity,
         etcd: &Etcd,
         status: &EtcdStatus,
-    ) -> Result<Etcd, ReconcileError> {
+    ) -> Result<Etcd, StateError> {
         let state = self.current.updated(etcd, Some(status));
         let as_stored = Etcd {
             status: self.stored_status.clone(),

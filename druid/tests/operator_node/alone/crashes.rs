@@ -81,7 +81,8 @@ fn an_operator_that_dies_again_and_again_restarts_each_member_once() {
     };
     let _alone = Operator::alone();
     let ns = Namespace::new(operator, "crashes");
-    both_ways(&ns, [2, 3].map(CrashPoint::Every));
+    // A restart takes three writes: the state ConfigMap, the status and the pod.
+    both_ways(&ns, [3, 4].map(CrashPoint::Every));
 }
 
 /// Some ten minutes: `cargo test --test integration alone::crashes -- --ignored`.
