@@ -40,7 +40,7 @@ const JOBS: Rule = ("batch", "jobs", MANAGE);
 const NO_RESTART_IN_PLACE: &str = "pods are replaced instead of restarted in place";
 
 /// Each rule with the consequence of lacking it.
-const OPTIONAL: [(Rule, &str); 6] = [
+const OPTIONAL: [(Rule, &str); 5] = [
     (
         ("discovery.k8s.io", "endpointslices", &["list"]),
         "Service addresses are read from Endpoints, or else from pod readiness",
@@ -53,10 +53,6 @@ const OPTIONAL: [(Rule, &str); 6] = [
     (
         ("", "persistentvolumeclaims", &["patch"]),
         "volumes are not expanded",
-    ),
-    (
-        ("", "persistentvolumeclaims", &["delete"]),
-        "volumes are not removed",
     ),
     (
         ("", "events", &["create", "patch"]),
@@ -76,6 +72,14 @@ pub struct Permission {
     /// The consequence of lacking an optional permission; `None` for a required one.
     pub reduces: Option<&'static str>,
 }
+
+/// Without this permission, a recovery leaves the deletion of PVCs to a person.
+pub const DELETE_PVCS: Permission = Permission {
+    group: "",
+    resource: "persistentvolumeclaims",
+    verb: "delete",
+    reduces: Some("volumes are not removed"),
+};
 
 impl std::fmt::Display for Permission {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -105,6 +109,7 @@ pub fn used(config: &Config) -> Vec<Permission> {
                 reduces,
             })
         })
+        .chain([DELETE_PVCS])
         .collect()
 }
 

@@ -98,7 +98,7 @@ async fn denied(
 }
 
 /// Returns the permission if it is denied.
-async fn review(
+pub(super) async fn review(
     client: &Client,
     scope: Option<&str>,
     permission: Permission,

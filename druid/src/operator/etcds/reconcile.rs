@@ -249,16 +249,14 @@ impl<'a> Reconcile<'a> {
                 .filter_map(revision)
                 .chain(objects.newest()),
         );
-        let template = revisions.template_hash(&desired.etcd.spec)?;
-        let deferred = scale_out::deferred(
-            &context.apis,
-            key,
-            &desired,
-            &objects,
-            &revisions,
-            &template,
-        );
-        let deferred_scale_out = Box::pin(deferred).await?;
+        let deferred_scale_out = if scale_out::adds_members(&desired, &objects) {
+            let (apis, template) = (&context.apis, revisions.template_hash(&desired.etcd.spec)?);
+            let deferred =
+                scale_out::deferred(apis, key, &desired, &objects, &revisions, &template);
+            Box::pin(deferred).await?
+        } else {
+            None
+        };
         if let Some(deferred) = deferred_scale_out {
             (desired.spec.replicas, desired.newest) = (deferred.replicas, false);
         }

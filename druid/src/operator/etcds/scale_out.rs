@@ -10,7 +10,16 @@ use super::cluster_objects::{ClusterObjects, revision};
 use crate::operator::object_key::ObjectKey;
 use crate::operator::request::ApiError;
 
-/// Whether the spec adds members that have to wait for an update of the existing ones.
+/// Whether the spec adds members to a cluster that exists and shares no members with another one.
+pub(super) fn adds_members(desired: &EffectiveSpec, objects: &ClusterObjects) -> bool {
+    // Until its controller has seen the StatefulSet, no member exists.
+    let set = objects.set.as_ref().and_then(|it| it.status.as_ref());
+    let exists = set.is_some_and(|it| it.update_revision.is_some());
+    let spec = &desired.spec;
+    exists && desired.applies && spec.running() > objects.wanted() && spec.source.is_empty()
+}
+
+/// Whether the added members have to wait for an update of the existing ones.
 pub(super) async fn deferred(
     apis: &Apis,
     key: &ObjectKey,
@@ -20,12 +29,6 @@ pub(super) async fn deferred(
     template: &TemplateHash,
 ) -> Result<Option<DeferredScaleOut>, ApiError> {
     let (spec, running) = (&desired.spec, objects.wanted());
-    // Until its controller has seen the StatefulSet, no member exists.
-    let set = objects.set.as_ref().and_then(|it| it.status.as_ref());
-    let exists = set.is_some_and(|it| it.update_revision.is_some());
-    if !exists || !desired.applies || spec.running() <= running || !spec.source.is_empty() {
-        return Ok(None);
-    }
     let pods = (0..running).map(|ordinal| {
         let pod = objects.pods.get(&spec.pod(ordinal))?;
         Some(&revisions.0.get(revision(pod)?)?.template)

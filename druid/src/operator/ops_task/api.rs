@@ -4,12 +4,10 @@ use druid_core::api::{Etcd, EtcdOpsTaskStatus, names};
 use druid_core::duration::GoDuration;
 use druid_core::operator::etcds::state;
 use druid_core::operator::ops_task::{ClaimRemoval, Cluster, EtcdLookup, State, TaskEvent};
+use druid_core::operator::permissions::DELETE_PVCS;
 use druid_core::operator::render::HostPaths;
-use k8s_openapi::api::authorization::v1::{
-    ResourceAttributes, SelfSubjectAccessReview, SelfSubjectAccessReviewSpec,
-};
 use k8s_openapi::api::core::v1::ConfigMap;
-use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions};
+use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions};
 use kube::core::DeserializeGuard;
 use kube::runtime::events::{Event, EventType};
 use kube::{Client, Resource as _};
@@ -19,6 +17,7 @@ use super::watches::parse;
 use super::{Counts, Object, Settings};
 use crate::clock::now;
 use crate::operator::events::EventRecorder;
+use crate::operator::permissions;
 use crate::operator::request::{ApiError, gone_is_fine, within};
 use crate::operator::store::api;
 
@@ -83,23 +82,9 @@ impl Apis {
 
     /// Who deletes PVCs in this namespace. Without an answer the operator tries, and reports a failure.
     pub(super) async fn claim_removal(&self, namespace: &str) -> ClaimRemoval {
-        let review = SelfSubjectAccessReview {
-            spec: SelfSubjectAccessReviewSpec {
-                resource_attributes: Some(ResourceAttributes {
-                    namespace: Some(namespace.to_owned()),
-                    resource: Some("persistentvolumeclaims".to_owned()),
-                    verb: Some("delete".to_owned()),
-                    ..ResourceAttributes::default()
-                }),
-                ..SelfSubjectAccessReviewSpec::default()
-            },
-            ..SelfSubjectAccessReview::default()
-        };
-        let (api, params) = (Api::all(self.client.clone()), PostParams::default());
-        let reviewed = within("review access to PVCs", api.create(&params, &review)).await;
-        match reviewed.ok().and_then(|it| it.status) {
-            Some(status) if !status.allowed => ClaimRemoval::Manual,
-            Some(_) | None => ClaimRemoval::Automatic,
+        match permissions::review(&self.client, Some(namespace), DELETE_PVCS).await {
+            Ok(Some(_denied)) => ClaimRemoval::Manual,
+            Ok(None) | Err(_) => ClaimRemoval::Automatic,
         }
     }
 

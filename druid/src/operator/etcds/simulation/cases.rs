@@ -1,6 +1,7 @@
 //! What went wrong once, step by step. Each case fails if what mends it is taken out.
 
 mod gardener;
+mod relay;
 
 use druid_core::api::names;
 use druid_core::etcd::version::Version;

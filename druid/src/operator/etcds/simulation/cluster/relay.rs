@@ -1,8 +1,6 @@
 //! Simulated sidecars that answer relayed calls. The operator's relay client and the sidecar's [`Responder`] are the
 //! real ones; only the execution of a call is simulated.
 
-mod cases;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

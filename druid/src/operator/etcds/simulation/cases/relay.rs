@@ -1,34 +1,21 @@
 //! The operator behind a blocked network.
 
-use druid_core::etcd::version::Version;
 use druid_core::operator::etcds::{BASE, NEXT};
 use druid_core::sidecar::relay::PREFIX;
 use jiff::SignedDuration;
 
-use super::super::super::{Action, Simulation, runtime, rustls_provider, seconds};
-use super::SidecarFault;
+use crate::operator::etcds::simulation::{
+    Action, SidecarFault, Simulation, runtime, rustls_provider,
+};
 
 fn blocked(steps: impl AsyncFnOnce(&mut Simulation)) {
     rustls_provider();
     runtime().block_on(async {
         let mut it = Simulation::new(1, true);
         it.cluster().sidecars.network_blocked = true;
-        run_for(&mut it, 10).await;
+        it.wait(10).await;
         steps(&mut it).await;
     });
-}
-
-async fn run_for(it: &mut Simulation, long: u16) {
-    let until = it.now + seconds(long);
-    while it.now < until {
-        it.advance(until).await.unwrap();
-    }
-}
-
-fn versions(it: &Simulation) -> Vec<Version> {
-    let cluster = it.cluster();
-    let pods = cluster.listed("a").into_iter().filter(|it| cluster.up(it));
-    pods.map(|pod| cluster.members[&pod].version).collect()
 }
 
 fn writes_with(it: &Simulation, text: &str) -> usize {
@@ -47,8 +34,8 @@ fn an_upgrade_and_its_rollback_work_through_the_leases() {
     blocked(async |it| {
         for (enabled, version) in [(true, NEXT), (false, BASE)] {
             it.perform(Action::Upgrade(0, enabled));
-            run_for(it, 60).await;
-            assert_eq!(versions(it), [version; 3]);
+            it.wait(60).await;
+            assert_eq!(it.versions("a"), [version; 3]);
             assert_eq!(it.open(), None);
         }
         assert!(writes_with(it, "moveLeader") > 0);
@@ -61,10 +48,10 @@ fn an_idle_etcd_never_uses_the_relay() {
     blocked(async |it| {
         assert_eq!(writes_with(it, PREFIX), 0);
         it.perform(Action::Edit(0));
-        run_for(it, 120).await;
+        it.wait(120).await;
         assert_eq!(it.open(), None);
         let before = it.operator.connection.writes();
-        run_for(it, 300).await;
+        it.wait(300).await;
         it.operator.changed.insert("a".to_owned());
         it.reconcile("a").await;
         assert_eq!(it.operator.connection.writes(), before);
@@ -77,7 +64,7 @@ fn an_open_network_never_uses_the_relay() {
         it.cluster().sidecars.network_blocked = false;
         it.perform(Action::Upgrade(0, true));
         it.perform(Action::Upgrade(1, true));
-        run_for(it, 60).await;
+        it.wait(60).await;
         assert_eq!((it.open(), writes_with(it, PREFIX)), (None, 0));
     });
 }
@@ -86,7 +73,7 @@ fn an_open_network_never_uses_the_relay() {
 fn a_scale_in_works_through_the_leases() {
     blocked(async |it| {
         it.perform(Action::Shrink(0));
-        run_for(it, 60).await;
+        it.wait(60).await;
         assert_eq!(it.cluster().listed("a"), ["a-0"]);
     });
 }
@@ -96,7 +83,7 @@ fn a_late_or_replaying_sidecar_pauses_the_upgrade_and_reverts_no_member() {
     for fault in [SidecarFault::Late, SidecarFault::Replays] {
         blocked(async |it| {
             it.perform(Action::Upgrade(0, true));
-            while !versions(it).contains(&NEXT) {
+            while !it.versions("a").contains(&NEXT) {
                 let until = it.now + SignedDuration::from_millis(10);
                 it.advance(until).await.unwrap();
             }
@@ -106,16 +93,16 @@ fn a_late_or_replaying_sidecar_pauses_the_upgrade_and_reverts_no_member() {
                 upgraded.unwrap().0.clone()
             };
             it.cluster().sidecars.faults.insert(pod.clone(), fault);
-            let before = versions(it);
+            let before = it.versions("a");
             let limit = it.operator.context.limits.member.as_secs();
-            run_for(it, u16::try_from(limit + 30).unwrap()).await;
-            assert_eq!(versions(it), before, "{fault:?}");
+            it.wait(u16::try_from(limit + 30).unwrap()).await;
+            assert_eq!(it.versions("a"), before, "{fault:?}");
             let etcd = it.cluster().server.get("etcds", "a").unwrap().to_string();
             assert!(etcd.contains("did not respond through Lease"), "{etcd}");
 
             it.cluster().sidecars.faults.clear();
-            run_for(it, 90).await;
-            assert_eq!((versions(it), it.open()), (vec![NEXT; 3], None));
+            it.wait(90).await;
+            assert_eq!((it.versions("a"), it.open()), (vec![NEXT; 3], None));
         });
     }
 }
@@ -125,10 +112,13 @@ fn foreign_sidecars_are_not_called_and_the_status_names_the_cause() {
     blocked(async |it| {
         let pods = it.cluster().listed("a");
         it.cluster().sidecars.foreign.extend(pods);
-        run_for(it, 20).await;
+        it.wait(20).await;
         it.perform(Action::Upgrade(0, true));
-        run_for(it, 20).await;
-        assert_eq!((versions(it), writes_with(it, PREFIX)), (vec![BASE; 3], 0));
+        it.wait(20).await;
+        assert_eq!(
+            (it.versions("a"), writes_with(it, PREFIX)),
+            (vec![BASE; 3], 0)
+        );
         let etcd = it.cluster().server.get("etcds", "a").unwrap().to_string();
         assert!(etcd.contains("does not relay calls"), "{etcd}");
     });
