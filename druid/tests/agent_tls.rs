@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::common_agent::{Pod, Pods};
 use crate::common_authority::Authority;
 use crate::common_manual::{example, run_in};
-use crate::common_preflight::Release::{V3_4_34, V3_5_27};
+use crate::common_preflight::Release::{V3_4_34, V3_5_27, V3_6_15, V3_7_2};
 use crate::common_preflight::{Release, until};
 use nix::sys::signal::Signal;
 use rustls::pki_types::pem::PemObject as _;
@@ -269,4 +269,37 @@ fn the_manual_asks_a_member_and_its_sidecar_with_certificates() {
     ];
     let snapshot = run_in(dir, &example("security.md", "curl", &instead), 0);
     assert!(snapshot.contains("\"kind\":\"Full\""), "{snapshot}");
+}
+
+#[test]
+fn a_peer_behind_nat_is_accepted_only_if_san_verification_is_skipped() {
+    let skipping = [V3_4_34, V3_5_27, V3_6_15, V3_7_2].map(|it| (it, true));
+    for (release, skip) in skipping.into_iter().chain([(V3_5_27, false)]) {
+        let mut pods = Pods::new(release, 1);
+        let (ca, dir) = (Authority::new(), pods.dir.path().to_owned());
+        fs::write(dir.join("ca.crt"), &ca.pem).unwrap();
+        let own = issue(&ca, &dir, "peer");
+        pods.mounted["peer-transport-security"] = json!({
+            "client-cert-auth": true, "trusted-ca-file": dir.join("ca.crt"),
+            "cert-file": own.0, "key-file": own.1, "skip-client-san-verification": skip,
+        });
+        pods.write_mounted();
+        let member = &mut pods.members[0];
+        let (mounted, url) = (member.home.join("mounted.yaml"), member.peer_url());
+        let plain = fs::read_to_string(&mounted).unwrap();
+        fs::write(mounted, plain.replace(&url, &url.replace("http", "https"))).unwrap();
+        member.start();
+        member.await_ready();
+
+        // The connection comes from 127.0.0.1, which this certificate does not name.
+        let (cert, key) = ca.issue(&["127.0.0.2".to_owned()]);
+        let behind_nat = (dir.join("nat.crt"), dir.join("nat.key"));
+        fs::write(&behind_nat.0, cert).unwrap();
+        fs::write(&behind_nat.1, key).unwrap();
+        let untrusted = issue(&Authority::new(), &dir, "untrusted");
+        let accepts = |pair| exchange(&ca, pair, member.peer, "GET /version", "").is_some();
+        assert!(accepts(Some(&own)), "{release:?}");
+        assert_eq!(accepts(Some(&behind_nat)), skip, "{release:?}");
+        assert!(!accepts(Some(&untrusted)) && !accepts(None), "{release:?}");
+    }
 }

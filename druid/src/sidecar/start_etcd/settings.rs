@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use thiserror::Error;
 
 use crate::text::place_in_yaml;
@@ -32,8 +32,7 @@ pub(crate) struct Settings {
 impl Settings {
     /// Reads the configuration.
     pub(crate) fn parse(yaml: &[u8]) -> Result<Self, SettingsError> {
-        let config: Value = serde_saphyr::from_slice(yaml)
-            .map_err(|error| SettingsError::Yaml(place_in_yaml(&error)))?;
+        let config = parse_yaml(yaml)?;
         let path = |pointer: &str| {
             let text = config.pointer(pointer)?.as_str()?;
             (!text.is_empty()).then(|| PathBuf::from(text))
@@ -48,6 +47,28 @@ impl Settings {
             ca,
         })
     }
+}
+
+fn parse_yaml(yaml: &[u8]) -> Result<Value, SettingsError> {
+    serde_saphyr::from_slice(yaml).map_err(|error| SettingsError::Yaml(place_in_yaml(&error)))
+}
+
+/// Makes `skip-client-san-verification` effective on etcd 3.4 and 3.5. Any other configuration is returned unchanged.
+///
+/// These versions have only a flag for the setting, and ignore all flags when they get a file. However, they decode
+/// the file into `embed.Config`, whose untagged field `PeerTLSInfo` is the one that the flag sets. etcd 3.6 and
+/// later overwrite that field from the documented key, so one file serves all versions.
+pub(crate) fn translate_skip_san(yaml: Vec<u8>) -> Result<Vec<u8>, SettingsError> {
+    let mut config = parse_yaml(&yaml)?;
+    if config["peer-transport-security"]["skip-client-san-verification"] != true {
+        return Ok(yaml);
+    }
+    match &mut config["PeerTLSInfo"] {
+        tls if tls.is_object() => tls["SkipClientSANVerify"] = json!(true),
+        tls => *tls = json!({ "SkipClientSANVerify": true }),
+    }
+    // JSON is valid YAML.
+    Ok(format!("{config:#}\n").into_bytes())
 }
 
 #[cfg(test)]
@@ -73,5 +94,27 @@ mod tests {
         for yaml in ["", "<html>", "name: a", "data-dir: ''", "a: ["] {
             assert!(Settings::parse(yaml.as_bytes()).is_err(), "{yaml:?}");
         }
+    }
+
+    #[test]
+    fn skipping_san_verification_adds_one_key_and_keeps_all_others() {
+        let file = |skip: bool| {
+            format!(
+                "auto-compaction-retention: \"1000\"\nquota-backend-bytes: 8589934592\n\
+                 next-cluster-version-compatible: true\n\
+                 peer-transport-security:\n  skip-client-san-verification: {skip}\n"
+            )
+            .into_bytes()
+        };
+        assert_eq!(translate_skip_san(file(false)).unwrap(), file(false));
+        let translated = translate_skip_san(file(true)).unwrap();
+        let expected = json!({
+            "auto-compaction-retention": "1000",
+            "quota-backend-bytes": 8_589_934_592_u64,
+            "next-cluster-version-compatible": true,
+            "peer-transport-security": { "skip-client-san-verification": true },
+            "PeerTLSInfo": { "SkipClientSANVerify": true },
+        });
+        assert_eq!(parse_yaml(&translated).unwrap(), expected);
     }
 }
