@@ -9,3 +9,11 @@ pub fn ready(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_none()
         && conditions.any(|it| it.type_ == "Ready" && it.status == "True")
 }
+
+/// Whether `address` belongs to the pod. On a dual-stack cluster, a Service may use another IP family than `podIP`.
+pub fn has_address(pod: &Pod, address: &str) -> bool {
+    pod.status.as_ref().is_some_and(|status| {
+        let all = status.pod_ips.iter().flatten().map(|it| &it.ip);
+        all.chain(&status.pod_ip).any(|it| it == address)
+    })
+}

@@ -25,7 +25,7 @@ mod target;
 mod template_hash;
 mod upgrade_slots;
 
-pub use super::pods::ready;
+pub use super::pods::{has_address, ready};
 pub use claims::{Growth, awaited, claim_warning, growth, is_bound};
 pub use connection::{ClientTls, Connection, SidecarConnection, connection, sidecar_connection};
 pub use effective_spec::{EffectiveSpec, effective_spec, is_reconcile_requested, note};

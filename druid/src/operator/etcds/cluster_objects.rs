@@ -7,7 +7,7 @@ use druid_core::etcd::cluster::{Answer, Answered, ClusterState, Process};
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_template::{MemberTemplate, TemplateHash};
 use druid_core::etcd::version::Version;
-use druid_core::operator::etcds::{self, RevisionHistory, changed_by_hand, endpoint, process};
+use druid_core::operator::etcds::{self, RevisionHistory, changed_by_hand, process};
 use druid_core::operator::render::Spec;
 use druid_core::operator::render::is_its_own;
 use druid_core::quantity::Quantity;
@@ -213,12 +213,39 @@ impl ClusterObjects {
         let Some(pod) = pod.filter(|it| etcds::ready(it)) else {
             return Err("its pod is not ready".to_owned());
         };
-        let address = endpoint(pod).unwrap_or_default();
         let ready = self.ready_addresses.as_ref();
-        if ready.is_none_or(|all| all.iter().any(|it| it == address)) {
+        if ready.is_none_or(|all| all.iter().any(|it| etcds::has_address(pod, it))) {
             Ok(())
         } else {
             Err("its pod is not behind the Service for clients yet".to_owned())
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_dual_stack_pod_takes_traffic_in_either_ip_family() {
+        let pod: Pod = serde_json::from_value(json!({ "status": {
+            "podIP": "10.0.0.1",
+            "podIPs": [{ "ip": "10.0.0.1" }, { "ip": "fd00::1" }],
+            "conditions": [{ "type": "Ready", "status": "True" }],
+        } }))
+        .unwrap();
+        for (address, expected) in [("10.0.0.1", true), ("fd00::1", true), ("fd00::2", false)] {
+            let objects = ClusterObjects {
+                ready_addresses: Some(vec![address.to_owned()]),
+                ..ClusterObjects::default()
+            };
+            assert_eq!(
+                objects.takes_traffic(Some(&pod)).is_ok(),
+                expected,
+                "{address}"
+            );
         }
     }
 }
