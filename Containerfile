@@ -4,14 +4,16 @@
 #   podman build --timestamp 0 --build-arg ETCD=3.4.34 --tag druid:etcd-3.4.34 .
 #
 # etcd's release archives are taken from archives/, or fetched if they are not there.
+# For any other etcd version, also pass the SHA-256 of its archive: --build-arg ETCD_SHA256=DIGEST.
 
 FROM docker.io/library/rust:1.95.0-bookworm@sha256:6258907abe69656e41cd992e0b705cdcfabcbbe3db374f92ed2d47121282d4a1 AS build
 ARG ETCD=3.5.27
+ARG ETCD_SHA256=
 # That of the image, and no newer one.
 ENV RUSTUP_TOOLCHAIN=1.95.0
 WORKDIR /druid
 COPY . .
-RUN cargo xtask image --etcd "$ETCD" --archives archives --files /image
+RUN cargo xtask image --etcd "$ETCD" ${ETCD_SHA256:+--sha256 "$ETCD_SHA256"} --archives archives --files /image
 
 FROM scratch
 COPY --from=build /image /

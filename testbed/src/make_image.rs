@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use druid_core::etcd::version::Version;
 use testbed::cluster::{ClusterName, cli};
 use testbed::image as images;
 
@@ -17,8 +18,12 @@ pub(crate) struct Image {
     #[arg(long)]
     debug: bool,
     /// The etcd to put beside it; may be given more than once [default: 3.4.34 and 3.5.27]
-    #[arg(long = "etcd", value_name = "RELEASE", value_parser = images::ALL_RELEASES)]
-    releases: Vec<String>,
+    #[arg(long = "etcd", value_name = "RELEASE")]
+    releases: Vec<Version>,
+    /// The SHA-256 of the release archive, as published with the release; once for each --etcd, in
+    /// the same order. Required for versions whose digest is not built in
+    #[arg(long, value_name = "DIGEST", requires_all = ["archives", "releases"])]
+    sha256: Vec<String>,
     /// Make images for others to run: with the etcd of the official release archives in this
     /// directory, and a druid that names the crates it is made of. Archives that are not there are
     /// fetched from GitHub
@@ -57,14 +62,19 @@ fn profile(debug: bool) -> Profile {
 
 /// Builds druid, writes the archive, loads it.
 pub(crate) fn run(options: &Image) -> Result<ExitCode, Box<dyn std::error::Error>> {
-    let mut releases: Vec<_> = options.releases.iter().map(String::as_str).collect();
+    if !options.sha256.is_empty() && options.sha256.len() != options.releases.len() {
+        return Err("pass one --sha256 for each --etcd, in the same order".into());
+    }
+    let requested: Vec<_> = options.releases.iter().map(Version::to_string).collect();
+    let mut releases: Vec<_> = requested.iter().map(String::as_str).collect();
     if releases.is_empty() {
         releases = images::RELEASES.to_vec();
     }
     let scratch = tempfile::tempdir()?;
-    let etcds = releases.iter().map(|release| {
+    let etcds = releases.iter().enumerate().map(|(index, release)| {
+        let sha256 = options.sha256.get(index).map(String::as_str);
         let program = match &options.archives {
-            Some(archives) => images::of_archives(release, archives, scratch.path()),
+            Some(archives) => images::of_archives(release, sha256, archives, scratch.path()),
             None => images::of_tests(release),
         };
         program.map(|program| (*release, program))

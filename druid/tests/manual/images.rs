@@ -135,6 +135,11 @@ fn images_are_built_pushed_and_signed_as_the_guide_says() {
         example("production.md", "ETCD=3.5.27", &[ours, new]),
         example(
             "production.md",
+            "ETCD_SHA256",
+            &[ours, old, ("$DIGEST", "0")],
+        ),
+        example(
+            "production.md",
             "push registry.example/druid:etcd-3.4.34",
             &[ours],
         ),

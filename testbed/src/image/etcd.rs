@@ -13,8 +13,8 @@ use super::archive::architecture;
 
 /// The releases of etcd that the feature gate chooses between.
 pub const RELEASES: [&str; 2] = ["3.4.34", "3.5.27"];
-/// All that an image can be made of.
-pub const ALL_RELEASES: [&str; 5] = ["3.4.34", "3.5.27", "3.5.34", "3.6.15", "3.7.2"];
+/// The releases whose digests are built in.
+const ALL_RELEASES: [&str; 5] = ["3.4.34", "3.5.27", "3.5.34", "3.6.15", "3.7.2"];
 
 /// Where etcd publishes its releases.
 const PUBLISHED: &str = "https://github.com/etcd-io/etcd/releases/download";
@@ -77,8 +77,11 @@ const PROGRAMS: [(&str, &str, &str); 10] = [
 #[derive(Debug, Error)]
 #[allow(missing_docs, reason = "the messages say it")]
 pub enum EtcdError {
-    /// There is no such release.
-    #[error("there is no image of etcd {release}; there are {}", ALL_RELEASES.join(", "))]
+    #[error(
+        "no digest is built in for etcd {release}, only for {}; pass --archives, and --sha256 with the archive's \
+         digest from {PUBLISHED}/v{release}/SHA256SUMS",
+        ALL_RELEASES.join(", ")
+    )]
     Release { release: String },
     #[error("there is no etcd {release} for this kind of machine: {why}")]
     Machine { release: String, why: String },
@@ -97,6 +100,12 @@ pub enum EtcdError {
     Digest {
         path: PathBuf,
         release: String,
+        found: String,
+    },
+    #[error("{}: the SHA-256 is {found}, not {expected}; correct --sha256, or delete the file to download it again", path.display())]
+    ArchiveDigest {
+        path: PathBuf,
+        expected: String,
         found: String,
     },
     /// A file could not be read or written.
@@ -157,12 +166,30 @@ pub fn of_tests(release: &str) -> Result<PathBuf, EtcdError> {
     Ok(path)
 }
 
-/// Takes the program out of the release's archive, which is in a directory, or is fetched into it.
+/// Extracts etcd from the release archive in `archives`, and downloads the archive if it is missing. `sha256` is the
+/// digest of the archive; it is required unless the digest of the release is built in.
 ///
 /// # Errors
-/// There is none, or it is another program.
-pub fn of_archives(release: &str, archives: &Path, to: &Path) -> Result<PathBuf, EtcdError> {
-    taken(Program::of(release)?, PUBLISHED, archives, to)
+/// The archive is unavailable, or a digest does not match.
+pub fn of_archives(
+    release: &str,
+    sha256: Option<&str>,
+    archives: &Path,
+    to: &Path,
+) -> Result<PathBuf, EtcdError> {
+    let Some(expected) = sha256 else {
+        return taken(Program::of(release)?, PUBLISHED, archives, to);
+    };
+    let archive = find_archive(release, PUBLISHED, archives)?;
+    let found = fetch::digest(&archive).map_err(file(&archive))?;
+    if !found.eq_ignore_ascii_case(expected) {
+        return Err(EtcdError::ArchiveDigest {
+            path: archive,
+            expected: expected.to_owned(),
+            found,
+        });
+    }
+    extract(release, &archive, to)
 }
 
 fn taken(
@@ -171,16 +198,32 @@ fn taken(
     archives: &Path,
     to: &Path,
 ) -> Result<PathBuf, EtcdError> {
-    let release = &program.release;
-    let name = format!("etcd-v{release}-linux-{}", architecture());
+    let archive = find_archive(&program.release, published, archives)?;
+    let path = extract(&program.release, &archive, to)?;
+    program.check(&path, &archive)?;
+    Ok(path)
+}
+
+fn archive_name(release: &str) -> String {
+    format!("etcd-v{release}-linux-{}", architecture())
+}
+
+fn find_archive(release: &str, published: &str, archives: &Path) -> Result<PathBuf, EtcdError> {
+    let name = archive_name(release);
     let archive = archives.join(format!("{name}.tar.gz"));
     if !archive.is_file() {
         fetched(&format!("{published}/v{release}/{name}.tar.gz"), &archive)?;
     }
+    Ok(archive)
+}
+
+/// The path inside the archive contains the version, so a renamed archive of another version fails here.
+fn extract(release: &str, archive: &Path, to: &Path) -> Result<PathBuf, EtcdError> {
+    let name = archive_name(release);
     let path = to.join(format!("etcd-{release}"));
     let output = Command::new("tar")
         .args(["--extract", "--gzip", "--to-stdout", "--file"])
-        .arg(&archive)
+        .arg(archive)
         .arg(format!("{name}/etcd"))
         .stdin(Stdio::null())
         .stdout(File::create(&path).map_err(file(&path))?)
@@ -190,10 +233,9 @@ fn taken(
         let text = String::from_utf8_lossy(&output.stderr);
         return Err(EtcdError::Unpack {
             why: text.lines().next().unwrap_or_default().to_owned(),
-            path: archive,
+            path: archive.to_owned(),
         });
     }
-    program.check(&path, &archive)?;
     Ok(path)
 }
 
@@ -263,7 +305,7 @@ mod tests {
         let error = taken(program, &url, &archives, place.path()).unwrap_err();
         assert!(matches!(error, EtcdError::Digest { .. }), "{error}");
         // Digests of the release, not of whatever is there.
-        let error = of_archives("3.5.27", &archives, place.path()).unwrap_err();
+        let error = of_archives("3.5.27", None, &archives, place.path()).unwrap_err();
         assert!(matches!(error, EtcdError::Digest { .. }), "{error}");
     }
 
@@ -282,5 +324,26 @@ mod tests {
         let error = taken(program, "file:///nonexistent", &empty, place.path()).unwrap_err();
         assert!(matches!(error, EtcdError::Fetch { .. }), "{error}");
         assert_eq!(fs::read_dir(empty).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn any_patch_release_is_accepted_with_the_digest_of_its_archive() {
+        let directory = tempfile::tempdir().unwrap();
+        let (here, name) = (directory.path(), archive_name("3.4.45"));
+        let line =
+            format!("mkdir {name} && printf new >{name}/etcd && tar -czf {name}.tar.gz {name}");
+        xtask::debian::run_in(here, "sh", &["-c", &line]).unwrap();
+        let archive = here.join(format!("{name}.tar.gz"));
+        let sha256 = fetch::digest(&archive).unwrap();
+        let path = of_archives("3.4.45", Some(&sha256), here, here).unwrap();
+        assert_eq!(fs::read(path).unwrap(), b"new");
+
+        let error = of_archives("3.4.45", None, here, here).unwrap_err();
+        assert!(error.to_string().contains("--sha256"), "{error}");
+        let error = of_archives("3.4.45", Some(&"0".repeat(64)), here, here).unwrap_err();
+        assert!(matches!(error, EtcdError::ArchiveDigest { .. }), "{error}");
+        fs::rename(archive, here.join(archive_name("3.4.44") + ".tar.gz")).unwrap();
+        let error = of_archives("3.4.44", Some(&sha256), here, here).unwrap_err();
+        assert!(matches!(error, EtcdError::Unpack { .. }), "{error}");
     }
 }

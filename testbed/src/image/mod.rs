@@ -16,7 +16,7 @@ use thiserror::Error;
 
 pub(crate) use archive::hex;
 use archive::{Content, Entry, Image, Layer};
-pub use etcd::{ALL_RELEASES, EtcdError, RELEASES, of_archives, of_tests};
+pub use etcd::{EtcdError, RELEASES, of_archives, of_tests};
 
 /// The user that containers run as, and its home.
 const USER: u32 = 65532;

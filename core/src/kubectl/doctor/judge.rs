@@ -15,7 +15,7 @@ use super::{
 use crate::api::conditions::{self, Kind};
 use crate::api::{Etcd, EtcdSpec, EtcdStatus, Time, names};
 use crate::etcd::cluster::{AlarmKind, Answer, Answered};
-use crate::etcd::version::{known_bad, lists_from_cache};
+use crate::etcd::version::{Version, known_bad, known_issues, lists_from_cache};
 use crate::kubectl::Progress;
 use crate::kubectl::etcd_object::annotation;
 use crate::operator::render::Spec;
@@ -68,6 +68,7 @@ pub(super) fn report(observed: &DoctorInputs, now: Timestamp) -> Report {
             .filter(|it| it.phase.is_some() || it.paused),
         tasks: tasks::tasks(observed, name),
         events: events::events(observed, name, now),
+        known_issues: versions(&members).flat_map(known_issues).collect(),
         members,
         cluster,
     };
@@ -76,6 +77,13 @@ pub(super) fn report(observed: &DoctorInputs, now: Timestamp) -> Report {
     }
     judge.conclude(&mut report);
     report
+}
+
+fn versions(members: &[Member]) -> impl Iterator<Item = Version> {
+    members.iter().filter_map(|it| match it.version {
+        Answered::Known(version) => Some(version),
+        Answered::Unknown(_) => None,
+    })
 }
 
 impl Judge {
@@ -290,11 +298,7 @@ impl Judge {
 
     /// What the members run.
     fn releases(&mut self, report: &Report) {
-        let known = report.members.iter().filter_map(|it| match it.version {
-            Answered::Known(version) => Some(version),
-            Answered::Unknown(_) => None,
-        });
-        let found: BTreeSet<_> = known.collect();
+        let found: BTreeSet<_> = versions(&report.members).collect();
         let how = || {
             if all_answered(report) {
                 EvidenceSource::Answers

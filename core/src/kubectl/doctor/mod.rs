@@ -19,7 +19,7 @@ pub(crate) mod remedy;
 mod tasks;
 mod upgrade;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -38,6 +38,7 @@ use crate::api::{EtcdOpsTask, Time};
 use crate::backup::access::Access;
 use crate::etcd::cluster::{Answered, ClusterState};
 use crate::etcd::member::MemberName;
+use crate::etcd::version::KnownIssue;
 use crate::kubectl::{EtcdObject, Progress, TaskRow};
 use crate::operator::status::Lookup;
 use crate::problem::Severity;
@@ -129,6 +130,8 @@ pub struct Report {
     pub members: Vec<Member>,
     /// What they are together.
     pub cluster: Cluster,
+    /// Bugs and vulnerabilities of the members' etcd versions. They do not affect the verdict.
+    pub known_issues: BTreeSet<KnownIssue>,
     /// The backups; nothing without a store.
     pub backups: Option<Backups>,
     /// The databases, member by member.

@@ -40,6 +40,7 @@ impl Report {
         page.databases();
         page.certificates();
         page.upgrade();
+        page.known_issues();
         page.tasks();
         page.events();
         page.text
@@ -299,6 +300,16 @@ impl Page<'_> {
             .any(|it| it.finding.is_of_upgrade());
         for note in upgrade.notes().iter().filter(|_| !has_finding) {
             self.line(&format!("  {note}"));
+        }
+    }
+
+    fn known_issues(&mut self) {
+        let issues = &self.report.known_issues;
+        if !issues.is_empty() {
+            self.heading("Known etcd bugs and vulnerabilities");
+        }
+        for issue in issues {
+            self.fact(&format!("fixed in {}", issue.fixed_in), issue.what);
         }
     }
 

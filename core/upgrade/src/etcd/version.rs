@@ -346,19 +346,64 @@ const FAULTS: &[Fault] = &[
         what: "a power loss right after a member was sent a database can keep it from starting",
         fixed: &[Version::new(3, 5, 35), Version::new(3, 6, 15)],
     },
+    Fault {
+        what: "several APIs and nested transactions bypass authorization (CVE-2026-33413, CVE-2026-33343)",
+        fixed: &[
+            Version::new(3, 4, 42),
+            Version::new(3, 5, 28),
+            Version::new(3, 6, 9),
+        ],
+    },
+    Fault {
+        what: "a put in a transaction bypasses RBAC through PrevKv or a lease",
+        fixed: &[
+            Version::new(3, 4, 44),
+            Version::new(3, 5, 30),
+            Version::new(3, 6, 11),
+        ],
+    },
+    Fault {
+        what: "a watch returns keys that the user may not read",
+        fixed: &[
+            Version::new(3, 5, 33),
+            Version::new(3, 6, 14),
+            Version::new(3, 7, 1),
+        ],
+    },
+    Fault {
+        what: "TLS handshakes have no timeout (GHSA-6vch-q96h-7gc3)",
+        fixed: &[
+            Version::new(3, 5, 33),
+            Version::new(3, 6, 14),
+            Version::new(3, 7, 1),
+        ],
+    },
 ];
 
-/// What to know of a release that may be run, and which one of its series is better.
+/// A bug or vulnerability that a later patch release fixes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct KnownIssue {
+    /// The first patch release with the fix.
+    pub fixed_in: Version,
+    /// What goes wrong.
+    pub what: &'static str,
+}
+
+/// The known issues of a version that later patch releases of its minor version fix.
+pub fn known_issues(version: Version) -> impl Iterator<Item = KnownIssue> {
+    FAULTS.iter().filter_map(move |&Fault { what, fixed }| {
+        let fixed_in = *fixed.iter().find(|it| it.minor == version.minor)?;
+        (version < fixed_in).then_some(KnownIssue { fixed_in, what })
+    })
+}
+
+/// The known issues of a version in one sentence, with the first patch release that fixes all of them.
 pub fn advice(version: Version) -> Option<String> {
-    let open = |fault: &Fault| {
-        let fixed = fault.fixed.iter().find(|it| it.minor == version.minor)?;
-        (version < *fixed).then_some((fault.what, *fixed))
-    };
-    let open: Vec<_> = FAULTS.iter().filter_map(open).collect();
-    let better = open.iter().map(|(_, fixed)| *fixed).max()?;
-    let what: Vec<_> = open.iter().map(|(what, _)| *what).collect();
+    let fixed_in = known_issues(version).map(|it| it.fixed_in).max()?;
+    let what: Vec<_> = known_issues(version).map(|it| it.what).collect();
     Some(format!(
-        "etcd {version} has known faults: {}; {better} and later have not",
+        "etcd {version} has known faults: {}; {fixed_in} and later fix them",
         what.join("; ")
     ))
 }
