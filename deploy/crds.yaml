@@ -967,6 +967,22 @@ spec:
                   type: string
                 type: array
                 x-kubernetes-list-type: set
+              imagePullSecrets:
+                description: |-
+                  Secrets in the namespace of the Etcd with registry credentials for its members and Jobs, in addition to the
+                  operator's `imagePullSecrets`.
+                items:
+                  description: >-
+                    LocalObjectReference contains enough information to let you locate the
+                    referenced object inside the same namespace.
+                  properties:
+                    name:
+                      description: "Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names"
+                      type: string
+                  required:
+                  - name
+                  type: object
+                type: array
               labels:
                 additionalProperties:
                   type: string
@@ -1540,6 +1556,16 @@ spec:
                       Leave the last member on the old release: until it goes, the way back is free. The way back
                       itself holds nobody.
                     type: boolean
+                  memberStartTimeout:
+                    description: |-
+                      How long a restarted member may take to become healthy before the operator reverts it or halts the update.
+                      Default: the operator's `controllers.etcd.memberStartTimeout`.
+                    maxLength: 32
+                    pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: memberStartTimeout must be greater than zero
+                      rule: duration(self) > duration('0s')
                   paused:
                     description: Touch no further member.
                     type: boolean

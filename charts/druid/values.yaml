@@ -7,6 +7,10 @@ image:
   tag: etcd-3.5.27
   imagePullPolicy: IfNotPresent
 
+# Registry credentials, as in any pod: `[{ name: regcred }]`. Members and Jobs use Secrets of the same names in
+# their own namespaces, unless operatorConfig.imagePullSecrets is set.
+imagePullSecrets: []
+
 # How many operators there are. One works, the others are ready to: more than one needs
 # operatorConfig.leaderElection.enabled, and gets a PodDisruptionBudget.
 replicas: 1

@@ -159,8 +159,9 @@ const OTHERWISE: [&str; 5] = [
 ];
 
 /// What is more.
-const MORE: [&str; 10] = [
+const MORE: [&str; 11] = [
     "Etcd required ",
+    "Etcd.spec.imagePullSecrets",
     "Etcd.spec.persistentVolumeClaimRetentionPolicy",
     "Etcd.spec.etcd.additionalAdvertisePeerURLs",
     "additionalAdvertisePeerURLs member name",

@@ -359,3 +359,17 @@ async fn status_scale_and_columns_are_served() {
         .unwrap();
     assert_eq!(columns("eot")[0].join(","), "NAME,STATE,ETCD,AGE,PHASE,TTL");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_member_start_timeout_must_be_a_positive_duration() {
+    let cluster = Cluster::shared();
+    let client = client(&cluster).await;
+    define(&client).await;
+    cluster.kubectl(&["create", "namespace", "timeout"]);
+    for timeout in ["0s", "10", "-1m", "9999999h", "10m"] {
+        let mut etcd = minimal();
+        etcd["spec"]["upgrade"] = json!({ "memberStartTimeout": timeout });
+        let created = create(&client, "timeout", &etcd).await;
+        assert_eq!(created.is_ok(), timeout == "10m", "{timeout}");
+    }
+}

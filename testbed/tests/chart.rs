@@ -570,3 +570,16 @@ fn values_of_etcd_druids_chart_are_taken_or_refused_with_a_remedy() {
     assert!(loaded.config.election.is_none() && !loaded.config.etcd.auto_reconcile);
     of(&objects, "ServiceAccount", "etcd-druid");
 }
+
+#[test]
+fn pull_secrets_reach_the_operator_and_by_default_its_members() {
+    let secrets = json!([{ "name": "regcred" }]);
+    let mut values = json!({ "imagePullSecrets": secrets });
+    let objects = rendered(&values);
+    assert_eq!(pod(&objects)["spec"]["imagePullSecrets"], secrets);
+    let loaded = Config::read(config(&objects)).unwrap();
+    assert_eq!(json!(loaded.config.image_pull_secrets), secrets);
+    values["operatorConfig"]["imagePullSecrets"] = json!([]);
+    assert_eq!(config(&rendered(&values))["imagePullSecrets"], json!([]));
+    assert!(refusal("imagePullSecrets[0]=regcred").contains("imagePullSecrets"));
+}

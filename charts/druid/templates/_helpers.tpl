@@ -17,6 +17,9 @@ app.kubernetes.io/name: druid
 {{- $config := deepCopy (.Values.operatorConfig | default dict) -}}
 {{- $_ := set $config "apiVersion" "config.druid.gardener.cloud/v1alpha1" -}}
 {{- $_ := set $config "kind" "OperatorConfiguration" -}}
+{{- if and .Values.imagePullSecrets (not (hasKey $config "imagePullSecrets")) -}}
+{{- $_ := set $config "imagePullSecrets" .Values.imagePullSecrets -}}
+{{- end -}}
 {{- with .Values.featureGates -}}
 {{- $gates := $config.featureGates | default dict -}}
 {{- /* Not `merge`: it takes `false` for nothing. */ -}}

@@ -63,6 +63,8 @@ pub const REVISION: &str = "controller-revision-hash";
 pub const PEER_TLS_ENABLED: &str = "member.etcd.gardener.cloud/tls-enabled";
 /// Annotation that users put on pods; a compaction pod does not get it.
 pub const SAFE_TO_EVICT: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict";
+/// Annotation of a pod: the local volumes, separated by commas, that do not block the cluster autoscaler.
+pub const EVICTABLE_VOLUMES: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes";
 
 /// Label: who made the object.
 pub const MANAGED_BY: &str = "app.kubernetes.io/managed-by";

@@ -1,8 +1,10 @@
 //! The upgrade settings of an Etcd: `spec.upgrade`, and the annotation that replaces it where the CRD prunes it.
 
+use jiff::SignedDuration;
 use serde_json::Value;
 
 use super::etcd::{Etcd, Upgrade};
+use crate::duration::GoDuration;
 use crate::etcd::version::Minor;
 
 /// Annotation of an Etcd: `spec.upgrade` as JSON, for CRDs that prune that field.
@@ -26,6 +28,7 @@ pub fn upgrade_settings(etcd: &Etcd) -> Upgrade {
         paused: spec.paused.or(annotated.paused),
         hold_last: spec.hold_last.or(annotated.hold_last),
         replace_pods: spec.replace_pods.or(annotated.replace_pods),
+        member_start_timeout: spec.member_start_timeout.or(annotated.member_start_timeout),
     }
 }
 
@@ -39,11 +42,17 @@ pub fn valid_upgrade_annotation(etcd: &Etcd) -> Option<&String> {
     annotation(etcd).filter(|it| parse_settings(it).is_ok())
 }
 
+/// Parses a timeout, which must be greater than zero.
+pub(crate) fn parse_timeout(text: &str) -> Option<SignedDuration> {
+    let GoDuration(duration) = text.parse().ok()?;
+    duration.try_into().ok().filter(SignedDuration::is_positive)
+}
+
 fn annotation(etcd: &Etcd) -> Option<&String> {
     etcd.metadata.annotations.as_ref()?.get(UPGRADE_ANNOTATION)
 }
 
-/// The API server does not validate annotations, so unknown fields and invalid versions are rejected here.
+/// The API server does not validate annotations, so unknown fields and invalid values are rejected here.
 fn parse_settings(text: &str) -> Result<Upgrade, String> {
     let fields: serde_json::Map<String, Value> =
         serde_json::from_str(text).map_err(|it| it.to_string())?;
@@ -53,6 +62,13 @@ fn parse_settings(text: &str) -> Result<Upgrade, String> {
     let is_unknown = |(name, value): &(&String, &Value)| !value.is_null() && known[*name].is_null();
     if let Some((name, _)) = fields.iter().find(is_unknown) {
         return Err(format!("unknown field {name:?}"));
+    }
+    if let Some(timeout) = &settings.member_start_timeout
+        && parse_timeout(timeout).is_none()
+    {
+        return Err(format!(
+            "memberStartTimeout {timeout:?} is not a positive duration such as \"10m\""
+        ));
     }
     match &settings.version {
         Some(version) if version.parse::<Minor>().is_err() => Err(format!(

@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use std::num::NonZeroU32;
 
 use jiff::SignedDuration;
+use k8s_openapi::api::core::v1::LocalObjectReference;
 use serde_json::{Value, json};
 use thiserror::Error;
 
@@ -53,6 +54,8 @@ pub struct Config {
     pub local_stores: Option<Vec<String>>,
     /// Whether sidecars take snapshots on demand only for clients that they know.
     pub known_clients: bool,
+    /// Registry credentials for all members and Jobs.
+    pub image_pull_secrets: Vec<LocalObjectReference>,
     /// Who may change what belongs to an Etcd; `None`: everybody.
     pub protection: Option<Protection>,
     /// The feature gates.
@@ -110,6 +113,8 @@ pub struct EtcdController {
     pub thresholds: Thresholds,
     /// How many upgrades are under way at once. 0: none begins.
     pub max_upgrades: u32,
+    /// How long a restarted member may take to become healthy.
+    pub member_start_timeout: SignedDuration,
     /// The series of etcd for Etcds that ask for none themselves.
     pub etcd_version: Option<Minor>,
     /// Whether a full snapshot is taken before a cluster is hibernated.

@@ -265,6 +265,7 @@ fn etcds_of(
         namespaces: bounds.namespaces.clone(),
         host_paths: bounds.host_paths.clone(),
         known_clients: config.known_clients,
+        image_pull_secrets: config.image_pull_secrets.clone(),
         instance: myself.pod.clone(),
         metrics,
         permissions: Permissions::default(),
@@ -323,6 +324,7 @@ fn copies(
     Ok(Some(copy_task::Settings {
         workers,
         images: images.images(config.gates.release(None).unwrap_or(Release::Base))?,
+        image_pull_secrets: config.image_pull_secrets.clone(),
         namespaces: bounds.namespaces.clone(),
         host_paths: bounds.host_paths.clone(),
         instance: myself.pod.clone(),

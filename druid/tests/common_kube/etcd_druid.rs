@@ -3,8 +3,9 @@
 use serde_json::{Value, json};
 
 /// The fields that only druid's CRDs have, by kind.
-const OWN_FIELDS: [(&str, &str); 11] = [
+const OWN_FIELDS: [(&str, &str); 12] = [
     ("Etcd", "spec.etcd.additionalAdvertisedURLs"),
+    ("Etcd", "spec.imagePullSecrets"),
     ("Etcd", "spec.persistentVolumeClaimRetentionPolicy"),
     ("Etcd", "spec.schedulingConstraints.tolerations"),
     ("Etcd", "spec.upgrade"),

@@ -95,6 +95,10 @@ image:
   tag: {tag}
   imagePullPolicy: IfNotPresent
 
+# Registry credentials, as in any pod: `[{{ name: regcred }}]`. Members and Jobs use Secrets of the same names in
+# their own namespaces, unless operatorConfig.imagePullSecrets is set.
+imagePullSecrets: []
+
 # How many operators there are. One works, the others are ready to: more than one needs
 # operatorConfig.leaderElection.enabled, and gets a PodDisruptionBudget.
 replicas: 1
@@ -166,6 +170,8 @@ fn schema() -> Value {
     let objects = json!({ "type": "array", "items": object });
     let text = json!({ "type": "string", "minLength": 1 });
     let closed = |properties: Value| json!({ "type": "object", "additionalProperties": false, "properties": properties });
+    let mut secret = closed(json!({ "name": text }));
+    secret["required"] = json!(["name"]);
     let mut config = Config::schema();
     for server in ["metrics", "webhooks"] {
         let server = &mut config["properties"]["server"]["properties"][server];
@@ -180,6 +186,7 @@ fn schema() -> Value {
             "tag": text,
             "imagePullPolicy": { "enum": ["Always", "IfNotPresent", "Never"] },
         })),
+        "imagePullSecrets": { "type": "array", "items": secret },
         "replicas": { "type": "integer", "minimum": 0 },
         "resources": object,
         "nodeSelector": texts,

@@ -243,7 +243,7 @@ fn of_task(case: &mut Case, task: Value, release: Release) -> Result<(), Goldens
     paths
         .by_secret
         .extend(host_paths(spec.target.store.secret()).by_secret);
-    let job = render::copy_job(&spec, &images(&case.name, release)?, &paths);
+    let job = render::copy_job(&spec, &images(&case.name, release)?, &[], &paths);
     add(&mut case.ours, job.map(Some));
     if [&spec.source, &spec.target]
         .into_iter()

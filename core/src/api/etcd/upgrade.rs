@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::record::UpgradeRecord;
 use crate::api::Time;
+use crate::api::schema::{DURATION, rule};
 
 /// How this Etcd takes part in upgrades of etcd.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -29,6 +30,12 @@ pub struct Upgrade {
     /// Give each member a new pod for another release, even where its images could be changed in place.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replace_pods: Option<bool>,
+    /// How long a restarted member may take to become healthy before the operator reverts it or halts the update.
+    /// Default: the operator's `controllers.etcd.memberStartTimeout`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 32), extend("pattern" = DURATION, "x-kubernetes-validations" =
+        [rule("memberStartTimeout must be greater than zero", "duration(self) > duration('0s')")]))]
+    pub member_start_timeout: Option<String>,
 }
 
 /// The upgrade of etcd, or the way back, that is under way or was the last.

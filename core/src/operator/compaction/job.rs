@@ -8,7 +8,7 @@ use crate::operator::render::{
     HostPaths, Images, Release, RenderInputs, Settings, Spec, compaction_job,
 };
 
-/// Renders it, with the sidecar's image that the cluster runs.
+/// Renders it, with the sidecar image and the pull secrets of the StatefulSet.
 ///
 /// # Errors
 /// If there is no store, or it cannot be reached as it is configured.
@@ -22,6 +22,13 @@ pub fn job(
         etcd: String::new(),
         backup_restore: sidecar_image(set).unwrap_or_default(),
         init: String::new(),
+    };
+    let pod = set.spec.as_ref().and_then(|it| it.template.spec.as_ref());
+    let settings = &Settings {
+        image_pull_secrets: pod
+            .and_then(|it| it.image_pull_secrets.clone())
+            .unwrap_or_default(),
+        ..*settings
     };
     let inputs = RenderInputs {
         release: Release::Base,
@@ -68,7 +75,7 @@ mod tests {
             "metadata": { "name": "main" },
             "spec": {
                 "serviceName": "s", "selector": {},
-                "template": { "spec": { "containers": containers } },
+                "template": { "spec": { "containers": containers, "imagePullSecrets": [{ "name": "login" }] } },
             },
         }))
         .unwrap()
@@ -97,6 +104,10 @@ mod tests {
         assert_eq!(owners[0]["kind"], "Etcd");
         assert_eq!(owners[0]["uid"], "e");
         assert_eq!(job["spec"]["activeDeadlineSeconds"], 60);
+        assert_eq!(
+            job["spec"]["template"]["spec"]["imagePullSecrets"],
+            json!([{ "name": "login" }])
+        );
         let container = &job["spec"]["template"]["spec"]["containers"][0];
         assert_eq!(container["image"], "br:1");
         let args = container["args"].as_array().unwrap();

@@ -28,7 +28,7 @@ const fn without(path: &'static str, what: &'static str) -> Field {
 }
 
 /// All of them, in the order of their paths. A test compares them with what is read.
-pub const FIELDS: [Field; 51] = [
+pub const FIELDS: [Field; 53] = [
     without(
         "clientConnection.acceptContentTypes",
         "Has no effect: the operator and the API server talk JSON.",
@@ -122,6 +122,11 @@ pub const FIELDS: [Field; 51] = [
         "So many upgrades are under way at once; 0: none begins.",
     ),
     field(
+        "controllers.etcd.memberStartTimeout",
+        "2m",
+        "How long a restarted member may take to become healthy before the operator reverts it or halts the update. `spec.upgrade.memberStartTimeout` overrides it.",
+    ),
+    field(
         "controllers.etcd.snapshotBeforeHibernation",
         "false",
         "Whether a full snapshot is taken before a cluster is hibernated.",
@@ -154,6 +159,10 @@ pub const FIELDS: [Field; 51] = [
     without(
         "featureGates",
         "Feature gates by name, each `true` or `false`.",
+    ),
+    without(
+        "imagePullSecrets",
+        "Registry credentials for all members and Jobs, each as `name` of a Secret in the namespace of the pod. Members get a change at their next restart.",
     ),
     field(
         "leaderElection.enabled",

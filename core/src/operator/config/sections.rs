@@ -1,6 +1,7 @@
 //! The sections of the file.
 
 use jiff::SignedDuration;
+use k8s_openapi::api::core::v1::LocalObjectReference;
 
 use super::{
     API_VERSION, Client, Compaction, Config, Election, EtcdController, KIND, Listen, LogFormat,
@@ -12,6 +13,7 @@ use crate::operator::gates::{Gates, is_foreign};
 use crate::operator::reader::{ConfigWarning, FieldProblem, Notes, Section};
 use crate::operator::rollout::Policy;
 use crate::operator::status::Thresholds;
+use crate::upgrade::Limits;
 
 const fn seconds(seconds: i64) -> SignedDuration {
     SignedDuration::from_secs(seconds)
@@ -58,6 +60,7 @@ pub(super) fn config(root: &mut Section, notes: &mut Notes) -> Config {
         ops_task,
         local_stores: local_stores(root, notes),
         known_clients,
+        image_pull_secrets: image_pull_secrets(root, notes),
         protection: protection(root, notes),
         gates: gates(root, notes),
         logging: logging(root, notes),
@@ -187,12 +190,22 @@ fn etcd(controllers: &mut Section, notes: &mut Notes) -> EtcdController {
         without_token: etcd.flag("disableEtcdServiceAccountAutomount", notes),
         thresholds,
         max_upgrades: upgrades.unwrap_or(5),
+        member_start_timeout: etcd.duration("memberStartTimeout", Limits::default().member, notes),
         etcd_version: etcd.series("etcdVersion", notes),
         snapshot_before_hibernation: etcd.flag("snapshotBeforeHibernation", notes),
     };
     etcd.duration("etcdStatusSyncPeriod", seconds(15), notes);
     etcd.end(notes);
     read
+}
+
+fn image_pull_secrets(root: &mut Section, notes: &mut Notes) -> Vec<LocalObjectReference> {
+    let secrets: Vec<LocalObjectReference> = root.list("imagePullSecrets", notes);
+    if secrets.iter().any(|it| it.name.is_empty()) {
+        let wanted = "the name of a Secret";
+        notes.wrong("imagePullSecrets[].name", FieldProblem::Missing { wanted });
+    }
+    secrets
 }
 
 fn rollout(root: &mut Section, notes: &mut Notes) -> Option<Policy> {

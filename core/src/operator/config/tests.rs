@@ -63,6 +63,7 @@ fn without_a_word_everything_is_as_etcd_druid_has_it() {
                 not_ready: seconds(300),
             },
             max_upgrades: 5,
+            member_start_timeout: seconds(120),
             etcd_version: None,
             snapshot_before_hibernation: false,
         },
@@ -75,6 +76,7 @@ fn without_a_word_everything_is_as_etcd_druid_has_it() {
         },
         local_stores: None,
         known_clients: false,
+        image_pull_secrets: Vec::new(),
         protection: None,
         gates: Gates::default(),
         logging: Logging {
@@ -111,7 +113,7 @@ fn everything() -> Value {
                 "concurrentSyncs": 7, "enableEtcdSpecAutoReconcile": true,
                 "disableEtcdServiceAccountAutomount": true, "etcdStatusSyncPeriod": "1m30s",
                 "etcdMember": {"notReadyThreshold": "6m", "unknownThreshold": "2m"},
-                "maxConcurrentUpgrades": 0, "etcdVersion": "3.6", "snapshotBeforeHibernation": true,
+                "memberStartTimeout": "10m", "maxConcurrentUpgrades": 0, "etcdVersion": "3.6", "snapshotBeforeHibernation": true,
             },
             "compaction": {
                 "enabled": true, "concurrentSyncs": 4, "eventsThreshold": 15,
@@ -123,6 +125,7 @@ fn everything() -> Value {
             "etcdOpsTask": {"concurrentSyncs": 9, "requeueInterval": "1s"},
         },
         "localStores": {"hostPaths": ["/backups", "/more"]},
+        "imagePullSecrets": [{ "name": "login" }],
         "sidecars": {"requireClientCertificate": true},
         "webhooks": {"etcdComponentProtection": {
             "enabled": true, "serviceAccountInfo": {"name": "druid", "namespace": "kube"},
@@ -160,6 +163,7 @@ fn everything_that_is_said_is_followed() {
             not_ready: seconds(360),
         },
         max_upgrades: 0,
+        member_start_timeout: seconds(600),
         etcd_version: Some(Minor::new(3, 6)),
         snapshot_before_hibernation: true,
     };
@@ -502,4 +506,17 @@ fn a_disabled_section_is_not_validated() {
     assert_eq!(problems(sections(json!(true))).len(), 7);
     // An invalid `enabled` does not disable its own validation.
     assert_eq!(problems(sections(json!("maybe"))).len(), 4);
+}
+
+#[test]
+fn pull_secrets_need_a_name_and_the_member_start_timeout_must_be_positive() {
+    let config = read(json!({ "imagePullSecrets": [{ "name": "login" }] }));
+    assert_eq!(config.image_pull_secrets[0].name, "login");
+    for invalid in [
+        json!({ "imagePullSecrets": ["login"] }),
+        json!({ "imagePullSecrets": [{ "secret": "login" }] }),
+        json!({ "controllers": { "etcd": { "memberStartTimeout": "0s" } } }),
+    ] {
+        assert_eq!(problems(invalid.clone()).len(), 1, "{invalid}");
+    }
 }

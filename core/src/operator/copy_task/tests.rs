@@ -138,7 +138,7 @@ fn a_copy_that_was_refused_is_made_anew_once_its_task_accepts_the_loss() {
     let mut task = local(&seen());
     let job = |task: &EtcdCopyBackupsTask, ended: Option<&str>| {
         let wanted = CopySpec::parse(task).unwrap();
-        let mut job = copy_job(&wanted, &images(), &HostPaths::default()).unwrap();
+        let mut job = copy_job(&wanted, &images(), &[], &HostPaths::default()).unwrap();
         job.metadata.uid = Some("j".to_owned());
         let conditions = ended.map(|it| json!([{ "type": it, "status": "True" }]));
         job.status = serde_json::from_value(json!({ "conditions": conditions })).unwrap();
@@ -214,7 +214,7 @@ fn a_copy_has_the_credentials_of_ecs_of_one_secret() {
     let names = ["ECS_ENDPOINT", "ECS_ACCESS_KEY_ID", "ECS_SECRET_ACCESS_KEY"];
     let credentials = |source: &Value, target: &Value| {
         let wanted = CopySpec::parse(&task(source, target, &Value::Null)).unwrap();
-        let job = copy_job(&wanted, &images(), &HostPaths::default()).unwrap();
+        let job = copy_job(&wanted, &images(), &[], &HostPaths::default()).unwrap();
         let pod = job.spec.unwrap().template.spec.unwrap();
         let env = pod.containers[0].env.clone().unwrap();
         let of = |it: &EnvVar| Some(it.value_from.clone()?.secret_key_ref?.name);

@@ -8,9 +8,11 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Written;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
+use super::eviction::mark_evictable;
 use super::inputs::RenderInputs;
 use super::meta;
 use super::problem::SpecErrors;
+use super::pull_secrets::pull_secrets;
 use super::security;
 use super::sidecar::{self, Arguments, CREDENTIALS};
 use super::spec::{Pods, Spec};
@@ -45,6 +47,7 @@ pub fn compaction_job(spec: &Spec, inputs: &RenderInputs<'_>) -> Result<Option<J
     }
     let mut annotations = pods.annotations.clone();
     annotations.remove(names::SAFE_TO_EVICT);
+    mark_evictable(&mut annotations, &[WORKSPACE]);
     let seconds = inputs.settings.compaction_deadline.0.as_secs();
     let deadline = i64::try_from(seconds).unwrap_or(i64::MAX);
     Ok(Some(Job {
@@ -55,12 +58,16 @@ pub fn compaction_job(spec: &Spec, inputs: &RenderInputs<'_>) -> Result<Option<J
             template: PodTemplateSpec {
                 metadata: Some(ObjectMeta {
                     labels: metadata.labels.clone(),
-                    annotations: Some(annotations).filter(|it| !it.is_empty()),
+                    annotations: Some(annotations),
                     ..ObjectMeta::default()
                 }),
                 spec: Some(PodSpec {
                     active_deadline_seconds: Some(deadline),
                     containers: vec![container(spec, pods, store, inputs)],
+                    image_pull_secrets: pull_secrets(&[
+                        &pods.image_pull_secrets,
+                        &inputs.settings.image_pull_secrets,
+                    ]),
                     restart_policy: Some("Never".to_owned()),
                     security_context: Some(security::of_pod(pods.user)),
                     service_account_name: Some(identity.name.clone()),

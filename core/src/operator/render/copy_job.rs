@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use k8s_openapi::api::core::v1::{
-    Container, EnvVar, PodSpec, PodTemplateSpec, Volume, VolumeMount,
+    Container, EnvVar, LocalObjectReference, PodSpec, PodTemplateSpec, Volume, VolumeMount,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
+use super::eviction::mark_evictable;
 use super::inputs::{HostPaths, Images};
 use super::meta::{self, Owner};
 use super::problem::{SpecError, SpecErrors};
+use super::pull_secrets::pull_secrets;
 use super::reader::Reader;
 use super::secrets::SecretReference;
 use super::security;
@@ -192,6 +194,7 @@ fn bucket(store: &api::Store, fields: Fields) -> Result<Bucket, SpecError> {
 pub fn copy_job(
     spec: &CopySpec,
     images: &Images,
+    image_pull_secrets: &[LocalObjectReference],
     host_paths: &HostPaths,
 ) -> Result<Job, SpecErrors> {
     let metadata = meta::metadata(Owner::CopyTask, &spec.identity, spec.job(), COPY_JOB);
@@ -199,16 +202,20 @@ pub fn copy_job(
     labels.extend(spec.pod_labels.clone());
     let mut volumes = volumes(spec, host_paths)?;
     volumes.push(security::home_volume(HOME));
+    let mut annotations = BTreeMap::new();
+    mark_evictable(&mut annotations, &[HOME]);
     Ok(Job {
         metadata,
         spec: Some(JobSpec {
             template: PodTemplateSpec {
                 metadata: Some(ObjectMeta {
                     labels: Some(labels),
+                    annotations: Some(annotations),
                     ..ObjectMeta::default()
                 }),
                 spec: Some(PodSpec {
                     containers: vec![container(spec, images)],
+                    image_pull_secrets: pull_secrets(&[image_pull_secrets]),
                     init_containers: init_container(spec, images).map(|it| vec![it]),
                     restart_policy: Some("OnFailure".to_owned()),
                     security_context: Some(security::of_pod(User::Nonroot)),

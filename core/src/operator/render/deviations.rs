@@ -98,12 +98,24 @@ const ROLE: &str = "Role";
 const SET: &str = "StatefulSet";
 
 /// All of them.
-pub const FIELDS: [Deviation; 34] = [
+pub const FIELDS: [Deviation; 37] = [
     // (etcd-druid: the pod of a Job counts as a member, so that one member more may be evicted.)
     added(
         BUDGET,
         "/spec/selector/matchLabels/app.kubernetes.io~1component",
         r#""etcd-statefulset""#,
+    ),
+    // Scratch volumes do not block the cluster autoscaler: `eviction.rs`.
+    added(SET, EVICTABLE, r#""etcd-home,backup-restore-home""#),
+    added(
+        JOB,
+        "/spec/template/metadata/annotations",
+        r#"{"cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes":"etcd-workspace-dir"}"#,
+    ),
+    added(
+        JOB,
+        "/spec/template/metadata/annotations",
+        r#"{"cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes":"home"}"#,
     ),
     changed(
         SET,
@@ -233,6 +245,7 @@ pub const FIELDS: [Deviation; 34] = [
     added(JOB, "/spec/template/spec/securityContext/runAsUser", ANY),
 ];
 
+const EVICTABLE: &str = "/spec/template/metadata/annotations/cluster-autoscaler.kubernetes.io~1safe-to-evict-local-volumes";
 const SECCOMP: &str = r#"{"type":"RuntimeDefault"}"#;
 const NONE: &str = r#"{"drop":["ALL"]}"#;
 const GIVES: &str = r#"{"add":["CHOWN","DAC_OVERRIDE"],"drop":["ALL"]}"#;

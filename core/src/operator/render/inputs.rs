@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::{Component, Path};
 
-use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::api::core::v1::{LocalObjectReference, Secret};
 
 use crate::duration::GoDuration;
 use crate::etcd::version::Version;
@@ -33,12 +33,14 @@ pub struct Images {
 }
 
 /// How the operator is configured.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Settings {
     /// Whether pods get a token of their service account.
     pub automount_service_account_token: bool,
     /// Whether sidecars take snapshots on demand only for clients that they know.
     pub known_clients: bool,
+    /// Registry credentials for all pods.
+    pub image_pull_secrets: Vec<LocalObjectReference>,
     /// How long a compaction may take.
     pub compaction_deadline: GoDuration,
     /// How long a compaction waits for its metrics to be read.
@@ -50,6 +52,7 @@ impl Default for Settings {
         Self {
             automount_service_account_token: true,
             known_clients: false,
+            image_pull_secrets: Vec::new(),
             compaction_deadline: GoDuration::seconds(3 * 60 * 60),
             metrics_scrape_wait: GoDuration::seconds(0),
         }

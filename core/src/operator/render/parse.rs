@@ -14,7 +14,7 @@ use super::spec::{
 };
 use super::store::{self, Store};
 use super::{advertised, external_members};
-use crate::api::upgrade_settings::upgrade_settings;
+use crate::api::upgrade_settings::{parse_timeout, upgrade_settings};
 use crate::api::{self, names};
 use crate::quantity::Quantity;
 
@@ -214,6 +214,10 @@ fn upgrade(wanted: &api::Upgrade) -> UpgradeSpec {
         paused: wanted.paused.unwrap_or(false),
         hold_last: wanted.hold_last.unwrap_or(false),
         replace_pods: wanted.replace_pods.unwrap_or(false),
+        member_start_timeout: wanted
+            .member_start_timeout
+            .as_deref()
+            .and_then(parse_timeout),
     }
 }
 
@@ -268,6 +272,7 @@ fn pods(wanted: &api::EtcdSpec, name: &str) -> Result<Pods, SpecErrors> {
         topology_spread_constraints: scheduling.topology_spread_constraints,
         tolerations: scheduling.tolerations,
         priority_class: filled(wanted.priority_class_name.as_ref()),
+        image_pull_secrets: wanted.image_pull_secrets.clone().unwrap_or_default(),
         user: if wanted.run_as_root.unwrap_or(false) {
             User::Root
         } else {

@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{
     Affinity, ResourceRequirements, Toleration, TopologySpreadConstraint, Volume as PodVolume,
 };
-use k8s_openapi::api::core::v1::{Container, EnvVar, VolumeMount};
+use k8s_openapi::api::core::v1::{Container, EnvVar, LocalObjectReference, VolumeMount};
 
 use super::external_members::Source;
 use super::problem::{Notice, SpecErrors};
@@ -14,6 +15,7 @@ use super::store::Store;
 use crate::duration::GoDuration;
 use crate::etcd::version::Minor;
 use crate::quantity::Quantity;
+use crate::upgrade::Limits;
 
 /// What an Etcd asks for.
 #[expect(
@@ -152,6 +154,19 @@ pub struct UpgradeSpec {
     pub hold_last: bool,
     /// Patch no pod.
     pub replace_pods: bool,
+    /// Overrides the operator's member start timeout.
+    pub member_start_timeout: Option<SignedDuration>,
+}
+
+impl UpgradeSpec {
+    /// The operator's limits with the overrides of this Etcd.
+    #[must_use]
+    pub fn limits(&self, defaults: Limits) -> Limits {
+        Limits {
+            member: self.member_start_timeout.unwrap_or(defaults.member),
+            ..defaults
+        }
+    }
 }
 
 /// The pods.
@@ -195,6 +210,8 @@ pub struct Pods {
     pub tolerations: Option<Vec<Toleration>>,
     /// Their priority.
     pub priority_class: Option<String>,
+    /// Registry credentials, in addition to the operator's.
+    pub image_pull_secrets: Vec<LocalObjectReference>,
     /// As whom their containers run.
     pub user: User,
     /// The making of one snapshot out of many.

@@ -11,9 +11,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 
 use super::config_map::{self, FILE};
 use super::deviations;
+use super::eviction::mark_evictable;
 use super::inputs::{Images, RenderInputs};
 use super::meta;
 use super::problem::SpecErrors;
+use super::pull_secrets::pull_secrets;
 use super::security::HOMES;
 use super::sidecar::{CREDENTIALS, LOCAL, store_mount};
 use super::spec::{Pods, Spec, User};
@@ -67,6 +69,9 @@ fn template(
     let mut annotations = pods.annotations.clone();
     let checksum = config_map::checksum(&config_map::config_map(spec, inputs.release));
     annotations.insert(names::CONFIG_CHECKSUM.to_owned(), checksum);
+    if pods.user == User::Nonroot {
+        mark_evictable(&mut annotations, &HOMES);
+    }
     Ok(PodTemplateSpec {
         metadata: Some(ObjectMeta {
             labels: Some(labels),
@@ -83,6 +88,10 @@ fn template(
                 hostnames: Some(vec![identity.local_host()]),
                 ip: "127.0.0.1".to_owned(),
             }]),
+            image_pull_secrets: pull_secrets(&[
+                &pods.image_pull_secrets,
+                &inputs.settings.image_pull_secrets,
+            ]),
             init_containers: init_container(pods, inputs.images).map(|it| vec![it]),
             priority_class_name: pods.priority_class.clone(),
             security_context: Some(security::of_pod(pods.user)),

@@ -344,7 +344,7 @@ fn pods_are_restricted_but_for_those_that_want_root_or_a_directory_of_the_node()
         }));
         let spec = CopySpec::parse(&task.unwrap()).unwrap();
         let images = ImageVector::default().images(Release::Base).unwrap();
-        let job = copy_job(&spec, &images, &paths).unwrap().spec.unwrap();
+        let job = copy_job(&spec, &images, &[], &paths).unwrap().spec.unwrap();
         offends(&json!(job.template.spec))
     };
     assert_eq!(copy("S3"), Vec::<String>::new());
@@ -701,6 +701,7 @@ fn pods_are_of_the_release_that_is_wanted_and_jobs_of_the_one_that_runs() {
     let vector = ImageVector::default();
     let [base, next] = [Release::Base, Release::Next].map(|it| vector.images(it).unwrap());
     let settings = Settings {
+        image_pull_secrets: Vec::new(),
         automount_service_account_token: false,
         known_clients: false,
         compaction_deadline: "90s".parse().unwrap(),
@@ -845,4 +846,89 @@ fn a_disruption_budget_counts_members_and_no_pods_of_jobs() {
     assert!(counts(set.template));
     let job = render(&spec, &none, compaction_job).unwrap().unwrap();
     assert!(!counts(job.spec.unwrap().template));
+}
+
+/// The pod templates of members, of a compaction Job and of a copy Job, under an operator with one pull secret.
+fn pod_templates(changes: &[(&str, Value)]) -> [Value; 3] {
+    let store =
+        json!({ "provider": "S3", "container": "c", "prefix": "p", "secretRef": { "name": "s" } });
+    let spec = spec(&[changes, &[("/spec/backup/store", store.clone())]].concat());
+    let task = serde_json::from_value(json!({
+        "metadata": { "name": "copy", "namespace": "ns", "uid": "1" },
+        "spec": { "sourceStore": store, "targetStore": store },
+    }));
+    let task = CopySpec::parse(&task.unwrap()).unwrap();
+    let settings = &Settings {
+        image_pull_secrets: serde_json::from_value(json!([{ "name": "shared" }])).unwrap(),
+        ..Settings::default()
+    };
+    let objects = render(&spec, &HostPaths::default(), |spec, inputs| {
+        let inputs = RenderInputs {
+            settings,
+            ..*inputs
+        };
+        let secrets = &settings.image_pull_secrets;
+        [
+            json!(stateful_set(spec, &inputs).unwrap()),
+            json!(compaction_job(spec, &inputs).unwrap()),
+            json!(copy_job(&task, inputs.images, secrets, inputs.host_paths).unwrap()),
+        ]
+    });
+    objects.map(|it| it["spec"]["template"].clone())
+}
+
+#[test]
+fn pods_get_the_pull_secrets_of_the_etcd_and_of_the_operator_once_each() {
+    let secrets = |template: Value| template["spec"]["imagePullSecrets"].clone();
+    let shared = json!([{ "name": "shared" }]);
+    assert_eq!(pod_templates(&[]).map(secrets).each_ref(), [&shared; 3]);
+    let own = json!([{ "name": "own" }, { "name": "" }, { "name": "shared" }]);
+    let both = json!([{ "name": "own" }, { "name": "shared" }]);
+    let found = pod_templates(&[("/spec/imagePullSecrets", own)]).map(secrets);
+    assert_eq!(found, [both.clone(), both, shared]);
+}
+
+#[test]
+fn only_scratch_volumes_and_those_that_the_user_lists_are_safe_to_evict() {
+    let listed = |it: &Value| it["metadata"]["annotations"][names::EVICTABLE_VOLUMES].clone();
+    for template in pod_templates(&[]) {
+        let volumes = template["spec"]["volumes"].as_array().unwrap();
+        let local = volumes.iter().filter(|it| it["emptyDir"].is_object());
+        let local: Vec<_> = local.map(|it| it["name"].as_str().unwrap()).collect();
+        assert_eq!(listed(&template), local.join(","));
+    }
+    let volumes = ["cache", "kept"].map(|name| json!({ "name": name, "emptyDir": {} }));
+    let [members, ..] = pod_templates(&[
+        ("/spec/volumes", json!(volumes)),
+        (
+            "/spec/annotations",
+            json!({ names::EVICTABLE_VOLUMES: "etcd-home,cache" }),
+        ),
+    ]);
+    assert_eq!(listed(&members), "cache,etcd-home,backup-restore-home");
+}
+
+#[test]
+fn the_member_start_timeout_comes_from_the_spec_or_else_from_a_valid_annotation() {
+    let annotation = |timeout: &str| {
+        let settings = json!({ "memberStartTimeout": timeout }).to_string();
+        (
+            "/metadata/annotations/druid.gardener.cloud~1upgrade",
+            json!(settings),
+        )
+    };
+    let parsed = |changes: &[(&str, Value)]| {
+        let upgrade = spec(changes).upgrade;
+        (
+            upgrade.member_start_timeout.map(|it| it.as_secs()),
+            upgrade.paused,
+        )
+    };
+    assert_eq!(parsed(&[]), (None, false));
+    assert_eq!(parsed(&[annotation("10m")]), (Some(600), false));
+    let field = ("/spec/upgrade/memberStartTimeout", json!("5m"));
+    assert_eq!(parsed(&[annotation("10m"), field]), (Some(300), false));
+    for invalid in ["0s", "-1m", "10", "", "9999999h"] {
+        assert_eq!(parsed(&[annotation(invalid)]), (None, true), "{invalid}");
+    }
 }

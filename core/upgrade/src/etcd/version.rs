@@ -401,9 +401,11 @@ pub fn known_issues(version: Version) -> impl Iterator<Item = KnownIssue> {
 /// The known issues of a version in one sentence, with the first patch release that fixes all of them.
 pub fn advice(version: Version) -> Option<String> {
     let fixed_in = known_issues(version).map(|it| it.fixed_in).max()?;
-    let what: Vec<_> = known_issues(version).map(|it| it.what).collect();
+    let what: Vec<_> = known_issues(version)
+        .map(|it| format!("{}, fixed in {}", it.what, it.fixed_in))
+        .collect();
     Some(format!(
-        "etcd {version} has known faults: {}; {fixed_in} and later fix them",
+        "etcd {version} has known faults: {}; prefer {fixed_in} or later",
         what.join("; ")
     ))
 }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use druid_core::api::EtcdCopyBackupsTask;
 use druid_core::operator::render::{HostPaths, Images};
+use k8s_openapi::api::core::v1::LocalObjectReference;
 use kube::Client;
 use kube::core::DeserializeGuard;
 
@@ -31,6 +32,8 @@ pub(crate) struct Settings {
     pub(crate) workers: NonZeroU32,
     /// What Jobs run.
     pub(crate) images: Images,
+    /// Registry credentials for all pods.
+    pub(crate) image_pull_secrets: Vec<LocalObjectReference>,
     /// Where tasks are worked on.
     pub(crate) namespaces: Namespaces,
     /// Where on nodes Local stores may be.
@@ -44,6 +47,7 @@ struct Context {
     client: Client,
     reports: EventRecorder,
     images: Images,
+    image_pull_secrets: Vec<LocalObjectReference>,
     host_paths: HostPaths,
 }
 
@@ -59,6 +63,7 @@ pub(crate) async fn run(
     let context = Arc::new(Context {
         reports: EventRecorder::new(client.clone(), CONTROLLER, settings.instance),
         images: settings.images,
+        image_pull_secrets: settings.image_pull_secrets,
         host_paths: settings.host_paths,
         client,
     });

@@ -178,7 +178,7 @@ impl Context {
         spec: &CopySpec,
         paths: &HostPaths,
     ) -> Result<Next, ApiError> {
-        let job = match copy_job(spec, &self.images, paths) {
+        let job = match copy_job(spec, &self.images, &self.image_pull_secrets, paths) {
             Ok(job) => job,
             Err(problems) => return self.refused(key, task, problems.to_string()).await,
         };

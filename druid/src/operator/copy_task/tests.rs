@@ -24,6 +24,7 @@ impl Drop for Operator {
 fn operator(ns: &TestNamespace) -> Operator {
     let settings = Settings {
         workers: std::num::NonZeroU32::MIN,
+        image_pull_secrets: Vec::new(),
         images: Images {
             etcd: "i/etcd".to_owned(),
             backup_restore: "i/backup-restore".to_owned(),

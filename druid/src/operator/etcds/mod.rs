@@ -9,6 +9,7 @@ mod cache;
 mod children;
 mod claims;
 mod cluster_objects;
+mod disruption_budget;
 mod hibernation;
 mod in_sync;
 mod invalid_spec;
@@ -51,6 +52,7 @@ use druid_core::operator::images::ImageVector;
 use druid_core::operator::render::{HostPaths, Release, Settings as RenderSettings};
 use druid_core::operator::rollout::{Policy, Target, Turn};
 use druid_core::upgrade::Limits;
+use k8s_openapi::api::core::v1::LocalObjectReference;
 use kube::Client;
 
 pub(super) use apis::{Apis, changes, warning};
@@ -91,6 +93,8 @@ pub(crate) struct Settings {
     pub(crate) host_paths: HostPaths,
     /// Whether sidecars take snapshots on demand only for clients that they know.
     pub(crate) known_clients: bool,
+    /// Registry credentials for all pods.
+    pub(crate) image_pull_secrets: Vec<LocalObjectReference>,
     /// Who reports, in Events: the name of the pod.
     pub(crate) instance: Option<String>,
     /// Counts for `/metrics`.
@@ -156,6 +160,7 @@ impl Context {
             render: RenderSettings {
                 automount_service_account_token: !settings.config.without_token,
                 known_clients: settings.known_clients,
+                image_pull_secrets: settings.image_pull_secrets,
                 ..RenderSettings::default()
             },
             namespaces: settings.namespaces,
@@ -165,7 +170,10 @@ impl Context {
             caches: Mutex::default(),
             in_sync: InSync::default(),
             network,
-            limits: Limits::default(),
+            limits: Limits {
+                member: settings.config.member_start_timeout,
+                ..Limits::default()
+            },
             rolling: Mutex::new(UpgradeSlots::new(most)),
             queue,
             status_is_pruned: AtomicBool::new(false),

@@ -215,6 +215,7 @@ impl Reconcile<'_> {
         if !in_place::has_images(&admitted, template) {
             return Ok(Some(Fallback::ImagesRewritten));
         }
+        self.tighten_budget().await?;
         apis.patch_pod(pod, &patch, PatchParams::default()).await?;
         Ok(None)
     }

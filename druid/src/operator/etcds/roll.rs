@@ -129,7 +129,7 @@ impl Reconcile<'_> {
             acknowledged: acknowledged
                 .and_then(|it| it.parse().ok())
                 .unwrap_or_default(),
-            limits: self.context.limits,
+            limits: self.desired.spec.upgrade.limits(self.context.limits),
         }
     }
 

@@ -139,6 +139,7 @@ impl Reconcile<'_> {
         )
             .hash(&mut hasher);
         (release, &self.host_paths.by_secret).hash(&mut hasher);
+        self.tightened_budget().hash(&mut hasher);
         hasher.finish()
     }
 
@@ -153,6 +154,7 @@ impl Reconcile<'_> {
         if let Err(problems) = &objects.stateful_set {
             progress.refuse(self.key, problems.0.iter().map(ToString::to_string));
         }
+        let objects = self.with_tightened_budget(objects);
         let mut all = children::children(&objects)?;
         for child in &mut all {
             child.rewrite = child.component == Component::StatefulSet && self.must_rewrite();

@@ -118,7 +118,7 @@ async fn start(args: &Args) -> Result<u8, StartError> {
         }
     };
     let settings = Settings::parse(&prepared)?;
-    let config = files.write_config(&settings::translate_skip_san(prepared)?)?;
+    let config = files.write_config(&settings::translate_skip_san(prepared.into())?)?;
     files::protect_data(&settings.data_dir)?;
     files.forget_marker()?;
     let certificates = settings

@@ -4,6 +4,7 @@
 //! changed. So a pod is patched only once its node has run the images (`image_check`) and its sidecar reads the new
 //! configuration (`config`). Whatever stands against it is a [`Fallback`]: the pod is replaced.
 
+pub mod budget;
 pub mod config;
 mod fallback;
 pub mod image_check;

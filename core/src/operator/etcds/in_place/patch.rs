@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet};
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodSpec, PodTemplateSpec};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -120,7 +121,7 @@ pub fn check(pod: &Pod, revision: &ControllerRevision, set: &StatefulSet) -> Res
         .and_then(|it| PodTemplateSpec::deserialize(&it.0["spec"]["template"]).ok());
     let (old, new) = old.zip(template_of(set)).ok_or(Fallback::TemplateDiffers)?;
     let restarts_etcd = image(old.spec.as_ref(), "etcd") != image(new.spec.as_ref(), "etcd");
-    if !restarts_etcd || unpatchable(&old) != unpatchable(new) {
+    if !restarts_etcd || unpatchable(&old, pod) != unpatchable(new, pod) {
         return Err(Fallback::TemplateDiffers);
     }
     if !has_images(pod, &old) {
@@ -135,12 +136,14 @@ pub fn check(pod: &Pod, revision: &ControllerRevision, set: &StatefulSet) -> Res
 }
 
 /// A template without what [`patch`] writes.
-fn unpatchable(template: &PodTemplateSpec) -> PodTemplateSpec {
+fn unpatchable(template: &PodTemplateSpec, pod: &Pod) -> PodTemplateSpec {
     let mut rest = template.clone();
     let annotations = &mut rest.metadata.get_or_insert_default().annotations;
-    annotations
-        .get_or_insert_default()
-        .remove(names::CONFIG_CHECKSUM);
+    let annotations = annotations.get_or_insert_default();
+    annotations.remove(names::CONFIG_CHECKSUM);
+    if evictable_volumes(&pod.metadata).is_none() {
+        annotations.remove(names::EVICTABLE_VOLUMES);
+    }
     let spec = rest.spec.get_or_insert_default();
     for container in spec
         .containers
@@ -159,6 +162,10 @@ pub(super) fn config_checksum(template: &PodTemplateSpec) -> Option<&String> {
         .annotations
         .as_ref()?
         .get(names::CONFIG_CHECKSUM)
+}
+
+fn evictable_volumes(metadata: &ObjectMeta) -> Option<&String> {
+    metadata.annotations.as_ref()?.get(names::EVICTABLE_VOLUMES)
 }
 
 /// The strategic merge patch that makes a pod one of `revision`, if it still is as it was seen. Images and label
@@ -190,6 +197,9 @@ pub fn patch(pod: &Pod, template: &PodTemplateSpec, revision: &str, now: Timesta
     if let Some(init) = &wanted.init_containers {
         spec["initContainers"] = images(init);
     }
+    // Pods of earlier druid versions lack the annotation. An existing value stays: admission may have extended it.
+    let evictable =
+        evictable_volumes(&pod.metadata).or_else(|| evictable_volumes(template.metadata.as_ref()?));
     json!({
         "metadata": {
             "resourceVersion": pod.metadata.resource_version,
@@ -197,6 +207,7 @@ pub fn patch(pod: &Pod, template: &PodTemplateSpec, revision: &str, now: Timesta
             "annotations": {
                 names::CONFIG_CHECKSUM: config_checksum(template),
                 names::CONFIG_REFRESH: null,
+                names::EVICTABLE_VOLUMES: evictable,
                 names::PATCHED: json!(patched).to_string(),
             },
         },

@@ -226,3 +226,17 @@ fn kubelet_is_asked_once_for_the_new_configuration() {
     assert_eq!(judged(&asked, "old", 16), ("ConfigNotMounted", None));
     assert_eq!(judged(&asked, "new", 16), ("Ready", None));
 }
+
+#[test]
+fn a_pod_of_an_earlier_operator_gets_the_autoscaler_annotation_in_place() {
+    let (pod, mut new): (Pod, _) = (read(template("old")), template("new"));
+    new["metadata"]["annotations"][names::EVICTABLE_VOLUMES] = json!("etcd-home");
+    let set = json!({ "spec": { "updateStrategy": { "type": "OnDelete" }, "template": new } });
+    let revision = read(json!({ "data": { "spec": { "template": template("old") } } }));
+    assert_eq!(check(&pod, &revision, &read(set)), Ok(()));
+    let written = patch(&pod, &read(new), "revision", at(0));
+    assert_eq!(
+        written["metadata"]["annotations"][names::EVICTABLE_VOLUMES],
+        "etcd-home"
+    );
+}

@@ -1,0 +1,69 @@
+//! The start timeout and the disruption budget while a member restarts.
+
+use std::collections::BTreeSet;
+
+use druid_core::operator::etcds::in_place::Patched;
+use druid_core::operator::etcds::{BASE, NEXT};
+use jiff::SignedDuration;
+use k8s_openapi::api::core::v1::Pod;
+use serde_json::json;
+
+use super::case;
+use crate::operator::etcds::simulation::{Action, Simulation, seconds};
+
+async fn step(it: &mut Simulation) {
+    let until = it.now + SignedDuration::from_millis(50);
+    it.advance(until).await.unwrap();
+}
+
+#[test]
+fn a_slow_member_is_reverted_unless_its_start_timeout_is_raised() {
+    for (timeout, expected) in [(None, BASE), (Some("10m"), NEXT)] {
+        case(true, async |it| {
+            it.edit(0, |it| {
+                it["spec"]["upgrade"] = json!({ "enabled": true, "memberStartTimeout": timeout });
+            });
+            let deadline = it.now + seconds(60);
+            let slow = loop {
+                assert!(it.now < deadline, "no member was upgraded");
+                step(it).await;
+                let cluster = it.cluster();
+                if let Some((pod, _)) = cluster.members.iter().find(|(_, it)| it.version == NEXT) {
+                    break pod.clone();
+                }
+            };
+            it.cluster().fail(&slow, it.now + seconds(200));
+            it.wait(300).await;
+            assert_eq!(it.versions("a"), [expected; 3]);
+        });
+    }
+}
+
+#[test]
+fn the_disruption_budget_is_tightened_during_each_in_place_restart_and_survives_a_crash() {
+    for crashes in [false, true] {
+        case(true, async |it| {
+            let min_available = |it: &Simulation| {
+                it.get("poddisruptionbudgets", "a")["spec"]["minAvailable"].clone()
+            };
+            it.perform(Action::Upgrade(0, true));
+            let (end, mut restarted) = (it.now + seconds(60), BTreeSet::new());
+            while restarted.len() < 3 {
+                assert!(it.now < end, "{restarted:?}");
+                step(it).await;
+                for name in ["a-0", "a-1", "a-2"] {
+                    let pod: Pod = serde_json::from_value(it.get("pods", name)).unwrap();
+                    if Patched::of(&pod).is_pending(&pod) {
+                        assert_eq!(min_available(it), 3, "{name}");
+                        if restarted.insert(name) && crashes {
+                            it.restart();
+                        }
+                    }
+                }
+            }
+            it.wait(20).await;
+            assert_eq!(min_available(it), 2);
+            assert_eq!(it.versions("a"), [NEXT; 3]);
+        });
+    }
+}
