@@ -9,13 +9,15 @@ use http::request::Builder;
 use kube::api::{ApiResource, DynamicObject};
 use kube::core::TypeMeta;
 use kube::{Client, Resource as _};
-use serde_json::Value;
+use serde_json::{Value, json};
 use testbed::cluster::Layout;
 use tokio::runtime::Runtime;
 
 /// An administrator.
 pub(crate) struct Admin {
     client: Client,
+    /// For requests to which 429 is an answer.
+    without_retry: Client,
 }
 
 /// Waits for it on another thread: the caller may be in a runtime of its own.
@@ -29,8 +31,14 @@ fn complete<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static)
 impl Admin {
     pub(crate) fn new(layout: Layout) -> Self {
         complete(async move {
-            let client = Client::try_from(layout.client_config().await.unwrap()).unwrap();
-            Self { client }
+            let mut config = layout.client_config().await.unwrap();
+            let client = Client::try_from(config.clone()).unwrap();
+            config.default_retry = false;
+            let without_retry = Client::try_from(config).unwrap();
+            Self {
+                client,
+                without_retry,
+            }
         })
     }
 
@@ -66,6 +74,22 @@ impl Admin {
     /// Asks for all of a kind in a namespace to go, whatever comes of it.
     pub(crate) fn delete_all(&self, namespace: &str, kind: &str) {
         let _ = self.ask(Request::delete(path(namespace, kind)), Vec::new());
+    }
+
+    /// Evicts a pod as a drain does. Returns false if its disruption budget forbids that.
+    pub(crate) fn evict(&self, namespace: &str, pod: &str, dry_run: bool) -> bool {
+        let query = if dry_run { "?dryRun=All" } else { "" };
+        let path = format!("{}/{pod}/eviction{query}", path(namespace, "pods"));
+        let eviction =
+            json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": { "name": pod } });
+        let request = Request::post(&path).header(CONTENT_TYPE, "application/json");
+        let request = request.body(eviction.to_string().into_bytes()).unwrap();
+        let client = self.without_retry.clone();
+        match complete(async move { client.request_text(request).await }) {
+            Ok(_) => true,
+            Err(kube::Error::Api(status)) if status.code == 429 => false,
+            Err(error) => panic!("{path}: {error}"),
+        }
     }
 
     fn patch(&self, path: &str, content_type: &str, patch: &Value) {

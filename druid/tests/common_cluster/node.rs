@@ -45,6 +45,15 @@ impl Cluster {
         std::fs::remove_file(archive).unwrap();
     }
 
+    /// Loads the image [`Self::image`] of `label`, with the etcd binary of `release` in it.
+    pub(crate) fn load_mislabelled_image(&self, label: &str, release: &str) {
+        let archive = self.layout().directory().join("mislabelled.tar");
+        let etcd = [(label, image::of_tests(release).unwrap())];
+        image::druid_with(&assert_cmd::cargo::cargo_bin("druid"), &etcd, &archive).unwrap();
+        self.the_node().load(&archive).unwrap();
+        std::fs::remove_file(archive).unwrap();
+    }
+
     /// One of its own, without our images.
     pub(crate) fn start_node() -> Option<Self> {
         match Node::start() {

@@ -165,6 +165,11 @@ pub(crate) fn version(address: &Address) -> Result<String, Status> {
     Ok(status(address)?.version)
 }
 
+/// The revision of a member: 1 until the first write.
+pub(crate) fn revision(address: &Address) -> Result<i64, Status> {
+    Ok(status(address)?.header.unwrap_or_default().revision)
+}
+
 /// The raft term of a member: every election raises it.
 pub(crate) fn term(address: &Address) -> Result<u64, Status> {
     Ok(status(address)?.raft_term)

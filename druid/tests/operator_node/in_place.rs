@@ -6,9 +6,10 @@ use nix::sys::signal::Signal;
 use testbed::cluster::processes;
 
 use crate::common_operator::etcd::Address;
-use crate::common_operator::namespace::{Namespace, enabled};
+use crate::common_operator::namespace::{Namespace, condition, enabled};
 use crate::common_operator::writer::Writer;
 use crate::common_operator::{NEW, OLD, Operator};
+use crate::operator_node::docs::Shell;
 
 #[test]
 fn a_member_whose_new_etcd_keeps_ending_is_put_back_in_a_new_pod() {
@@ -36,5 +37,9 @@ fn a_member_whose_new_etcd_keeps_ending_is_put_back_in_a_new_pod() {
     });
     assert_ne!(ns.pods("main")["main-0"].uid, uid);
     assert_eq!(ns.versions("main", None), [OLD.to_owned()].into());
+    ns.await_event("Warning", "UpgradeRolledBack");
+    assert_eq!(condition(&ns.etcd("main"), "UpgradeComplete"), "False");
+    Shell::new(&ns).run("kubectl druid upgrade acknowledge main", 0);
+    ns.await_phase("main", 2, NEW, "Succeeded");
     writer.finish();
 }

@@ -1,6 +1,7 @@
 //! The operator on a real node: etcd in pods, from one release to the next and back, whatever happens.
 
 mod alone;
+mod api_server;
 mod copies;
 mod docs;
 mod edits;

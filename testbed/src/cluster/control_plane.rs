@@ -70,7 +70,8 @@ pub(crate) struct Plan {
     /// The same files, as the components see them.
     seen: Layout,
     tools: Tools,
-    etcd_port: u16,
+    /// The client URL of the etcd that the API server uses.
+    etcd_url: String,
     peer_port: u16,
     port: u16,
 }
@@ -92,7 +93,7 @@ impl Plan {
             seen: site.seen(&layout),
             layout,
             tools,
-            etcd_port,
+            etcd_url: format!("http://127.0.0.1:{etcd_port}"),
             peer_port,
             port,
         };
@@ -145,7 +146,7 @@ impl Plan {
     }
 
     fn etcd_arguments(&self) -> Result<Vec<String>, ControlPlaneError> {
-        let client = format!("http://127.0.0.1:{}", self.etcd_port);
+        let client = &self.etcd_url;
         let peer = format!("http://127.0.0.1:{}", self.peer_port);
         Ok(vec![
             "--name=etcd".to_owned(),
@@ -166,7 +167,7 @@ impl Plan {
     fn apiserver_arguments(&self) -> Result<Vec<String>, ControlPlaneError> {
         let files = &self.seen;
         let mut arguments = vec![
-            format!("--etcd-servers=http://127.0.0.1:{}", self.etcd_port),
+            format!("--etcd-servers={}", self.etcd_url),
             format!("--secure-port={}", self.port),
             format!("--advertise-address={}", self.site.address()),
             flag("--client-ca-file", &files.ca())?,
@@ -300,13 +301,25 @@ impl ControlPlane {
     /// until it is ready: 5 s, and more the first time, when it is fetched.
     pub fn start(directory: &Path) -> Result<Self, ControlPlaneError> {
         let plan = Plan::prepare(Layout::new(directory), Tools::find()?, Site::Machine)?;
+        Self::launch(&plan, &plan.components()?)
+    }
+
+    /// Starts only an API server, which stores its objects in the etcd at `etcd_url`.
+    pub fn start_with_etcd(directory: &Path, etcd_url: String) -> Result<Self, ControlPlaneError> {
+        let mut plan = Plan::prepare(Layout::new(directory), Tools::find()?, Site::Machine)?;
+        plan.etcd_url = etcd_url;
+        let [_, api_server] = plan.components()?;
+        Self::launch(&plan, &[api_server])
+    }
+
+    fn launch(plan: &Plan, components: &[Component]) -> Result<Self, ControlPlaneError> {
         let mut control_plane = Self {
             layout: plan.layout.clone(),
             tools: plan.tools.clone(),
             server: plan.server(),
             running: Vec::new(),
         };
-        for component in plan.components()? {
+        for component in components {
             let child = component.leashed(&plan.tools.leash(), &plan.layout)?;
             control_plane.running.push((component.name, child));
         }

@@ -1,24 +1,28 @@
-//! An image that is not there: one member finds out, or those of a cluster that is yet to come up.
+//! Images that are missing, or that contain another etcd version than the image vector states.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::common_operator::audit::Mark;
 use crate::common_operator::namespace::{Namespace, Pod, condition, text};
 use crate::common_operator::{NEW, OLD, Operator, eventually};
 
 /// Gives a release an image of etcd that is nowhere.
-pub(super) fn nowhere(objects: &mut [Value], name: &str) {
+fn nowhere(objects: &mut [Value], name: &str) {
     // Nothing listens there.
     in_registry(objects, name, "127.0.0.1:1");
 }
 
 /// Gives a release an image of etcd in this registry.
 pub(super) fn in_registry(objects: &mut [Value], name: &str, registry: &str) {
+    set_image(objects, name, &format!("{registry}/druid:etcd-3.5.27"));
+}
+
+/// Changes one entry of the image vector, and keeps its `etcdVersion`.
+pub(super) fn set_image(objects: &mut [Value], name: &str, image: &str) {
     change_images(objects, |all| {
-        let next = all.iter_mut().find(|it| it["name"] == name).unwrap();
-        next["ref"] = json!(format!("{registry}/druid:etcd-3.5.27"));
+        let entry = all.iter_mut().find(|it| it["name"] == name).unwrap();
+        entry["ref"] = json!(image);
     });
 }
 
@@ -37,40 +41,18 @@ pub(super) fn change_images(objects: &mut [Value], change: impl FnOnce(&mut Vec<
     annotations["checksum/images"] = json!("changed");
 }
 
-/// `before`: the pods of the Etcd `main` before it was to go to a release whose image is nowhere.
-pub(super) fn costs_one_member_a_restart_and_no_more(
-    ns: &Namespace,
-    before: &BTreeMap<String, Pod>,
-    since: Mark,
-) {
-    let upgrade = ns.await_phase("main", 1, NEW, "RolledBack");
-    assert!(
-        text(&upgrade["message"]).contains("ErrImagePull")
-            || text(&upgrade["message"]).contains("ImagePullBackOff"),
-        "{upgrade}"
-    );
-    ns.await_event("Warning", "UpgradeRolledBack");
-    let replaced = ns.await_event("Normal", "PodReplaced");
-    assert!(
-        text(&replaced["note"]).contains("ImageCheckFailed"),
-        "{replaced}"
-    );
-    let after = ns.pods("main");
-    let other: Vec<_> = after
-        .iter()
-        .filter(|(name, it)| before[*name] != **it)
-        .collect();
-    assert_eq!(other.len(), 1, "{after:?}");
-    assert!(
-        after.values().all(|it| it.image.ends_with(OLD)),
-        "{after:?}"
-    );
-    // Once for the new release, once back.
-    assert_eq!(ns.restarts_since(since).get(other[0].0), Some(&2));
-    assert_eq!(condition(&ns.etcd("main"), "UpgradeComplete"), "False");
-    eventually("it is well", || {
-        (condition(&ns.etcd("main"), "AllMembersReady") == "True").then_some(())
-    });
+/// Waits until the upgrade of the Etcd `main` is refused for its image, and checks that the pods in `before` still
+/// serve without a restart. Returns the message.
+pub(super) fn await_image_refusal(ns: &Namespace, before: &BTreeMap<String, Pod>) -> String {
+    let upgrade = ns.await_phase("main", 1, NEW, "Refused");
+    assert_eq!(upgrade["reason"], "ImageUnusable", "{upgrade}");
+    assert_eq!(ns.pods("main"), *before);
+    assert_eq!(ns.versions("main", None), [OLD.to_owned()].into());
+    assert_eq!(condition(&ns.etcd("main"), "AllMembersReady"), "True");
+    let set = ns.operator.cluster.get(ns.name, "statefulset", "main");
+    let etcd = &set["spec"]["template"]["spec"]["containers"][0];
+    assert_eq!(etcd["image"], before["main-0"].image);
+    text(&upgrade["message"])
 }
 
 #[test]

@@ -1,14 +1,18 @@
-//! Two waves by the guide to fleets: an image that is nowhere stops the second one, until it is there.
+//! Two waves by the guide to fleets: an image with the wrong etcd binary stops both until it is corrected.
 
 use serde_json::{Value, json};
 
-use super::image::{costs_one_member_a_restart_and_no_more, nowhere};
+use super::image::{await_image_refusal, set_image};
+use crate::common_cluster::Cluster;
 use crate::common_manual::blocks;
 use crate::common_operator::etcd::Address;
 use crate::common_operator::namespace::Namespace;
 use crate::common_operator::writer::Writer;
-use crate::common_operator::{NEW, Operator};
+use crate::common_operator::{NEW, OLD, Operator, eventually};
 use crate::operator_node::docs::Shell;
+
+/// The image vector states that this image contains etcd 3.5.27, but it contains 3.6.15.
+const MISLABELLED: &str = "3.5.27-1";
 
 fn in_waves(objects: &mut [Value]) {
     let rollout = json!({
@@ -23,12 +27,31 @@ fn in_waves(objects: &mut [Value]) {
     *file = json!(format!("{}rollout: {rollout}\n", file.as_str().unwrap()));
 }
 
+fn assert_evicted_pod_keeps_its_version(ns: &Namespace) {
+    let before = ns.pods("main")["main-1"].clone();
+    let admin = ns.operator.cluster.admin();
+    eventually("main-1 is evicted", || {
+        admin.evict(ns.name, "main-1", false).then_some(())
+    });
+    let after = eventually("main-1 is recreated", || {
+        ns.pods("main")
+            .remove("main-1")
+            .filter(|it| it.uid != before.uid)
+    });
+    assert_eq!(after.image, before.image);
+    ns.await_ready("main");
+    assert_eq!(ns.versions("main", None), [OLD.to_owned()].into());
+}
+
 #[test]
-fn a_bad_image_costs_one_member_a_restart_and_its_wave_stops_the_rest_until_it_is_acknowledged() {
+fn a_wrong_binary_is_refused_without_a_restart_and_stops_the_rollout_until_it_is_corrected() {
     let Some(operator) = Operator::shared() else {
         return;
     };
     let _alone = Operator::alone();
+    operator
+        .cluster
+        .load_mislabelled_image(MISLABELLED, "3.6.15");
     let ns = Namespace::new(operator, "fleet");
     for (etcd, replicas) in [("main", 3), ("other", 1)] {
         let mut spec = ns.spec(etcd);
@@ -40,26 +63,27 @@ fn a_bad_image_costs_one_member_a_restart_and_its_wave_stops_the_rest_until_it_i
     let (shell, mut guide) = (Shell::new(&ns), blocks("fleet.md").into_iter());
     shell.follow(guide.next());
     let untouched = ns.pods("other");
-    let (before, since) = (ns.pods("main"), ns.mark());
+    let before = ns.pods("main");
     let writer = Writer::start(Address::plain(ns.client("main")));
 
     ns.operator.install_with(true, |all| {
         in_waves(all);
-        nowhere(all, "etcd-wrapper-next");
+        set_image(all, "etcd-wrapper-next", &Cluster::image(MISLABELLED));
     });
-    costs_one_member_a_restart_and_no_more(&ns, &before, since);
-    writer.finish();
+    let message = await_image_refusal(&ns, &before);
+    assert!(message.contains("3.6.15"), "{message}");
     shell.run(
         "kubectl druid upgrade status -A | grep 'stopped: 1 failed'",
         0,
     );
     shell.run("kubectl druid upgrade plan", 1);
-    ns.operator.install_with(true, |all| in_waves(all));
+    assert_evicted_pod_keeps_its_version(&ns);
+    writer.finish();
     assert_eq!(ns.etcd("other")["status"]["upgrade"]["pendingVersion"], NEW);
     assert_eq!(ns.pods("other"), untouched);
 
-    shell.run("kubectl druid upgrade acknowledge main", 0);
-    let first = ns.await_phase("main", 2, NEW, "Succeeded");
+    ns.operator.install_with(true, |all| in_waves(all));
+    let first = ns.await_phase("main", 1, NEW, "Succeeded");
     let second = ns.await_phase("other", 1, NEW, "Succeeded");
     assert!(
         first["finishedAt"].as_str() <= second["startedAt"].as_str(),

@@ -1,17 +1,25 @@
-//! Beyond the feature gate: to 3.6 and back, while somebody writes all the time.
+//! Upgrades beyond the feature gate and their rollbacks, under constant writes and without any write.
 
 use serde_json::json;
 
 use super::image::change_images;
 use crate::common_cluster::Cluster;
 use crate::common_manual::example;
-use crate::common_operator::Operator;
-use crate::common_operator::etcd::Address;
+use crate::common_operator::etcd::{self, Address};
 use crate::common_operator::namespace::Namespace;
 use crate::common_operator::writer::Writer;
+use crate::common_operator::{OLD, Operator};
 use crate::operator_node::docs::Shell;
 
-const LATER: [&str; 2] = ["3.5.34", "3.6.15"];
+const LATER: [&str; 3] = ["3.5.34", "3.6.15", "3.7.2"];
+
+fn install_with_versions(operator: &Operator, versions: &[&str]) {
+    operator.cluster.load_images(versions);
+    let entry =
+        |it: &&str| json!({ "name": format!("etcd-wrapper-{it}"), "ref": Cluster::image(it) });
+    let entries = versions.iter().map(entry);
+    operator.install_with(false, |all| change_images(all, |all| all.extend(entries)));
+}
 
 #[test]
 fn a_cluster_goes_to_3_6_and_back_and_no_write_is_lost() {
@@ -19,10 +27,7 @@ fn a_cluster_goes_to_3_6_and_back_and_no_write_is_lost() {
         return;
     };
     let _alone = Operator::alone();
-    operator.cluster.load_images(&LATER);
-    let later =
-        LATER.map(|it| json!({ "name": format!("etcd-wrapper-{it}"), "ref": Cluster::image(it) }));
-    operator.install_with(false, |all| change_images(all, |all| all.extend(later)));
+    install_with_versions(&operator, &LATER[..2]);
     let ns = Namespace::new(operator, "series");
     let mut spec = ns.spec("main");
     spec["upgrade"]["version"] = json!("3.5");
@@ -49,5 +54,48 @@ fn a_cluster_goes_to_3_6_and_back_and_no_write_is_lost() {
         0,
     );
     writer.finish();
+    ns.operator.install(false);
+}
+
+#[test]
+fn a_never_written_cluster_goes_from_3_4_to_3_7_and_back() {
+    let Some(operator) = Operator::shared() else {
+        return;
+    };
+    let _alone = Operator::alone();
+    install_with_versions(&operator, &LATER);
+    let ns = Namespace::new(operator, "never-written");
+    ns.ready("main", &ns.spec("main"));
+    let client = Address::plain(ns.client("main"));
+    assert_eq!(etcd::revision(&client).unwrap(), 1);
+    let before = ns.pods("main");
+    for (minor, steps) in [("3.7", LATER), ("3.4", [LATER[1], LATER[0], OLD])] {
+        ns.patch(
+            "main",
+            &json!({ "spec": { "upgrade": { "version": minor } } }),
+        );
+        for version in steps {
+            ns.until("main", &format!("moves to {version}"), |it| {
+                (it["status"]["upgrade"]["to"] == version).then_some(())
+            });
+        }
+        ns.await_release("main", steps[2]);
+        ns.await_ready("main");
+        assert_eq!(ns.versions("main", None), [steps[2].to_owned()].into());
+    }
+    for pod in ns.member_pods() {
+        let name = pod["metadata"]["name"].as_str().unwrap();
+        assert_eq!(
+            pod["metadata"]["uid"], before[name].uid,
+            "{name} was replaced"
+        );
+        let containers = pod["status"]["containerStatuses"].as_array().unwrap();
+        let etcd = containers.iter().find(|it| it["name"] == "etcd").unwrap();
+        assert_eq!(
+            etcd["restartCount"], 6,
+            "{name} restarts once for each step"
+        );
+    }
+    Writer::start(client).finish();
     ns.operator.install(false);
 }

@@ -5,11 +5,11 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use super::image::in_registry;
+use super::image::{await_image_refusal, in_registry};
+use crate::common_operator::Operator;
 use crate::common_operator::etcd::Address;
 use crate::common_operator::namespace::{Namespace, condition, enabled, text};
 use crate::common_operator::writer::Writer;
-use crate::common_operator::{NEW, OLD, Operator};
 
 /// It hangs up when it is dropped.
 struct StalledRegistry {
@@ -78,9 +78,7 @@ fn nobody_is_restarted_while_a_pull_does_not_end() {
 
     // Once the pull has failed, the image is one that cannot be had.
     drop(registry);
-    ns.await_event("Normal", "PodReplaced");
-    ns.await_phase("main", 1, NEW, "RolledBack");
-    assert_eq!(ns.versions("main", None), [OLD.to_owned()].into());
+    await_image_refusal(&ns, &before);
     writer.finish();
     ns.operator.install(false);
 }
