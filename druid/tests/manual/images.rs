@@ -135,11 +135,6 @@ fn images_are_built_pushed_and_signed_as_the_guide_says() {
         example("production.md", "ETCD=3.5.27", &[ours, new]),
         example(
             "production.md",
-            "ETCD_SHA256",
-            &[ours, old, ("$DIGEST", "0")],
-        ),
-        example(
-            "production.md",
             "push registry.example/druid:etcd-3.4.34",
             &[ours],
         ),
@@ -156,6 +151,11 @@ fn images_are_built_pushed_and_signed_as_the_guide_says() {
         example("production.md", "cosign attest", &[]),
         example("production.md", "cosign verify --", &[ours]),
         example("production.md", "verify-attestation", &[ours]),
+        example(
+            "production.md",
+            "ETCD_SHA256",
+            &[ours, old, ("$DIGEST", "0")],
+        ),
     ];
     let signed = run_in(&here.join("checkout"), &commands.join("\n"), 0);
     assert!(
