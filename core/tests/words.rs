@@ -123,6 +123,12 @@ fn refusals() -> Vec<Refusal> {
             id: MemberId(0xab),
         },
         Refusal::RaftMembersDiffer { member: m1() },
+        Refusal::MemberMarkedRemoved {
+            member: m1(),
+            id: MemberId(0xab),
+        },
+        Refusal::RaftSnapshotRequired { member: m1() },
+        Refusal::DowngradeNotEnabled { to: NEW.minor },
         Refusal::V2Data {
             member: m1(),
             in_log: true,
@@ -264,6 +270,7 @@ fn steps() -> Vec<Step> {
         act(Act::SetTemplate(NEW)),
         act(Act::StartDowngradeJob(NEW.minor)),
         act(Act::CancelDowngradeJob),
+        act(Act::ForceRaftSnapshot),
         act(Act::MoveLeader {
             from: m1(),
             to: MemberName::from("m2"),

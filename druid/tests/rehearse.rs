@@ -536,3 +536,88 @@ fn a_killed_run_leaves_no_process_behind() {
     assert_eq!(run.wait(), None);
     no_orphans(dir.path());
 }
+
+/// Rehearses a cluster that starts empty, and returns how often a raft snapshot was forced.
+fn passes_under_load(members: u8, rate: u32, path: &str) -> usize {
+    let etcds = later_releases();
+    let rehearsal = documented(&format!(
+        "druid rehearse {path} --members {members} --keys 0 --writes-per-second {rate} --etcd-dir {}",
+        etcds.path().display()
+    ));
+    assert_eq!(rehearsal.code, 0, "{}", rehearsal.text);
+    let report = rehearsal.report();
+    assert_eq!(report.broken_promises(), Vec::<String>::new());
+    assert_eq!(report.writes.acknowledged == 0, rate == 0);
+    for member in &report.members {
+        assert_eq!(member.versions.last(), Some(&report.to));
+    }
+    rehearsal.count("force a raft snapshot")
+}
+
+/// Without the probe write, the step to 3.6 is refused.
+#[test]
+fn three_members_that_no_client_writes_to_reach_3_6() {
+    passes_under_load(3, 0, "--to 3.6.15 --stop-after upgrade");
+}
+
+#[test]
+fn an_idle_member_saves_a_raft_snapshot_before_3_7() {
+    let path = "--from 3.5.34 --to 3.7.2 --stop-after upgrade";
+    assert_eq!(passes_under_load(1, 0, path), 1);
+}
+
+/// Every supported step: up, back and up again.
+mod slow {
+    use super::passes_under_load;
+
+    fn every_step(members: u8, rate: u32) {
+        passes_under_load(members, rate, "--from 3.4.34 --to 3.7.2");
+        // 3.6 saves a raft snapshot by itself if it replays the cluster version 3.4, which hides the v2 entries.
+        passes_under_load(members, rate, "--from 3.5.34 --to 3.7.2");
+    }
+
+    #[test]
+    #[ignore = "slow: cargo xtask test --full"]
+    fn one_member_with_no_load() {
+        every_step(1, 0);
+    }
+
+    #[test]
+    #[ignore = "slow: cargo xtask test --full"]
+    fn one_member_with_little_load() {
+        every_step(1, 5);
+    }
+
+    #[test]
+    #[ignore = "slow: cargo xtask test --full"]
+    fn one_member_with_much_load() {
+        every_step(1, 1000);
+    }
+
+    #[test]
+    #[ignore = "slow: cargo xtask test --full"]
+    fn three_members_with_no_load() {
+        every_step(3, 0);
+    }
+
+    #[test]
+    #[ignore = "slow: cargo xtask test --full"]
+    fn three_members_with_little_load() {
+        every_step(3, 5);
+    }
+
+    #[test]
+    #[ignore = "slow: cargo xtask test --full"]
+    fn three_members_with_much_load() {
+        every_step(3, 1000);
+    }
+
+    #[test]
+    #[ignore = "slow: cargo xtask test --full"]
+    fn the_steps_to_and_from_3_5_27_with_no_load() {
+        for members in [1, 3] {
+            passes_under_load(members, 0, "--from 3.4.34 --to 3.5.27");
+            passes_under_load(members, 0, "--from 3.5.27 --to 3.5.34");
+        }
+    }
+}

@@ -53,6 +53,20 @@ pub fn flags() -> Result<Vec<String>, EtcdError> {
         .collect())
 }
 
+/// The versions with a manifest of their own that a path between two versions passes through.
+pub fn later_versions(from: &str, to: &str) -> Vec<&'static str> {
+    let numbers = |version: &str| -> Vec<u16> {
+        let parts = version.trim_start_matches('v').split('.');
+        parts.filter_map(|it| it.parse().ok()).collect()
+    };
+    let mut ends = [numbers(from), numbers(to)];
+    ends.sort();
+    let [first, last] = ends;
+    let path = first..=last;
+    let all = OWN_MANIFESTS.iter().map(|(version, _)| *version);
+    all.filter(|it| path.contains(&numbers(it))).collect()
+}
+
 /// The binary of a release.
 pub fn path(version: &str) -> Result<PathBuf, EtcdError> {
     let mut own = OWN_MANIFESTS.iter();

@@ -1,5 +1,6 @@
-//! `cargo xtask rehearse`: druid, with the etcd binaries of the dependency graph.
+//! `cargo xtask rehearse`: druid, with the etcd binaries that its path needs.
 
+use std::path::Path;
 use std::process::{Command, ExitCode};
 
 use xtask::command::{Profile, become_it, build_druid, build_rehearsal};
@@ -10,7 +11,13 @@ use xtask::{etcd, root};
 /// Whoever runs this for the first time waits for a build. So it is that of the dev profile, and leaves out what a
 /// rehearsal does not need, unless all of druid was built before or a remote store is to be read.
 pub(crate) fn run(args: &[String]) -> Result<ExitCode, Box<dyn std::error::Error>> {
-    let etcd = etcd::flags()?;
+    let mut etcd = etcd::flags()?;
+    for version in missing_versions(args) {
+        etcd.push(format!(
+            "--etcd={version}={}",
+            etcd::path(version)?.display()
+        ));
+    }
     let built_before = root().join("target/debug/druid").exists();
     let druid = if built_before || names_remote_store(args) {
         build_druid(Profile::Dev)?
@@ -25,9 +32,31 @@ pub(crate) fn run(args: &[String]) -> Result<ExitCode, Box<dyn std::error::Error
     Ok(become_it(druid)?)
 }
 
-fn has_report(args: &[String]) -> bool {
+/// The later etcd versions between `--from` and `--to` for which the arguments name no binary.
+fn missing_versions(args: &[String]) -> Vec<&'static str> {
+    let from = values(args, "--from").next().unwrap_or("3.4.34");
+    let to = values(args, "--to").next().unwrap_or("3.5.27");
+    let mut versions = etcd::later_versions(from, to);
+    versions.retain(|version| {
+        let (prefix, file) = (format!("{version}="), format!("etcd-{version}"));
+        !values(args, "--etcd").any(|it| it.starts_with(&prefix))
+            && !values(args, "--etcd-dir").any(|it| Path::new(it).join(&file).exists())
+    });
+    versions
+}
+
+/// The values of `--flag value` and `--flag=value`.
+fn values<'a>(args: &'a [String], flag: &'a str) -> impl Iterator<Item = &'a str> {
     args.iter()
-        .any(|arg| arg == "--report" || arg.starts_with("--report="))
+        .enumerate()
+        .filter_map(move |(at, arg)| match arg.strip_prefix(flag)? {
+            "" => args.get(at + 1).map(String::as_str),
+            rest => rest.strip_prefix('='),
+        })
+}
+
+fn has_report(args: &[String]) -> bool {
+    values(args, "--report").next().is_some()
 }
 
 /// `--from-store s3://bucket/prefix`. Directories are read by every build.
@@ -39,6 +68,19 @@ fn names_remote_store(args: &[String]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_versions_on_the_path_are_fetched_unless_they_are_given() {
+        for (args, expected) in [
+            ("--members 1", ""),
+            ("--to 3.7.2", "3.5.34 3.6.15 3.7.2"),
+            ("--from=3.6.15 --to=3.7.2", "3.6.15 3.7.2"),
+            ("--to 3.6.15 --etcd 3.6.15=/etcd", "3.5.34"),
+        ] {
+            let args: Vec<_> = args.split(' ').map(str::to_owned).collect();
+            assert_eq!(missing_versions(&args).join(" "), expected, "{args:?}");
+        }
+    }
 
     #[test]
     fn a_remote_store_takes_all_of_druid() {

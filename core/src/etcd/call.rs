@@ -18,7 +18,7 @@ pub enum Call {
     ReadProbe,
     /// A write of the probe key.
     WriteProbe,
-    /// `HashKV` at this revision, once the member has reached it.
+    /// `HashKV` at this revision, once the member has reached it. Revision 0 is the member's latest.
     Hash(i64),
     /// Whether authentication is enabled.
     Auth,

@@ -588,6 +588,12 @@ impl Report {
         let last = self.rolls.last();
         let (from, to) = last.map_or((self.from, self.to), |roll| (roll.from, roll.to));
         match self.outcome {
+            Outcome::Passed if self.writes.acknowledged == 0 => {
+                format!(
+                    "Passed: {members} went {} without client writes.",
+                    self.route()
+                )
+            }
             Outcome::Passed => format!(
                 "Passed: {members} went {} under load, and no acknowledged write was lost.",
                 self.route()

@@ -5,8 +5,8 @@
 use jiff::{SignedDuration, Timestamp};
 
 use crate::etcd::cluster::{
-    Alarm, AlarmKind, Answer, Answered, ClusterState, DeepReads, Hashes, Listed, Observation,
-    PreflightReads, Process, SnapshotWork, Status, Switch,
+    Alarm, AlarmKind, Answer, Answered, ClusterState, DeepReads, ForcedSnapshots, Hashes, Listed,
+    Observation, PreflightReads, Process, SnapshotWork, Status, Switch,
 };
 use crate::etcd::member::{MemberId, MemberName};
 use crate::etcd::member_template::MemberTemplate;
@@ -139,6 +139,7 @@ impl Changed for Observation {
             write: None,
             verifier: None,
             files: [].into(),
+            forced_snapshots: ForcedSnapshots::default(),
         });
         self
     }

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use druid_core::etcd::call::Call;
 use druid_core::etcd::cluster::{
-    Answer, Answered, ClusterState, DeepReads, Hashes, Listed, PreflightReads, Switch,
+    Answer, Answered, ClusterState, DeepReads, ForcedSnapshots, Hashes, Listed, PreflightReads,
+    Switch,
 };
 use druid_core::etcd::hashkv::{self, Hash, MAX_ROUNDS, Round, RoundResult};
 use druid_core::etcd::member::MemberName;
@@ -134,10 +135,10 @@ pub(crate) async fn deep(
         }
     };
     let write = async {
-        match (probe_writes, &first) {
-            (true, Some(client)) => Some(probe(client, members, &seen.etcd, deadline).await),
-            (true, None) => Some(Answered::Unknown("no member answers".to_owned())),
-            (false, _) => None,
+        if probe_writes {
+            Some(write_probe(members, &seen.etcd, deadline).await)
+        } else {
+            None
         }
     };
     let (hashes, auth, downgrade, terms, write) = tokio::join!(
@@ -155,6 +156,7 @@ pub(crate) async fn deep(
         write,
         verifier: None,
         files: BTreeMap::new(),
+        forced_snapshots: ForcedSnapshots::default(),
     }
 }
 
@@ -168,7 +170,16 @@ pub(crate) async fn member(
     let seen = etcd(members, deadline).await;
     let client = members.iter().find(|(member, _)| member == name);
     let write = match client {
-        Some((_, client)) => probe(client, members, &seen, deadline).await,
+        Some((_, client)) => {
+            let mut others = healthy(members, &seen.members).into_iter();
+            let reader = others.find(|other| other.endpoint() != client.endpoint());
+            probe(
+                client,
+                &[reader.unwrap_or_else(|| client.clone())],
+                deadline,
+            )
+            .await
+        }
         None => Answered::Unknown(format!("{name} is not a member")),
     };
     DeepReads::Member {
@@ -176,6 +187,29 @@ pub(crate) async fn member(
         write,
         hashes: hashes(members, &seen, deadline).await,
     }
+}
+
+/// Writes [`PROBE_KEY`], and confirms that every voter that answers has applied the write.
+pub(crate) async fn write_probe(
+    members: &Members<impl Transport>,
+    seen: &ClusterState,
+    deadline: Duration,
+) -> Answered<()> {
+    let voters = healthy(&voters(members, seen), &seen.members);
+    match voters.first() {
+        Some(first) => probe(first, &voters, deadline).await,
+        None => Answered::Unknown("no member answers".to_owned()),
+    }
+}
+
+/// The voting members that answered.
+fn voters<T: Transport>(members: &Members<T>, seen: &ClusterState) -> Vec<(MemberName, T)> {
+    let votes = |name: &MemberName| {
+        let status = seen.members.get(name).and_then(Answer::status);
+        status.is_some_and(|status| !status.learner)
+    };
+    let voters = members.iter().filter(|(name, _)| votes(name));
+    voters.cloned().collect()
 }
 
 /// How many raft snapshots each member has saved since it started.
@@ -199,27 +233,22 @@ pub(crate) async fn hashes(
     seen: &ClusterState,
     deadline: Duration,
 ) -> Hashes {
-    let voter = |name: &MemberName| {
-        let status = seen.members.get(name).and_then(Answer::status);
-        status.is_some_and(|status| !status.learner)
-    };
-    let voters: Vec<_> = members
-        .iter()
-        .filter(|(name, _)| voter(name))
-        .cloned()
-        .collect();
+    let voters = voters(members, seen);
     let silent = members
         .iter()
         .find(|(name, _)| seen.members.get(name).and_then(Answer::status).is_none());
     let mut why = "no voter answers".to_owned();
+    let mut previous = None;
     for _ in 0..MAX_ROUNDS {
         let Some(first) = healthy(&voters, &seen.members).into_iter().next() else {
             break;
         };
-        let (round, hopeless) = match round(&first, &voters, deadline, reading(seen)).await {
+        let asked = round(&first, &voters, previous, deadline, reading(seen));
+        let (round, hopeless) = match asked.await {
             Ok(round) => round,
             Err(error) => return Hashes::Unknown(error.to_string()),
         };
+        previous = Some(round.revision);
         match (hashkv::judge(&round), silent) {
             (RoundResult::Done(Hashes::Equal { .. }), Some((name, _))) => {
                 return Hashes::Unknown(format!("{name} does not answer"));
@@ -241,17 +270,19 @@ fn reading(seen: &ClusterState) -> Duration {
     Duration::from_secs(sizes.max().unwrap_or_default() / SLOWEST)
 }
 
-/// One round, and whether another would end the same way.
+/// One round, and whether another would end the same way. `previous`: the revision of the round before.
 async fn round(
     first: &impl Transport,
     voters: &Members<impl Transport>,
+    previous: Option<i64>,
     deadline: Duration,
     reading: Duration,
 ) -> Result<(Round, bool), Error> {
     let Probe { revision, .. } = call(first, Call::ReadProbe, deadline).await?;
     let deadline = deadline + reading;
+    let is_idle = previous == Some(revision);
     let hash = |client| async move {
-        let found: HashKv = call(&client, Call::Hash(revision), deadline).await?;
+        let found = hash_at(&client, revision, is_idle, deadline).await?;
         Ok::<_, Error>(Hash {
             hash: found.hash,
             compact_revision: found.compact_revision,
@@ -269,30 +300,41 @@ async fn round(
     Ok((Round { revision, answers }, hopeless))
 }
 
-async fn probe<T: Transport>(
-    through: &T,
-    members: &Members<T>,
-    seen: &ClusterState,
+/// An idle member is asked for its latest revision, which bypasses the hash that it cached during a compaction.
+async fn hash_at(
+    member: &impl Transport,
+    revision: i64,
+    is_idle: bool,
     deadline: Duration,
-) -> Answered<()> {
-    let reader = healthy(members, &seen.members)
-        .into_iter()
-        .find(|other| other.endpoint() != through.endpoint())
-        .unwrap_or_else(|| through.clone());
-    let outcome = async {
-        let written: i64 = call(through, Call::WriteProbe, deadline).await?;
-        let read: Probe = call(&reader, Call::ReadProbe, deadline).await?;
-        Ok::<_, Error>((written, read.written))
-    };
-    match outcome.await {
-        Ok((written, Some(read))) if read >= written => Answered::Known(()),
-        Ok((written, _)) => Answered::Unknown(format!(
-            "the write at revision {written} through {} could not be read through {}",
-            through.endpoint(),
-            reader.endpoint()
-        )),
-        Err(error) => Answered::Unknown(error.to_string()),
+) -> Result<HashKv, Error> {
+    if is_idle {
+        let latest: HashKv = call(member, Call::Hash(0), deadline).await?;
+        if latest.revision == revision {
+            return Ok(latest);
+        }
     }
+    call(member, Call::Hash(revision), deadline).await
+}
+
+async fn probe<T: Transport>(through: &T, readers: &[T], deadline: Duration) -> Answered<()> {
+    let written: i64 = match call(through, Call::WriteProbe, deadline).await {
+        Ok(revision) => revision,
+        Err(error) => return Answered::Unknown(error.to_string()),
+    };
+    for reader in readers {
+        match call::<Probe>(reader, Call::ReadProbe, deadline).await {
+            Ok(read) if read.written >= Some(written) => {}
+            Ok(_) => {
+                return Answered::Unknown(format!(
+                    "the write at revision {written} through {} could not be read through {}",
+                    through.endpoint(),
+                    reader.endpoint()
+                ));
+            }
+            Err(error) => return Answered::Unknown(error.to_string()),
+        }
+    }
+    Answered::Known(())
 }
 
 /// Whether etcd's own downgrade is under way, of every member of 3.5 or later that answers.

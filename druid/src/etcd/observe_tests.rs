@@ -39,7 +39,7 @@ async fn the_same_data_is_never_called_different_across_releases_and_compactions
     let seen = etcd(&members, D).await;
     let at_the_compaction = hashes(&members, &seen, D).await;
     assert!(
-        !matches!(at_the_compaction, Hashes::Different { .. }),
+        matches!(at_the_compaction, Hashes::Equal { revision, .. } if revision == head),
         "{at_the_compaction:?}"
     );
 

@@ -1,7 +1,7 @@
 //! The lab's side of a roll: starts the engine's process, answers what it asks, kills it if that
 //! is the fault, and starts it again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_template::MemberTemplate;
 use druid_core::etcd::version::Version;
-use druid_core::upgrade::{Act, DesiredState};
+use druid_core::upgrade::{Act, DesiredState, member_files};
 use thiserror::Error;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
@@ -74,10 +74,16 @@ impl Host {
         runs: Version,
         on_event: &mut (dyn FnMut(EngineEvent) + Send),
     ) -> Result<DecisionSummary, HostError> {
+        let data_dirs = if member_files::matter(runs, want.target.version) {
+            self.lab.data_dirs()
+        } else {
+            BTreeMap::new()
+        };
         let plan = Plan {
             want,
             runs: MemberTemplate::plain(runs),
             members: self.lab.client_urls(),
+            data_dirs,
         };
         let mut crossed = BTreeSet::new();
         let mut last = "nothing".to_owned();
@@ -196,7 +202,10 @@ impl Host {
                 member,
                 incarnation,
             } => self.lab.restart(member, *incarnation).await,
-            Act::MoveLeader { .. } | Act::StartDowngradeJob(_) | Act::CancelDowngradeJob => {
+            Act::MoveLeader { .. }
+            | Act::StartDowngradeJob(_)
+            | Act::CancelDowngradeJob
+            | Act::ForceRaftSnapshot => {
                 return Reply::Failed("the engine asks etcd itself".to_owned());
             }
         };

@@ -424,7 +424,9 @@ impl Rehearsal {
     fn show_counters(&mut self) {
         let Some(load) = &self.load else { return };
         let now = load.progress();
-        self.longest_gap = self.longest_gap.max(now.since_last_write_us / 1000);
+        if now.acknowledged > 0 {
+            self.longest_gap = self.longest_gap.max(now.since_last_write_us / 1000);
+        }
         self.ui.counters(Counters {
             acknowledged: now.acknowledged,
             longest_gap_ms: self.longest_gap,

@@ -168,7 +168,7 @@ impl Rehearsal {
             to: nanoseconds(end.to),
         };
         // The load ends before a fault that refuses, and then nobody writes.
-        let gaps = if matches!(end.kind, Kind::Refuses(_)) {
+        let gaps = if matches!(end.kind, Kind::Refuses(_)) || record.writers == 0 {
             Gaps::default()
         } else {
             record.gaps(window)

@@ -3,6 +3,7 @@
 //! processes so that the engine can really be killed.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use druid_core::etcd::cluster::{Process, SnapshotWork};
 use druid_core::etcd::member::MemberName;
@@ -53,6 +54,8 @@ pub(super) struct Plan {
     pub(super) runs: MemberTemplate,
     /// The client address of each member.
     pub(super) members: BTreeMap<MemberName, String>,
+    /// The data directories that the preflight reads; none if the step does not depend on them.
+    pub(super) data_dirs: BTreeMap<MemberName, PathBuf>,
 }
 
 /// What the platform sees.

@@ -1,11 +1,16 @@
 //! The engine's process: `druid __rehearse-engine STATE-FILE`, started by the lab.
 
+use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use druid_core::etcd::cluster::{Answer, DeepReads, Observation};
+use druid_core::etcd::cluster::{
+    Answer, Answered, ClusterState, DeepReads, ForcedSnapshots, Observation,
+};
 use druid_core::etcd::member::MemberName;
+use druid_core::etcd::member_files::MemberFiles;
+use druid_core::upgrade::member_files::Repair;
 use druid_core::upgrade::{Act, Decision, Needs, Record, Step};
 use thiserror::Error;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines, Stdin, Stdout};
@@ -14,9 +19,11 @@ use super::wire::{DecisionSummary, Kind, Plan, Reply, Request, View};
 use crate::clock;
 use crate::etcd;
 use crate::etcd::Client;
+use crate::etcd::data_dir::DataDir;
 use crate::etcd::observe;
 use crate::upgrade::downgrade_job::set_downgrade_job;
 use crate::upgrade::engine::{Platform, round};
+use crate::upgrade::repair::repair;
 
 /// The hidden first argument under which `main` runs the engine.
 pub(crate) const NAME: &str = "__rehearse-engine";
@@ -65,6 +72,8 @@ pub(crate) async fn run(state: &Path) -> Result<(), WorkerError> {
         lab,
         state: state.to_owned(),
         clients: clients(&plan)?,
+        data_dirs: plan.data_dirs,
+        forced_snapshots: ForcedSnapshots::default(),
     };
     let mut needs = Needs::Nothing;
     loop {
@@ -175,6 +184,8 @@ struct Processes {
     lab: Lab,
     state: PathBuf,
     clients: Vec<(MemberName, Client)>,
+    data_dirs: BTreeMap<MemberName, PathBuf>,
+    forced_snapshots: ForcedSnapshots,
 }
 
 impl Platform for Processes {
@@ -199,7 +210,10 @@ impl Platform for Processes {
         let deep_reads = match needs {
             Needs::Nothing => DeepReads::Nothing,
             Needs::Preflight => {
-                DeepReads::Preflight(observe::deep(clients, &survey, DEADLINE, false).await)
+                let mut deep = observe::deep(clients, &survey, DEADLINE, false).await;
+                deep.files = self.member_files();
+                deep.forced_snapshots = self.forced_snapshots;
+                DeepReads::Preflight(deep)
             }
             Needs::Member(name) => observe::member(name, clients, DEADLINE).await,
             Needs::Data => DeepReads::Data(observe::hashes(clients, &survey.etcd, DEADLINE).await),
@@ -235,6 +249,10 @@ impl Platform for Processes {
         self.lab.send_event(&Request::Said(Box::new(summary))).await
     }
 
+    async fn write_probe(&mut self, etcd: &ClusterState) -> Answered<()> {
+        observe::write_probe(&self.clients, etcd, DEADLINE).await
+    }
+
     async fn act(&mut self, act: &Act) -> Result<(), WorkerError> {
         self.lab
             .send_event(&Request::Boundary(format!("{act}: before")))
@@ -243,6 +261,11 @@ impl Platform for Processes {
             Act::MoveLeader { from, to } => self.move_leader(from, to).await?,
             Act::StartDowngradeJob(to) => set_downgrade_job(&self.clients, Some(*to)).await,
             Act::CancelDowngradeJob => set_downgrade_job(&self.clients, None).await,
+            Act::ForceRaftSnapshot => {
+                let saved = repair(&Repair::RaftSnapshot, &self.clients).await;
+                self.forced_snapshots.count(saved.is_ok());
+                saved.map_err(WorkerError::Act)?;
+            }
             Act::TakeSnapshot(_)
             | Act::VerifySnapshot(_)
             | Act::SetTemplate(_)
@@ -255,6 +278,18 @@ impl Platform for Processes {
 }
 
 impl Processes {
+    fn member_files(&self) -> BTreeMap<MemberName, Answered<MemberFiles>> {
+        let read = |(name, path): (&MemberName, &PathBuf)| {
+            let dir = DataDir::new(path).map_err(|it| it.to_string());
+            let files = dir.and_then(|it| it.member_files());
+            (
+                name.clone(),
+                files.map_or_else(Answered::Unknown, Answered::Known),
+            )
+        };
+        self.data_dirs.iter().map(read).collect()
+    }
+
     async fn move_leader(&self, from: &MemberName, to: &MemberName) -> Result<(), WorkerError> {
         let client = |name: &MemberName| {
             let found = self.clients.iter().find(|(known, _)| known == name);

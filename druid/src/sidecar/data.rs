@@ -1,5 +1,6 @@
 //! The data directory on disk, off the threads that serve.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::path::PathBuf;
 
@@ -95,6 +96,11 @@ impl parts::DataDir for OnDisk {
             })
             .await
         })
+    }
+
+    fn clear_removal_marks(&self) -> BoxFuture<'_, Result<BTreeSet<MemberId>, String>> {
+        let dir = self.dir.clone();
+        Box::pin(blocking(move || dir.clear_removal_marks()))
     }
 
     fn holding(&self) -> BoxFuture<'_, Result<MemberData, String>> {

@@ -389,7 +389,10 @@ impl Parts {
         };
         self.members.expect_list(joins);
         match action {
-            Action::Keep => Ok(()),
+            Action::Keep => {
+                self.clear_removal_marks().await;
+                Ok(())
+            }
             Action::Alone => {
                 let removed = self.data.make_alone().await.map_err(InitError::Data)?;
                 tracing::warn!(?removed, "this member is a cluster of its own now");
@@ -413,6 +416,18 @@ impl Parts {
                     .with(|it| it.took(work, done.is_ok(), began.elapsed()));
                 done
             }
+        }
+    }
+
+    /// A failure does not keep etcd from starting: 3.5 ignores the marks, and the preflight for 3.6 finds them.
+    async fn clear_removal_marks(&self) {
+        match self.data.clear_removal_marks().await {
+            Ok(members) => {
+                for member in members {
+                    tracing::warn!(%member, "cleared the removal mark of a live member");
+                }
+            }
+            Err(error) => tracing::warn!(error, "clearing false removal marks failed"),
         }
     }
 

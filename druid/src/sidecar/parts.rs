@@ -1,6 +1,7 @@
 //! What the server takes from the other parts: the data directory, the store, and whoever takes
 //! snapshots.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -42,6 +43,8 @@ pub(crate) trait DataDir: fmt::Debug + Send + Sync {
     fn member(&self) -> BoxFuture<'_, Result<Option<MemberId>, String>>;
     /// What etcd 3.6 would find in it. An etcd may run on it.
     fn member_files(&self) -> BoxFuture<'_, Result<MemberFiles, String>>;
+    /// Clears the marks of live members that its database lists as removed. Returns those members.
+    fn clear_removal_marks(&self) -> BoxFuture<'_, Result<BTreeSet<MemberId>, String>>;
     /// What it holds, as far as a recovery has to know.
     fn holding(&self) -> BoxFuture<'_, Result<MemberData, String>>;
     /// Makes its member a cluster of its own. Returns whom that had besides.

@@ -1,7 +1,7 @@
 //! The driver of every upgrade: observe, decide, record, act. It makes no choice of its own.
 
-use druid_core::etcd::cluster::Observation;
-use druid_core::upgrade::{Act, Decision, DesiredState, Needs, Record, Step, decide};
+use druid_core::etcd::cluster::{Answered, ClusterState, Observation};
+use druid_core::upgrade::{Act, Decision, DesiredState, Needs, Record, Step, decide, wal_replay};
 
 use crate::clock;
 
@@ -19,6 +19,9 @@ pub(crate) trait Platform {
     /// Tells whoever watches.
     async fn report(&mut self, decision: &Decision, seen: &Observation) -> Result<(), Self::Error>;
 
+    /// Makes sure that the members have applied a write since their last membership change.
+    async fn write_probe(&mut self, etcd: &ClusterState) -> Answered<()>;
+
     /// Does what was decided.
     async fn act(&mut self, act: &Act) -> Result<(), Self::Error>;
 }
@@ -31,13 +34,20 @@ pub(crate) async fn round<P: Platform>(
     record: &mut Record,
     needs: &Needs,
 ) -> Result<Step, P::Error> {
-    let decided = consider(platform, want, record, needs).await?;
+    let (mut decision, seen) = consider(platform, want, record, needs).await?;
+    if wal_replay::needs_probe_write(&decision, &seen)
+        && let Answered::Unknown(why) = platform.write_probe(&seen.etcd).await
+    {
+        decision.step = wal_replay::after_failed_probe(&why, record, &want.limits, clock::now());
+        platform.report(&decision, &seen).await?;
+    }
+    let decided = decision.step;
     let Step::Act(act) = &decided else {
         return Ok(decided);
     };
     if act.needs_live_observation() {
-        let again = consider(platform, want, record, &Needs::Nothing).await?;
-        if again != decided {
+        let (again, _) = consider(platform, want, record, &Needs::Nothing).await?;
+        if again.step != decided {
             return Ok(Step::Observe(Needs::Nothing));
         }
     }
@@ -54,7 +64,7 @@ async fn consider<P: Platform>(
     want: &DesiredState,
     record: &mut Record,
     needs: &Needs,
-) -> Result<Step, P::Error> {
+) -> Result<(Decision, Observation), P::Error> {
     let seen = platform.observe(&record.snapshot_name(), needs).await?;
     let decision = decide(want, record, &seen, clock::now());
     if decision.record != *record {
@@ -62,7 +72,7 @@ async fn consider<P: Platform>(
         record.clone_from(&decision.record);
     }
     platform.report(&decision, &seen).await?;
-    Ok(decision.step)
+    Ok((decision, seen))
 }
 
 #[cfg(test)]

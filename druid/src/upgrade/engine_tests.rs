@@ -60,6 +60,10 @@ impl Platform for LabPlatform {
         Ok(())
     }
 
+    async fn write_probe(&mut self, etcd: &ClusterState) -> Answered<()> {
+        observe::write_probe(&self.clients, etcd, DEADLINE).await
+    }
+
     async fn act(&mut self, act: &Act) -> Result<(), String> {
         self.acts.push(act.clone());
         match act {
@@ -72,7 +76,7 @@ impl Platform for LabPlatform {
                 let moved = self.client(from).move_leader(self.id(to).await, DEADLINE);
                 return moved.await.map_err(|error| error.to_string());
             }
-            Act::StartDowngradeJob(_) | Act::CancelDowngradeJob => {
+            Act::StartDowngradeJob(_) | Act::CancelDowngradeJob | Act::ForceRaftSnapshot => {
                 return Err(format!("no member takes this: {act}"));
             }
             Act::TakeSnapshot(name) | Act::VerifySnapshot(name) => {
@@ -165,6 +169,7 @@ impl LabPlatform {
             | Act::SetTemplate(_)
             | Act::StartDowngradeJob(_)
             | Act::CancelDowngradeJob
+            | Act::ForceRaftSnapshot
             | Act::MoveLeader { .. } => None,
         })
         .collect()

@@ -5,5 +5,4 @@ pub(crate) mod downgrade_job;
 pub(crate) mod engine;
 #[cfg(feature = "full")]
 pub(crate) mod preflight;
-#[cfg(feature = "full")]
 pub(crate) mod repair;

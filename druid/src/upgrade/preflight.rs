@@ -14,11 +14,11 @@ use druid_core::etcd::member_files::MemberFiles;
 use druid_core::etcd::version::Version;
 use druid_core::upgrade::config_keys::{self, Config};
 use druid_core::upgrade::preflight::{self, Preflight, PreflightRequest, PreflightVerdict};
-use druid_core::upgrade::{flags, member_files};
+use druid_core::upgrade::{flags, manual, member_files};
 use thiserror::Error;
 
 use crate::etcd::Endpoint;
-use crate::etcd::data_dir::DataDir;
+use crate::etcd::data_dir::{DataDir, DataDirError};
 use crate::etcd::members::{ConnectionArgs, Members, MembersError};
 use crate::etcd::observe;
 use config::Settings;
@@ -61,14 +61,14 @@ pub(crate) struct Args {
     /// The members' configuration file, or the manifest of their pod; keys and flags are checked against both releases
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The data directory of a member, which may run; once for each that is on this machine. It is read for what keeps
-    /// a cluster from 3.6: removed members, learners that never vote, data of the v2 API
+    /// The data directory of a member, which may be running; repeat it for each member on this machine. It is checked
+    /// for blockers of 3.6 and 3.7: wrong membership records, v2 data and v2 entries in the write-ahead log
     #[arg(long, value_name = "DIRECTORY")]
     data_dir: Vec<PathBuf>,
-    /// Do the repairs that are listed without it, and check again
+    /// Run the listed repairs and check again. In the data directory of a stopped member, clear false removal marks
     #[arg(long, requires = "data_dir")]
     repair: bool,
-    /// Also write the key druid.gardener.cloud/probe through one member and read it through another
+    /// Also write the key druid.gardener.cloud/probe through one member and read it through every member
     #[arg(long)]
     probe_writes: bool,
     /// How to print the result
@@ -110,6 +110,9 @@ pub(crate) async fn run(args: Args) -> ExitCode {
             return ExitCode::from(crate::exit::USAGE);
         }
     };
+    if args.repair {
+        clear_removal_marks(&args.data_dir);
+    }
     let (mut seen, mut found) = answer(&question, &args).await;
     let repairs = member_files::repairs(&found.refusals);
     if args.repair && !repairs.is_empty() {
@@ -134,6 +137,24 @@ pub(crate) async fn run(args: Args) -> ExitCode {
         PreflightVerdict::Unknown => 1,
         PreflightVerdict::Refused => 3,
     })
+}
+
+/// Repairs the data directories of stopped members. For a running member, the refusal says to stop it first.
+fn clear_removal_marks(paths: &[PathBuf]) {
+    for path in paths {
+        match DataDir::new(path).and_then(|it| it.clear_removal_marks()) {
+            Ok(members) => {
+                for id in members {
+                    crate::output::eprint_line(format_args!(
+                        "repair: cleared the removal mark of the live member {id} in {}",
+                        path.display()
+                    ));
+                }
+            }
+            Err(DataDirError::Locked { .. }) => {}
+            Err(error) => crate::output::eprint_line(format_args!("error: {error}")),
+        }
+    }
 }
 
 fn question(args: &Args) -> Result<Question, UsageError> {
@@ -163,7 +184,7 @@ async fn answer(question: &Question, args: &Args) -> (ClusterState, Preflight) {
     );
     let unread;
     (deep.files, unread) = files(&args.data_dir, &seen.etcd);
-    let mut found = preflight::judge(ask, &seen.etcd, &deep);
+    let mut found = manual::judge(ask, &seen.etcd, &deep);
     found.unknowns.extend(unread);
     found
         .warnings
@@ -178,7 +199,7 @@ async fn answer(question: &Question, args: &Args) -> (ClusterState, Preflight) {
         if member_files::matter(from, ask.to) {
             found
                 .warnings
-                .extend(member_files::unseen(&seen.etcd, &deep.files));
+                .extend(member_files::unseen(ask.to, &seen.etcd, &deep.files));
         }
     }
     (seen.etcd, found)

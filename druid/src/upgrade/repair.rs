@@ -14,8 +14,11 @@ use crate::etcd::transport::{Transport, call};
 const DEADLINE: Duration = Duration::from_secs(10);
 /// etcd removes nobody until its members have been connected for so long, and they may just have been restarted.
 const CONNECTED: Duration = Duration::from_secs(5);
-/// etcd saves a raft snapshot after `--snapshot-count` entries: 100,000 unless somebody says otherwise.
-const MOST_ENTRIES: usize = 110_000;
+/// etcd saves a raft snapshot after `--snapshot-count` entries: by default 100,000 up to 3.5, and 10,000 from 3.6 on
+/// and in an Etcd.
+const MAX_ENTRIES: usize = 110_000;
+/// For all batches together.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_mins(5);
 /// For one batch of raft entries.
 const BATCH_DEADLINE: Duration = Duration::from_mins(1);
 
@@ -25,7 +28,11 @@ pub(crate) async fn repair(
     members: &Members<impl Transport>,
 ) -> Result<(), String> {
     match repair {
-        Repair::RaftSnapshot => raft_snapshot(members).await,
+        Repair::RaftSnapshot => tokio::time::timeout(SNAPSHOT_TIMEOUT, raft_snapshot(members))
+            .await
+            .map_err(|_| {
+                format!("not every member saved a raft snapshot within {SNAPSHOT_TIMEOUT:?}")
+            })?,
         Repair::RemoveLearner { member, id } => {
             let other = members.iter().find(|(name, _)| name != member);
             let (_, client) = other.ok_or("there is no other member")?;
@@ -46,7 +53,7 @@ pub(crate) async fn repair(
 async fn raft_snapshot(members: &Members<impl Transport>) -> Result<(), String> {
     let (_, client) = members.first().ok_or("there is no member")?;
     let before = saved(members).await?;
-    for _ in 0..MOST_ENTRIES / RAFT_ENTRIES {
+    for _ in 0..MAX_ENTRIES / RAFT_ENTRIES {
         let sent = call::<()>(client, Call::AppendEntries, BATCH_DEADLINE);
         sent.await.map_err(|it| it.to_string())?;
         if saved(members)
@@ -59,8 +66,8 @@ async fn raft_snapshot(members: &Members<impl Transport>) -> Result<(), String> 
         }
     }
     Err(format!(
-        "not every member has saved one after {MOST_ENTRIES} entries: restart them one at a time with a lower \
-         --snapshot-count"
+        "not every member saved a raft snapshot after {MAX_ENTRIES} entries: lower the snapshot count (Etcd: \
+         spec.etcd.snapshotCount; other clusters: --snapshot-count)"
     ))
 }
 

@@ -1,5 +1,7 @@
 //! `druid preflight` against clusters of genuine etcd processes that were started by hand.
 
+mod idle;
+mod rollback;
 mod to_3_6;
 
 use std::io::{Read, Seek, SeekFrom, Write};

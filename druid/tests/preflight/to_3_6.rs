@@ -3,26 +3,31 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
+use druid_core::etcd::bolt::walk;
 use serde_json::{Value, json};
 
 use super::{CommandOutput, ask, gateway};
 use crate::common_preflight::Release::{self, V3_4_34, V3_5_27, V3_5_34, V3_6_15};
 use crate::common_preflight::{Cluster, until};
 
-fn to_3_6(cluster: &Cluster, more: &[&str]) -> CommandOutput {
+pub(super) fn to_3_6(cluster: &Cluster, more: &[&str]) -> CommandOutput {
+    with_data_dirs(cluster, "3.6.15", more)
+}
+
+pub(super) fn with_data_dirs(cluster: &Cluster, to: &str, more: &[&str]) -> CommandOutput {
     let dirs = cluster
         .nodes
         .iter()
         .flat_map(|it| ["--data-dir", it.data.to_str().unwrap()]);
     let words: Vec<_> = dirs.chain(more.iter().copied()).collect();
-    ask(&cluster.endpoints(), "3.6.15", &words)
+    ask(&cluster.endpoints(), to, &words)
 }
 
-fn call(cluster: &Cluster, path: &str, body: &Value) -> Value {
+pub(super) fn call(cluster: &Cluster, path: &str, body: &Value) -> Value {
     gateway(&cluster.nodes[0].client_url, path, body)
 }
 
-fn roll(cluster: &mut Cluster, to: Release) {
+pub(super) fn roll(cluster: &mut Cluster, to: Release) {
     for at in 0..cluster.nodes.len() {
         cluster.nodes[at].stop();
         cluster.restart(at, to);
@@ -30,8 +35,41 @@ fn roll(cluster: &mut Cluster, to: Release) {
     cluster.await_health();
 }
 
+/// Retries a membership change, which etcd rejects for some seconds after a member has started.
+pub(super) fn change_members(cluster: &Cluster, verb: &str, body: &Value) -> Value {
+    let mut answer = Value::Null;
+    until(verb, || {
+        answer = call(cluster, &format!("/v3/cluster/member/{verb}"), body);
+        answer["header"].is_object()
+    });
+    answer
+}
+
+/// Adds a voter with an empty data directory.
+pub(super) fn grow(cluster: &mut Cluster, release: Release) {
+    let mut spare = cluster.spare(release);
+    spare.data.set_extension("joined");
+    let learner = json!({ "peerURLs": [spare.peer_url], "isLearner": true });
+    let added = change_members(cluster, "add", &learner);
+    cluster.join(spare);
+    change_members(cluster, "promote", &json!({ "ID": added["member"]["ID"] }));
+    cluster.await_health();
+}
+
+/// Removes the member at this position.
+pub(super) fn remove(cluster: &mut Cluster, at: usize) {
+    let node = cluster.nodes.remove(at);
+    let status = gateway(&node.client_url, "/v3/maintenance/status", &json!({}));
+    change_members(
+        cluster,
+        "remove",
+        &json!({ "ID": status["header"]["member_id"] }),
+    );
+    cluster.await_health();
+}
+
 /// It is allowed, and 3.6 has the members and the data that there were.
-fn upgrades(mut cluster: Cluster) {
+pub(super) fn upgrades(mut cluster: Cluster) {
     call(
         &cluster,
         "/v3/kv/put",
@@ -116,6 +154,7 @@ fn a_learner_that_lost_its_flag_is_found_and_removed_when_that_is_asked_for() {
         format!("repair: {}\n", found.json["repairs"][0].as_str().unwrap())
     );
     cluster.nodes.pop().unwrap().await_end();
+    grow(&mut cluster, V3_5_34);
     upgrades(cluster);
 }
 
@@ -192,4 +231,58 @@ fn the_manifest_of_kubeadm_is_judged_by_its_flags_and_a_wrong_directory_is_named
         "{}",
         ran.stdout
     );
+}
+
+/// Overwrites a JSON value in a member's database with a shorter one. Current etcd versions no longer cause these
+/// faults. The member is idle, so it writes no page meanwhile.
+fn overwrite(cluster: &Cluster, at: usize, containing: &str, edit: impl Fn(Value) -> Value) {
+    use std::os::unix::fs::FileExt as _;
+    let path = cluster.nodes[at].data.join("member/snap/db");
+    let file = std::fs::File::options().write(true).open(&path).unwrap();
+    walk(std::fs::read(&path).unwrap().as_slice(), |row| {
+        if !String::from_utf8_lossy(row.value).contains(containing) {
+            return Ok(());
+        }
+        let mut value = edit(serde_json::from_slice(row.value)?)
+            .to_string()
+            .into_bytes();
+        value.resize(row.value.len(), b' ');
+        file.write_all_at(&value, row.value_at)
+    })
+    .unwrap();
+}
+
+#[test]
+fn a_lost_promotion_is_repaired_by_a_rolling_restart() {
+    let mut cluster = Cluster::start(&[V3_5_34; 3]);
+    cluster.await_cluster_version("3.5");
+    cluster.nodes[2].stop();
+    overwrite(
+        &cluster,
+        2,
+        r#""name":"m1""#,
+        |it| json!({ "id": it["id"], "peerURLs": it["peerURLs"], "isLearner": true }),
+    );
+    cluster.restart(2, V3_5_34);
+    assert_eq!(
+        to_3_6(&cluster, &[]).refused_only("PromotionLost")["member"],
+        "m2"
+    );
+    roll(&mut cluster, V3_5_34);
+    upgrades(cluster);
+}
+
+#[test]
+fn differing_raft_members_are_repaired_by_replacing_the_member() {
+    let mut cluster = Cluster::start(&[V3_5_34; 3]);
+    cluster.await_cluster_version("3.5");
+    to_3_6(&cluster, &[]).allowed();
+    overwrite(&cluster, 2, "voters", |_| json!({ "voters": [1] }));
+    assert_eq!(
+        to_3_6(&cluster, &[]).refused_only("RaftMembersDiffer")["member"],
+        "m2"
+    );
+    remove(&mut cluster, 2);
+    grow(&mut cluster, V3_5_34);
+    upgrades(cluster);
 }

@@ -3,6 +3,7 @@
 mod initialization;
 mod leases;
 mod life;
+mod removal_marks;
 
 use std::fs;
 use std::process::Command;

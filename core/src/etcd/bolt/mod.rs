@@ -16,6 +16,7 @@
 //!
 //! The format has checksums on its two meta pages only: damage inside a value cannot be seen here.
 
+mod commit;
 mod grow;
 mod read;
 #[cfg(test)]
@@ -27,6 +28,7 @@ mod write_tests;
 
 use thiserror::Error;
 
+pub use commit::{Commit, retain};
 pub use read::{PastEnd, ReadAt, Reader, Row, WalkError, length, walk};
 pub use write::{DrainError, Finish, PageSize, Sink, StreamingWriter, WriteError, Writer};
 

@@ -1,6 +1,8 @@
 //! Reading: whatever the bytes, the answer is rows or a [`BoltDamage`], never a panic. In memory
 //! are one page, the numbers of the pages that are still to be visited and a bit for each page.
 
+use std::collections::BTreeMap;
+
 use thiserror::Error;
 
 use super::tree::{Element, Page};
@@ -109,6 +111,9 @@ pub fn walk<S: ReadAt, V>(
     }
     Ok(())
 }
+
+/// The values of the root tree, by bucket name.
+pub(super) type RootRows = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// An open database. Its buckets are known; each may be visited when it is needed.
 #[derive(Debug)]
@@ -274,6 +279,23 @@ impl<S: ReadAt> Reader<S> {
         page.children(&mut children)?;
         let none = BoltDamage::EmptyBranch { page: id };
         Ok(LastElement::Child(children.pop().ok_or(none)?))
+    }
+
+    /// The number of pages and the id of the last transaction.
+    pub(super) fn end(&self) -> (u64, u64) {
+        (self.meta.pages, self.meta.txid)
+    }
+
+    /// Every bucket as it is stored in the root tree.
+    pub(super) fn root_rows<V>(&mut self) -> Result<RootRows, WalkError<S::Error, V>> {
+        let claimed = std::mem::replace(&mut self.claimed, Pages::new(self.meta.pages));
+        let mut rows = RootRows::new();
+        let done = self.tree(self.meta.root, |element| {
+            rows.insert(element.key.to_vec(), element.value.to_vec());
+            Ok(())
+        });
+        self.claimed = claimed;
+        done.map(|()| rows)
     }
 
     fn read_buckets<V>(&mut self) -> Result<Vec<Bucket>, WalkError<S::Error, V>> {

@@ -1,11 +1,10 @@
 //! Writing: a whole database from rows that come in order, each page once and for good. In memory
 //! are one page for each level of the tree and what was not taken yet.
 
-use std::collections::BTreeMap;
-
 use thiserror::Error;
 
 use super::grow::{Item, Pages, Tree, header, length};
+use super::read::RootRows;
 use super::{FORMAT, HEADER, IS_BUCKET, MAGIC, META, META_PAGE, NO_FREELIST, fnv1a};
 
 /// Why a row was not written.
@@ -70,7 +69,7 @@ pub trait Sink {
 pub struct Writer {
     size: usize,
     pages: Pages,
-    buckets: BTreeMap<Vec<u8>, Vec<u8>>,
+    buckets: RootRows,
     current: Option<(Vec<u8>, Tree)>,
 }
 
@@ -86,15 +85,19 @@ pub struct Finish {
 impl Writer {
     /// One without buckets.
     pub fn new(size: PageSize) -> Self {
-        let PageSize(size) = size;
+        Self::after(size.0, 2, RootRows::new())
+    }
+
+    /// Continues a database that has `next` pages and these buckets.
+    pub(super) fn after(size: usize, next: u64, buckets: RootRows) -> Self {
         Self {
             size,
             pages: Pages {
                 size,
-                next: 2,
+                next,
                 out: Vec::new(),
             },
-            buckets: BTreeMap::new(),
+            buckets,
             current: None,
         }
     }
@@ -104,14 +107,26 @@ impl Writer {
         &mut self.pages.out
     }
 
-    /// Ends the last bucket and writes the root. There may be more to take from `out`.
-    pub fn finish(&mut self) -> Finish {
+    fn write_root(&mut self) -> u64 {
         self.end_bucket();
         let mut root = Tree::new(IS_BUCKET);
         for (name, value) in std::mem::take(&mut self.buckets) {
             root.add(0, &Item::leaf(IS_BUCKET, &name, &value), &mut self.pages);
         }
-        let root = root.finish(&mut self.pages);
+        root.finish(&mut self.pages)
+    }
+
+    /// Ends a transaction on an existing database. Returns its meta page, and the offset that bbolt uses for it.
+    pub(super) fn commit(&mut self, txid: u64) -> (u64, Vec<u8>) {
+        let (root, page) = (self.write_root(), txid % 2);
+        let mut meta = Vec::new();
+        self.meta(page, txid, root, &mut meta);
+        (page * self.size as u64, meta)
+    }
+
+    /// Ends the last bucket and writes the root. There may be more to take from `out`.
+    pub fn finish(&mut self) -> Finish {
+        let root = self.write_root();
         let mut metas = Vec::with_capacity(2 * self.size);
         for (page, txid) in [(0, 2), (1, 3)] {
             self.meta(page, txid, root, &mut metas);

@@ -33,7 +33,7 @@ fn write(rows: &Rows, page_size: PageSize) -> Vec<u8> {
     file
 }
 
-fn read(file: &[u8]) -> Rows {
+fn rows_and_bytes_in_use(file: &[u8]) -> (Rows, u64) {
     let mut reader = Reader::open::<Infallible>(file).unwrap();
     let mut rows = Rows::new();
     for name in reader.names() {
@@ -44,8 +44,13 @@ fn read(file: &[u8]) -> Rows {
         };
         reader.rows(&name, visit).unwrap();
     }
+    (rows, reader.bytes_in_use())
+}
+
+fn read(file: &[u8]) -> Rows {
+    let (rows, in_use) = rows_and_bytes_in_use(file);
     // Nothing is written that nothing refers to.
-    assert_eq!(reader.bytes_in_use(), file.len() as u64);
+    assert_eq!(in_use, file.len() as u64);
     rows
 }
 
@@ -203,4 +208,26 @@ fn the_last_key_is_found_without_the_others() {
     };
     reader.rows(b"many", visit).unwrap();
     assert_eq!(count, 5_000);
+}
+
+#[test]
+fn a_commit_changes_one_bucket_and_a_torn_commit_changes_nothing() {
+    let bucket = |count: u8| (0..count).map(|it| (vec![it], vec![it; 40])).collect();
+    let mut rows: Rows = [(b"a", 2), (b"b", 100), (b"c", 100)]
+        .map(|(name, count)| (name.to_vec(), bucket(count)))
+        .into();
+    let mut file = write(&rows, size(1024));
+    for left in [50, 1, 0] {
+        let Commit { pages, meta } = retain(file.as_slice(), b"b", |key| key[0] < left).unwrap();
+        assert_eq!(pages.0, file.len() as u64);
+        file.extend(pages.1);
+        let at = usize::try_from(meta.0).unwrap();
+        for written in 0..HEADER + META - 4 {
+            file[at..at + written].copy_from_slice(&meta.1[..written]);
+            assert_eq!(rows_and_bytes_in_use(&file).0, rows);
+        }
+        file[at..at + 1024].copy_from_slice(&meta.1);
+        rows.insert(b"b".to_vec(), bucket(left));
+        assert_eq!(rows_and_bytes_in_use(&file).0, rows);
+    }
 }

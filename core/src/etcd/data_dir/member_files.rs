@@ -1,49 +1,64 @@
 //! What etcd 3.6 would find in a data directory: the members in its database and in raft, and what is left of the
 //! v2 API.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
 
 use serde::Deserialize;
 
 use super::members::StoredMember;
 use super::snap_file::Snap;
-use super::wal_read::{Members, Record, SegmentName, Segments, WalError, visit_after};
+use super::wal_read::{Members, Record, SegmentName, Segments, V2Origin, WalError, visit_after};
+use crate::etcd::member::MemberId;
 use crate::etcd::member_files::{ConfState, MemberFiles};
 
-/// `snap`: the one that etcd would start from. `conf_state`: the row of that name in the database.
+/// The rows of a database that describe the membership.
+#[derive(Debug, PartialEq, Eq)]
+pub struct MembershipRows {
+    /// The bucket `members`.
+    pub members: Vec<StoredMember>,
+    /// The bucket `members_removed`.
+    pub removed: BTreeSet<MemberId>,
+    /// The row `confState`.
+    pub conf_state: Option<Vec<u8>>,
+}
+
+/// `snap`: the raft snapshot that etcd would start from.
 pub fn member_files<R, F>(
     segments: &Segments<F>,
     snap: Snap<'_>,
-    stored: &[StoredMember],
-    conf_state: Option<&[u8]>,
+    rows: MembershipRows,
 ) -> Result<MemberFiles, WalError>
 where
     R: Read,
     F: Fn(SegmentName) -> io::Result<(R, u64)>,
 {
-    let (mut v2_in_log, mut changed) = (false, false);
+    let (mut v2_in_log, mut v2_entries, mut changed) = (false, false, false);
     let whole = visit_after(segments, snap.position, |record| {
         if let Record::Entry(it) = record
             && it.at.index > snap.position.index
         {
-            v2_in_log |= it.v2;
+            v2_in_log |= it.v2 == Some(V2Origin::Client);
+            v2_entries |= it.v2.is_some();
             changed |= it.members != Members::Stay;
         }
         Ok(())
     })?;
     // The log has changes that etcd refused, too. What came of them is in the database.
     let raft = if changed {
-        conf_state.and_then(|it| serde_json::from_slice(it).ok())
+        rows.conf_state
+            .and_then(|it| serde_json::from_slice(&it).ok())
     } else {
         Some(snap.raft)
     };
     Ok(MemberFiles {
         member: whole.member,
-        database: ConfState::of(stored.iter().map(|it| (it.id, it.votes))),
+        database: ConfState::of(rows.members.iter().map(|it| (it.id, it.votes))),
         raft,
         v2_in_snapshot: !snap.v2_store.is_empty() && has_user_data(snap.v2_store),
         v2_in_log,
+        removed: rows.removed,
+        v2_entries: Some(v2_entries),
     })
 }
 
@@ -92,6 +107,16 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn the_answer_of_an_older_sidecar_is_read() {
+        let answer = json!({
+            "member": 1, "database": { "voters": [1], "learners": [] }, "raft": null,
+            "v2_in_snapshot": false, "v2_in_log": false,
+        });
+        let files: MemberFiles = serde_json::from_value(answer).unwrap();
+        assert_eq!((files.removed.len(), files.v2_entries), (0, None));
+    }
 
     #[test]
     fn keys_and_users_count_and_what_etcd_keeps_for_itself_does_not() {

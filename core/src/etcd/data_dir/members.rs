@@ -46,13 +46,18 @@ pub struct StoredMember {
     pub votes: bool,
 }
 
+/// Reads a key of the buckets `members` and `members_removed`.
+pub fn id(key: &[u8]) -> Option<MemberId> {
+    let digits = std::str::from_utf8(key).ok()?;
+    u64::from_str_radix(digits, 16).ok().map(MemberId)
+}
+
 /// Reads a row of bucket `members`; `None` if no release writes such a one.
 pub fn stored(key: &[u8], value: &[u8]) -> Option<StoredMember> {
-    let id = u64::from_str_radix(std::str::from_utf8(key).ok()?, 16).ok()?;
     let value: Value = serde_json::from_slice(value).ok()?;
     let learner = value.as_object()?.get("isLearner");
     Some(StoredMember {
-        id: MemberId(id),
+        id: id(key)?,
         votes: learner != Some(&Value::Bool(true)),
     })
 }

@@ -9,7 +9,8 @@
 //!
 //! Reading order: [`identity`] (who is restored), [`members`], [`wal`] and [`snap_file`] (what is
 //! written), [`wal_read`] and [`database`] (what is found), [`check`] (do log and database fit?), [`alone`] (a member
-//! without the others), [`rebuild`] (one with a damaged log), [`member_files`] (what 3.6 would find).
+//! without the others), [`rebuild`] (one with a damaged log), [`member_files`] (what 3.6 would find),
+//! [`removal_marks`] (live members that are marked as removed).
 
 pub mod alone;
 pub mod check;
@@ -19,6 +20,7 @@ pub mod member_files;
 pub mod members;
 mod proto;
 pub mod rebuild;
+pub mod removal_marks;
 pub mod snap_file;
 pub mod wal;
 pub mod wal_read;

@@ -98,6 +98,9 @@ pub(super) fn refusal(refusal: &Refusal) -> String {
         | Refusal::ZombieMember { .. }
         | Refusal::PromotionLost { .. }
         | Refusal::LearnerFlagLost { .. }
+        | Refusal::MemberMarkedRemoved { .. }
+        | Refusal::RaftSnapshotRequired { .. }
+        | Refusal::DowngradeNotEnabled { .. }
         | Refusal::RaftMembersDiffer { .. }
         | Refusal::V2Data { .. }
         | Refusal::SidecarCannotVerify => refusal.to_string(),

@@ -89,7 +89,9 @@ impl Walk {
                 };
             }
             Act::SetTemplate(version) => self.seen.template.version = *version,
-            Act::StartDowngradeJob(_) | Act::CancelDowngradeJob => panic!("{act}"),
+            Act::StartDowngradeJob(_) | Act::CancelDowngradeJob | Act::ForceRaftSnapshot => {
+                panic!("{act}")
+            }
             Act::MoveLeader { to, .. } => {
                 let to = self.seen.etcd.members[to].status().unwrap().id;
                 for number in 1..=3 {

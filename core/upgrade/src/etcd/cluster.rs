@@ -226,6 +226,26 @@ pub struct PreflightReads {
     /// What the data directories say, of the members whose directories were to be read.
     #[serde(default)]
     pub files: BTreeMap<MemberName, Answered<MemberFiles>>,
+    /// The raft snapshots that the engine has forced in this attempt.
+    #[serde(default)]
+    pub forced_snapshots: ForcedSnapshots,
+}
+
+/// The engine's tries to make every member save a raft snapshot. If they are forgotten, the engine only tries again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForcedSnapshots {
+    /// The number of tries.
+    pub tries: u32,
+    /// Whether one of them succeeded.
+    pub is_saved: bool,
+}
+
+impl ForcedSnapshots {
+    /// Counts one try.
+    pub fn count(&mut self, is_saved: bool) {
+        self.tries += 1;
+        self.is_saved |= is_saved;
+    }
 }
 
 /// Whether a sidecar can read a snapshot again.

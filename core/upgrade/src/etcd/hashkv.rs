@@ -3,7 +3,8 @@
 //! A hash covers what compactions left of the store, so two members can be compared only if the
 //! same compaction decided that. After a compaction at R, 3.5 answers for R itself with the hash
 //! from before it and 3.4 with the one after it: the same data, two hashes. At a newer revision
-//! they agree; that is why a round that cannot be compared is asked again at a newer one.
+//! they agree. An idle cluster has no newer revision, so it is asked for its latest one without a number: etcd then
+//! computes the hash instead of returning the one that it cached during the compaction.
 
 use std::collections::BTreeMap;
 
@@ -73,9 +74,9 @@ pub fn judge(round: &Round) -> RoundResult {
             revision: round.revision,
             hash: group.into_values().next().unwrap_or_default(),
         }),
-        (Some(_), Some(_)) => RoundResult::Again(
-            "the members hash different compactions; a write takes them past it".to_owned(),
-        ),
+        (Some(_), Some(_)) => {
+            RoundResult::Again("the members are at different compactions".to_owned())
+        }
         (None, _) => RoundResult::Again("no voter was asked".to_owned()),
     }
 }

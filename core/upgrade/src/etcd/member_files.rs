@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::member::MemberId;
 
-/// What etcd 3.6 would find if it were started on a member's data directory.
+/// What etcd 3.6 or 3.7 would find if it were started on a member's data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberFiles {
     /// Whose they are.
@@ -19,6 +19,13 @@ pub struct MemberFiles {
     pub v2_in_snapshot: bool,
     /// Whether the log after that snapshot has requests of the v2 API.
     pub v2_in_log: bool,
+    /// The members in the bucket `members_removed`. Older sidecars do not report them.
+    #[serde(default)]
+    pub removed: BTreeSet<MemberId>,
+    /// Whether the log after that snapshot has any entry in the v2 encoding, including those that 3.4 and 3.5 write
+    /// themselves. `None` if an older sidecar answered.
+    #[serde(default)]
+    pub v2_entries: Option<bool>,
 }
 
 /// Who is a member, and who of these votes.

@@ -320,7 +320,9 @@ fn gone(key: &str, to: Version) -> Refusal {
     let remedy = match key {
         FREELIST_3_4 => format!("write `{FREELIST_3_5}` with the same value beside it"),
         FREELIST_3_5 => format!("write `{FREELIST_3_4}` with the same value beside it"),
-        _ => instead(key, to.minor),
+        _ => instead(key, to.minor, |name| {
+            keys(to.minor).is_some_and(|it| it.contains(name))
+        }),
     };
     Refusal::ConfigKeyUnsupported {
         key: key.to_owned(),
@@ -329,22 +331,29 @@ fn gone(key: &str, to: Version) -> Refusal {
     }
 }
 
-/// What to do about a key or a flag that a series does not have.
-pub(super) fn instead(key: &str, series: Minor) -> String {
+/// The remedy for a key or a flag that a minor version does not have. `exists`: whether it has another name.
+pub(super) fn instead(key: &str, series: Minor, exists: impl Fn(&str) -> bool) -> String {
     let gate = GATES_3_6.iter().find(|(_, of)| *of == key);
     if let Some((gate, _)) = gate.filter(|_| series >= V3_6) {
         return format!("set `{gate}` in `feature-gates` instead");
     }
-    let successor = match key {
+    if key == "feature-gates" {
+        return "replace each gate in `feature-gates` with its `experimental-` option".to_owned();
+    }
+    let renamed = match key {
         "debug" | "log-package-levels" => "log-level",
         "log-output" => "log-outputs",
         "experimental-snapshot-catch-up-entries" => "snapshot-catchup-entries",
+        "snapshot-catchup-entries" => "experimental-snapshot-catch-up-entries",
         _ => key.trim_start_matches("experimental-"),
     };
-    if keys(series).is_some_and(|it| it.contains(successor)) {
-        format!("write `{successor}` instead")
-    } else {
-        format!("remove `{key}`")
+    let experimental = format!("experimental-{key}");
+    match [experimental.as_str(), renamed]
+        .into_iter()
+        .find(|it| exists(it))
+    {
+        Some(name) => format!("write `{name}` instead"),
+        None => format!("remove `{key}`"),
     }
 }
 

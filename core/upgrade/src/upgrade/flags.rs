@@ -52,10 +52,25 @@ pub fn judge(flags: &Config, from: Version, to: Version) -> Vec<Refusal> {
         remedy: if flag == COMPATIBLE {
             "remove it, and give it again on the way back to 3.4".to_owned()
         } else {
-            config_keys::instead(flag, to.minor)
+            config_keys::instead(flag, to.minor, |name| has(to.minor, name))
         },
     });
-    gone.chain(config_keys::values(flags, to)).collect()
+    let values = config_keys::values(flags, to);
+    gone.chain(values)
+        .chain(v2_deprecation(flags, to))
+        .collect()
+}
+
+/// etcd validates this value on the command line. In a configuration file, 3.6 and 3.7 ignore it.
+fn v2_deprecation(flags: &Config, to: Version) -> Option<Refusal> {
+    const FLAG: &str = "v2-deprecation";
+    let value = flags.0.get(FLAG)?;
+    let is_rejected = value == "not-yet" && to.minor >= Minor::new(3, 6);
+    is_rejected.then(|| Refusal::ConfigKeyUnsupported {
+        key: FLAG.to_owned(),
+        why: format!("etcd {} does not start with the value `{value}`", to.minor),
+        remedy: format!("remove `{FLAG}`"),
+    })
 }
 
 fn has(series: Minor, flag: &str) -> bool {
@@ -69,6 +84,33 @@ fn has(series: Minor, flag: &str) -> bool {
 mod tests {
     use super::*;
     use crate::problem::Diagnostic as _;
+
+    #[test]
+    fn rejected_values_are_refused_and_renamed_flags_are_named_in_both_directions() {
+        let remedies = |flag: &str, from, to| -> Vec<_> {
+            let [from, to] = [from, to].map(|minor| Version::new(3, minor, 40));
+            let found = judge(&parse([flag]), from, to);
+            found.iter().map(Refusal::remedy).collect()
+        };
+        let remove = ["remove `v2-deprecation`"];
+        assert_eq!(remedies("--v2-deprecation=not-yet", 5, 6), remove);
+        assert!(remedies("--v2-deprecation=write-only", 5, 6).is_empty());
+        for new in [
+            "watch-progress-notify-interval",
+            "snapshot-catchup-entries",
+            "peer-skip-client-san-verification",
+        ] {
+            let old = format!("experimental-{new}");
+            assert_eq!(
+                remedies(&format!("--{new}"), 6, 5),
+                [format!("write `{old}` instead")]
+            );
+            assert_eq!(
+                remedies(&format!("--{old}"), 6, 7),
+                [format!("write `{new}` instead")]
+            );
+        }
+    }
 
     #[test]
     fn a_flag_that_is_gone_refuses_whatever_its_value() {

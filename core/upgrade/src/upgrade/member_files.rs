@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::refusal::Refusal;
+use super::wal_replay::reaches_3_7;
 use crate::etcd::cluster::{Answer, Answered, ClusterState, Listed};
 use crate::etcd::member::{MemberId, MemberName};
 use crate::etcd::member_files::{ConfState, MemberFiles};
@@ -18,20 +19,29 @@ const WITHOUT_V2: Minor = Minor::new(3, 6);
 
 /// Whether the members' data directories have to be read before this step.
 pub fn matter(from: Version, to: Version) -> bool {
+    reaches_3_6(from, to) || reaches_3_7(from, to)
+}
+
+pub(super) fn reaches_3_6(from: Version, to: Version) -> bool {
     from.minor < WITHOUT_V2 && WITHOUT_V2 <= to.minor
 }
 
-/// What to know where not all of them were read.
+/// The warning for members whose data directories were not read.
 pub fn unseen(
+    to: Version,
     etcd: &ClusterState,
     files: &BTreeMap<MemberName, Answered<MemberFiles>>,
 ) -> Option<String> {
     let names = etcd.members.keys().filter(|it| !files.contains_key(it));
     let names: Vec<_> = names.map(MemberName::to_string).collect();
+    let blockers = if to.minor > WITHOUT_V2 {
+        "v2 entries in the write-ahead log stop etcd 3.7"
+    } else {
+        "removed members and data of the v2 API stop etcd 3.6"
+    };
     (!names.is_empty()).then(|| {
         format!(
-            "removed members and data of the v2 API stop etcd 3.6, and were not looked for in {}: run this beside \
-             each, with --data-dir",
+            "{blockers}, and were not looked for in {}: run the preflight on the host of each member, with --data-dir",
             names.join(", ")
         )
     })
@@ -58,6 +68,11 @@ pub(super) fn judge(
         };
         let live = ConfState::of(listed.iter().map(|it| (it.id, !it.learner)));
         found.extend(of_database(member, &files.database, &live));
+        let marked = (&files.removed & &live.members()).into_iter();
+        found.extend(marked.map(|id| Refusal::MemberMarkedRemoved {
+            member: member.clone(),
+            id,
+        }));
         let status = etcd.members.get(member).and_then(Answer::status);
         let kept = status.is_some_and(|it| it.version.minor >= KEEPS_CONF_STATE);
         if let Some(raft) = files.raft.as_ref().filter(|it| kept && **it != live) {
@@ -119,7 +134,7 @@ impl fmt::Display for Repair {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::RaftSnapshot => f.write_str(
-                "have every member save a raft snapshot, by requests that change nothing; nobody is restarted",
+                "force a raft snapshot on every member, with requests that change no key; no member is restarted",
             ),
             Self::RemoveLearner { member, .. } => write!(
                 f,
@@ -136,6 +151,8 @@ pub fn repairs(refusals: &[Refusal]) -> Vec<Repair> {
     for refusal in refusals {
         if let Refusal::V2Data { in_log, .. } = refusal {
             snapshot = snapshot.or(in_log.then_some(Repair::RaftSnapshot));
+        } else if let Refusal::RaftSnapshotRequired { .. } = refusal {
+            snapshot = Some(Repair::RaftSnapshot);
         } else if let Refusal::LearnerFlagLost { member, id } = refusal {
             removal = Some(Repair::RemoveLearner {
                 member: member.clone(),

@@ -7,6 +7,7 @@ pub mod config_keys;
 mod downgrade_job;
 pub mod flags;
 mod health;
+pub mod manual;
 pub mod member_files;
 mod order;
 pub mod preflight;
@@ -19,6 +20,7 @@ mod step;
 mod template_tests;
 #[cfg(test)]
 mod tests;
+pub mod wal_replay;
 
 use jiff::Timestamp;
 
@@ -274,6 +276,9 @@ impl Round<'_> {
                 });
             };
             let judged = preflight::judge(&ask, &self.seen.etcd, deep);
+            if wal_replay::forces_snapshot(&judged.refusals, deep.forced_snapshots) {
+                return self.paused().or(Some(Step::Act(Act::ForceRaftSnapshot)));
+            }
             if !judged.refusals.is_empty() {
                 return Some(Step::Refuse(judged.refusals));
             }

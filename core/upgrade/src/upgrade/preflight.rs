@@ -6,14 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::etcd::cluster::{
-    AlarmKind, Answer, Answered, ClusterState, Hashes, Listed, MAX_RAFT_LAG, PreflightReads,
-    Status, Switch, Verifier,
+    AlarmKind, Answer, Answered, ClusterState, ForcedSnapshots, Hashes, Listed, MAX_RAFT_LAG,
+    PreflightReads, Status, Switch, Verifier,
 };
 use crate::etcd::member::{MemberId, MemberName};
 use crate::etcd::version::{self, Direction, Minor, Version};
 use crate::upgrade::config_keys::{self, Config};
-use crate::upgrade::member_files;
 use crate::upgrade::refusal::{MAX_QUOTA_PERCENT, Refusal};
+use crate::upgrade::{member_files, wal_replay};
 
 /// What is asked.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,6 +76,7 @@ pub fn at_sight(ask: &PreflightRequest, etcd: &ClusterState) -> Vec<Refusal> {
         write: None,
         verifier: None,
         files: BTreeMap::new(),
+        forced_snapshots: ForcedSnapshots::default(),
     };
     judge(ask, etcd, &nothing).refusals
 }
@@ -449,7 +450,7 @@ fn verifier(direction: Direction, deep: &PreflightReads, found: &mut Preflight) 
     }
 }
 
-/// What stops 3.6 is worth a warning on the way to 3.5.
+/// A finding that stops 3.6 refuses the step to 3.6, and is a warning on any other step.
 fn files(
     ask: &PreflightRequest,
     from: Version,
@@ -457,8 +458,11 @@ fn files(
     deep: &PreflightReads,
     found: &mut Preflight,
 ) {
+    if wal_replay::reaches_3_7(from, ask.to) {
+        found.refusals.extend(wal_replay::v2_entries(etcd, deep));
+    }
     let refusals = member_files::judge(etcd, &deep.files);
-    if !member_files::matter(from, ask.to) {
+    if !member_files::reaches_3_6(from, ask.to) {
         found
             .warnings
             .extend(refusals.iter().map(Refusal::to_string));

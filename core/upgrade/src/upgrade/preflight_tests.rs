@@ -72,6 +72,7 @@ fn sized(members: u64, from: Version, to: Version) -> Scenario {
             write: None,
             verifier: None,
             files: BTreeMap::new(),
+            forced_snapshots: ForcedSnapshots::default(),
         },
     }
 }
@@ -734,6 +735,8 @@ fn with_files(change: fn(&mut MemberFiles)) -> Scenario {
         raft: Some(voting(3, 3)),
         v2_in_snapshot: false,
         v2_in_log: false,
+        removed: [MemberId(9)].into(),
+        v2_entries: Some(true),
     };
     change(&mut files);
     scenario
@@ -779,6 +782,11 @@ fn what_3_6_would_find_refuses_the_way_there_and_no_other() {
             "RaftMembersDiffer",
             0,
         ),
+        (
+            with_files(|it| it.removed = [MemberId(3)].into()),
+            "MemberMarkedRemoved",
+            0,
+        ),
         (with_files(|it| it.v2_in_log = true), "V2Data", 1),
         (with_files(|it| it.v2_in_snapshot = true), "V2Data", 0),
     ] {
@@ -799,4 +807,26 @@ fn what_3_6_would_find_refuses_the_way_there_and_no_other() {
         .files
         .insert("m1".into(), Answered::Unknown("no answer".to_owned()));
     assert_eq!(scenario.judge().verdict(), PreflightVerdict::Unknown);
+}
+
+#[test]
+fn only_a_clean_log_or_a_forced_snapshot_allows_3_7() {
+    for (v2_entries, is_saved, is_allowed) in [
+        (Some(false), false, true),
+        (Some(true), false, false),
+        (Some(true), true, false),
+        (None, false, false),
+        (None, true, true),
+    ] {
+        let mut scenario = healthy(Version::new(3, 6, 15), Version::new(3, 7, 2));
+        scenario.deep.files = with_files(|it| it.v2_entries = v2_entries).deep.files;
+        scenario.deep.forced_snapshots.count(is_saved);
+        let forces = |it: &Scenario| {
+            wal_replay::forces_snapshot(&it.judge().refusals, it.deep.forced_snapshots)
+        };
+        assert_eq!(scenario.codes().is_empty(), is_allowed);
+        assert_eq!(forces(&scenario), !is_allowed);
+        scenario.raise(AlarmKind::NoSpace);
+        assert!(!forces(&scenario));
+    }
 }

@@ -128,6 +128,21 @@ pub enum Refusal {
     /// Raft and the member list differ in another way.
     #[error("the raft of {member} counts other members than the member list has")]
     RaftMembersDiffer { member: MemberName },
+    /// A database has a current member in its bucket `members_removed`.
+    #[error(
+        "the database of {member} marks the live member {id} as removed; on etcd 3.6, that member would exit"
+    )]
+    MemberMarkedRemoved { member: MemberName, id: MemberId },
+    /// The WAL after the last raft snapshot has entries in the v2 encoding, or may have them.
+    #[error(
+        "{member} needs a raft snapshot: etcd 3.7 panics on the v2 entries that 3.5 left in the write-ahead log"
+    )]
+    RaftSnapshotRequired { member: MemberName },
+    /// A manual rollback needs etcd's downgrade job.
+    #[error(
+        "etcd's downgrade job is not enabled, and etcd {to} does not start on the current storage version"
+    )]
+    DowngradeNotEnabled { to: Minor },
     /// Something is left of the v2 API.
     #[error(
         "the {} of {member} has data of the v2 API, with which etcd 3.6 does not start",
@@ -143,9 +158,15 @@ pub enum Refusal {
 /// The part of the quota that a database may use when an upgrade begins, percent.
 pub const MAX_QUOTA_PERCENT: u64 = 80;
 
-/// How a repair is asked for.
+/// How to request a repair.
 const REPAIR: &str =
-    "`druid preflight --repair`, or the annotation druid.gardener.cloud/repair on an Etcd";
+    "Etcd: the annotation druid.gardener.cloud/repair; other clusters: `druid preflight --repair`";
+/// How to replace a member.
+const REPLACE: &str = "Etcd: delete its PVC and its pod; other clusters: remove the member, empty its data \
+                       directory and add it again";
+/// How to get below the database quota.
+const FREE_SPACE: &str = "raise the quota (Etcd: spec.etcd.quota; other clusters: --quota-backend-bytes), or \
+                          compact and defragment every member (Etcd: an EtcdOpsTask with onDemandMaintenance)";
 
 fn missing(absent: &[String]) -> String {
     if absent.is_empty() {
@@ -177,6 +198,8 @@ impl Refusal {
             | Self::ZombieMember { .. }
             | Self::PromotionLost { .. }
             | Self::LearnerFlagLost { .. }
+            | Self::MemberMarkedRemoved { .. }
+            | Self::RaftSnapshotRequired { .. }
             | Self::RaftMembersDiffer { .. }
             | Self::V2Data { .. }
             | Self::SidecarCannotVerify => true,
@@ -187,6 +210,7 @@ impl Refusal {
             | Self::MemberCountMismatch { .. }
             | Self::LearnerPresent { .. }
             | Self::NoStableLeader { .. }
+            | Self::DowngradeNotEnabled { .. }
             | Self::RaftLag { .. }
             | Self::AlarmActive { .. }
             | Self::QuotaHeadroom { .. }
@@ -218,6 +242,9 @@ impl Diagnostic for Refusal {
             Self::PromotionLost { .. } => "PromotionLost",
             Self::LearnerFlagLost { .. } => "LearnerFlagLost",
             Self::RaftMembersDiffer { .. } => "RaftMembersDiffer",
+            Self::MemberMarkedRemoved { .. } => "MemberMarkedRemoved",
+            Self::RaftSnapshotRequired { .. } => "RaftSnapshotRequired",
+            Self::DowngradeNotEnabled { .. } => "DowngradeNotEnabled",
             Self::V2Data { .. } => "V2Data",
         }
     }
@@ -229,9 +256,9 @@ impl Diagnostic for Refusal {
     fn remedy(&self) -> String {
         match self {
             Self::VersionStepUnsupported(step) => step.remedy(),
-            Self::VersionSkew { member, expected, .. } => {
-                format!("bring {member} to {expected}, the release of the others, first")
-            }
+            Self::VersionSkew { member, expected, .. } => format!(
+                "restart {member} on {expected}, the version of the other members (Etcd: delete its pod)"
+            ),
             Self::MemberUnreachable { member, .. } => {
                 format!("start {member}, or check its endpoint, certificates and network")
             }
@@ -239,69 +266,79 @@ impl Diagnostic for Refusal {
                 format!("read the log of {member}; its /readyz?verbose names the failing check")
             }
             Self::MemberCountMismatch { .. } => {
-                "give the client URL of every member, once each, and remove members that are gone \
-                 with `etcdctl member remove`"
+                "remove members that no longer exist with `etcdctl member remove`; for `druid preflight`, \
+                 pass the client URL of every member exactly once"
                     .to_owned()
             }
             Self::LearnerPresent { member } => format!(
-                "promote {member} (`etcdctl member promote`) or remove it (`etcdctl member remove`)"
+                "promote {member} (`etcdctl member promote`) or remove it (`etcdctl member remove`); in an \
+                 Etcd, the sidecar promotes its member once that has caught up"
             ),
             Self::NoStableLeader { .. } => {
-                "wait until the members agree; if they do not, look at disk and network latency"
+                "wait until the members agree on a leader; if they do not, check disk and network latency"
                     .to_owned()
             }
             Self::RaftLag { member, .. } => {
-                format!("wait until {member} has caught up; if it does not, look at its disk")
+                format!("wait until {member} has caught up; if it does not, check its disk latency")
             }
             Self::AlarmActive { kind: AlarmKind::NoSpace, .. } => {
-                "compact, defragment every member, then `etcdctl alarm disarm`".to_owned()
+                format!("{FREE_SPACE}; if the alarm remains, run `etcdctl alarm disarm`")
             }
-            Self::AlarmActive { kind: AlarmKind::Corrupt, .. } | Self::HashMismatch { .. } => {
-                "do not restart anything: find the member that differs and replace it (remove it, \
-                 empty its data directory, add it again)"
-                    .to_owned()
+            Self::AlarmActive { kind: AlarmKind::Corrupt, .. } => format!(
+                "replace the member whose data differs ({REPLACE}) and restart no other member, then run \
+                 `etcdctl alarm disarm`"
+            ),
+            Self::HashMismatch { .. } => {
+                format!("replace the member whose hash differs ({REPLACE}) and restart no other member")
             }
             Self::AlarmActive { kind: AlarmKind::Unknown, .. } => {
-                "see `etcdctl alarm list`, repair the cause, then `etcdctl alarm disarm`".to_owned()
+                "run `etcdctl alarm list`, fix the cause, then run `etcdctl alarm disarm`".to_owned()
             }
-            Self::QuotaHeadroom { member, .. } => {
-                format!("compact and defragment {member}, or raise --quota-backend-bytes")
-            }
+            Self::QuotaHeadroom { .. } => FREE_SPACE.to_owned(),
             Self::AuthEnabled => {
-                "`etcdctl auth disable` for the time of the upgrade, or move to a restored cluster"
-                    .to_owned()
+                "run `etcdctl auth disable`, and enable authentication again after the upgrade".to_owned()
             }
             Self::DowngradeInProgress { .. } => {
-                "cancel it (`etcdctl downgrade cancel` of 3.6) while every member runs, and restart \
-                 none before that"
+                "cancel the job (`etcdctl downgrade cancel`, with etcdctl 3.6 or later) while every member \
+                 is running, and restart no member before that"
                     .to_owned()
             }
+            Self::DowngradeNotEnabled { to } => format!(
+                "run `etcdctl downgrade enable {to}`, and repeat the preflight before you restart a member; \
+                 for an Etcd, set spec.upgrade.version instead, and the operator enables the job"
+            ),
             Self::ConfigKeyUnsupported { remedy, .. } => remedy.clone(),
             Self::ClusterVersionUnexpected { .. } => {
-                "wait until the leader has reached every member (it asks each every 4 s); a member \
+                "wait until the leader has reached every member (it polls them every 4 s); a member \
                  that is down holds the cluster version back"
                     .to_owned()
             }
             Self::ZombieMember { .. } | Self::PromotionLost { .. } => {
-                "restart the members one at a time on 3.5.32 or a later 3.5, which mends its database"
+                "restart the members one at a time on 3.5.32 or a later 3.5, which repairs the database \
+                 (Etcd: delete one pod at a time)"
                     .to_owned()
             }
             Self::LearnerFlagLost { member, .. } => {
                 format!("remove {member} ({REPAIR}), and let it join with an empty data directory")
             }
-            Self::RaftMembersDiffer { member } => {
-                format!("replace {member} (remove it, empty its data directory, add it again)")
-            }
+            Self::RaftMembersDiffer { member } => format!("replace {member} ({REPLACE})"),
+            Self::MemberMarkedRemoved { member, .. } => format!(
+                "clear the mark while {member} is stopped, one member at a time (Etcd: delete its pod, and \
+                 the sidecar clears the mark; other clusters: stop the member, run `druid preflight --repair` \
+                 with its --data-dir, and start it again)"
+            ),
+            Self::RaftSnapshotRequired { .. } => format!(
+                "force a raft snapshot ({REPAIR}); if the snapshot count is above 100000, lower it first \
+                 (Etcd: spec.etcd.snapshotCount; other clusters: --snapshot-count)"
+            ),
             Self::V2Data { .. } => format!(
-                "save what you need of the v2 keys and users and delete them (`ETCDCTL_API=2 etcdctl`, \
-                 with --enable-v2), then have a raft snapshot saved ({REPAIR})"
+                "back up the v2 keys and users that you need and delete all of them (`ETCDCTL_API=2 etcdctl`, \
+                 with --enable-v2), then force a raft snapshot ({REPAIR}); an Etcd does not serve the v2 API, \
+                 so if v2 keys remain, restore its backup into a new Etcd"
             ),
             Self::SidecarCannotVerify => {
-                "set spec.upgrade.enabled to false and spec.backup.image to the image of druid, which \
-                 restarts the members with it on the release that they run, then enable the upgrade \
-                 again; for all Etcds name the image as etcd-backup-restore and \
-                 etcd-backup-restore-next in the image vector (IMAGEVECTOR_OVERWRITE): it reaches \
-                 members when they are restarted"
+                "set spec.backup.image to druid's image, or name that image as etcd-backup-restore and \
+                 etcd-backup-restore-next in the image vector and request a reconcile"
                     .to_owned()
             }
         }
@@ -319,12 +356,15 @@ impl Diagnostic for Refusal {
             | Self::ZombieMember { member, .. }
             | Self::PromotionLost { member, .. }
             | Self::LearnerFlagLost { member, .. }
+            | Self::MemberMarkedRemoved { member, .. }
+            | Self::RaftSnapshotRequired { member }
             | Self::RaftMembersDiffer { member }
             | Self::V2Data { member, .. }
             | Self::ClusterVersionUnexpected { member, .. } => Some(&member.0),
             Self::VersionStepUnsupported(_)
             | Self::MemberCountMismatch { .. }
             | Self::NoStableLeader { .. }
+            | Self::DowngradeNotEnabled { .. }
             | Self::AlarmActive { .. }
             | Self::HashMismatch { .. }
             | Self::AuthEnabled

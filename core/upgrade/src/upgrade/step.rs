@@ -60,6 +60,8 @@ pub enum Act {
     StartDowngradeJob(Minor),
     /// End it: the cluster goes on where it is.
     CancelDowngradeJob,
+    /// Commit raft entries that change no key until every member has saved a raft snapshot.
+    ForceRaftSnapshot,
     /// Hand the leadership over.
     MoveLeader {
         /// Who leads now.
@@ -81,7 +83,7 @@ impl Act {
     /// second, live observation leads to the same decision.
     pub fn needs_live_observation(&self) -> bool {
         match self {
-            Self::VerifySnapshot(_) => false,
+            Self::VerifySnapshot(_) | Self::ForceRaftSnapshot => false,
             // A member that is down may be about to be created from it.
             Self::SetTemplate(_)
             | Self::TakeSnapshot(_)
@@ -402,6 +404,7 @@ impl fmt::Display for Act {
             Self::SetTemplate(version) => write!(f, "let restarted members run {version}"),
             Self::StartDowngradeJob(to) => write!(f, "make the data ready for {to}"),
             Self::CancelDowngradeJob => f.write_str("end etcd's downgrade job"),
+            Self::ForceRaftSnapshot => f.write_str("force a raft snapshot on every member"),
             Self::MoveLeader { from, to } => write!(f, "move the leadership from {from} to {to}"),
             Self::Restart { member, .. } => write!(f, "restart {member}"),
         }

@@ -174,7 +174,9 @@ fn whole(mut seen: Observation, want: &DesiredState, mut record: Record) -> (Vec
                     incarnation + 1,
                 );
             }
-            Step::Act(Act::StartDowngradeJob(_) | Act::CancelDowngradeJob)
+            Step::Act(
+                Act::StartDowngradeJob(_) | Act::CancelDowngradeJob | Act::ForceRaftSnapshot,
+            )
             | Step::Refuse(_)
             | Step::Halt(_) => break,
         }

@@ -109,7 +109,9 @@ fn the_whole_way_up() {
                     let number = member.0[1..].parse().unwrap();
                     seen.runs(number, seen.template.version, incarnation + 1);
                 }
-                Act::StartDowngradeJob(_) | Act::CancelDowngradeJob => panic!("{message:#?}"),
+                Act::StartDowngradeJob(_) | Act::CancelDowngradeJob | Act::ForceRaftSnapshot => {
+                    panic!("{message:#?}")
+                }
             },
             Step::Refuse(_) | Step::Halt(_) => panic!("{message:#?}"),
         }

@@ -705,6 +705,7 @@ impl ModelState {
                 self.cluster.job = true;
             }
             Act::CancelDowngradeJob => self.cluster.job = false,
+            Act::ForceRaftSnapshot => panic!("the model has no data directories"),
             Act::SetTemplate(version) => {
                 let mut members = 0..self.cluster.members.len();
                 // Where nobody answers, nobody can know.

@@ -1,11 +1,12 @@
-//! Reads what etcd 3.6 would find in a data directory, while an etcd runs on it.
+//! Reads what etcd 3.6 or 3.7 would find in a data directory, while an etcd runs on it.
 
 use std::fs;
 use std::time::Duration;
 
 use druid_core::etcd::bolt::Reader;
-use druid_core::etcd::data_dir::member_files::member_files;
-use druid_core::etcd::data_dir::members::{StoredMember, stored};
+use druid_core::etcd::data_dir::member_files::{MembershipRows, member_files};
+use druid_core::etcd::data_dir::members::stored;
+use druid_core::etcd::data_dir::removal_marks::ids;
 use druid_core::etcd::data_dir::snap_file;
 use druid_core::etcd::data_dir::wal_read::overview;
 use druid_core::etcd::member_files::MemberFiles;
@@ -46,35 +47,35 @@ impl DataDir {
         let file = file.map_err(DataDirError::io(&path))?;
         let snap = file.as_deref().map(snap_file::read).transpose();
         let snap = snap.map_err(|why| Stop::Broken(format!("its raft snapshot: {why}")))?;
-        let files = member_files(
-            &segments,
-            snap.unwrap_or_default(),
-            &rows.0,
-            rows.1.as_deref(),
-        );
         // Pages of the database have no checksums that would tell of one that was used again meanwhile.
         if rows != self.membership_rows()? {
             return Err(Stop::Broken("its members are changing".to_owned()));
         }
+        let files = member_files(&segments, snap.unwrap_or_default(), rows);
         files.map_err(|error| self.stop(error))
     }
 
-    /// The bucket `members`, and the row `confState`.
-    fn membership_rows(&self) -> Result<(Vec<StoredMember>, Option<Vec<u8>>), Stop> {
+    fn membership_rows(&self) -> Result<MembershipRows, Stop> {
         let path = self.database();
         let Some(file) = open_database(&path)? else {
             return Err(Stop::Broken("it has no member/snap/db".to_owned()));
         };
         let mut conf_state = None;
         let read = || {
-            Reader::open(file)?.rows(bucket::META, |row| {
+            let mut reader = Reader::open(file)?;
+            reader.rows(bucket::META, |row| {
                 if row.key == meta::CONF_STATE {
                     conf_state = Some(row.value.to_vec());
                 }
                 Ok(())
-            })
+            })?;
+            ids(&mut reader, bucket::MEMBERS_REMOVED)
         };
-        read().map_err(|error| unreadable(&path, error))?;
-        Ok((read_members(&path, stored)?, conf_state))
+        let removed = read().map_err(|error| unreadable(&path, error))?;
+        Ok(MembershipRows {
+            members: read_members(&path, stored)?,
+            removed,
+            conf_state,
+        })
     }
 }

@@ -23,6 +23,7 @@ pub(crate) mod inspect;
 mod member_files;
 mod rebuild;
 pub(crate) mod recovered;
+mod removal_marks;
 mod swap;
 pub(crate) mod volume;
 

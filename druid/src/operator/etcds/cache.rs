@@ -9,6 +9,7 @@ use jiff::Timestamp;
 use std::collections::BTreeMap;
 
 use super::members::Clients;
+use super::wal_replay::WalPreparation;
 use super::write_gap::WriteGap;
 
 /// What is remembered of an Etcd between two reconciles. All of it can be lost. There is one for each Etcd, so what
@@ -28,6 +29,7 @@ pub(super) struct ReconcileCache {
     /// The last snapshot that was verified, by the name that the engine gave it.
     pub(super) verified: Option<(String, Verified)>,
     pub(super) prepared: Prepared,
+    pub(super) wal_preparation: Option<Box<WalPreparation>>,
     pub(super) write_gap: Option<WriteGap>,
     /// The generation of the Etcd for which the StatefulSet was rewritten, while a reconcile annotation is pending.
     pub(super) rewritten: Option<i64>,

@@ -36,6 +36,7 @@ mod simulation;
 mod source;
 mod state;
 mod sync;
+mod wal_replay;
 mod watches;
 mod write_gap;
 

@@ -78,6 +78,15 @@ impl Network {
         }
     }
 
+    /// Writes the probe key, and confirms that every voter has applied the write.
+    pub(super) async fn write_probe(&self, members: &Members, seen: &ClusterState) -> Answered<()> {
+        match self.over(is_relayed(members)) {
+            Self::Real => observe::write_probe(members, seen, DEADLINE).await,
+            #[cfg(test)]
+            Self::Simulated(it) => it.write_probe(),
+        }
+    }
+
     /// Whether all members hold the same data.
     pub(super) async fn hashes(&self, members: &Members, seen: &ClusterState) -> Hashes {
         match self.over(is_relayed(members)) {
@@ -172,10 +181,7 @@ impl Network {
         match self {
             Self::Real => repair(what, members).await,
             #[cfg(test)]
-            Self::Simulated(it) => {
-                it.repair(what);
-                Ok(())
-            }
+            Self::Simulated(it) => it.repair(what),
         }
     }
 

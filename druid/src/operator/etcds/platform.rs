@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use druid_core::etcd::cluster::{Answer, Answered, DeepReads, Observation, SnapshotWork, Verifier};
+use druid_core::etcd::cluster::{
+    Answer, Answered, ClusterState, DeepReads, Observation, SnapshotWork, Verifier,
+};
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_files::MemberFiles;
 use druid_core::etcd::version::Version;
@@ -84,6 +86,10 @@ impl Platform for PodPlatform<'_, '_> {
         Ok(())
     }
 
+    async fn write_probe(&mut self, etcd: &ClusterState) -> Answered<()> {
+        Box::pin(self.reconcile.write_probe(etcd)).await
+    }
+
     async fn act(&mut self, act: &Act) -> Result<(), ReconcileError> {
         self.reconcile.act(act, self.progress).await
     }
@@ -117,6 +123,7 @@ impl Reconcile<'_> {
                 let (mut deep, verifier) = tokio::join!(Box::pin(deep), Box::pin(self.verifier()));
                 deep.verifier = verifier;
                 deep.files = Box::pin(self.member_files()).await;
+                deep.forced_snapshots = self.wal_preparation().forced_snapshots;
                 DeepReads::Preflight(deep)
             }
             Needs::Data => DeepReads::Data(network.hashes(&members, &survey.etcd).await),
@@ -202,6 +209,7 @@ impl Reconcile<'_> {
                     .set_downgrade_job(&self.members().members, None)
                     .await;
             }
+            Act::ForceRaftSnapshot => Box::pin(self.force_raft_snapshot()).await,
             Act::MoveLeader { from, to } => {
                 let members = self.members().members;
                 self.move_leader(&members, from, to).await;

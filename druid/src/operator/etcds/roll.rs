@@ -8,6 +8,7 @@ use druid_core::etcd::version::{Direction, Version};
 use druid_core::operator::etcds::{Pace, UpgradeProgress, moves, stranded};
 use druid_core::operator::ops_task::{at_work, recovering};
 use druid_core::operator::rollout::{Permit, Turn};
+use druid_core::upgrade::member_files::Repair;
 use druid_core::upgrade::refusal::Refusal;
 use druid_core::upgrade::{
     DesiredState, Needs, Phase, Policy, Record, Step, Wait, WaitReason, member_files,
@@ -369,6 +370,9 @@ impl Reconcile<'_> {
                 apis.report(etcd, "Upgrade", warning(true), "RepairFailed", &why)
                     .await;
                 break;
+            }
+            if let (Repair::RaftSnapshot, Some(done)) = (&it, &mut self.cache.wal_preparation) {
+                done.forced_snapshots.count(true);
             }
         }
         Ok(())

@@ -420,6 +420,11 @@ impl Lab {
         self.urls(Addresses::client_url)
     }
 
+    pub(crate) fn data_dirs(&self) -> BTreeMap<MemberName, PathBuf> {
+        let of = |name: &MemberName| (name.clone(), self.dir().join(&name.0).join("data"));
+        self.members.keys().map(of).collect()
+    }
+
     fn urls(&self, url: impl Fn(&Addresses) -> String) -> BTreeMap<MemberName, String> {
         let url = |(name, member): (&MemberName, &Member)| (name.clone(), url(&member.addresses));
         self.members.iter().map(url).collect()

@@ -45,11 +45,11 @@ const WRITES_PER_SECOND: u32 = 450;
 /// How hard the clients of a load work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::Args)]
 pub(crate) struct Rate {
-    /// About how many writes the clients try a second, all together: 100 to 5000. Reads keep pace.
+    /// The approximate number of writes per second, over all clients: 0 to 5000. Reads scale with it.
     ///
-    /// The fewer, the less exactly a gap in writes is measured.
+    /// A lower rate measures write gaps less exactly. With 0, no client writes, and no gap is measured.
     #[arg(long, value_name = "N", default_value_t = WRITES_PER_SECOND,
-          value_parser = clap::value_parser!(u32).range(100..=5000))]
+          value_parser = clap::value_parser!(u32).range(0..=5000))]
     writes_per_second: u32,
 }
 
@@ -105,10 +105,16 @@ impl LoadSpec {
         }
     }
 
-    /// The same clients, each as much faster or slower.
+    /// Scales the rate of each client. No client is slower than one operation a second, so a low rate has fewer clients.
     pub(crate) fn at(self, rate: Rate) -> Self {
         let scaled = |it: u32| (it * rate.writes_per_second).div_ceil(WRITES_PER_SECOND);
+        let clients = |count: u16, each: u32| {
+            u16::try_from(scaled(u32::from(count) * each)).map_or(count, |total| total.min(count))
+        };
         Self {
+            writers: clients(self.writers, self.writes_per_second),
+            register_clients: clients(self.register_clients, self.register_operations_per_second),
+            readers: clients(self.readers, self.reads_per_second),
             writes_per_second: scaled(self.writes_per_second),
             register_operations_per_second: scaled(self.register_operations_per_second),
             reads_per_second: scaled(self.reads_per_second),

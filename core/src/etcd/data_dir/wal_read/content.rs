@@ -17,9 +17,18 @@ pub(in crate::etcd::data_dir) enum Record {
 pub(in crate::etcd::data_dir) struct Entry {
     pub(in crate::etcd::data_dir) at: Position,
     pub(in crate::etcd::data_dir) may_add: bool,
-    /// Whether a user has asked for it through the v2 API.
-    pub(in crate::etcd::data_dir) v2: bool,
+    /// Who made the request, if it is in the v2 encoding.
+    pub(in crate::etcd::data_dir) v2: Option<V2Origin>,
     pub(in crate::etcd::data_dir) members: Members,
+}
+
+/// Who made a request to the v2 store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::etcd::data_dir) enum V2Origin {
+    /// A member published its attributes or the cluster version.
+    Member,
+    /// A client used the v2 API.
+    Client,
 }
 
 /// What an entry does to the member list.
@@ -101,7 +110,7 @@ fn entry_of(data: &[u8]) -> Result<Entry, WireError> {
     Ok(Entry {
         at,
         may_add,
-        v2: members == Members::Stay && is_of_v2_api(request),
+        v2: v2_origin(request).filter(|_| members == Members::Stay),
         members,
     })
 }
@@ -141,12 +150,10 @@ pub(super) fn may_add(request: &[u8]) -> bool {
     }
 }
 
-/// Whether it is a request to the v2 store other than the two that members make themselves. It stands alone, or
-/// in a request of the v3 store where the method would be.
-fn is_of_v2_api(request: &[u8]) -> bool {
-    let Some(second) = bytes_of(request, request::V2_METHOD) else {
-        return false;
-    };
+/// `None` unless this is a request to the v2 store. Such a request stands alone, or is nested in a v3 request in the
+/// field that would hold its method.
+fn v2_origin(request: &[u8]) -> Option<V2Origin> {
+    let second = bytes_of(request, request::V2_METHOD)?;
     let request = if V2_METHODS.contains(&second) {
         request
     } else {
@@ -155,7 +162,11 @@ fn is_of_v2_api(request: &[u8]) -> bool {
     let path = bytes_of(request, request::V2_PATH).unwrap_or_default();
     let publishes = path.starts_with(b"/0/members/") && path.ends_with(b"/attributes");
     let puts = bytes_of(request, request::V2_METHOD) == Some(b"PUT");
-    !(puts && (publishes || path == b"/0/version"))
+    Some(if puts && (publishes || path == b"/0/version") {
+        V2Origin::Member
+    } else {
+        V2Origin::Client
+    })
 }
 
 fn bytes_of(message: &[u8], number: u64) -> Option<&[u8]> {

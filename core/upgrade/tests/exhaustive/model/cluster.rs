@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use druid_upgrade::etcd::cluster::{
-    Alarm, AlarmKind, Answer, Answered, ClusterState, DeepReads, Hashes, Listed, Observation,
-    PreflightReads, Process, SnapshotWork, Status, Switch,
+    Alarm, AlarmKind, Answer, Answered, ClusterState, DeepReads, ForcedSnapshots, Hashes, Listed,
+    Observation, PreflightReads, Process, SnapshotWork, Status, Switch,
 };
 use druid_upgrade::etcd::member::{MemberId, MemberName};
 use druid_upgrade::etcd::member_template::{MemberTemplate, TemplateHash};
@@ -234,6 +234,7 @@ impl Cluster {
                 write: None,
                 verifier: None,
                 files: BTreeMap::new(),
+                forced_snapshots: ForcedSnapshots::default(),
             }),
             Needs::Data => DeepReads::Data(self.hashes()),
             Needs::Member(member) => DeepReads::Member {

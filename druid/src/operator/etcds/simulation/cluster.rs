@@ -3,14 +3,15 @@
 
 mod kubelet;
 pub(super) mod relay;
+mod wal;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use druid_core::api::TaskSnapshot;
 use druid_core::etcd::cluster::{
-    Answer, Answered, ClusterState, DeepReads, Hashes, Listed, PreflightReads, SnapshotWork,
-    Status, Switch,
+    Answer, Answered, ClusterState, DeepReads, ForcedSnapshots, Hashes, Listed, PreflightReads,
+    SnapshotWork, Status, Switch,
 };
 use druid_core::etcd::member::{MemberId, MemberName};
 use druid_core::etcd::member_files::{ConfState, MemberFiles};
@@ -19,7 +20,6 @@ use druid_core::operator::etcds::{BASE, NEXT};
 use druid_core::operator::rollout::Policy;
 use druid_core::sidecar::lease::LEAVES;
 use druid_core::sidecar::relay::PREFIX;
-use druid_core::upgrade::member_files::Repair;
 use jiff::{SignedDuration, Timestamp};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -98,6 +98,7 @@ pub(super) struct FakeCluster {
     jobs: BTreeMap<String, Minor>,
     /// Whether the members' logs have requests of the v2 API.
     pub(super) v2_data: bool,
+    pub(super) wal: wal::Wal,
     /// Etcds with a verified snapshot, since all of their members ran the old release, and which release it is of.
     verified: BTreeMap<String, Version>,
     /// How often all data of an etcd were read.
@@ -147,6 +148,7 @@ impl FakeCluster {
             agreed: BTreeMap::new(),
             jobs: BTreeMap::new(),
             v2_data: false,
+            wal: wal::Wal::default(),
             verified: BTreeMap::new(),
             deep_reads: 0,
             reads: BTreeMap::new(),
@@ -765,6 +767,7 @@ impl Members {
             write: None,
             verifier: None,
             files: BTreeMap::new(),
+            forced_snapshots: ForcedSnapshots::default(),
         }
     }
 
@@ -806,6 +809,9 @@ impl Members {
             raft: None,
             v2_in_snapshot: false,
             v2_in_log: cluster.v2_data,
+            removed: [].into(),
+            // As an older sidecar, which leaves the most to the operator.
+            v2_entries: None,
         });
         files.map(Answered::Known).collect()
     }
@@ -820,10 +826,6 @@ impl Members {
                 .unwrap_or_default()
         };
         pods.iter().map(file).map(Answered::Known).collect()
-    }
-
-    pub(in super::super) fn repair(&self, what: &Repair) {
-        self.cluster().v2_data &= *what != Repair::RaftSnapshot;
     }
 
     pub(in super::super) fn move_leader(&self, to: MemberId) {

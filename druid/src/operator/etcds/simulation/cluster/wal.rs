@@ -1,0 +1,37 @@
+//! Probe writes and forced raft snapshots.
+
+use druid_core::etcd::cluster::Answered;
+use druid_core::upgrade::member_files::Repair;
+
+use super::Members;
+
+#[derive(Debug, Default)]
+pub(in super::super) struct Wal {
+    /// Makes probe writes and forced snapshots fail.
+    pub(in super::super) is_failing: bool,
+    pub(in super::super) probe_writes: u32,
+    pub(in super::super) snapshot_tries: u32,
+}
+
+impl Members {
+    pub(in super::super::super) fn write_probe(&self) -> Answered<()> {
+        let wal = &mut self.cluster().wal;
+        if wal.is_failing {
+            return Answered::Unknown("the request timed out".to_owned());
+        }
+        wal.probe_writes += 1;
+        Answered::Known(())
+    }
+
+    pub(in super::super::super) fn repair(&self, what: &Repair) -> Result<(), String> {
+        let mut cluster = self.cluster();
+        if *what == Repair::RaftSnapshot {
+            cluster.wal.snapshot_tries += 1;
+            if cluster.wal.is_failing {
+                return Err("no raft snapshot was saved".to_owned());
+            }
+            cluster.v2_data = false;
+        }
+        Ok(())
+    }
+}
