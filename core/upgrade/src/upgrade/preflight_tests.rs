@@ -727,7 +727,7 @@ fn a_sidecar_is_known_by_how_it_asks_back() {
 }
 
 /// A cluster on its way to 3.6, with the files of `m2` as they are after a change.
-fn with_files(change: fn(&mut MemberFiles)) -> Scenario {
+fn with_files(change: impl FnOnce(&mut MemberFiles)) -> Scenario {
     let mut scenario = healthy(Version::new(3, 5, 34), Version::new(3, 6, 15));
     let mut files = MemberFiles {
         member: MemberId(2),
