@@ -37,6 +37,7 @@ mod simulation;
 mod source;
 mod state;
 mod sync;
+mod wal_replay;
 mod watches;
 mod write_gap;
 

@@ -3,6 +3,7 @@
 mod gardener;
 mod relay;
 mod restarts;
+mod wal_replay;
 
 use druid_core::api::names;
 use druid_core::etcd::version::Version;
