@@ -35,10 +35,11 @@ pub(crate) async fn round<P: Platform>(
     needs: &Needs,
 ) -> Result<Step, P::Error> {
     let (mut decision, seen) = consider(platform, want, record, needs).await?;
-    if wal_replay::needs_probe_write(&decision, &seen)
+    if let Some(member) = wal_replay::member_to_probe(&decision, &seen)
         && let Answered::Unknown(why) = platform.write_probe(&seen.etcd).await
     {
-        decision.step = wal_replay::after_failed_probe(&why, record, &want.limits, clock::now());
+        decision.step =
+            wal_replay::after_failed_probe(member, &why, record, &want.limits, clock::now());
         platform.report(&decision, &seen).await?;
     }
     let decided = decision.step;

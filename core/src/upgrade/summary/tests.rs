@@ -255,8 +255,9 @@ fn a_refusal_is_told_once_however_often_it_is_judged() {
     let expected = [
         "Refused Pend Pend Pend: m2 does not answer: refused: start m2, or check its endpoint, \
          certificates and network; m3 is more than 100 raft entries behind: wait until m3 has \
-         caught up; if it does not, look at its disk; m1 uses more than 80% of its database quota \
-         of 1000 bytes: compact and defragment m1, or raise --quota-backend-bytes",
+         caught up; if it does not, check its disk latency; m1 uses more than 80% of its database quota \
+         of 1000 bytes: raise the quota (Etcd: spec.etcd.quota; other clusters: --quota-backend-bytes), \
+         or compact and defragment every member (Etcd: an EtcdOpsTask with onDemandMaintenance)",
     ];
     assert_eq!(walk.lines(), expected);
     assert_eq!(

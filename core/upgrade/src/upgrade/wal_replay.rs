@@ -9,10 +9,8 @@
 use jiff::Timestamp;
 
 use super::refusal::Refusal;
-use super::{Act, Decision, Limits, Record, Step, Wait, WaitReason};
-use crate::etcd::cluster::{
-    Answer, Answered, ClusterState, ForcedSnapshots, Observation, PreflightReads,
-};
+use super::{Act, Decision, Limits, MemberProblem, Record, Step, Wait, WaitReason};
+use crate::etcd::cluster::{Answered, ClusterState, ForcedSnapshots, Observation, PreflightReads};
 use crate::etcd::member::MemberName;
 use crate::etcd::version::{Minor, Version};
 
@@ -32,30 +30,40 @@ pub fn reaches_3_7(from: Version, to: Version) -> bool {
     from.minor < WITHOUT_V2_ENTRIES && WITHOUT_V2_ENTRIES <= to.minor
 }
 
-/// Whether the members must apply a write before the decided act, because it can start a 3.4 member on 3.5. Rollbacks,
-/// reverts and same-version rolls never depend on a write.
-pub fn needs_probe_write(decision: &Decision, seen: &Observation) -> bool {
+/// A 3.4 member that the decided act can start on 3.5. If there is one, the members must apply a write first.
+/// Rollbacks, reverts and same-version rolls never depend on a write.
+pub fn member_to_probe<'a>(decision: &Decision, seen: &'a Observation) -> Option<&'a MemberName> {
     let Decision { record, step } = decision;
-    let starts_on_3_5 = if let Step::Act(Act::SetTemplate(version)) = step {
-        // From then on, any eviction starts a member on that version.
-        let mut answers = seen.etcd.answers();
-        answers.any(|(_, it)| leaves_3_4(it.version, *version))
-    } else if let Step::Act(Act::Restart { member, .. }) = step {
-        let status = seen.etcd.members.get(member).and_then(Answer::status);
-        status.is_some_and(|it| leaves_3_4(it.version, seen.template.version))
-    } else {
-        false
+    let starts_as = |name: &MemberName| {
+        if let Step::Act(Act::SetTemplate(version)) = step {
+            // From then on, any eviction starts a member on that version.
+            return Some(*version);
+        }
+        let is_restarted = matches!(step, Step::Act(Act::Restart { member, .. }) if member == name);
+        is_restarted.then_some(seen.template.version)
     };
-    starts_on_3_5 && leaves_3_4(record.from.version, record.to.version)
+    let mut answers = seen.etcd.answers();
+    let (member, _) =
+        answers.find(|(name, it)| starts_as(name).is_some_and(|to| leaves_3_4(it.version, to)))?;
+    leaves_3_4(record.from.version, record.to.version).then_some(member)
 }
 
 /// The step that replaces an act whose probe write failed.
-pub fn after_failed_probe(why: &str, record: &Record, limits: &Limits, now: Timestamp) -> Step {
+pub fn after_failed_probe(
+    member: &MemberName,
+    why: &str,
+    record: &Record,
+    limits: &Limits,
+    now: Timestamp,
+) -> Step {
     let current = record.current.as_ref();
     let since = current.map_or(record.started, |it| it.since);
     let deadline = since + limits.wait;
     Step::Wait(Wait {
-        why: WaitReason::PreflightUnknown(vec![format!("the probe write: {why}")]),
+        why: WaitReason::Unhealthy {
+            member: member.clone(),
+            problem: MemberProblem::NoWrites(format!("the probe write failed: {why}")),
+        },
         since,
         deadline: Some(deadline),
         overdue: now > deadline,

@@ -17,7 +17,7 @@ fn no_member_leaves_3_4_before_one_probe_write_and_a_rollback_needs_none() {
         let status = it.get("etcds", "a")["status"]["upgrade"].to_string();
         assert!(status.contains("the probe write"), "{status}");
         it.cluster().wal.is_failing = false;
-        it.wait(90).await;
+        it.wait(20).await;
         assert_eq!(it.versions("a"), [NEXT; 3]);
         assert_eq!(it.cluster().wal.probe_writes, 1);
         it.cluster().wal.is_failing = true;
