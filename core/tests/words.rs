@@ -110,6 +110,10 @@ fn refusals() -> Vec<Refusal> {
             expected: NEW.minor,
         },
         Refusal::SidecarCannotVerify,
+        Refusal::ImageUnusable {
+            version: NEW,
+            why: "registry.example/druid:etcd-3.5.27 contains etcd 3.6.15".to_owned(),
+        },
         Refusal::ZombieMember {
             member: m1(),
             id: MemberId(0xab),
@@ -239,6 +243,10 @@ fn halts() -> Vec<Halt> {
             hashes: "m1 1, m2 2".to_owned(),
         },
         Halt::Corrupt,
+        Halt::RestartLimit {
+            member: m1(),
+            restarts: 5,
+        },
     ]
 }
 

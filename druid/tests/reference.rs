@@ -383,6 +383,8 @@ fn errors(text: &mut String) {
     let forbidden = code(&Code::Forbidden.to_string());
     let cause = "the operator lacks a required RBAC permission; the description names it";
     row(text, &[&forbidden, cause]);
+    let cause = "the API server keeps rejecting a write with 409 Conflict; the operator backs off";
+    row(text, &[&code(&Code::Conflict.to_string()), cause]);
 }
 
 #[test]

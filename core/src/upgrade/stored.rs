@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use thiserror::Error;
 
 use super::{
-    Halt, MemberPhase, MemberProblem, Phase, Record, Replacement, Snapshot, SnapshotState,
+    Halt, MemberPhase, MemberProblem, Phase, Record, Replacement, Restarts, Snapshot, SnapshotState,
 };
 use crate::api;
 use crate::etcd::member::MemberName;
@@ -66,6 +66,7 @@ impl From<&Record> for api::UpgradeRecord {
             cleared: record.cleared.map(api::Time::exact),
             snapshot: (&record.snapshot).into(),
             touched: record.touched,
+            restarts: Some(record.restarts.count.into()).filter(|it| *it > 0),
             current: record.current.as_ref().map(Into::into),
             members: record
                 .members
@@ -105,6 +106,10 @@ impl api::UpgradeRecord {
                 .transpose()?,
             snapshot: (&self.snapshot).try_into()?,
             touched: self.touched,
+            restarts: Restarts {
+                count: number(self.restarts.unwrap_or_default(), "restarts")?,
+                last: None,
+            },
             current: current.map(|stored| stored.read(present)).transpose()?,
             begun: None,
             members: self
@@ -314,6 +319,11 @@ impl From<&Halt> for api::HaltRecord {
                 text: Some(hashes.clone()),
                 ..of
             },
+            Halt::RestartLimit { member, restarts } => Self {
+                member: Some(member.0.clone()),
+                failures: Some((*restarts).into()),
+                ..of
+            },
             Halt::Corrupt => of,
         }
     }
@@ -325,6 +335,7 @@ impl TryFrom<&api::HaltRecord> for Halt {
     fn try_from(stored: &api::HaltRecord) -> Result<Self, StoredError> {
         let text = || needed(stored.text.clone(), "halt.text");
         let member = || needed(stored.member.clone(), "halt.member").map(MemberName);
+        let failures = || number(needed(stored.failures, "halt.failures")?, "halt.failures");
         let of_version = || {
             let text = needed(stored.version.as_deref(), "halt.version")?;
             version(text, "halt.version")
@@ -332,7 +343,7 @@ impl TryFrom<&api::HaltRecord> for Halt {
         let problem = || MemberProblem::try_from(needed(stored.problem.as_ref(), "halt.trouble")?);
         Ok(match stored.code.as_str() {
             "SnapshotFailed" => Self::SnapshotFailed {
-                failures: number(needed(stored.failures, "halt.failures")?, "halt.failures")?,
+                failures: failures()?,
                 last: text()?,
             },
             "PutBack" => Self::PutBack {
@@ -353,6 +364,10 @@ impl TryFrom<&api::HaltRecord> for Halt {
             "HashMismatch" => Self::HashMismatch {
                 revision: needed(stored.revision, "halt.revision")?,
                 hashes: text()?,
+            },
+            "RestartLimit" => Self::RestartLimit {
+                member: member()?,
+                restarts: failures()?,
             },
             "Corrupt" => Self::Corrupt,
             other => return Err(FieldDefect::Word(other.to_owned()).of("halt.code")),

@@ -5,8 +5,8 @@
 use jiff::{SignedDuration, Timestamp};
 
 use crate::etcd::cluster::{
-    Alarm, AlarmKind, Answer, Answered, ClusterState, DeepReads, Hashes, Listed, Observation,
-    PreflightReads, Process, SnapshotWork, Status, Switch,
+    Alarm, AlarmKind, Answer, Answered, ClusterState, DeepReads, Hashes, ImageCheck, Listed,
+    Observation, PreflightReads, Process, SnapshotWork, Status, Switch,
 };
 use crate::etcd::member::{MemberId, MemberName};
 use crate::etcd::member_template::MemberTemplate;
@@ -62,6 +62,7 @@ pub(crate) fn seen(version: Version) -> Observation {
     };
     Observation {
         preparing: None,
+        images: ImageCheck::NoObjection,
         template: MemberTemplate::plain(version),
         processes: members
             .clone()

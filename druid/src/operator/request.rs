@@ -21,6 +21,11 @@ pub(crate) enum ApiError {
 }
 
 impl ApiError {
+    /// Whether the API server has rejected the request in a way that a retry does not change.
+    pub(super) fn is_rejection(&self) -> bool {
+        matches!(self.status(), Some(400 | 403 | 404 | 422))
+    }
+
     /// The HTTP status, if it was answered.
     pub(crate) fn status(&self) -> Option<u16> {
         let Self::Kube { source, .. } = self else {

@@ -260,6 +260,7 @@ pub(super) fn result(kind: &Kind) -> StepResult {
             druid_core::upgrade::Halt::SnapshotFailed { .. }
             | druid_core::upgrade::Halt::StaysDown { .. }
             | druid_core::upgrade::Halt::PutBackFailed { .. }
+            | druid_core::upgrade::Halt::RestartLimit { .. }
             | druid_core::upgrade::Halt::HashMismatch { .. }
             | druid_core::upgrade::Halt::Corrupt,
         ) => StepResult::Halted,

@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use druid_core::etcd::cluster::{Answer, DeepReads, Observation};
+use druid_core::etcd::cluster::{Answer, DeepReads, ImageCheck, Observation};
 use druid_core::etcd::member::MemberName;
 use druid_core::upgrade::{Act, Decision, Needs, Record, Step};
 use thiserror::Error;
@@ -207,6 +207,7 @@ impl Platform for Processes {
         let etcd = survey.etcd;
         Ok(Observation {
             preparing: None,
+            images: ImageCheck::NoObjection,
             template,
             processes,
             etcd,

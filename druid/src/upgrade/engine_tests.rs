@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use druid_core::etcd::cluster::{Alarm, AlarmKind, Answer, DeepReads};
+use druid_core::etcd::cluster::{Alarm, AlarmKind, Answer, DeepReads, ImageCheck};
 use druid_core::etcd::member::{MemberId, MemberName};
 use druid_core::etcd::member_template::{MemberTemplate, TemplateHash};
 use druid_core::upgrade::{Halt, Limits, Policy};
@@ -43,6 +43,7 @@ impl Platform for LabPlatform {
         };
         Ok(Observation {
             preparing: None,
+            images: ImageCheck::NoObjection,
             template: self.lab.template(),
             processes: self.lab.processes(),
             etcd: survey.etcd,

@@ -36,6 +36,9 @@ pub struct UpgradeRecord {
     pub snapshot: SnapshotRecord,
     /// Whether it has restarted a member.
     pub touched: bool,
+    /// The number of restarts since a member last reached the target.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restarts: Option<i64>,
     /// The member that is being replaced.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub current: Option<ReplacementRecord>,
@@ -139,7 +142,7 @@ pub struct ProblemRecord {
 pub struct HaltRecord {
     /// Why, as a word.
     pub code: String,
-    /// How many snapshots failed.
+    /// The number of failed snapshots or restarts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failures: Option<i64>,
     /// The last reason, or the hashes.

@@ -6,17 +6,22 @@
 //! [`crate::upgrade`] which member may go, [`crate::operator::status`] what people are told.
 
 mod approval;
+mod catalog;
 mod claims;
+mod conflicts;
 mod connection;
 mod effective_spec;
 mod hibernation;
+pub mod image_check;
 pub mod in_place;
 pub mod join;
 mod pace;
+mod pinned_images;
 mod processes;
 mod readiness_update;
 mod releases;
 mod revisions;
+mod roll_plan;
 pub mod scale_in;
 mod scale_out;
 mod snapshot;
@@ -26,15 +31,20 @@ mod template_hash;
 mod upgrade_slots;
 
 pub use super::pods::ready;
+pub use approval::{Approval, TargetInputs, VersionTarget};
+pub use catalog::{Catalog, NoImage};
 pub use claims::{Growth, awaited, claim_warning, growth, is_bound};
+pub use conflicts::Conflicts;
 pub use connection::{ClientTls, Connection, SidecarConnection, connection, sidecar_connection};
 pub use effective_spec::{EffectiveSpec, effective_spec, is_reconcile_requested, note};
 pub use hibernation::registered_members;
 pub use pace::{Pace, StatusWrite};
+pub use pinned_images::PinnedImages;
 pub use processes::{Process, changed_by_hand, endpoint, incarnation, process, stranded};
 pub use readiness_update::{MemberObjects, ReadinessStep, readiness_step};
-pub use releases::{BASE, NEXT, NoImage, OwnImage, Releases, UnknownRelease, release_of};
+pub use releases::{BASE, NEXT, Releases, UnknownRelease, template_image};
 pub use revisions::{MemberTemplate, RevisionHistory};
+pub use roll_plan::{ReadinessUpdate, RollInputs, RollPlan};
 pub use scale_out::{DeferredScaleOut, ScaleOutInputs, defer_scale_out};
 pub use snapshot::{SNAPSHOT_KEPT, snapshot_task, snapshot_work, task_name};
 pub use template_hash::{pod_spec_hash, template_hash};

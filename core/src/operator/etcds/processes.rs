@@ -4,7 +4,7 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ContainerState, ContainerStatus, Pod, PodSpec};
 use sha2::{Digest as _, Sha256};
 
-use super::in_place::Patched;
+use super::in_place::{Patched, statuses};
 pub use crate::etcd::cluster::Process;
 use crate::etcd::member_template::{MemberTemplate, TemplateHash};
 use crate::etcd::version::Version;
@@ -23,7 +23,7 @@ const HOPELESS: [&str; 6] = [
 ];
 
 /// Those of them that are about the image.
-const NO_IMAGE: [&str; 3] = ["ErrImagePull", "ImagePullBackOff", "InvalidImageName"];
+pub(super) const NO_IMAGE: [&str; 3] = ["ErrImagePull", "ImagePullBackOff", "InvalidImageName"];
 
 /// It was started again and again.
 const LOOPS: &str = "CrashLoopBackOff";
@@ -124,23 +124,36 @@ pub fn stranded(pod: &Pod) -> bool {
     let waits = |container: &ContainerStatus| {
         let waiting = container.state.as_ref().and_then(|it| it.waiting.as_ref());
         let reason = waiting.and_then(|it| it.reason.as_deref());
-        let before = container.last_state.as_ref();
-        let ran = container.restart_count > 0 || before.is_some_and(|it| it.terminated.is_some());
-        reason.is_some_and(|it| NO_IMAGE.contains(&it)) && !ran
+        reason.is_some_and(|it| NO_IMAGE.contains(&it)) && !was_restarted(container)
     };
     pod.metadata.deletion_timestamp.is_none() && all.into_iter().flatten().flatten().any(waits)
 }
 
-/// What a pod is made from if somebody has put another image of etcd into it. Images differ where an admission
-/// webhook rewrites them, too: only if another release runs in it, or if the image cannot be had, was it changed.
-/// `set`: what has the template of the pod; `None` if that is an older one, whose image is not known any more.
-/// `created`: the release that the template makes; `says`: the one that answers.
+fn was_restarted(container: &ContainerStatus) -> bool {
+    let before = container.last_state.as_ref();
+    container.restart_count > 0 || before.is_some_and(|it| it.terminated.is_some())
+}
+
+/// Whether the etcd container may have had another image before. Pods have a generation from Kubernetes 1.33 on.
+fn may_have_been_edited(pod: &Pod) -> bool {
+    match pod.metadata.generation {
+        Some(generation) if generation > 0 => generation > 1,
+        Some(_) | None => statuses(pod).any(|it| it.name == ETCD && was_restarted(it)),
+    }
+}
+
+/// The template of a pod whose etcd image was changed manually: the pod runs another version than `created`, or cannot
+/// pull its image. An image that admission set when the pod was created is no manual change, because a new pod would
+/// get the same one. `set` is `None` if the pod has an older revision. `says` is the version that the member reports.
 pub fn changed_by_hand(
     pod: &Pod,
     set: Option<&StatefulSet>,
     created: Version,
     says: Option<Version>,
 ) -> Option<MemberTemplate> {
+    if set.is_some() && !may_have_been_edited(pod) {
+        return None;
+    }
     let says = says.filter(|_| !Patched::of(pod).is_pending(pod));
     let another = says.is_some_and(|it| it != created);
     let etcd = |spec: Option<&PodSpec>| {
@@ -283,7 +296,11 @@ mod tests {
             pod.spec = serde_json::from_value(spec(image)).unwrap();
             let of_old = changed_by_hand(&pod, None, old, says).map(|it| it.version);
             assert_eq!(of_old, says.filter(|it| *it != old));
-            changed_by_hand(&pod, Some(&set), old, says).map(|it| it.version)
+            let changed = changed_by_hand(&pod, Some(&set), old, says);
+            pod.metadata.generation = Some(1);
+            let as_admitted = changed_by_hand(&pod, Some(&set), old, says);
+            assert_eq!(as_admitted, None, "admission has set the image");
+            changed.map(|it| it.version)
         };
         assert_eq!(of("theirs:2", "", Some(new)), Some(new));
         assert_eq!(of("theirs:2", "ErrImagePull", None), Some(old));

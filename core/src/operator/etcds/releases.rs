@@ -1,10 +1,10 @@
-//! The releases of etcd that the operator has images of, and which of them a StatefulSet has.
+//! The etcd versions in the operator's image vector.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::ConfigMap;
 use thiserror::Error;
 
-use super::revisions::RevisionHistory;
+use super::pinned_images::is_same_name;
 use crate::api::names;
 use crate::etcd::version::{Minor, Version};
 use crate::operator::images::{ImageVector, ImageVectorError};
@@ -30,10 +30,10 @@ impl Releases {
     /// Those of an image vector.
     pub fn new(vector: &ImageVector) -> Result<Self, ImageVectorError> {
         let of = |release, otherwise| {
-            Ok((
-                vector.etcd_version(release).unwrap_or(otherwise),
-                vector.images(release)?,
-            ))
+            let images = vector.images(release)?;
+            let declared = vector.etcd_version(release);
+            let version = declared.or_else(|| tagged_version(&images.etcd));
+            Ok((version.unwrap_or(otherwise), images))
         };
         let next = of(Release::Next, NEXT)?;
         let later = vector.later().into_iter().filter(|it| *it > next.0);
@@ -65,10 +65,28 @@ impl Releases {
         }
     }
 
-    /// The one with this version of etcd, or with another patch of it.
+    /// The entry with this version, or with the closest patch of its minor version, preferring a later patch.
     pub fn with(&self, version: Version) -> Option<Release> {
-        let same = self.all().find(|it| self.of(*it).0 == version);
-        same.or_else(|| self.all().find(|it| self.of(*it).0.minor == version.minor))
+        let mut patches = self
+            .all()
+            .filter(|it| self.of(*it).0.minor == version.minor);
+        let later = patches.find(|it| self.of(*it).0 >= version);
+        later.or_else(|| self.latest(version.minor))
+    }
+
+    /// The entry whose sidecar image and etcd configuration go with this version.
+    pub fn release_for(&self, version: Version) -> Release {
+        self.with(version).unwrap_or(if version > self.next.0 {
+            Release::Later(version)
+        } else {
+            Release::Base
+        })
+    }
+
+    /// The etcd image of exactly this version.
+    pub fn etcd_image(&self, version: Version) -> Option<&str> {
+        let (found, images) = self.of(self.with(version)?);
+        (*found == version).then_some(images.etcd.as_str())
     }
 
     /// The latest of a series.
@@ -79,60 +97,11 @@ impl Releases {
     /// The version of etcd in an image that is not from the image vector: one of ours from another
     /// registry, or one whose tag says it, as `v3.5.27`, `3.5.27-r1` or `etcd-3.5.27`.
     pub fn version_in(&self, image: &str) -> Option<Version> {
-        let name = |image: &str| image.rsplit('/').next().map(str::to_owned);
-        let mut ours = self.all().map(|it| self.of(it));
-        if let Some((version, _)) = ours.find(|it| name(&it.1.etcd) == name(image)) {
-            return Some(*version);
-        }
-        let name = image.split('@').next()?;
-        let (_, tag) = name
-            .rsplit_once(':')
-            .filter(|(_, tag)| !tag.contains('/'))?;
-        let digits = tag.strip_prefix("etcd-").unwrap_or(tag);
-        let digits = digits.strip_prefix('v').unwrap_or(digits);
-        let end = digits.find(|it: char| !it.is_ascii_digit() && it != '.');
-        let version: Version = digits[..end.unwrap_or(digits.len())].parse().ok()?;
-        // The tags of etcd-wrapper are its own: v0.8.0 has etcd 3.5.27 in it.
-        (version.minor.major >= 3).then_some(version)
+        let mut entries = self.all().map(|it| self.of(it));
+        let entry = entries.find(|it| is_same_name(&it.1.etcd, image));
+        entry.map(|it| it.0).or_else(|| tagged_version(image))
     }
-}
 
-/// A template cannot be made one of a release: pods run an image that somebody has chosen himself, and
-/// none of that release is known.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error(
-    "a member is to be put back to etcd {wanted}, and spec.etcd.image is {image} with etcd {has}; set \
-     spec.etcd.image to the one of {wanted} that it ran"
-)]
-pub struct OwnImage {
-    /// What is to run.
-    pub wanted: Version,
-    /// The image that is there.
-    pub image: String,
-    /// What is in it.
-    pub has: Version,
-}
-
-impl Releases {
-    /// Whether a template can be made one of this release. `own`: the image that somebody has chosen
-    /// himself; pods get that one and no other.
-    ///
-    /// # Errors
-    /// If another release is known to be in it.
-    pub fn can_run(&self, wanted: Version, own: Option<&str>) -> Result<(), OwnImage> {
-        let Some(image) = own else { return Ok(()) };
-        match self.version_in(image).filter(|has| *has != wanted) {
-            None => Ok(()),
-            Some(has) => Err(OwnImage {
-                wanted,
-                image: image.to_owned(),
-                has,
-            }),
-        }
-    }
-}
-
-impl Releases {
     /// The etcd version in a StatefulSet that etcd-druid wrote, for a takeover of members that cannot be asked.
     /// `None` unless the pod template was rendered with this ConfigMap.
     ///
@@ -152,7 +121,7 @@ impl Releases {
         }
         let mut lines = config.data.as_ref()?.values().flat_map(|it| it.lines());
         let has_key = lines.any(|it| it.starts_with("backend-bbolt-freelist-type:"));
-        let wrapper = image(Some(set), "etcd")?.rsplit_once("etcd-wrapper:v0.");
+        let wrapper = template_image(set, "etcd")?.rsplit_once("etcd-wrapper:v0.");
         let wrapper = wrapper.and_then(|(_, tag)| tag.split('.').next()?.parse::<u32>().ok());
         Some(if has_key || wrapper >= Some(7) {
             self.next.0
@@ -162,55 +131,24 @@ impl Releases {
     }
 }
 
-/// The image of a container of the template.
-fn image<'a>(set: Option<&'a StatefulSet>, name: &str) -> Option<&'a str> {
-    let pod = set?.spec.as_ref()?.template.spec.as_ref()?;
-    let container = pod.containers.iter().find(|it| it.name == name)?;
+fn tagged_version(image: &str) -> Option<Version> {
+    let name = image.split('@').next()?;
+    let (_, tag) = name
+        .rsplit_once(':')
+        .filter(|(_, tag)| !tag.contains('/'))?;
+    let digits = tag.strip_prefix("etcd-").unwrap_or(tag);
+    let digits = digits.strip_prefix('v').unwrap_or(digits);
+    let end = digits.find(|it: char| !it.is_ascii_digit() && it != '.');
+    let version: Version = digits[..end.unwrap_or(digits.len())].parse().ok()?;
+    // Other tags are not etcd versions: etcd-wrapper v0.8.0 contains etcd 3.5.27.
+    (version.minor.major == 3).then_some(version)
+}
+
+/// The image of a container in the pod template.
+pub fn template_image<'a>(set: &'a StatefulSet, container: &str) -> Option<&'a str> {
+    let pod = set.spec.as_ref()?.template.spec.as_ref()?;
+    let container = pod.containers.iter().find(|it| it.name == container)?;
     container.image.as_deref()
-}
-
-/// Members run a series that the operator has no image of. Pods of another could not read their data.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error(
-    "its members run etcd {0}, and the image vector has no image of that series; add one as etcd-wrapper-{0}"
-)]
-pub struct NoImage(pub Version);
-
-/// The release that the template of a StatefulSet is of: its images say so, or, if they are none of
-/// ours, what it was last known to be made from, or what its members run. Without a StatefulSet, it is the one that
-/// they ran. `None`: nothing says it. `own_image`: whether somebody has chosen the image of etcd himself.
-pub fn release_of(
-    set: Option<&StatefulSet>,
-    releases: &Releases,
-    revisions: &RevisionHistory,
-    runs: Option<Version>,
-    own_image: bool,
-) -> Result<Option<Release>, NoImage> {
-    if let Some(release) = only(releases.all(), |it| {
-        Some(releases.of(it).1.etcd.as_str()) == image(set, "etcd")
-    }) {
-        return Ok(Some(release));
-    }
-    let revision = set.and_then(|it| it.status.as_ref()?.update_revision.as_ref());
-    let template = revision.and_then(|it| revisions.0.get(it));
-    let tagged = || releases.version_in(image(set, "etcd")?);
-    let version = match set {
-        Some(_) => template.map(|it| it.version).or(runs).or_else(tagged),
-        None => revisions.ran(),
-    };
-    let known = version.and_then(|it| releases.with(it));
-    // Later releases have the sidecar of the next one, so its image does not tell them apart.
-    if let Some(version) = version.filter(|it| *it > releases.next.0 && !own_image) {
-        return known.map(Some).ok_or(NoImage(version));
-    }
-    let has_sidecar =
-        |it| Some(releases.of(it).1.backup_restore.as_str()) == image(set, "backup-restore");
-    Ok(only(releases.all().take(2), has_sidecar).or(known))
-}
-
-fn only(all: impl Iterator<Item = Release>, fits: impl Fn(Release) -> bool) -> Option<Release> {
-    let mut found = all.filter(|it| fits(*it));
-    found.next().filter(|_| found.next().is_none())
 }
 
 /// Nobody asks for a release of etcd, and nothing tells which one the members run. Pods of the wrong one
@@ -233,7 +171,7 @@ impl Releases {
     /// That the release of this template is not known.
     pub fn unknown(&self, set: &StatefulSet) -> UnknownRelease {
         UnknownRelease {
-            image: image(Some(set), "etcd").unwrap_or_default().to_owned(),
+            image: template_image(set, "etcd").unwrap_or_default().to_owned(),
             base: self.base.0,
             next: self.next.0,
         }
@@ -243,7 +181,6 @@ impl Releases {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::etcd::member_template::MemberTemplate;
 
     fn images(number: u8) -> Images {
         Images {
@@ -315,74 +252,12 @@ mod tests {
     }
 
     #[test]
-    fn a_template_is_of_the_release_whose_images_it_has() {
-        let mut revisions = RevisionHistory::default();
-        let (one, two) = (images(1), images(2));
-        let runs = |etcd: &str, sidecar: &str, revisions: &RevisionHistory, runs| {
-            release_of(
-                Some(&set(etcd, sidecar, "r1")),
-                &releases(),
-                revisions,
-                runs,
-                true,
-            )
-            .unwrap()
-        };
-        let of = |etcd: &str, sidecar: &str, revisions: &RevisionHistory| {
-            runs(etcd, sidecar, revisions, None)
-        };
-        let (base, next) = (Some(Release::Base), Some(Release::Next));
-        assert_eq!(of(&two.etcd, "x", &revisions), next);
-        assert_eq!(of(&one.etcd, &two.backup_restore, &revisions), base);
-        assert_eq!(of("mine", &two.backup_restore, &revisions), next);
-        assert_eq!(of("mine", "x", &revisions), None);
-        assert_eq!(of("mine:v3.5.26", "x", &revisions), next);
-        // Taken over from an etcd-druid with other images: the members say it.
-        for (version, release) in [
-            (Version::new(3, 4, 34), base),
-            (Version::new(3, 5, 27), next),
-            (Version::new(3, 5, 30), next),
-            (Version::new(3, 6, 15), None),
-        ] {
-            assert_eq!(runs("mine", "x", &revisions, Some(version)), release);
-        }
-        revisions.note(
-            "r1",
-            MemberTemplate::plain(Version::new(3, 5, 28)),
-            ["r1"].into_iter(),
-        );
-        assert_eq!(of("mine", "x", &revisions), next);
-    }
-
-    #[test]
-    fn a_template_with_an_image_of_somebody_s_own_can_be_of_no_other_release() {
-        let old = Version::new(3, 4, 34);
-        let can = |own| releases().can_run(old, own);
-        let why = can(Some("mine/etcd:v3.5.27")).unwrap_err();
-        assert_eq!((why.wanted, why.has), (old, Version::new(3, 5, 27)));
-        assert!(why.to_string().contains("mine/etcd:v3.5.27"), "{why}");
-        // The image of before, one that says nothing, and those of the image vector.
-        for own in [Some("mine/etcd:v3.4.34"), Some("mine/etcd@sha256:00"), None] {
-            assert_eq!(can(own), Ok(()), "{own:?}");
-        }
-    }
-
-    #[test]
-    fn a_later_series_is_never_taken_for_the_one_whose_sidecar_it_has() {
-        let later = Version::new(3, 6, 15);
-        let set = set("moved", &images(2).backup_restore, "r1");
-        let of = |releases: &Releases| {
-            release_of(
-                Some(&set),
-                releases,
-                &RevisionHistory::default(),
-                Some(later),
-                false,
-            )
-        };
-        let mut releases = releases();
-        assert_eq!(of(&releases), Err(NoImage(later)));
-        releases.later.push((later, images(3)));
-        assert_eq!(of(&releases), Ok(Some(Release::Later(later))));
+    fn a_vector_entry_without_etcd_version_has_the_version_of_its_tag() {
+        let entry = serde_json::json!({ "name": "etcd-wrapper-next", "ref": "druid:etcd-3.5.34" });
+        let overrides = ImageVector::parse(&serde_json::json!({ "images": [entry] })).unwrap();
+        let releases = Releases::new(&ImageVector::default().overridden_by(overrides)).unwrap();
+        assert_eq!(releases.next.0, Version::new(3, 5, 34));
+        assert_eq!(releases.etcd_image(NEXT), None);
+        assert_eq!(releases.with(NEXT), Some(Release::Next));
     }
 }

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use thiserror::Error;
 
+use super::pinned_images::PinnedImages;
 use crate::api::upgrade_settings::{UPGRADE_ANNOTATION, valid_upgrade_annotation};
 use crate::api::{Etcd, EtcdStatus, UpgradeRecord, UpgradeStatus};
 use crate::etcd::version::Version;
@@ -46,6 +47,9 @@ pub struct State {
     /// A fingerprint of the pod spec, by StatefulSet revision.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub pod_specs: BTreeMap<String, String>,
+    /// The etcd image of each version in use.
+    #[serde(skip_serializing_if = "PinnedImages::is_empty")]
+    pub pinned_images: PinnedImages,
 }
 
 /// The content of the ConfigMap: the state, and the Etcd as the writer had read it.
@@ -142,6 +146,7 @@ impl State {
             upgrade_annotation: annotation.or(self.upgrade_annotation.as_ref()).cloned(),
             approved_version: self.approved_version,
             pod_specs: self.pod_specs.clone(),
+            pinned_images: self.pinned_images.clone(),
         }
     }
 

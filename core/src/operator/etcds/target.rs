@@ -1,7 +1,8 @@
 //! Which release an Etcd is to run in the end, and which one next: a cluster goes one series at a time.
 
+use super::catalog::Catalog;
 use super::releases::Releases;
-use crate::etcd::version::{self, Minor};
+use crate::etcd::version::{self, Minor, Version};
 use crate::operator::gates::Gates;
 use crate::operator::render::{Release, SpecError, UpgradeSpec};
 use crate::upgrade::{Phase, Record};
@@ -30,26 +31,31 @@ impl Releases {
             Some(Release::Base | Release::Next) | None => true,
         }))
     }
+}
 
-    /// Where the next roll leads, on the way from the release of the pods' template to the one that is wanted.
-    pub fn next_release(&self, has: Release, wanted: Release, record: &Record) -> Release {
-        let [from, to] = [&record.from, &record.to].map(|it| self.with(it.version));
-        let begun = record.touched || record.inherited() || to == Some(has);
-        // A roll that has begun is finished or turned round: no cluster runs three releases.
-        if let (Some(from), Some(to)) = (from, to)
-            && from != to
-            && begun
-            && record.phase != Phase::Done
-        {
-            let turns = wanted.clamp(from.min(to), from.max(to)) == from;
-            return if turns { from } else { to };
+impl Catalog<'_> {
+    /// The target of the next rolling update, on the path from the version in the pod template to `target`.
+    pub fn next_version(self, template: Version, target: Version, record: &Record) -> Version {
+        let (from, to) = (record.from.version, record.to.version);
+        let has_started = record.touched || record.inherited() || to == template;
+        // A version that is neither pinned nor offered has no pods, and is no longer wanted.
+        let is_available = self.pinned.get(to).or(self.offered(to)).is_some();
+        // A started attempt is finished or reversed, so that no cluster runs three versions.
+        if from != to && has_started && record.phase != Phase::Done && is_available {
+            let reverses = target.clamp(from.min(to), from.max(to)) == from;
+            return if reverses && self.image(from).is_ok() {
+                from
+            } else {
+                to
+            };
         }
-        if has == wanted {
-            return wanted;
+        if template == target || self.custom.is_some() {
+            return target;
         }
-        let offered: Vec<_> = self.all().map(|it| self.of(it).0).collect();
-        let way = version::way(self.of(has).0, self.of(wanted).0, &offered);
-        way.first().and_then(|it| self.with(*it)).unwrap_or(wanted)
+        let releases = self.releases;
+        let offered: Vec<_> = releases.all().map(|it| releases.of(it).0).collect();
+        let path = version::way(template, target, &offered);
+        path.first().copied().unwrap_or(target)
     }
 }
 
@@ -61,7 +67,7 @@ mod tests {
     use super::Release::{Base, Later, Next};
     use super::*;
     use crate::etcd::member_template::MemberTemplate;
-    use crate::etcd::version::Version;
+    use crate::operator::etcds::PinnedImages;
     use crate::operator::images::ImageVector;
 
     const FIVE: Release = Later(Version::new(3, 5, 34));
@@ -111,22 +117,25 @@ mod tests {
 
     #[test]
     fn every_way_has_allowed_steps_and_no_roll_is_left_for_a_third_release() {
-        let releases = releases();
-        let template = |it| MemberTemplate::plain(releases.of(it).0);
-        for (mut has, wanted) in releases
-            .all()
-            .flat_map(|one| releases.all().map(move |other| (one, other)))
-        {
+        let (releases, pinned) = (&releases(), &PinnedImages::default());
+        let catalog = Catalog {
+            releases,
+            custom: None,
+            pinned,
+        };
+        let all = || releases.all().map(|it| releases.of(it).0);
+        let template = MemberTemplate::plain;
+        for (mut has, wanted) in all().flat_map(|one| all().map(move |other| (one, other))) {
             for _ in 0..3 {
                 let mut record = Record::new(template(has), Timestamp::UNIX_EPOCH);
-                let next = releases.next_release(has, wanted, &record);
-                version::step(releases.of(has).0, releases.of(next).0).unwrap();
+                let next = catalog.next_version(has, wanted, &record);
+                version::step(has, next).unwrap();
                 (record.to, record.phase) = (template(next), Phase::Rolling);
-                assert_eq!(releases.next_release(next, wanted, &record), next);
-                for other in releases.all().filter(|_| has != next) {
-                    assert!([has, next].contains(&releases.next_release(next, other, &record)));
+                assert_eq!(catalog.next_version(next, wanted, &record), next);
+                for other in all().filter(|_| has != next) {
+                    assert!([has, next].contains(&catalog.next_version(next, other, &record)));
                 }
-                assert_eq!(releases.next_release(next, has, &record), has);
+                assert_eq!(catalog.next_version(next, has, &record), has);
                 has = next;
             }
             assert_eq!(has, wanted);

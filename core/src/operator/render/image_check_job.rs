@@ -1,4 +1,4 @@
-//! The Job that pulls and runs the images of a release on a member's node, before the member is restarted with them.
+//! The Job that pulls and runs the images of a pod template before any member gets them.
 
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, PodTemplateSpec, ResourceRequirements};
@@ -14,19 +14,32 @@ use crate::etcd::snapshot_file::hex;
 
 /// The component that such a Job and its pod are labelled with.
 pub const IMAGE_CHECK: &str = "etcd-image-check";
-/// For the pull and the run, seconds.
-const DEADLINE: i64 = 60;
+/// Ends an abandoned Job after this many seconds. That deletes its pod, so the operator reads the result much earlier.
+const DEADLINE: i64 = 300;
 /// For so many seconds its pod stays, and keeps kubelet from collecting the images.
 const KEPT: i32 = 300;
 
-/// Renders it. Members of one node share it within an attempt.
+/// Renders the Job for the node of `member`, or for any node if there is no member. Members on one node share a Job
+/// within an attempt.
 pub fn image_check_job(
     identity: &Identity,
     attempt: u32,
-    member: &Pod,
+    member: Option<&Pod>,
     template: &PodTemplateSpec,
 ) -> Job {
-    let member = member.spec.clone().unwrap_or_default();
+    let desired = template.spec.clone().unwrap_or_default();
+    let member = member
+        .and_then(|it| it.spec.as_ref())
+        .unwrap_or(&desired)
+        .clone();
+    // Admission may have added pull secrets to the member, and the template may have gained some since.
+    let mut pull_secrets = member.image_pull_secrets;
+    for secret in desired.image_pull_secrets.into_iter().flatten() {
+        let all = pull_secrets.get_or_insert_default();
+        if !all.contains(&secret) {
+            all.push(secret);
+        }
+    }
     let mut containers: Vec<_> = template
         .spec
         .iter()
@@ -35,8 +48,14 @@ pub fn image_check_job(
         .collect();
     containers.dedup_by(|one, other| one.image == other.image);
     let images: Vec<_> = containers.iter().map(|it| &it.image).collect();
-    let digest =
-        Sha256::digest(json!([identity.uid, attempt, member.node_name, images]).to_string());
+    let inputs = json!([
+        identity.uid,
+        attempt,
+        member.node_name,
+        images,
+        pull_secrets
+    ]);
+    let digest = Sha256::digest(inputs.to_string());
     // The name becomes a label, which has 63 characters at most.
     let name = format!("{:.45}-images-{}", identity.name, hex(&digest[..5]));
     // With the labels of the Etcd, its Services and its disruption budget would take the pod for a member.
@@ -59,8 +78,9 @@ pub fn image_check_job(
                 spec: Some(PodSpec {
                     automount_service_account_token: Some(false),
                     containers,
-                    image_pull_secrets: member.image_pull_secrets,
+                    image_pull_secrets: pull_secrets,
                     node_name: member.node_name,
+                    node_selector: member.node_selector,
                     restart_policy: Some("Never".to_owned()),
                     security_context: member.security_context,
                     service_account_name: member.service_account_name,

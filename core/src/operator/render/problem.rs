@@ -5,8 +5,9 @@ use std::fmt;
 use thiserror::Error;
 
 use crate::api::upgrade_settings::UPGRADE_ANNOTATION;
-use crate::etcd::version::Minor;
+use crate::etcd::version::{Minor, Version};
 use crate::problem::Diagnostic;
+use crate::upgrade::refusal::IMAGE_REMEDY;
 
 /// Something in an object that the API server admits and that cannot work.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Error)]
@@ -137,6 +138,9 @@ pub enum SpecError {
     /// A series of etcd that the operator has no image of.
     #[error("etcd {series} is asked for, and the operator's image vector has no release of it")]
     NoImage { series: Minor },
+    /// The image check has rejected a new image for the running version.
+    #[error("the pod template keeps its image for etcd {version}, because {why}")]
+    ImageUnusable { version: Version, why: String },
     /// The annotation that stands in for `spec.upgrade` cannot be parsed.
     #[error("annotation {UPGRADE_ANNOTATION} is invalid, so upgrades are paused: {cause}")]
     InvalidUpgradeAnnotation { cause: String },
@@ -177,6 +181,7 @@ impl SpecError {
             }
             Self::FewerThanMembers { .. } => "spec.replicas",
             Self::VolumeSmaller { .. } | Self::VolumeStays { .. } => "spec.storageCapacity",
+            Self::ImageUnusable { .. } => "spec.etcd.image",
             Self::NoImage { .. } => "spec.upgrade.version",
             Self::InvalidUpgradeAnnotation { .. } => "metadata.annotations",
         }
@@ -211,6 +216,7 @@ impl Diagnostic for SpecError {
             Self::FewerThanMembers { .. } => "FewerThanMembers",
             Self::VolumeSmaller { .. } => "VolumeSmaller",
             Self::VolumeStays { .. } => "VolumeStays",
+            Self::ImageUnusable { .. } => "ImageUnusable",
             Self::NoImage { .. } => "NoImage",
             Self::InvalidUpgradeAnnotation { .. } => "InvalidUpgradeAnnotation",
         }
@@ -273,6 +279,7 @@ impl Diagnostic for SpecError {
                  all of them; then lower it"
             ),
             Self::VolumeSmaller { has, .. } => format!("set spec.storageCapacity to {has}"),
+            Self::ImageUnusable { .. } => IMAGE_REMEDY.to_owned(),
             Self::NoImage { series } => format!("add an image named etcd-wrapper-{series}.PATCH to it"),
             Self::InvalidUpgradeAnnotation { .. } => {
                 r#"set it to the fields of spec.upgrade as JSON, such as {"paused":true}"#.to_owned()

@@ -345,6 +345,16 @@ impl Spec {
         if self.has_pods() { self.replicas } else { 0 }
     }
 
+    /// This spec with another image for the etcd container.
+    #[must_use]
+    pub fn with_etcd_image(&self, image: &str) -> Self {
+        let mut spec = self.clone();
+        if let Ok(pods) = &mut spec.pods {
+            pods.etcd_image = Some(image.to_owned());
+        }
+        spec
+    }
+
     /// Whether an upgrade begins with a snapshot.
     pub fn takes_snapshot_first(&self) -> bool {
         self.has_store && self.snapshot_first

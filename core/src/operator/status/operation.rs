@@ -181,6 +181,8 @@ pub enum Code {
     UpgradeHalted,
     /// The operator lacks an RBAC permission that it requires.
     Forbidden,
+    /// The API server keeps rejecting a write with a conflict.
+    Conflict,
 }
 
 impl Code {
@@ -192,6 +194,7 @@ impl Code {
             Self::Delete(_) => "TriggerDelete",
             Self::UpgradeHalted => "Upgrade",
             Self::Forbidden => "Authorize",
+            Self::Conflict => "Write",
         }
     }
 }
@@ -204,6 +207,7 @@ impl fmt::Display for Code {
             Self::Delete(of) => write!(f, "ERR_DELETE_{}", of.code()),
             Self::UpgradeHalted => f.write_str("ERR_UPGRADE_HALTED"),
             Self::Forbidden => f.write_str("ERR_FORBIDDEN"),
+            Self::Conflict => f.write_str("ERR_CONFLICT"),
         }
     }
 }

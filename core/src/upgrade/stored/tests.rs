@@ -60,6 +60,10 @@ fn halts() -> impl Strategy<Value = Halt> {
             }
         }),
         (any::<i64>(), ".*").prop_map(|(revision, hashes)| Halt::HashMismatch { revision, hashes }),
+        Just(Halt::RestartLimit {
+            member: MemberName("m-0".to_owned()),
+            restarts: 5
+        }),
         Just(Halt::Corrupt),
     ]
 }
@@ -138,6 +142,10 @@ fn records() -> impl Strategy<Value = Record> {
                 snapshot,
                 touched,
                 current,
+                restarts: Restarts {
+                    count: attempt % 3,
+                    last: None,
+                },
                 begun: None,
                 members,
                 waiting,

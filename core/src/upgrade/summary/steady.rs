@@ -100,6 +100,7 @@ pub(super) fn refusal(refusal: &Refusal) -> String {
         | Refusal::LearnerFlagLost { .. }
         | Refusal::RaftMembersDiffer { .. }
         | Refusal::V2Data { .. }
-        | Refusal::SidecarCannotVerify => refusal.to_string(),
+        | Refusal::SidecarCannotVerify
+        | Refusal::ImageUnusable { .. } => refusal.to_string(),
     }
 }

@@ -29,8 +29,24 @@ pub struct Observation {
     /// What the platform does before members are restarted, to keep them away for less long. It ends by itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preparing: Option<String>,
+    /// What the platform knows about the images of the target version.
+    #[serde(default)]
+    pub images: ImageCheck,
     /// What a [`crate::upgrade::Step::Observe`] asked for.
     pub deep_reads: DeepReads,
+}
+
+/// The state of the check that pulls and runs images before a member gets them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ImageCheck {
+    /// The check has passed, is not needed, or could not be made.
+    #[default]
+    NoObjection,
+    /// The check is running.
+    Pending(String),
+    /// An image has the wrong version, or cannot be pulled or run.
+    Failed(String),
 }
 
 /// The platform's view of one member.

@@ -3,8 +3,10 @@
 //! how far it is and at what was seen, and says what is to be done next. `Round::RULES` is the whole
 //! decision; its state space is searched in `tests/exhaustive`.
 
+mod attempt;
 pub mod config_keys;
 mod downgrade_job;
+mod evictions;
 pub mod flags;
 mod health;
 pub mod member_files;
@@ -23,14 +25,17 @@ mod tests;
 use jiff::Timestamp;
 
 pub use record::{
-    DesiredState, Limits, MemberPhase, Phase, Policy, Record, Replacement, Snapshot, SnapshotState,
+    DesiredState, Limits, MemberPhase, Phase, Policy, Record, Replacement, Restarts, Snapshot,
+    SnapshotState,
 };
 pub use step::{Act, Halt, MemberProblem, Needs, Step, Wait, WaitReason};
 
 use crate::etcd::cluster::{AlarmKind, Answered, DeepReads, Hashes, Observation, Process};
-use crate::etcd::member_template::MemberTemplate;
-use crate::etcd::version::{self, Direction, Version};
+use crate::etcd::version::{self, Direction};
 use crate::upgrade::refusal::Refusal;
+
+/// The number of restarts without progress that an attempt may make beyond one per member.
+const SPARE_RESTARTS: u32 = 2;
 
 /// What to do next, and the record to write before it is done.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,6 +64,10 @@ pub fn decide(
         .iter()
         .find_map(|rule| rule(&mut round))
         .unwrap_or(Step::Done);
+    let step = round
+        .withdraw_template(&step)
+        .or_else(|| round.limit_restarts(&step))
+        .unwrap_or(step);
     round.note(&step);
     Decision {
         record: round.record,
@@ -77,9 +86,11 @@ struct Round<'a> {
 impl Round<'_> {
     /// Every rule, the most cautious first. Each says what to do, or nothing, which leaves it to
     /// the next one.
-    const RULES: [fn(&mut Self) -> Option<Step>; 17] = [
+    const RULES: [fn(&mut Self) -> Option<Step>; 21] = [
+        Self::revert_failed_members,
         Self::halted,
         Self::settled,
+        Self::adopt_failed_member,
         Self::called_off,
         Self::complete,
         Self::broken_first,
@@ -88,8 +99,10 @@ impl Round<'_> {
         Self::listed,
         Self::healthy,
         Self::led,
+        Self::refuse_unusable_images,
         Self::snapshotted,
         Self::held,
+        Self::await_image_check,
         Self::data_ready,
         Self::templated,
         Self::prepared,
@@ -97,72 +110,25 @@ impl Round<'_> {
         Self::leader,
     ];
 
-    /// Another target, an acknowledged halt or a member that has left the target by itself begins
-    /// another attempt. Another template alone does not end a halt that is about more than that.
-    fn follow_the_target(&mut self) {
-        let acknowledged =
-            self.record.halt.is_some() && self.want.acknowledged == self.record.attempt;
-        let target = &self.want.target;
-        let another = match &self.record.halt {
-            Some(halt) if !halt.ends_with_the_template() => {
-                target.version != self.record.to.version
-            }
-            Some(_) | None => *target != self.record.to,
+    /// Halts instead of restarting once restarts make no progress, whichever rule has decided the restart.
+    fn limit_restarts(&mut self, step: &Step) -> Option<Step> {
+        let Step::Act(Act::Restart {
+            member,
+            incarnation,
+        }) = step
+        else {
+            return None;
         };
-        let elsewhere = self.other_template();
-        // One that was away may turn out to run another release than those that only restart.
-        let restarts = self.record.halt.is_none() && self.record.direction() == Direction::Same;
-        let drifted = elsewhere.as_ref().is_some_and(|found| {
-            self.record.phase == Phase::Done || restarts && found.version != target.version
-        });
-        if another || acknowledged || drifted {
-            let last = if *target == self.record.to {
-                &self.record.from
-            } else {
-                &self.record.to
-            };
-            let off = elsewhere.is_some();
-            let from = elsewhere.unwrap_or_else(|| last.clone());
-            let ends = (from.version, target.version);
-            let up = Direction::between(ends.0, ends.1) == Direction::Upgrade;
-            // Somebody has changed members by hand. The others say that the way is open: back to what they
-            // run, or up to what some run already, with all that an upgrade asks for.
-            let by_hand = drifted && !another || off && up;
-            // A pod that somebody else removed meanwhile has come as what restarted members are to run.
-            self.record.touched |= self.seen.template.version == self.record.to.version;
-            let mixed = ends.0 != ends.1 && by_hand && self.is_somebody_there();
-            self.record = self.record.next_attempt(from, target.clone(), self.now);
-            if mixed {
-                self.record.mixed = Some(ends);
-            }
-        } else if !self.record.touched && self.record.direction() == Direction::Upgrade {
-            // Somebody may do so as well while nothing has come of the attempt.
-            let ends = (self.record.from.version, target.version);
-            if self.is_somebody_there() {
-                self.record.mixed = Some(ends);
-            }
-        }
-    }
-
-    /// Whether a member says that it runs the release that is asked for.
-    fn is_somebody_there(&self) -> bool {
-        let version = self.want.target.version;
-        let mut answers = self.seen.etcd.answers();
-        answers.any(|(_, status)| status.version == version)
-    }
-
-    /// What a member off the target is made from: one of another release, if there is one, because
-    /// that says which way it goes.
-    fn other_template(&self) -> Option<MemberTemplate> {
-        let target = &self.want.target;
-        let another = |(_, version): &(_, Version)| *version != target.version;
-        let off = || self.seen.off(target);
-        let (name, version) = off().find(another).or_else(|| off().next())?;
-        let member_template = self.seen.processes[name]
-            .member_template()
-            .unwrap_or(target);
-        let template = member_template.template.clone();
-        Some(MemberTemplate { version, template })
+        let Restarts { count, last } = self.record.restarts;
+        // A revert may restart every member once.
+        let members = u32::try_from(self.seen.processes.len()).unwrap_or(u32::MAX);
+        let is_exceeded = count >= members.saturating_add(SPARE_RESTARTS);
+        (is_exceeded && last != Some(*incarnation)).then(|| {
+            self.halt(Halt::RestartLimit {
+                member: member.clone(),
+                restarts: count,
+            })
+        })
     }
 
     /// A halt stays until it is acknowledged, or until what it is about is no more: a member that did
@@ -179,6 +145,7 @@ impl Round<'_> {
             }
             Halt::SnapshotFailed { .. }
             | Halt::PutBack { .. }
+            | Halt::RestartLimit { .. }
             | Halt::HashMismatch { .. }
             | Halt::Corrupt => false,
         };
@@ -252,7 +219,7 @@ impl Round<'_> {
         let goes_down = self.record.direction() == Direction::Downgrade;
         let ends = (self.record.from.version, self.record.to.version);
         // Members come as the earlier release, and some have. Somebody's hand has left the rest on the later one.
-        if goes_down && self.seen.template.version == ends.1 && self.is_somebody_there() {
+        if goes_down && self.seen.template.version == ends.1 && self.any_member_runs_target() {
             self.record.mixed.get_or_insert(ends);
         }
         if goes_down && self.record.inherited() {
@@ -448,6 +415,7 @@ impl Round<'_> {
                 Halt::SnapshotFailed { .. }
                 | Halt::StaysDown { .. }
                 | Halt::PutBackFailed { .. }
+                | Halt::RestartLimit { .. }
                 | Halt::HashMismatch { .. }
                 | Halt::Corrupt => Phase::Blocked,
             };

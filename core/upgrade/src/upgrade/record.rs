@@ -96,6 +96,9 @@ pub struct Record {
     pub snapshot: Snapshot,
     /// Set once the attempt has restarted a member.
     pub touched: bool,
+    /// The restarts since a member last reached the target.
+    #[serde(default)]
+    pub restarts: Restarts,
     /// The one member that is being replaced, until it has been seen to be well.
     pub current: Option<Replacement>,
     /// The snapshot, or the process of the member that is being replaced, and since when it was seen under way: its
@@ -109,6 +112,17 @@ pub struct Record {
     pub waiting: Option<(String, Timestamp)>,
     /// Set if a person has to look.
     pub halt: Option<Halt>,
+}
+
+/// Counts restarts, so that every restart loop is bounded.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+pub struct Restarts {
+    /// The number of processes whose restart was requested.
+    pub count: u32,
+    /// The incarnation that was counted last, so that a repeated request counts once. The operator does not store it.
+    pub last: Option<u64>,
 }
 
 /// How far an attempt is.
@@ -210,6 +224,7 @@ impl Record {
                 state: SnapshotState::Missing,
             },
             touched: false,
+            restarts: Restarts::default(),
             current: None,
             begun: None,
             members: BTreeMap::new(),
@@ -263,10 +278,19 @@ impl Record {
         else {
             return None;
         };
-        self.is_restart_due(member, *incarnation).then(|| Self {
-            begun: None,
-            ..self.clone()
-        })
+        let mut after = self.clone();
+        if self.is_restart_due(member, *incarnation) {
+            after.begun = None;
+        }
+        if after.restarts.last.replace(*incarnation) != Some(*incarnation) {
+            after.restarts.count += 1;
+        }
+        (after != *self).then_some(after)
+    }
+
+    /// Whether the attempt is halted, and `acknowledged` is its number.
+    pub fn is_acknowledged(&self, acknowledged: u32) -> bool {
+        self.halt.is_some() && acknowledged == self.attempt
     }
 
     /// The next attempt. A member that is being replaced stays that: whoever disturbed it has to

@@ -14,6 +14,9 @@ pub enum Refusal {
     /// The step itself is not allowed.
     #[error("{0}")]
     VersionStepUnsupported(StepRefusal),
+    /// The image check has found a wrong version, or an image that cannot be pulled or run.
+    #[error("the images for etcd {version} are unusable: {why}")]
+    ImageUnusable { version: Version, why: String },
     /// Members run different releases.
     #[error("{member} runs {found} and others run {expected}")]
     VersionSkew {
@@ -140,6 +143,10 @@ pub enum Refusal {
     },
 }
 
+/// The remedy for a failed image check. A node does not pull a tag again that it has cached.
+pub const IMAGE_REMEDY: &str = "push the missing image or fix the pull secret; replace a wrong image by a new tag \
+    or digest, with its etcd version, in the image vector or spec.etcd.image. The check is retried every minute";
+
 /// The part of the quota that a database may use when an upgrade begins, percent.
 pub const MAX_QUOTA_PERCENT: u64 = 80;
 
@@ -181,6 +188,7 @@ impl Refusal {
             | Self::V2Data { .. }
             | Self::SidecarCannotVerify => true,
             Self::VersionStepUnsupported(_)
+            | Self::ImageUnusable { .. }
             | Self::VersionSkew { .. }
             | Self::MemberUnreachable { .. }
             | Self::MemberNotReady { .. }
@@ -200,6 +208,7 @@ impl Diagnostic for Refusal {
     fn code(&self) -> &'static str {
         match self {
             Self::VersionStepUnsupported(_) => "VersionStepUnsupported",
+            Self::ImageUnusable { .. } => "ImageUnusable",
             Self::VersionSkew { .. } => "VersionSkew",
             Self::MemberUnreachable { .. } | Self::MemberNotReady { .. } => "MemberUnreachable",
             Self::MemberCountMismatch { .. } => "MemberCountMismatch",
@@ -228,6 +237,7 @@ impl Diagnostic for Refusal {
     )]
     fn remedy(&self) -> String {
         match self {
+            Self::ImageUnusable { .. } => IMAGE_REMEDY.to_owned(),
             Self::VersionStepUnsupported(step) => step.remedy(),
             Self::VersionSkew { member, expected, .. } => {
                 format!("bring {member} to {expected}, the release of the others, first")
@@ -323,6 +333,7 @@ impl Diagnostic for Refusal {
             | Self::V2Data { member, .. }
             | Self::ClusterVersionUnexpected { member, .. } => Some(&member.0),
             Self::VersionStepUnsupported(_)
+            | Self::ImageUnusable { .. }
             | Self::MemberCountMismatch { .. }
             | Self::NoStableLeader { .. }
             | Self::AlarmActive { .. }

@@ -4,7 +4,9 @@
 
 use jiff::Timestamp;
 
-use super::{Act, Halt, MemberPhase, MemberProblem, Phase, Replacement, Round, Step, WaitReason};
+use super::{
+    Act, Halt, MemberPhase, MemberProblem, Phase, Replacement, Restarts, Round, Step, WaitReason,
+};
 use crate::etcd::cluster::{AlarmKind, Answered, DeepReads, Process};
 use crate::etcd::member_template::{MemberTemplate, TemplateHash};
 use crate::etcd::version::{Direction, takes_downgrade_job};
@@ -365,6 +367,7 @@ impl Round<'_> {
                 self.record.members.remove(&member);
             } else {
                 self.record.members.insert(member, MemberPhase::Replaced);
+                self.record.restarts = Restarts::default();
             }
             return None;
         };

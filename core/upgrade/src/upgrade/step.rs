@@ -317,6 +317,9 @@ pub enum Halt {
         version: Version,
         problem: MemberProblem,
     },
+    /// Restarts make no progress.
+    #[error("{member} has not reached the target after {restarts} restarts")]
+    RestartLimit { member: MemberName, restarts: u32 },
     /// The members hold different data.
     #[error("HashKV at revision {revision} differs: {hashes}")]
     HashMismatch {
@@ -334,7 +337,7 @@ impl Halt {
     /// something else. Every other halt is about more than that.
     pub(super) fn ends_with_the_template(&self) -> bool {
         match self {
-            Self::StaysDown { .. } | Self::PutBackFailed { .. } => true,
+            Self::StaysDown { .. } | Self::PutBackFailed { .. } | Self::RestartLimit { .. } => true,
             Self::SnapshotFailed { .. }
             | Self::PutBack { .. }
             | Self::HashMismatch { .. }
@@ -350,6 +353,7 @@ impl Diagnostic for Halt {
             Self::PutBack { .. } => "PutBack",
             Self::StaysDown { .. } => "StaysDown",
             Self::PutBackFailed { .. } => "PutBackFailed",
+            Self::RestartLimit { .. } => "RestartLimit",
             Self::HashMismatch { .. } => "HashMismatch",
             Self::Corrupt => "Corrupt",
         }
@@ -375,6 +379,10 @@ impl Diagnostic for Halt {
                  correct it: {member} then is restarted. If not, replace it (remove it, empty its \
                  data directory, add it again), then acknowledge the halt"
             ),
+            Self::RestartLimit { member, .. } => format!(
+                "compare the pod of {member} with the StatefulSet's template, and stop the webhook \
+                 or controller that changes its image; then acknowledge the halt"
+            ),
             Self::HashMismatch { .. } | Self::Corrupt => {
                 "restart nothing: find the member that differs and replace it (remove it, empty \
                  its data directory, add it again), then acknowledge the halt"
@@ -389,6 +397,7 @@ impl Diagnostic for Halt {
             Self::SnapshotFailed { .. }
             | Self::PutBack { .. }
             | Self::StaysDown { .. }
+            | Self::RestartLimit { .. }
             | Self::PutBackFailed { .. } => Severity::Warning,
         }
     }

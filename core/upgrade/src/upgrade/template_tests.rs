@@ -9,7 +9,8 @@ use super::tests::*;
 use super::*;
 use crate::etcd::cluster::{Answer, Listed, Process, SnapshotWork};
 use crate::etcd::member::MemberId;
-use crate::etcd::member_template::TemplateHash;
+use crate::etcd::member_template::{MemberTemplate, TemplateHash};
+use crate::etcd::version::Version;
 use jiff::SignedDuration;
 
 fn of(version: Version, template: &str) -> MemberTemplate {
@@ -310,7 +311,7 @@ fn while_the_last_release_is_held_the_others_get_their_template() {
     assert_eq!(step(&want(policy), &record, &seen), restart(3, 1));
     seen.with_template(3, &target, 2);
     let held = WaitReason::HeldLast { member: name(2) };
-    assert_eq!(*why(&step(&want(policy), &record, &seen)), held);
+    assert_eq!(*why(&stopped(&want(policy), &record, &seen)), held);
     let after = |limit| Policy {
         pause_after: Some(limit),
         ..Policy::default()
@@ -319,7 +320,7 @@ fn while_the_last_release_is_held_the_others_get_their_template() {
         replaced: 2,
         members: 3,
     };
-    assert_eq!(*why(&step(&want(after(2)), &record, &seen)), paused);
+    assert_eq!(*why(&stopped(&want(after(2)), &record, &seen)), paused);
     assert_eq!(step(&want(after(3)), &record, &seen), restart(2, 1));
 }
 
@@ -720,7 +721,8 @@ fn the_restart_of_a_hung_member_is_decided_again_until_it_is_requested() {
                 member: name(3),
                 incarnation,
             };
-            assert_eq!(second.record.after_act(&act(2)), None);
+            let other = second.record.after_act(&act(2)).unwrap();
+            assert!(other.is_restart_due(&name(3), 1));
             record = second.record.after_act(&act(1)).unwrap();
             let third = decide(&want, &record, &seen, now);
             assert_eq!(why(&third.step).code(), "GoingDown");

@@ -15,12 +15,21 @@ use jiff::{SignedDuration, Timestamp};
 use super::*;
 use crate::etcd::cluster::{Hashes, Listed, Process, SnapshotWork, Verifier};
 use crate::etcd::member::MemberId;
-use crate::etcd::member_template::TemplateHash;
+use crate::etcd::member_template::{MemberTemplate, TemplateHash};
+use crate::etcd::version::Version;
 pub(super) use crate::examples::*;
 use crate::problem::Diagnostic as _;
 
 pub(super) fn step(want: &DesiredState, record: &Record, seen: &Observation) -> Step {
     decide(want, record, seen, NOW).step
+}
+
+/// The step of a stopped upgrade, which must first return the template to the old version.
+pub(super) fn stopped(want: &DesiredState, record: &Record, seen: &Observation) -> Step {
+    assert_eq!(step(want, record, seen), Step::Act(Act::SetTemplate(OLD)));
+    let mut seen = seen.clone();
+    seen.template.version = OLD;
+    step(want, record, &seen)
 }
 
 pub(super) fn why(step: &Step) -> &WaitReason {
@@ -478,8 +487,9 @@ fn an_unfinished_attempt_is_inherited_between_its_own_two_releases_only() {
     let third = Version::new(3, 5, 34);
     let other = decide(&want(third), &settled, &seen.clone().with_preflight(), NOW);
     assert!(!other.record.inherited());
-    let Step::Refuse(refusals) = &other.step else {
-        panic!("{}", other.step)
+    let other = stopped(&want(third), &settled, &seen.clone().with_preflight());
+    let Step::Refuse(refusals) = &other else {
+        panic!("{other}")
     };
     assert!(
         refusals
@@ -657,87 +667,32 @@ fn a_person_can_stop_it_anywhere() {
     let mut seen = seen(OLD);
     seen.template = MemberTemplate::plain(NEW);
     let record = ready(OLD, NEW);
-    let with = |policy| {
-        step(
-            &DesiredState {
-                policy,
-                ..want(NEW)
-            },
-            &record,
-            &seen,
-        )
+    let with = |paused, pause_after, hold_last| DesiredState {
+        policy: Policy {
+            paused,
+            pause_after,
+            hold_last,
+        },
+        ..want(NEW)
     };
-    let policy = Policy::default();
-    assert_eq!(with(policy), restart(3, 1));
-    assert_eq!(
-        *why(&with(Policy {
-            paused: true,
-            ..policy
-        })),
-        WaitReason::Paused
-    );
-    let none = WaitReason::PausedAfter {
-        replaced: 0,
+    let (paused, holding) = (with(true, None, false), with(false, None, true));
+    let after = |replaced| with(false, Some(replaced), false);
+    let paused_after = |replaced| WaitReason::PausedAfter {
+        replaced,
         members: 3,
     };
-    assert_eq!(
-        *why(&with(Policy {
-            pause_after: Some(0),
-            ..policy
-        })),
-        none
-    );
-    assert_eq!(
-        with(Policy {
-            pause_after: Some(1),
-            ..policy
-        }),
-        restart(3, 1)
-    );
-    assert_eq!(
-        with(Policy {
-            hold_last: true,
-            ..policy
-        }),
-        restart(3, 1)
-    );
+    for want in [&want(NEW), &after(1), &holding] {
+        assert_eq!(step(want, &record, &seen), restart(3, 1));
+    }
+    assert_eq!(*why(&stopped(&paused, &record, &seen)), WaitReason::Paused);
+    assert_eq!(*why(&stopped(&after(0), &record, &seen)), paused_after(0));
     seen.runs(2, NEW, 2);
     seen.runs(3, NEW, 2);
-    let with = |policy| {
-        step(
-            &DesiredState {
-                policy,
-                ..want(NEW)
-            },
-            &record,
-            &seen,
-        )
-    };
-    let two = WaitReason::PausedAfter {
-        replaced: 2,
-        members: 3,
-    };
-    assert_eq!(
-        *why(&with(Policy {
-            pause_after: Some(2),
-            ..policy
-        })),
-        two
-    );
-    let held = WaitReason::HeldLast { member: name(1) };
-    assert_eq!(
-        *why(&with(Policy {
-            hold_last: true,
-            ..policy
-        })),
-        held
-    );
-    let Step::Wait(wait) = with(Policy {
-        hold_last: true,
-        ..policy
-    }) else {
+    assert_eq!(*why(&stopped(&after(2), &record, &seen)), paused_after(2));
+    let Step::Wait(wait) = stopped(&holding, &record, &seen) else {
         panic!()
     };
+    assert_eq!(wait.why, WaitReason::HeldLast { member: name(1) });
     assert_eq!((wait.deadline, wait.overdue), (None, false));
 }
 
@@ -1415,4 +1370,23 @@ fn a_release_that_keeps_ending_is_given_up_by_count_or_by_time() {
             "{step}"
         );
     }
+}
+
+#[test]
+fn cancelling_a_rollback_that_never_started_reverts_no_failing_member() {
+    let mut seen = seen(NEW);
+    let failing = Process::Failing {
+        incarnation: 1,
+        member_template: MemberTemplate::plain(NEW),
+        exits: 9,
+        last_words: String::new(),
+    };
+    seen.processes.insert(name(3), failing);
+    let record = Record::new(MemberTemplate::plain(NEW), NOW);
+    let rollback = decide(&want(OLD), &record, &seen, NOW).record;
+    let cancelled = decide(&want(NEW), &rollback, &seen, NOW).record;
+    assert_eq!(
+        why(&step(&want(NEW), &cancelled, &seen)).code(),
+        "Unhealthy"
+    );
 }

@@ -247,6 +247,60 @@ fn pods_are_removed_by_others() {
     }
 }
 
+#[test]
+fn pods_are_evicted_while_the_upgrade_is_paused_or_held() {
+    for releases in [Releases::SHIPPED, Releases::WITH_JOB] {
+        for (members, hold_last) in [(1, false), (3, false), (3, true)] {
+            let spend = budget(|b| (b.evict, b.pause, b.flip) = (1, 1, 1));
+            let stopped = Setup {
+                releases,
+                hold_last,
+                backup: false,
+                ..setup(members, spend)
+            };
+            search_ways("evictions, stopped", &[Way::Up], stopped);
+        }
+    }
+}
+
+#[test]
+fn the_image_is_wrong_or_missing_and_the_image_vector_changes() {
+    for members in [1, 3] {
+        let spend = budget(|b| (b.image_vector, b.evict, b.flip, b.crash) = (2, 1, 1, 1));
+        let wrong = Setup {
+            broken: Broken::Image,
+            backup: false,
+            ..setup(members, spend)
+        };
+        search_ways("wrong image", &[Way::Up], wrong);
+    }
+}
+
+#[test]
+fn evictions_move_members_to_a_version_that_does_not_start() {
+    for members in [1, 3] {
+        let spend = budget(|b| (b.evict, b.flip) = (2, 1));
+        let bad = Setup {
+            broken: Broken::Release,
+            backup: false,
+            ..setup(members, spend)
+        };
+        search_ways("evictions, bad version", &[Way::Up], bad);
+    }
+}
+
+#[test]
+fn admission_rewrites_the_new_image() {
+    for members in [1, 3] {
+        let spend = budget(|b| (b.flip, b.crash, b.acknowledge) = (1, 1, 1));
+        let rewritten = Setup {
+            broken: Broken::Admission,
+            ..setup(members, spend)
+        };
+        search_ways("rewritten image", &[Way::Up], rewritten);
+    }
+}
+
 /// From 3.6 on, a member of the series before reads the data only after etcd's own downgrade job.
 #[test]
 fn the_way_back_takes_a_downgrade_job() {

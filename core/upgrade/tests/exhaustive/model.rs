@@ -5,16 +5,18 @@
 mod checks;
 mod cluster;
 mod decisions;
+mod images;
 
 use std::fmt;
 use std::rc::Rc;
 
-use cluster::{Cluster, Kind, Member, Snap, State, number};
+use cluster::{Cluster, Image, Kind, Member, Snap, State, name, number};
 use decisions::decide;
 use druid_upgrade::etcd::member::MemberName;
 use druid_upgrade::etcd::version::{Direction, Version};
 use druid_upgrade::upgrade::{
-    Act, DesiredState, Limits, Needs, Policy, Record, Replacement, SnapshotState, Step,
+    Act, DesiredState, Limits, MemberPhase, Needs, Phase, Policy, Record, Replacement,
+    SnapshotState, Step,
 };
 use jiff::{SignedDuration, Timestamp};
 
@@ -64,6 +66,7 @@ pub(crate) struct Budget {
     pub(crate) diverge: u8,
     pub(crate) alarm: u8,
     pub(crate) template: u8,
+    pub(crate) image_vector: u8,
 }
 
 /// Where a search begins.
@@ -137,8 +140,12 @@ impl Way {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Broken {
     Nothing,
-    /// The new release.
+    /// The new release, although the image check has no objection.
     Release,
+    /// The image of the new version is missing or contains another version, and the image check finds that.
+    Image,
+    /// Admission gives each pod of the new version an image that cannot be pulled, and no check finds that.
+    Admission,
     /// A template, of either release.
     Template(u8),
 }
@@ -222,6 +229,9 @@ pub(crate) enum Move {
     Repaired,
     Alarm,
     Disarmed,
+    ImageChecked,
+    /// The image vector gets a wrong image for the new version, or a correct one again.
+    ImageVectorChanges,
 }
 
 impl fmt::Display for Move {
@@ -252,6 +262,11 @@ impl ModelState {
                 snapshot: Snap::Absent,
                 diverged: false,
                 alarm: false,
+                image: if setup.broken == Broken::Image {
+                    Image::Checking
+                } else {
+                    Image::Accepted
+                },
             },
             record: Record::new(from.member_template(), NOW).into(),
             target,
@@ -352,6 +367,8 @@ impl ModelState {
         may(self.cluster.diverged, Move::Repaired);
         may(left.alarm > 0 && !self.cluster.alarm, Move::Alarm);
         may(self.cluster.alarm, Move::Disarmed);
+        may(self.cluster.image == Image::Checking, Move::ImageChecked);
+        may(self.can_change_image(), Move::ImageVectorChanges);
         moves
     }
 
@@ -408,6 +425,8 @@ impl ModelState {
                 next.acknowledged = self.record.attempt;
             }
             Move::Expire => next.expire(),
+            Move::ImageChecked => next.finish_image_check(),
+            Move::ImageVectorChanges => next.change_image(),
             Move::Created(_)
             | Move::Mounted(_)
             | Move::Comes(_)
@@ -496,6 +515,8 @@ impl ModelState {
             | Move::Pause
             | Move::Resume
             | Move::Acknowledge
+            | Move::ImageChecked
+            | Move::ImageVectorChanges
             | Move::Expire => {}
         }
         self.cluster.depose();
@@ -534,7 +555,7 @@ impl ModelState {
 
     /// What was stopped is there again, from what the platform has by now.
     fn create(&mut self, m: usize) {
-        let kind = self.cluster.template;
+        let kind = self.admitted(self.cluster.template);
         let member = &mut self.cluster.members[m];
         member.kind = kind;
         member.still_answers = None;
@@ -555,10 +576,12 @@ impl ModelState {
         member.still_answers = None;
         let broken = match self.broken {
             Broken::Nothing => false,
-            Broken::Release => member.kind.version == self.cluster.releases.new,
+            Broken::Release | Broken::Image | Broken::Admission => {
+                member.kind.version == self.cluster.releases.new
+            }
             Broken::Template(template) => member.kind.template == template,
         };
-        if broken || unreadable {
+        if broken || unreadable || member.kind.template == Kind::REWRITTEN {
             member.state = State::Failing;
         } else {
             member.state = State::Up;
@@ -629,6 +652,9 @@ impl ModelState {
             if *step == Step::Done && captured.is_none() {
                 self.check_done()?;
             }
+            if captured.is_none() {
+                self.check_stopped(&step)?;
+            }
             return Ok(step);
         };
         if dies {
@@ -639,8 +665,8 @@ impl ModelState {
             self.turn_page(&again.record);
             self.record = again.record;
             if again.step != step {
-                // Nothing has changed between two live observations, so the member would never be restarted.
-                if captured.is_none() && matches!(act, Act::Restart { .. }) {
+                // Nothing has changed between two live observations, so the action would never be carried out.
+                if captured.is_none() {
                     return Err(format!(
                         "decides to {act}, and from its own record: {}",
                         again.step
@@ -675,7 +701,7 @@ impl ModelState {
         before: Option<&Replacement>,
     ) -> Result<(), String> {
         let want = &self.want(setup);
-        if self.record.halt.is_some() {
+        if self.record.halt.is_some() && !self.reverts_failed_member(act) {
             return Err(format!("acts while halted: {act}"));
         }
         match act {
@@ -706,14 +732,7 @@ impl ModelState {
             }
             Act::CancelDowngradeJob => self.cluster.job = false,
             Act::SetTemplate(version) => {
-                let mut members = 0..self.cluster.members.len();
-                // Where nobody answers, nobody can know.
-                let reported = self.cluster.ups() > 0;
-                if reported && members.any(|m| !self.cluster.can_read(m, *version)) {
-                    return Err(format!(
-                        "whoever is created now cannot read its data: {act}"
-                    ));
-                }
+                self.check_template(*version)?;
                 // The platform can choose a release only.
                 self.cluster.template = Kind {
                     version: *version,
@@ -732,7 +751,9 @@ impl ModelState {
                 let m = number(member);
                 let kind = self.cluster.members[m].kind.member_template();
                 let again = before.is_some_and(|it| it.member == *member && it.from != kind);
-                self.check_restart(m, *incarnation, again, want)?;
+                if !self.reverts_failed_member(act) {
+                    self.check_restart(m, *incarnation, again, want)?;
+                }
                 self.audit.restarts[m] += 1;
                 // Nobody is disrupted that keeps ending by itself.
                 let idle =
@@ -774,9 +795,23 @@ impl ModelState {
         }
         next.cluster.job &= !next.cluster.is_job_over();
         next.snapshot_goes_on();
+        next.finish_image_check();
         next.audit.snapshot_had_time = self.slow;
         let step = next.engine(setup, None, false)?;
         Ok((next, step))
+    }
+
+    /// The state after a person has removed the cause of every failure and acknowledged the halt.
+    pub(crate) fn remedied(&self) -> Self {
+        let mut next = self.clone();
+        next.broken = Broken::Nothing;
+        next.cluster.image = Image::Accepted;
+        next.acknowledged = self.record.attempt;
+        next
+    }
+
+    pub(crate) fn is_broken(&self) -> bool {
+        self.broken != Broken::Nothing
     }
 
     pub(crate) fn is_up(&self, member: &MemberName) -> bool {
@@ -800,7 +835,13 @@ impl ModelState {
         let same = self.record.direction() == Direction::Same;
         let foreign = |(m, member): (usize, &Member)| {
             let helped = same && member.kind != self.target;
-            member.state == State::Failing && !begun(m, member) && !helped
+            // The engine is responsible for every member that its upgrade has made fail.
+            let upgraded = self.record.direction() == Direction::Upgrade
+                && self.record.phase != Phase::Done
+                && self.record.cleared.is_some()
+                && member.kind == self.target
+                && self.record.members.get(&name(m)) != Some(&MemberPhase::Replaced);
+            member.state == State::Failing && !begun(m, member) && !helped && !upgraded
         };
         self.cluster.members.iter().enumerate().any(foreign)
     }

@@ -3,10 +3,11 @@
 use std::collections::VecDeque;
 use std::fmt::Write as _;
 
+use druid_upgrade::upgrade::refusal::Refusal;
 use druid_upgrade::upgrade::{Halt, Step, WaitReason};
 
 use crate::key::{Key, KeyMap, KeySet, key};
-use crate::model::{Broken, ModelState, Move, Setup};
+use crate::model::{ModelState, Move, Setup};
 
 /// Rounds after which a world without faults has to have come to an end.
 const ROUNDS: usize = 60;
@@ -68,7 +69,7 @@ fn report(
     format!("{what}, after\n{}", lines.join("\n"))
 }
 
-/// The states that are known to come to an end once the faults are over.
+/// The states that are known to reach done, or a requested hold, once the faults end and each remedy is applied.
 #[derive(Default)]
 struct Terminating(KeySet);
 
@@ -91,7 +92,7 @@ impl Terminating {
             // The way back holds nobody.
             let held = model.goes_up() && waits(|it| matches!(it, WaitReason::HeldLast { .. }))
                 || waits(|it| matches!(it, WaitReason::PausedAfter { .. }));
-            let foreign = setup.broken != Broken::Nothing && next.has_foreign_failure();
+            let foreign = next.is_broken() && next.has_foreign_failure();
             if let Step::Halt(Halt::StaysDown { member, .. } | Halt::PutBackFailed { member, .. }) =
                 step
                 && next.is_up(member)
@@ -101,12 +102,15 @@ impl Terminating {
             if matches!(step, Step::Halt(_)) && next.is_on_data_that_it_cannot_read() {
                 return Err(format!("{step}, and it could run as another release"));
             }
-            if held || foreign || matches!(step, Step::Done | Step::Halt(_)) {
+            if held || *step == Step::Done {
                 self.0.extend(seen);
                 return Ok(());
             }
+            // A person intervenes only where the engine has stopped and reported why.
+            let refuses_image = matches!(step, Step::Refuse(all) if matches!(all[..], [Refusal::ImageUnusable { .. }]));
+            let has_stopped = foreign || refuses_image || matches!(step, Step::Halt(_));
+            model = if has_stopped { next.remedied() } else { next }.unburdened();
             last = Some(shared);
-            model = next.unburdened();
         }
         let last = last.as_deref().unwrap_or(&Step::Done);
         Err(format!("never comes to an end: {last}"))

@@ -338,7 +338,7 @@ impl Apis {
             .await
     }
 
-    /// Deletes a pod if it is as it was seen. False if it is not.
+    /// Deletes a pod. Returns `false` if it is gone, and fails with a conflict if it has changed since it was read.
     pub(super) async fn delete_pod(&self, pod: &Pod) -> Result<bool, ApiError> {
         let as_seen = Preconditions {
             uid: pod.metadata.uid.clone(),
@@ -348,7 +348,7 @@ impl Apis {
         let api = self.of::<Pod>(&pod.namespace().unwrap_or_default());
         match within("delete the pod", api.delete(&pod.name_any(), &params)).await {
             Ok(_) => Ok(true),
-            Err(error) if matches!(error.status(), Some(404 | 409)) => Ok(false),
+            Err(error) if error.status() == Some(404) => Ok(false),
             Err(error) => Err(error),
         }
     }

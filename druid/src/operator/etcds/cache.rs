@@ -1,9 +1,10 @@
 //! What is remembered of an Etcd between two reconciles.
 
 use druid_core::api;
-use druid_core::operator::etcds::RevisionHistory;
+use druid_core::operator::etcds::image_check::Verdict;
 use druid_core::operator::etcds::in_place::Patchability;
 use druid_core::operator::etcds::scale_in::ScaleInBlocker;
+use druid_core::operator::etcds::{Conflicts, RevisionHistory};
 use druid_core::upgrade::{DesiredState, Needs, Record, Step, UpgradeSummary};
 use jiff::Timestamp;
 use std::collections::BTreeMap;
@@ -28,6 +29,9 @@ pub(super) struct ReconcileCache {
     /// The last snapshot that was verified, by the name that the engine gave it.
     pub(super) verified: Option<(String, Verified)>,
     pub(super) prepared: Prepared,
+    /// The verdict of each image check and its time, by the name of the Job.
+    pub(super) image_checks: BTreeMap<String, (Verdict, Timestamp)>,
+    pub(super) conflicts: Option<Box<Conflicts>>,
     pub(super) write_gap: Option<WriteGap>,
     /// The generation of the Etcd for which the StatefulSet was rewritten, while a reconcile annotation is pending.
     pub(super) rewritten: Option<i64>,

@@ -10,6 +10,7 @@ mod children;
 mod claims;
 mod cluster_objects;
 mod hibernation;
+mod images;
 mod in_sync;
 mod invalid_spec;
 mod member_access;

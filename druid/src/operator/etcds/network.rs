@@ -184,7 +184,7 @@ impl Network {
         match self {
             Self::Real => sidecar::verifier(asked.client, &asked.at, &asked.sidecar).await,
             #[cfg(test)]
-            Self::Simulated(_) => Answered::Known(Verifier::Able),
+            Self::Simulated(it) => Answered::Known(it.verifier()),
         }
     }
 

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use druid_core::etcd::cluster::{Answer, Answered, DeepReads, Observation, SnapshotWork, Verifier};
+use druid_core::etcd::cluster::{
+    Answer, Answered, DeepReads, ImageCheck, Observation, SnapshotWork, Verifier,
+};
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_files::MemberFiles;
 use druid_core::etcd::version::Version;
@@ -26,6 +28,8 @@ use crate::upgrade::engine::Platform;
 pub(super) struct PodPlatform<'a, 'b> {
     pub(super) reconcile: &'a mut Reconcile<'b>,
     pub(super) progress: &'a mut Progress,
+    /// The version whose images are checked.
+    pub(super) target: Version,
 }
 
 impl Platform for PodPlatform<'_, '_> {
@@ -36,7 +40,9 @@ impl Platform for PodPlatform<'_, '_> {
         snapshot: &str,
         needs: &Needs,
     ) -> Result<Observation, ReconcileError> {
-        self.reconcile.observation(snapshot, needs).await
+        let mut observation = self.reconcile.observation(snapshot, needs).await?;
+        observation.images = self.reconcile.image_check(self.target);
+        Ok(observation)
     }
 
     /// What is lost before the next act is found out again; it is written before every act.
@@ -137,6 +143,7 @@ impl Reconcile<'_> {
             snapshot_name: snapshot.to_owned(),
             snapshot: work,
             preparing: self.preparing(),
+            images: ImageCheck::NoObjection,
             deep_reads,
         })
     }
@@ -156,7 +163,7 @@ impl Reconcile<'_> {
 
     async fn act(&mut self, act: &Act, progress: &mut Progress) -> Result<(), ReconcileError> {
         if let Act::SetTemplate(version) = act
-            && let Err(why) = self.context.releases.can_run(*version, self.own_image())
+            && let Err(why) = self.pin_selected_image(*version)
         {
             progress.refuse(self.key, [why.to_string()]);
             return Ok(());
@@ -310,9 +317,13 @@ impl Reconcile<'_> {
         version: Version,
         progress: &mut Progress,
     ) -> Result<(), ReconcileError> {
-        let releases = &self.context.releases;
-        let release = releases.with(version).unwrap_or_else(|| self.wanted());
-        let all = self.rendered(release)?;
+        let all = match self.rendered(version) {
+            Ok(objects) => children::children(&objects)?,
+            Err(why) => {
+                progress.refuse(self.key, [why.to_string()]);
+                return Ok(());
+            }
+        };
         let apis = &self.context.apis;
         for component in [Component::StatefulSet, Component::ConfigMap] {
             for child in all.iter().filter(|it| it.component == component) {
@@ -321,7 +332,7 @@ impl Reconcile<'_> {
             }
         }
         if progress.failures.is_empty() {
-            self.template.version = self.version(release);
+            self.template.version = version;
         }
         Ok(())
     }

@@ -24,6 +24,10 @@ pub(super) struct Progress {
     pub(super) failures: Vec<Failure>,
     /// What of the spec cannot be. All else goes on.
     pub(super) impossible: Vec<SpecError>,
+    /// Set while the objects wait for the check of a replacement image.
+    pub(super) image_check: Option<String>,
+    /// The conflict that ended the previous reconciles, until this one gets past it.
+    pub(super) conflict: Option<Failure>,
     /// The last step of a roll.
     pub(super) step: Option<Step>,
     /// What the status says of that roll.

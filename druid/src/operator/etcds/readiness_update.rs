@@ -1,7 +1,9 @@
 //! Carries out the rolling update of members that can be reached neither directly nor through their sidecars.
 //! [`druid_core::operator::etcds::readiness_step`] decides.
 
-use druid_core::operator::etcds::{MemberObjects, ReadinessStep, process, readiness_step};
+use druid_core::operator::etcds::{
+    MemberObjects, ReadinessStep, ReadinessUpdate, process, readiness_step,
+};
 use kube::ResourceExt as _;
 
 use super::progress::{Progress, WaitingFor};
@@ -11,15 +13,6 @@ use crate::clock::now;
 
 const SUMMARY: &str =
     "the members are unreachable, so they are updated on pod readiness and member Leases";
-
-/// How far the update is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ReadinessUpdate {
-    /// The upgrade engine can observe the members, or has an update in progress.
-    NotApplicable,
-    InProgress,
-    Done,
-}
 
 impl Reconcile<'_> {
     /// Takes the next step of the update, if it applies.

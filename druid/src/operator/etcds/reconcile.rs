@@ -60,6 +60,12 @@ impl From<StateError> for ReconcileError {
 }
 
 impl ReconcileError {
+    /// Whether an object changed between the read and the write.
+    fn is_conflict(&self) -> bool {
+        matches!(self, Self::Api(error) if error.status() == Some(409))
+            || matches!(self, Self::Outdated(_) | Self::State(StateError::Outdated))
+    }
+
     /// The entry for `status.lastErrors`, if retries alone cannot fix this error.
     fn failure(&self) -> Option<Failure> {
         let (code, message) = match self {
@@ -85,6 +91,17 @@ impl ReconcileError {
 pub(super) async fn reconcile(context: &Context, key: &ObjectKey) -> Next {
     let mut cache = context.cache(key);
     let result = Box::pin(try_reconcile(context, key, &mut cache)).await;
+    let endless_conflict = match &result {
+        Err(error) if error.is_conflict() => {
+            let conflicts = cache.conflicts.get_or_insert_default();
+            conflicts.add(error.to_string());
+            conflicts.failure()
+        }
+        Ok(_) | Err(_) => {
+            cache.conflicts = None;
+            None
+        }
+    };
     if let Ok(None) = result {
         context.forget(key);
     } else {
@@ -95,19 +112,15 @@ pub(super) async fn reconcile(context: &Context, key: &ObjectKey) -> Next {
             context.metrics.reconciled(false);
             next.unwrap_or(Next::Gone)
         }
-        Err(ReconcileError::Api(error)) if error.status() == Some(409) => {
-            tracing::debug!(%error, name = key.name, "it has changed meanwhile");
+        Err(error) if error.is_conflict() && endless_conflict.is_none() => {
+            tracing::debug!(%error, namespace = key.namespace, name = key.name, "write conflict; retrying");
             Next::RequeueAfter(Duration::ZERO)
         }
-        Err(
-            ReconcileError::Behind
-            | ReconcileError::Outdated(_)
-            | ReconcileError::State(StateError::Outdated),
-        ) => Next::RequeueAfter(Duration::from_millis(100)),
+        Err(ReconcileError::Behind) => Next::RequeueAfter(Duration::from_millis(100)),
         Err(error) => {
             context.metrics.reconciled(true);
             tracing::warn!(%error, namespace = key.namespace, name = key.name, "a reconcile failed");
-            if let Some(failure) = error.failure() {
+            if let Some(failure) = endless_conflict.or_else(|| error.failure()) {
                 Box::pin(invalid_spec::report_failure(context, key, failure)).await;
             }
             Next::Failed
@@ -216,6 +229,8 @@ pub(super) struct Reconcile<'a> {
     pub(super) template: MemberTemplate,
     /// During a takeover, the etcd version that etcd-druid's objects show.
     pub(super) inherited_version: Option<Version>,
+    /// Whether no member ever started, and the Etcd is to be created with another version.
+    pub(super) is_bootstrapping_again: bool,
 }
 
 impl<'a> Reconcile<'a> {
@@ -269,15 +284,22 @@ impl<'a> Reconcile<'a> {
             revisions,
             template: MemberTemplate::plain(context.releases.base.0),
             inherited_version: None,
+            is_bootstrapping_again: false,
             desired,
             state,
         };
         reconcile.inherited_version = reconcile.read_inherited_version().await?;
+        reconcile.detect_failed_bootstrap().await?;
         reconcile.template = reconcile.template()?;
         reconcile.note_approval();
         let progress = Progress {
             waiting_for: awake.map(WaitingFor::Others),
             deferred_scale_out,
+            conflict: reconcile
+                .cache
+                .conflicts
+                .as_ref()
+                .and_then(|it| it.failure()),
             ..Progress::default()
         };
         Ok((reconcile, progress))
@@ -293,7 +315,8 @@ impl<'a> Reconcile<'a> {
             Continue(progress) => progress,
             Break(next) => return Ok(next),
         };
-        let progress = Box::pin(self.roll(progress)).await?;
+        let mut progress = Box::pin(self.roll(progress)).await?;
+        progress.conflict = None;
         let reported = self.report(&progress).await?;
         self.acknowledge_request(&progress).await?;
         Ok(self.requeue(&progress, reported))

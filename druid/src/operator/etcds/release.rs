@@ -1,10 +1,10 @@
-//! Which release an Etcd runs and is to run, and what its pods are made from.
+//! The etcd version that an Etcd runs and is to run, and what its pods were created from.
 
 use druid_core::etcd::member_template::{MemberTemplate, TemplateHash};
 use druid_core::etcd::version::Version;
-use druid_core::operator::etcds::{NoImage, is_reconcile_requested, pod_spec_hash, release_of};
-use druid_core::operator::gates::Gates;
-use druid_core::operator::render::{Release, SpecError};
+use druid_core::operator::etcds::{
+    Approval, Catalog, TargetInputs, VersionTarget, is_reconcile_requested, pod_spec_hash,
+};
 use druid_core::problem::Diagnostic as _;
 
 use super::Context;
@@ -13,69 +13,67 @@ use super::progress::Progress;
 use super::reconcile::{Reconcile, ReconcileError};
 
 impl Reconcile<'_> {
-    /// The version that the spec or the operator's configuration specifies, approved or not.
-    fn configured(&self) -> Result<Option<Release>, SpecError> {
-        let Context {
-            releases,
-            config,
-            gates,
-            ..
-        } = self.context;
-        releases.asked(
-            self.desired.spec.upgrade,
-            config.etcd_version,
-            *gates,
-            self.current_release().unwrap_or_default(),
-        )
+    pub(super) fn catalog(&self) -> Catalog<'_> {
+        let pods = self.desired.spec.pods.as_ref().ok();
+        Catalog {
+            releases: &self.context.releases,
+            custom: pods.and_then(|it| it.etcd_image.as_deref()),
+            pinned: &self.state.current.pinned_images,
+        }
     }
 
-    /// The version that is specified and approved.
-    fn asked(&self) -> Result<Option<Release>, SpecError> {
-        let configured = self.configured()?;
-        let (Some(target), Ok(Some(template))) = (configured, self.current_release()) else {
-            return Ok(configured);
-        };
-        let Context {
-            releases,
-            config,
-            rollout,
-            ..
-        } = self.context;
-        let (etcd, settings) = (&self.desired.etcd, self.desired.spec.upgrade);
-        let by_spec = releases.asked(settings, None, Gates::default(), Some(template));
-        let is_approved = config.auto_reconcile
-            || is_reconcile_requested(etcd)
-            || rollout.as_ref().is_some_and(|it| it.governs(etcd))
-            || by_spec == Ok(configured);
-        if is_approved {
-            return Ok(configured);
+    fn approval(&self) -> Approval {
+        let (
+            Context {
+                config, rollout, ..
+            },
+            etcd,
+        ) = (self.context, &self.desired.etcd);
+        if is_reconcile_requested(etcd) || rollout.as_ref().is_some_and(|it| it.governs(etcd)) {
+            Approval::Granted
+        } else if !config.auto_reconcile {
+            Approval::Manual
+        } else if rollout.is_some() {
+            Approval::OutsideRollout
+        } else {
+            Approval::Automatic
         }
-        let (record, last) = (self.current_record(), self.state.current.approved_version);
-        Ok(Some(releases.approved_target(
-            target,
-            template,
-            record.ok().as_ref(),
-            last,
-        )))
+    }
+
+    fn target(&self) -> VersionTarget {
+        let record = self.current_record().ok();
+        self.catalog().target(&TargetInputs {
+            settings: self.desired.spec.upgrade,
+            minor: self.context.config.etcd_version,
+            gates: self.context.gates,
+            approval: self.approval(),
+            last_approved: self.state.current.approved_version,
+            template: self.known_version(),
+            record: record.as_ref(),
+        })
+    }
+
+    /// The version that the Etcd is to run in the end.
+    pub(super) fn target_version(&self) -> Version {
+        self.target().approved
     }
 
     /// Remembers the target, which stays approved after the reconcile annotation is removed.
     pub(super) fn note_approval(&mut self) {
-        let version = self.context.releases.of(self.wanted()).0;
-        self.state.current.approved_version = Some(version);
+        self.state.current.approved_version = Some(self.target_version());
     }
 
     /// The version that the operator's configuration specifies, if it waits for the reconcile annotation.
     pub(super) fn unapproved_version(&self) -> Option<Version> {
-        let configured = self.version(self.configured().ok()??);
-        (configured != self.version(self.wanted())).then_some(configured)
+        let target = self.target();
+        (target.configured != target.approved).then_some(target.configured)
     }
 
     /// Reads the etcd version from etcd-druid's objects, if nothing else shows it.
     pub(super) async fn read_inherited_version(&self) -> Result<Option<Version>, ReconcileError> {
-        let is_unknown = self.revisions.is_empty() && self.current_release() == Ok(None);
+        let is_unknown = self.revisions.is_empty() && self.known_version().is_none();
         let set = self.observed.objects.set.as_ref();
-        let Some(set) = set.filter(|_| is_unknown && self.own_image().is_none()) else {
+        let Some(set) = set.filter(|_| is_unknown && self.catalog().custom.is_none()) else {
             return Ok(None);
         };
         let name = self.desired.spec.identity.config_map();
@@ -87,90 +85,60 @@ impl Reconcile<'_> {
         Ok(config.and_then(|it| self.context.releases.rendered_by_etcd_druid(set, &it)))
     }
 
-    /// The release that it is to run in the end: if nobody asks for one, that which it has.
-    pub(super) fn wanted(&self) -> Release {
-        let asked = self.asked().unwrap_or_default();
-        asked
-            .or_else(|| self.current_release().ok()?)
-            .unwrap_or(Release::Base)
-    }
-
-    /// The release that its template is of. Only the engine changes it: of members that sleep, or whose
-    /// StatefulSet somebody has deleted, it is the one that they ran.
-    pub(super) fn release(&self) -> Release {
-        // Whoever runs the members restarts them, too: for him the template follows the feature gate at once.
-        if let Ok(Some(asked @ (Release::Base | Release::Next))) = self.asked()
-            && !self.desired.spec.addresses.is_empty()
-            && !matches!(self.current_release(), Ok(Some(Release::Later(_))))
-        {
-            return asked;
+    /// The version in the pod template. Only the engine changes it once members have started.
+    pub(super) fn template_version(&self) -> Version {
+        let Some(known) = self.known_version() else {
+            return self.target_version();
+        };
+        if self.desired.spec.addresses.is_empty() {
+            return known;
         }
-        self.current_release()
-            .unwrap_or_default()
-            .unwrap_or_else(|| self.wanted())
+        // The engine cannot restart externally managed members, so their template follows the feature gate at once.
+        let target = self.target_version();
+        let is_gated = known.max(target).minor <= self.context.releases.next.0.minor;
+        if is_gated || self.catalog().custom.is_some() {
+            target
+        } else {
+            known
+        }
     }
 
-    /// The same, if that is known.
-    fn current_release(&self) -> Result<Option<Release>, NoImage> {
-        let (set, own) = (
-            self.observed.objects.set.as_ref(),
-            self.own_image().is_some(),
-        );
-        release_of(
-            set,
-            &self.context.releases,
-            &self.revisions,
-            self.runs(),
-            own,
-        )
+    /// The same, if anything shows it.
+    pub(super) fn known_version(&self) -> Option<Version> {
+        if self.is_bootstrapping_again {
+            return None;
+        }
+        let (set, running) = (self.observed.objects.set.as_ref(), self.running_versions());
+        self.catalog()
+            .template_version(set, &self.revisions, &running)
     }
 
-    /// No pod is made of a release that is a guess.
-    pub(super) fn check_release(&self, progress: &mut Progress) {
-        let why = match (
-            self.current_release(),
-            self.asked(),
-            &self.observed.objects.set,
-        ) {
-            _ if self.own_image().is_some() => return,
-            (Err(why), ..) => why.to_string(),
-            (Ok(Some(_)), Err(problem), _) => return progress.impossible.push(problem),
-            (Ok(None), Err(problem), _) => problem.with_remedy(),
-            (Ok(None), Ok(None | Some(Release::Later(_))), Some(set)) => {
-                self.context.releases.unknown(set).to_string()
+    /// Refuses to create pods of a guessed version.
+    pub(super) fn check_version(&self, progress: &mut Progress) {
+        let releases = &self.context.releases;
+        let is_guess = |requested: Option<Version>| {
+            let is_decided = self.catalog().custom.is_some() || self.is_bootstrapping_again;
+            !is_decided && requested.is_none_or(|it| it > releases.next.0)
+        };
+        let set = &self.observed.objects.set;
+        let why = match (self.known_version(), self.target().requested, set) {
+            (Some(_), Err(problem), _) => return progress.impossible.push(problem),
+            (None, Err(problem), _) => problem.with_remedy(),
+            (None, Ok(requested), Some(set)) if is_guess(requested) => {
+                releases.unknown(set).to_string()
             }
-            (Ok(_), Ok(_), _) => return,
+            (_, Ok(_), _) => return,
         };
         progress.refuse(self.key, [why]);
     }
 
-    /// The latest release that a member runs.
-    fn runs(&self) -> Option<Version> {
+    fn running_versions(&self) -> Vec<Version> {
         let answers = self.observed.survey.etcd.answers();
-        answers
-            .map(|(_, status)| status.version)
-            .max()
-            .or(self.inherited_version)
-    }
-
-    /// The version of etcd that pods of a release run. Somebody may have chosen an image himself: it
-    /// is the same whatever the release.
-    pub(super) fn version(&self, release: Release) -> Version {
-        let releases = &self.context.releases;
-        let Some(image) = self.own_image() else {
-            return releases.of(release).0;
-        };
-        let mut answers = self.observed.survey.etcd.answers();
-        let runs = answers.next().map(|(_, status)| status.version);
-        releases
-            .version_in(image)
-            .or(runs)
-            .unwrap_or(releases.of(release).0)
-    }
-
-    /// The image of etcd, if somebody has chosen it himself.
-    pub(super) fn own_image(&self) -> Option<&str> {
-        self.desired.spec.pods.as_ref().ok()?.etcd_image.as_deref()
+        let mut versions: Vec<_> = answers.map(|(_, status)| status.version).collect();
+        if versions.is_empty() {
+            versions.extend(self.inherited_version);
+        }
+        versions
     }
 
     /// What the newest revision makes, as far as that is known before the spec is followed.
@@ -195,7 +163,7 @@ impl Reconcile<'_> {
             None => TemplateHash("unknown".to_owned()),
         };
         Ok(MemberTemplate {
-            version: self.version(self.release()),
+            version: self.template_version(),
             template,
         })
     }
@@ -209,7 +177,7 @@ impl Reconcile<'_> {
             return Ok(());
         }
         let mut member_template = self.template.clone();
-        if let Some(runs) = self.runs() {
+        if let Some(runs) = self.running_versions().into_iter().max() {
             member_template.version = runs;
         }
         let pods = self
@@ -256,6 +224,10 @@ impl Reconcile<'_> {
             let pod_specs = &mut self.state.current.pod_specs;
             pod_specs.extend(hash.map(|it| (newest, it)));
             pod_specs.retain(|revision, _| self.revisions.0.contains_key(revision));
+            if let Ok(record) = self.current_record() {
+                let pinned = &mut self.state.current.pinned_images;
+                pinned.retain_used(&self.revisions, &record);
+            }
         }
     }
 }

@@ -214,7 +214,10 @@ impl Reconcile<'_> {
     /// How it is going.
     pub(super) fn outcome(&self, progress: &Progress) -> Outcome {
         let denied = self.context.permissions.missing(&self.key.namespace);
-        let denied = denied.into_iter().map(forbidden);
+        let denied = denied
+            .into_iter()
+            .map(forbidden)
+            .chain(progress.conflict.clone());
         let mut impossible = failures(self.impossible(progress)).chain(denied).peekable();
         let going = match &progress.waiting_for {
             Some(WaitingFor::Turn(why) | WaitingFor::Others(why))
@@ -278,6 +281,9 @@ impl Reconcile<'_> {
         }
         if let Some(deferred) = progress.deferred_scale_out {
             return Some(deferred.to_string());
+        }
+        if let Some(what) = &progress.image_check {
+            return Some(what.clone());
         }
         let wanted = usize::from(self.desired.spec.replicas);
         if !self.desired.spec.has_pods() || wanted == 0 {

@@ -81,6 +81,9 @@ impl Reconcile<'_> {
         if progress.deferred_scale_out.is_some() && progress.step == Some(Step::Done) {
             pace = pace.or(Pace::Soon);
         }
+        if progress.image_check.is_some() {
+            pace = pace.or(Pace::Often);
+        }
         if self.impossible(progress).next().is_some() {
             pace = pace.or(Pace::Rarely);
         }
@@ -127,6 +130,9 @@ impl Reconcile<'_> {
             self.cache.clients = Clients::default();
         }
         let idle = pace == Pace::Idle && !matches!(writing, StatusWrite::At(_));
+        if idle {
+            self.cache.image_checks.clear();
+        }
         self.cache.idle = idle.then(|| Idle {
             leases: self.desired.spec.members().collect(),
             until: idle_until,

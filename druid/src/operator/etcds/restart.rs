@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use druid_core::etcd::cluster::Answered;
 use druid_core::etcd::member::MemberName;
+use druid_core::operator::etcds::image_check::Verdict;
 use druid_core::operator::etcds::in_place::{
-    self, Fallback, Patchability, Patched, config, image_check, template_of,
+    self, Fallback, Patchability, Patched, config, template_of,
 };
 use druid_core::operator::etcds::{incarnation, ready};
-use druid_core::operator::render::{self, image_check_job};
 use druid_core::problem::Diagnostic as _;
-use druid_core::upgrade::{Event, Record};
+use druid_core::upgrade::Event;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 use kube::ResourceExt as _;
@@ -28,15 +28,8 @@ const TRUSTED: SignedDuration = SignedDuration::from_mins(5);
 impl Reconcile<'_> {
     /// The pods that serve, and are of another release than the template.
     fn patchable(&self) -> impl Iterator<Item = &Pod> {
-        self.observed.objects.pods.values().filter(|pod| {
-            let of_revision =
-                self.observed
-                    .objects
-                    .revision_template(pod, &self.revisions, &self.template, None);
-            !self.desired.spec.upgrade.replace_pods
-                && ready(pod)
-                && of_revision.version != self.template.version
-        })
+        self.serving_other_version(self.template.version)
+            .filter(|_| !self.desired.spec.upgrade.replace_pods)
     }
 
     fn patchability(&self, pod: &Pod) -> Option<&Patchability> {
@@ -60,31 +53,8 @@ impl Reconcile<'_> {
             })
     }
 
-    /// Lets the nodes pull the images while the preflight and the snapshot run. What fails is met again by
-    /// [`Self::prepare`].
-    pub(super) async fn pull_ahead(&self, record: &Record) {
-        let wanted =
-            record.from.version != record.to.version && !self.desired.spec.upgrade.replace_pods;
-        let release = self
-            .context
-            .releases
-            .with(record.to.version)
-            .filter(|_| wanted);
-        let set = release
-            .and_then(|it| render::stateful_set(&self.desired.spec, &self.render_inputs(it)).ok());
-        let Some(template) = set.as_ref().and_then(template_of) else {
-            return;
-        };
-        for pod in self.observed.objects.pods.values() {
-            let job = image_check_job(&self.desired.spec.identity, record.attempt, pod, template);
-            if ready(pod) && self.context.apis.run_job(&job).await.is_err() {
-                return;
-            }
-        }
-    }
-
     /// Takes the preparation of each pod a step further.
-    pub(super) async fn prepare(&mut self, attempt: u32) -> Result<(), ApiError> {
+    pub(super) async fn prepare(&mut self) -> Result<(), ApiError> {
         let pods: Vec<_> = self.patchable().collect();
         let names: Vec<_> = pods.iter().map(|it| it.name_any()).collect();
         let files = self
@@ -96,7 +66,7 @@ impl Reconcile<'_> {
         for (pod, file) in pods.into_iter().zip(files) {
             let patchability = match self.patchability(pod) {
                 Some(never @ Patchability::Never(_)) => never.clone(),
-                Some(_) | None => self.prepare_pod(pod, &file, attempt).await?,
+                Some(_) | None => self.prepare_pod(pod, &file).await?,
             };
             found.insert(incarnation(pod), patchability);
         }
@@ -117,11 +87,13 @@ impl Reconcile<'_> {
         &self,
         pod: &Pod,
         mounted: &Answered<String>,
-        attempt: u32,
     ) -> Result<Patchability, ApiError> {
         let never = |it| refusal(it).map(Patchability::Never);
         let of_pod = self.check_pod(pod, mounted).await.or_else(never)?;
-        let of_images = self.check_images(pod, attempt).await.or_else(never)?;
+        let of_images = self
+            .node_verdict(pod)
+            .unwrap_or(&Verdict::Lost)
+            .patchability();
         Ok(of_pod.with_images(of_images))
     }
 
@@ -147,20 +119,6 @@ impl Reconcile<'_> {
             apis.patch_pod(pod, &patch, PatchParams::default()).await?;
         }
         Ok(config)
-    }
-
-    async fn check_images(&self, pod: &Pod, attempt: u32) -> Result<Patchability, ApiError> {
-        let Some(template) = self.pod_template() else {
-            return Ok(Patchability::Never(Fallback::TemplateDiffers));
-        };
-        let job = image_check_job(&self.desired.spec.identity, attempt, pod, template);
-        let (job, its) = self.context.apis.run_job(&job).await?;
-        Ok(image_check::judge(
-            &job,
-            its.as_ref(),
-            self.template.version,
-            now(),
-        ))
     }
 
     fn pod_template(&self) -> Option<&PodTemplateSpec> {
@@ -256,8 +214,9 @@ impl Reconcile<'_> {
 
 /// A no of the API server that will stand. Any other error may pass, and stays one.
 fn refusal(error: ApiError) -> Result<Fallback, ApiError> {
-    match error.status() {
-        Some(400 | 403 | 404 | 422) => Ok(Fallback::Refused(error.to_string())),
-        Some(_) | None => Err(error),
+    if error.is_rejection() {
+        Ok(Fallback::Refused(error.to_string()))
+    } else {
+        Err(error)
     }
 }

@@ -1,11 +1,13 @@
 //! Which member of an Etcd may go: the engine goes on, if there is anything to do and it is its turn.
 
 use druid_core::api::{self, names};
-use druid_core::etcd::cluster::Answer;
+use druid_core::etcd::cluster::{Answer, ImageCheck};
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_template::MemberTemplate;
 use druid_core::etcd::version::{Direction, Version};
-use druid_core::operator::etcds::{Pace, UpgradeProgress, moves, stranded};
+use druid_core::operator::etcds::{
+    Pace, ReadinessUpdate, RollInputs, RollPlan, UpgradeProgress, moves, stranded,
+};
 use druid_core::operator::ops_task::{at_work, recovering};
 use druid_core::operator::rollout::{Permit, Turn};
 use druid_core::upgrade::refusal::Refusal;
@@ -19,7 +21,6 @@ use serde_json::json;
 use super::cache::{Prepared, Refused};
 use super::platform::PodPlatform;
 use super::progress::{Progress, WaitingFor};
-use super::readiness_update::ReadinessUpdate;
 use super::reconcile::{Reconcile, ReconcileError};
 use super::write_gap::WriteGap;
 use super::{cluster_objects, warning};
@@ -32,11 +33,8 @@ const ROUNDS: usize = 6;
 impl Reconcile<'_> {
     /// The release that the next roll would lead to.
     fn next_version(&self, record: &Record) -> Version {
-        self.version(
-            self.context
-                .releases
-                .next_release(self.release(), self.wanted(), record),
-        )
+        self.catalog()
+            .next_version(self.template_version(), self.target_version(), record)
     }
 
     /// How far the rollout lets the engine go.
@@ -53,25 +51,21 @@ impl Reconcile<'_> {
             } else {
                 it.turn(self.key)
             };
-            turn.permit(
-                record,
-                self.version(self.release()),
-                self.next_version(record),
-            )
+            turn.permit(record, self.template_version(), self.next_version(record))
         })
     }
 
     /// The release that it waits for its turn to go to.
     pub(super) fn pending_version(&self) -> Option<Version> {
         let record = self.current_record().ok()?;
-        (self.permit(&record) != Permit::Roll).then(|| self.version(self.wanted()))
+        (self.permit(&record) != Permit::Roll).then(|| self.target_version())
     }
 
     /// Whether an approved change of the etcd version is unfinished, and does not wait for its turn in a rollout.
     pub(super) fn is_changing_version(&self) -> bool {
         let is_unfinished =
             |it: Record| it.phase != Phase::Done && it.direction() != Direction::Same;
-        let differs = self.version(self.release()) != self.version(self.wanted());
+        let differs = self.template_version() != self.target_version();
         self.desired.spec.running() > 0
             && self.pending_version().is_none()
             && (differs || self.current_record().is_ok_and(is_unfinished))
@@ -108,13 +102,7 @@ impl Reconcile<'_> {
     }
 
     /// What is wanted of the engine.
-    fn want(&self, record: &Record, permit: Permit) -> DesiredState {
-        let version = match permit {
-            Permit::KeepRelease => self.version(self.release()),
-            Permit::Roll | Permit::Snapshot | Permit::Nothing => self.next_version(record),
-        };
-        let annotations = self.desired.etcd.metadata.annotations.as_ref();
-        let acknowledged = annotations.and_then(|it| it.get(names::ACKNOWLEDGE_HALT));
+    fn want(&self, version: Version, pause_after: Option<usize>) -> DesiredState {
         DesiredState {
             target: MemberTemplate {
                 version,
@@ -123,81 +111,117 @@ impl Reconcile<'_> {
             snapshot: self.desired.spec.takes_snapshot_first(),
             policy: Policy {
                 paused: self.desired.spec.upgrade.paused,
-                pause_after: (permit == Permit::Snapshot).then_some(0),
+                pause_after,
                 hold_last: self.desired.spec.upgrade.hold_last,
             },
-            acknowledged: acknowledged
-                .and_then(|it| it.parse().ok())
-                .unwrap_or_default(),
+            acknowledged: self.acknowledged(),
             limits: self.context.limits,
         }
     }
 
-    /// Lets the engine go on, if there is anything to do.
+    /// The number of the attempt whose halt is acknowledged; 0 for none.
+    fn acknowledged(&self) -> u32 {
+        let value = self.desired.etcd.annotations().get(names::ACKNOWLEDGE_HALT);
+        value.and_then(|it| it.parse().ok()).unwrap_or_default()
+    }
+
+    /// Runs the engine, if there is anything to do.
     pub(super) async fn roll(
         &mut self,
         mut progress: Progress,
     ) -> Result<Progress, ReconcileError> {
         Box::pin(self.roll_to_next_release(&mut progress)).await?;
-        // The next roll of a longer way begins at once, so that nobody is told that the cluster has arrived.
-        if progress.step == Some(Step::Done) && self.release() != self.wanted() {
+        // The next step of a longer path starts at once, so that the status never reports success in between.
+        if progress.step == Some(Step::Done) && self.template_version() != self.target_version() {
             Box::pin(self.roll_to_next_release(&mut progress)).await?;
         }
         Ok(progress)
     }
 
+    /// Carries out the [`RollPlan`].
     async fn roll_to_next_release(
         &mut self,
         progress: &mut Progress,
     ) -> Result<(), ReconcileError> {
-        let newest = self.observed.objects.newest().map(str::to_owned);
-        let scales = self.observed.objects.wanted() != self.desired.spec.replicas;
-        let held = self.desired.spec.replicas == 0
-            || self.desired.spec.suspended
-            || !progress.failures.is_empty();
-        let Some(newest) = newest.filter(|_| !scales && !held) else {
-            self.context.leave(self.key);
-            return Ok(());
-        };
         let record = match self.current_record() {
             Ok(record) => record,
             Err(cause) => {
+                self.context.leave(self.key);
                 progress.refuse(self.key, [cause]);
                 return Ok(());
             }
         };
-        let permit = self.permit(&record);
-        let want = self.want(&record, permit);
-        let settled =
-            record.phase == Phase::Done && record.current.is_none() && record.to == want.target;
-        let there =
-            self.template == want.target && self.templates_of_pods().all(|it| it == want.target);
-        let complete = self.observed.objects.pods.len() == usize::from(self.desired.spec.replicas);
-        let is_idle = there && (settled || record.attempt == 0);
-        let is_idle = is_idle
-            || match Box::pin(self.update_on_readiness(progress)).await? {
-                ReadinessUpdate::InProgress => true,
-                // The engine could not confirm that update, and has nothing else to do.
-                ReadinessUpdate::Done => there && record.phase == Phase::Done,
-                ReadinessUpdate::NotApplicable => false,
-            };
-        // A cluster that is yet to come up is no roll.
-        if is_idle || !complete && record.attempt == 0 {
+        let mut plan = self.plan(&record, None, progress);
+        if plan == RollPlan::TryReadinessUpdate {
+            let readiness = Box::pin(self.update_on_readiness(progress)).await?;
+            plan = self.plan(&record, Some(readiness), progress);
+        }
+        if !matches!(plan, RollPlan::ChangeVersion(_) | RollPlan::Prepare(_)) {
             self.context.leave(self.key);
-            if there {
-                self.replace_stranded(&newest, progress).await?;
+        }
+        let mut wait = |what| {
+            progress.waiting_for = Some(what);
+            Ok(())
+        };
+        let want = match plan {
+            RollPlan::Hold | RollPlan::TryReadinessUpdate => return Ok(()),
+            RollPlan::UpToDate => return self.replace_stranded(progress).await,
+            RollPlan::WaitForMove => {
+                let why =
+                    "members are restarted once those of the cluster that was joined have left";
+                return wait(WaitingFor::Others(why.to_owned()));
             }
-            return Ok(());
-        }
-        if !self.desired.spec.source.is_empty() && record.current.is_none() {
-            let why = "members are restarted once those of the cluster that was joined have left";
-            progress.waiting_for = Some(WaitingFor::Others(why.to_owned()));
-            return Ok(());
-        }
-        if let Err(why) = self.take_turn(&want, &record, permit) {
-            progress.waiting_for = Some(WaitingFor::Turn(why));
-            return Ok(());
-        }
+            RollPlan::WaitForRollout => {
+                let why = "it waits for its turn in the rollout (kubectl druid upgrade plan)";
+                return wait(WaitingFor::Turn(why.to_owned()));
+            }
+            RollPlan::UpdateSpec => self.want(self.template.version, None),
+            RollPlan::Prepare(version) => self.want(version, Some(0)),
+            RollPlan::ChangeVersion(version) if self.context.enter(self.key, begun(&record)) => {
+                self.want(version, None)
+            }
+            RollPlan::ChangeVersion(_) => {
+                let limit = self.context.config.max_upgrades;
+                return wait(WaitingFor::Turn(format!(
+                    "{limit} upgrades are under way, and no more at once (controllers.etcd.maxConcurrentUpgrades)"
+                )));
+            }
+        };
+        self.run_engine(&want, record, progress).await
+    }
+
+    fn plan(
+        &self,
+        record: &Record,
+        readiness: Option<ReadinessUpdate>,
+        progress: &Progress,
+    ) -> RollPlan {
+        let (objects, spec) = (&self.observed.objects, &self.desired.spec);
+        let status = self.desired.etcd.status.as_ref();
+        let inputs = RollInputs {
+            spec,
+            is_applied: progress.failures.is_empty()
+                && progress.image_check.is_none()
+                && objects.newest().is_some()
+                && objects.wanted() == spec.replicas,
+            template: &self.template,
+            pods: &self.templates_of_pods().collect::<Vec<_>>(),
+            record,
+            status: status.and_then(|it| it.upgrade.as_ref()),
+            acknowledged: self.acknowledged(),
+            next: self.next_version(record),
+            permit: self.permit(record),
+            readiness,
+        };
+        inputs.plan(now())
+    }
+
+    async fn run_engine(
+        &mut self,
+        want: &DesiredState,
+        record: Record,
+        progress: &mut Progress,
+    ) -> Result<(), ReconcileError> {
         // A member that is being replaced comes first, unless all of them are held; the next one waits.
         let is_replacing = record.current.is_some();
         if self.others_work(is_replacing, progress).await? {
@@ -206,38 +230,13 @@ impl Reconcile<'_> {
             }
             return Ok(());
         }
-        tracing::debug!(name = self.key.name, newest, "a roll");
-        match Box::pin(self.rounds(&want, record, progress)).await {
+        match Box::pin(self.rounds(want, record, progress)).await {
             Err(error @ ReconcileError::Unobserved(_)) => {
                 progress.waiting_for = Some(WaitingFor::Others(error.to_string()));
                 Ok(())
             }
             result => result,
         }
-    }
-
-    /// Takes a slot for a change of the release, or says what is waited for. A snapshot ahead of its roll needs none.
-    fn take_turn(
-        &self,
-        want: &DesiredState,
-        record: &Record,
-        permit: Permit,
-    ) -> Result<(), String> {
-        if permit == Permit::Nothing {
-            self.context.leave(self.key);
-            return Err(
-                "it waits for its turn in the rollout (kubectl druid upgrade plan)".to_owned(),
-            );
-        }
-        let crosses =
-            want.target.version != record.to.version || record.direction() != Direction::Same;
-        if crosses && permit == Permit::Roll && !self.context.enter(self.key, begun(record)) {
-            let most = self.context.config.max_upgrades;
-            return Err(format!(
-                "{most} upgrades are under way, and no more at once (controllers.etcd.maxConcurrentUpgrades)"
-            ));
-        }
-        Ok(())
     }
 
     /// Lets it go on for a few rounds, unless what stood against it was found out a moment ago.
@@ -265,6 +264,7 @@ impl Reconcile<'_> {
                 &mut PodPlatform {
                     reconcile: self,
                     progress,
+                    target: want.target.version,
                 },
                 want,
                 &mut record,
@@ -312,10 +312,12 @@ impl Reconcile<'_> {
         record: &Record,
         attempt_before: u32,
     ) -> Result<bool, ReconcileError> {
+        let target = record.to.version;
         match step {
             Step::Act(_) | Step::Observe(_) => {
+                // The nodes pull the images during the preflight and the snapshot.
                 if record.attempt != attempt_before {
-                    self.pull_ahead(record).await;
+                    self.advance_image_check(target).await?;
                 }
                 Ok(true)
             }
@@ -323,8 +325,19 @@ impl Reconcile<'_> {
                 why: WaitReason::Preparing(_),
                 ..
             }) => {
-                self.prepare(record.attempt).await?;
-                Ok(self.preparing().is_none())
+                self.advance_image_check(target).await?;
+                match self.image_check(target) {
+                    ImageCheck::Pending(_) => Ok(false),
+                    ImageCheck::NoObjection if self.template.version == target => {
+                        self.prepare().await?;
+                        Ok(self.preparing().is_none())
+                    }
+                    ImageCheck::NoObjection | ImageCheck::Failed(_) => Ok(true),
+                }
+            }
+            Step::Refuse(refusals) if matches!(refusals[..], [Refusal::ImageUnusable { .. }]) => {
+                self.advance_image_check(target).await?;
+                Ok(false)
             }
             Step::Wait(Wait {
                 why: WaitReason::NotStarted { member, .. },
@@ -421,13 +434,12 @@ impl Reconcile<'_> {
 
     /// Lets pods be made anew that wait for an image which the newest template names no more: where only
     /// images differ there is no roll, and nobody else would ever replace them.
-    async fn replace_stranded(
-        &self,
-        newest: &str,
-        progress: &mut Progress,
-    ) -> Result<(), ReconcileError> {
-        let pods = self.observed.objects.pods.values();
-        let old = pods.filter(|it| cluster_objects::revision(it) != Some(newest));
+    async fn replace_stranded(&self, progress: &mut Progress) -> Result<(), ReconcileError> {
+        let objects = &self.observed.objects;
+        let old = objects
+            .pods
+            .values()
+            .filter(|it| cluster_objects::revision(it) != objects.newest());
         let all: Vec<_> = old.filter(|it| stranded(it)).cloned().collect();
         if all.is_empty() || self.others_work(true, progress).await? {
             return Ok(());

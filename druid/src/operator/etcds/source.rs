@@ -43,13 +43,14 @@ impl Reconcile<'_> {
             name: it.name.0,
             peer_urls: it.peer_urls,
         });
-        let releases = &self.context.releases;
-        let can_run = |version: Version| match self.own_image() {
-            Some(image) => releases
-                .version_in(image)
-                .is_none_or(|it| it.minor == version.minor),
-            None => releases.with(version).is_some(),
+        let (catalog, releases) = (self.catalog(), &self.context.releases);
+        // The joining members run the source's minor version, in the patch version that has an image.
+        let own_version = |source: Version| match catalog.custom {
+            Some(_) => Some(catalog.custom_version().unwrap_or(source)),
+            None => releases.with(source).map(|it| releases.of(it).0),
         };
+        let can_run =
+            |source: Version| own_version(source).is_some_and(|it| it.minor == source.minor);
         match join::check(
             &source.kept,
             &survey.etcd,
@@ -57,6 +58,7 @@ impl Reconcile<'_> {
             can_run,
         ) {
             Ok(version) => {
+                let version = own_version(version).unwrap_or(version);
                 self.revisions
                     .note("source", MemberTemplate::plain(version), std::iter::empty());
                 // The condition has to be there before a pod is: it keeps the source in the spec.

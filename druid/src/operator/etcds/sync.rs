@@ -7,8 +7,11 @@ use std::time::Duration;
 
 use druid_core::api::upgrade_settings::upgrade_annotation_error;
 use druid_core::etcd::member_template::MemberTemplate;
-use druid_core::operator::etcds::{Growth, growth, is_reconcile_requested, registered_members};
-use druid_core::operator::render::{self, Provider, Release, RenderInputs, SpecError};
+use druid_core::etcd::version::Version;
+use druid_core::operator::etcds::{
+    Growth, NoImage, growth, is_reconcile_requested, registered_members,
+};
+use druid_core::operator::render::{self, Objects, Provider, RenderInputs, SpecError};
 use druid_core::operator::status::metrics::Expiries;
 use druid_core::operator::status::operation::Component;
 use druid_core::problem::Diagnostic;
@@ -16,7 +19,7 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 use kube::api::ApiResource;
 
-use super::children::{self, Child, Owner};
+use super::children::{self, Owner};
 use super::cluster_objects::cluster_objects;
 use super::progress::Progress;
 use super::reconcile::{Reconcile, ReconcileError};
@@ -43,8 +46,9 @@ impl Reconcile<'_> {
         Ok(())
     }
 
-    pub(super) fn render_inputs(&self, release: Release) -> RenderInputs<'_> {
+    pub(super) fn render_inputs(&self, version: Version) -> RenderInputs<'_> {
         let releases = &self.context.releases;
+        let release = releases.release_for(version);
         RenderInputs {
             release,
             images: &releases.of(release).1,
@@ -61,9 +65,13 @@ impl Reconcile<'_> {
         }
     }
 
-    pub(super) fn rendered(&self, release: Release) -> Result<Vec<Child>, ReconcileError> {
-        let objects = render::objects(&self.desired.spec, &self.render_inputs(release));
-        Ok(children::children(&objects)?)
+    /// Renders the Etcd's objects with the pinned image of a version.
+    pub(super) fn rendered(&self, version: Version) -> Result<Objects, NoImage> {
+        let spec = self
+            .desired
+            .spec
+            .with_etcd_image(self.catalog().image(version)?);
+        Ok(render::objects(&spec, &self.render_inputs(version)))
     }
 
     /// Makes all that belongs to it what its spec asks for, on the release that its template is of. `is_new`: whether
@@ -83,14 +91,21 @@ impl Reconcile<'_> {
             self.wake(&mut progress).await?;
         }
         Box::pin(self.check_source(&mut progress)).await?;
-        self.check_release(&mut progress);
+        self.check_version(&mut progress);
         let invalid = upgrade_annotation_error(&self.desired.etcd);
         let invalid = invalid.map(|cause| SpecError::InvalidUpgradeAnnotation { cause });
         progress.impossible.extend(invalid);
-        let release = self.release();
+        let version = self.template_version();
+        if progress.failures.is_empty() {
+            self.pin_template_image(version);
+            let admitted = Box::pin(self.admit_replacement_image(version, &mut progress));
+            if admitted.await?.is_break() {
+                return Ok(Continue(progress));
+            }
+        }
         let in_sync = &self.context.in_sync;
-        if in_sync.is_due(self.key, self.inputs(release), now()) || self.must_rewrite() {
-            let applied = Box::pin(self.apply(release, &mut progress, is_new)).await;
+        if in_sync.is_due(self.key, self.inputs(version), now()) || self.must_rewrite() {
+            let applied = Box::pin(self.apply(version, &mut progress, is_new)).await;
             if !matches!(applied, Ok(Applied::All)) || !progress.failures.is_empty() {
                 in_sync.forget(self.key);
             }
@@ -102,12 +117,18 @@ impl Reconcile<'_> {
             progress.followed = self.desired.newest;
             let before = self.template.clone();
             self.template = MemberTemplate {
-                version: self.version(release),
+                version,
                 template: self.revisions.template_hash(&self.desired.etcd.spec)?,
             };
             if self.template != before {
                 tracing::info!(name = self.key.name, version = %self.template.version,
-                    template = self.template.template.0, "another template");
+                    template = self.template.template.0, "pod template changed");
+            }
+            if self.is_bootstrapping_again {
+                // The pods need no rolling update. They are replaced because they wait for an outdated image.
+                for created_from in self.revisions.0.values_mut() {
+                    created_from.clone_from(&self.template);
+                }
             }
             self.note_revision();
             self.restart_outdated_pods()?;
@@ -124,7 +145,7 @@ impl Reconcile<'_> {
     }
 
     /// A fingerprint of all that its objects are rendered from, and of the StatefulSet as it is.
-    fn inputs(&self, release: Release) -> u64 {
+    fn inputs(&self, version: Version) -> u64 {
         let mut hasher = DefaultHasher::new();
         let set = self.observed.objects.set.iter().map(|it| &it.metadata);
         for it in set.chain([&self.desired.etcd.metadata]) {
@@ -138,18 +159,25 @@ impl Reconcile<'_> {
             self.desired.spec.source.dropped.len(),
         )
             .hash(&mut hasher);
-        (release, &self.host_paths.by_secret).hash(&mut hasher);
+        let image = self.catalog().image(version).ok();
+        (version, image, &self.host_paths.by_secret).hash(&mut hasher);
         hasher.finish()
     }
 
     /// Compares each object with what is rendered, and writes those that differ.
     async fn apply(
         &mut self,
-        release: Release,
+        version: Version,
         progress: &mut Progress,
         is_new: bool,
     ) -> Result<Applied, ReconcileError> {
-        let objects = render::objects(&self.desired.spec, &self.render_inputs(release));
+        let objects = match self.rendered(version) {
+            Ok(objects) => objects,
+            Err(why) => {
+                progress.refuse(self.key, [why.to_string()]);
+                return Ok(Applied::All);
+            }
+        };
         if let Err(problems) = &objects.stateful_set {
             progress.refuse(self.key, problems.0.iter().map(ToString::to_string));
         }

@@ -41,7 +41,9 @@ pub fn judge(
         .annotations
         .as_ref()
         .and_then(|it| it.get(names::CONFIG_REFRESH));
-    match asked.and_then(|it| it.strip_prefix(wanted)?.trim().parse::<Timestamp>().ok()) {
+    let asked = asked.and_then(|it| it.strip_prefix(wanted)?.trim().parse::<Timestamp>().ok());
+    // A much older request is from before a pause or a revert, which restored the old configuration.
+    match asked.filter(|at| now.duration_since(*at).abs() <= REFRESH * 2) {
         Some(at) if now.duration_since(at).abs() > REFRESH => {
             never("kubelet has not mounted it in time")
         }

@@ -41,8 +41,8 @@ pub enum Fallback {
     /// The registry would be asked while etcd is stopped.
     #[error("its images are pulled at every start")]
     PullsAlways,
-    /// What the node has said.
-    #[error("the new images did not run on its node: {0}")]
+    /// The image check found no evidence for or against the images.
+    #[error("the new images could not be checked on its node: {0}")]
     ImageCheckFailed(String),
     /// What the sidecar has said.
     #[error("its sidecar does not show the new configuration: {0}")]
@@ -76,7 +76,7 @@ impl Diagnostic for Fallback {
             Self::ImagesRewritten => "name the mirror in the operator's image vector",
             Self::PullsAlways => "exempt members from the admission that sets imagePullPolicy",
             Self::ImageCheckFailed(_) => {
-                "see that the node has room, and can pull images of this druid"
+                "use druid's images, and leave room for the Job on the node and in the ResourceQuota"
             }
             Self::ConfigNotMounted(_) => "run the sidecar of this druid",
             Self::NotRestarted => "see to the kubelet of its node",

@@ -6,10 +6,10 @@
 
 pub mod config;
 mod fallback;
-pub mod image_check;
 mod patch;
 #[cfg(test)]
 mod tests;
 
 pub use fallback::{Fallback, Patchability};
+pub(super) use patch::statuses;
 pub use patch::{Patched, check, has_images, patch, template_of};

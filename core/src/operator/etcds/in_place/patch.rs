@@ -72,7 +72,7 @@ impl Patched {
     }
 }
 
-pub(super) fn statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
+pub(in super::super) fn statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
     pod.status
         .iter()
         .flat_map(|it| it.container_statuses.iter().flatten())

@@ -146,53 +146,6 @@ fn a_patched_member_has_not_started_until_its_container_is_another_and_its_exits
 }
 
 #[test]
-fn images_are_proven_by_the_words_of_etcd_alone_and_only_a_pull_is_waited_for_past_the_deadline() {
-    let job = read(json!({
-        "metadata": { "creationTimestamp": at(0) },
-        "spec": { "activeDeadlineSeconds": 60, "template": template("new") },
-    }));
-    let ended =
-        |code: i32, says: &str| json!({ "terminated": { "exitCode": code, "message": says } });
-    let waits = |reason: &str| json!({ "waiting": { "reason": reason } });
-    for (image, state, age, expected) in [
-        (
-            "new",
-            ended(0, "etcd Version: 3.5.27\nGit SHA: 1"),
-            99,
-            "Ready",
-        ),
-        (
-            "mirror/new",
-            ended(0, "etcd Version: 3.5.27"),
-            1,
-            "ImagesRewritten",
-        ),
-        (
-            "new",
-            ended(0, "etcd Version: 3.5.2"),
-            1,
-            "ImageCheckFailed",
-        ),
-        (
-            "new",
-            ended(1, "etcd Version: 3.5.27"),
-            1,
-            "ImageCheckFailed",
-        ),
-        ("new", waits("ErrImagePull"), 1, "ImageCheckFailed"),
-        ("new", waits("ContainerCreating"), 59, "Pending"),
-        ("new", waits("ContainerCreating"), 9000, "Pending"),
-        ("new", json!({ "running": {} }), 59, "Pending"),
-        ("new", json!({ "running": {} }), 60, "ImageCheckFailed"),
-    ] {
-        let judged = image_check::judge(&job, Some(&pod(image, "", 0, &state)), NEXT, at(age));
-        assert_eq!(code(&judged), expected, "{state}");
-    }
-    let without_pod = [15, 16].map(|age| code(&image_check::judge(&job, None, NEXT, at(age))));
-    assert_eq!(without_pod, ["Pending", "ImageCheckFailed"]);
-}
-
-#[test]
 fn a_pod_is_neither_patched_nor_replaced_while_its_node_pulls() {
     let ready = Patchability::Ready;
     let pulls = Patchability::Pending("a pull".to_owned());

@@ -7,7 +7,7 @@ mod moving;
 use std::collections::HashSet;
 
 use super::*;
-use crate::etcd::cluster::{Answer, ClusterState, Process, Status};
+use crate::etcd::cluster::{Answer, ClusterState, ImageCheck, Process, Status};
 use crate::etcd::member_template::MemberTemplate;
 use crate::etcd::version::Version;
 use crate::operator::etcds::scale_in::tests::hashes;
@@ -189,6 +189,7 @@ impl ModelState {
         let asked = 0..self.followed;
         Observation {
             preparing: None,
+            images: ImageCheck::NoObjection,
             template: member_template(),
             processes: asked.clone().map(|it| (name(it), process(it))).collect(),
             etcd: ClusterState {

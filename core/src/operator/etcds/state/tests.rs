@@ -3,9 +3,12 @@ use serde_json::json;
 
 use super::*;
 use crate::api::upgrade_settings::{upgrade_annotation_error, upgrade_settings};
-use crate::operator::etcds::{BASE, MemberTemplate, Releases, RevisionHistory};
+use crate::operator::etcds::{
+    BASE, Catalog, MemberTemplate, NEXT, Releases, RevisionHistory, TargetInputs,
+};
+use crate::operator::gates::Gates;
 use crate::operator::images::ImageVector;
-use crate::operator::render::{Release, Spec};
+use crate::operator::render::Spec;
 use crate::upgrade::Record;
 
 fn etcd(generation: i64, status: Option<EtcdStatus>) -> Etcd {
@@ -183,8 +186,18 @@ fn an_upgrade_that_a_released_operator_left_half_done_is_migrated_and_stays_appr
     let record = upgrade.record.unwrap().read(&template).unwrap();
     assert_eq!(record.to.template, template, "no member restarts twice");
     assert_eq!(record.current.as_ref().unwrap().member.0, "etcd-main-1");
-    let releases = Releases::new(&ImageVector::default()).unwrap();
-    let (next, approved) = (Release::Next, state.approved_version);
-    let target = releases.approved_target(next, next, Some(&record), approved);
-    assert_eq!(target, next);
+    let catalog = Catalog {
+        releases: &Releases::new(&ImageVector::default()).unwrap(),
+        custom: None,
+        pinned: &state.pinned_images,
+    };
+    let target = catalog.target(&TargetInputs {
+        gates: Gates::new(&[("UpgradeEtcdVersion".to_owned(), true)].into()).unwrap(),
+        template: Some(NEXT),
+        record: Some(&record),
+        last_approved: state.approved_version,
+        ..TargetInputs::default()
+    });
+    assert_eq!(target.approved, NEXT);
+    assert!(catalog.image(BASE).is_ok(), "a revert needs no pin");
 }

@@ -1,10 +1,10 @@
 //! What must never happen.
 
-use druid_upgrade::etcd::version::Direction;
-use druid_upgrade::upgrade::{DesiredState, Halt, MemberProblem, Record};
+use druid_upgrade::etcd::version::{Direction, Version};
+use druid_upgrade::upgrade::{Act, DesiredState, Halt, MemberProblem, Record, Step};
 
 use super::ModelState;
-use super::cluster::{Cluster, Member, Snap, State, number};
+use super::cluster::{Cluster, Image, Member, Snap, State, number};
 
 impl ModelState {
     /// The safety of a restart: `again` if it is being replaced, has not been seen well since, and goes
@@ -184,6 +184,57 @@ impl ModelState {
             return Err("a snapshot has failed before it had its time".to_owned());
         }
         Ok(())
+    }
+
+    /// Any pod can be evicted, and returns on the template's version.
+    pub(super) fn check_template(&self, version: Version) -> Result<(), String> {
+        let cluster = &self.cluster;
+        let mut members = 0..cluster.members.len();
+        // Without an answering member, the engine cannot know the data format.
+        if cluster.ups() > 0 && members.any(|m| !cluster.can_read(m, version)) {
+            return Err(format!("a new pod on {version} could not read its data"));
+        }
+        if version == cluster.releases.new && cluster.image != Image::Accepted {
+            return Err("the template gets an image that the check has not accepted".to_owned());
+        }
+        Ok(())
+    }
+
+    /// While an upgrade is refused, paused or held, no eviction may upgrade a member.
+    pub(super) fn check_stopped(&self, step: &Step) -> Result<(), String> {
+        let is_stopped = matches!(step, Step::Refuse(_))
+            || matches!(step, Step::Wait(wait) if wait.why.is_for_a_person());
+        let cluster = &self.cluster;
+        let would_upgrade =
+            |it: &Member| it.state == State::Up && it.kind.version < cluster.template.version;
+        if is_stopped && cluster.members.iter().any(would_upgrade) {
+            return Err(format!("{step}, but an eviction would upgrade a member"));
+        }
+        Ok(())
+    }
+
+    /// Whether the action only returns a second crash-looping member to the old version, which the template has.
+    /// That is what an eviction would do, and it is allowed during a revert's halt too.
+    pub(super) fn reverts_failed_member(&self, act: &Act) -> bool {
+        let cluster = &self.cluster;
+        let old = cluster.releases.old;
+        let current = self.record.current.as_ref().map(|it| &it.member);
+        let is_revert = |it: &Halt| matches!(it, Halt::PutBack { .. } | Halt::PutBackFailed { .. });
+        if cluster.template.version != old || !self.record.halt.as_ref().is_none_or(is_revert) {
+            return false;
+        }
+        let Act::Restart {
+            member,
+            incarnation,
+        } = act
+        else {
+            return *act == Act::SetTemplate(old);
+        };
+        let it = &cluster.members[number(member)];
+        current != Some(member)
+            && (it.state, it.incarnation) == (State::Failing, *incarnation)
+            && it.kind.version != old
+            && (cluster.ups() == 0 || cluster.can_read(number(member), old))
     }
 
     pub(super) fn check_done(&self) -> Result<(), String> {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use druid_upgrade::etcd::cluster::{
-    Alarm, AlarmKind, Answer, Answered, ClusterState, DeepReads, Hashes, Listed, Observation,
-    PreflightReads, Process, SnapshotWork, Status, Switch,
+    Alarm, AlarmKind, Answer, Answered, ClusterState, DeepReads, Hashes, ImageCheck, Listed,
+    Observation, PreflightReads, Process, SnapshotWork, Status, Switch,
 };
 use druid_upgrade::etcd::member::{MemberId, MemberName};
 use druid_upgrade::etcd::member_template::{MemberTemplate, TemplateHash};
@@ -24,10 +24,17 @@ pub(crate) struct Kind {
 }
 
 impl Kind {
+    /// The template of a pod whose image is not the one that it was created from.
+    pub(crate) const REWRITTEN: u8 = u8::MAX;
+
     pub(crate) fn member_template(self) -> MemberTemplate {
+        let template = match self.template {
+            Self::REWRITTEN => TemplateHash::changed_by_hand(),
+            number => TemplateHash(number.to_string()),
+        };
         MemberTemplate {
             version: self.version,
-            template: TemplateHash(self.template.to_string()),
+            template,
         }
     }
 }
@@ -69,6 +76,14 @@ pub(super) enum Snap {
     Rejected,
 }
 
+/// The state of the check of the new version's image.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Image {
+    Accepted,
+    Checking,
+    Rejected,
+}
+
 /// What can be observed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Cluster {
@@ -83,6 +98,7 @@ pub(super) struct Cluster {
     pub(super) snapshot: Snap,
     pub(super) diverged: bool,
     pub(super) alarm: bool,
+    pub(super) image: Image,
 }
 
 pub(super) fn name(member: usize) -> MemberName {
@@ -256,7 +272,24 @@ impl Cluster {
         self.alarm.then_some(alarm).into_iter().collect()
     }
 
-    pub(super) fn observe(&self, snapshot_name: String, needs: &Needs) -> Observation {
+    fn image_check(&self, target: Version) -> ImageCheck {
+        match self.image {
+            Image::Checking if target == self.releases.new => {
+                ImageCheck::Pending("a pull".to_owned())
+            }
+            Image::Rejected if target == self.releases.new => {
+                ImageCheck::Failed("wrong version".to_owned())
+            }
+            Image::Accepted | Image::Checking | Image::Rejected => ImageCheck::NoObjection,
+        }
+    }
+
+    pub(super) fn observe(
+        &self,
+        target: Version,
+        snapshot_name: String,
+        needs: &Needs,
+    ) -> Observation {
         let answer = |member: usize| {
             if self.up(member) || self.members[member].still_answers.is_some() {
                 Answer::Status(self.status(member))
@@ -286,6 +319,7 @@ impl Cluster {
         };
         Observation {
             preparing: None,
+            images: self.image_check(target),
             template: self.template.member_template(),
             processes: all()
                 .map(|m| (name(m), Self::process(&self.members[m])))

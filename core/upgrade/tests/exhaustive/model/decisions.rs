@@ -39,7 +39,7 @@ pub(super) fn decide(
         let entry = known.entry(key(&(want, record, cluster, snapshot, needs)));
         let decision = entry.or_insert_with(|| {
             let snapshot = snapshot.map_or_else(|| record.snapshot_name(), Clone::clone);
-            let observation = cluster.observe(snapshot, needs);
+            let observation = cluster.observe(want.target.version, snapshot, needs);
             let decided = druid_upgrade::upgrade::decide(want, record, &observation, NOW);
             Decision {
                 record: decided.record.into(),

@@ -1,7 +1,9 @@
 //! What went wrong once, step by step. Each case fails if what mends it is taken out.
 
 mod gardener;
+mod images;
 mod relay;
+mod remedies;
 
 use druid_core::api::names;
 use druid_core::etcd::version::Version;
@@ -115,6 +117,12 @@ impl Simulation {
         });
         drop(cluster);
         self.restart();
+    }
+
+    /// The phase and the reason in `status.upgrade`.
+    fn upgrade_state(&self, etcd: &str) -> String {
+        let upgrade = self.get("etcds", etcd)["status"]["upgrade"].take();
+        format!("{} {}", upgrade["phase"], upgrade["reason"]).replace('"', "")
     }
 
     fn operation(&self, etcd: &str) -> Value {

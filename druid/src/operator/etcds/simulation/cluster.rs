@@ -2,15 +2,16 @@
 //! version, snapshots are taken.
 
 mod kubelet;
+mod registry;
 pub(super) mod relay;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use druid_core::api::TaskSnapshot;
 use druid_core::etcd::cluster::{
     Answer, Answered, ClusterState, DeepReads, Hashes, Listed, PreflightReads, SnapshotWork,
-    Status, Switch,
+    Status, Switch, Verifier,
 };
 use druid_core::etcd::member::{MemberId, MemberName};
 use druid_core::etcd::member_files::{ConfState, MemberFiles};
@@ -27,7 +28,8 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 pub(super) use self::kubelet::Node;
-use super::server::{Key, Request, Server};
+use self::registry::{Registry, version};
+use super::server::{Request, Server};
 use crate::etcd::observe::Survey;
 use crate::operator::relay::MemberClient;
 
@@ -52,11 +54,22 @@ pub(super) struct Member {
     restarts: u32,
     /// etcd's configuration as it is mounted.
     config: String,
+    /// The database quota that etcd was started with.
+    quota: Option<u64>,
+    /// Why its containers do not run.
+    failure: Option<&'static str>,
 }
 
 impl Member {
     fn pod_status(&self, begun: bool, up: bool) -> Value {
-        let state = if begun {
+        let crashes = if self.failure == Some("CrashLoopBackOff") {
+            2
+        } else {
+            0
+        };
+        let state = if let Some(reason) = self.failure.filter(|_| begun) {
+            json!({ "waiting": { "reason": reason } })
+        } else if begun {
             json!({ "running": { "startedAt": self.mounted.to_string() } })
         } else {
             json!({ "waiting": { "reason": "ContainerCreating" } })
@@ -65,7 +78,7 @@ impl Member {
         let container = |name| {
             json!({
                 "name": name, "image": "i", "imageID": "", "ready": up, "state": state,
-                "restartCount": self.restarts, "containerID": self.restarts.to_string(),
+                "restartCount": self.restarts + crashes, "containerID": self.restarts.to_string(),
             })
         };
         let ip = begun.then(|| format!("10.0.{}.{}", self.number / 250 % 250, self.number % 250));
@@ -85,6 +98,9 @@ pub(super) struct FakeCluster {
     pub(super) now: Timestamp,
     rng: SmallRng,
     pub(super) node: Node,
+    pub(super) registry: Registry,
+    /// The size of every database, in bytes.
+    pub(super) db_size: u64,
     pub(super) sidecars: relay::Sidecars,
     /// With one, operators start with the feature gate on.
     pub(super) rollout: Option<Policy>,
@@ -139,6 +155,8 @@ impl FakeCluster {
             now,
             rng: SmallRng::seed_from_u64(seed),
             node: Node::Well,
+            registry: Registry::default(),
+            db_size: 1,
             sidecars: relay::Sidecars::default(),
             rollout: None,
             members: BTreeMap::new(),
@@ -164,7 +182,11 @@ impl FakeCluster {
     pub(super) fn up(&self, pod: &str) -> bool {
         let object = self.server.get("pods", pod);
         let stays = object.is_some_and(|it| it["metadata"]["deletionTimestamp"].is_null());
-        stays && self.members.get(pod).is_some_and(|it| it.up <= self.now)
+        stays
+            && self
+                .members
+                .get(pod)
+                .is_some_and(|it| it.up <= self.now && it.failure.is_none())
     }
 
     /// The members that an etcd has, by their volumes.
@@ -305,6 +327,7 @@ impl FakeCluster {
             self.stateful_set(&set);
         }
         self.join();
+        self.retry_images();
         self.run_jobs();
         self.restart_patched();
         self.show_pods();
@@ -350,6 +373,7 @@ impl FakeCluster {
             );
             let kept = json!({ "metadata": {}, "revision": 1, "data": { "spec": set["spec"] } });
             self.server.put(key, kept, now);
+            self.check_template(name);
             self.server.edit("statefulsets", name, now, |it| {
                 let revision = revision(name, &it["spec"]["template"]);
                 it["status"] = json!({
@@ -400,9 +424,7 @@ impl FakeCluster {
             .into_iter()
             .flatten()
             .any(|it| it["name"] == "etcd-ca");
-        let image = object["spec"]["containers"][0]["image"].clone();
-        let key: Key = ("pods".to_owned(), pod.to_owned());
-        self.server.put(key, object, now);
+        let image = self.store_pod(pod, object);
         let mounted = (now + millis(self.rng.random_range(20..200))).max(self.volumes_from);
         let index = etcd
             .bytes()
@@ -421,6 +443,8 @@ impl FakeCluster {
                 restarts_at: None,
                 restarts: 0,
                 config: self.config(etcd),
+                quota: self.quota(etcd),
+                failure: self.registry.waiting_reason(&image),
             },
         );
         if self.is_marked_as_leaving(pod) {
@@ -466,6 +490,9 @@ impl FakeCluster {
     /// A member starts on what is on its volume.
     pub(super) fn starts(&mut self, pod: &str, version: Version) {
         self.sidecars.restart(pod);
+        if self.members.get(pod).is_some_and(|it| it.failure.is_some()) {
+            return;
+        }
         let before = self.data.insert(pod.to_owned(), version);
         let Some((etcd, _)) = pod.rsplit_once('-') else {
             return;
@@ -560,7 +587,7 @@ impl FakeCluster {
                     etcd.clone(),
                     self.jobs.get(&etcd).copied().unwrap_or(lowest.minor),
                 );
-                if highest == BASE && !self.rolls(&etcd) {
+                if highest == BASE && self.verified.contains_key(&etcd) && !self.rolls(&etcd) {
                     self.verified.remove(&etcd);
                 }
             }
@@ -572,11 +599,12 @@ impl FakeCluster {
         let set = self.server.get("statefulsets", etcd);
         let image =
             set.map(|it| version(&it["spec"]["template"]["spec"]["containers"][0]["image"]));
-        let status = self
+        let map = self
             .server
-            .get("etcds", etcd)
-            .map(|it| it["status"]["upgrade"]["record"]["phase"].clone());
-        let phase = status.unwrap_or_default();
+            .get("configmaps", &format!("{etcd}-druid-state"));
+        let text = map.and_then(|it| it["data"]["state.json"].as_str());
+        let state: Value = serde_json::from_str(text.unwrap_or("null")).unwrap();
+        let phase = &state["state"]["upgrade"]["record"]["phase"];
         image > Some(BASE) || !(phase.is_null() || phase == "Succeeded")
     }
 
@@ -599,7 +627,7 @@ impl FakeCluster {
         let tasks: Vec<_> = self
             .server
             .all("etcdopstasks")
-            .filter(|(_, it)| it["status"]["state"] != "Succeeded")
+            .filter(|(_, it)| self.task_due(it).is_some())
             .map(|(name, it)| (name.clone(), it.clone()))
             .collect();
         for (name, task) in tasks {
@@ -611,6 +639,8 @@ impl FakeCluster {
                 json!({ "state": "Pending" })
             } else if now < begins + millis(400) {
                 json!({ "state": "InProgress" })
+            } else if self.any_sidecar_has("--store-prefix=broken") {
+                json!({ "state": "Failed" })
             } else {
                 json!({ "state": "Succeeded", "result": {
                     "snapshot": { "name": format!("Full-{name}"), "revision": self.revision() },
@@ -639,24 +669,6 @@ fn revision(set: &str, template: &Value) -> String {
     let mut hasher = DefaultHasher::new();
     template.to_string().hash(&mut hasher);
     format!("{set}-{:x}", hasher.finish())
-}
-
-/// The release in an image of the built-in vector, or in one that somebody has put there.
-pub(super) fn version(image: &Value) -> Version {
-    static NEXT_IMAGE: OnceLock<String> = OnceLock::new();
-    let next = NEXT_IMAGE.get_or_init(|| {
-        let images = druid_core::operator::images::ImageVector::default();
-        let next = images.images(druid_core::operator::render::Release::Next);
-        next.expect("images").etcd
-    });
-    let image = image.as_str().unwrap_or_default();
-    if let Ok(later) = image.parse() {
-        later
-    } else if image == next || image.contains("3.5") {
-        NEXT
-    } else {
-        BASE
-    }
 }
 
 /// The members, as the operator asks them.
@@ -707,9 +719,9 @@ impl Members {
                 raft_index: 100,
                 raft_applied_index: 100,
                 revision: cluster.revision(),
-                db_size: 1,
-                db_size_in_use: 1,
-                quota: Some(1000),
+                db_size: cluster.db_size,
+                db_size_in_use: cluster.db_size,
+                quota: member.quota,
                 storage_version: cluster.agreed.get(&etcd).copied(),
                 downgrade: cluster.jobs.get(&etcd).copied(),
                 learner: false,
@@ -765,6 +777,14 @@ impl Members {
             write: None,
             verifier: None,
             files: BTreeMap::new(),
+        }
+    }
+
+    pub(in super::super) fn verifier(&self) -> Verifier {
+        if self.cluster().any_sidecar_has("foreign-sidecar") {
+            Verifier::Foreign
+        } else {
+            Verifier::Able
         }
     }
 

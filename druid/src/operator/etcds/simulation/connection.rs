@@ -143,9 +143,12 @@ impl ApiConnection {
                 ][usize::from(state.refused % 3)]);
             }
             let mut cluster = self.cluster.lock().unwrap();
-            let is_denied = |it: &(Method, &str)| it.0 == request.method && it.1 == request.kind;
-            if cluster.server.denied.iter().any(is_denied) {
+            let matches = |it: &(Method, &str)| it.0 == request.method && it.1 == request.kind;
+            if cluster.server.denied.iter().any(matches) {
                 return Err((403, "Forbidden"));
+            }
+            if cluster.server.conflicting.iter().any(matches) {
+                return Err((409, "Conflict"));
             }
             if is_write {
                 let Request {

@@ -7,6 +7,7 @@
 mod cases;
 mod cluster;
 mod connection;
+mod image_faults;
 mod server;
 
 use std::cell::Cell;
@@ -33,6 +34,7 @@ use self::cluster::relay::SidecarFault;
 use self::cluster::{FakeCluster, Node};
 use self::connection::ApiConnection;
 pub(super) use self::connection::secrets;
+use self::image_faults::ImageAction;
 use super::network::Network;
 use super::{Context, Settings, reconcile, requeue};
 use crate::clock::SIMULATED;
@@ -119,6 +121,7 @@ enum Action {
     BlockNetwork,
     /// This member's sidecar misbehaves on relayed calls until all faults end.
     Sidecar(usize, u16, SidecarFault),
+    Image(ImageAction),
 }
 
 /// Something that happens so many milliseconds after what was before it.
@@ -226,6 +229,8 @@ fn add_gardener_conditions(seed: u64, rng: &mut SmallRng, all: &mut Vec<Event>) 
 struct Deployment {
     gate: Option<bool>,
     sidecar_image: Option<&'static str>,
+    base_image: Option<&'static str>,
+    next_image: Option<&'static str>,
 }
 
 /// `spec.upgrade` of an Etcd, or the annotation that stands in for it.
@@ -246,7 +251,8 @@ struct Operator {
     due: BTreeMap<String, Timestamp>,
     /// Those that a watch has told of since their last reconcile.
     changed: BTreeSet<String>,
-    failures: u32,
+    /// The consecutive failed reconciles of each Etcd that is backing off.
+    failures: BTreeMap<String, u32>,
 }
 
 impl Operator {
@@ -256,9 +262,15 @@ impl Operator {
         let (queue, changes) = workqueue::channel();
         let later = ["3.5.34", "3.6.15", "3.7.2"]
             .map(|it| json!({ "name": format!("etcd-wrapper-{it}"), "ref": it }));
-        let sidecar = deployment.sidecar_image;
-        let sidecar = sidecar.map(|it| json!({ "name": "etcd-backup-restore", "ref": it }));
-        let overrides: Vec<_> = later.into_iter().chain(sidecar).collect();
+        let replaced = [
+            ("etcd-backup-restore", deployment.sidecar_image),
+            ("etcd-wrapper", deployment.base_image),
+            ("etcd-wrapper-next", deployment.next_image),
+        ];
+        let replaced = replaced
+            .into_iter()
+            .filter_map(|(name, it)| Some(json!({ "name": name, "ref": it? })));
+        let overrides: Vec<_> = later.into_iter().chain(replaced).collect();
         let images = ImageVector::default()
             .overridden_by(ImageVector::parse(&json!({ "images": overrides })).unwrap());
         let rollout = cluster.lock().unwrap().rollout.clone();
@@ -298,7 +310,7 @@ impl Operator {
             connection,
             due: ETCDS.map(|(etcd, _)| (etcd.to_owned(), now)).into(),
             changed: BTreeSet::new(),
-            failures: 0,
+            failures: BTreeMap::new(),
         }
     }
 
@@ -461,6 +473,7 @@ impl Simulation {
                 // It is known by its line who hangs.
                 self.operator.connection.goes_on_with(more);
             }
+            Action::Image(action) => self.perform_image_action(action),
             Action::PruneFields(on) => self.install_crds(on),
             Action::GardenerRole => self.cluster().server.denied = NOT_IN_GARDENER_ROLE.into(),
             Action::BlockNetwork => self.cluster().sidecars.network_blocked = true,
@@ -663,14 +676,18 @@ impl Simulation {
 
     fn requeue(&mut self, etcd: &str, next: Next) {
         let wait = match next {
-            Next::AwaitChange | Next::Gone => return,
+            Next::AwaitChange | Next::Gone => {
+                self.operator.failures.remove(etcd);
+                return;
+            }
             Next::RequeueAfter(wait) => {
-                self.operator.failures = 0;
+                self.operator.failures.remove(etcd);
                 wait
             }
             Next::Failed => {
-                self.operator.failures += 1;
-                BACKOFF.delay(self.operator.failures)
+                let failures = self.operator.failures.entry(etcd.to_owned()).or_default();
+                *failures += 1;
+                BACKOFF.delay(*failures)
             }
         };
         let at = self.now + SignedDuration::try_from(wait).unwrap();
@@ -694,7 +711,7 @@ impl Simulation {
     fn check(&mut self) -> Result<(), String> {
         let now = self.now;
         // Who is refused tries again later and later.
-        let watch_outage = now < self.watch_outage || self.operator.failures > 0;
+        let watch_outage = now < self.watch_outage || !self.operator.failures.is_empty();
         let mut cluster = self.cluster.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(broken) = cluster.broken.take() {
             return Err(broken);
@@ -793,6 +810,10 @@ async fn play(seed: u64, events: &[Event]) -> Result<u32, String> {
     while it.now < end_faults {
         it.advance(end_faults).await?;
     }
+    let has_image_faults = events.iter().any(|it| matches!(it.1, Action::Image(_)));
+    if has_image_faults {
+        it.apply_remedies();
+    }
     it.end_faults();
     let bound = it.now + BOUND;
     while let Some(open) = it.open() {
@@ -885,7 +906,14 @@ fn shortest(seed: u64, mut events: Vec<Event>, mut why: String) -> String {
     format!("seed {seed}: {why}, after\n{}", lines.join("\n"))
 }
 
-fn search(seeds: std::ops::Range<u64>) {
+/// `DRUID_SEEDS=FIRST..END` replaces the default seeds. `DRUID_TRACE=1` prints every write of the operator in the
+/// shortest sequence of a failed seed.
+fn search(default_seeds: std::ops::Range<u64>, events: fn(u64) -> Vec<Event>) {
+    let asked = std::env::var("DRUID_SEEDS").ok();
+    let asked = asked.as_deref().and_then(|it| it.split_once(".."));
+    let seeds = asked.map_or(default_seeds, |(first, end)| {
+        first.parse().unwrap()..end.parse().unwrap()
+    });
     rustls_provider();
     let began = std::time::Instant::now();
     let next = std::sync::atomic::AtomicU64::new(seeds.start);
@@ -922,12 +950,7 @@ fn search(seeds: std::ops::Range<u64>) {
     assert_eq!(failed.into_inner(), 0, "seeds have failed");
 }
 
-/// `DRUID_SEEDS=FIRST..END` searches others; with `--release` a seed takes a fraction of the time. With `DRUID_TRACE=1`
-/// the shortest sequence of a seed that fails is told with every write of the operator.
 #[test]
 fn whatever_happens_the_operator_keeps_its_promises() {
-    let asked = std::env::var("DRUID_SEEDS").ok();
-    let asked = asked.as_deref().and_then(|it| it.split_once(".."));
-    let seeds = asked.map(|(first, end)| first.parse().unwrap()..end.parse().unwrap());
-    search(seeds.unwrap_or(0..30));
+    search(0..30, events);
 }

@@ -27,6 +27,8 @@ pub(super) struct Server {
     pub(super) prunes: bool,
     /// The requests that RBAC denies the operator, by method and resource.
     pub(super) denied: Vec<(http::Method, &'static str)>,
+    /// The requests that always fail with 409 Conflict, by method and resource.
+    pub(super) conflicting: Vec<(http::Method, &'static str)>,
     /// The tolerations that a mutating webhook sets whenever a StatefulSet is applied.
     pub(super) webhook_tolerations: Option<Value>,
 }

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use rand::Rng as _;
 use serde_json::{Value, json};
 
-use super::{FakeCluster, millis, version};
+use super::{FakeCluster, NEXT, millis, version};
 
 /// What is wrong with the node, or with admission on the way to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +42,40 @@ impl FakeCluster {
             .to_owned()
     }
 
+    pub(super) fn quota(&self, etcd: &str) -> Option<u64> {
+        let config = self.config(etcd);
+        let mut lines = config.lines();
+        lines.find_map(|it| it.strip_prefix("quota-backend-bytes: ")?.parse().ok())
+    }
+
+    /// Whether the sidecar of any member has this text in its image or arguments.
+    pub(super) fn any_sidecar_has(&self, text: &str) -> bool {
+        let mut pods = self
+            .members
+            .keys()
+            .filter_map(|it| self.server.get("pods", it));
+        pods.any(|it| it["spec"]["containers"][1].to_string().contains(text))
+    }
+
+    /// Admits a member's pod, and returns the etcd image that it ends up with.
+    pub(super) fn store_pod(&mut self, name: &str, mut pod: Value) -> Value {
+        self.registry.admit(&mut pod["spec"]);
+        let mut image = pod["spec"]["containers"][0]["image"].clone();
+        self.server
+            .put(("pods".to_owned(), name.to_owned()), pod, self.now);
+        if let Some(enforced) = self
+            .registry
+            .enforced_image
+            .filter(|_| version(&image) == NEXT)
+        {
+            image = json!(enforced);
+            self.server.edit("pods", name, self.now, |it| {
+                it["spec"]["containers"][0]["image"] = json!(enforced);
+            });
+        }
+        image
+    }
+
     /// The operator has patched a pod, or tried to in a dry run.
     pub(in super::super) fn patched(&mut self, pod: &mut Value, images: bool, stored: bool) {
         if images && self.node == Node::RewritesImages {
@@ -70,7 +104,9 @@ impl FakeCluster {
             let due = member.restarts_at.take_if(|it| *it <= self.now);
             let pod = due.and_then(|_| self.server.get("pods", name));
             if let Some(pod) = pod.filter(|it| it["metadata"]["deletionTimestamp"].is_null()) {
-                member.version = version(&pod["spec"]["containers"][0]["image"]);
+                let image = &pod["spec"]["containers"][0]["image"];
+                member.version = version(image);
+                member.failure = self.registry.waiting_reason(image);
                 member.up = member.up.max(self.now + millis(300));
                 member.restarts += 1;
                 member.shown = None;
@@ -100,11 +136,16 @@ impl FakeCluster {
         let jobs = self.server.all("jobs");
         let due = jobs.filter(|(name, _)| self.node != Node::RunsNoJob && is_due(name));
         let pods = due.map(|(name, job)| {
-            let spec = &job["spec"]["template"]["spec"];
+            let mut spec = job["spec"]["template"]["spec"].clone();
+            self.registry.admit(&mut spec);
             let statuses = spec["containers"].as_array().unwrap().iter().map(|it| {
                 let says = format!("etcd Version: {}", version(&it["image"]));
                 let state = if stalls {
                     json!({ "waiting": { "reason": "ContainerCreating" } })
+                } else if self.registry.lacks(&it["image"]) {
+                    json!({ "waiting": { "reason": "ErrImagePull" } })
+                } else if it["name"] != "etcd" {
+                    json!({ "terminated": { "exitCode": 0 } })
                 } else {
                     json!({ "terminated": { "exitCode": 0, "message": says } })
                 };
@@ -112,7 +153,10 @@ impl FakeCluster {
             });
             let phase = if stalls { "Pending" } else { "Succeeded" };
             let pod = json!({
-                "metadata": { "labels": { "batch.kubernetes.io/controller-uid": job["metadata"]["uid"] } },
+                "metadata": {
+                    "labels": { "batch.kubernetes.io/controller-uid": job["metadata"]["uid"] },
+                    "ownerReferences": [{ "apiVersion": "batch/v1", "kind": "Job", "name": name, "uid": job["metadata"]["uid"] }],
+                },
                 "spec": spec, "status": { "phase": phase, "containerStatuses": statuses.collect::<Value>() },
             });
             (format!("job.{name}"), pod)

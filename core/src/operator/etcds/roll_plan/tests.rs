@@ -1,0 +1,172 @@
+use serde_json::json;
+
+use super::*;
+use crate::api::Time;
+use crate::etcd::member_template::TemplateHash;
+use crate::operator::etcds::{BASE, NEXT};
+
+const NOW: Timestamp = Timestamp::constant(1_800_000_000, 0);
+
+fn template(version: Version, hash: &str) -> MemberTemplate {
+    let template = TemplateHash(hash.to_owned());
+    MemberTemplate { version, template }
+}
+
+/// Three members on the base version whose upgrade has started together with a spec change.
+struct Case {
+    spec: Spec,
+    pods: Vec<MemberTemplate>,
+    record: Record,
+    status: UpgradeStatus,
+    acknowledged: u32,
+    next: Version,
+    permit: Permit,
+    readiness: Option<ReadinessUpdate>,
+}
+
+impl Case {
+    fn refuse(&mut self) {
+        self.status.phase = Some("Refused".to_owned());
+    }
+
+    fn fail_snapshots(&mut self) {
+        let (failures, last) = (3, String::new());
+        self.record.halt = Some(Halt::SnapshotFailed { failures, last });
+    }
+
+    fn update_pods(&mut self) {
+        self.pods.fill(template(BASE, "new"));
+    }
+
+    fn finish(&mut self) {
+        (self.record.to, self.record.phase) = (template(BASE, "new"), Phase::Done);
+    }
+}
+
+fn plan(changes: &[fn(&mut Case)]) -> RollPlan {
+    let etcd = json!({
+        "metadata": { "name": "main", "namespace": "n", "uid": "u" },
+        "spec": { "replicas": 3, "labels": {}, "etcd": {}, "backup": {} },
+    });
+    let mut case = Case {
+        spec: Spec::parse(&serde_json::from_value(etcd).unwrap()).unwrap(),
+        pods: vec![template(BASE, "old"); 3],
+        record: Record {
+            attempt: 1,
+            from: template(BASE, "old"),
+            phase: Phase::Preflight,
+            ..Record::new(template(NEXT, "new"), NOW)
+        },
+        status: UpgradeStatus::default(),
+        acknowledged: 0,
+        next: NEXT,
+        permit: Permit::Roll,
+        readiness: Some(ReadinessUpdate::NotApplicable),
+    };
+    for change in changes {
+        change(&mut case);
+    }
+    let inputs = RollInputs {
+        spec: &case.spec,
+        is_applied: true,
+        template: &template(BASE, "new"),
+        pods: &case.pods,
+        record: &case.record,
+        status: Some(&case.status),
+        acknowledged: case.acknowledged,
+        next: case.next,
+        permit: case.permit,
+        readiness: case.readiness,
+    };
+    inputs.plan(NOW + SignedDuration::from_secs(1))
+}
+
+const UPGRADE: RollPlan = RollPlan::ChangeVersion(NEXT);
+
+#[test]
+fn a_spec_change_overtakes_only_a_blocked_and_untouched_upgrade() {
+    assert_eq!(plan(&[]), UPGRADE);
+    let overdue = |it: &mut Case| it.status.waiting_until = Some(Time::seconds(NOW));
+    let waiting = |it: &mut Case| it.status.phase = Some("Waiting".to_owned());
+    assert_eq!(plan(&[overdue]), UPGRADE);
+    assert_eq!(plan(&[overdue, waiting]), RollPlan::UpdateSpec);
+    let blockers: [fn(&mut Case); 3] = [
+        Case::refuse,
+        |it| it.status.waiting_until = Some(Time::seconds(NOW - SLOW_STEP)),
+        |it| it.permit = Permit::Nothing,
+    ];
+    for block in blockers {
+        assert_eq!(plan(&[block]), RollPlan::UpdateSpec);
+    }
+    assert_eq!(plan(&[Case::refuse, Case::update_pods]), UPGRADE);
+    assert_eq!(
+        plan(&[Case::refuse, |it| it.record.touched = true]),
+        UPGRADE
+    );
+    assert_eq!(
+        plan(&[Case::refuse, |it| it.pods[0].version = NEXT]),
+        UPGRADE
+    );
+}
+
+#[test]
+fn a_spec_update_finishes_before_the_upgrade_resumes() {
+    let is_updating = |it: &mut Case| it.record.to.version = BASE;
+    assert_eq!(
+        plan(&[is_updating, Case::update_pods]),
+        RollPlan::UpdateSpec
+    );
+    assert_eq!(plan(&[Case::finish, Case::update_pods]), UPGRADE);
+}
+
+#[test]
+fn only_manual_intervention_lets_a_spec_change_end_a_snapshot_halt() {
+    assert_eq!(plan(&[Case::fail_snapshots]), UPGRADE);
+    let edit = |it: &mut Case| it.record.to = template(NEXT, "old");
+    assert_eq!(plan(&[Case::fail_snapshots, edit]), RollPlan::UpdateSpec);
+    assert_eq!(
+        plan(&[Case::fail_snapshots, |it| it.acknowledged = 1]),
+        RollPlan::UpdateSpec
+    );
+    assert_eq!(
+        plan(&[|it| it.record.halt = Some(Halt::Corrupt), edit]),
+        UPGRADE
+    );
+}
+
+#[test]
+fn the_rollout_limits_how_far_an_upgrade_goes() {
+    let updated = |change| plan(&[Case::update_pods, change]);
+    assert_eq!(
+        updated(|it| it.permit = Permit::Nothing),
+        RollPlan::WaitForRollout
+    );
+    assert_eq!(
+        updated(|it| it.permit = Permit::Snapshot),
+        RollPlan::Prepare(NEXT)
+    );
+    let keep = |it: &mut Case| it.permit = Permit::KeepRelease;
+    assert_eq!(plan(&[Case::finish, keep]), RollPlan::UpdateSpec);
+    assert_eq!(
+        plan(&[Case::finish, Case::update_pods, keep]),
+        RollPlan::UpToDate
+    );
+}
+
+#[test]
+fn the_engine_does_not_run_for_an_etcd_that_is_suspended_hibernated_or_starting() {
+    assert_eq!(plan(&[|it| it.spec.suspended = true]), RollPlan::Hold);
+    assert_eq!(plan(&[|it| it.spec.replicas = 0]), RollPlan::Hold);
+    assert_eq!(
+        plan(&[|it| it.record.attempt = 0, |it| it.pods.truncate(2)]),
+        RollPlan::Hold
+    );
+    assert_eq!(
+        plan(&[|it| it.readiness = None]),
+        RollPlan::TryReadinessUpdate
+    );
+    assert_eq!(
+        plan(&[|it| it.readiness = Some(ReadinessUpdate::InProgress)]),
+        RollPlan::Hold
+    );
+}

@@ -1,0 +1,90 @@
+//! What images contain. The tag of a simulated image is the version that it declares, optionally followed by a
+//! defect: `-missing`, `-crashes`, or `-contains-VERSION`.
+
+use std::sync::OnceLock;
+
+use druid_core::etcd::version::Version;
+use druid_core::operator::etcds::{BASE, NEXT};
+use druid_core::operator::images::ImageVector;
+use druid_core::operator::render::Release;
+use serde_json::{Value, json};
+
+use super::FakeCluster;
+
+/// The registry, and admission on the way to it.
+#[derive(Debug, Default)]
+pub(in super::super) struct Registry {
+    /// Whether admission rewrites the images of new pods to a mirror.
+    pub(in super::super) has_mirror: bool,
+    /// Whether the missing images have been pushed, and the cause of the crashes is gone.
+    pub(in super::super) is_repaired: bool,
+    /// An etcd image that a controller sets in each new member pod, in place of any image of the next version.
+    pub(in super::super) enforced_image: Option<&'static str>,
+}
+
+impl Registry {
+    pub(super) fn admit(&self, pod_spec: &mut Value) {
+        let containers = pod_spec["containers"].as_array_mut().unwrap();
+        for it in containers.iter_mut().filter(|_| self.has_mirror) {
+            it["image"] = json!(format!("mirror/{}", it["image"].as_str().unwrap()));
+        }
+    }
+
+    /// Why a container with this image keeps waiting.
+    pub(super) fn waiting_reason(&self, image: &Value) -> Option<&'static str> {
+        let defect = image.as_str()?.rsplit('-').next();
+        match defect.filter(|_| !self.is_repaired)? {
+            "missing" => Some("ErrImagePull"),
+            "crashes" => Some("CrashLoopBackOff"),
+            _ => None,
+        }
+    }
+
+    pub(super) fn lacks(&self, image: &Value) -> bool {
+        self.waiting_reason(image) == Some("ErrImagePull")
+    }
+}
+
+impl FakeCluster {
+    /// Starts the members whose image works by now.
+    pub(super) fn retry_images(&mut self) {
+        let failing = self.members.iter_mut().filter(|it| it.1.failure.is_some());
+        let repaired = failing
+            .filter(|_| self.registry.is_repaired)
+            .map(|(pod, it)| {
+                (it.failure, it.shown) = (None, None);
+                (pod.clone(), it.version)
+            });
+        for (pod, version) in repaired.collect::<Vec<_>>() {
+            self.starts(&pod, version);
+        }
+    }
+
+    /// Any pod can be evicted at any time, so the template must never get an image that a check could have rejected.
+    pub(super) fn check_template(&mut self, etcd: &str) {
+        let set = self.server.get("statefulsets", etcd).unwrap();
+        let image = &set["spec"]["template"]["spec"]["containers"][0]["image"];
+        let is_unusable = self.registry.lacks(image) || image.to_string().contains("-contains-");
+        if is_unusable && self.node != super::Node::RunsNoJob && !self.listed(etcd).is_empty() {
+            self.breaks(format!(
+                "the template of {etcd} has the unusable image {image}"
+            ));
+        }
+    }
+}
+
+/// The etcd version that an image really contains.
+pub(super) fn version(image: &Value) -> Version {
+    static NEXT_IMAGE: OnceLock<String> = OnceLock::new();
+    let next =
+        NEXT_IMAGE.get_or_init(|| ImageVector::default().images(Release::Next).unwrap().etcd);
+    let image = image.as_str().unwrap_or_default();
+    let words = image.rsplit(['/', ':', '-', 'v']);
+    let mut versions = words.filter_map(|it| it.parse::<Version>().ok());
+    let tagged = versions.find(|it| it.minor.major == 3);
+    tagged.unwrap_or(if image.ends_with(next.as_str()) {
+        NEXT
+    } else {
+        BASE
+    })
+}
