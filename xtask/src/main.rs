@@ -58,6 +58,9 @@ enum Task {
     Test {
         /// Only the parts with one of these words in their name
         words: Vec<String>,
+        /// Also run the slow scenarios; their parts have `slow` in their name
+        #[arg(long)]
+        full: bool,
     },
     /// Change the decision code in every small way and see whether the tests notice
     ///
@@ -106,7 +109,7 @@ enum Task {
 fn main() -> ExitCode {
     let done = match Args::parse().task {
         Task::Rehearse { args } => rehearse::run(&args),
-        Task::Test { words } => suite::run(&words),
+        Task::Test { words, full } => suite::run(&words, full),
         Task::Mutants { args } => mutants::run(&args),
         Task::Fuzz(options) => fuzz::run(&options),
         Task::Etcd { version } => etcd::run(version.as_deref()),

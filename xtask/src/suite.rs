@@ -66,7 +66,7 @@ fn build(whole: bool, table: &mut Table) -> Result<Built, Box<dyn std::error::Er
 }
 
 /// Runs them all, then the tests. With `words` only the tests that have one of them in their name.
-pub(crate) fn run(words: &[String]) -> Result<ExitCode, Box<dyn std::error::Error>> {
+pub(crate) fn run(words: &[String], full: bool) -> Result<ExitCode, Box<dyn std::error::Error>> {
     let began = Instant::now();
     let mut table = Table::default();
     let stages = words.is_empty().then(stages).transpose()?;
@@ -76,7 +76,7 @@ pub(crate) fn run(words: &[String]) -> Result<ExitCode, Box<dyn std::error::Erro
     let built = build(words.is_empty(), &mut table)?;
     let mut jobs = Vec::new();
     for executable in built.executables.iter().filter(|it| it.is_test) {
-        jobs.extend(Job::all_of(executable)?);
+        jobs.extend(Job::all_of(executable, full)?);
     }
     jobs.retain(|it| words.is_empty() || words.iter().any(|word| it.name().contains(word)));
     let failed = run::all(jobs, &mut table)?;

@@ -32,6 +32,8 @@ const ON_A_NODE: &str = "operator_node";
 const ALONE: &str = "operator_node alone";
 /// The unit tests that have no clock, and so can yield to those that have.
 const SIMULATION: &str = "simulation";
+/// The module name of ignored tests that only `--full` runs.
+const SLOW: &str = "slow";
 /// What builds and installs the object stores that others start.
 const STORES: &str = "stores_installed";
 
@@ -41,39 +43,50 @@ pub(crate) struct Job {
     /// What these tests are called among those of their package.
     part: String,
     tests: Vec<String>,
+    /// Whether these are the slow tests of the part.
+    is_slow: bool,
 }
 
 impl Job {
-    /// Together they have every test of the program once.
-    pub(crate) fn all_of(executable: &Executable) -> Result<Vec<Self>, CommandError> {
+    /// Together they have every test of the program once. Without `full`, slow tests are counted as skipped.
+    pub(crate) fn all_of(executable: &Executable, full: bool) -> Result<Vec<Self>, CommandError> {
         let listed = output(Command::new(&executable.path).arg("--list"))?;
         let tests = listed.lines().filter_map(|it| it.strip_suffix(": test"));
-        Ok(Self::split(executable, tests))
+        Ok(Self::split(executable, tests, full))
     }
 
-    fn split<'a>(executable: &Executable, tests: impl Iterator<Item = &'a str>) -> Vec<Self> {
+    fn split<'a>(
+        executable: &Executable,
+        tests: impl Iterator<Item = &'a str>,
+        full: bool,
+    ) -> Vec<Self> {
         let mut parts = BTreeMap::<_, Vec<_>>::new();
         for test in tests {
-            let part = parts.entry(part(executable, test)).or_default();
+            let is_slow = full && test.split("::").any(|it| it == SLOW);
+            let part = parts.entry((part(executable, test), is_slow)).or_default();
             part.push(test.to_owned());
         }
-        let job = |(part, tests): (&str, _)| Self {
+        let job = |((part, is_slow), tests): ((&str, _), _)| Self {
             executable: executable.clone(),
             part: part.to_owned(),
             tests,
+            is_slow,
         };
         parts.into_iter().map(job).collect()
     }
 
     /// `druid rehearse`, or `druid-core` for the unit tests of that library.
     pub(crate) fn name(&self) -> String {
-        let name = format!("{} {}", self.executable.package, self.part);
-        name.trim_end().to_owned()
+        let slow = if self.is_slow { SLOW } else { "" };
+        let words = [self.executable.package.as_str(), &self.part, slow];
+        let words: Vec<_> = words.into_iter().filter(|it| !it.is_empty()).collect();
+        words.join(" ")
     }
 
     /// What repeats it.
     pub(crate) fn again(&self) -> String {
-        format!("cargo xtask test '{}'", self.name())
+        let full = if self.is_slow { " --full" } else { "" };
+        format!("cargo xtask test{full} '{}'", self.name())
     }
 
     /// Whether it waits for nobody and has no deadlines, and so can yield to what has. Decisions are made without
@@ -149,6 +162,7 @@ impl Job {
         }
         let threads = if in_turn { 1 } else { self.threads() };
         command.arg(format!("--test-threads={threads}"));
+        command.args(self.is_slow.then_some("--include-ignored"));
         command.arg("--exact").args(&self.tests);
         command.current_dir(&self.executable.directory);
         command
@@ -193,7 +207,7 @@ mod tests {
             directory: "/a".into(),
             path: "/t/x-1".into(),
         };
-        Job::split(&executable, tests.iter().copied())
+        Job::split(&executable, tests.iter().copied(), true)
     }
 
     fn names(jobs: &[Job]) -> Vec<String> {
@@ -231,6 +245,18 @@ mod tests {
         assert_eq!(run, tests);
         let weights: Vec<_> = jobs.iter().map(Job::weight).collect();
         assert_eq!(weights, [1, 2, 2, 1]);
+    }
+
+    #[test]
+    fn only_slow_tests_run_although_they_are_ignored() {
+        let jobs = jobs("druid", "test", "integration", &["a::b", "a::slow::c"]);
+        assert_eq!(names(&jobs), ["druid a", "druid a slow"]);
+        let runs_ignored = |job: &Job| {
+            job.command(false)
+                .get_args()
+                .any(|it| it == "--include-ignored")
+        };
+        assert!(!runs_ignored(&jobs[0]) && runs_ignored(&jobs[1]));
     }
 
     #[test]
