@@ -170,7 +170,9 @@ impl Reconcile<'_> {
 
     async fn run_check(&mut self, job: &Job, version: Version) -> Result<Verdict, ApiError> {
         let (apis, previous) = (&self.context.apis, self.verdict(job));
-        if let Some(verdict) = previous.filter(|it| it.accepts()) {
+        // A Job that has not run may still do so, and produce evidence.
+        let is_final = |it: &&Verdict| it.accepts() && !matches!(it, Verdict::NotRun(_));
+        if let Some(verdict) = previous.filter(is_final) {
             return Ok(verdict.clone());
         }
         let verdict = match apis.run_job(job).await {
