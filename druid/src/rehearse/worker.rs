@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use druid_core::etcd::cluster::{
-    Answer, Answered, ClusterState, DeepReads, ForcedSnapshots, Observation,
+    Answer, Answered, ClusterState, DeepReads, ForcedSnapshots, ImageCheck, Observation,
 };
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_files::MemberFiles;
@@ -221,6 +221,7 @@ impl Platform for Processes {
         let etcd = survey.etcd;
         Ok(Observation {
             preparing: None,
+            images: ImageCheck::NoObjection,
             template,
             processes,
             etcd,

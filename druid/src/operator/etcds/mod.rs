@@ -11,6 +11,7 @@ mod claims;
 mod cluster_objects;
 mod disruption_budget;
 mod hibernation;
+mod images;
 mod in_sync;
 mod invalid_spec;
 mod member_access;

@@ -1,7 +1,9 @@
 //! What went wrong once, step by step. Each case fails if what mends it is taken out.
 
 mod gardener;
+mod images;
 mod relay;
+mod remedies;
 mod restarts;
 mod wal_replay;
 
@@ -117,6 +119,12 @@ impl Simulation {
         });
         drop(cluster);
         self.restart();
+    }
+
+    /// The phase and the reason in `status.upgrade`.
+    fn upgrade_state(&self, etcd: &str) -> String {
+        let upgrade = self.get("etcds", etcd)["status"]["upgrade"].take();
+        format!("{} {}", upgrade["phase"], upgrade["reason"]).replace('"', "")
     }
 
     fn operation(&self, etcd: &str) -> Value {
