@@ -2659,6 +2659,13 @@ spec:
                     description: How many snapshots of this attempt have failed.
                     format: int64
                     type: integer
+                  awaitedWaves:
+                    description: >-
+                      The earlier waves of the `rollout` that have selected an Etcd while the upgrade
+                      of this Etcd has been outstanding.
+                    items:
+                      type: string
+                    type: array
                   direction:
                     description: "`Upgrade`, `Rollback`, or `Roll` if the release stays."
                     type: string
@@ -2669,6 +2676,36 @@ spec:
                   from:
                     description: The release that it set out from.
                     type: string
+                  history:
+                    description: >-
+                      The last upgrade and rollback. Rolling updates on the same version do not
+                      overwrite them.
+                    properties:
+                      finishedAt:
+                        description: When that upgrade succeeded.
+                        format: date-time
+                        type: string
+                      longestHealthySeconds:
+                        description: The longest completed period since that upgrade in which all members were ready.
+                        format: int64
+                        type: integer
+                      rolledBackFrom:
+                        description: >-
+                          The highest version that the Etcd was rolled back from and has not reached
+                          again.
+                        type: string
+                      startedAt:
+                        description: >-
+                          When that upgrade started to restart members. Set only until the upgrade
+                          succeeds.
+                        format: date-time
+                        type: string
+                      upgradedTo:
+                        description: >-
+                          The target version of the last upgrade that restarted a member. A rollback
+                          clears it.
+                        type: string
+                    type: object
                   lastTransitionTime:
                     description: When the phase last changed.
                     format: date-time

@@ -342,6 +342,7 @@ fn no_name_that_others_rely_on_goes() {
         ("annotation", names::ALLOW_UNHEALTHY_EVICTION),
         ("annotation", names::ACKNOWLEDGE_HALT),
         ("annotation", names::REPAIR),
+        ("annotation", names::EXCLUDE_FROM_ROLLOUT),
         ("annotation", names::MOVED_FROM),
         ("annotation", names::CONFIRM_RECOVERY),
         ("annotation", names::ACCEPT_LOSS),

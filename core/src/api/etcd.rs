@@ -35,7 +35,9 @@ pub use self::record::{
 pub(super) use self::rules::ROOT_RULES;
 pub use self::status::{CrossVersionObjectReference, EtcdMember, EtcdStatus};
 pub use self::tls::{CaReference, PeerTls, Tls};
-pub use self::upgrade::{RevisionRecord, Upgrade, UpgradeMember, UpgradeSnapshot, UpgradeStatus};
+pub use self::upgrade::{
+    RevisionRecord, Upgrade, UpgradeHistory, UpgradeMember, UpgradeSnapshot, UpgradeStatus,
+};
 use super::number::Int32;
 use super::schema::{DNS_LABEL, immutable, rule};
 

@@ -34,8 +34,8 @@ pub use etcd::{
     ExistingCluster, ExistingMember, HaltRecord, JoinedCluster, JoinedMember, LeaderElection,
     MOST_MEMBERS, MemberRecord, MemberUrls, PeerTls, ProblemRecord, ReplacementRecord,
     RevisionRecord, SchedulingConstraints, SharedConfig, SnapshotCompaction, SnapshotRecord, Tls,
-    Upgrade, UpgradeMember, UpgradeRecord, UpgradeSnapshot, UpgradeStatus, UrlsOfMembers,
-    WaitRecord,
+    Upgrade, UpgradeHistory, UpgradeMember, UpgradeRecord, UpgradeSnapshot, UpgradeStatus,
+    UrlsOfMembers, WaitRecord,
 };
 pub use number::Int32;
 pub use ops_task::{

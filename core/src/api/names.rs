@@ -35,6 +35,8 @@ pub const ACKNOWLEDGE_HALT: &str = "druid.gardener.cloud/acknowledge-upgrade-hal
 /// Annotation with any value: what refuses an upgrade is repaired, as far as the refusal says that it can be. The
 /// operator removes it when it begins.
 pub const REPAIR: &str = "druid.gardener.cloud/repair";
+/// Annotation with any value: a rollout does not upgrade the Etcd, wait for it, or stop because of it.
+pub const EXCLUDE_FROM_ROLLOUT: &str = "druid.gardener.cloud/exclude-from-rollout";
 /// Annotation, by `kubectl druid move`: the uid of the Etcd whose cluster this one was made to take over.
 pub const MOVED_FROM: &str = "druid.gardener.cloud/moved-from";
 

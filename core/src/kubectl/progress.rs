@@ -112,6 +112,8 @@ impl Progress {
             record,
             revisions: _,
             pending_version: _,
+            awaited_waves: _,
+            history: _,
             longest_write_gap_milliseconds: _,
         } = upgrade.clone();
         let members = members.unwrap_or_default();

@@ -81,6 +81,12 @@ pub struct UpgradeStatus {
     /// The release that it goes to when its turn in the operator's `rollout` comes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pending_version: Option<String>,
+    /// The earlier waves of the `rollout` that have selected an Etcd while the upgrade of this Etcd has been outstanding.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub awaited_waves: Option<Vec<String>>,
+    /// The last upgrade and rollback. Rolling updates on the same version do not overwrite them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub history: Option<UpgradeHistory>,
     /// The longest time in which the cluster committed nothing, in the last upgrade under `rollout.stop.writeGap`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub longest_write_gap_milliseconds: Option<i64>,
@@ -90,6 +96,27 @@ pub struct UpgradeStatus {
     /// What pods of each revision of the StatefulSet are made from, as long as there are any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revisions: Option<Vec<RevisionRecord>>,
+}
+
+/// The last upgrade and rollback of an Etcd. A rollout opens its next wave on this evidence.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct UpgradeHistory {
+    /// The target version of the last upgrade that restarted a member. A rollback clears it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub upgraded_to: Option<String>,
+    /// When that upgrade started to restart members. Set only until the upgrade succeeds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub started_at: Option<Time>,
+    /// When that upgrade succeeded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub finished_at: Option<Time>,
+    /// The longest completed period since that upgrade in which all members were ready.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub longest_healthy_seconds: Option<i64>,
+    /// The highest version that the Etcd was rolled back from and has not reached again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rolled_back_from: Option<String>,
 }
 
 /// The snapshot that makes an upgrade safe.

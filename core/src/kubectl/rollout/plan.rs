@@ -97,14 +97,23 @@ impl Plan {
         let policy = inputs.config.rollout.clone().unwrap_or_default();
         let most = usize::try_from(inputs.config.etcd.max_upgrades).unwrap_or(usize::MAX);
         let fleet = fleet(inputs, &policy);
-        let Schedule { wave, hold, .. } = Schedule::of(&policy, &fleet, most, now);
+        let schedule = Schedule::of(&policy, &fleet, most, now);
+        let (wave, hold) = (schedule.wave, schedule.hold.as_ref());
         let mut refusals = foreseen_refusals(inputs);
         let mut from = hold.and_then(Hold::ends).unwrap_or(now);
         let mut waves = Vec::new();
         for number in 0..=policy.waves.len() {
             let its = fleet.iter().filter(|(_, it)| it.wave == number);
             let mut etcds: Vec<_> = its
-                .map(|(key, it)| PlannedEtcd::of(key, it, refusals.remove(key)))
+                .map(|(key, it)| {
+                    PlannedEtcd::of(
+                        key,
+                        it,
+                        schedule.problems.get(key),
+                        refusals.remove(key),
+                        now,
+                    )
+                })
                 .collect();
             etcds.sort_by_key(|it| it.state);
             let at_a_time = policy.at_a_time(number, etcds.len(), most);
@@ -136,13 +145,14 @@ impl Plan {
         }
     }
 
-    /// Whether no Etcd has failed, is refused, or would be.
+    /// Whether the rollout is not stopped, and no Etcd has failed, is refused, or would be refused.
     pub fn is_clear(&self) -> bool {
-        !self
-            .waves
-            .iter()
-            .flat_map(|it| &it.etcds)
-            .any(|it| it.state.needs_a_person())
+        !self.stopped
+            && !self
+                .waves
+                .iter()
+                .flat_map(|it| &it.etcds)
+                .any(|it| it.state.needs_a_person())
     }
 }
 
@@ -167,16 +177,29 @@ impl PlannedWave {
 }
 
 impl PlannedEtcd {
-    fn of((namespace, name): &Key, entry: &Entry, foreseen: Option<String>) -> Self {
-        let (state, why) = match &entry.state {
+    fn of(
+        (namespace, name): &Key,
+        entry: &Entry,
+        problem: Option<&String>,
+        foreseen: Option<String>,
+        now: Timestamp,
+    ) -> Self {
+        let state = entry.state(now);
+        let why = Some(state.to_string());
+        let (state, why) = match state {
             State::Pending if foreseen.is_some() => (Stage::Refused, foreseen),
-            State::Pending => (Stage::Pending, None),
-            State::Rolling => (Stage::Rolling, None),
-            State::Done(_) => (Stage::Done, None),
-            State::Refused(why) => (Stage::Refused, Some(why.clone())),
-            State::Failed(why) => (Stage::Failed, Some(why.clone())),
-            State::WriteGap(gap) => (Stage::Failed, Some(format!("it took no write for {gap:#}"))),
-            State::Skipped(why) => (Stage::Skipped, Some((*why).to_owned())),
+            State::Pending => (Stage::Pending, problem.cloned()),
+            State::Rolling => (Stage::Rolling, problem.cloned()),
+            State::Done { .. } => (Stage::Done, None),
+            // The foreseen refusal has a remedy, which the condition's message lacks.
+            State::NotReady(_) => (Stage::Refused, foreseen.or(why)),
+            State::Refused(_) => (Stage::Refused, why),
+            State::Unhealthy(_) if problem.is_none() => (Stage::Done, why),
+            State::RolledBack(_) if problem.is_none() => (Stage::Skipped, why),
+            State::Failed(_) | State::WriteGap(_) | State::Unhealthy(_) | State::RolledBack(_) => {
+                (Stage::Failed, why)
+            }
+            State::Skipped(_) | State::Excluded => (Stage::Skipped, why),
         };
         Self {
             namespace: namespace.clone(),
@@ -189,23 +212,54 @@ impl PlannedEtcd {
     }
 }
 
-fn fleet(inputs: PlanInputs<'_>, policy: &Policy) -> BTreeMap<Key, Entry> {
-    // Only the operator knows the patch releases in its images, and it names them in `pendingVersion`.
-    let first_of = |series: Minor| Version::new(series.major, series.minor, 0);
+/// The operator's target. Only the operator knows the patch versions of its images, so they are read from the
+/// status of the Etcds that it has yet to upgrade.
+fn target(inputs: PlanInputs<'_>) -> Target {
+    let first_of = |minor: Minor| Version::new(minor.major, minor.minor, 0);
     let target = Target {
         series: inputs.config.etcd.etcd_version.map(first_of),
         gate: (inputs.config.gates.release(None) == Some(Release::Next))
             .then(|| first_of(NEXT.minor)),
         auto_reconcile: inputs.config.etcd.auto_reconcile,
     };
-    let unreadable = || Entry {
-        wave: policy.waves.len(),
-        runs: None,
-        state: State::Skipped("it cannot be read: update kubectl-druid"),
+    let announced = |etcd: &EtcdObject| {
+        let etcd = etcd.readable().filter(|it| target.of(it).is_some())?;
+        let upgrade = etcd.status.as_ref()?.upgrade.as_ref()?;
+        let attempted = upgrade
+            .to
+            .as_ref()
+            .filter(|_| upgrade.finished_at.is_none());
+        upgrade
+            .pending_version
+            .as_ref()
+            .or(attempted)?
+            .parse::<Version>()
+            .ok()
     };
-    let entry = |it: &EtcdObject| {
-        it.readable()
-            .map_or_else(unreadable, |it| Entry::of(it, policy, target))
+    let with_patch = |first: Version| {
+        let all = inputs.etcds.iter().filter_map(announced);
+        all.filter(|it| it.minor == first.minor)
+            .max()
+            .unwrap_or(first)
+    };
+    Target {
+        series: target.series.map(with_patch),
+        gate: target.gate.map(with_patch),
+        ..target
+    }
+}
+
+fn fleet(inputs: PlanInputs<'_>, policy: &Policy) -> BTreeMap<Key, Entry> {
+    let target = target(inputs);
+    let unreadable = |(namespace, name): Key| {
+        let state = State::Skipped("it cannot be read: update kubectl-druid");
+        Entry::new(format!("{namespace}/{name}"), policy.waves.len(), state)
+    };
+    let entry = |etcd: &EtcdObject| {
+        etcd.readable().map_or_else(
+            || unreadable(etcd.key()),
+            |it| Entry::of(it, policy, target),
+        )
     };
     inputs
         .etcds

@@ -71,3 +71,33 @@ fn what_has_stopped_it_is_shown_as_text() {
         "{text}"
     );
 }
+
+#[test]
+fn a_paused_canary_on_an_older_patch_version_stops_the_plan_and_is_named() {
+    let config = json!({
+        "apiVersion": API_VERSION, "kind": KIND, "featureGates": { "UpgradeEtcdVersion": true },
+        "rollout": { "waves": [{ "name": "dev", "selector": { "matchLabels": { "tier": "dev" } } }] },
+    });
+    let etcds = [("dev", None), ("live", Some("3.5.34"))].map(|(name, pending)| {
+        let revisions = json!([{ "name": "r", "version": "3.5.27", "template": "" }]);
+        EtcdObject::from(json!({
+            "metadata": { "name": name, "namespace": "n", "labels": { "tier": name } },
+            "spec": { "replicas": 3, "labels": {}, "etcd": {}, "backup": {}, "upgrade": { "paused": name == "dev" } },
+            "status": { "upgrade": { "pendingVersion": pending, "revisions": revisions } },
+        }))
+    });
+    let inputs = PlanInputs {
+        config: &Config::read(config).unwrap().config,
+        etcds: &etcds,
+        workloads: None,
+        each: SignedDuration::ZERO,
+    };
+    let plan = Plan::of(inputs, "2026-01-05T12:00Z".parse().unwrap());
+    assert!(!plan.is_clear());
+    assert_eq!(json!(plan)["reason"], "StoppedByUnprovenWave");
+    assert!(
+        plan.message.contains("n/dev: it is paused"),
+        "{}",
+        plan.message
+    );
+}

@@ -1,9 +1,14 @@
-//! The order in which a fleet is upgraded: waves, windows, and a rule that stops the rest.
+//! The order in which a fleet is upgraded: waves, windows, and stop rules.
 //!
-//! Nothing is stored for it. Whose turn it is follows from the [`Policy`], the clock and the status of the Etcds, so the
-//! operator after a restart and `kubectl druid upgrade plan` come to the same answer.
+//! A rollout has no object of its own. The [`Schedule`] follows from the [`Policy`], the clock and the status of the
+//! Etcds, so a restarted operator and `kubectl druid upgrade plan` compute the same result. A wave opens only on
+//! evidence from every earlier wave, which [`record_history`] keeps in the status of each Etcd.
 
 mod entry;
+mod history;
+mod hold;
+#[cfg(test)]
+mod model;
 mod policy;
 mod schedule;
 #[cfg(test)]
@@ -12,7 +17,9 @@ mod turn;
 mod window;
 
 pub use entry::{Entry, State, Target};
+pub use history::record_history;
+pub use hold::Hold;
 pub use policy::{AtATime, Policy, Wave};
-pub use schedule::{Hold, Schedule};
+pub use schedule::Schedule;
 pub use turn::{Permit, Turn};
 pub use window::Window;

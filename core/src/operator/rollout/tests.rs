@@ -18,10 +18,96 @@ fn at(text: &str) -> Timestamp {
 }
 
 fn entry(wave: usize, state: State) -> Entry {
-    Entry {
-        wave,
-        runs: None,
-        state,
+    let pause_ends = state.soaked_at();
+    let mut entry = Entry::new(String::new(), wave, state);
+    entry.pause_ends = pause_ends;
+    entry
+}
+
+fn done(soaked_at: &str) -> State {
+    State::Done {
+        soaked_at: at(soaked_at),
+    }
+}
+
+/// An Etcd on 3.5.27 whose last attempt succeeded at 01:00, as operators without `history` wrote it.
+fn without_history(from: &str, direction: &str) -> Value {
+    let start = "2026-01-01T00:00:00Z";
+    let record = json!({
+        "attempt": 1, "from": from, "to": "3.5.27", "phase": "Succeeded", "started": start,
+        "snapshot": { "tries": 0, "failures": 0, "state": "Missing" }, "touched": true, "members": [],
+    });
+    json!({
+        "metadata": {},
+        "spec": { "replicas": 3, "labels": {}, "etcd": {}, "backup": {} },
+        "status": {
+            "conditions": [{
+                "type": "AllMembersReady", "status": "True", "reason": "", "message": "",
+                "lastTransitionTime": "2025-01-01T00:00:00Z", "lastUpdateTime": "2025-01-01T00:00:00Z",
+            }],
+            "upgrade": {
+                "from": from, "to": "3.5.27", "direction": direction, "phase": "Succeeded", "record": record,
+                "startedAt": start, "finishedAt": "2026-01-01T01:00:00Z",
+                "revisions": [{ "name": "r", "version": "3.5.27", "template": "" }],
+            },
+        },
+    })
+}
+
+fn state_of(etcd: Value, policy: &Policy, target: &str) -> State {
+    let target = Target {
+        series: target.parse().ok(),
+        ..Target::default()
+    };
+    let entry = Entry::of(&serde_json::from_value(etcd).unwrap(), policy, target);
+    entry.state(Timestamp::UNIX_EPOCH).clone()
+}
+
+#[test]
+fn a_status_without_history_is_judged_by_its_last_attempt() {
+    let policy = policy(&json!({ "pauseBetweenWaves": "24h" })).unwrap();
+    let upgraded = without_history("3.4.34", "Upgrade");
+    let mut rolled_back = without_history("3.6.15", "Rollback");
+    rolled_back["spec"]["upgrade"] = json!({ "version": "3.5" });
+    for (etcd, target, expected) in [
+        (upgraded.clone(), "3.5.27", done("2026-01-02T01:00Z")),
+        (upgraded, "3.5.34", State::Pending),
+        (
+            without_history("3.5.27", "Roll"),
+            "3.5.27",
+            done("2026-01-02T00:00Z"),
+        ),
+        (rolled_back.clone(), "3.5.27", done("2026-01-02T00:00Z")),
+        (
+            rolled_back,
+            "3.6.15",
+            State::RolledBack("3.6.15".parse().unwrap()),
+        ),
+    ] {
+        assert_eq!(state_of(etcd, &policy, target), expected);
+    }
+}
+
+#[test]
+fn the_first_status_write_preserves_the_upgrade_of_an_older_operator() {
+    let status = |mut etcd: Value| serde_json::from_value(etcd["status"].take()).unwrap();
+    let before = status(without_history("3.4.34", "Upgrade"));
+    let mut after = status(without_history("3.5.27", "Roll"));
+    record_history(&before, &mut after, at("2026-01-05T00:00Z"));
+    assert_eq!(
+        json!(after)["upgrade"]["history"],
+        json!({ "upgradedTo": "3.5.27", "finishedAt": "2026-01-01T01:00:00Z" })
+    );
+}
+
+#[test]
+fn a_rollback_stops_only_a_rollout_that_has_yet_to_pass_its_version() {
+    for (runs, stops) in [("3.4.34", true), ("3.5.27", false)] {
+        let mut pending = entry(0, State::Pending);
+        pending.runs = runs.parse().ok();
+        let fleet = [(0, entry(0, State::RolledBack(NEXT))), (1, pending)].into();
+        let schedule = Schedule::of(&Policy::default(), &fleet, 5, Timestamp::UNIX_EPOCH);
+        assert_eq!(schedule.hold.is_some(), stops);
     }
 }
 
@@ -68,25 +154,12 @@ fn a_window_runs_past_midnight_by_the_clocks_of_its_zone() {
 fn a_write_gap_over_the_limit_counts_until_somebody_pauses_the_etcd() {
     let policy = policy(&json!({ "stop": { "writeGap": "500ms" } })).unwrap();
     let state = |gap: i64, paused: bool| {
-        let record = json!({
-            "attempt": 1, "from": "3.4.34", "to": "3.5.27", "phase": "Succeeded", "started": "2026-01-01T00:00:00Z",
-            "snapshot": { "tries": 0, "failures": 0, "state": "Missing" }, "touched": true, "members": [],
-        });
-        let etcd = json!({
-            "metadata": {},
-            "spec": { "replicas": 3, "labels": {}, "etcd": {}, "backup": {}, "upgrade": { "paused": paused } },
-            "status": { "upgrade": {
-                "direction": "Upgrade", "phase": "Succeeded", "longestWriteGapMilliseconds": gap, "record": record,
-                "revisions": [{ "name": "r", "version": "3.5.27", "template": "" }],
-            } },
-        });
-        let target = Target {
-            gate: Some(NEXT),
-            ..Target::default()
-        };
-        Entry::of(&serde_json::from_value(etcd).unwrap(), &policy, target).state
+        let mut etcd = without_history("3.4.34", "Upgrade");
+        etcd["spec"]["upgrade"] = json!({ "paused": paused });
+        etcd["status"]["upgrade"]["longestWriteGapMilliseconds"] = json!(gap);
+        state_of(etcd, &policy, "3.5.27")
     };
-    assert_eq!(state(500, false), State::Done(None));
+    assert_eq!(state(500, false), done("2026-01-01T01:00Z"));
     assert_eq!(
         state(501, false),
         State::WriteGap(SignedDuration::from_millis(501))
@@ -101,9 +174,9 @@ fn in_no_state_does_anybody_begin_out_of_turn_or_wait_for_nothing() {
     let policy = policy(&json!({ "waves": waves, "pauseBetweenWaves": "1h" })).unwrap();
     let now = at("2026-01-01T12:00Z");
     let states = [
-        State::Done(Some(at("2026-01-01T11:00Z"))),
+        done("2026-01-01T12:00Z"),
         State::Skipped(""),
-        State::Done(Some(at("2026-01-01T11:01Z"))),
+        done("2026-01-01T12:01Z"),
         State::Pending,
         State::Rolling,
         State::Refused(String::new()),
@@ -120,7 +193,8 @@ fn in_no_state_does_anybody_begin_out_of_turn_or_wait_for_nothing() {
         for etcd in (0..4).filter(|it| *state(*it) == State::Pending) {
             let other = state(etcd ^ 1);
             let first = states[..3].contains(other) || *other == State::Pending && etcd % 2 == 0;
-            let open = etcd < 2 || (0..2).all(|it| over.contains(state(it)));
+            let has_evidence = (0..2).any(|it| *state(it) == states[0]);
+            let open = etcd < 2 || has_evidence && (0..2).all(|it| over.contains(state(it)));
             let calm = (0..4).all(|it| !alarming.contains(state(it)));
             assert_eq!(
                 turns.get(&etcd) == Some(&Turn::Now),
@@ -146,7 +220,7 @@ fn of_ten_thousand_a_wave_that_fails_stops_the_rest() {
                 let end = if bad == Some(wave(etcd)) {
                     State::Failed(String::new())
                 } else {
-                    State::Done(None)
+                    done("1970-01-01T00:00Z")
                 };
                 fleet.insert(etcd, entry(wave(etcd), end));
             }
@@ -154,7 +228,7 @@ fn of_ten_thousand_a_wave_that_fails_stops_the_rest() {
         assert_eq!(
             fleet
                 .values()
-                .filter(|it| it.state == State::Pending)
+                .filter(|it| *it.state(Timestamp::UNIX_EPOCH) == State::Pending)
                 .count(),
             untouched
         );

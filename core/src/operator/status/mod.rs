@@ -49,6 +49,7 @@ pub use inputs::{
     Backup, BackupPlan, ClaimWarning, Lookup, MemberLease, Pod, ScaleIn, SnapshotLease,
     StatefulSet, StatusInputs, Thresholds,
 };
+pub(crate) use quorum::NOT_CHECKED;
 
 use self::members::{Member, State};
 use self::timing::Timing;
@@ -170,7 +171,7 @@ fn hibernated(inputs: &StatusInputs) -> Vec<Finding> {
             Finding {
                 kind,
                 status: status.to_owned(),
-                reason: quorum::NOT_CHECKED.to_owned(),
+                reason: NOT_CHECKED.to_owned(),
                 message: "etcd cluster has been scaled down".to_owned(),
             }
         })

@@ -16,7 +16,7 @@ const ELECTION: SignedDuration = SignedDuration::from_secs(5);
 const NO_LEADER: &str = "NoLeader";
 const NOT_FORMED: &str = "QuorumNotFormed";
 const LOST: &str = "QuorumLost";
-pub(super) const NOT_CHECKED: &str = "NotChecked";
+pub(crate) const NOT_CHECKED: &str = "NotChecked";
 
 /// Nothing is known of any member.
 pub(super) fn no_members(kind: Kind) -> Finding {

@@ -10,6 +10,7 @@ use druid_core::etcd::cluster::Answered;
 use druid_core::etcd::member::MemberName;
 use druid_core::operator::etcds::{Process, StatusWrite, note, process, ready};
 use druid_core::operator::render::SpecError;
+use druid_core::operator::rollout::record_history;
 use druid_core::operator::status::metrics::EtcdSeries;
 use druid_core::operator::status::operation::{Operation, OperationKind, Outcome};
 use druid_core::operator::status::{
@@ -196,10 +197,15 @@ impl Reconcile<'_> {
         }
         if let Some(upgrade) = &mut after.upgrade {
             upgrade.pending_version = self.pending_version().map(|it| it.to_string());
+            let rollout = self.context.rollout.as_ref();
+            upgrade.awaited_waves = rollout
+                .filter(|_| upgrade.pending_version.is_some() || inputs.version_change_pending)
+                .and_then(|it| it.awaited_waves(&self.desired.etcd));
             if let Some(gap) = &self.cache.write_gap {
                 upgrade.longest_write_gap_milliseconds = Some(gap.milliseconds());
             }
         }
+        record_history(&inputs.previous, &mut after, at);
         Ok((after, computed.next_change))
     }
 

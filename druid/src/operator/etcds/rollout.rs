@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use druid_core::api::Etcd;
+use druid_core::lines::Line;
 use druid_core::operator::rollout::{Entry, Policy, Schedule, Target, Turn};
 
 use crate::clock::now;
@@ -41,7 +42,12 @@ impl Rollout {
         self.schedule().turns.get(key).copied().unwrap_or_default()
     }
 
-    /// Decides anew. Returns whose turn has changed.
+    pub(super) fn awaited_waves(&self, etcd: &Etcd) -> Option<Vec<String>> {
+        let waves = self.schedule().awaited_waves(&self.policy, etcd);
+        waves.filter(|_| self.governs(etcd))
+    }
+
+    /// Recomputes the schedule. Returns the Etcds that need a reconcile.
     pub(super) fn advance(&self, fleet: &BTreeMap<ObjectKey, Entry>, most: u32) -> Vec<ObjectKey> {
         let next = Schedule::of(
             &self.policy,
@@ -50,19 +56,35 @@ impl Rollout {
             now(),
         );
         let before = std::mem::replace(&mut *self.schedule(), next.clone());
-        if (before.wave, before.hold) != (next.wave, next.hold) {
-            match (next.wave.map(|it| self.policy.name(it)), next.hold) {
-                (None, _) => tracing::info!("rollout: no Etcd is left to upgrade"),
-                (Some(wave), None) => tracing::info!(wave, "rollout: under way"),
-                (Some(wave), Some(hold)) => {
-                    tracing::info!(wave, reason = hold.code(), "rollout: {hold}");
-                }
+        self.log_changes(&before, &next);
+        next.changed_since(&before)
+    }
+
+    fn log_changes(&self, before: &Schedule<ObjectKey>, next: &Schedule<ObjectKey>) {
+        for (key, problem) in &next.problems {
+            if before.problems.get(key) != Some(problem) {
+                tracing::warn!(
+                    namespace = key.namespace,
+                    name = key.name,
+                    problem,
+                    "rollout: an Etcd needs attention (see `kubectl druid upgrade plan`)"
+                );
             }
         }
-        let all = before.turns.keys().chain(next.turns.keys());
-        all.filter(|it| before.turns.get(it) != next.turns.get(it))
-            .cloned()
-            .collect()
+        if (before.wave, &before.hold) == (next.wave, &next.hold) {
+            return;
+        }
+        match (next.wave.map(|it| self.policy.name(it)), &next.hold) {
+            (None, _) => {
+                let failed = next.problems.len();
+                tracing::info!(failed, "rollout: no Etcd waits for its turn");
+            }
+            (Some(wave), None) => tracing::info!(wave, "rollout: under way"),
+            (Some(wave), Some(hold)) => {
+                let message = Line::new(hold.to_string());
+                tracing::info!(wave, reason = hold.code(), "rollout: {message}");
+            }
+        }
     }
 
     fn schedule(&self) -> MutexGuard<'_, Schedule<ObjectKey>> {

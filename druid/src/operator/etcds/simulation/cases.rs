@@ -2,6 +2,7 @@
 
 mod gardener;
 mod relay;
+mod waves;
 
 use druid_core::api::names;
 use druid_core::etcd::version::Version;

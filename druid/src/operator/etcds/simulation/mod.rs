@@ -540,6 +540,12 @@ impl Simulation {
     fn end_faults(&mut self) {
         for of in 0..ETCDS.len() {
             self.edit(of, |it| {
+                // A canary that stays on an older version stops a rollout until it is excluded.
+                let settings = &it["spec"]["upgrade"];
+                if settings["enabled"] == false || settings["version"] == "3.4" {
+                    it["metadata"]["annotations"]["druid.gardener.cloud/exclude-from-rollout"] =
+                        json!("");
+                }
                 it["spec"]["upgrade"]["paused"] = json!(false);
                 if it["spec"]["etcd"]["quota"] == "-1" {
                     it["spec"]["etcd"]["quota"] = json!("8Gi");
