@@ -1,5 +1,8 @@
 //! Rolls that change no release, on real etcd: the engine on a lab whose template a person changes.
 
+#[path = "remedy_tests.rs"]
+mod remedies;
+
 use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;

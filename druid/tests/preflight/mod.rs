@@ -1,5 +1,6 @@
 //! `druid preflight` against clusters of genuine etcd processes that were started by hand.
 
+mod remedies;
 mod to_3_6;
 
 use std::io::{Read, Seek, SeekFrom, Write};

@@ -1,0 +1,35 @@
+//! The remedies that change the input of `druid preflight`. `src/upgrade/remedy_tests.rs` covers the others.
+
+use super::{GOOD_CONFIG, UP, ask, put, write};
+use crate::common_preflight::Cluster;
+use crate::common_preflight::Release::V3_4_34;
+
+#[test]
+fn corrected_endpoints_and_configuration_are_allowed() {
+    let cluster = Cluster::start(&[V3_4_34]);
+    cluster.await_cluster_version("3.4");
+    let url = cluster.endpoints();
+    put(&url, "key", "value");
+
+    let twice = format!("{url},{}", url.replace("127.0.0.1", "localhost"));
+    let output = ask(&twice, UP, &[]);
+    let remedy = output.refused_only("MemberCountMismatch")["remedy"].to_string();
+    assert!(remedy.contains("client URL"), "{remedy}");
+    ask(&url, UP, &[]).allowed();
+
+    let dir = tempfile::tempdir().unwrap();
+    let with_config = |text: &str| ask(&url, UP, &["--config", &write(&dir, "etcd.yaml", text)]);
+    for (good, bad) in [
+        ("logger: zap", "logger: capnslog"),
+        (
+            "next-cluster-version-compatible: true",
+            "next-cluster-version-compatible: false",
+        ),
+    ] {
+        let config = GOOD_CONFIG.replace(good, bad);
+        let output = with_config(&config);
+        let remedy = output.refused_only("ConfigKeyUnsupported")["remedy"].to_string();
+        let printed_line = remedy.split('`').nth(1).unwrap();
+        with_config(&config.replace(bad, printed_line)).allowed();
+    }
+}
