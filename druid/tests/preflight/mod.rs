@@ -1,6 +1,7 @@
 //! `druid preflight` against clusters of genuine etcd processes that were started by hand.
 
 mod idle;
+mod remedies;
 mod rollback;
 mod to_3_6;
 

@@ -6,6 +6,7 @@ mod relay;
 mod remedies;
 mod restarts;
 mod wal_replay;
+mod waves;
 
 use druid_core::api::names;
 use druid_core::etcd::version::Version;
