@@ -99,7 +99,7 @@ pub fn judge(ask: &PreflightRequest, etcd: &ClusterState, deep: &PreflightReads)
     raft_lag(etcd, &mut found);
     alarms(direction, etcd, &mut found);
     hashes(&deep.hashes, &mut found);
-    quota(direction, etcd, &mut found);
+    quota(ask, direction, etcd, &mut found);
     auth(direction, &deep.auth, &mut found);
     downgrade(etcd, deep, &mut found);
     writes(deep, &mut found);
@@ -366,9 +366,12 @@ fn hashes(hashes: &Hashes, found: &mut Preflight) {
     }
 }
 
-/// Only going up needs room to grow.
-fn quota(direction: Direction, etcd: &ClusterState, found: &mut Preflight) {
-    if direction != Direction::Upgrade {
+/// Only the start of an upgrade needs headroom. Once a member is upgraded, a larger quota can reach the others only with
+/// their upgrade, so a refusal would block its own remedy.
+fn quota(ask: &PreflightRequest, direction: Direction, etcd: &ClusterState, found: &mut Preflight) {
+    let is_halfway =
+        ask.allowed_mixed.is_some() && etcd.answers().any(|(_, it)| it.version == ask.to);
+    if direction != Direction::Upgrade || is_halfway {
         return;
     }
     for (name, status) in etcd.answers() {

@@ -47,6 +47,20 @@ fn quota_headroom_is_fixed_by_a_larger_quota() {
 }
 
 #[test]
+fn a_larger_quota_is_not_refused_in_the_middle_of_an_upgrade() {
+    case(true, async |it| {
+        it.edit(0, |it| it["spec"]["upgrade"]["holdLast"] = json!(true));
+        it.upgrade_stops("Paused HeldLast", "holdLast").await;
+        it.perform_image_action(FillDatabases);
+        it.edit(0, |it| {
+            it["spec"]["etcd"]["quota"] = json!("12Gi");
+            it["spec"]["upgrade"]["holdLast"] = json!(false);
+        });
+        it.upgrade_finishes().await;
+    });
+}
+
+#[test]
 fn sidecar_cannot_verify_is_fixed_by_another_sidecar_image() {
     case(true, async |it| {
         it.edit(0, |it| {
