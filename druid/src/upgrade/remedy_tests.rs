@@ -423,7 +423,9 @@ mod slow {
         upgrade.expect("AlarmActive", &["replace"]).await;
         upgrade.replace(&member).await;
         // The alarm outlives the member that it names.
-        upgrade.expect("AlarmActive", &[]).await;
+        upgrade
+            .expect("AlarmActive", &["etcdctl alarm disarm"])
+            .await;
         upgrade.disarm_alarms().await;
         upgrade.finish().await;
     }
@@ -447,7 +449,12 @@ mod slow {
         let mut upgrade = almost_finished().await;
         let member = upgrade.diverge().await;
         upgrade.raise_corrupt_alarm(&member).await;
-        upgrade.expect("Corrupt", &["replace", "acknowledge"]).await;
+        upgrade
+            .expect(
+                "Corrupt",
+                &["replace", "etcdctl alarm disarm", "acknowledge"],
+            )
+            .await;
         upgrade.replace(&member).await;
         upgrade.disarm_alarms().await;
         upgrade.want.acknowledged = upgrade.record.attempt;

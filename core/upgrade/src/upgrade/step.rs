@@ -387,7 +387,8 @@ impl Diagnostic for Halt {
             ),
             Self::HashMismatch { .. } | Self::Corrupt => {
                 "restart nothing: find the member that differs and replace it (remove it, empty \
-                 its data directory, add it again), then acknowledge the halt"
+                 its data directory, add it again), clear any CORRUPT alarm with `etcdctl alarm \
+                 disarm`, then acknowledge the halt"
                     .to_owned()
             }
         }

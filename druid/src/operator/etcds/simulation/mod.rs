@@ -862,9 +862,14 @@ async fn play(seed: u64, events: &[Event]) -> Result<u32, String> {
         return Err(format!("nothing changes, and it writes {more:?}"));
     }
     let reads = it.cluster().reads.clone();
-    let deaths = events
-        .iter()
-        .filter(|(_, it)| matches!(it, Action::Die(_) | Action::Hang(..)));
+    let deaths = events.iter().filter(|(_, it)| {
+        matches!(
+            it,
+            Action::Die(_)
+                | Action::Hang(..)
+                | Action::Image(ImageAction::Base(_) | ImageAction::Next(_))
+        )
+    });
     let most = 1 + u32::try_from(deaths.count()).unwrap();
     if let Some((snapshot, _)) = reads.into_iter().find(|(_, times)| *times > most) {
         return Err(format!("{snapshot} is verified again and again"));
