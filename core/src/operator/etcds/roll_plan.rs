@@ -121,7 +121,9 @@ impl RollInputs<'_> {
             return false;
         }
         if record.direction() == Direction::Same {
-            return record.to.version == version;
+            // The rollback of an unfinished upgrade may be what the failing members need.
+            let is_rollback = record.mixed.is_some() && self.next < version;
+            return record.to.version == version && !is_rollback;
         }
         let is_untouched = !record.touched && record.current.is_none();
         is_untouched && self.has_outdated_pods() && self.is_blocked(now)

@@ -120,6 +120,18 @@ fn a_spec_update_finishes_before_the_upgrade_resumes() {
 }
 
 #[test]
+fn the_rollback_of_an_unfinished_upgrade_does_not_wait_for_a_spec_update() {
+    const OLDER: Version = Version::new(3, 4, 33);
+    let roll_back = |it: &mut Case| (it.record.to.version, it.next) = (BASE, OLDER);
+    let unfinished = |it: &mut Case| it.record.mixed = Some((OLDER, BASE));
+    assert_eq!(plan(&[roll_back]), RollPlan::UpdateSpec);
+    assert_eq!(
+        plan(&[roll_back, unfinished]),
+        RollPlan::ChangeVersion(OLDER)
+    );
+}
+
+#[test]
 fn only_manual_intervention_lets_a_spec_change_end_a_snapshot_halt() {
     assert_eq!(plan(&[Case::fail_snapshots]), UPGRADE);
     let edit = |it: &mut Case| it.record.to = template(NEXT, "old");
