@@ -2852,7 +2852,7 @@ spec:
                             description: Why, as a word.
                             type: string
                           failures:
-                            description: How many snapshots failed.
+                            description: The number of failed snapshots or restarts.
                             format: int64
                             type: integer
                           member:
@@ -2918,6 +2918,10 @@ spec:
                       phase:
                         description: How far it is.
                         type: string
+                      restarts:
+                        description: The number of restarts since a member last reached the target.
+                        format: int64
+                        type: integer
                       snapshot:
                         description: The snapshot.
                         properties:

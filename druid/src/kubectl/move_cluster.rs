@@ -46,7 +46,7 @@ pub(super) async fn run(
         cluster: there.open().await?.at(namespace),
         name: args.target.name.clone(),
     };
-    drive(&from, &to, args).await
+    Box::pin(drive(&from, &to, args)).await
 }
 
 /// Does one step after the other, and tells of each.

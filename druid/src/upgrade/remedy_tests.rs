@@ -344,11 +344,11 @@ async fn transient(upgrade: &mut Upgrade, code: &str, modify: fn(&mut Status)) {
 async fn version_and_membership_refusals_end_with_their_remedies() {
     let mut upgrade = Upgrade::paused(Size::Three, V34, V35).await;
     transient(&mut upgrade, "RaftLag", |it| {
-        it.raft_index += 2 * MAX_RAFT_LAG
+        it.raft_index += 2 * MAX_RAFT_LAG;
     })
     .await;
     transient(&mut upgrade, "ClusterVersionUnexpected", |it| {
-        it.cluster_version = None
+        it.cluster_version = None;
     })
     .await;
     version_step_unsupported(&mut upgrade).await;

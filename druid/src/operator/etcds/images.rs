@@ -69,7 +69,7 @@ impl Reconcile<'_> {
         let Some(job) = self.check_jobs(version, 0, [member]).pop() else {
             return Ok(Continue(()));
         };
-        let verdict = self.run_check(&job, version).await?;
+        let verdict = Box::pin(self.run_check(&job, version)).await?;
         if let Verdict::Unusable(why) | Verdict::Stalled(why) = verdict {
             let problem = SpecError::ImageUnusable { version, why };
             if is_custom {
@@ -110,7 +110,7 @@ impl Reconcile<'_> {
     /// Starts or polls those checks.
     pub(super) async fn advance_image_check(&mut self, version: Version) -> Result<(), ApiError> {
         for job in self.upgrade_check_jobs(version) {
-            self.run_check(&job, version).await?;
+            Box::pin(self.run_check(&job, version)).await?;
         }
         Ok(())
     }

@@ -94,7 +94,7 @@ impl Work<'_> {
             what: format!("reading EtcdOpsTask {}", owner.name),
             why: "it is gone".to_owned(),
         })?;
-        let mut found = self.cluster.survivors().await?;
+        let mut found = Box::pin(self.cluster.survivors()).await?;
         let reads = quorum_reads(&found.members, self.timeout).await;
         for (member, read) in &reads {
             if let Err(Error {

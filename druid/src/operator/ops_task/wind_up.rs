@@ -28,7 +28,7 @@ const ANSWER: Duration = Duration::from_secs(2);
 pub(super) async fn step(apis: &Apis, object: &Object, task: &Task) -> Result<bool, TaskFailure> {
     let etcd = task.etcd.as_deref().unwrap_or_default();
     let mut cluster = Cluster::named(apis.client.clone(), &task.namespace, etcd);
-    let found = match cluster.survivors().await {
+    let found = match Box::pin(cluster.survivors()).await {
         Ok(found) => found,
         Err(TaskFailure::EtcdMissing { .. }) => return rest(apis, object, task).await,
         Err(problem) => return Err(problem),

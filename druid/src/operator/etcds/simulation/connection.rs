@@ -143,13 +143,7 @@ impl ApiConnection {
                 ][usize::from(state.refused % 3)]);
             }
             let mut cluster = self.cluster.lock().unwrap();
-            let matches = |it: &(Method, &str)| it.0 == request.method && it.1 == request.kind;
-            if cluster.server.denied.iter().any(matches) {
-                return Err((403, "Forbidden"));
-            }
-            if cluster.server.conflicting.iter().any(matches) {
-                return Err((409, "Conflict"));
-            }
+            cluster.server.admit(&request)?;
             if is_write {
                 let Request {
                     method, kind, name, ..

@@ -107,6 +107,18 @@ impl Server {
         }
     }
 
+    /// Rejects a request that is denied or always conflicts.
+    pub(super) fn admit(&self, request: &Request) -> Result<(), Rejection> {
+        let matches = |it: &(http::Method, &str)| it.0 == request.method && it.1 == request.kind;
+        if self.denied.iter().any(matches) {
+            Err((403, "Forbidden"))
+        } else if self.conflicting.iter().any(matches) {
+            Err((409, "Conflict"))
+        } else {
+            Ok(())
+        }
+    }
+
     /// Answers a GET.
     pub(super) fn read(&mut self, request: &Request) -> Result<String, Rejection> {
         if let Some(name) = &request.name {

@@ -70,8 +70,8 @@ async fn of_two_operators_that_saw_the_same_one_tells_a_member_and_one_is_refuse
     lease(&fixture, "main-0", "before", "Join").await;
     let key = || Cluster::named(fixture.client.clone(), &fixture.namespace, "main");
     let (mut first, mut second) = (key(), key());
-    let seen = first.survivors().await.unwrap();
-    let stale = second.survivors().await.unwrap();
+    let seen = Box::pin(first.survivors()).await.unwrap();
+    let stale = Box::pin(second.survivors()).await.unwrap();
     let instruct = |task: &str, order| {
         let instruction = Instruction::new(task, order);
         BTreeMap::from([(MemberName("main-0".to_owned()), Some(instruction))])
@@ -93,7 +93,7 @@ async fn of_two_operators_that_saw_the_same_one_tells_a_member_and_one_is_refuse
         (&json!("first"), &json!("Hold"))
     );
     // Whoever looks again may.
-    let seen = second.survivors().await.unwrap();
+    let seen = Box::pin(second.survivors()).await.unwrap();
     second.instruct(&seen, &hold).await.unwrap();
 }
 

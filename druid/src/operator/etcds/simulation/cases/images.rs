@@ -38,7 +38,7 @@ fn an_unusable_image_is_refused_and_touches_no_member() {
             it.cluster().registry.has_mirror = mirror;
             it.perform_image_action(Next(image));
             it.edit(0, |it| {
-                it["spec"]["upgrade"]["replacePods"] = json!(replace_pods)
+                it["spec"]["upgrade"]["replacePods"] = json!(replace_pods);
             });
             it.perform(Action::Upgrade(0, true));
             // The refusal outlasts the retry of the check.
@@ -162,7 +162,7 @@ fn a_patch_release_waits_for_the_annotation_and_survives_hibernation() {
     case(false, async |it| {
         let request = |it: &Simulation| {
             it.edit(1, |it| {
-                it["metadata"]["annotations"][names::OPERATION] = json!("reconcile")
+                it["metadata"]["annotations"][names::OPERATION] = json!("reconcile");
             });
         };
         it.perform(Action::PruneFields(true));
@@ -183,7 +183,7 @@ fn a_patch_release_waits_for_the_annotation_and_survives_hibernation() {
 fn the_held_member_returns_on_its_version_after_an_eviction() {
     case(true, async |it| {
         it.edit(0, |it| {
-            it["spec"]["upgrade"] = json!({ "enabled": true, "holdLast": true })
+            it["spec"]["upgrade"] = json!({ "enabled": true, "holdLast": true });
         });
         it.wait(20).await;
         let held = it.versions("a").iter().position(|it| *it == BASE).unwrap();

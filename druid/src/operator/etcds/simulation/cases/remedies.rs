@@ -64,7 +64,7 @@ fn a_larger_quota_is_not_refused_in_the_middle_of_an_upgrade() {
 fn sidecar_cannot_verify_is_fixed_by_another_sidecar_image() {
     case(true, async |it| {
         it.edit(0, |it| {
-            it["spec"]["backup"]["image"] = json!("foreign-sidecar")
+            it["spec"]["backup"]["image"] = json!("foreign-sidecar");
         });
         it.wait(20).await;
         it.upgrade_stops("Refused SidecarCannotVerify", "spec.backup.image")
@@ -95,7 +95,7 @@ fn image_unusable_is_fixed_by_a_push_or_a_new_tag() {
 fn snapshot_failed_is_fixed_by_a_corrected_store() {
     case(true, async |it| {
         it.edit(0, |it| {
-            it["spec"]["backup"]["store"]["prefix"] = json!("broken")
+            it["spec"]["backup"]["store"]["prefix"] = json!("broken");
         });
         it.wait(20).await;
         it.upgrade_stops("Blocked SnapshotFailed", "backup store")
@@ -180,7 +180,7 @@ fn a_conflict_that_never_ends_is_reported_and_backs_off() {
         case(true, async |it| {
             it.cluster().server.conflicting = vec![request.clone()];
             it.edit(0, |it| {
-                it["spec"]["upgrade"] = json!({ "enabled": true, "replacePods": replace_pods })
+                it["spec"]["upgrade"] = json!({ "enabled": true, "replacePods": replace_pods });
             });
             it.wait(60).await;
             let before = it.reconciles_of("a");

@@ -50,11 +50,11 @@ fn pausing_or_editing_a_canary_does_not_end_the_pause() {
 fn a_rolled_back_canary_holds_the_next_wave_until_it_is_retried_or_excluded() {
     let roll_back = |it: &mut Simulation| it.perform(Action::Upgrade(0, false));
     holds_until(roll_back, |it| {
-        it.edit(0, |etcd| etcd["spec"]["upgrade"] = json!({}))
+        it.edit(0, |etcd| etcd["spec"]["upgrade"] = json!({}));
     });
     holds_until(roll_back, |it| {
         it.edit(0, |etcd| {
-            etcd["metadata"]["annotations"][names::EXCLUDE_FROM_ROLLOUT] = json!("")
+            etcd["metadata"]["annotations"][names::EXCLUDE_FROM_ROLLOUT] = json!("");
         });
     });
 }
@@ -68,7 +68,7 @@ fn a_hibernated_canary_holds_the_next_wave_until_it_resumes() {
 fn an_emptied_wave_holds_the_next_one_until_it_has_an_etcd_again() {
     let label = |value: &'static str| {
         move |it: &mut Simulation| {
-            it.edit(0, |etcd| etcd["metadata"]["labels"]["first"] = json!(value))
+            it.edit(0, |etcd| etcd["metadata"]["labels"]["first"] = json!(value));
         }
     };
     holds_until(label("false"), label("true"));
