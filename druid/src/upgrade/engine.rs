@@ -47,7 +47,8 @@ pub(crate) async fn round<P: Platform>(
         return Ok(decided);
     };
     if act.needs_live_observation() {
-        let (again, _) = consider(platform, want, record, &Needs::Nothing).await?;
+        let needs = record.needs_to_confirm(needs);
+        let (again, _) = consider(platform, want, record, &needs).await?;
         if again.step != decided {
             return Ok(Step::Observe(Needs::Nothing));
         }

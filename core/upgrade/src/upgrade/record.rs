@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::step::{Act, Halt, MemberProblem};
+use super::step::{Act, Halt, MemberProblem, Needs};
 use crate::etcd::member::MemberName;
 use crate::etcd::member_template::MemberTemplate;
 use crate::etcd::version::{Direction, Version};
@@ -286,6 +286,16 @@ impl Record {
             after.restarts.count += 1;
         }
         (after != *self).then_some(after)
+    }
+
+    /// The reads for the second observation, which confirms an action that was decided with `needs`. The record keeps
+    /// the result of all reads except a failed preflight.
+    pub fn needs_to_confirm(&self, needs: &Needs) -> Needs {
+        if *needs == Needs::Preflight && self.phase == Phase::Preflight {
+            Needs::Preflight
+        } else {
+            Needs::Nothing
+        }
     }
 
     /// Whether the attempt is halted, and `acknowledged` is its number.

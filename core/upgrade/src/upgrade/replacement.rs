@@ -210,7 +210,8 @@ impl Round<'_> {
         }
         // The way back may have closed after the template was set to it.
         let may_close = !at_once || takes_downgrade_job(before, now);
-        if may_close && self.seen.template.version != ought.version {
+        // A member that is to be reverted while its pod is absent returns on whatever the template has.
+        if (may_close || back) && self.seen.template.version != ought.version {
             return Step::Act(Act::SetTemplate(ought.version));
         }
         let member = replacement.member.clone();

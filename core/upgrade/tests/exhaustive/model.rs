@@ -661,7 +661,8 @@ impl ModelState {
             return Ok(step);
         }
         if act.needs_live_observation() {
-            let again = decide(&want, &self.record, &self.cluster, None, &Needs::Nothing);
+            let needs = self.record.needs_to_confirm(&needs);
+            let again = decide(&want, &self.record, &self.cluster, None, &needs);
             self.turn_page(&again.record);
             self.record = again.record;
             if again.step != step {
@@ -840,6 +841,11 @@ impl ModelState {
             let upgraded = self.record.direction() == Direction::Upgrade
                 && self.record.phase != Phase::Done
                 && self.record.cleared.is_some()
+                && self
+                    .record
+                    .current
+                    .as_ref()
+                    .is_none_or(|it| it.from.version != member.kind.version)
                 && member.kind == self.target
                 && self.record.members.get(&name(m)) != Some(&MemberPhase::Replaced);
             member.state == State::Failing && !begun(m, member) && !helped && !upgraded
