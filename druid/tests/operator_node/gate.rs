@@ -68,9 +68,9 @@ fn the_gate_takes_a_written_cluster_up_and_down_and_an_idle_one_costs_nothing() 
     writer.finish();
 }
 
-/// It is 23 on a machine that does nothing else, and etcd-druid needs 42. On a busy one there is more
-/// to tell of on the way.
-const WRITES: usize = 30;
+/// An idle machine needs 36 writes, 6 of them for the disruption budget; etcd-druid needs 42. On a busy machine, each
+/// additional status update costs two.
+const WRITES: usize = 40;
 
 fn release(version: &str) -> BTreeSet<String> {
     BTreeSet::from([version.to_owned()])

@@ -9,6 +9,7 @@ use kube::api::ApiResource;
 use serde_json::json;
 
 use super::reconcile::Reconcile;
+use crate::clock::now;
 use crate::operator::request::ApiError;
 
 impl Reconcile<'_> {
@@ -22,6 +23,10 @@ impl Reconcile<'_> {
         let kind = ApiResource::erase::<PodDisruptionBudget>(&());
         let patch = json!({ "spec": { "minAvailable": min_available } });
         let (namespace, name) = (&self.key.namespace, &self.key.name);
+        let current = self.context.apis.child(namespace, &kind, name).await?;
+        if current.is_some_and(|it| it.data["spec"]["minAvailable"] == min_available) {
+            return Ok(());
+        }
         self.context
             .apis
             .change(namespace, &kind, name, &patch)
@@ -36,7 +41,16 @@ impl Reconcile<'_> {
             .pods
             .values()
             .any(budget::is_restarting);
-        budget::min_available(&self.desired.spec).filter(|_| is_needed)
+        budget::min_available(&self.desired.spec).filter(|_| is_needed || self.is_patch_due())
+    }
+
+    fn is_patch_due(&self) -> bool {
+        let Some(current) = self.current_record().ok().and_then(|it| it.current) else {
+            return false;
+        };
+        let pod = self.pod_of(&current.member);
+        self.patchable()
+            .any(|it| Some(it) == pod && budget::is_patch_due(it, &current, now()))
     }
 
     /// Keeps the sync from undoing [`Self::tighten_budget`] too early.

@@ -27,7 +27,7 @@ const TRUSTED: SignedDuration = SignedDuration::from_mins(5);
 
 impl Reconcile<'_> {
     /// The pods that serve, and are of another release than the template.
-    fn patchable(&self) -> impl Iterator<Item = &Pod> {
+    pub(super) fn patchable(&self) -> impl Iterator<Item = &Pod> {
         self.serving_other_version(self.template.version)
             .filter(|_| !self.desired.spec.upgrade.replace_pods)
     }
@@ -125,7 +125,7 @@ impl Reconcile<'_> {
         template_of(self.observed.objects.set.as_ref()?)
     }
 
-    fn pod_of(&self, member: &MemberName) -> Option<&Pod> {
+    pub(super) fn pod_of(&self, member: &MemberName) -> Option<&Pod> {
         let ordinal =
             (0..self.desired.spec.replicas).find(|it| self.desired.spec.member(*it) == member.0)?;
         self.observed
