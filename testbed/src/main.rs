@@ -146,10 +146,20 @@ mod tests {
     fn the_containerfile_makes_an_image_to_ship() {
         let text = std::fs::read_to_string(testbed::root().join("Containerfile")).unwrap();
         let mut lines = text.lines().filter_map(|it| it.strip_prefix("RUN cargo "));
-        let line = lines.next().unwrap().replace("\"$ETCD\"", "3.5.27");
-        let Task::Image(options) = Args::try_parse_from(line.split(' ')).unwrap().task else {
-            panic!("{line}");
-        };
-        assert!(options.archives.is_some() && options.files.is_some());
+        let echo = format!("echo {}", lines.next().unwrap());
+        for digest in [String::new(), "0".repeat(64)] {
+            let mut shell = std::process::Command::new("sh");
+            shell
+                .args(["-c", &echo])
+                .env("ETCD", "3.5.27")
+                .env("ETCD_SHA256", &digest);
+            let line = String::from_utf8(shell.output().unwrap().stdout).unwrap();
+            let Task::Image(options) = Args::try_parse_from(line.split_whitespace()).unwrap().task
+            else {
+                panic!("{line}");
+            };
+            assert!(options.archives.is_some() && options.files.is_some());
+            assert_eq!(line.contains("--sha256"), !digest.is_empty());
+        }
     }
 }

@@ -8,6 +8,11 @@ use thiserror::Error;
 use crate::etcd::version::Version;
 use crate::operator::render::{Images, Release};
 
+/// The etcd version in the image `etcd-wrapper` unless the image vector declares another: that of etcd-druid v0.37.1.
+pub const BASE: Version = Version::new(3, 4, 34);
+/// The same for `etcd-wrapper-next`.
+pub const NEXT: Version = Version::new(3, 5, 27);
+
 /// A list of images by name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImageVector {

@@ -31,7 +31,8 @@ fn a_release_without_an_image_is_refused_with_those_that_have_one() {
     let error = druid(Path::new(PROGRAM), &["3.3.0"], &archive).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "there is no image of etcd 3.3.0; there are 3.4.34, 3.5.27, 3.5.34, 3.6.15, 3.7.2"
+        "no digest is built in for etcd 3.3.0, only for 3.4.34, 3.5.27, 3.5.34, 3.6.15, 3.7.2; pass --archives, and \
+         --sha256 with the archive's digest from https://github.com/etcd-io/etcd/releases/download/v3.3.0/SHA256SUMS"
     );
     assert!(!archive.exists());
 }

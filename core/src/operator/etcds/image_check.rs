@@ -200,6 +200,7 @@ fn judge_container(
     let output = ended.message.as_deref().and_then(|it| it.lines().next());
     let (output, code) = (output.unwrap_or_default(), ended.exit_code);
     let reported = output.strip_prefix("etcd Version: ").map(str::trim);
+    let reported = reported.filter(|_| container.name == "etcd");
     Some(match (code, ended.reason.as_deref(), reported) {
         (_, _, Some(found)) if found != version.to_string() => {
             Verdict::Unusable(format!("{image} contains etcd {found}"))

@@ -30,6 +30,7 @@ mod target;
 mod template_hash;
 mod upgrade_slots;
 
+pub use super::images::{BASE, NEXT};
 pub use super::pods::{has_address, ready};
 pub use approval::{Approval, TargetInputs, VersionTarget};
 pub use catalog::{Catalog, NoImage};
@@ -42,7 +43,7 @@ pub use pace::{Pace, StatusWrite};
 pub use pinned_images::PinnedImages;
 pub use processes::{Process, changed_by_hand, endpoint, incarnation, process, stranded};
 pub use readiness_update::{MemberObjects, ReadinessStep, readiness_step};
-pub use releases::{BASE, NEXT, Releases, UnknownRelease, template_image};
+pub use releases::{Releases, UnknownRelease, template_image};
 pub use revisions::{MemberTemplate, RevisionHistory};
 pub use roll_plan::{ReadinessUpdate, RollInputs, RollPlan};
 pub use scale_out::{DeferredScaleOut, ScaleOutInputs, defer_scale_out};

@@ -7,13 +7,8 @@ use thiserror::Error;
 use super::pinned_images::is_same_name;
 use crate::api::names;
 use crate::etcd::version::{Minor, Version};
-use crate::operator::images::{ImageVector, ImageVectorError};
+use crate::operator::images::{BASE, ImageVector, ImageVectorError, NEXT};
 use crate::operator::render::{Images, Release, checksum};
-
-/// The release in the image `etcd-wrapper` if the image vector does not say it: that of etcd-druid v0.37.1.
-pub const BASE: Version = Version::new(3, 4, 34);
-/// The same for `etcd-wrapper-next`.
-pub const NEXT: Version = Version::new(3, 5, 27);
 
 /// The releases that the operator knows, with their images.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -12,7 +12,7 @@ use crate::api::upgrade_settings::upgrade_settings;
 use crate::api::{Etcd, EtcdStatus, Time, UpgradeHistory, UpgradeStatus, names};
 use crate::duration::later;
 use crate::etcd::version::Version;
-use crate::operator::etcds::{BASE, NEXT};
+use crate::operator::images::{BASE, NEXT};
 use crate::upgrade::{ShownPhase, WaitReason};
 
 /// A pending Etcd gives up its turn once a member has not been ready for this long.

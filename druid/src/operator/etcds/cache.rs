@@ -1,6 +1,7 @@
 //! What is remembered of an Etcd between two reconciles.
 
 use druid_core::api;
+use druid_core::etcd::cluster::{ForcedSnapshots, Listed};
 use druid_core::operator::etcds::image_check::Verdict;
 use druid_core::operator::etcds::in_place::Patchability;
 use druid_core::operator::etcds::scale_in::ScaleInBlocker;
@@ -10,7 +11,6 @@ use jiff::Timestamp;
 use std::collections::BTreeMap;
 
 use super::members::Clients;
-use super::wal_replay::WalPreparation;
 use super::write_gap::WriteGap;
 
 /// What is remembered of an Etcd between two reconciles. All of it can be lost. There is one for each Etcd, so what
@@ -107,6 +107,15 @@ pub(super) struct Idle {
     pub(super) leases: Vec<String>,
     /// When something else is due.
     pub(super) until: Option<Timestamp>,
+}
+
+/// The probe write and the raft snapshots of one attempt. If this is lost, the work is only repeated.
+#[derive(Debug, Default)]
+pub(super) struct WalPreparation {
+    pub(super) attempt: u32,
+    /// The member list at the last probe write.
+    pub(super) probed: Option<Vec<Listed>>,
+    pub(super) forced_snapshots: ForcedSnapshots,
 }
 
 /// Which pods can be patched.

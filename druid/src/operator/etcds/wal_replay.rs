@@ -1,19 +1,11 @@
 //! The probe write and the forced raft snapshot of [`druid_core::upgrade::wal_replay`], for an Etcd.
 
-use druid_core::etcd::cluster::{Answered, ClusterState, ForcedSnapshots, Listed};
+use druid_core::etcd::cluster::{Answered, ClusterState};
 use druid_core::upgrade::member_files::Repair;
 
+use super::cache::WalPreparation;
 use super::reconcile::Reconcile;
 use super::warning;
-
-/// What was done in one attempt. If this is lost, the work is only repeated.
-#[derive(Debug, Default)]
-pub(super) struct WalPreparation {
-    attempt: u32,
-    /// The member list at the last probe write.
-    probed: Option<Vec<Listed>>,
-    pub(super) forced_snapshots: ForcedSnapshots,
-}
 
 impl Reconcile<'_> {
     pub(super) fn wal_preparation(&mut self) -> &mut WalPreparation {

@@ -124,6 +124,17 @@ enum Action {
     Image(ImageAction),
 }
 
+impl Action {
+    fn restarts_operator(self) -> bool {
+        matches!(
+            self,
+            Self::Die(_)
+                | Self::Hang(..)
+                | Self::Image(ImageAction::Base(_) | ImageAction::Next(_))
+        )
+    }
+}
+
 /// Something that happens so many milliseconds after what was before it.
 type Event = (u32, Action);
 
@@ -862,14 +873,7 @@ async fn play(seed: u64, events: &[Event]) -> Result<u32, String> {
         return Err(format!("nothing changes, and it writes {more:?}"));
     }
     let reads = it.cluster().reads.clone();
-    let deaths = events.iter().filter(|(_, it)| {
-        matches!(
-            it,
-            Action::Die(_)
-                | Action::Hang(..)
-                | Action::Image(ImageAction::Base(_) | ImageAction::Next(_))
-        )
-    });
+    let deaths = events.iter().filter(|(_, it)| it.restarts_operator());
     let most = 1 + u32::try_from(deaths.count()).unwrap();
     if let Some((snapshot, _)) = reads.into_iter().find(|(_, times)| *times > most) {
         return Err(format!("{snapshot} is verified again and again"));
