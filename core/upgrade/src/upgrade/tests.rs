@@ -1365,7 +1365,10 @@ fn a_release_that_keeps_ending_is_given_up_by_count_or_by_time() {
         let step = decide(&want(NEW), &forward, &seen, now).step;
         assert_eq!(step == Step::Act(Act::SetTemplate(OLD)), given_up, "{step}");
         seen.processes.insert(name(3), failing(OLD, exits));
-        let step = decide(&want(NEW), &back, &seen, now).step;
+        // A revert has returned the template to the old version.
+        let mut reverted = seen.clone();
+        reverted.template.version = OLD;
+        let step = decide(&want(NEW), &back, &reverted, now).step;
         assert_eq!(
             matches!(step, Step::Halt(Halt::PutBackFailed { .. })),
             given_up,
