@@ -198,6 +198,15 @@ impl Upgrade {
         };
         lab.set_template(version).await.unwrap();
         lab.restart(member, incarnation).await.unwrap();
+        // The paused engine withdraws a newer template, so it must not run before the member has started.
+        eventually(async || {
+            let status = self.platform.client(member).status(DEADLINE).await;
+            let running = status.map_err(|it| it.to_string())?.version;
+            (running == version.to_string())
+                .then_some(())
+                .ok_or(running)
+        })
+        .await;
     }
 
     /// Modifies a value in the database of the last member.
