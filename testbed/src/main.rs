@@ -68,13 +68,6 @@ enum Task {
     /// `kubectl apply --server-side --kustomize deploy` installs the operator anywhere, and so does Helm.
     /// A test says when they are not what the code says.
     Manifests,
-    /// Find out which functions an idle sidecar and the operator have called, and write druid/functions.txt anew
-    ///
-    /// The linker puts them next to each other, which is half of the memory of a sidecar, and a quarter of
-    /// the operator's. A list that is
-    /// out of date costs memory and nothing else; `cargo xtask bench backup` shows how much. Needs
-    /// root and valgrind (`apt-get install valgrind`), and takes some minutes.
-    Order,
     /// Compare what we render with what etcd-druid v0.37.1 rendered for the same objects
     ///
     /// Prints every difference with the object, where in it, what they have and what we have, and exits
@@ -129,7 +122,6 @@ fn main() -> ExitCode {
         Task::Demo { what } => demo::run(&what),
         Task::Chaos(options) => chaos::run(&options),
         Task::Manifests => install::manifests(),
-        Task::Order => bench::order::run(),
         Task::Goldens(options) => goldens::run(&options),
     };
     done.unwrap_or_else(|error| {

@@ -15,7 +15,6 @@ const PACKAGE: &str = "prometheus";
 
 /// Why there is none. Tests that need it are skipped for the first three.
 #[derive(Debug, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum NoPromtool {
     /// It would have to be fetched.
     #[error("there is no promtool, and only root can fetch it: install the package {PACKAGE}")]

@@ -12,7 +12,6 @@ use crate::root;
 
 /// Why a program did not do what it was run for.
 #[derive(Debug, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum CommandError {
     /// It did not start.
     #[error("cannot run `{line}`: {source}")]
@@ -161,7 +160,7 @@ pub fn build_druid(profile: Profile) -> Result<PathBuf, CommandError> {
 /// Builds the druid of images that others run: whoever scans it reads in it which crates it is made of.
 pub fn build_druid_to_ship() -> Result<PathBuf, CommandError> {
     let mut build = Command::new(installed("cargo-auditable", "0.7.7")?);
-    build.args(["auditable", "build", "--locked", "--workspace"]);
+    build.args(["auditable", "build", "--locked", "--package=druid"]);
     build.args(["--bin=druid", "--release"]).current_dir(root());
     built(&mut build, "druid")
 }
@@ -171,19 +170,18 @@ pub fn build_druid_to_ship() -> Result<PathBuf, CommandError> {
 pub fn build_rehearsal() -> Result<PathBuf, CommandError> {
     let mut build = cargo(["build", "--locked", "--package=druid", "--bin=druid"]);
     build.args(["--no-default-features", "--target-dir=target/rehearse"]);
-    // Tests get back the time that it takes to optimise these. One rehearsal does not.
-    let slow = ["h2", "rustls", "tokio", "tonic"];
-    build.args(slow.map(|it| format!("--config=profile.dev.package.{it}.opt-level=0")));
     built(&mut build, "druid")
 }
 
-/// Builds a program of the workspace and says where it is. Always as a part of the whole workspace: alone
-/// it would be given other features of its dependencies, and these were compiled twice.
+/// Builds the binary of the package `program` and returns its path.
 pub fn build(program: &'static str, profile: Profile) -> Result<PathBuf, CommandError> {
-    let mut build = cargo(["build", "--locked", "--workspace", "--bin", program]);
-    if profile == Profile::Release {
-        build.arg("--release");
-    }
+    let mut build = cargo(["build", "--locked", "--bin", program]);
+    match profile {
+        // With the features of the whole workspace, all binaries share their compiled dependencies.
+        Profile::Dev => build.arg("--workspace"),
+        // Features that only tests need must not reach a release.
+        Profile::Release => build.args(["--release", "--package", program]),
+    };
     built(&mut build, program)
 }
 

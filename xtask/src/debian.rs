@@ -8,7 +8,6 @@ use thiserror::Error;
 
 /// Why a program is not there. Tests that need it are skipped for the first two.
 #[derive(Debug, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum NoProgram {
     /// It would have to be installed.
     #[error("`{line}` fails, and only root can change that: install the package {package}")]

@@ -16,7 +16,6 @@ const OWN_MANIFESTS: [(&str, &str); 3] = [
 
 /// Why there is no path.
 #[derive(Debug, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum EtcdError {
     /// We do not have it.
     #[error("etcd {version} is not here; there are {}", known().join(", "))]

@@ -93,8 +93,6 @@ enum Task {
     Chaos(Rest),
     /// Write the manifests in deploy/ anew, and the chart in charts/ but for its templates
     Manifests(Rest),
-    /// Find out which functions an idle sidecar and the operator have called, and write druid/functions.txt anew
-    Order(Rest),
     /// Compare what we render with what etcd-druid v0.37.1 rendered for the same objects
     Goldens(Rest),
     /// Print where an etcd binary is: 3.4.34, 3.5.27, 3.5.34, 3.6.15 or 3.7.2
@@ -120,7 +118,6 @@ fn main() -> ExitCode {
         | Task::Demo(_)
         | Task::Chaos(_)
         | Task::Manifests(_)
-        | Task::Order(_)
         | Task::Goldens(_) => testbed(),
     };
     done.unwrap_or_else(|error| {

@@ -41,7 +41,6 @@ pub struct Package {
 
 /// Why there is no program.
 #[derive(Debug, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum PackageError {
     /// There are none for this kind of machine.
     #[error("{name} is not fetched for {machine}; {otherwise}")]

@@ -83,7 +83,6 @@ impl fmt::Display for Magic {
 
 /// An object whose bytes are not what its name says.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum CodecMismatch {
     /// Cut, or never written.
     #[error(

@@ -12,7 +12,6 @@ use crate::etcd::version::Minor;
 
 /// Why rows were not copied. `R` is what the source says, `W` what the sink says.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum CopyError<R, W> {
     /// The database that is read is malformed.
     #[error("its database is damaged: {0}")]

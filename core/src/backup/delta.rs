@@ -89,7 +89,6 @@ impl Summary {
 
 /// What is wrong with a delta. Whoever knows its key puts that in front.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum DeltaDamage {
     /// It ends before an array and a digest could.
     #[error("it has only {bytes} bytes: it was cut")]

@@ -356,7 +356,6 @@ pub struct Delta {
 
 /// Why there is no chain to the newest revision.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum Refusal {
     /// No snapshot at all. Not a proof that there never was one.
     #[error(

@@ -24,7 +24,6 @@ use crate::etcd::Revision;
 
 /// Why a key is not that of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum NameError {
     /// A prefix that would not mean the same as a path and as a key.
     #[error("the store prefix {prefix:?} has the component {component:?}: leave it out")]

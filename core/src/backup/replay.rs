@@ -71,7 +71,6 @@ pub struct Report {
 
 /// Why a database was not made. `R` is what the source of the base says, `W` what the sink says.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum ReplayError<R, W> {
     /// A row of the base could not be read or written.
     #[error(transparent)]

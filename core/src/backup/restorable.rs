@@ -59,7 +59,6 @@ pub enum Step {
 
 /// Why nothing is restored.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum Refusal {
     /// There is nothing that a restore could begin with.
     #[error(transparent)]

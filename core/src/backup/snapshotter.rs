@@ -305,7 +305,6 @@ pub enum Answer {
 
 /// Why a request gets no snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum Denial {
     /// Another member's sidecar takes them.
     #[error("this member does not lead; ask the sidecar of the leader")]

@@ -28,7 +28,6 @@ pub struct SnapshotSummary {
 
 /// What is wrong with a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum SnapshotDamage {
     /// No digest at the end: it was cut, or it is a copied database file.
     #[error(
@@ -67,7 +66,6 @@ pub enum SnapshotDamage {
 
 /// Why a snapshot was not verified. `R` is what the source says.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum VerifyError<R> {
     #[error(transparent)]
     Damage(#[from] SnapshotDamage),

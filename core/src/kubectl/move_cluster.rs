@@ -41,7 +41,6 @@ pub enum Step {
 
 /// Why nothing is changed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum Refusal {
     /// The source is not well, or something is under way.
     #[error("SourceBusy: {0}; `kubectl druid doctor` says what to do about the source")]

@@ -12,7 +12,6 @@ const REMEDY: &str = "druid crds | kubectl apply --server-side -f -";
 
 /// A definition that the operator cannot work with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum DefinitionProblem {
     #[error("there is no custom resource {name}: {REMEDY}")]
     Missing { name: &'static str },

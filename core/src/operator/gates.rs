@@ -51,7 +51,6 @@ impl Gate {
 
 /// A gate that cannot be set so.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum GateError {
     /// A misspelling of one of our gates.
     #[error("there is no feature gate {name:?}: write one of {}", names())]

@@ -41,7 +41,6 @@ struct Key {
 
 /// An image vector that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum ImageVectorError {
     /// It is not what it should be.
     #[error(
@@ -69,7 +68,6 @@ pub enum ImageVectorError {
 
 /// Something in an image vector that has no effect, and is hardly meant so.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum ImageWarning {
     /// An image that the operator does not run.
     #[error(

@@ -29,7 +29,6 @@ pub struct ConfigProblem {
 
 /// What is wrong with a field, and what to do.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum FieldProblem {
     /// Another kind of value.
     #[error("{found} is not {wanted}: write {wanted}")]
@@ -73,7 +72,6 @@ pub enum FieldProblem {
 
 /// Something that is hardly meant. The operator runs all the same.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum ConfigWarning {
     #[error(
         "{field} is no field of the operator's configuration and has no effect: check the spelling, unless \

@@ -31,7 +31,6 @@ const PREFIX: &str = "member-name-prefix";
 
 /// Why no configuration can be made.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum ConfigError {
     #[error("the etcd configuration is not a mapping of keys: write `key: value` lines")]
     NotAMapping,

@@ -246,7 +246,6 @@ pub enum Action {
 
 /// What is waited for. It ends by itself.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum Wait {
     /// A recovery.
     #[error("the cluster is being recovered, and this member is told to wait (task {task})")]
@@ -289,7 +288,6 @@ pub enum Wait {
 
 /// Why nothing is done.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum Refusal {
     /// A wrong volume.
     #[error("the volume belongs to {owner}: mount this member's own, or remove its safe_guard")]

@@ -27,7 +27,6 @@ pub struct StoredError {
 
 /// What is wrong with a field of a stored record.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum FieldDefect {
     #[error("is missing")]
     Missing,

@@ -48,7 +48,6 @@ pub(crate) use watch::{Event, Watch};
 #[allow(
     clippy::all,
     clippy::pedantic,
-    missing_docs,
     unreachable_pub,
     unused_qualifications,
     reason = "generated"

@@ -1,9 +1,8 @@
-//! What measures a release build: `cargo xtask bench`, and `cargo xtask order`, which puts it through the same work.
+//! `cargo xtask bench`: benchmarks of a release build.
 
 pub(crate) mod backup;
 pub(crate) mod fleet;
 pub(crate) mod operator;
-pub(crate) mod order;
 mod process;
 mod simulated;
 pub(crate) mod upgrade;

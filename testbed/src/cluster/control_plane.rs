@@ -27,7 +27,6 @@ const ENDED_WITHIN: Duration = Duration::from_secs(5);
 
 /// Why there is no control plane.
 #[derive(Debug, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum ControlPlaneError {
     /// The components could not be built.
     #[error(transparent)]

@@ -44,7 +44,6 @@ const OF_A_NODE: [(&str, &str, &str); 6] = [
 
 /// Why there are no certificates.
 #[derive(Debug, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum PkiError {
     /// A certificate could not be made.
     #[error("cannot make the certificate {name}: {source}")]

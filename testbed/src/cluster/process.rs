@@ -22,7 +22,6 @@ const KILLED_WITHIN: Duration = Duration::from_secs(30);
 
 /// Why a process was not started or ended.
 #[derive(Debug, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum ProcessError {
     /// It did not start.
     #[error("cannot start {name} ({}): {source}", program.display())]

@@ -75,7 +75,6 @@ const STORES: Module = Module {
 
 /// Why there are no programs.
 #[derive(Debug, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum ToolsError {
     /// They were not fetched.
     #[error(transparent)]

@@ -43,7 +43,6 @@ const FILES: [&str; 5] = [
 
 /// Why there are no manifests.
 #[derive(Debug, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum DeployError {
     /// The definitions of the custom resources.
     #[error("the types give no schema: {0}")]

@@ -7,7 +7,6 @@ use xtask::cache::CacheError;
 
 /// Why a program was not built.
 #[derive(Debug, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum GoError {
     #[error(
         "{what} is built from source, once, and there is no `go` in the PATH: install Go 1.{minor} or \

@@ -52,7 +52,6 @@ impl fmt::Display for Found {
 
 /// Why there is nothing to be compared.
 #[derive(Debug, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum GoldensError {
     /// A directory cannot be listed.
     #[error("cannot list {}: {source}", path.display())]

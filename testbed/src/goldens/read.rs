@@ -7,7 +7,6 @@ use thiserror::Error;
 
 /// A file that is no object.
 #[derive(Debug, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum ReadError {
     #[error("cannot read {}: {source}", path.display())]
     File {

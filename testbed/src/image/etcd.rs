@@ -75,7 +75,6 @@ const PROGRAMS: [(&str, &str, &str); 10] = [
 
 /// Why there is no etcd.
 #[derive(Debug, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum EtcdError {
     #[error(
         "no digest is built in for etcd {release}, only for {}; pass --archives, and --sha256 with the archive's \

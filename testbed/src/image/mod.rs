@@ -31,7 +31,6 @@ const AUTHORITIES: [&str; 3] = [
 
 /// Why there is no image.
 #[derive(Debug, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum ImageError {
     #[error(transparent)]
     Etcd(#[from] EtcdError),

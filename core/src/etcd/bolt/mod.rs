@@ -34,7 +34,6 @@ pub use write::{DrainError, Finish, PageSize, Sink, StreamingWriter, WriteError,
 
 /// What is wrong with a bbolt file.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum BoltDamage {
     /// Both meta pages are unreadable: this is no database, or its head is lost.
     #[error("neither meta page is valid")]

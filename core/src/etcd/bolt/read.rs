@@ -65,7 +65,6 @@ impl<S: ReadAt + ?Sized> ReadAt for &S {
 
 /// Why a walk ended before its end. `R` is what the source says, `V` what the visitor says.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum WalkError<R, V> {
     /// The file is malformed.
     #[error(transparent)]

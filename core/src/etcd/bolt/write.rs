@@ -9,7 +9,6 @@ use super::{FORMAT, HEADER, IS_BUCKET, MAGIC, META, META_PAGE, NO_FREELIST, fnv1
 
 /// Why a row was not written.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum WriteError {
     /// A row before any bucket.
     #[error("a row belongs into a bucket, and none was begun")]
@@ -217,7 +216,6 @@ impl Sink for Writer {
 
 /// Why a row was not taken: of the row, or of whoever takes the pages.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum DrainError<E> {
     #[error(transparent)]
     Row(#[from] WriteError),

@@ -8,7 +8,6 @@ use crate::etcd::Revision;
 
 /// Why a member with this database and this log would not start, or would start and not work.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum Mismatch {
     /// Entries between them are gone; etcd panics.
     #[error(

@@ -52,7 +52,6 @@ const ADVERTISE: &str = "--initial-advertise-peer-urls";
 
 /// What is wrong with the flags.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum IdentityError {
     #[error("{flag} is empty; give {}", example(flag))]
     Empty { flag: &'static str },
@@ -104,7 +103,6 @@ pub enum IdentityError {
 
 /// Why a text is no peer URL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum BadUrl {
     #[error("has no scheme that etcd knows (http, https, unix, unixs)")]
     Scheme,

@@ -56,7 +56,6 @@ pub struct Rebuilt {
 
 /// Why a member cannot be rebuilt.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum NotRebuilt {
     /// The log was all that there was.
     #[error("nothing was applied to its database")]

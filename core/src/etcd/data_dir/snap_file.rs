@@ -51,7 +51,6 @@ pub struct Position {
 
 /// Why a `.snap` file is not used. etcd puts such a file aside and takes the one before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum SnapDamage {
     /// Its message is malformed or a part is missing.
     #[error("its fields are malformed")]

@@ -4,7 +4,6 @@ use thiserror::Error;
 
 /// Why bytes are not a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum WireError {
     #[error("it ends within field {field}")]
     Cut {

@@ -14,7 +14,6 @@ use crate::sidecar::recovery::Order;
 
 /// How something is known.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum EvidenceSource {
     /// The members said so.
     #[error("what the members answered just now")]
@@ -69,7 +68,6 @@ fn until(at: Option<&Time>) -> String {
 
 /// Something that is wrong, or good to know.
 #[derive(Clone, Debug, PartialEq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum Finding {
     /// Nothing can be read or written.
     #[error(

@@ -10,7 +10,6 @@ use crate::problem::Diagnostic;
 
 /// A reason against an upgrade.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum UpgradeBlocker {
     /// The object makes no sense to us.
     #[error("the Etcd cannot be read: {0}")]

@@ -4,7 +4,6 @@ use thiserror::Error;
 
 /// Why snapshots are not compacted now.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum SkipReason {
     #[error("the Etcd is being deleted")]
     Leaves,

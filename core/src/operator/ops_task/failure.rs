@@ -12,7 +12,6 @@ use crate::problem::Diagnostic as _;
 
 /// Why a task was not done. What it displays is the `cause` in the status.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum TaskFailure {
     /// There is no such Etcd.
     #[error("there is no Etcd {namespace}/{name}; make a task that names one of its namespace")]

@@ -6,7 +6,6 @@ use crate::api::{InvalidConfigAnnotation, names};
 
 /// Why a task cannot be done, whatever its Etcd.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum Unsupported {
     /// The object is not one of ours.
     #[error(

@@ -9,7 +9,6 @@ use crate::api::names;
 
 /// Why an object is not the Etcd's.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum NotOwned {
     /// Another one controls it.
     #[error("it belongs to {owner}: delete it, or make the Etcd under another name")]

@@ -11,7 +11,6 @@ use crate::upgrade::refusal::IMAGE_REMEDY;
 
 /// Something in an object that the API server admits and that cannot work.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum SpecError {
     /// The object was never stored: it has no uid or no namespace.
     #[error("{field} is missing")]
@@ -305,7 +304,6 @@ const PROVIDERS: &str = "S3, ABS, GCS, Swift, OSS, ECS, OCS, Local";
 
 /// Something in an object that can be done and is hardly meant.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum Notice {
     /// An even number of members survives no more failures than one less.
     #[error(

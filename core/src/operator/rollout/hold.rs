@@ -7,7 +7,6 @@ use crate::api::names::EXCLUDE_FROM_ROLLOUT;
 
 /// Why no further upgrade starts. Each `cause` names an Etcd and its problem.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum Hold {
     #[error(
         "stopped: {count} failed or refused ({cause}); fix each Etcd and acknowledge its halt, if any, or annotate \

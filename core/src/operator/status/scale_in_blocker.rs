@@ -10,7 +10,6 @@ use crate::upgrade::MemberProblem;
 
 /// Why no member leaves now. It is reconciled again by itself.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum ScaleInBlocker {
     /// The Etcd is left as it is.
     #[error("reconciliation of its spec is suspended")]

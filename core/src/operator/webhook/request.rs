@@ -178,7 +178,6 @@ impl Object {
 
 /// Why this is no request.
 #[derive(Debug, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum ReviewError {
     #[error("this is no AdmissionReview of admission.k8s.io/v1: {0}")]
     Unreadable(#[from] serde_json::Error),

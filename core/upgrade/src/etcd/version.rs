@@ -426,7 +426,6 @@ const PROGRESS: &[Version] = &[Version::new(3, 4, 31), Version::new(3, 5, 13)];
 
 /// Why a step from one release to another is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum StepRefusal {
     /// A series that the table does not know.
     #[error("etcd {0} is not a series that druid knows")]

@@ -9,7 +9,6 @@ use crate::problem::{Diagnostic, Severity};
 
 /// A reason not to begin.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum Refusal {
     /// The step itself is not allowed.
     #[error("{0}")]

@@ -110,7 +110,6 @@ pub struct Wait {
 
 /// What is waited for.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum WaitReason {
     /// A person has paused it.
     #[error("paused")]
@@ -250,7 +249,6 @@ impl WaitReason {
 /// What is wrong with a member.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum MemberProblem {
     #[error("has no process")]
     Absent,
@@ -292,7 +290,6 @@ pub enum MemberProblem {
 /// Why a person has to look.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum Halt {
     /// No snapshot, no upgrade.
     #[error("{failures} snapshots failed, the last one because: {last}; no member was touched")]

@@ -28,7 +28,6 @@ const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 
 /// Why this machine cannot run containers. Tests that need them are skipped for it.
 #[derive(Debug, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum NoContainerSupport {
     #[error(
         "only root can make the namespaces and devices of a node; run this as root, or use \

@@ -37,7 +37,6 @@ pub use traces::Traces;
 
 /// Why there is no node.
 #[derive(Debug, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum NodeError {
     /// Not here. Whoever can do without should go on.
     #[error("this machine cannot run containers: {0}")]

@@ -40,7 +40,6 @@ pub(crate) fn helper(name: &str) -> PathBuf {
 
 /// Why there are no namespaces.
 #[derive(Debug, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum NamespacesError {
     /// The process that makes them did not start.
     #[error(transparent)]

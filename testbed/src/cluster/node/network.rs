@@ -19,7 +19,6 @@ const GONE_WITHIN: Duration = Duration::from_secs(10);
 
 /// Why a node has no network.
 #[derive(Debug, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum NetworkError {
     /// `ip` could not be run.
     #[error("cannot run `ip`: {0}; install the package iproute2")]

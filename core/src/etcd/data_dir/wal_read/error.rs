@@ -8,7 +8,6 @@ use super::SegmentName;
 
 /// Why a log could not be read to its end.
 #[derive(Debug, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum WalError {
     /// It was read, and etcd would not start with it.
     #[error(transparent)]
@@ -23,7 +22,6 @@ pub enum WalError {
 
 /// What is wrong with a log.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum WalDamage {
     #[error("there is no segment of the write-ahead log")]
     NoSegment,
@@ -57,7 +55,6 @@ pub enum WalDamage {
 
 /// What is wrong with a record.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum BadRecord {
     /// It is cut, and more segments follow.
     #[error("the record is cut, in a segment that is not the last")]
