@@ -1,7 +1,7 @@
 //! What druid decides: values in, values out. No clock, no randomness, no file, no socket; this
 //! crate's manifest is the proof.
 //!
-//! Eight rooms, from the ground up. Each may use those before it, and none after it: [`etcd`] (versions,
+//! Eight layers, from the ground up. Each may use those before it, and none after it: [`etcd`] (versions,
 //! members, their data), `api` (the custom resources), [`backup`], [`sidecar`], [`upgrade`], `operator`,
 //! `kubectl`, [`rehearse`]. The crate `druid` has the same, and does what is decided here.
 
@@ -35,8 +35,4 @@ pub mod quantity;
 pub mod text;
 
 #[cfg(test)]
-#[path = "../upgrade/src/examples.rs"]
-#[allow(dead_code, reason = "the other crate uses all of them")]
-mod examples;
-#[cfg(test)]
-mod rooms;
+mod layers;

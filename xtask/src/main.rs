@@ -64,10 +64,10 @@ enum Task {
     },
     /// Change the decision code in every small way and see whether the tests notice
     ///
-    /// Runs cargo-mutants (installed into target/tools if need be) on core/upgrade/src: upgrade,
+    /// Runs cargo-mutants (installed into target/tools if need be) on upgrade/src: upgrade,
     /// version.rs, preflight.rs and hashkv.rs. Fails if a mutant survives that
     /// core/mutants-accepted.txt does not give a reason for. Each mutant is a build and a run of the tests;
-    /// `-- --shard 0/8` or `-- --file core/upgrade/src/etcd/version.rs` does a part.
+    /// `-- --shard 0/8` or `-- --file upgrade/src/etcd/version.rs` does a part.
     Mutants {
         /// What to pass to cargo-mutants
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]

@@ -15,10 +15,10 @@ const CARGO_MUTANTS: &str = "27.1.0";
 
 /// The code that decides.
 const DECISIONS: [&str; 4] = [
-    "core/upgrade/src/upgrade/{mod,health,order,record,replacement,snapshot,step}.rs",
-    "core/upgrade/src/upgrade/preflight.rs",
-    "core/upgrade/src/etcd/version.rs",
-    "core/upgrade/src/etcd/hashkv.rs",
+    "upgrade/src/{lib,health,order,record,replacement,snapshot,step}.rs",
+    "upgrade/src/preflight.rs",
+    "upgrade/src/etcd/version.rs",
+    "upgrade/src/etcd/hashkv.rs",
 ];
 
 const ACCEPTED: &str = "core/mutants-accepted.txt";
@@ -54,10 +54,10 @@ pub(crate) fn run(args: &[String]) -> Result<ExitCode, Box<dyn std::error::Error
     mutants
         .args([
             "mutants",
-            "--package=druid-core",
+            "--package=druid-etcd-core",
             "--package=druid-upgrade",
             // What is told of a decision is told by the other one.
-            "--test-package=druid-core,druid-upgrade",
+            "--test-package=druid-etcd-core,druid-upgrade",
             "--no-shuffle",
             "--colors",
             "never",

@@ -16,7 +16,7 @@ use xtask::command::cargo;
 use xtask::root;
 
 /// What the program is made of, those first that others need.
-const PACKAGES: [&str; 3] = ["druid-upgrade", "druid-core", "druid"];
+const PACKAGES: [&str; 3] = ["druid-upgrade", "druid-etcd-core", "druid"];
 
 /// Runs it to its end; it has to succeed. What it printed, errors first.
 fn run(command: &mut Command) -> String {

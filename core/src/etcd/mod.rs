@@ -1,7 +1,7 @@
 //! etcd as it is: releases, members and what they say, and the files that they keep.
 //!
 //! Those that are taken from `druid_upgrade` are compiled with the upgrade's decision, which is made of them:
-//! `core/upgrade/src/etcd/`.
+//! `upgrade/src/etcd/`.
 
 pub mod bolt;
 pub mod call;

@@ -6,7 +6,7 @@ mod stored;
 #[cfg(feature = "kubernetes")]
 mod summary;
 
-pub use druid_upgrade::upgrade::*;
+pub use druid_upgrade::*;
 #[cfg(feature = "kubernetes")]
 pub use stored::{FieldDefect, StoredError};
 #[cfg(feature = "kubernetes")]

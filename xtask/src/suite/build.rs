@@ -115,7 +115,7 @@ impl Executable {
 
 impl Message {
     fn executable(self) -> Option<Executable> {
-        // `path+file:///a/druid#0.1.0`, or `path+file:///a/core#druid-core@0.1.0` where they differ.
+        // `path+file:///a/druid#0.1.0`, or `path+file:///a/core#druid-etcd-core@0.1.0` where they differ.
         let id = self.package_id?;
         let (path, version) = id.split_once('#')?;
         let package = version
@@ -152,14 +152,14 @@ mod tests {
             &[
                 artifact("path+file:///a/testbed#0.1.0", "testbed", true),
                 artifact("path+file:///a/testbed#0.1.0", "testbed", false),
-                artifact("path+file:///a/core#druid-core@0.1.0", "other", true),
+                artifact("path+file:///a/core#druid-etcd-core@0.1.0", "other", true),
                 r#"{"reason":"build-finished","success":true}"#.to_owned(),
                 "warning".to_owned(),
             ]
             .join("\n"),
         );
         let packages: Vec<_> = built.executables.iter().map(|it| &it.package).collect();
-        assert_eq!(packages, ["testbed", "testbed", "druid-core"]);
+        assert_eq!(packages, ["testbed", "testbed", "druid-etcd-core"]);
         assert_eq!(built.executables[0].directory, PathBuf::from("/a/b"));
         let program = |name| built.executables.iter().find(|it| it.is_program(name));
         assert!(program("testbed").unwrap().path.ends_with("testbed-false"));

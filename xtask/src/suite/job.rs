@@ -75,7 +75,7 @@ impl Job {
         parts.into_iter().map(job).collect()
     }
 
-    /// `druid rehearse`, or `druid-core` for the unit tests of that library.
+    /// `druid rehearse`, or `druid-etcd-core` for the unit tests of that library.
     pub(crate) fn name(&self) -> String {
         let slow = if self.is_slow { SLOW } else { "" };
         let words = [self.executable.package.as_str(), &self.part, slow];
@@ -92,7 +92,7 @@ impl Job {
     /// Whether it waits for nobody and has no deadlines, and so can yield to what has. Decisions are made without
     /// a clock, and so are their tests.
     pub(crate) fn only_computes(&self) -> bool {
-        ["druid-core", "druid-upgrade"].contains(&self.executable.package.as_str())
+        ["druid-etcd-core", "druid-upgrade"].contains(&self.executable.package.as_str())
             || [SIMULATION, STORES].contains(&self.part.as_str())
     }
 
@@ -216,10 +216,10 @@ mod tests {
 
     #[test]
     fn a_program_is_called_as_its_package_and_its_file() {
-        let of = |kind, name| names(&jobs("druid-core", kind, name, &["a::b", "c"]));
-        assert_eq!(of("lib", "druid_core"), ["druid-core"]);
-        assert_eq!(of("test", "wire"), ["druid-core wire"]);
-        assert_eq!(of("bin", "druid-core"), ["druid-core (program)"]);
+        let of = |kind, name| names(&jobs("druid-etcd-core", kind, name, &["a::b", "c"]));
+        assert_eq!(of("lib", "druid_core"), ["druid-etcd-core"]);
+        assert_eq!(of("test", "wire"), ["druid-etcd-core wire"]);
+        assert_eq!(of("bin", "druid-etcd-core"), ["druid-etcd-core (program)"]);
     }
 
     #[test]

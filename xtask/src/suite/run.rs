@@ -35,7 +35,7 @@ const LONGEST: [&str; 19] = [
     "druid stores_installed",
     "druid-upgrade exhaustive",
     "druid simulation",
-    "druid-core ops_task",
+    "druid-etcd-core ops_task",
 ];
 
 /// With a greater [`Job::weight`] at once, tests miss their deadlines.

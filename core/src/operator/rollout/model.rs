@@ -21,7 +21,7 @@ use self::cluster::{Cluster, Fault};
 use super::{Entry, Hold, Policy, Schedule, Target};
 use crate::api::names::EXCLUDE_FROM_ROLLOUT;
 use crate::etcd::version::Version;
-use crate::examples::{NEW, NOW, OLD};
+use druid_upgrade::examples::{NEW, NOW, OLD};
 
 const PAUSE: SignedDuration = SignedDuration::from_mins(6);
 const PATCH: Version = Version::new(3, 5, 34);

@@ -5,11 +5,11 @@ use super::*;
 use crate::etcd::cluster::{Answered, DeepReads, Hashes, Process, SnapshotWork};
 use crate::etcd::member_template::{MemberTemplate, TemplateHash};
 use crate::etcd::version::Minor;
-use crate::examples::{
-    Changed as _, EQUAL, NEW, NOW, OLD, after, name, ready, replacing, seen, want,
-};
 use crate::upgrade::{
     Act, DesiredState, Halt, MemberPhase, MemberProblem, Needs, Phase, Policy, Record, decide,
+};
+use druid_upgrade::examples::{
+    Changed as _, EQUAL, NEW, NOW, OLD, after, name, ready, replacing, seen, want,
 };
 
 /// A cluster that is upgraded, and what was told of it.

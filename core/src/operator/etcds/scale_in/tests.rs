@@ -1,7 +1,7 @@
 use super::*;
 use crate::etcd::cluster::AlarmKind;
-use crate::examples::{self, Changed as _, OLD, name};
 use crate::problem::Diagnostic as _;
+use druid_upgrade::examples::{self, Changed as _, OLD, name};
 
 /// What a comparison of all data finds.
 pub(super) fn hashes(same: bool) -> DeepReads {

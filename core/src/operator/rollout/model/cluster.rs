@@ -7,12 +7,12 @@ use crate::api::conditions::{Finding, Kind, Truth, find, put};
 use crate::api::{Etcd, RevisionRecord, Upgrade};
 use crate::etcd::member_template::MemberTemplate;
 use crate::etcd::version::Version;
-use crate::examples::{NOW, name, seen};
 use crate::operator::rollout::{Permit, Turn, record_history};
 use crate::operator::status::NOT_CHECKED;
 use crate::operator::status::operation::{Operation, OperationKind, Outcome};
 use crate::upgrade::refusal::Refusal;
 use crate::upgrade::{Decision, Halt, MemberProblem, Phase, Record, Step, Wait, WaitReason, shown};
+use druid_upgrade::examples::{NOW, name, seen};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {

@@ -2,17 +2,23 @@
 //! something else that a person has changed: [`decide`] looks at what was asked for, at the record of
 //! how far it is and at what was seen, and says what is to be done next. `Round::RULES` is the whole
 //! decision; its state space is searched in `tests/exhaustive`.
+//!
+//! This is a separate crate so that test builds can optimize it for that search.
 
 mod attempt;
 pub mod config_keys;
 mod downgrade_job;
+pub mod etcd;
 mod evictions;
+#[doc(hidden)]
+pub mod examples;
 pub mod flags;
 mod health;
 pub mod manual;
 pub mod member_files;
 mod order;
 pub mod preflight;
+pub mod problem;
 mod record;
 pub mod refusal;
 mod replacement;
@@ -34,7 +40,7 @@ pub use step::{Act, Halt, MemberProblem, Needs, Step, Wait, WaitReason};
 
 use crate::etcd::cluster::{AlarmKind, Answered, DeepReads, Hashes, Observation, Process};
 use crate::etcd::version::{self, Direction};
-use crate::upgrade::refusal::Refusal;
+use crate::refusal::Refusal;
 
 /// The number of restarts without progress that an attempt may make beyond one per member.
 const SPARE_RESTARTS: u32 = 2;

@@ -14,7 +14,7 @@ use cluster::{Cluster, Image, Kind, Member, Snap, State, name, number};
 use decisions::decide;
 use druid_upgrade::etcd::member::MemberName;
 use druid_upgrade::etcd::version::{Direction, Version};
-use druid_upgrade::upgrade::{
+use druid_upgrade::{
     Act, DesiredState, Limits, MemberPhase, Needs, Phase, Policy, Record, Replacement,
     SnapshotState, Step,
 };

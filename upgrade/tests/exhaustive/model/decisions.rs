@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use druid_upgrade::upgrade::{DesiredState, Needs, Record, Step};
+use druid_upgrade::{DesiredState, Needs, Record, Step};
 
 use super::NOW;
 use super::cluster::Cluster;
@@ -40,7 +40,7 @@ pub(super) fn decide(
         let decision = entry.or_insert_with(|| {
             let snapshot = snapshot.map_or_else(|| record.snapshot_name(), Clone::clone);
             let observation = cluster.observe(want.target.version, snapshot, needs);
-            let decided = druid_upgrade::upgrade::decide(want, record, &observation, NOW);
+            let decided = druid_upgrade::decide(want, record, &observation, NOW);
             Decision {
                 record: decided.record.into(),
                 step: Rc::new(decided.step),

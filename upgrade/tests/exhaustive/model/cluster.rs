@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use druid_upgrade::Needs;
 use druid_upgrade::etcd::cluster::{
     Alarm, AlarmKind, Answer, Answered, ClusterState, DeepReads, ForcedSnapshots, Hashes,
     ImageCheck, Listed, Observation, PreflightReads, Process, SnapshotWork, Status, Switch,
@@ -9,7 +10,6 @@ use druid_upgrade::etcd::cluster::{
 use druid_upgrade::etcd::member::{MemberId, MemberName};
 use druid_upgrade::etcd::member_template::{MemberTemplate, TemplateHash};
 use druid_upgrade::etcd::version::Version;
-use druid_upgrade::upgrade::Needs;
 
 use super::Releases;
 use crate::key::Shared;

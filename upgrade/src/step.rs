@@ -10,7 +10,7 @@ use crate::etcd::cluster::AlarmKind;
 use crate::etcd::member::MemberName;
 use crate::etcd::version::{Minor, Version};
 use crate::problem::{Diagnostic, Severity};
-use crate::upgrade::refusal::Refusal;
+use crate::refusal::Refusal;
 
 /// The one thing to do now.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -32,7 +32,7 @@ pub struct Observation {
     /// What the platform knows about the images of the target version.
     #[serde(default)]
     pub images: ImageCheck,
-    /// What a [`crate::upgrade::Step::Observe`] asked for.
+    /// What a [`crate::Step::Observe`] asked for.
     pub deep_reads: DeepReads,
 }
 

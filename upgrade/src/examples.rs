@@ -1,6 +1,11 @@
-//! Clusters of three members, as tests see them. `druid-core`'s tests of what people are told have the
+//! Clusters of three members, as tests see them. `druid-etcd-core`'s tests of what people are told have the
 //! same file.
-#![allow(clippy::panic, reason = "an example that is used wrongly")]
+#![allow(
+    clippy::panic,
+    clippy::missing_panics_doc,
+    clippy::return_self_not_must_use,
+    reason = "an example that is used wrongly"
+)]
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -11,19 +16,19 @@ use crate::etcd::cluster::{
 use crate::etcd::member::{MemberId, MemberName};
 use crate::etcd::member_template::MemberTemplate;
 use crate::etcd::version::Version;
-use crate::upgrade::{
+use crate::{
     DesiredState, Limits, MemberPhase, Phase, Policy, Record, Replacement, Snapshot, SnapshotState,
 };
 
-pub(crate) const OLD: Version = Version::new(3, 4, 34);
-pub(crate) const NEW: Version = Version::new(3, 5, 27);
-pub(crate) const NOW: Timestamp = Timestamp::constant(1_800_000_000, 0);
+pub const OLD: Version = Version::new(3, 4, 34);
+pub const NEW: Version = Version::new(3, 5, 27);
+pub const NOW: Timestamp = Timestamp::constant(1_800_000_000, 0);
 
-pub(crate) fn after(seconds: i64) -> Timestamp {
+pub fn after(seconds: i64) -> Timestamp {
     NOW + SignedDuration::from_secs(seconds)
 }
 
-pub(crate) fn name(number: u64) -> MemberName {
+pub fn name(number: u64) -> MemberName {
     MemberName(format!("m{number}"))
 }
 
@@ -49,7 +54,7 @@ fn status(number: u64, version: Version) -> Status {
 }
 
 /// Three members that are well; `m1` leads.
-pub(crate) fn seen(version: Version) -> Observation {
+pub fn seen(version: Version) -> Observation {
     let members = 1..=3;
     let process = Process::Running {
         incarnation: 1,
@@ -83,7 +88,7 @@ pub(crate) fn seen(version: Version) -> Observation {
 }
 
 /// What may have been seen instead.
-pub(crate) trait Changed {
+pub trait Changed {
     fn status(&mut self, number: u64) -> &mut Status;
     fn runs(&mut self, number: u64, version: Version, incarnation: u64);
     fn silent(&mut self, number: u64);
@@ -155,12 +160,12 @@ impl Changed for Observation {
     }
 }
 
-pub(crate) const EQUAL: Hashes = Hashes::Equal {
+pub const EQUAL: Hashes = Hashes::Equal {
     revision: 50,
     hash: 1,
 };
 
-pub(crate) fn want(target: Version) -> DesiredState {
+pub fn want(target: Version) -> DesiredState {
     DesiredState {
         target: MemberTemplate::plain(target),
         snapshot: true,
@@ -171,7 +176,7 @@ pub(crate) fn want(target: Version) -> DesiredState {
 }
 
 /// An attempt that has passed its preflight and has its snapshot.
-pub(crate) fn ready(from: Version, to: Version) -> Record {
+pub fn ready(from: Version, to: Version) -> Record {
     Record {
         attempt: 1,
         from: MemberTemplate::plain(from),
@@ -192,7 +197,7 @@ pub(crate) fn ready(from: Version, to: Version) -> Record {
 }
 
 /// An attempt that has restarted `m3`.
-pub(crate) fn replacing(from: Version, to: Version) -> (Record, Observation) {
+pub fn replacing(from: Version, to: Version) -> (Record, Observation) {
     let mut record = ready(from, to);
     record.touched = true;
     record.members.insert(name(3), MemberPhase::Replacing);

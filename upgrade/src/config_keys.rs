@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::etcd::version::{Minor, Version};
-use crate::upgrade::refusal::Refusal;
+use crate::refusal::Refusal;
 
 /// A configuration file: every scalar as text under its key, nested keys joined with a dot, lists
 /// joined with commas.

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::fmt::Write as _;
 
-use druid_upgrade::upgrade::refusal::Refusal;
-use druid_upgrade::upgrade::{Halt, Step, WaitReason};
+use druid_upgrade::refusal::Refusal;
+use druid_upgrade::{Halt, Step, WaitReason};
 
 use crate::key::{Key, KeyMap, KeySet, key};
 use crate::model::{ModelState, Move, Setup};

@@ -7,10 +7,10 @@ use jiff::Timestamp;
 use super::{
     Act, Halt, MemberPhase, MemberProblem, Phase, Replacement, Restarts, Round, Step, WaitReason,
 };
+use crate::Needs;
 use crate::etcd::cluster::{AlarmKind, Answered, DeepReads, Process};
 use crate::etcd::member_template::{MemberTemplate, TemplateHash};
 use crate::etcd::version::{Direction, takes_downgrade_job};
-use crate::upgrade::Needs;
 
 impl Round<'_> {
     /// No member is being replaced, or the one that is has just been seen well.

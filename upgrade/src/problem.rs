@@ -90,10 +90,10 @@ pub trait Diagnostic: fmt::Display {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Halt;
     use crate::etcd::cluster::AlarmKind;
     use crate::etcd::member::MemberId;
-    use crate::upgrade::Halt;
-    use crate::upgrade::refusal::Refusal;
+    use crate::refusal::Refusal;
 
     #[test]
     fn doubt_about_the_data_is_critical() {

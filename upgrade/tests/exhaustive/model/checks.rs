@@ -1,7 +1,7 @@
 //! What must never happen.
 
 use druid_upgrade::etcd::version::{Direction, Version};
-use druid_upgrade::upgrade::{Act, DesiredState, Halt, MemberProblem, Record, Step};
+use druid_upgrade::{Act, DesiredState, Halt, MemberProblem, Record, Step};
 
 use super::ModelState;
 use super::cluster::{Cluster, Image, Member, Snap, State, number};

@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::config_keys::{self, Config};
 use crate::etcd::cluster::{
     AlarmKind, Answer, Answered, ClusterState, ForcedSnapshots, Hashes, Listed, MAX_RAFT_LAG,
     PreflightReads, Status, Switch, Verifier,
 };
 use crate::etcd::member::{MemberId, MemberName};
 use crate::etcd::version::{self, Direction, Minor, Version};
-use crate::upgrade::config_keys::{self, Config};
-use crate::upgrade::refusal::{MAX_QUOTA_PERCENT, Refusal};
-use crate::upgrade::{member_files, wal_replay};
+use crate::refusal::{MAX_QUOTA_PERCENT, Refusal};
+use crate::{member_files, wal_replay};
 
 /// What is asked.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,19 +1,19 @@
-//! The order of the rooms, here and in `druid`: each uses those before it and none after it, so there is no
+//! The order of the layers, here and in `druid`: each uses those before it and none after it, so there is no
 //! circle between them. What is beside them uses none. Nor is there a circle among the files and folders of any folder.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-const ROOMS: [&str; 8] = [
+const LAYERS: [&str; 8] = [
     "etcd", "api", "backup", "sidecar", "upgrade", "operator", "kubectl", "rehearse",
 ];
 
 /// What starts a program knows all of them; this file is none.
-const ABOVE: [&str; 6] = ["bin", "commands", "examples", "lib", "main", "rooms"];
+const ABOVE: [&str; 6] = ["bin", "commands", "examples", "lib", "main", "layers"];
 
-/// How many rooms something may use: its own and those before it.
+/// How many layers something may use: its own and those before it.
 fn floor(name: &str) -> usize {
-    let at = ROOMS.iter().position(|room| *room == name);
+    let at = LAYERS.iter().position(|layer| *layer == name);
     at.map_or(0, |at| at + 1)
 }
 
@@ -50,10 +50,10 @@ fn sources(at: &Path, all: &mut Vec<PathBuf>) {
 }
 
 #[test]
-fn no_room_uses_one_above_it() {
+fn no_layer_uses_one_above_it() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let (mut upwards, mut read) = (Vec::new(), 0);
-    for sources_of in ["src", "upgrade/src", "../druid/src"] {
+    for sources_of in ["src", "../druid/src"] {
         for entry in std::fs::read_dir(root.join(sources_of)).unwrap() {
             let path = entry.unwrap().path();
             let name = path.file_stem().unwrap().to_string_lossy().into_owned();
@@ -112,7 +112,7 @@ fn imports<'a>(module: &[&'a str], text: &'a str) -> Vec<Vec<&'a str>> {
 
 #[test]
 fn no_folder_has_a_circle_of_imports() {
-    for sources_of in ["src", "upgrade/src", "../druid/src"] {
+    for sources_of in ["src", "../upgrade/src", "../druid/src"] {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(sources_of);
         let (mut files, mut uses) = (Vec::new(), BTreeMap::<_, BTreeSet<_>>::new());
         sources(&root, &mut files);
