@@ -48,7 +48,7 @@ fn now() -> Timestamp {
 }
 
 fn goldens() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/goldens")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/etcd-druid-output")
 }
 
 fn read<T: DeserializeOwned>(path: &Path) -> T {

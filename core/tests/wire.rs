@@ -33,7 +33,7 @@ fn there_and_back<T: DeserializeOwned + Serialize>(stored: &Value, what: &Path) 
 
 #[test]
 fn every_object_of_etcd_druid_is_read_and_written_back_unchanged() {
-    let goldens = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/goldens");
+    let goldens = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/etcd-druid-output");
     let mut files = Vec::new();
     files_under(&goldens, &mut files);
     let mut read = [0, 0, 0];
@@ -134,7 +134,8 @@ fn an_etcd_has_every_field_that_etcd_druid_s_has_with_the_same_bounds() {
     let schema = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
     let mut ours = BTreeSet::new();
     facts("Etcd", schema, &mut ours);
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/goldens/schema-v0.39.txt");
+    let path =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/etcd-druid-output/schema-v0.39.txt");
     let theirs = std::fs::read_to_string(path).unwrap();
     let theirs: BTreeSet<_> = theirs.lines().map(str::to_owned).collect();
     let among = |it: &String, all: &[&str]| all.iter().any(|part| it.contains(part));

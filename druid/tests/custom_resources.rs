@@ -2,12 +2,12 @@
 
 use std::process::Command;
 
-use crate::common_cluster::Cluster;
-use crate::common_kube::{client, define, goldens, resources, yaml, yaml_files};
 use assert_cmd::cargo::cargo_bin;
 use kube::api::{Api, DeleteParams, DynamicObject, Patch, PatchParams, PostParams};
 use kube::{Client, Error};
 use serde_json::{Value, json};
+use test_support::cluster::Cluster;
+use test_support::kube_api::{client, define, goldens, resources, yaml, yaml_files};
 
 #[test]
 fn definitions_are_printed_by_any_of_their_names() {

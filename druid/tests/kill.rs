@@ -1,5 +1,5 @@
 //! `kill -9` at every step of what changes a store or a data directory: both stay whole, and the same
-//! command does the rest. The steps are the system calls that change a file; see `common_trace`.
+//! command does the rest. The steps are the system calls that change a file; see `ptrace`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::SystemTime;
 
-use crate::common_live::Live;
-use crate::common_preflight::{Release, until};
-use crate::common_trace::{Call, Continuation, Step, Traced, assert_synced, each_step, trace};
-use crate::common_workdir::{Workdir, druid, files, json, large, run, succeed, tree};
+use test_support::etcd::{Release, until};
+use test_support::ptrace::{Call, Continuation, Step, Traced, assert_synced, each_step, trace};
+use test_support::snapshotter::Live;
+use test_support::workdir::{Workdir, druid, files, json, large, run, succeed, tree};
 
 /// The objects of a store by their names, without uploads that did not end.
 type Objects = BTreeMap<PathBuf, Vec<u8>>;

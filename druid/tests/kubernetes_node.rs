@@ -6,8 +6,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::common_cluster::{Cluster, eventually};
 use serde_json::{Value, json};
+use test_support::cluster::{Cluster, eventually};
 use testbed::cluster::Traces;
 
 const SPACE: &str = "smoke";

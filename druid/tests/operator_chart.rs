@@ -1,9 +1,9 @@
 //! The Helm chart installs the operator on a real node, switches its gate, and goes again, by the commands of the manual.
 
-use crate::common_cluster::Cluster;
-use crate::common_manual::{arguments, example};
-use crate::common_operator::{Operator, eventually};
 use serde_json::{Value, json};
+use test_support::cluster::Cluster;
+use test_support::docs::{arguments, example};
+use test_support::operator::{Operator, eventually};
 use testbed::deploy::{self, Build, NAME, NAMESPACE};
 
 /// Of what Helm installed, all kinds.

@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::common_cluster::{Cluster, eventually};
-use crate::common_preflight::http_get;
-use crate::common_relay::{Mode, relay};
 use assert_cmd::cargo::cargo_bin;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use test_support::cluster::{Cluster, eventually};
+use test_support::etcd::http_get;
+use test_support::tcp_proxy::{Mode, relay};
 
 const HEAD: &str =
     "apiVersion: config.druid.gardener.cloud/v1alpha1\nkind: OperatorConfiguration\n";
@@ -158,8 +158,8 @@ fn define(cluster: &Cluster) {
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
-        let client = crate::common_kube::client(cluster).await;
-        crate::common_kube::define(&client).await;
+        let client = test_support::kube_api::client(cluster).await;
+        test_support::kube_api::define(&client).await;
     });
 }
 
@@ -282,7 +282,7 @@ fn missing_crds_end_the_operator_and_crds_without_our_fields_are_logged() {
     };
     ends_with("there is no custom resource etcds.druid.gardener.cloud");
 
-    let mut definitions = crate::common_kube::definitions();
+    let mut definitions = test_support::kube_api::definitions();
     let status = "/spec/versions/0/schema/openAPIV3Schema/properties/status/properties";
     for definition in &mut definitions {
         if definition["spec"]["names"]["kind"] == "Etcd" {
@@ -479,7 +479,7 @@ fn gardeners_role_is_enough_and_a_missing_permission_is_logged_until_it_is_grant
             }),
         ]);
     };
-    let rules = crate::common_operator::gardener::rules();
+    let rules = test_support::operator::gardener::rules();
     let mut fewer = rules.clone();
     fewer.retain(|it| it["resources"][0] != "secrets");
     grant(&fewer);

@@ -11,16 +11,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use crate::common_authority::Authority;
-use crate::common_balancer::Balancer;
-use crate::common_cluster::{Cluster, eventually};
-use crate::common_preflight::{free_ports, http_get};
 use assert_cmd::cargo::cargo_bin;
 use druid_core::operator::render::owner_labels;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use test_support::ca::Authority;
+use test_support::cluster::{Cluster, eventually};
+use test_support::etcd::{free_ports, http_get};
+use test_support::load_balancer::Balancer;
 use testbed::deploy::{self, NAMESPACE};
 
 const EXEMPT: &str = "system:serviceaccount:kube-system:generic-garbage-collector";
@@ -187,7 +187,7 @@ impl Fixture {
         let cluster = Cluster::start();
         let dir = tempfile::tempdir().unwrap();
         tokio::runtime::Runtime::new().unwrap().block_on(async {
-            crate::common_kube::define(&crate::common_kube::client(&cluster).await).await;
+            test_support::kube_api::define(&test_support::kube_api::client(&cluster).await).await;
         });
         let kubeconfig = restricted(&cluster, dir.path());
         let ports = free_ports(4);

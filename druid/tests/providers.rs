@@ -4,16 +4,16 @@ use std::fs::File;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use crate::common_gateway as gateway;
-use crate::common_live::{assert_same, restored_by};
-use crate::common_preflight::Release::{V3_4_34, V3_5_27};
-use crate::common_preflight::{Cluster, Release, until};
-use crate::common_relay::{Mode, Relay, relay};
-use crate::common_stores::{
+use serde_json::Value;
+use test_support::etcd::Release::{V3_4_34, V3_5_27};
+use test_support::etcd::{Cluster, Release, until};
+use test_support::etcd_gateway as gateway;
+use test_support::snapshotter::{assert_same, restored_by};
+use test_support::stores::{
     AlibabaServer, AzureServer, BUCKET, GoogleServer, OpenStack, S3_KEY, S3_SECRET, S3Server,
 };
-use crate::common_workdir::{druid, json, refused, stderr, succeed, value};
-use serde_json::Value;
+use test_support::tcp_proxy::{Mode, Relay, relay};
+use test_support::workdir::{druid, json, refused, stderr, succeed, value};
 
 /// How a store is reached at a server, or at what stands before it.
 struct StoreAccess {

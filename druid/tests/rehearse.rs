@@ -1,10 +1,10 @@
 //! `druid rehearse`, held on real processes: the undisturbed runs, every fault, and bad input. One
 //! rehearsal at a time: they are to be disturbed by their faults and not by each other.
 
-use crate::common_manual::{arguments, example};
-use crate::common_rehearse::{RehearsalRun, no_orphans, rehearse, rehearse_in};
 use druid_core::etcd::version::Version;
 use druid_core::rehearse::report::{Outcome, Pass, Report};
+use test_support::docs::{arguments, example};
+use test_support::rehearsal::{RehearsalRun, no_orphans, rehearse, rehearse_in};
 
 const OLD: Version = Version::new(3, 4, 34);
 const NEW: Version = Version::new(3, 5, 27);
@@ -457,7 +457,10 @@ fn it_pauses_after_as_many_as_asked() {
 
 #[test]
 fn bad_input_is_named_and_leaves_nothing_behind() {
-    let (old, new) = (crate::common_rehearse::old(), crate::common_rehearse::new());
+    let (old, new) = (
+        test_support::rehearsal::old(),
+        test_support::rehearsal::new(),
+    );
     let table: &[(&[&str], i32, &str)] = &[
         (&["--from", "3.x"], 64, "`3.x` is not an etcd version"),
         (&["--members", "4"], 64, "choose 1, 3 or 5"),
@@ -517,7 +520,7 @@ fn bad_input_is_named_and_leaves_nothing_behind() {
 fn an_interrupted_run_leaves_nothing_behind() {
     for (signal, code) in [("INT", 130), ("TERM", 130)] {
         let dir = tempfile::tempdir().unwrap();
-        let mut run = crate::common_rehearse::start(dir.path(), &["--keys", "200"]);
+        let mut run = test_support::rehearsal::start(dir.path(), &["--keys", "200"]);
         run.wait_for("restart etcd-");
         run.signal(signal);
         assert_eq!(run.wait(), Some(code));
@@ -530,7 +533,7 @@ fn an_interrupted_run_leaves_nothing_behind() {
 #[test]
 fn a_killed_run_leaves_no_process_behind() {
     let dir = tempfile::tempdir().unwrap();
-    let mut run = crate::common_rehearse::start(dir.path(), &["--keys", "200"]);
+    let mut run = test_support::rehearsal::start(dir.path(), &["--keys", "200"]);
     run.wait_for("restart etcd-");
     run.signal("KILL");
     assert_eq!(run.wait(), None);

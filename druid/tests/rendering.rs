@@ -1,7 +1,5 @@
 //! A real API server takes what we render, and stores of it what we think that it stores.
 
-use crate::common_cluster::Cluster;
-use crate::common_kube::{client, goldens};
 use druid_core::api::Etcd;
 use druid_core::operator::images::ImageVector;
 use druid_core::operator::render::{
@@ -10,6 +8,8 @@ use druid_core::operator::render::{
 use kube::api::{Api, ApiResource, DynamicObject, Patch, PatchParams, PostParams};
 use kube::{Client, ResourceExt as _};
 use serde_json::{Value, json};
+use test_support::cluster::Cluster;
+use test_support::kube_api::{client, goldens};
 use testbed::goldens::{Objects, as_stored, cases, rendered};
 
 #[tokio::test]

@@ -8,13 +8,13 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
-use crate::common_preflight::{Cluster, Node, Release, free_ports, keeps};
-use crate::common_workdir::{
-    DELTA, FULL, Workdir, druid, files, genuine, json, large, run, stderr, stdout, tree,
-};
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
+use test_support::etcd::{Cluster, Node, Release, free_ports, keeps};
+use test_support::workdir::{
+    DELTA, FULL, Workdir, druid, files, genuine, json, large, run, stderr, stdout, tree,
+};
 
 #[test]
 fn a_whole_store_is_verified_inspected_and_restored() {
@@ -518,7 +518,7 @@ fn three_members_restored_apart_by_the_command_form_a_cluster() {
 /// What etcd says that its revision is.
 fn revision(node: &Node) -> i64 {
     let body = serde_json::json!({"key": "YQ=="});
-    let answer = crate::common_gateway::call(&node.client_url, "/v3/kv/range", &body);
+    let answer = test_support::etcd_gateway::call(&node.client_url, "/v3/kv/range", &body);
     answer["header"]["revision"]
         .as_str()
         .unwrap()

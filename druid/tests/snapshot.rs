@@ -6,15 +6,15 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use crate::common_gateway as gateway;
-use crate::common_live::{Live, assert_same, restored};
-use crate::common_preflight::{Release, until};
-use crate::common_workdir::{
-    druid, files, json, misused, refused, stderr, stdout, succeed, verified,
-};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
+use test_support::etcd::{Release, until};
+use test_support::etcd_gateway as gateway;
+use test_support::snapshotter::{Live, assert_same, restored};
+use test_support::workdir::{
+    druid, files, json, misused, refused, stderr, stdout, succeed, verified,
+};
 
 #[test]
 fn a_snapshot_and_a_delta_of_a_live_etcd_restore_to_what_it_has() {
@@ -157,7 +157,7 @@ fn a_backlog_of_large_values_is_never_held_whole() {
     const MOST: u64 = 32 << 10;
     let live = Live::start(Release::V3_5_27);
     live.once("full");
-    let value = STANDARD.encode(crate::common_workdir::value(1).repeat(700));
+    let value = STANDARD.encode(test_support::workdir::value(1).repeat(700));
     for _ in 0..100 {
         gateway::put(live.url(), "large", value.as_bytes());
     }
@@ -240,7 +240,7 @@ fn a_snapshot_that_cannot_be_taken_is_said_in_one_line() {
     }
 
     // Nobody listens; a store that cannot be made. It is tried again as long as it may take.
-    let port = crate::common_preflight::free_ports(1)[0];
+    let port = test_support::etcd::free_ports(1)[0];
     let nobody = format!("http://127.0.0.1:{port}");
     fs::write(live.workdir.path("file"), "").unwrap();
     let file = live.workdir.text("file");

@@ -5,10 +5,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::common_agent::{Pods, get, is_alive, send};
-use crate::common_preflight::Release::{V3_4_34, V3_5_27};
-use crate::common_preflight::{Release, until};
 use nix::sys::signal::Signal;
+use test_support::etcd::Release::{V3_4_34, V3_5_27};
+use test_support::etcd::{Release, until};
+use test_support::sidecar::{Pods, get, is_alive, send};
 
 /// Until a linearizable read through a bare etcd succeeds.
 fn bare(release: Release) -> Duration {
@@ -167,18 +167,18 @@ fn readiness_follows_the_majority_both_ways() {
     let mut pods = Pods::new(V3_5_27, 3);
     pods.members
         .iter_mut()
-        .for_each(crate::common_agent::Pod::start);
+        .for_each(test_support::sidecar::Pod::start);
     pods.members
         .iter()
-        .for_each(crate::common_agent::Pod::await_ready);
+        .for_each(test_support::sidecar::Pod::await_ready);
     for index in [1, 2] {
         pods.members[index].signal_etcd(Signal::SIGTERM);
         pods.members[index].etcd_ended();
     }
-    let down = crate::common_agent::time("the rest is not ready", || !pods.members[0].is_ready());
+    let down = test_support::sidecar::time("the rest is not ready", || !pods.members[0].is_ready());
     pods.members[1].start_etcd();
     pods.members[1].await_ready();
-    let up = crate::common_agent::time("the rest is ready again", || pods.members[0].is_ready());
+    let up = test_support::sidecar::time("the rest is ready again", || pods.members[0].is_ready());
     println!("not ready {down:?} after the majority was lost, ready {up:?} after it was back");
     assert!(down < Duration::from_secs(5) && up < Duration::from_secs(2));
 }

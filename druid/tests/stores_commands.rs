@@ -8,15 +8,15 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::common_gateway as gateway;
-use crate::common_live::{Live, assert_same, restored};
-use crate::common_preflight::Release;
-use crate::common_stores::{BUCKET, S3Server};
-use crate::common_workdir::{
+use serde_json::{Value, json};
+use test_support::etcd::Release;
+use test_support::etcd_gateway as gateway;
+use test_support::snapshotter::{Live, assert_same, restored};
+use test_support::stores::{BUCKET, S3Server};
+use test_support::workdir::{
     DELTA, FULL, Workdir, druid, files, genuine, json, large, misused, refused, stderr, stdout,
     succeed, verified,
 };
-use serde_json::{Value, json};
 
 fn compact(workdir: &Workdir) -> Command {
     druid(&["compact", &workdir.text("store")])

@@ -1,7 +1,7 @@
 //! The object stores of other tests can be had from what `druid/tests/stores` pins. The check runs this first, when the
 //! processors have nothing else to do: on a new machine it takes minutes.
 
-use crate::common_stores::{AzureServer, OpenStack};
+use test_support::stores::{AzureServer, OpenStack};
 
 #[test]
 fn those_in_go_are_built() {

@@ -72,7 +72,7 @@ enum Task {
     ///
     /// Prints every difference with the object, where in it, what they have and what we have, and exits
     /// with 1 if one is not meant (`core/src/operator/render/deviations.rs`). The directory is laid out as
-    /// core/tests/goldens is; Secrets in it are those of its README.
+    /// core/tests/etcd-druid-output is; Secrets in it are those of its README.
     Goldens(goldens::Goldens),
 }
 

@@ -5,14 +5,12 @@
     reason = "a test that cannot look fails"
 )]
 
-mod common_named;
-
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use common_named::{Named, UNABLE};
+use test_support::named_cluster::{Named, UNABLE};
 
 fn kill(pid: i32) {
     let status = Command::new("kill")

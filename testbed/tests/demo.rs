@@ -6,22 +6,18 @@
     reason = "a test that cannot look fails"
 )]
 
-mod common_named;
-#[path = "../../druid/tests/common_manual/examples.rs"]
-mod examples;
-
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use common_named::Named;
 use druid_core::api::Kind;
 use druid_core::etcd::version::Version;
 use druid_core::rehearse::report::{Outcome, Report};
-use examples::{README, example};
 use serde_json::{Value, json};
+use test_support::docs::examples::{README, example};
+use test_support::named_cluster::Named;
 use testbed::deploy::{self, NAME, NAMESPACE};
 
 const OLD: Version = Version::new(3, 4, 34);

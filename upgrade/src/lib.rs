@@ -190,7 +190,7 @@ impl Round<'_> {
             }
             self.record.phase = Phase::AwaitingClusterVersion;
             let expected = target.version.minor;
-            let other = |(_, status): &(_, &crate::etcd::cluster::Status)| {
+            let other = |(_, status): &(_, &etcd::cluster::Status)| {
                 status.cluster_version != Some(expected)
             };
             if let Some((member, status)) = self.seen.etcd.answers().find(other) {

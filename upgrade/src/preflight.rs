@@ -499,5 +499,4 @@ pub fn raft_snapshot_warning(saved: &BTreeMap<MemberName, Answered<u64>>) -> Opt
 }
 
 #[cfg(test)]
-#[path = "preflight_tests.rs"]
 mod tests;

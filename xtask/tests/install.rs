@@ -4,14 +4,11 @@
 //! install -- --include-ignored`.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
-#[path = "../../druid/tests/common_manual/examples.rs"]
-mod examples;
-
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use examples::{README, example};
+use test_support::docs::examples::{README, example};
 use xtask::command::cargo;
 use xtask::root;
 

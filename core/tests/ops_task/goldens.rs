@@ -15,7 +15,7 @@ const SNAPSHOT: &str = r#"{"kind":"Full","snapName":"Full-1","lastRevision":7}"#
 const DELTA: &str = r#"{"kind":"Incr","snapName":"Incr-1","lastRevision":7}"#;
 
 fn goldens() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/goldens")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/etcd-druid-output")
 }
 
 fn yaml(path: &Path) -> Value {

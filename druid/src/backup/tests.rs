@@ -30,9 +30,9 @@ use super::schedule::CronSchedule;
 use super::snapshots::{Handle, Leadership, Options, start};
 use crate::backup::store::Store;
 use crate::backup::store::local::Local;
-use crate::etcd::tests::common::{Cluster, Release};
 use crate::etcd::{Client, Keys, Login};
 use store::Failing;
+use test_support::etcd::{Cluster, Release};
 
 const D: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(30);

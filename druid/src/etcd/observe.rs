@@ -439,5 +439,4 @@ fn line(member: &Member) -> Listed {
 }
 
 #[cfg(test)]
-#[path = "observe_tests.rs"]
 mod tests;

@@ -9,10 +9,7 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 
 use super::*;
 
-#[path = "../../tests/common_preflight/mod.rs"]
-pub(crate) mod common;
-
-use common::{Cluster, Release};
+use test_support::etcd::{Cluster, Release};
 
 const D: Duration = Duration::from_secs(5);
 const SHORT: Duration = Duration::from_millis(400);
@@ -400,7 +397,7 @@ async fn a_half_open_endpoint_costs_its_deadline_and_no_more() {
 
 #[tokio::test]
 async fn nobody_there_is_not_ambiguous() {
-    let port = common::free_ports(1)[0];
+    let port = test_support::etcd::free_ports(1)[0];
     let etcd = client(&format!("http://127.0.0.1:{port}"));
     let error = etcd.put(b"a", b"b", None, D).await.unwrap_err();
     assert!(matches!(error.kind, Kind::Unreachable(_)), "{error:?}");

@@ -191,7 +191,7 @@ async fn sleep_until(slot: Timestamp) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::etcd::tests::common::{Cluster, Release};
+    use test_support::etcd::{Cluster, Release};
 
     fn next(schedule: &str, after: &str) -> String {
         let after: Timestamp = after.parse().unwrap();

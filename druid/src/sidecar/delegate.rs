@@ -170,9 +170,9 @@ mod tests {
     use tokio::sync::watch;
 
     use super::*;
-    use crate::etcd::tests::common::{Cluster, Release};
     use crate::web::serve::Service;
     use crate::web::serve::tls::Certificates;
+    use test_support::etcd::{Cluster, Release};
 
     /// A leader's sidecar.
     struct Leader;

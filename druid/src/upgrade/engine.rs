@@ -78,5 +78,4 @@ async fn consider<P: Platform>(
 }
 
 #[cfg(test)]
-#[path = "engine_tests.rs"]
 mod tests;

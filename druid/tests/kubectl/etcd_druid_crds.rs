@@ -14,8 +14,8 @@ use super::{
     Running, annotation, bare, create, druid, ended, etcd, exposed, fails, made, said, set, stored,
     succeeds, task, upgrade, well, with,
 };
-use crate::common_cluster::Cluster;
-use crate::common_kube::{client, define_like_etcd_druid, resources};
+use test_support::cluster::Cluster;
+use test_support::kube_api::{client, define_like_etcd_druid, resources};
 
 /// The API server of this file, with a new namespace that has the Etcd `main`.
 async fn start(namespace: &str) -> (Arc<Cluster>, Client) {

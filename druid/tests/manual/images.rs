@@ -12,7 +12,7 @@ use testbed::debian::{self, NoProgram};
 use testbed::image;
 use testbed::packages::{Package, Packages};
 
-use crate::common_manual::{example, repository, run_in};
+use test_support::docs::{example, repository, run_in};
 
 const TOOLS: Packages = Packages {
     name: "signing",

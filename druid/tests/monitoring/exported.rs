@@ -17,7 +17,7 @@ use druid_core::upgrade::ShownPhase;
 use jiff::Timestamp;
 use serde_json::json;
 
-use crate::common_preflight::{Cluster, Release, http_get};
+use test_support::etcd::{Cluster, Release, http_get};
 
 /// Metrics, their labels, and the values of those.
 #[derive(Clone, Debug, Default)]

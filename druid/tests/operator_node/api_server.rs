@@ -11,10 +11,10 @@ use kube::api::{Api, ListParams, PostParams, WatchEvent};
 use kube::{Client, ResourceExt as _};
 use testbed::cluster::ControlPlane;
 
-use crate::common_cluster::TIMEOUT;
-use crate::common_operator::etcd::block;
-use crate::common_operator::namespace::{Namespace, enabled};
-use crate::common_operator::{NEW, OLD, Operator, eventually};
+use test_support::cluster::TIMEOUT;
+use test_support::operator::etcd::block;
+use test_support::operator::namespace::{Namespace, enabled};
+use test_support::operator::{NEW, OLD, Operator, eventually};
 
 /// The name of the object that ends the watch.
 const LAST: &str = "last";

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::common_operator::eventually;
-use crate::common_operator::namespace::{Namespace, text};
+use test_support::operator::eventually;
+use test_support::operator::namespace::{Namespace, text};
 
 const KIND: &str = "etcdcopybackupstasks.druid.gardener.cloud";
 

@@ -6,11 +6,11 @@ use std::process::Command;
 use assert_cmd::cargo::cargo_bin;
 use tempfile::TempDir;
 
-use crate::common_manual::{Block, blocks};
-use crate::common_operator::etcd::Address;
-use crate::common_operator::namespace::{Namespace, condition};
-use crate::common_operator::writer::Writer;
-use crate::common_operator::{NEW, OLD, Operator};
+use test_support::docs::{Block, blocks};
+use test_support::operator::etcd::Address;
+use test_support::operator::namespace::{Namespace, condition};
+use test_support::operator::writer::Writer;
+use test_support::operator::{NEW, OLD, Operator};
 
 /// kubectl with its plugin, in the namespace of a test.
 pub(crate) struct Shell {

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::common_operator::etcd::{Address, Tls};
-use crate::common_operator::namespace::{Namespace, Pod, text};
-use crate::common_operator::writer::Writer;
-use crate::common_operator::{NEW, OLD, Operator, eventually};
+use test_support::operator::etcd::{Address, Tls};
+use test_support::operator::namespace::{Namespace, Pod, text};
+use test_support::operator::writer::Writer;
+use test_support::operator::{NEW, OLD, Operator, eventually};
 
 pub(crate) fn upgrade(policy: &Value) -> Value {
     json!({ "spec": { "upgrade": policy } })

@@ -12,13 +12,13 @@ use serde_json::{Value, json};
 use testbed::deploy;
 
 use super::obstacles::Closed;
-use crate::common_cluster::{Cluster, poll};
-use crate::common_kube::etcd_druid::like_etcd_druid;
-use crate::common_operator::audit::{self, Mark};
-use crate::common_operator::etcd::Address;
-use crate::common_operator::namespace::{Namespace, Pod, condition, text};
-use crate::common_operator::writer::Writer;
-use crate::common_operator::{NEW, OLD, Operator, eventually, gardener};
+use test_support::cluster::{Cluster, poll};
+use test_support::kube_api::etcd_druid::like_etcd_druid;
+use test_support::operator::audit::{self, Mark};
+use test_support::operator::etcd::Address;
+use test_support::operator::namespace::{Namespace, Pod, condition, text};
+use test_support::operator::writer::Writer;
+use test_support::operator::{NEW, OLD, Operator, eventually, gardener};
 
 const MAIN: &str = "etcd-main";
 const EVENTS: &str = "etcd-events";

@@ -7,11 +7,11 @@ use std::time::Instant;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
-use crate::common_operator::audit;
-use crate::common_operator::etcd::Address;
-use crate::common_operator::namespace::{Namespace, condition};
-use crate::common_operator::writer::Writer;
-use crate::common_operator::{NEW, OLD, Operator, STATUS_LAG, eventually, get};
+use test_support::operator::audit;
+use test_support::operator::etcd::Address;
+use test_support::operator::namespace::{Namespace, condition};
+use test_support::operator::writer::Writer;
+use test_support::operator::{NEW, OLD, Operator, STATUS_LAG, eventually, get};
 
 #[test]
 fn the_gate_takes_a_written_cluster_up_and_down_and_an_idle_one_costs_nothing() {

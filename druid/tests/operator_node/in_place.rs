@@ -5,11 +5,11 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use testbed::cluster::processes;
 
-use crate::common_operator::etcd::Address;
-use crate::common_operator::namespace::{Namespace, condition, enabled};
-use crate::common_operator::writer::Writer;
-use crate::common_operator::{NEW, OLD, Operator};
 use crate::operator_node::docs::Shell;
+use test_support::operator::etcd::Address;
+use test_support::operator::namespace::{Namespace, condition, enabled};
+use test_support::operator::writer::Writer;
+use test_support::operator::{NEW, OLD, Operator};
 
 #[test]
 fn a_member_whose_new_etcd_keeps_ending_is_put_back_in_a_new_pod() {

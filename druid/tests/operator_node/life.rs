@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::common_operator::namespace::{Namespace, Pod, enabled};
-use crate::common_operator::{NEW, OLD, Operator, eventually};
+use test_support::operator::namespace::{Namespace, Pod, enabled};
+use test_support::operator::{NEW, OLD, Operator, eventually};
 
 fn replicas(count: u8) -> Value {
     json!({ "spec": { "replicas": count } })

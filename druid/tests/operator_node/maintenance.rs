@@ -6,12 +6,12 @@ use std::time::Duration;
 use assert_cmd::cargo::cargo_bin;
 use serde_json::{Value, json};
 
-use crate::common_operator::etcd::{self, Address};
-use crate::common_operator::namespace::{Namespace, TASKS, condition, text};
-use crate::common_operator::writer::Writer;
-use crate::common_operator::{Operator, eventually};
 use crate::operator_node::copies;
 use crate::operator_node::tasks::{await_success, create};
+use test_support::operator::etcd::{self, Address};
+use test_support::operator::namespace::{Namespace, TASKS, condition, text};
+use test_support::operator::writer::Writer;
+use test_support::operator::{Operator, eventually};
 
 /// So many values of a tenth of a megabyte under four keys.
 const PIECES: usize = 400;

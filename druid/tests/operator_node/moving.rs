@@ -2,13 +2,13 @@
 
 use serde_json::Value;
 
-use crate::common_manual::blocks;
-use crate::common_operator::etcd::Address;
-use crate::common_operator::namespace::{Namespace, condition};
-use crate::common_operator::writer::Writer;
-use crate::common_operator::{Operator, eventually};
 use crate::operator_node::docs::Shell;
 use crate::operator_node::tls::on_all_paths;
+use test_support::docs::blocks;
+use test_support::operator::etcd::Address;
+use test_support::operator::namespace::{Namespace, condition};
+use test_support::operator::writer::Writer;
+use test_support::operator::{Operator, eventually};
 
 fn wrong_certificates_change_nothing(ns: &Namespace, shell: &Shell) {
     shell.run(

@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use crate::common_operator::audit::Mark;
-use crate::common_operator::etcd::Address;
-use crate::common_operator::namespace::{Namespace, condition, enabled, text};
-use crate::common_operator::writer::Writer;
-use crate::common_operator::{NEW, Operator, STATUS_LAG, eventually};
+use test_support::operator::audit::Mark;
+use test_support::operator::etcd::Address;
+use test_support::operator::namespace::{Namespace, condition, enabled, text};
+use test_support::operator::writer::Writer;
+use test_support::operator::{NEW, Operator, STATUS_LAG, eventually};
 
 /// Nobody waits so long for a write if no member goes, not on a busy machine either.
 const UNTOUCHED: Duration = Duration::from_secs(3);

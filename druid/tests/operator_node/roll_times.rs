@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Deserializer, Value, json};
 
-use crate::common_operator::etcd::{self, Address};
-use crate::common_operator::namespace::{Namespace, condition, text};
-use crate::common_operator::writer::Writer;
-use crate::common_operator::{NEW, OLD, Operator, get};
 use crate::operator_node::edits::upgrade;
+use test_support::operator::etcd::{self, Address};
+use test_support::operator::namespace::{Namespace, condition, text};
+use test_support::operator::writer::Writer;
+use test_support::operator::{NEW, OLD, Operator, get};
 
 /// Every change of the members' pods, with the time at which it was seen.
 struct PodWatch {

@@ -4,10 +4,10 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::common_operator::Operator;
-use crate::common_operator::etcd::Address;
-use crate::common_operator::namespace::{Namespace, condition};
-use crate::common_operator::writer::Writer;
+use test_support::operator::Operator;
+use test_support::operator::etcd::Address;
+use test_support::operator::namespace::{Namespace, condition};
+use test_support::operator::writer::Writer;
 
 /// Asks for so many members, and waits until there are as many, and no more. Returns how long that took.
 fn scale(ns: &Namespace, members: usize) -> Duration {

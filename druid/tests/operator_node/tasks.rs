@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::common_operator::eventually;
-use crate::common_operator::namespace::{Namespace, TASKS, text};
+use test_support::operator::eventually;
+use test_support::operator::namespace::{Namespace, TASKS, text};
 
 pub(crate) fn create(ns: &Namespace, name: &str, config: &Value) {
     create_with(ns, name, &json!({}), config);

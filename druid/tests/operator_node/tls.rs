@@ -9,11 +9,11 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use super::edits::{held, upgrade};
-use crate::common_authority::Authority;
-use crate::common_operator::etcd::{Address, Tls};
-use crate::common_operator::namespace::{Namespace, enabled};
-use crate::common_operator::writer::Writer;
-use crate::common_operator::{NEW, OLD, Operator, eventually};
+use test_support::ca::Authority;
+use test_support::operator::etcd::{Address, Tls};
+use test_support::operator::namespace::{Namespace, enabled};
+use test_support::operator::writer::Writer;
+use test_support::operator::{NEW, OLD, Operator, eventually};
 
 /// All names that a member goes by, also in the Etcds that a cluster moves to.
 fn names(namespace: &str) -> Vec<String> {

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::common_operator::etcd::Address;
-use crate::common_operator::namespace::{Namespace, enabled, text};
-use crate::common_operator::writer::Writer;
-use crate::common_operator::{NEW, Operator};
+use test_support::operator::etcd::Address;
+use test_support::operator::namespace::{Namespace, enabled, text};
+use test_support::operator::writer::Writer;
+use test_support::operator::{NEW, Operator};
 
 #[test]
 fn a_volume_that_is_not_there_is_told_with_what_kubernetes_says_of_it() {

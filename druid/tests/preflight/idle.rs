@@ -4,8 +4,8 @@ use serde_json::json;
 
 use super::to_3_6::{call, roll, to_3_6, upgrades, with_data_dirs};
 use super::{ask, put, revision};
-use crate::common_preflight::Cluster;
-use crate::common_preflight::Release::{V3_4_34, V3_5_27, V3_5_34, V3_6_15, V3_7_2};
+use test_support::etcd::Cluster;
+use test_support::etcd::Release::{V3_4_34, V3_5_27, V3_5_34, V3_6_15, V3_7_2};
 
 /// Three members that went to 3.5 without a write, so that each database marks two of them.
 fn marked() -> Cluster {

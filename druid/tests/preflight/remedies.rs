@@ -1,8 +1,8 @@
 //! The remedies that change the input of `druid preflight`. `src/upgrade/remedy_tests.rs` covers the others.
 
 use super::{GOOD_CONFIG, UP, ask, put, write};
-use crate::common_preflight::Cluster;
-use crate::common_preflight::Release::V3_4_34;
+use test_support::etcd::Cluster;
+use test_support::etcd::Release::V3_4_34;
 
 #[test]
 fn corrected_endpoints_and_configuration_are_allowed() {

@@ -4,8 +4,8 @@ use serde_json::json;
 
 use super::ask;
 use super::to_3_6::call;
-use crate::common_preflight::Release::{self, V3_5_34, V3_6_15, V3_7_2};
-use crate::common_preflight::{Cluster, until};
+use test_support::etcd::Release::{self, V3_5_34, V3_6_15, V3_7_2};
+use test_support::etcd::{Cluster, until};
 
 fn follows_the_advice(members: &[Release], from: &str, target: Release, to: &str) {
     let mut cluster = Cluster::start(members);

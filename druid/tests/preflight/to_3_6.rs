@@ -7,8 +7,8 @@ use druid_core::etcd::bolt::walk;
 use serde_json::{Value, json};
 
 use super::{CommandOutput, ask, gateway};
-use crate::common_preflight::Release::{self, V3_4_34, V3_5_27, V3_5_34, V3_6_15};
-use crate::common_preflight::{Cluster, until};
+use test_support::etcd::Release::{self, V3_4_34, V3_5_27, V3_5_34, V3_6_15};
+use test_support::etcd::{Cluster, until};
 
 pub(super) fn to_3_6(cluster: &Cluster, more: &[&str]) -> CommandOutput {
     with_data_dirs(cluster, "3.6.15", more)

@@ -10,16 +10,16 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
-use crate::common_agent::backed::{await_based, with_store};
-use crate::common_agent::get;
-use crate::common_cluster::{Cluster, eventually};
-use crate::common_kube::{client, define};
-use crate::common_preflight::{Release, free_ports};
-use crate::common_workdir::Workdir;
 use crate::untrusted::damage::{Damage, SECRET, for_any, message, taint};
 use crate::untrusted::files::{self, expand, written};
 use crate::untrusted::output::{Running, assert_clean, druid, judge_all};
 use crate::untrusted::server::{Server, response};
+use test_support::cluster::{Cluster, eventually};
+use test_support::etcd::{Release, free_ports};
+use test_support::kube_api::{client, define};
+use test_support::sidecar::backed::{await_based, with_store};
+use test_support::sidecar::get;
+use test_support::workdir::Workdir;
 
 /// Which texts are changed.
 #[derive(Clone, Copy, Debug)]

@@ -3,11 +3,11 @@
 use std::fs;
 use std::path::Path;
 
-use crate::common_agent::backed::{ask, await_based, kill_all, put, with_store};
-use crate::common_preflight::{Cluster, Release};
-use crate::common_workdir::{Workdir, files};
 use crate::untrusted::damage::{Damage, ESCAPES, SECRET, damage, for_any};
 use crate::untrusted::output::{assert_clean, druid, judge_all};
+use test_support::etcd::{Cluster, Release};
+use test_support::sidecar::backed::{ask, await_based, kill_all, put, with_store};
+use test_support::workdir::{Workdir, files};
 
 /// Writes a file, with the damage around the first secret in it.
 fn write_damaged(path: &Path, content: &[u8], damage: &Damage) {

@@ -3,10 +3,10 @@
 use std::fs;
 use std::process::Command;
 
-use crate::common_workdir::Workdir;
 use crate::untrusted::damage::{Damage, SECRET, damage, for_any};
 use crate::untrusted::output::{druid, judge_all};
 use crate::untrusted::server::{Server, response};
+use test_support::workdir::Workdir;
 
 /// A kind of file, and the commands that read it as `$FILE`. Addresses come before the `|` of the content, and only
 /// what follows it is damaged: nobody but the test's own server at `$HOST` is asked for anything.

@@ -7,14 +7,14 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use tempfile::NamedTempFile;
 
-use crate::common_preflight::until;
-use crate::common_workdir::{self, Workdir};
 use crate::untrusted::damage::SECRET;
+use test_support::etcd::until;
+use test_support::workdir::{self, Workdir};
 
 /// `druid` in a directory, by a line as a shell takes it: variables first. It has no others.
 pub(crate) fn druid(workdir: &Workdir, line: &str) -> Command {
     let mut words = line.split_whitespace().peekable();
-    let mut command = common_workdir::druid(&[]);
+    let mut command = workdir::druid(&[]);
     command.env_clear().current_dir(workdir.path(""));
     command.env("HOME", workdir.path(""));
     command.env("RUST_LOG", "info,druid=debug");

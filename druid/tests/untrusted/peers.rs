@@ -8,11 +8,11 @@ use http_body_util::Full;
 use proptest::sample::select;
 use serde_json::json;
 
-use crate::common_preflight::free_ports;
 use crate::untrusted::damage::{Damage, ESCAPES, SECRET, damage, for_any, message};
 use crate::untrusted::files::{CREDENTIALS, expand, written};
 use crate::untrusted::output::{Running, druid, judge_all};
 use crate::untrusted::server::{Server, response};
+use test_support::etcd::free_ports;
 
 #[derive(Clone, Copy, Debug)]
 enum Format {

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use super::*;
 
 fn goldens() -> PathBuf {
-    crate::root().join("core/tests/goldens")
+    crate::root().join("core/tests/etcd-druid-output")
 }
 
 #[test]

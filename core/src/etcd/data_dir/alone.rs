@@ -172,5 +172,4 @@ impl RaftState {
 }
 
 #[cfg(test)]
-#[path = "alone_tests.rs"]
 mod tests;

@@ -290,5 +290,4 @@ impl fmt::Display for Next {
 }
 
 #[cfg(test)]
-#[path = "maintenance_tests.rs"]
 mod tests;

@@ -762,5 +762,4 @@ fn records(f: &mut fmt::Formatter<'_>, result: &TaskResult) -> fmt::Result {
 }
 
 #[cfg(test)]
-#[path = "recovery_tests.rs"]
 mod tests;

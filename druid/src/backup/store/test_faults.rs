@@ -16,11 +16,11 @@ use tokio::task::JoinHandle;
 use super::flags::Provider;
 use super::location::Location;
 use super::read::{ObjectReader, store_error};
-use super::test_servers::{S3_SECRET, S3Server};
 use super::tests::{body, flags, noise, s3};
 use super::timeouts::Timeouts;
 use super::{Body, ErrorKind, Piece};
 use druid_core::backoff::Backoff;
+use test_support::stores::{S3_SECRET, S3Server};
 
 /// What happens to a request.
 #[derive(Clone, Copy, Debug)]

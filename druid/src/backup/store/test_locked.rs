@@ -8,11 +8,11 @@ use druid_core::backup::names::Prefix;
 use druid_core::backup::retention::{Fulls, Policy};
 use jiff::{SignedDuration, Timestamp, Unit};
 
-use super::test_servers::S3Server;
 use super::tests::{body, noise, s3};
 use super::{ErrorKind, Store};
 use crate::backup::collect::collect;
 use crate::clock;
+use test_support::stores::S3Server;
 
 const OLD: &str = "p/v2/Full-00000000-00000010-1700000000.gz";
 const NEW: &str = "p/v2/Full-00000000-00000020-1700000100.gz";

@@ -6,10 +6,10 @@ use std::process::Command;
 use super::credentials::Env;
 use super::flags::{Provider, StoreFlags};
 use super::location::Location;
-use super::test_servers::{
+use super::tests::{ProviderQuirks, USUAL, behaves, flags};
+use test_support::stores::{
     AZURE_PAGE, AlibabaServer, AzureServer, BUCKET, GoogleServer, OpenStack, SWIFT_PAGE,
 };
-use super::tests::{ProviderQuirks, USUAL, behaves, flags};
 
 const AZURE: ProviderQuirks = ProviderQuirks {
     page: AZURE_PAGE,

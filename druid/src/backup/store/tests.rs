@@ -16,10 +16,10 @@ use super::credentials::{Env, StoreRole};
 use super::flags::{Provider, StoreFlags};
 use super::location::Location;
 use super::read::{ObjectReader, store_error};
-use super::test_servers::{S3_SECRET, S3Server};
 use super::timeouts::Timeouts;
 use super::upload::Upload;
 use super::{Body, ErrorKind, Piece, Store, StoreError};
+use test_support::stores::{S3_SECRET, S3Server};
 
 const MIB: usize = 1 << 20;
 
@@ -407,7 +407,7 @@ async fn wrong_credentials_are_denied_at_once() {
 #[tokio::test]
 async fn nobody_who_listens_is_a_store_that_is_not_available() {
     let server = S3Server::start();
-    let url = format!("http://{}", super::test_servers::free_address());
+    let url = format!("http://{}", test_support::stores::free_address());
     let env = server.variables_for(&url, S3_SECRET).into_iter().collect();
     let timeouts = Timeouts {
         backoff: druid_core::backoff::Backoff::from_millis(1, 8_000),

@@ -4,7 +4,7 @@ use std::sync::atomic::AtomicBool;
 
 use super::*;
 use crate::backup::store::test_faults::{Act, Proxy};
-use crate::backup::store::test_servers::S3Server;
+use test_support::stores::S3Server;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bucket_that_says_nothing_is_named_not_hammered_and_loses_nothing() {

@@ -14,8 +14,8 @@ use nix::sys::signal::Signal;
 
 use super::tests::now;
 use super::*;
-use crate::etcd::tests::common::{Cluster, Node, Release};
 use crate::etcd::{Client, HashKv, Keys};
+use test_support::etcd::{Cluster, Node, Release};
 
 const D: Duration = Duration::from_secs(10);
 const ALL: [Release; 4] = [

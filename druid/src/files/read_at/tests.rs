@@ -15,8 +15,8 @@ use druid_core::etcd::mvcc::{KeyValue, RowKey};
 use jiff::Timestamp;
 
 use super::FileAt;
-use crate::etcd::tests::common::{Cluster, Release};
 use crate::etcd::{Client, Keys};
+use test_support::etcd::{Cluster, Release};
 
 const D: Duration = Duration::from_secs(10);
 

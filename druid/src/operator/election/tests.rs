@@ -5,8 +5,8 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::*;
-use crate::operator::common_cluster::Cluster;
-use crate::operator::common_kube;
+use test_support::cluster::Cluster;
+use test_support::kube_api;
 
 const TERMS: Terms = Terms {
     lease: SignedDuration::from_secs(3),
@@ -21,7 +21,7 @@ struct One {
 }
 
 async fn one(cluster: &Cluster, lease: &str, me: &str) -> One {
-    let api = Api::namespaced(common_kube::client(cluster).await, "default");
+    let api = Api::namespaced(kube_api::client(cluster).await, "default");
     let (stop, stopped) = watch::channel(false);
     let election = start(api, lease.to_owned(), me.to_owned(), TERMS, stopped);
     One { election, stop }
@@ -71,7 +71,7 @@ async fn the_lease_of_one_that_was_killed_is_taken_when_it_has_run_out() {
     tokio::time::sleep(Duration::from_secs(1)).await;
     a.election.task.abort();
     assert!(b.until_it_leads().await > Duration::from_secs(2));
-    let api = Api::<Lease>::namespaced(common_kube::client(&cluster).await, "default");
+    let api = Api::<Lease>::namespaced(kube_api::client(&cluster).await, "default");
     let spec = api.get("killed").await.unwrap().spec.unwrap();
     assert_eq!(spec.holder_identity.as_deref(), Some("b"));
     assert_eq!(spec.lease_transitions, Some(1));
@@ -82,7 +82,7 @@ async fn one_whose_lease_was_taken_ends() {
     let cluster = Cluster::shared();
     let mut a = one(&cluster, "taken", "a").await;
     a.until_it_leads().await;
-    let api = Api::<Lease>::namespaced(common_kube::client(&cluster).await, "default");
+    let api = Api::<Lease>::namespaced(kube_api::client(&cluster).await, "default");
     let other = kube::api::Patch::Merge(json!({"spec": {"holderIdentity": "x"}}));
     api.patch("taken", &kube::api::PatchParams::default(), &other)
         .await

@@ -305,9 +305,9 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::operator::common_cluster::Cluster;
-    use crate::operator::common_kube;
     use crate::operator::object_key::ObjectKey;
+    use test_support::cluster::Cluster;
+    use test_support::kube_api;
 
     const SPACE: &str = "services-healed";
 
@@ -360,7 +360,7 @@ mod tests {
         for namespace in namespaces {
             cluster.kubectl(&["create", "namespace", namespace]);
         }
-        common_kube::client(&cluster).await
+        kube_api::client(&cluster).await
     }
 
     fn without_set(etcd: &Identity) -> Owner<'_> {

@@ -235,5 +235,4 @@ async fn compactions(members: &[(MemberName, MemberClient)]) -> CompactionCounts
 }
 
 #[cfg(test)]
-#[path = "maintain_tests.rs"]
 mod tests;

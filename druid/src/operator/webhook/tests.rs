@@ -25,10 +25,7 @@ use super::{Counts, End, Settings, pair, run};
 use crate::clock;
 use crate::operator::ops_task::tests::fixture::Fixture;
 
-#[path = "../../../tests/common_balancer/mod.rs"]
-mod common_balancer;
-
-use common_balancer::Balancer;
+use test_support::load_balancer::Balancer;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 

@@ -14,7 +14,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::etcd::Keys;
-use crate::etcd::tests::common::free_ports;
+use test_support::etcd::free_ports;
 
 static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 

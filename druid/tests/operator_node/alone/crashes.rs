@@ -3,9 +3,9 @@
 
 use serde_json::{Value, json};
 
-use crate::common_operator::audit::{self, Mark};
-use crate::common_operator::namespace::{Namespace, condition};
-use crate::common_operator::{NEW, OLD, Operator};
+use test_support::operator::audit::{self, Mark};
+use test_support::operator::namespace::{Namespace, condition};
+use test_support::operator::{NEW, OLD, Operator};
 
 /// When it dies.
 #[derive(Clone, Copy, Debug)]

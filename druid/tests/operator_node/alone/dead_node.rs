@@ -3,14 +3,14 @@
 
 use serde_json::json;
 
-use crate::common_operator::etcd::Address;
-use crate::common_operator::namespace::{Namespace, text};
-use crate::common_operator::writer::Writer;
-use crate::common_operator::{Operator, eventually};
 use crate::operator_node::recovery::{
     await_end, await_free, await_loss, destroy, is_whole, leader, others, recover,
 };
 use crate::operator_node::tasks::await_success;
+use test_support::operator::etcd::Address;
+use test_support::operator::namespace::{Namespace, text};
+use test_support::operator::writer::Writer;
+use test_support::operator::{Operator, eventually};
 
 /// A node that the API server knows, and that nobody works on.
 struct Dead<'a> {

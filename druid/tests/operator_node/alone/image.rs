@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::common_operator::namespace::{Namespace, Pod, condition, text};
-use crate::common_operator::{NEW, OLD, Operator, eventually};
+use test_support::operator::namespace::{Namespace, Pod, condition, text};
+use test_support::operator::{NEW, OLD, Operator, eventually};
 
 /// Gives a release an image of etcd that is nowhere.
 fn nowhere(objects: &mut [Value], name: &str) {

@@ -4,12 +4,12 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::common_operator::Operator;
-use crate::common_operator::etcd::Address;
-use crate::common_operator::namespace::{Namespace, text};
-use crate::common_operator::writer::Writer;
 use crate::operator_node::maintenance::{both, fragment, is_whole};
 use crate::operator_node::tasks::{create, task};
+use test_support::operator::Operator;
+use test_support::operator::etcd::Address;
+use test_support::operator::namespace::{Namespace, text};
+use test_support::operator::writer::Writer;
 
 const TIMEOUT: Duration = Duration::from_mins(4);
 

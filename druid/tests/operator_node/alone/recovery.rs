@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use serde_json::json;
 
-use crate::common_operator::etcd::Address;
-use crate::common_operator::namespace::{Namespace, text};
-use crate::common_operator::writer::Writer;
-use crate::common_operator::{Operator, eventually};
 use crate::operator_node::recovery::{
     TIMEOUT, await_loss, destroy, is_whole, leader, others, recover,
 };
 use crate::operator_node::tasks::{await_success, create, task};
+use test_support::operator::etcd::Address;
+use test_support::operator::namespace::{Namespace, text};
+use test_support::operator::writer::Writer;
+use test_support::operator::{Operator, eventually};
 
 /// What is said of each kind of step.
 const STEPS: [&str; 7] = [

@@ -3,13 +3,13 @@
 use serde_json::{Value, json};
 
 use super::image::{await_image_refusal, set_image};
-use crate::common_cluster::Cluster;
-use crate::common_manual::blocks;
-use crate::common_operator::etcd::Address;
-use crate::common_operator::namespace::Namespace;
-use crate::common_operator::writer::Writer;
-use crate::common_operator::{NEW, OLD, Operator, eventually};
 use crate::operator_node::docs::Shell;
+use test_support::cluster::Cluster;
+use test_support::docs::blocks;
+use test_support::operator::etcd::Address;
+use test_support::operator::namespace::Namespace;
+use test_support::operator::writer::Writer;
+use test_support::operator::{NEW, OLD, Operator, eventually};
 
 /// The image vector states that this image contains etcd 3.5.27, but it contains 3.6.15.
 const MISLABELLED: &str = "3.5.27-1";

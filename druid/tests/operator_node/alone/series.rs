@@ -3,13 +3,13 @@
 use serde_json::json;
 
 use super::image::change_images;
-use crate::common_cluster::Cluster;
-use crate::common_manual::example;
-use crate::common_operator::etcd::{self, Address};
-use crate::common_operator::namespace::Namespace;
-use crate::common_operator::writer::Writer;
-use crate::common_operator::{OLD, Operator};
 use crate::operator_node::docs::Shell;
+use test_support::cluster::Cluster;
+use test_support::docs::example;
+use test_support::operator::etcd::{self, Address};
+use test_support::operator::namespace::Namespace;
+use test_support::operator::writer::Writer;
+use test_support::operator::{OLD, Operator};
 
 const LATER: [&str; 3] = ["3.5.34", "3.6.15", "3.7.2"];
 

@@ -6,10 +6,10 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use super::image::{await_image_refusal, in_registry};
-use crate::common_operator::Operator;
-use crate::common_operator::etcd::Address;
-use crate::common_operator::namespace::{Namespace, condition, enabled, text};
-use crate::common_operator::writer::Writer;
+use test_support::operator::Operator;
+use test_support::operator::etcd::Address;
+use test_support::operator::namespace::{Namespace, condition, enabled, text};
+use test_support::operator::writer::Writer;
 
 /// It hangs up when it is dropped.
 struct StalledRegistry {

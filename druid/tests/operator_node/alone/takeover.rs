@@ -4,11 +4,11 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::common_cluster::Cluster;
-use crate::common_manual::blocks;
-use crate::common_operator::namespace::{Namespace, condition};
-use crate::common_operator::{NEW, OLD, Operator, eventually};
 use crate::operator_node::docs::Shell;
+use test_support::cluster::Cluster;
+use test_support::docs::blocks;
+use test_support::operator::namespace::{Namespace, condition};
+use test_support::operator::{NEW, OLD, Operator, eventually};
 
 /// The namespace and the name of the objects that were captured.
 const SPACE: &str = "golden";
@@ -125,7 +125,8 @@ fn etcd_druid(ns: &Namespace) {
 
 /// All objects as they were captured, with images of ours, and as etcd-druid leaves them.
 fn set_up(ns: &Namespace) {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../core/tests/goldens/gate-on");
+    let directory =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../core/tests/etcd-druid-output/gate-on");
     let directory = directory.join("03-three-replicas");
     let mut objects: Vec<Value> = std::fs::read_dir(directory)
         .unwrap()

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use testbed::deploy;
 
-use crate::common_operator::etcd::Address;
-use crate::common_operator::namespace::{Namespace, enabled};
-use crate::common_operator::writer::Writer;
-use crate::common_operator::{NEW, Operator, eventually};
+use test_support::operator::etcd::Address;
+use test_support::operator::namespace::{Namespace, enabled};
+use test_support::operator::writer::Writer;
+use test_support::operator::{NEW, Operator, eventually};
 
 /// What the manifests say to do: switch it on, and apply `webhook.yaml`.
 fn switch_on(objects: &mut Vec<Value>) {

@@ -7,13 +7,13 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::{TIMEOUT, are_free, await_end, await_loss, destroy, is_whole, leader_by, recover};
-use crate::common_cluster::within;
-use crate::common_operator::etcd::Address;
-use crate::common_operator::namespace::{Namespace, TASKS, text};
-use crate::common_operator::writer::Writer;
-use crate::common_operator::{Operator, eventually};
 use crate::operator_node::tasks::{succeeded, task};
 use crate::operator_node::tls::on_all_paths;
+use test_support::cluster::within;
+use test_support::operator::etcd::Address;
+use test_support::operator::namespace::{Namespace, TASKS, text};
+use test_support::operator::writer::Writer;
+use test_support::operator::{Operator, eventually};
 
 /// Takes away half of every file below a directory.
 fn damage(directory: &Path) {

@@ -133,5 +133,4 @@ impl fmt::Display for WindUp {
 }
 
 #[cfg(test)]
-#[path = "winding_up_tests.rs"]
 mod tests;

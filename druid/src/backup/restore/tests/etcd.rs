@@ -12,8 +12,8 @@ use super::*;
 use crate::backup::snapshots::{self, Leadership};
 use crate::backup::tests::options;
 use crate::etcd::data_dir::DataDir;
-use crate::etcd::tests::common::{Cluster, Node, Release};
 use crate::etcd::{Client, HashKv, Keys, Kind, Login, RangeOptions};
+use test_support::etcd::{Cluster, Node, Release};
 
 pub(super) const D: Duration = Duration::from_secs(10);
 pub(super) const TIMEOUT: Duration = Duration::from_secs(30);

@@ -13,8 +13,8 @@ use super::*;
 use crate::backup::snapshots::{self, Handle, Leadership};
 use crate::backup::tests::options;
 use crate::etcd::data_dir::DataDir;
-use crate::etcd::tests::common::{Cluster, Node, Release};
 use crate::etcd::{Client, Keys};
+use test_support::etcd::{Cluster, Node, Release};
 
 /// One that leads, or believes to.
 async fn writer(etcd: &Client, root: &TempDir, name: &str) -> (Handle, JoinHandle<()>) {

@@ -146,7 +146,7 @@ fn a_bucket_needs_a_name_and_no_slash_in_front_of_the_prefix() {
 
 #[tokio::test]
 async fn credentials_that_are_exchanged_are_used_from_then_on() {
-    let server = super::super::test_servers::S3Server::start();
+    let server = test_support::stores::S3Server::start();
     let env: Env = server
         .variables_for(&server.url(), "wrong")
         .into_iter()
@@ -168,7 +168,7 @@ async fn credentials_that_are_exchanged_are_used_from_then_on() {
             .to_string()
             .contains("secretAccessKey")
     );
-    fs::write(&secret, super::super::test_servers::S3_SECRET).unwrap();
+    fs::write(&secret, test_support::stores::S3_SECRET).unwrap();
     let after = store.current().unwrap();
     assert!(after.listing().await.unwrap().snapshots().is_empty());
 }

@@ -17,9 +17,6 @@ use tokio::sync::Notify;
 use super::cluster::{FakeCluster, Node};
 use super::server::{Rejection, Request};
 
-#[path = "../../../../tests/common_authority/mod.rs"]
-mod common_authority;
-
 /// How one operator reaches the API server.
 pub(super) struct ApiConnection {
     cluster: Arc<Mutex<FakeCluster>>,
@@ -236,7 +233,7 @@ impl tower::Service<http::Request<Body>> for Service {
 
 /// Secrets with new certificates, by name.
 pub(in super::super) fn secrets() -> [(&'static str, Value); 3] {
-    let authority = common_authority::Authority::new();
+    let authority = test_support::ca::Authority::new();
     let (certificate, key) = authority.issue(&["client".to_owned()]);
     let [ca, certificate, key] =
         [authority.pem, certificate, key].map(|it| BASE64_STANDARD.encode(it));

@@ -5,7 +5,7 @@ use serde_json::json;
 use super::fixture::{Fixture, codes};
 use super::scripted::{Scripted, SnapshotBehavior};
 use super::sidecar::Sidecar;
-use crate::etcd::tests::common::free_ports;
+use test_support::etcd::free_ports;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sidecar_that_is_down_is_tried_a_few_times_and_then_the_task_fails() {

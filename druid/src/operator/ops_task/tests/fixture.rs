@@ -22,9 +22,9 @@ use kube::{Client, Config};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
-use crate::operator::common_cluster::Cluster;
 use crate::operator::leading::Sidecars;
 use crate::operator::ops_task::{Counts, Settings, run};
+use test_support::cluster::Cluster;
 
 /// How long anything may take to become so.
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::fixture::{Fixture, codes};
 use super::scripted::{Scripted, SnapshotBehavior};
-use crate::operator::common_kube::etcd_druid::like_etcd_druid;
+use test_support::kube_api::etcd_druid::like_etcd_druid;
 
 const MAINTENANCE: &str = r#"{"onDemandMaintenance":{"etcdDefragmentation":true}}"#;
 const RECOVERY: &str = r#"{"recoverFromQuorumLoss":{}}"#;

@@ -9,9 +9,9 @@ use tempfile::TempDir;
 use tokio::task::JoinHandle;
 
 use crate::etcd::Client;
-use crate::etcd::tests::common::{Cluster, Release, free_ports};
 use crate::sidecar;
 use crate::web::{HttpClient, Trust};
+use test_support::etcd::{Cluster, Release, free_ports};
 
 const D: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -13,10 +13,10 @@ use serde_json::json;
 use super::fixture::{Fixture, codes};
 use super::scripted::{Scripted, SnapshotBehavior};
 use super::sidecar::Sidecar;
-use crate::etcd::tests::common::free_ports;
 use crate::operator::leading::Sidecars;
 use crate::web::serve::tls::Certificates;
 use crate::web::{HttpClient, Trust};
+use test_support::etcd::free_ports;
 
 /// The CA in PEM, and a certificate of it for `name`, and its key.
 fn certificates(directory: &Path, name: &str) -> (String, [PathBuf; 2]) {

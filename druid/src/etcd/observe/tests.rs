@@ -1,0 +1,254 @@
+use std::time::Instant;
+
+use druid_core::etcd::cluster::Status;
+use druid_core::etcd::member::MemberId;
+use druid_core::etcd::version::Version;
+use nix::sys::signal::Signal;
+
+use super::*;
+
+use crate::etcd::transport::Reply;
+use test_support::etcd::{Cluster, Release};
+
+const D: Duration = Duration::from_secs(2);
+
+fn members(cluster: &Cluster) -> Vec<(MemberName, Client)> {
+    let client = |url: &str| Client::new(url.parse().unwrap(), None).unwrap();
+    let nodes = cluster.nodes.iter();
+    nodes
+        .map(|node| (node.name.as_str().into(), client(&node.client_url)))
+        .collect()
+}
+
+#[tokio::test]
+async fn the_same_data_is_never_called_different_across_releases_and_compactions() {
+    let mut cluster = Cluster::start(&[Release::V3_4_34; 3]);
+    cluster.nodes[2].stop();
+    cluster.restart(2, Release::V3_5_27);
+    let members = members(&cluster);
+    for i in 0..20u8 {
+        members[0]
+            .1
+            .put(&[b'k', i % 3], &[i], None, D)
+            .await
+            .unwrap();
+    }
+    let (_, head) = members[0].1.get(b"k", true, D).await.unwrap();
+    members[0].1.compact(head, true, D).await.unwrap();
+
+    let seen = etcd(&members, D).await;
+    let at_the_compaction = hashes(&members, &seen, D).await;
+    assert!(
+        matches!(at_the_compaction, Hashes::Equal { revision, .. } if revision == head),
+        "{at_the_compaction:?}"
+    );
+
+    for (name, _) in &members {
+        let deep_reads = member(name, &members, D).await;
+        let DeepReads::Member {
+            name: looked_at,
+            write,
+            hashes,
+        } = deep_reads
+        else {
+            panic!("{deep_reads:?}");
+        };
+        assert_eq!((&looked_at, write), (name, Answered::Known(())));
+        assert!(
+            matches!(hashes, Hashes::Equal { revision, .. } if revision > head),
+            "{hashes:?}"
+        );
+    }
+
+    let (kept, _) = members[0]
+        .1
+        .get(PROBE_KEY.as_bytes(), true, D)
+        .await
+        .unwrap();
+    assert_eq!(kept.unwrap().version, 3);
+}
+
+#[tokio::test]
+async fn a_member_that_hangs_costs_its_deadline_and_hides_nothing() {
+    let cluster = Cluster::start(&[Release::V3_5_27; 3]);
+    let members = members(&cluster);
+    let seen = survey(&members, D).await;
+    assert_eq!(seen.etcd.answers().count(), 3);
+    assert_eq!(seen.etcd.alarms, Answered::Known(Vec::new()));
+    assert!(
+        seen.listed
+            .iter()
+            .all(|member| member.id != MemberId::NOBODY)
+    );
+
+    let leader = seen.etcd.leader().unwrap().clone();
+    let hung = members
+        .iter()
+        .position(|(name, _)| *name != leader)
+        .unwrap();
+    cluster.nodes[hung].signal(Signal::SIGSTOP);
+    let started = Instant::now();
+    let seen = survey(&members, D).await;
+    assert!(
+        started.elapsed() < D + Duration::from_millis(500),
+        "{:?}",
+        started.elapsed()
+    );
+    assert_eq!(seen.etcd.answers().count(), 2);
+    assert!(
+        matches!(&seen.etcd.members[&members[hung].0], Answer::Silent(why) if why.contains("no answer"))
+    );
+    assert!(matches!(&seen.etcd.membership, Answered::Known(listed) if listed.len() == 3));
+
+    let started = Instant::now();
+    let deep = deep(&members, &seen, D, true).await;
+    assert!(started.elapsed() < D * 2, "{:?}", started.elapsed());
+    assert!(matches!(deep.hashes, Hashes::Unknown(why) if why.contains(&members[hung].0.0)));
+    assert_eq!(deep.write, Some(Answered::Known(())));
+    assert_eq!(deep.downgrade.len(), 2);
+    assert!(deep.terms.0 > 0 && deep.terms.0 == deep.terms.1);
+
+    let other = (0..3).find(|i| *i != hung).unwrap();
+    cluster.nodes[other].signal(Signal::SIGSTOP);
+    let started = Instant::now();
+    let seen = etcd(&members, D).await;
+    assert!(started.elapsed() < D * 3, "{:?}", started.elapsed());
+    assert!(matches!(seen.membership, Answered::Unknown(_)));
+    assert!(matches!(seen.alarms, Answered::Unknown(_)));
+}
+
+#[tokio::test]
+async fn an_observation_costs_a_few_requests_to_each_member() {
+    let cluster = Cluster::start(&[Release::V3_4_34; 3]);
+    let members = members(&cluster);
+    // The quickest of each: whatever else runs on the machine only adds to them.
+    let (mut observation, mut one_each) = (Duration::MAX, Duration::MAX);
+    for _ in 0..20 {
+        let started = Instant::now();
+        assert_eq!(etcd(&members, D).await.answers().count(), 3);
+        observation = observation.min(started.elapsed());
+        let started = Instant::now();
+        for (_, client) in &members {
+            client.status(D).await.unwrap();
+        }
+        one_each = one_each.min(started.elapsed());
+    }
+    eprintln!("an observation took {observation:?}, a request to each member {one_each:?}");
+    assert!(observation < 12 * one_each);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_busy_cluster_can_be_compared_and_is_not_called_behind() {
+    use druid_core::upgrade::preflight::{PreflightRequest, PreflightVerdict, judge};
+    // A disk that stalls for half a second would cost the leader his place, and an upgrade is
+    // rightly refused then. Here it is the load alone that must not lead to a refusal.
+    let patient = ["--heartbeat-interval=100", "--election-timeout=10000"].map(str::to_owned);
+    let cluster = Cluster::start_with(&[Release::V3_4_34; 3], "http", &patient);
+    cluster.await_cluster_version("3.4");
+    let members = members(&cluster);
+    let mut writers = JoinSet::new();
+    for writer in 0..6u8 {
+        let client = members[usize::from(writer) % 3].1.clone();
+        writers.spawn(async move {
+            loop {
+                let _ = client.put(&[b'w', writer], &[0; 512], None, D).await;
+            }
+        });
+    }
+    let ask = PreflightRequest {
+        to: Version::new(3, 5, 27),
+        config: None,
+        allowed_mixed: None,
+    };
+    let deadline = 5 * D;
+    let mut busy = 0;
+    for _ in 0..20 {
+        let seen = survey(&members, deadline).await;
+        let before = seen.etcd.revision();
+        let deep = deep(&members, &seen, deadline, false).await;
+        let found = judge(&ask, &seen.etcd, &deep);
+        assert_eq!(found.verdict(), PreflightVerdict::Allowed, "{found:?}");
+        let after = etcd(&members, deadline).await.revision();
+        eprintln!("{} writes in a second", after - before);
+        busy += usize::from(after > before + 50);
+        if busy == 3 {
+            return;
+        }
+    }
+    panic!("it was busy only {busy} times");
+}
+
+#[test]
+fn the_larger_the_data_the_more_time_a_member_has_to_read_it() {
+    let seen = |db_size| {
+        let status = Status {
+            id: MemberId(1),
+            version: Version::new(3, 4, 34),
+            cluster_version: None,
+            leader: MemberId(1),
+            term: 1,
+            raft_index: 1,
+            raft_applied_index: 1,
+            revision: 1,
+            db_size,
+            db_size_in_use: 1,
+            quota: None,
+            storage_version: None,
+            downgrade: None,
+            learner: false,
+            ready: Ok(()),
+            errors: Vec::new(),
+        };
+        ClusterState {
+            members: [("m1".into(), Answer::Status(status))].into(),
+            membership: Answered::Known(Vec::new()),
+            alarms: Answered::Known(Vec::new()),
+        }
+    };
+    assert_eq!(reading(&seen(1 << 20)), Duration::ZERO);
+    let large = reading(&seen(8 << 30));
+    assert!(large >= Duration::from_mins(2), "{large:?}");
+}
+
+/// A member that answers every call with this status.
+#[derive(Clone)]
+struct Applying(Client, Status);
+
+impl Transport for Applying {
+    fn endpoint(&self) -> &crate::etcd::Endpoint {
+        self.0.endpoint()
+    }
+
+    async fn execute(&self, _: Call, _: Duration) -> Result<Reply, Error> {
+        Ok(Reply::Status(Answer::Status(self.1.clone())))
+    }
+}
+
+#[tokio::test]
+async fn skew_between_answers_is_no_lag_and_a_stuck_member_still_lags() {
+    let at = |index: u64| -> Status {
+        serde_json::from_value(serde_json::json!({
+            "id": MemberId(1), "version": "3.5.27", "leader": MemberId(1), "term": 1, "raft_index": index,
+            "raft_applied_index": index, "revision": 1, "db_size": 1, "db_size_in_use": 1, "learner": false,
+            "ready": { "Ok": null }, "errors": [],
+        }))
+        .unwrap()
+    };
+    let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+    let client = Client::new("http://127.0.0.1:1".parse().unwrap(), None).unwrap();
+    let indexes = [
+        ("early", 1000, 9000),
+        ("late", 5000, 9000),
+        ("stuck", 1000, 1000),
+    ];
+    let first = indexes.map(|(name, first, _)| (name.into(), Answer::Status(at(first))));
+    let members = indexes.map(|(name, _, next)| (name.into(), Applying(client.clone(), at(next))));
+    let mut seen = ClusterState {
+        members: first.into(),
+        membership: Answered::Unknown(String::new()),
+        alarms: Answered::Unknown(String::new()),
+    };
+    confirm_lag(&members, &mut seen, D).await;
+    let lags: Vec<_> = seen.answers().map(|(_, it)| seen.lag(it)).collect();
+    assert_eq!(lags, [None, None, Some(4000)]);
+}

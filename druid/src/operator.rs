@@ -1,0 +1,33 @@
+//! `druid operator`: brings every Etcd of a Kubernetes cluster to what its spec asks for.
+
+mod args;
+mod client;
+pub(crate) mod compaction;
+mod copy_task;
+#[cfg(debug_assertions)]
+mod crash_injection;
+pub(crate) mod crds;
+mod definitions;
+pub(crate) mod election;
+mod etcds;
+mod events;
+pub(crate) mod expiry;
+mod health;
+mod identity;
+mod jobs;
+mod leading;
+mod object_key;
+pub(crate) mod ops_task;
+mod permissions;
+mod relay;
+pub(crate) mod request;
+mod run;
+mod secrets;
+mod settings;
+pub(crate) mod store;
+mod watch;
+mod webhook;
+mod workqueue;
+
+pub(crate) use args::Args;
+pub(crate) use run::run;

@@ -1,0 +1,298 @@
+//! The manual: every link leads somewhere, `druid` has every command and flag that is written, and the
+//! commands on files run as they stand. Those on a cluster are run by `operator_node`.
+
+mod images;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use test_support::docs::examples::{README, examples};
+use test_support::docs::{Block, blocks, example, repository, run_in};
+
+/// Where the small genuine store of the pages is.
+const STORE: &str = "druid/tests/data/store";
+
+/// All pages, with their text.
+fn pages() -> BTreeMap<PathBuf, String> {
+    let directories = ["", "docs", "docs/reference"].map(|it| repository().join(it));
+    let files = directories
+        .iter()
+        .flat_map(|it| fs::read_dir(it).unwrap())
+        .map(|it| it.unwrap().path());
+    let pages = files.filter(|it| it.extension().is_some_and(|it| it == "md"));
+    pages
+        .map(|it| (it.clone(), fs::read_to_string(&it).unwrap()))
+        .collect()
+}
+
+/// The lines of a page, each with whether it is in a block.
+fn lines(text: &str) -> impl Iterator<Item = (bool, &str)> {
+    text.lines().scan(false, |inside, line| {
+        let fence = line.starts_with("```");
+        *inside ^= fence;
+        Some((*inside || fence, line))
+    })
+}
+
+/// By what a heading is linked to.
+fn anchor(heading: &str) -> String {
+    let kept = heading
+        .trim()
+        .chars()
+        .filter(|it| it.is_alphanumeric() || " -_".contains(*it));
+    kept.collect::<String>().to_lowercase().replace(' ', "-")
+}
+
+fn anchors(text: &str) -> BTreeSet<String> {
+    let prose = lines(text).filter(|(inside, _)| !inside);
+    let headings = prose.filter(|(_, line)| line.starts_with('#'));
+    headings
+        .map(|(_, line)| anchor(line.trim_start_matches('#')))
+        .collect()
+}
+
+/// Why a link of a page leads nowhere.
+fn broken(page: &Path, target: &str) -> Option<String> {
+    let (file, heading) = target.split_once('#').unwrap_or((target, ""));
+    let path = if file.is_empty() {
+        page.to_owned()
+    } else {
+        page.with_file_name(file)
+    };
+    if !path.exists() {
+        return Some(format!("{}: {target} is not there", page.display()));
+    }
+    let missing =
+        !heading.is_empty() && !anchors(&fs::read_to_string(&path).unwrap()).contains(heading);
+    missing.then(|| format!("{}: {target} is no heading", page.display()))
+}
+
+#[test]
+fn every_link_leads_somewhere() {
+    let mut wrong = Vec::new();
+    for (page, text) in pages() {
+        let prose = lines(&text).filter(|(inside, _)| !inside);
+        for (_, line) in prose {
+            let links = line.split("](").skip(1).filter_map(|it| it.split_once(')'));
+            let ours = links.filter(|(target, _)| !target.contains("://"));
+            wrong.extend(ours.filter_map(|(target, _)| broken(&page, target)));
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+/// What each command says of itself, by its words, as the reference has it.
+fn commands() -> BTreeMap<String, String> {
+    let reference = repository().join("docs/reference/commands.md");
+    let text = fs::read_to_string(reference).unwrap();
+    let sections = text.split("\n## `").flat_map(|it| it.split("\n### `"));
+    let sections = sections.flat_map(|it| it.split("\n#### `")).skip(1);
+    let named = sections.filter_map(|it| it.split_once('`'));
+    named
+        .map(|(name, says)| (name.to_owned(), says.to_owned()))
+        .collect()
+}
+
+/// All that is written as code: the lines of blocks, those that go on joined, and what is between backticks.
+fn code(text: &str) -> Vec<String> {
+    let inside = lines(text).filter(|(inside, _)| *inside);
+    let block: Vec<_> = inside.map(|(_, line)| line).collect();
+    let block = block.join("\n").replace("\\\n", " ");
+    let outside = lines(text).filter(|(inside, _)| !inside);
+    let prose: Vec<_> = outside.map(|(_, line)| line).collect();
+    let prose = prose.join("\n");
+    let spans = prose.split('`').skip(1).step_by(2);
+    let lines = block.lines().map(str::to_owned);
+    lines.chain(spans.map(str::to_owned)).collect()
+}
+
+/// Why `druid` would not take this, if it is a command of its own.
+fn unknown(written: &str, commands: &BTreeMap<String, String>) -> Option<String> {
+    let (written, _) = written.split_once(" #").unwrap_or((written, ""));
+    let plugin = written.trim().strip_prefix("kubectl druid ");
+    let own = written.trim().strip_prefix("druid ");
+    let (mut name, rest) = match (plugin, own) {
+        (Some(rest), _) => ("druid kubectl".to_owned(), rest),
+        (None, Some(rest)) => ("druid".to_owned(), rest),
+        (None, None) => return None,
+    };
+    let mut words = rest.split_whitespace().peekable();
+    while let Some(longer) = words.peek().map(|it| format!("{name} {it}")) {
+        if !commands.contains_key(&longer) {
+            break;
+        }
+        name = longer;
+        words.next();
+    }
+    let says = &commands[&name];
+    // One with commands of its own does nothing by itself.
+    let verb = words.peek().filter(|it| !it.starts_with('-'));
+    if let Some(verb) = verb.filter(|_| says.contains("\nCommands:\n")) {
+        return Some(format!("{name} has no command {verb}: {written}"));
+    }
+    let flags = words.filter(|it| it.starts_with("--"));
+    let flags = flags.map(|it| it.split_once('=').map_or(it, |(flag, _)| flag));
+    let missing = flags.map(|it| it.trim_end_matches(['*', ']', '`']));
+    let mut missing = missing.filter(|it| !says.contains(it));
+    let flag = missing.next()?;
+    Some(format!("{name} has no {flag}: {written}"))
+}
+
+#[test]
+fn druid_has_every_command_and_flag_that_is_written() {
+    let commands = commands();
+    assert!(commands.len() > 30, "{:?}", commands.keys());
+    let mut wrong = Vec::new();
+    for (page, text) in pages() {
+        let code = code(&text);
+        let found = code.iter().filter_map(|it| unknown(it, &commands));
+        wrong.extend(found.map(|it| format!("{}: {it}", page.display())));
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+    for (written, why) in [
+        ("druid restor x", "no command restor"),
+        ("kubectl druid upgrade stop main", "no command stop"),
+        ("druid verify x --fast", "no --fast"),
+    ] {
+        assert!(unknown(written, &commands).unwrap().contains(why));
+    }
+}
+
+#[test]
+fn every_alert_is_in_the_manual() {
+    let rules = fs::read_to_string(repository().join("deploy/monitoring/rules.yaml")).unwrap();
+    let page = fs::read_to_string(repository().join("docs/monitoring.md")).unwrap();
+    let alerts = rules
+        .lines()
+        .filter_map(|it| it.trim().strip_prefix("- alert: "));
+    let alerts: BTreeSet<_> = alerts.collect();
+    let rows = page.lines().filter_map(|it| it.strip_prefix("| `"));
+    let rows: BTreeSet<_> = rows
+        .filter_map(|it| it.split_once('`'))
+        .map(|it| it.0)
+        .collect();
+    assert_eq!(rows, alerts);
+}
+
+#[test]
+fn the_commands_on_files_run_as_they_stand() {
+    let checkout = tempfile::tempdir().unwrap();
+    let store = checkout.path().join(STORE);
+    fs::create_dir_all(store.join("v2")).unwrap();
+    for file in fs::read_dir(repository().join(STORE).join("v2")).unwrap() {
+        let file = file.unwrap();
+        fs::copy(file.path(), store.join("v2").join(file.file_name())).unwrap();
+    }
+    for block in blocks("stores.md") {
+        // A part of an object, which is for nobody to run.
+        let Block::Shell(commands, code) = block else {
+            continue;
+        };
+        run_in(checkout.path(), &commands, code);
+    }
+}
+
+#[test]
+fn a_backup_is_restored_by_hand_as_the_guide_says() {
+    let (dir, store) = (tempfile::tempdir().unwrap(), repository().join(STORE));
+    let store = [("s3://my-bucket/production", store.to_str().unwrap())];
+    for command in [
+        example("recovery.md", "druid verify", &store),
+        example("recovery.md", "look.etcd", &store),
+        example("recovery.md", "m0.etcd", &store),
+    ] {
+        run_in(dir.path(), &command, 0);
+    }
+    for restored in ["look.etcd", "m0.etcd"] {
+        assert!(dir.path().join(restored).join("member/snap/db").is_file());
+    }
+}
+
+#[test]
+fn two_links_make_the_plugin() {
+    let dir = tempfile::tempdir().unwrap();
+    let here = [("/usr/local/bin", ".")];
+    run_in(
+        dir.path(),
+        &example("plugin.md", "/kubectl-druid", &here),
+        0,
+    );
+    run_in(
+        dir.path(),
+        &example("plugin.md", "/kubectl_complete-druid", &here),
+        0,
+    );
+    assert!(run_in(dir.path(), "./kubectl-druid --help", 0).contains("doctor"));
+    assert!(run_in(dir.path(), "./kubectl_complete-druid doc", 0).starts_with("doctor"));
+}
+
+/// The sources of the tests below a directory, without white space.
+fn sources(directory: &Path) -> String {
+    let read = |path: PathBuf| match path.extension() {
+        None if path.is_dir() => sources(&path),
+        Some(it) if it == "rs" => fs::read_to_string(path)
+            .unwrap()
+            .split_whitespace()
+            .collect(),
+        Some(_) | None => String::new(),
+    };
+    let entries = fs::read_dir(directory).unwrap();
+    entries.map(|it| read(it.unwrap().path())).collect()
+}
+
+#[test]
+fn every_example_is_run_by_a_test() {
+    let tests = ["druid", "testbed", "xtask"].map(|it| repository().join(it).join("tests"));
+    let sources: String = tests.iter().map(|it| sources(it)).collect();
+    let sources = sources.replace("(README,", &format!("(\"{README}\","));
+    let pages = fs::read_dir(repository().join("docs")).unwrap();
+    let pages = pages.map(|it| it.unwrap().file_name().into_string().unwrap());
+    let pages = pages.filter(|it| Path::new(it).extension().is_some_and(|it| it == "md"));
+    let mut not_run = Vec::new();
+    // Its commands are the check itself, and the runs that are too long for it.
+    for page in pages
+        .filter(|it| it != "development.md")
+        .chain([README.to_owned()])
+    {
+        let mut all = examples(&page);
+        all.sort_by_key(String::len);
+        for call in sources.split(&format!("example(\"{page}\",\"")).skip(1) {
+            let part = call.split_once('"').unwrap().0;
+            let at = all.iter().position(|it| it.replace(' ', "").contains(part));
+            all.remove(at.unwrap());
+        }
+        not_run.extend(all);
+    }
+    assert!(not_run.is_empty(), "{not_run:#?}");
+}
+
+#[test]
+fn cargo_xtask_takes_every_command_that_is_written() {
+    let takes = |written: &str| {
+        let words = written.split(" -- ").next().unwrap_or_default();
+        let words = words.split([')', '#', '&']).next().unwrap_or_default();
+        let own = ["rehearse", "test", "mutants", "fuzz", "etcd", "--help"];
+        let is_own = own.iter().any(|it| words.starts_with(it));
+        let program = if is_own { "xtask" } else { "testbed" };
+        let program = Path::new(env!("CARGO_BIN_EXE_druid")).with_file_name(program);
+        // clap reads from the left, so it comes to `--help` only if it takes all before.
+        let words = words
+            .replace(['[', ']'], "")
+            .replace("--seed N", "--seed 1");
+        let mut command = Command::new(program);
+        command.args(words.split_whitespace());
+        command.arg("--help").output().unwrap().status.success()
+    };
+    assert!(!takes("chaos --sead 1") && !takes("clutser up"));
+    let code = pages().into_values().flat_map(|it| code(&it));
+    let written = code.flat_map(|it| {
+        let commands = it.split("cargo xtask ").skip(1);
+        commands.map(str::to_owned).collect::<Vec<_>>()
+    });
+    let written: BTreeSet<_> = written.collect();
+    assert!(written.len() > 20, "{written:?}");
+    let wrong: Vec<_> = written.iter().filter(|it| !takes(it)).collect();
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}

@@ -1,0 +1,189 @@
+//! Recovery of clusters that have lost their quorum for good: two of three volumes are destroyed under
+//! load.
+
+mod five;
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::Signal;
+use serde_json::{Value, json};
+
+use crate::operator_node::docs::{Shell, backed_up};
+use crate::operator_node::tasks::{await_success, create, create_with, task};
+use test_support::docs::blocks;
+use test_support::operator::etcd::{self, Address, Tls};
+use test_support::operator::namespace::{Namespace, condition, text};
+use test_support::operator::{Operator, eventually};
+
+/// For a recovery in which the operator dies at every step, and another one is elected each time, or in which
+/// a member is told twice.
+pub(crate) const TIMEOUT: Duration = Duration::from_mins(8);
+
+pub(crate) fn recover(ns: &Namespace, name: &str, config: &Value) {
+    let confirmed = json!({ "druid.gardener.cloud/confirm-recovery": "true" });
+    create_with(
+        ns,
+        name,
+        &confirmed,
+        &json!({ "recoverFromQuorumLoss": config }),
+    );
+}
+
+/// Waits until a task has ended so, for this reason; what it says of it.
+pub(crate) fn await_end(ns: &Namespace, name: &str, state: &str, code: &str) -> String {
+    let status = eventually(&format!("task {name} is {state}"), || {
+        let status = task(ns, name)["status"].clone();
+        let is = text(&status["state"]);
+        assert!(is != "Succeeded", "{status:#}");
+        (is == state).then_some(status)
+    });
+    let error = &status["lastErrors"][0];
+    assert_eq!(error["code"], code, "{status:#}");
+    text(&error["description"])
+}
+
+/// The directory behind a pod's volume, on this machine.
+fn volume(ns: &Namespace, pod: &str) -> PathBuf {
+    let claim = ns
+        .operator
+        .cluster
+        .get(ns.name, "pvc", &format!("main-{pod}"));
+    let name = text(&claim["spec"]["volumeName"]);
+    let volume = ns.kubectl(&["get", "pv", &name, "-o", "json"]);
+    let volume: Value = serde_json::from_str(&volume).unwrap();
+    let path = text(&volume["spec"]["hostPath"]["path"]);
+    let layout = ns.operator.cluster.layout();
+    layout.directory().join(path.trim_start_matches('/'))
+}
+
+/// Destroys what these members have, all of it at one moment: no one is left that another could still
+/// write to.
+pub(crate) fn destroy(ns: &Namespace, pods: &[&str]) {
+    for pod in pods {
+        ns.signal_etcd(pod, Signal::SIGSTOP);
+    }
+    for pod in pods {
+        let volume = volume(ns, pod);
+        for entry in std::fs::read_dir(&volume).unwrap() {
+            let path = entry.unwrap().path();
+            if path.is_dir() {
+                std::fs::remove_dir_all(path).unwrap();
+            } else {
+                std::fs::remove_file(path).unwrap();
+            }
+        }
+    }
+    for pod in pods {
+        ns.signal_etcd(pod, Signal::SIGKILL);
+    }
+}
+
+pub(crate) fn leader(ns: &Namespace) -> String {
+    leader_by(ns, None)
+}
+
+fn leader_by(ns: &Namespace, tls: Option<&Tls>) -> String {
+    eventually("somebody leads", || {
+        let mut pods = ns.pods("main").into_keys();
+        pods.find(|it| {
+            let address = Address {
+                ip: ns.operator.cluster.pod(ns.name, it),
+                tls: tls.cloned(),
+            };
+            etcd::leads(&address).is_ok_and(|leads| leads)
+        })
+    })
+}
+
+pub(crate) fn others<'a>(of: &str) -> Vec<&'a str> {
+    let all = ["main-0", "main-1", "main-2"];
+    all.into_iter().filter(|it| *it != of).collect()
+}
+
+pub(crate) fn await_loss(ns: &Namespace) {
+    ns.until("main", "has no quorum", |it| {
+        (condition(it, "Ready") == "False").then_some(())
+    });
+}
+
+/// Whether no member is told anything.
+fn are_free(ns: &Namespace) -> bool {
+    let reported = |lease: &Value| {
+        let annotations = lease["metadata"]["annotations"].to_string();
+        annotations.contains("recovery")
+    };
+    !ns.list("leases").iter().any(reported)
+}
+
+pub(crate) fn await_free(ns: &Namespace) {
+    eventually("no member is told anything any more", || {
+        are_free(ns).then_some(())
+    });
+}
+
+/// Three voters that hold the same are what the task says; that all are ready is seen here.
+pub(crate) fn is_whole(ns: &Namespace) {
+    ns.await_ready("main");
+    await_free(ns);
+}
+
+#[test]
+fn by_the_guide_the_survivor_of_two_destroyed_volumes_goes_on_and_the_others_join_it() {
+    let Some(operator) = Operator::shared() else {
+        return;
+    };
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "survivor");
+    let (writer, shell) = (backed_up(&ns), Shell::new(&ns));
+
+    // Nothing is changed while there is a quorum.
+    let pods = ns.pods("main");
+    recover(&ns, "early", &json!({}));
+    await_end(&ns, "early", "Rejected", "ERR_QUORUM_NOT_LOST");
+    assert_eq!(ns.pods("main"), pods);
+    writer.await_more();
+
+    let survivor = leader(&ns);
+    destroy(&ns, &others(&survivor));
+    await_loss(&ns);
+    // Somebody has to confirm it.
+    create(&ns, "unconfirmed", &json!({ "recoverFromQuorumLoss": {} }));
+    let output = await_end(&ns, "unconfirmed", "Rejected", "ERR_UNSUPPORTED_CONFIG");
+    assert!(
+        output.contains("druid.gardener.cloud/confirm-recovery"),
+        "{output}"
+    );
+
+    let mut guide = blocks("recovery.md").into_iter();
+    shell.follow(guide.by_ref().take(2));
+    writer.gap();
+    let began = Instant::now();
+    shell.follow(guide.next());
+    let mut tasks = ns.tasks().into_iter();
+    let (name, _) = tasks.find(|(_, state)| state != "Rejected").unwrap();
+    let status = await_success(&ns, &name);
+    println!(
+        "recovered within {:?}; no write was acknowledged for {:?}",
+        began.elapsed(),
+        writer.gap()
+    );
+    let result = &status["result"];
+    assert_eq!(text(&result["recoveredFrom"]), survivor, "{status:#}");
+    assert_eq!(result["recoveredWith"], "Member", "{status:#}");
+    assert!(
+        result["backupRevision"].as_i64().unwrap() >= 1,
+        "{status:#}"
+    );
+    shell.follow(guide);
+    is_whole(&ns);
+    // Who led had every write that was acknowledged.
+    writer.finish();
+    let volume = volume(&ns, &survivor);
+    let aside = std::fs::read_dir(volume).unwrap();
+    let aside = aside.filter(|it| {
+        let name = it.as_ref().unwrap().file_name();
+        name.to_string_lossy().contains(".before-")
+    });
+    assert_eq!(aside.count(), 0, "the survivor keeps its data where it is");
+}

@@ -1,0 +1,375 @@
+//! With which data a member starts, where a wrong answer would lose writes or make a second cluster.
+
+use std::fs::{self, OpenOptions};
+use std::os::unix::fs::FileExt as _;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use nix::sys::signal::Signal;
+use serde_json::json;
+
+use super::leases::Leases;
+use test_support::etcd::Release::V3_5_27;
+use test_support::etcd::until;
+use test_support::sidecar::backed::{ask, await_based, call, kill_all, names, put, with_store};
+use test_support::sidecar::{Pod, Pods, get};
+
+const HEARTBEAT: [&str; 2] = [
+    "--enable-member-lease-renewal=true",
+    "--k8s-heartbeat-duration=1s",
+];
+
+/// Members with Leases, and no store.
+fn leased(count: usize) -> (Pods, Leases) {
+    let mut pods = Pods::new(V3_5_27, count);
+    pods.mounted["enable-grpc-gateway"] = json!(true);
+    pods.write_mounted();
+    let names: Vec<&str> = pods.members.iter().map(|it| it.name.as_str()).collect();
+    let leases = Leases::new(&names);
+    let kubeconfig = leases.kubeconfig(pods.dir.path());
+    for member in &mut pods.members {
+        member.kubeconfig = Some(kubeconfig.clone());
+        member.server_args.extend(HEARTBEAT.map(str::to_owned));
+    }
+    (pods, leases)
+}
+
+fn mount(pods: &mut Pods, count: usize) {
+    pods.mount(count);
+    pods.mounted["enable-grpc-gateway"] = json!(true);
+    pods.write_mounted();
+}
+
+fn keys(member: &Pod) -> u64 {
+    let all = json!({"key": "AA==", "range_end": "AA==", "count_only": true});
+    let reply = call(member, "/v3/kv/range", &all);
+    reply["count"].as_str().map_or(0, |it| it.parse().unwrap())
+}
+
+fn starts(member: &Pod) -> usize {
+    member.log("etcd").matches("etcd was started").count()
+}
+
+fn says(member: &Pod, what: &str) {
+    until(&format!("{} says: {what}", member.name), || {
+        member.log("server").contains(what)
+    });
+}
+
+#[test]
+fn a_member_that_wakes_as_one_of_three_keeps_its_data_and_the_others_join_it() {
+    let (mut pods, leases) = leased(3);
+    mount(&mut pods, 1);
+    let member = &mut pods.members[0];
+    member.start();
+    member.await_ready();
+    for n in 0..20 {
+        put(member, &format!("k{n}"), "v");
+    }
+    until("its Lease says so", || leases.has_holder("a-0"));
+    member.signal_etcd(Signal::SIGTERM);
+    member.etcd_ended();
+    member.kill();
+    mount(&mut pods, 3);
+    // Two of three are a majority, and the one with the data comes late.
+    for at in [1, 2] {
+        pods.members[at].start();
+        says(&pods.members[at], "member a-0 ran before");
+        assert_eq!(starts(&pods.members[at]), 0);
+    }
+    pods.members[0].start();
+    pods.members.iter().for_each(Pod::await_ready);
+    for member in &pods.members {
+        assert_eq!(keys(member), 20, "{}", member.name);
+        let list = call(member, "/v3/cluster/member/list", &json!({}));
+        assert_eq!(list["members"].as_array().unwrap().len(), 3, "{list}");
+    }
+}
+
+#[test]
+fn a_member_without_its_volume_waits_for_its_lease_and_joins_as_another() {
+    let (mut pods, leases) = leased(3);
+    pods.members.iter_mut().for_each(Pod::start);
+    pods.members.iter().for_each(Pod::await_ready);
+    put(&pods.members[0], "k", "v");
+    until("the Leases say so", || {
+        pods.members.iter().all(|it| leases.has_holder(&it.name))
+    });
+    pods.members.iter_mut().for_each(Pod::kill);
+    let member = &mut pods.members[2];
+    fs::remove_dir_all(member.data_dir()).unwrap();
+    leases.go_away(true);
+    let before = starts(member);
+    member.start();
+    says(member, "this member's Lease, which cannot be read");
+    // Nobody but a member with data: it does not wait for the API server.
+    pods.members[0].start();
+    until("the first runs", || starts(&pods.members[0]) == 2);
+    std::thread::sleep(Duration::from_secs(2));
+    assert_eq!(starts(&pods.members[2]), before);
+    pods.members[1].start();
+    pods.members.iter().for_each(Pod::await_ready);
+    let log = pods.members[2].log("server");
+    assert!(log.contains("action=Rejoin"), "{log}");
+    assert_eq!(keys(&pods.members[2]), 1);
+}
+
+#[test]
+fn a_member_that_was_told_to_wait_waits_on_when_its_sidecar_starts_again() {
+    let (mut pods, leases) = leased(1);
+    let member = &mut pods.members[0];
+    member.start();
+    member.await_ready();
+    member.kill();
+    leases.order("a-0", Some("Hold"));
+    member.start();
+    says(member, "is told to wait");
+    member.kill();
+    leases.go_away(true);
+    member.start();
+    says(member, "was told to wait for a recovery");
+    assert_eq!(starts(member), 1);
+    leases.order("a-0", None);
+    leases.go_away(false);
+    member.await_ready();
+    // It was told that it is over, and does not wait for that again.
+    member.kill();
+    leases.go_away(true);
+    member.start();
+    member.await_ready();
+}
+
+/// A small file system of its own.
+struct Disk(PathBuf);
+
+impl Disk {
+    /// `None` without the right to mount one.
+    fn new(at: PathBuf) -> Option<Self> {
+        let disk = Self(at);
+        let options = ["-t", "tmpfs", "-o", "size=200m", "tmpfs"];
+        disk.mount(&options).then_some(disk)
+    }
+
+    fn mount(&self, options: &[&str]) -> bool {
+        let mounted = Command::new("mount").args(options).arg(&self.0).output();
+        mounted.is_ok_and(|it| it.status.success())
+    }
+}
+
+impl Drop for Disk {
+    fn drop(&mut self) {
+        // An etcd may still run there.
+        let _ = Command::new("umount").arg("-l").arg(&self.0).output();
+    }
+}
+
+#[test]
+fn a_volume_that_is_full_or_read_only_is_told_of_and_waited_for() {
+    let mut pods = with_store(V3_5_27, &HEARTBEAT);
+    let leases = Leases::new(&["a-0"]);
+    pods.members[0].kubeconfig = Some(leases.kubeconfig(pods.dir.path()));
+    let member = &mut pods.members[0];
+    let volume = member.home.join("data");
+    let Some(disk) = Disk::new(volume.clone()) else {
+        println!("skipped: nothing can be mounted here");
+        return;
+    };
+    member.start();
+    member.await_ready();
+    await_based(member);
+    put(member, "k", "v");
+    ask(member, "/snapshot/delta");
+    kill_all(member);
+    let store = names(member);
+
+    // There is a backup, and no room for it.
+    fs::remove_dir_all(member.data_dir()).unwrap();
+    let filler = volume.join("filler");
+    let full = fs::write(&filler, vec![0; 250 << 20]).unwrap_err();
+    assert_eq!(full.kind(), std::io::ErrorKind::StorageFull);
+    member.start();
+    let instruction = |what: &str| {
+        until(&format!("its Lease says: {what}"), || {
+            let lease = leases.of("a-0");
+            let reply = &lease["metadata"]["annotations"]["druid.gardener.cloud/start"];
+            reply.as_str().is_some_and(|it| it.contains(what))
+        });
+    };
+    instruction("No space left on device");
+    assert_eq!(names(member), store);
+    fs::remove_file(filler).unwrap();
+    member.await_ready();
+    assert_eq!(keys(member), 1);
+
+    kill_all(member);
+    assert!(disk.mount(&["-o", "remount,ro"]));
+    member.start();
+    instruction("Read-only file system");
+    assert!(disk.mount(&["-o", "remount,rw"]));
+    member.await_ready();
+    assert_eq!(keys(member), 1);
+    assert!(aside(member).is_empty());
+    until("nothing stands against it any more", || {
+        leases.of("a-0")["metadata"]["annotations"]["druid.gardener.cloud/start"].is_null()
+    });
+}
+
+#[test]
+fn a_store_with_newer_backups_of_another_cluster_replaces_nothing() {
+    let mut others = with_store(V3_5_27, &[]);
+    let other = &mut others.members[0];
+    other.start();
+    other.await_ready();
+    await_based(other);
+    for n in 0..40 {
+        put(other, &format!("other-{n}"), "v");
+    }
+    ask(other, "/snapshot/delta");
+    other.kill();
+    let mut pods = with_store(V3_5_27, &[]);
+    let member = &mut pods.members[0];
+    member.start();
+    member.await_ready();
+    await_based(member);
+    for n in 0..20 {
+        put(member, &format!("k{n}"), "v");
+    }
+    // What has just been written is in the log alone.
+    std::thread::sleep(Duration::from_millis(300));
+    kill_all(member);
+    fs::remove_dir_all(&member.store).unwrap();
+    fs::rename(&other.store, &member.store).unwrap();
+    let store = names(member);
+    member.start();
+    member.await_ready();
+    assert_eq!(keys(member), 20);
+    assert!(aside(member).is_empty());
+    until("it leads", || member.leads());
+    until("it says that the store is another's", || {
+        member
+            .ask("/backup/healthz")
+            .body
+            .contains("do not have the same history")
+    });
+    assert_eq!(names(member), store);
+    // Its own backups are there again.
+    fs::remove_dir_all(&member.store).unwrap();
+    until("there is a backup of it", || {
+        get(member.sidecar, "/snapshot/full").unwrap().status == 200
+    });
+}
+
+/// What was moved aside.
+fn aside(member: &Pod) -> Vec<PathBuf> {
+    let parent = member.data_dir().parent().unwrap().to_owned();
+    let paths = fs::read_dir(parent).unwrap().map(|it| it.unwrap().path());
+    paths
+        .filter(|it| it.to_str().unwrap().contains(".before-"))
+        .collect()
+}
+
+/// One byte in the middle of the log.
+fn damage(member: &Pod) {
+    let wal = fs::read_dir(member.data_dir().join("member/wal")).unwrap();
+    let mut segments = wal.map(|it| it.unwrap().path());
+    let segment = segments.find(|it| it.extension().is_some_and(|it| it == "wal"));
+    let segment = segment.unwrap();
+    let bytes = fs::read(&segment).unwrap();
+    let at = bytes.windows(12).position(|it| it == b"acknowledged");
+    let file = OpenOptions::new().write(true).open(segment).unwrap();
+    file.write_all_at(b"X", at.unwrap() as u64).unwrap();
+}
+
+#[test]
+fn a_damaged_log_costs_no_write_with_an_older_backup_or_without_any() {
+    for stored in [false, true] {
+        let mut pods = if stored {
+            with_store(V3_5_27, &[])
+        } else {
+            leased(1).0
+        };
+        let member = &mut pods.members[0];
+        member.start();
+        member.await_ready();
+        for n in 0..200 {
+            put(member, &format!("k{n}"), "acknowledged");
+        }
+        // The last ones may be in the log alone.
+        member.kill();
+        damage(member);
+        member.start();
+        member.await_ready();
+        assert_eq!(keys(member), 200, "with a store: {stored}");
+        assert!(member.log("server").contains("action=Rebuild"));
+        let aside = aside(member);
+        assert!(aside.len() == 1 && aside[0].join("member/snap/db").exists());
+        put(member, "more", "v");
+    }
+}
+
+#[test]
+fn data_that_is_lost_altogether_is_left_to_a_person() {
+    let (mut pods, _leases) = leased(1);
+    let member = &mut pods.members[0];
+    member.start();
+    member.await_ready();
+    put(member, "k", "v");
+    member.kill();
+    let database = member.data_dir().join("member/snap/db");
+    fs::write(&database, vec![7; 40_000]).unwrap();
+    member.start_server();
+    assert_eq!(member.initialise("full"), "Failed");
+    assert!(member.log("server").contains("there is no backup"));
+    assert_eq!(fs::read(&database).unwrap(), vec![7; 40_000]);
+    assert!(aside(member).is_empty());
+}
+
+#[test]
+fn a_second_member_of_the_same_name_does_not_take_the_place_of_the_first() {
+    let (mut pods, _leases) = leased(3);
+    pods.members.iter_mut().for_each(Pod::start);
+    pods.members.iter().for_each(Pod::await_ready);
+    put(&pods.members[0], "k", "v");
+    // A pod of another volume that is taken for a-2.
+    let twin = &mut pods.members[2];
+    let lived = twin.data_dir();
+    let port = twin.sidecar;
+    let (mut server, etcd) = (twin.server.take().unwrap(), twin.etcd.take());
+    server.kill().unwrap();
+    server.wait().unwrap();
+    let away = lived.with_file_name("of-the-first");
+    fs::rename(&lived, &away).unwrap();
+    twin.start_server();
+    assert_eq!(twin.initialise("full"), "Failed");
+    says(twin, "another member with the name of this one runs");
+    assert!(get(port, "/healthz").is_some());
+    twin.etcd = etcd;
+    assert!(twin.is_ready());
+    assert_eq!(keys(&pods.members[0]), 1);
+}
+
+#[test]
+fn the_volume_of_another_cluster_is_left_as_it_is_until_the_right_one_is_there() {
+    let (mut pods, _leases) = leased(3);
+    pods.members.iter_mut().for_each(Pod::start);
+    pods.members.iter().for_each(Pod::await_ready);
+    let (mut others, _others_leases) = leased(1);
+    others.members[0].start();
+    others.members[0].await_ready();
+    others.members[0].kill();
+    let member = &mut pods.members[2];
+    member.signal_etcd(Signal::SIGTERM);
+    member.etcd_ended();
+    let (own, foreign) = (member.home.join("own"), others.members[0].data_dir());
+    fs::rename(member.data_dir(), &own).unwrap();
+    fs::rename(&foreign, member.data_dir()).unwrap();
+    let before = starts(member);
+    member.start_etcd();
+    says(member, "the data is not that of this member");
+    assert_eq!(starts(member), before);
+    fs::rename(member.data_dir(), &foreign).unwrap();
+    fs::rename(&own, member.data_dir()).unwrap();
+    member.await_ready();
+    assert!(aside(member).is_empty());
+}

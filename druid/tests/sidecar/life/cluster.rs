@@ -1,0 +1,471 @@
+//! The pods of an Etcd, and all that they need: a platform without Kubernetes that does to them what a
+//! [`Step`] says.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::PathBuf;
+use std::process::Child;
+use std::time::{Duration, Instant};
+
+use druid_core::backup::names::Name;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde_json::{Value, json};
+
+use super::plan::{Life, Step};
+use super::writer::{Writer, ask, keys};
+use crate::sidecar::leases::Leases;
+use test_support::sidecar::{Pod, Pods, get, is_alive};
+
+/// Between two checks of what runs.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// For everything to become well.
+const TIMEOUT: Duration = Duration::from_mins(4);
+/// For a pod to stop in good order.
+const GRACE: Duration = Duration::from_secs(3);
+
+pub(crate) struct TestCluster {
+    pub(super) pods: Pods,
+    pub(super) leases: Leases,
+    pub(super) writer: Writer,
+    pub(super) size: usize,
+    pub(super) stored: bool,
+    /// Whether its pod is to run.
+    pub(super) on: [bool; 3],
+    hangs: [bool; 3],
+    /// Whether its volume has what it should.
+    pub(super) intact: [bool; 3],
+    /// How many recoveries there were.
+    pub(super) tasks: usize,
+}
+
+fn flags(member: &Pod, store: Option<&str>) -> Vec<String> {
+    let mut flags = vec![
+        "--enable-member-lease-renewal=true".to_owned(),
+        "--k8s-heartbeat-duration=1s".to_owned(),
+    ];
+    if let Some(store) = store {
+        let home = member.home.display();
+        flags.extend([
+            "--storage-provider=Local".to_owned(),
+            format!("--store-container={store}"),
+            "--store-prefix=etcd-main".to_owned(),
+            format!("--snapstore-temp-directory={home}/data/temp"),
+            format!("--restoration-temp-snapshots-dir={home}/data/temp"),
+            "--delta-snapshot-period=2s".to_owned(),
+            "--garbage-collection-policy=LimitBased".to_owned(),
+            "--max-backups=2".to_owned(),
+            "--garbage-collection-period=2s".to_owned(),
+        ]);
+    }
+    flags
+}
+
+impl TestCluster {
+    /// Lives it. Returns how many writes were acknowledged.
+    pub(crate) fn live(life: &Life) -> Result<u64, String> {
+        let mut cluster = Self::new(life);
+        let done = cluster.all(&life.steps);
+        let said = done.map_err(|why| format!("{why}\n{}", cluster.said()));
+        if said.is_err() {
+            cluster.pods.dir.disable_cleanup(true);
+        }
+        said?;
+        let count = cluster.writer.acknowledged().count;
+        Ok(count)
+    }
+
+    fn new(life: &Life) -> Self {
+        let mut pods = Pods::new(life.release, 3);
+        let store = pods.dir.path().join("bkp");
+        let leases = Leases::new(&["a-0", "a-1", "a-2"]);
+        let kubeconfig = leases.kubeconfig(pods.dir.path());
+        let shared = store.display().to_string();
+        for member in &mut pods.members {
+            member.kubeconfig = Some(kubeconfig.clone());
+            member.server_args = flags(member, life.stored.then_some(&shared));
+        }
+        let ports = pods.members.iter().map(|it| it.client).collect();
+        let mut cluster = Self {
+            pods,
+            leases,
+            writer: Writer::start(ports),
+            size: life.size,
+            stored: life.stored,
+            on: [false; 3],
+            hangs: [false; 3],
+            intact: [true; 3],
+            tasks: 0,
+        };
+        cluster.mount();
+        cluster.each(Self::start);
+        cluster
+    }
+
+    fn all(&mut self, steps: &[Step]) -> Result<(), String> {
+        // An Etcd that is made is left alone until it is there.
+        self.check()?;
+        for (at, step) in steps.iter().enumerate() {
+            let done = self.take(*step);
+            done.map_err(|why| format!("{why} at step {at}, {step:?}"))?;
+            // Something is written in between, if anybody serves.
+            self.pass(3);
+        }
+        self.check().map_err(|why| format!("{why} at the end"))?;
+        self.restored()
+            .map_err(|why| format!("{why} in the backup"))
+    }
+
+    fn take(&mut self, step: Step) -> Result<(), String> {
+        let of = |member: usize| member % self.size;
+        match step {
+            Step::Kill(member) => self.kill(of(member)),
+            Step::Stop(member) => self.stop(of(member)),
+            Step::Start(member) => self.start(of(member)),
+            Step::KillEtcd(member) => end(&mut self.pods.members[of(member)].etcd),
+            Step::KillSidecar(member) => end(&mut self.pods.members[of(member)].server),
+            Step::Hang(member) => self.hang(of(member), true),
+            Step::Lose(member) => return self.lose(of(member)),
+            Step::Full => self.snapshot("/snapshot/full"),
+            Step::Delta => self.snapshot("/snapshot/delta"),
+            Step::Store(there) => self.store(there),
+            Step::Api(there) => self.leases.go_away(!there),
+            Step::Hibernate => {
+                (0..self.size).rev().for_each(|it| self.stop(it));
+                self.each(Self::start);
+            }
+            Step::Scale(late) if self.size == 1 => return self.grow(late),
+            Step::Scale(_) => return self.shrink(),
+            Step::Recover(survivor) => return self.recover(of(survivor)),
+            Step::Pass(tenths) => self.pass(tenths),
+            Step::Check => return self.check(),
+        }
+        Ok(())
+    }
+
+    fn pass(&mut self, tenths: u8) {
+        for _ in 0..tenths {
+            self.run_kubelet();
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    pub(super) fn each(&mut self, act: impl Fn(&mut Self, usize)) {
+        (0..self.size).for_each(|it| act(self, it));
+    }
+
+    pub(super) fn mount(&mut self) {
+        self.pods.mount(self.size);
+        self.pods.mounted["enable-grpc-gateway"] = json!(true);
+        self.pods.write_mounted();
+    }
+
+    pub(super) fn start(&mut self, member: usize) {
+        self.on[member] = true;
+        self.hang(member, false);
+        self.run_kubelet();
+    }
+
+    /// Starts the containers of pods that run and have ended, as a kubelet does.
+    pub(super) fn run_kubelet(&mut self) {
+        for (member, on) in self.pods.members.iter_mut().zip(self.on) {
+            let over = |child: &mut Option<Child>| {
+                let running = child.as_mut().map(|it| it.try_wait().unwrap());
+                running.is_none_or(|status| status.is_some())
+            };
+            if on && over(&mut member.server) {
+                member.start_server();
+            }
+            if on && over(&mut member.etcd) {
+                member.start_etcd();
+            }
+        }
+    }
+
+    pub(super) fn kill(&mut self, member: usize) {
+        self.on[member] = false;
+        self.hangs[member] = false;
+        let member = &mut self.pods.members[member];
+        let etcd = children(member.etcd.as_ref());
+        member.kill();
+        // It dies with what has started it, a moment later.
+        while etcd.iter().any(|it| is_alive(it.as_raw()) && !is_dead(*it)) {
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    }
+
+    /// Asks both containers to end, and kills them if they do not soon.
+    pub(super) fn stop(&mut self, member: usize) {
+        self.hang(member, false);
+        let pod = &mut self.pods.members[member];
+        for child in [&pod.etcd, &pod.server].into_iter().flatten() {
+            let _ = kill(pid(child), Signal::SIGTERM);
+        }
+        let end = Instant::now() + GRACE;
+        let runs = |child: &mut Option<Child>| {
+            let running = child.as_mut().map(|it| it.try_wait().unwrap());
+            running.is_some_and(|status| status.is_none())
+        };
+        while (runs(&mut pod.etcd) || runs(&mut pod.server)) && Instant::now() < end {
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        self.kill(member);
+    }
+
+    fn hang(&mut self, member: usize, hangs: bool) {
+        if hangs == self.hangs[member] {
+            return;
+        }
+        self.hangs[member] = hangs;
+        let signal = if hangs {
+            Signal::SIGSTOP
+        } else {
+            Signal::SIGCONT
+        };
+        let pod = &self.pods.members[member];
+        let mut all = children(pod.etcd.as_ref());
+        all.extend([&pod.etcd, &pod.server].into_iter().flatten().map(pid));
+        for process in all {
+            let _ = kill(process, signal);
+        }
+    }
+
+    /// Empties its volume.
+    pub(super) fn empty(&mut self, member: usize) {
+        self.kill(member);
+        let volume = self.pods.members[member].home.join("data");
+        fs::remove_dir_all(&volume).unwrap();
+        fs::create_dir(volume).unwrap();
+        self.intact[member] = false;
+    }
+
+    /// What was acknowledged stays, in the others or in the backup: there has to be one of the two.
+    fn lose(&mut self, member: usize) -> Result<(), String> {
+        let others = (0..self.size)
+            .filter(|it| *it != member && self.intact[*it])
+            .count();
+        if self.size == 3 && others < 2 {
+            self.check()?;
+        }
+        if self.size == 3 {
+            self.empty(member);
+        } else {
+            self.kill(member);
+            let Some(covered) = self.covered() else {
+                self.start(member);
+                return Ok(());
+            };
+            self.writer.lose_after(covered);
+            self.empty(member);
+        }
+        self.start(member);
+        Ok(())
+    }
+
+    /// How far the names in the store reach.
+    pub(super) fn covered(&self) -> Option<i64> {
+        let (store, away) = (self.pods.dir.path().join("bkp"), self.away());
+        let store = if away.exists() { away } else { store };
+        let all = fs::read_dir(store.join("etcd-main/v2")).ok()?;
+        let all = all.filter_map(|it| Name::parse(it.unwrap().file_name().to_str()?).ok());
+        all.map(|it| it.last().get()).max()
+    }
+
+    fn away(&self) -> PathBuf {
+        self.pods.dir.path().join("bkp-away")
+    }
+
+    /// Whoever opens a link to itself is told that this does not end, and not that nothing is there.
+    fn store(&mut self, there: bool) {
+        let (store, away) = (self.pods.dir.path().join("bkp"), self.away());
+        if there && away.exists() {
+            fs::remove_file(&store).unwrap();
+            fs::rename(away, store).unwrap();
+        } else if !there && store.exists() {
+            fs::rename(&store, away).unwrap();
+            symlink(&store, &store).unwrap();
+        }
+    }
+
+    /// By the leader, whenever it answers.
+    fn snapshot(&self, path: &'static str) {
+        let sidecars: Vec<_> = self.pods.members.iter().map(|it| it.sidecar).collect();
+        std::thread::spawn(move || {
+            let leads = |port: &&u16| get(**port, "/healthz").is_some_and(|it| it.status == 200);
+            sidecars.iter().find(leads).map(|port| get(*port, path))
+        });
+    }
+
+    pub(super) fn until(
+        &mut self,
+        what: &str,
+        mut so: impl FnMut(&mut Self) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let end = Instant::now() + TIMEOUT;
+        loop {
+            self.run_kubelet();
+            let Err(why) = so(self) else { return Ok(()) };
+            if Instant::now() > end {
+                return Err(format!("{what}: not after {TIMEOUT:?}: {why}"));
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    /// Everything is there again, and nobody has a reason not to be well.
+    pub(super) fn repair(&mut self) {
+        self.leases.go_away(false);
+        self.store(true);
+        self.each(Self::start);
+    }
+
+    /// All is made well, and everything that was acknowledged has to be there.
+    pub(super) fn check(&mut self) -> Result<(), String> {
+        self.repair();
+        self.until("all are members of one cluster", |it| it.whole())?;
+        let paused = self.writer.pause(true);
+        let compared = self.compare();
+        self.writer.pause(paused);
+        compared?;
+        self.intact = [true; 3];
+        Ok(())
+    }
+
+    /// Each member has all that was acknowledged. A busy machine may need several tries to say so.
+    fn compare(&mut self) -> Result<(), String> {
+        let mut there = Vec::new();
+        self.until("all can be read", |it| {
+            let members = it.pods.members[..it.size].iter();
+            there = members
+                .map(|it| keys(it.client))
+                .collect::<Result<_, _>>()?;
+            Ok(())
+        })?;
+        let acknowledged = self.writer.acknowledged();
+        if let Some(fault) = &acknowledged.fault {
+            return Err(fault.clone());
+        }
+        let mut members = self.pods.members.iter().zip(&there);
+        members.try_for_each(|(member, there)| {
+            let all = acknowledged.all_in(there);
+            all.map_err(|why| format!("{}: {why}", member.name))
+        })
+    }
+
+    fn whole(&self) -> Result<(), String> {
+        let mut lists = Vec::new();
+        for member in &self.pods.members[..self.size] {
+            if !member.is_ready() {
+                return Err(format!("{} is not ready", member.name));
+            }
+            let list = ask(member.client, "/v3/cluster/member/list", &json!({}), GRACE);
+            let mut list = list.ok_or("no list of members")?["members"].take();
+            let all = list.as_array_mut().ok_or("an empty list of members")?;
+            let votes = |it: &Value| it["name"].is_string() && it["isLearner"] != json!(true);
+            if all.len() != self.size || !all.iter().all(votes) {
+                return Err(format!("{} lists {list}", member.name));
+            }
+            all.sort_by_key(|it| it["ID"].to_string());
+            lists.push(list);
+        }
+        if lists.iter().all(|it| *it == lists[0]) {
+            Ok(())
+        } else {
+            Err(format!("they list different members: {lists:?}"))
+        }
+    }
+
+    /// A copy of the store restores what the cluster has.
+    fn restored(&mut self) -> Result<(), String> {
+        if !self.stored {
+            return Ok(());
+        }
+        self.writer.pause(true);
+        self.until("a delta is taken", |it| {
+            let leader = it
+                .pods
+                .members
+                .iter()
+                .find(|it| it.leads())
+                .ok_or("nobody leads")?;
+            let said = get(leader.sidecar, "/snapshot/delta").ok_or("no answer")?;
+            (said.status == 200).then_some(()).ok_or(said.body)
+        })?;
+        let mut expected = Err(String::new());
+        self.until("all can be read", |it| {
+            expected = keys(it.pods.members[0].client);
+            expected.as_ref().map(drop).map_err(Clone::clone)
+        })?;
+        let expected = expected?;
+        self.each(Self::kill);
+        let mut anew = Pods::new(self.pods.members[0].release, 1);
+        anew.mounted["enable-grpc-gateway"] = json!(true);
+        anew.write_mounted();
+        let store = self.pods.dir.path().join("bkp").display().to_string();
+        let member = &mut anew.members[0];
+        member.server_args = flags(member, Some(&store));
+        member.start();
+        let mut found = Err(String::new());
+        self.until("the backup is restored", |_| {
+            found = keys(anew.members[0].client);
+            found.as_ref().map(drop).map_err(Clone::clone)
+        })?;
+        let found = found?;
+        let (lacks, more) = (expected.difference(&found), found.difference(&expected));
+        let (lacks, more) = (lacks.count(), more.count());
+        if (lacks, more) == (0, 0) {
+            return Ok(());
+        }
+        Err(format!(
+            "{lacks} keys are missing and {more} are not the cluster's"
+        ))
+    }
+
+    /// What the sidecars said last.
+    fn said(&self) -> String {
+        let mut said = format!("see {}\n", self.pods.dir.path().display());
+        for member in &self.pods.members {
+            let log = member.log("server");
+            let last: Vec<_> = log.lines().rev().take(4).collect();
+            let last = last
+                .iter()
+                .rev()
+                .map(|it| it.chars().take(300).collect::<String>());
+            said.extend(last.map(|it| format!("{} {it}\n", member.name)));
+        }
+        said
+    }
+}
+
+fn pid(child: &Child) -> Pid {
+    Pid::from_raw(child.id().try_into().unwrap())
+}
+
+fn end(child: &mut Option<Child>) {
+    if let Some(mut child) = child.take() {
+        let _ = child.kill();
+        let _ = child.wait();
+    }
+}
+
+/// State and parent of a process.
+fn stat(process: i32) -> Option<(String, i32)> {
+    let stat = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
+    let mut fields = stat.rsplit_once(") ")?.1.split(' ');
+    Some((fields.next()?.to_owned(), fields.next()?.parse().ok()?))
+}
+
+fn is_dead(process: Pid) -> bool {
+    stat(process.as_raw()).is_none_or(|(state, _)| state == "Z")
+}
+
+/// What `start-etcd` has started.
+fn children(parent: Option<&Child>) -> Vec<Pid> {
+    let Some(parent) = parent.map(pid) else {
+        return Vec::new();
+    };
+    let all = fs::read_dir("/proc").unwrap().flatten();
+    let all = all.filter_map(|it| it.file_name().to_str()?.parse().ok());
+    let its = |it: &i32| stat(*it).is_some_and(|(_, of)| of == parent.as_raw());
+    all.filter(its).map(Pid::from_raw).collect()
+}

@@ -1,0 +1,207 @@
+//! What tests want of a cluster that runs pods.
+
+use std::collections::BTreeMap;
+use std::io::Write as _;
+use std::net::{IpAddr, Ipv4Addr};
+use std::panic::Location;
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::time::{Duration, Instant};
+
+use testbed::cluster::{Node, NodeError, Traces};
+use testbed::image;
+
+use super::{Cluster, Running};
+
+/// How long anything may take to become so.
+pub const TIMEOUT: Duration = Duration::from_mins(2);
+/// Between two questions.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
+const LONGEST_PAUSE: Duration = Duration::from_millis(400);
+
+impl Cluster {
+    /// One with a node and our images, for all tests of a file that run at the same time: 10 s, and
+    /// some minutes when the components are not built yet. Each test should use a namespace of its
+    /// own. Nothing, with the reason printed, where the machine cannot run containers.
+    #[track_caller]
+    pub fn node() -> Option<Arc<Self>> {
+        static BY_FILE: Mutex<BTreeMap<&str, Weak<Cluster>>> = Mutex::new(BTreeMap::new());
+        let mut all = BY_FILE.lock().unwrap_or_else(PoisonError::into_inner);
+        let shared = all.entry(Location::caller().file()).or_default();
+        shared.upgrade().or_else(|| {
+            let fresh = Arc::new(Self::start_node()?);
+            fresh.load_images(&image::RELEASES);
+            *shared = Arc::downgrade(&fresh);
+            Some(fresh)
+        })
+    }
+
+    /// Gives the node our images with these releases of etcd.
+    pub fn load_images(&self, releases: &[&str]) {
+        let archive = self.layout().directory().join("druid.tar");
+        image::druid(crate::druid_binary(), releases, &archive).unwrap();
+        self.the_node().load(&archive).unwrap();
+        std::fs::remove_file(archive).unwrap();
+    }
+
+    /// Loads the image [`Self::image`] of `label`, with the etcd binary of `release` in it.
+    pub fn load_mislabelled_image(&self, label: &str, release: &str) {
+        let archive = self.layout().directory().join("mislabelled.tar");
+        let etcd = [(label, image::of_tests(release).unwrap())];
+        image::druid_with(crate::druid_binary(), &etcd, &archive).unwrap();
+        self.the_node().load(&archive).unwrap();
+        std::fs::remove_file(archive).unwrap();
+    }
+
+    /// One of its own, without our images.
+    pub fn start_node() -> Option<Self> {
+        match Node::start() {
+            Ok(node) => Some(Self {
+                running: Running::Node(Box::new(node)),
+                admin: OnceLock::new(),
+            }),
+            Err(NodeError::NoContainerSupport(why)) => {
+                // What tests print is kept from people unless they fail.
+                let line = format!("skipped: this machine cannot run containers: {why}\n");
+                std::io::stderr().write_all(line.as_bytes()).unwrap();
+                None
+            }
+            Err(error) => panic!("no node for a test: {error}"),
+        }
+    }
+
+    fn the_node(&self) -> &Node {
+        match &self.running {
+            Running::Node(node) => node,
+            Running::ControlPlane { .. } => panic!("this cluster has no node"),
+        }
+    }
+
+    /// The image with this etcd: `3.4.34` or `3.5.27`.
+    pub fn image(release: &str) -> String {
+        image::name(release)
+    }
+
+    /// Where the name server is, on port 53.
+    pub fn name_server(&self) -> Ipv4Addr {
+        self.the_node().address()
+    }
+
+    /// This machine, as pods reach it.
+    pub fn machine(&self) -> Ipv4Addr {
+        self.the_node().machine()
+    }
+
+    /// Listens where only the node's own programs reach it.
+    pub fn listen_on_node(&self) -> std::net::TcpListener {
+        self.the_node().listen().unwrap()
+    }
+
+    /// Where volumes are: a directory each.
+    pub fn volumes(&self) -> PathBuf {
+        self.the_node().volumes()
+    }
+
+    /// Runs a program on the node, whatever comes of it.
+    pub fn on_node(&self, program: &str, args: &[&str]) -> std::process::Output {
+        let mut command = self.the_node().command(program);
+        command.args(args).stdin(Stdio::null()).output().unwrap()
+    }
+
+    /// What can be seen of it from outside.
+    pub fn traces(&self) -> Traces {
+        self.the_node().traces().unwrap()
+    }
+
+    /// Waits until all pods of a `StatefulSet` or a `Deployment` are ready.
+    pub fn await_rollout(&self, namespace: &str, of: &str) {
+        let timeout = format!("--timeout={}s", TIMEOUT.as_secs());
+        let wait = ["rollout", "status", of, "--namespace", namespace, &timeout];
+        // Longer than a request may take.
+        let output = self.try_kubectl(&[&wait[..], &["--request-timeout=0"]].concat());
+        if !output.status.success() {
+            let text = String::from_utf8_lossy(&output.stderr);
+            let pods = self.kubectl(&["--namespace", namespace, "get", "pods", "-o", "wide"]);
+            let events = self.kubectl(&["--namespace", namespace, "get", "events"]);
+            panic!("{of} is not ready: {text}\n{pods}\n{events}");
+        }
+    }
+
+    /// The address of a Service. It can be reached from this machine.
+    pub fn service(&self, namespace: &str, name: &str) -> IpAddr {
+        let service = self.get(namespace, "service", name);
+        service["spec"]["clusterIP"]
+            .as_str()
+            .unwrap()
+            .parse()
+            .unwrap()
+    }
+
+    /// The address of a pod. It can be reached from this machine.
+    pub fn pod(&self, namespace: &str, name: &str) -> IpAddr {
+        let pod = self.get(namespace, "pod", name);
+        pod["status"]["podIP"].as_str().unwrap().parse().unwrap()
+    }
+
+    /// What a container said so far.
+    pub fn logs(&self, namespace: &str, pod: &str, container: &str) -> String {
+        self.kubectl(&[
+            "--namespace",
+            namespace,
+            "logs",
+            pod,
+            "--container",
+            container,
+        ])
+    }
+
+    /// Runs a program in a container, whatever comes of it.
+    pub fn exec(
+        &self,
+        namespace: &str,
+        pod: &str,
+        container: &str,
+        command: &[&str],
+    ) -> std::process::Output {
+        let args = [
+            "--namespace",
+            namespace,
+            "exec",
+            pod,
+            "--container",
+            container,
+            "--",
+        ];
+        self.try_kubectl(&[&args[..], command].concat())
+    }
+}
+
+/// Asks until there is an answer, for as long as anything may take.
+pub fn eventually<T>(what: &str, ask: impl FnMut() -> Option<T>) -> T {
+    within(TIMEOUT, what, ask)
+}
+
+/// The same for what takes longer.
+pub fn within<T>(timeout: Duration, what: &str, ask: impl FnMut() -> Option<T>) -> T {
+    poll(timeout, SHORTEST_PAUSE, what, ask)
+}
+
+/// The same with at least this pause between two questions.
+pub fn poll<T>(
+    timeout: Duration,
+    pause: Duration,
+    what: &str,
+    mut ask: impl FnMut() -> Option<T>,
+) -> T {
+    let start = Instant::now();
+    loop {
+        let asked = Instant::now();
+        if let Some(answer) = ask() {
+            return answer;
+        }
+        assert!(start.elapsed() < timeout, "not within {timeout:?}: {what}");
+        // Whoever asks by kubectl would have a processor for itself.
+        std::thread::sleep((3 * asked.elapsed()).min(LONGEST_PAUSE).max(pause));
+    }
+}

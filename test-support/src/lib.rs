@@ -1,0 +1,37 @@
+//! Fixtures that the tests of all crates share: real etcd processes, Kubernetes clusters and object stores.
+//!
+//! A fixture panics if it cannot be set up, and cleans up when it is dropped.
+#![allow(
+    clippy::missing_panics_doc,
+    clippy::new_without_default,
+    clippy::panic,
+    clippy::return_self_not_must_use,
+    clippy::unwrap_used,
+    reason = "fixtures are no public API, and a panic fails the test"
+)]
+
+pub mod ca;
+pub mod cluster;
+pub mod docs;
+pub mod etcd;
+pub mod etcd_gateway;
+pub mod kube_api;
+pub mod load_balancer;
+pub mod named_cluster;
+pub mod operator;
+pub mod ptrace;
+pub mod rehearsal;
+pub mod sidecar;
+pub mod snapshotter;
+pub mod stores;
+pub mod tcp_proxy;
+pub mod workdir;
+
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+
+/// Returns the path of the `druid` binary that cargo built with the tests.
+pub fn druid_binary() -> &'static Path {
+    static PATH: LazyLock<PathBuf> = LazyLock::new(|| assert_cmd::cargo::cargo_bin("druid"));
+    &PATH
+}

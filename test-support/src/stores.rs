@@ -1,0 +1,187 @@
+//! Real object stores on loopback, for tests: built or installed once, started
+//! by hand, killed when dropped.
+
+mod alibaba;
+mod azure;
+mod google;
+mod http;
+mod openstack;
+mod process;
+mod signed;
+mod tools;
+
+use std::fs;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use tempfile::TempDir;
+
+#[allow(unused_imports, reason = "each test file uses its part")]
+pub use alibaba::AlibabaServer;
+#[allow(unused_imports, reason = "each test file uses its part")]
+pub use azure::{AzureServer, PAGE as AZURE_PAGE};
+#[allow(unused_imports, reason = "each test file uses its part")]
+pub use google::GoogleServer;
+#[allow(unused_imports, reason = "each test file uses its part")]
+pub use openstack::{OpenStack, PAGE as SWIFT_PAGE};
+use process::Process;
+
+/// The bucket that every server has.
+pub const BUCKET: &str = "backups";
+
+/// The account of the S3 server.
+pub const S3_KEY: &str = "tester";
+pub const S3_SECRET: &str = "tester-secret";
+const S3_REGION: &str = "us-east-1";
+
+/// `versitygw`, an S3 server that keeps its objects as files.
+#[derive(Debug)]
+pub struct S3Server {
+    process: Process,
+    dir: TempDir,
+}
+
+impl S3Server {
+    /// Starts one with an empty bucket.
+    pub fn start() -> Self {
+        Self::start_in(S3_REGION)
+    }
+
+    /// The same in another region.
+    pub fn start_in(region: &str) -> Self {
+        let server = Self::start_with(region, &[]);
+        fs::create_dir(server.objects()).unwrap();
+        server
+    }
+
+    /// Starts one whose bucket keeps all versions, each locked for a day.
+    pub fn start_locked() -> Self {
+        let server = Self::start_with(S3_REGION, &["--versioning-dir"]);
+        let lock = [("x-amz-bucket-object-lock-enabled", "true")];
+        server.ask("PUT", "", "", &lock, "");
+        let rule = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>\
+            <Rule><DefaultRetention><Mode>GOVERNANCE</Mode><Days>1</Days></DefaultRetention></Rule>\
+            </ObjectLockConfiguration>";
+        server.ask("PUT", "", "object-lock=", &[], rule);
+        server
+    }
+
+    /// A request to the bucket, or an object of it, that no client of ours makes; it has to succeed.
+    pub fn ask(&self, method: &str, key: &str, query: &str, headers: &[(&str, &str)], body: &str) {
+        let path = format!("/{BUCKET}/{key}");
+        let path = path.trim_end_matches('/');
+        signed::ask(self.address(), method, path, query, headers, body);
+    }
+
+    fn start_with(region: &str, versions: &[&str]) -> Self {
+        let program = testbed::cluster::versitygw().unwrap();
+        let program = program.get_program();
+        let dir = TempDir::new().unwrap();
+        for directory in ["objects", "versions"] {
+            fs::create_dir(dir.path().join(directory)).unwrap();
+        }
+        let address = free_address();
+        let mut command = Command::new(program);
+        command
+            .args(["--port", &address.to_string(), "--quiet"])
+            .args(["--access", S3_KEY, "--secret", S3_SECRET, "--keep-alive"])
+            .args(["--region", region])
+            .arg("posix");
+        for flag in versions {
+            command.arg(flag).arg(dir.path().join("versions"));
+        }
+        command.arg(dir.path().join("objects"));
+        let mut process = Process::spawn(&mut command, address, &dir.path().join("log"));
+        process.wait();
+        Self { process, dir }
+    }
+
+    /// `host:port`.
+    pub fn address(&self) -> SocketAddrV4 {
+        self.process.address()
+    }
+
+    /// Its address.
+    pub fn url(&self) -> String {
+        format!("http://{}", self.address())
+    }
+
+    /// The process.
+    pub fn pid(&self) -> u32 {
+        self.process.pid()
+    }
+
+    /// What a program needs in its environment.
+    pub fn variables(&self) -> Vec<(String, String)> {
+        self.variables_for(&self.url(), S3_SECRET)
+    }
+
+    /// The same for a server in front of this one, or with another secret.
+    pub fn variables_for(&self, url: &str, secret: &str) -> Vec<(String, String)> {
+        let name = format!("credentials-{}-{secret}", url.replace(['/', ':'], "_"));
+        let fields = [
+            ("region", S3_REGION),
+            ("accessKeyID", S3_KEY),
+            ("secretAccessKey", secret),
+            ("endpoint", url),
+            ("s3ForcePathStyle", "true"),
+        ];
+        let directory = write_fields(self.dir.path(), &name, &fields);
+        vec![
+            ("AWS_APPLICATION_CREDENTIALS".to_owned(), directory),
+            ("STORAGE_CONTAINER".to_owned(), BUCKET.to_owned()),
+        ]
+    }
+
+    /// Credentials as files beside this server; in which directory.
+    pub fn write_fields(&self, name: &str, fields: &[(&str, &str)]) -> String {
+        write_fields(self.dir.path(), name, fields)
+    }
+
+    /// A file beside what it keeps.
+    pub fn beside(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    /// Parts of uploads that are neither complete nor aborted.
+    pub fn open_uploads(&self) -> Vec<PathBuf> {
+        let mut files = Vec::new();
+        let objects = self.dir.path().join("objects");
+        collect(&objects.join(BUCKET).join(".sgwtmp"), &mut files);
+        collect(&objects.join(".sgwtmp"), &mut files);
+        files
+    }
+
+    /// Where the objects of the bucket are files.
+    pub fn objects(&self) -> PathBuf {
+        self.dir.path().join("objects").join(BUCKET)
+    }
+}
+
+fn collect(directory: &Path, files: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(directory).into_iter().flatten() {
+        let path = entry.unwrap().path();
+        if path.is_dir() {
+            collect(&path, files);
+        } else {
+            files.push(path);
+        }
+    }
+}
+
+/// A port that nobody listens on, below those of outgoing connections.
+pub fn free_address() -> SocketAddrV4 {
+    let [port] = testbed::cluster::ports::free().unwrap();
+    SocketAddrV4::new(Ipv4Addr::LOCALHOST, port)
+}
+
+/// Credentials as files of a directory; which.
+fn write_fields(root: &Path, name: &str, fields: &[(&str, &str)]) -> String {
+    let directory = root.join(name);
+    fs::create_dir_all(&directory).unwrap();
+    for (field, value) in fields {
+        fs::write(directory.join(field), format!("{value}\n")).unwrap();
+    }
+    directory.to_str().unwrap().to_owned()
+}
