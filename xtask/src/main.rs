@@ -47,21 +47,7 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
-    /// Everything that must pass before a change lands: format, lints, documentation, tests
-    ///
-    /// CI runs the same and nothing else. Stops at the first stage that fails, with the command
-    /// that repeats it, and ends with a table of what each part took. Tests start real etcd and
-    /// kube-apiserver processes on free ports of 127.0.0.1.
-    ///
-    /// `cargo xtask test rehearse kill` runs the parts of that table with these words in their names,
-    /// and nothing else.
-    Test {
-        /// Only the parts with one of these words in their name
-        words: Vec<String>,
-        /// Also run the slow scenarios; their parts have `slow` in their name
-        #[arg(long)]
-        full: bool,
-    },
+    Test(suite::Options),
     /// Change the decision code in every small way and see whether the tests notice
     ///
     /// Runs cargo-mutants (installed into target/tools if need be) on upgrade/src: upgrade,
@@ -107,7 +93,7 @@ enum Task {
 fn main() -> ExitCode {
     let done = match Args::parse().task {
         Task::Rehearse { args } => rehearse::run(&args),
-        Task::Test { words, full } => suite::run(&words, full),
+        Task::Test(options) => suite::run(&options),
         Task::Mutants { args } => mutants::run(&args),
         Task::Fuzz(options) => fuzz::run(&options),
         Task::Etcd { version } => etcd::run(version.as_deref()),

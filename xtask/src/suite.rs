@@ -66,7 +66,14 @@ fn build(whole: bool, table: &mut Table) -> Result<Built, Box<dyn std::error::Er
 }
 
 /// Runs them all, then the tests. With `words` only the tests that have one of them in their name.
-pub(crate) fn run(words: &[String], full: bool) -> Result<ExitCode, Box<dyn std::error::Error>> {
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    words: Vec<String>,
+    #[arg(long)]
+    full: bool,
+}
+pub(crate) fn run(options: &Options) -> Result<ExitCode, Box<dyn std::error::Error>> {
+    let (words, full) = (&options.words, options.full);
     let began = Instant::now();
     let mut table = Table::default();
     let stages = words.is_empty().then(stages).transpose()?;
