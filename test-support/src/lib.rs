@@ -22,6 +22,7 @@ pub mod operator;
 pub mod ptrace;
 pub mod rehearsal;
 pub mod sidecar;
+mod skip;
 pub mod snapshotter;
 pub mod stores;
 pub mod tcp_proxy;
@@ -29,6 +30,8 @@ pub mod workdir;
 
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
+
+pub use skip::skip;
 
 /// Returns the path of the `druid` binary that cargo built with the tests.
 pub fn druid_binary() -> &'static Path {

@@ -1,6 +1,5 @@
 //! Clusters as a person names them, for tests.
 
-use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 
@@ -63,10 +62,7 @@ impl Named {
     pub fn up(&self) -> bool {
         let output = self.run("up");
         if output.status.code() == Some(UNABLE) {
-            let why = String::from_utf8_lossy(&output.stderr).into_owned();
-            // Not captured as what tests print is.
-            let line = format!("skipped: {}\n", why.trim());
-            std::io::stderr().write_all(line.as_bytes()).unwrap();
+            crate::skip(String::from_utf8_lossy(&output.stderr));
             return false;
         }
         assert!(output.status.success(), "{output:?}");

@@ -1,7 +1,6 @@
 //! What tests want of a cluster that runs pods.
 
 use std::collections::BTreeMap;
-use std::io::Write as _;
 use std::net::{IpAddr, Ipv4Addr};
 use std::panic::Location;
 use std::path::PathBuf;
@@ -62,9 +61,7 @@ impl Cluster {
                 admin: OnceLock::new(),
             }),
             Err(NodeError::NoContainerSupport(why)) => {
-                // What tests print is kept from people unless they fail.
-                let line = format!("skipped: this machine cannot run containers: {why}\n");
-                std::io::stderr().write_all(line.as_bytes()).unwrap();
+                crate::skip(format!("this machine cannot run containers: {why}"));
                 None
             }
             Err(error) => panic!("no node for a test: {error}"),

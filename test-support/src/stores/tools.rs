@@ -90,7 +90,7 @@ fn has(line: &str, package: &str) -> bool {
     match debian::need(line, package) {
         Ok(()) => true,
         Err(why @ (NoProgram::NotRoot { .. } | NoProgram::NoPackages { .. })) => {
-            eprintln!("skipped: {why}");
+            crate::skip(why);
             false
         }
         Err(why @ NoProgram::Install { .. }) => panic!("{why}"),
