@@ -1,101 +1,136 @@
-//! `cargo xtask test`: everything that must pass before a change lands.
-#![expect(clippy::print_stdout, reason = "what a developer command says")]
+//! `cargo xtask test`: the static checks and the tests, in three tiers.
+#![expect(clippy::print_stdout, reason = "the output of a developer command")]
 
 mod build;
-mod job;
-mod processors;
+mod group;
+mod outcome;
 mod run;
-mod sparse_files;
-mod table;
 
-use std::panic::resume_unwind;
+use std::error::Error;
 use std::process::{Command, ExitCode};
 use std::time::Instant;
 
 use xtask::command::{CommandError, cargo, line, succeed};
-use xtask::packages::PackageError;
 
-use self::build::Built;
-use self::job::Job;
-use self::table::Table;
+use self::group::{Group, Tier};
+use self::outcome::Outcome;
 use crate::deny;
 
-/// What is done before the tests, the quickest to fail first.
-fn stages() -> Result<[(&'static str, Command); 2], PackageError> {
-    Ok([
-        ("format", cargo(["fmt", "--all", "--check"])),
-        ("dependencies", deny::command()?),
-    ])
-}
-
-fn stage(name: &'static str, mut command: Command, table: &mut Table) -> Result<(), CommandError> {
-    let began = Instant::now();
-    println!("== {name}: {}", line(&command));
-    succeed(&mut command)?;
-    table.stage(name, began.elapsed());
-    Ok(())
-}
-
-/// For the `whole` check, warnings fail it, and Kubernetes is fetched with the processor time that the compiler leaves.
-/// Tests would fetch it too, without a word.
-fn build(whole: bool, table: &mut Table) -> Result<Built, Box<dyn std::error::Error>> {
-    println!("== tests are built, and all code is linted");
-    let began = Instant::now();
-    std::thread::scope(|scope| {
-        let mut fetching = None;
-        let built = Built::now(|it| {
-            if whole && it.is_program("testbed") {
-                // By `cargo xtask`, thirty crates would be compiled once more.
-                let mut fetch = Command::new("nice");
-                fetch.args(["-n", "19"]).arg(&it.path);
-                fetch.args(["cluster", "build"]);
-                fetching = Some(scope.spawn(move || succeed(&mut fetch)));
-            }
-        })?;
-        if whole {
-            built.without_warnings()?;
-        }
-        table.stage("building and linting", began.elapsed());
-        if let Some(fetching) = fetching {
-            let began = Instant::now();
-            fetching.join().unwrap_or_else(|it| resume_unwind(it))?;
-            table.stage("the rest of fetching Kubernetes", began.elapsed());
-        }
-        Ok(built)
-    })
-}
-
-/// Runs them all, then the tests. With `words` only the tests that have one of them in their name.
+/// Run the test suite: formatting, dependency policy, clippy, rustdoc and the tests
+///
+/// Tests run in groups, against real etcd and Kubernetes processes. The output of each group is in
+/// target/tests. A failed test is retried once, alone; if it passes then, it is counted as flaky.
+///
+/// A test that this machine cannot run, for example without root, is counted as skipped. If the
+/// environment variable CI is set, such a skip fails the run.
 #[derive(clap::Args)]
 pub(crate) struct Options {
+    /// Run only the groups whose name contains one of these words, without static checks
     words: Vec<String>,
+    /// Run only the tests that need neither root nor a Kubernetes node, without static checks
+    #[arg(long, conflicts_with = "full")]
+    quick: bool,
+    /// Also run the slow scenarios; their groups have `slow` in their name
     #[arg(long)]
     full: bool,
 }
-pub(crate) fn run(options: &Options) -> Result<ExitCode, Box<dyn std::error::Error>> {
-    let (words, full) = (&options.words, options.full);
-    let began = Instant::now();
-    let mut table = Table::default();
-    let stages = words.is_empty().then(stages).transpose()?;
-    for (name, command) in stages.into_iter().flatten() {
-        stage(name, command, &mut table)?;
+
+impl Options {
+    fn tier(&self) -> Tier {
+        match (self.quick, self.full) {
+            (true, _) => Tier::Quick,
+            (_, true) => Tier::Full,
+            _ => Tier::Default,
+        }
     }
-    let built = build(words.is_empty(), &mut table)?;
-    let mut jobs = Vec::new();
-    for executable in built.executables.iter().filter(|it| it.is_test) {
-        jobs.extend(Job::all_of(executable, full)?);
+
+    fn selects(&self, group: &Group) -> bool {
+        self.words.is_empty() || self.words.iter().any(|word| group.name().contains(word))
     }
-    jobs.retain(|it| words.is_empty() || words.iter().any(|word| it.name().contains(word)));
-    let failed = run::all(jobs, &mut table)?;
-    println!("{table}");
-    println!("All of it took {:.0} s.", began.elapsed().as_secs_f64());
-    for (job, panics) in &failed {
-        print!("failed: {}; again: {}\n{panics}", job.name(), job.again());
+}
+
+pub(crate) fn run(options: &Options) -> Result<ExitCode, Box<dyn Error>> {
+    let started = Instant::now();
+    if options.words.is_empty() && !options.quick {
+        static_checks()?;
     }
-    println!("\n{}", table.tests());
-    Ok(if failed.is_empty() {
+    let mut groups = Vec::new();
+    for binary in build::test_binaries()? {
+        groups.extend(Group::list(&binary)?);
+    }
+    groups.retain(|group| options.selects(group));
+    let (groups, other_tiers): (Vec<_>, Vec<_>) = groups
+        .into_iter()
+        .partition(|group| group.tier() <= options.tier());
+    if groups.is_empty() {
+        let words = options.words.join(" ");
+        return Err(format!("no test group of this tier matches `{words}`").into());
+    }
+
+    let mut total = run::all(groups)?;
+    total.excluded = other_tiers.iter().map(Group::len).sum();
+    println!("\nThe test suite took {} s.", started.elapsed().as_secs());
+    Ok(report(&total, std::env::var_os("CI").is_some()))
+}
+
+/// Runs the fastest check first and stops at the first failure.
+fn static_checks() -> Result<(), Box<dyn Error>> {
+    check(&mut cargo(["fmt", "--all", "--check"]))?;
+    check(&mut deny::command()?)?;
+    let mut clippy = cargo(["clippy", "--workspace", "--locked", "--all-targets"]);
+    check(clippy.args(["--", "--deny=warnings"]))?;
+    let mut doc = cargo(["doc", "--workspace", "--locked", "--no-deps"]);
+    Ok(check(doc.env("RUSTDOCFLAGS", "--deny=warnings"))?)
+}
+
+fn check(command: &mut Command) -> Result<(), CommandError> {
+    let started = Instant::now();
+    println!("== {}", line(command));
+    succeed(command)?;
+    println!("== passed in {} s\n", started.elapsed().as_secs());
+    Ok(())
+}
+
+fn report(total: &Outcome, in_ci: bool) -> ExitCode {
+    if total.excluded > 0 {
+        println!("skipped: {} tests outside this tier", total.excluded);
+    }
+    for (test, reason) in &total.unsupported {
+        println!("skipped: {test}: {reason}");
+    }
+    for test in &total.flaky {
+        println!("flaky: {test}");
+    }
+    for test in &total.failed {
+        println!("failed: {test}");
+    }
+    let has_forbidden_skips = in_ci && !total.unsupported.is_empty();
+    if has_forbidden_skips {
+        println!(
+            "error: CI is set, but this machine cannot run the skipped tests that are named above"
+        );
+    }
+    println!("\n{total}");
+    if total.failed.is_empty() && !has_forbidden_skips {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE
-    })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_test_that_the_machine_cannot_run_fails_only_in_ci() {
+        let mut total = Outcome {
+            excluded: 1,
+            ..Outcome::default()
+        };
+        assert_eq!(report(&total, true), ExitCode::SUCCESS);
+        total.unsupported.push(("a".into(), "no containers".into()));
+        assert_eq!(report(&total, false), ExitCode::SUCCESS);
+        assert_eq!(report(&total, true), ExitCode::FAILURE);
+    }
 }

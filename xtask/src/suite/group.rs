@@ -1,0 +1,253 @@
+//! Divides the tests into groups, and assigns each group to a tier.
+//!
+//! A group runs in one process, so its tests can share an expensive fixture such as a Kubernetes node. That
+//! rules out cargo-nextest, which starts a process for each test.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::process::Command;
+
+use rustix::fs::StatVfsMountFlags;
+use xtask::command::{CommandError, output};
+
+use super::build::TestBinary;
+
+/// The total [`Group::slots`] that run at the same time. Most tests wait for an election, a timeout or a pod, so
+/// this exceeds the two CPUs that the suite requires.
+pub(super) const SLOTS: usize = 4;
+
+/// The tests that share one node and one operator.
+const SHARED_NODE: &str = "druid operator_node";
+
+/// The prefixes of the groups that start a node or create a network namespace.
+const REQUIRE_ROOT: [&str; 6] = [
+    SHARED_NODE,
+    "druid kubernetes_node",
+    "druid operator_chart",
+    "testbed cluster",
+    "testbed demo",
+    "testbed fleet",
+];
+
+/// Tests call fsync on thousands of small files, which takes minutes on a disk.
+const TMPFS: &str = "/dev/shm";
+const MIN_TMPFS_BYTES: u64 = 8 << 30;
+
+/// Each tier includes the tiers before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Tier {
+    Quick,
+    Default,
+    Full,
+    /// Benchmarks and hour-long searches, which are started with `cargo test -- --ignored`.
+    Manual,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    Regular,
+    /// In a module named `timing`. The test asserts on latency or throughput, so nothing may run beside it.
+    Timing,
+    /// Marked `#[ignore = "slow: ..."]`.
+    Slow,
+    /// Ignored for another reason.
+    Manual,
+}
+
+impl Kind {
+    /// Returns `None` for `#[ignore = "subprocess: ..."]`, which marks an entry point that another test executes.
+    fn of(test: &str, ignore_reason: Option<&str>) -> Option<Self> {
+        match ignore_reason {
+            Some(reason) if reason.starts_with("subprocess:") => None,
+            Some(reason) if reason.starts_with("slow:") => Some(Self::Slow),
+            Some(_) => Some(Self::Manual),
+            None if has_module(test, "timing") => Some(Self::Timing),
+            None => Some(Self::Regular),
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Group {
+    binary: TestBinary,
+    /// The package directory, followed by the test target or module.
+    scope: String,
+    kind: Kind,
+    tests: Vec<String>,
+}
+
+impl Group {
+    /// Returns groups that contain each test of the binary exactly once.
+    pub(super) fn list(binary: &TestBinary) -> Result<Vec<Self>, CommandError> {
+        let command = || Command::new(&binary.path);
+        let all = output(command().arg("--list"))?;
+        let ignored = output(command().args(["--list", "--ignored"]))?;
+        // The harness prints the reason only when it skips the test. The empty filter matches no test, and
+        // prevents an unfiltered run if no test is ignored.
+        let reasons = output(command().args(["--exact", ""]).args(test_names(&ignored)))?;
+        Ok(Self::split(binary, test_names(&all), &reasons))
+    }
+
+    fn split<'a>(
+        binary: &TestBinary,
+        tests: impl Iterator<Item = &'a str>,
+        reasons: &str,
+    ) -> Vec<Self> {
+        let reasons: BTreeMap<_, _> = reasons
+            .lines()
+            .filter_map(|line| line.strip_prefix("test ")?.split_once(" ... ignored"))
+            .collect();
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for test in tests {
+            let reason = reasons.get(test).map(|rest| rest.trim_start_matches(", "));
+            if let Some(kind) = Kind::of(test, reason) {
+                let tests = groups.entry((scope(binary, test), kind)).or_default();
+                tests.push(test.to_owned());
+            }
+        }
+        let group = |((scope, kind), tests)| Self {
+            binary: binary.clone(),
+            scope,
+            kind,
+            tests,
+        };
+        groups.into_iter().map(group).collect()
+    }
+
+    /// Returns a name such as `core unit` or `druid rehearse slow`.
+    pub(super) fn name(&self) -> String {
+        let suffix = match self.kind {
+            Kind::Regular | Kind::Manual => "",
+            Kind::Timing => " timing",
+            Kind::Slow => " slow",
+        };
+        format!("{}{suffix}", self.scope)
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.tests.len()
+    }
+
+    pub(super) fn tests(&self) -> &[String] {
+        &self.tests
+    }
+
+    pub(super) fn with_tests(self, tests: Vec<String>) -> Self {
+        Self { tests, ..self }
+    }
+
+    pub(super) fn tier(&self) -> Tier {
+        let requires_root = REQUIRE_ROOT
+            .iter()
+            .any(|prefix| self.scope.starts_with(prefix));
+        match self.kind {
+            Kind::Manual => Tier::Manual,
+            Kind::Slow => Tier::Full,
+            Kind::Regular | Kind::Timing if requires_root => Tier::Default,
+            Kind::Regular | Kind::Timing => Tier::Quick,
+        }
+    }
+
+    /// Returns how many of the [`SLOTS`] the group occupies.
+    pub(super) fn slots(&self) -> usize {
+        match (self.kind, self.scope.as_str()) {
+            (Kind::Timing, _) => SLOTS,
+            (_, SHARED_NODE) => 2,
+            _ => 1,
+        }
+    }
+
+    /// Returns how many tests of the group run at the same time. A shared fixture lives only while a test holds
+    /// it, so with one thread each test would start its own.
+    pub(super) fn threads(&self) -> usize {
+        match (self.kind, self.scope.as_str()) {
+            (Kind::Timing, _) => 1,
+            (_, SHARED_NODE) => 3,
+            _ => 2,
+        }
+    }
+
+    pub(super) fn command(&self, threads: usize) -> Command {
+        let mut command = Command::new(&self.binary.path);
+        command.current_dir(&self.binary.directory);
+        command.arg(format!("--test-threads={threads}"));
+        command
+            .args(["--include-ignored", "--exact"])
+            .args(&self.tests);
+        // The `kill` tests check what a crash leaves on a real file system.
+        if self.scope != "druid kill" && is_usable(Path::new(TMPFS)) {
+            command.env("TMPDIR", TMPFS);
+        }
+        // Every commit is tested with the same generated cases. Plain `cargo test` generates new ones.
+        command.env("PROPTEST_RNG_SEED", "1");
+        command.env(xtask::CROWDED, "1");
+        // Dozens of etcd and Kubernetes processes share the CPUs.
+        command.env("GOMAXPROCS", "1");
+        command
+    }
+}
+
+fn test_names(listing: &str) -> impl Iterator<Item = &str> {
+    listing
+        .lines()
+        .filter_map(|line| line.strip_suffix(": test"))
+}
+
+fn has_module(test: &str, name: &str) -> bool {
+    test.split("::").any(|module| module == name)
+}
+
+fn scope(binary: &TestBinary, test: &str) -> String {
+    let modules: Vec<_> = test.split("::").collect();
+    let part = match (binary.target.as_deref(), modules.as_slice()) {
+        // These tests restart or break the operator, so they get a node of their own.
+        (Some("integration"), ["operator_node", "alone", ..]) => "operator_node alone",
+        (Some("integration"), [module, _, ..]) => module,
+        (Some(target), _) => target,
+        (None, _) if has_module(test, "simulation") => "simulation",
+        (None, _) => "unit",
+    };
+    let package = binary.directory.file_name().unwrap_or_default();
+    format!("{} {part}", package.display())
+}
+
+/// Returns whether the directory has enough free space and allows tests to execute the files that they create.
+fn is_usable(directory: &Path) -> bool {
+    rustix::fs::statvfs(directory).is_ok_and(|mount| {
+        mount.f_bavail * mount.f_frsize > MIN_TMPFS_BYTES
+            && !mount.f_flag.contains(StatVfsMountFlags::NOEXEC)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tests_are_grouped_by_module_and_assigned_to_tiers() {
+        let binary = TestBinary {
+            directory: "/a/druid".into(),
+            target: Some("integration".to_owned()),
+            path: "/t/integration-1".into(),
+        };
+        let tests = "operator_node::a operator_node::alone::b kill::c kill::disk::d kill::timing::e \
+                     kill::long kill::child kill::bench";
+        let reasons = "test kill::long ... ignored, slow: minutes\n\
+                       test kill::child ... ignored, subprocess: of c\n\
+                       test kill::bench ... ignored\n";
+        let groups = Group::split(&binary, tests.split(' '), reasons);
+        let found: Vec<_> = groups
+            .iter()
+            .map(|it| (it.name(), it.tier(), it.len(), it.slots()))
+            .collect();
+        let expected = [
+            ("druid kill".to_owned(), Tier::Quick, 2, 1),
+            ("druid kill timing".to_owned(), Tier::Quick, 1, SLOTS),
+            ("druid kill slow".to_owned(), Tier::Full, 1, 1),
+            ("druid kill".to_owned(), Tier::Manual, 1, 1),
+            ("druid operator_node".to_owned(), Tier::Default, 1, 2),
+            ("druid operator_node alone".to_owned(), Tier::Default, 1, 1),
+        ];
+        assert_eq!(found, expected);
+    }
+}
