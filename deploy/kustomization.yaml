@@ -1,6 +1,6 @@
-# Made by `cargo xtask manifests`: change testbed/src/deploy, not this.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
+# webhook.yaml is optional and applied separately. See docs/security.md.
 resources:
 - namespace.yaml
 - crds.yaml

@@ -1,4 +1,3 @@
-# Made by `cargo xtask manifests`: change testbed/src/deploy, not this.
 apiVersion: v2
 name: druid
 description: Runs, backs up and upgrades etcd clusters.

@@ -1,5 +1,3 @@
-# Made by `cargo xtask manifests`: change testbed/src/deploy, not this.
-
 # The image of the operator. What `cargo xtask image` or the Containerfile makes, pushed to a registry of
 # yours.
 image:

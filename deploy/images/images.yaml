@@ -1,4 +1,3 @@
-# Made by `cargo xtask manifests`: change testbed/src/deploy, not this.
 # Write your registry in place of registry.example/druid, with the images that `cargo xtask image` or the
 # Containerfile make.
 images:

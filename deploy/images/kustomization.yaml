@@ -1,5 +1,5 @@
-# Made by `cargo xtask manifests`: change testbed/src/deploy, not this.
 apiVersion: kustomize.config.k8s.io/v1alpha1
+# The generated name contains a hash, so changing images.yaml restarts the operator.
 configMapGenerator:
 - files:
   - images.yaml

@@ -1,4 +1,3 @@
-# Made by `cargo xtask manifests`: change testbed/src/deploy, not this.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

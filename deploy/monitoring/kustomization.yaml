@@ -1,4 +1,3 @@
-# Made by `cargo xtask manifests`: change testbed/src/deploy, not this.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 configMapGenerator:
 - files:
@@ -8,6 +7,7 @@ configMapGenerator:
   options:
     disableNameSuffixHash: true
     labels:
+      # Grafana's dashboard sidecar selects ConfigMaps by this label.
       grafana_dashboard: "1"
 kind: Component
 resources:

@@ -307,14 +307,9 @@ fn the_component_adds_rules_monitors_and_dashboard_to_what_is_deployed() {
     let cluster = Cluster::shared();
     let directory = tempfile::tempdir().unwrap();
     let copied = directory.path().join("deploy");
-    let created = testbed::deploy::manifests().unwrap();
-    for component in ["images", "monitoring"] {
-        fs::create_dir_all(copied.join(component)).unwrap();
-    }
-    let manifests = created.iter().map(|(path, _)| path);
-    for path in manifests.filter(|it| it.starts_with("deploy/")) {
-        fs::copy(testbed::root().join(path), directory.path().join(path)).unwrap();
-    }
+    let mut copy = Command::new("cp");
+    copy.arg("-R").arg(testbed::root().join("deploy"));
+    assert!(copy.arg(&copied).status().unwrap().success());
     let build = |directory: &Path| {
         let text = cluster.kubectl(&["kustomize", directory.to_str().unwrap()]);
         serde_saphyr::from_multiple::<Value>(&text).unwrap()

@@ -1,16 +1,10 @@
-//! What runs the operator in a cluster: the manifests in `deploy/`, the chart in `charts/`, and the same with the images of this
-//! build for the cluster of `cargo xtask cluster up`.
+//! The objects that install the operator, for tests and developer commands.
 //!
-//! `access` says what the operator may do, `operator` how it is run, `images` of what members are made, `chart`
-//! the same to Helm, `webhook` what protects the objects of Etcds, `monitoring` how all is watched.
+//! The Helm chart in `charts/druid` is the source. [`manifests`] derives `deploy/` from the chart. The other
+//! functions read `deploy/`, so they do not require Helm.
 
-mod access;
-mod chart;
-mod images;
+mod generate;
 pub mod monitoring;
-mod operator;
-mod volumes;
-mod webhook;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,75 +13,57 @@ use druid_core::api::Kind;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use thiserror::Error;
+use xtask::command::CommandError;
 
-pub use chart::{DIRECTORY as CHART, values};
-pub use webhook::objects as webhook_objects;
+pub use generate::manifests;
 
-use crate::image;
+use crate::cluster::ToolsError;
+use crate::image::{self, RELEASES};
 
-/// The name of the Deployment and of its service account.
+/// The chart's directory, relative to the repository root.
+pub const CHART: &str = "charts/druid";
+/// The name of the operator's Deployment and service account.
 pub const NAME: &str = "druid";
-/// Where it runs.
 pub const NAMESPACE: &str = "druid-system";
+/// The ConfigMap with the operator's configuration file.
+pub const CONFIG_MAP: &str = "druid-config";
 
-/// What stands above every file.
-const BANNER: &str = "# Made by `cargo xtask manifests`: change testbed/src/deploy, not this.\n";
-/// The files besides `kustomization.yaml`, in the order in which they are applied.
-const FILES: [&str; 5] = [
-    "namespace.yaml",
-    "crds.yaml",
-    "access.yaml",
-    "config.yaml",
-    "operator.yaml",
-];
-
-/// Why there are no manifests.
 #[derive(Debug, Error)]
 pub enum DeployError {
-    /// The definitions of the custom resources.
-    #[error("the types give no schema: {0}")]
+    #[error("cannot generate the CRDs: {0}")]
     Schema(#[from] serde_json::Error),
-    /// An object.
-    #[error("an object cannot be written as YAML: {0}")]
+    #[error("cannot serialize a CRD as YAML: {0}")]
     Yaml(#[from] serde_saphyr::ser_error::Error),
-    #[error("{}: {source}; is there space, and is it yours?", path.display())]
+    #[error("cannot read {}: {source}", path.display())]
     File { path: PathBuf, source: io::Error },
+    #[error("cannot parse {path}: {reason}")]
+    Parse { path: String, reason: String },
+    #[error(transparent)]
+    Tools(#[from] ToolsError),
+    #[error(transparent)]
+    Helm(#[from] CommandError),
 }
 
-/// The images that nodes run.
+/// A set of druid images, one per etcd version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Build {
-    /// Their name without the tag.
+    /// The image name without the tag.
     pub repository: String,
-    /// Differs from that of another build.
+    /// Identifies the content of the images. A new stamp restarts the operator.
     pub stamp: String,
 }
 
 impl Build {
-    /// That of an archive.
-    ///
-    /// # Errors
-    /// It cannot be read.
+    /// Describes the images in an archive.
     pub fn of(archive: &Path) -> Result<Self, DeployError> {
-        let file = |source| DeployError::File {
-            path: archive.to_owned(),
-            source,
-        };
-        let mut hash = Sha256::new();
-        let mut archive = std::fs::File::open(archive).map_err(file)?;
-        let mut buffer = vec![0; 1 << 20];
-        loop {
-            let read = io::Read::read(&mut archive, &mut buffer).map_err(file)?;
-            if read == 0 {
-                break;
-            }
-            hash.update(&buffer[..read]);
-        }
-        let stamp = image::hex(&hash.finalize());
-        Ok(Self::loaded(stamp))
+        let path = archive.to_owned();
+        let digest = xtask::fetch::digest(archive);
+        digest
+            .map(Self::loaded)
+            .map_err(|source| DeployError::File { path, source })
     }
 
-    /// Our own images, which a node was given.
+    /// Describes images that were loaded into the test node.
     pub fn loaded(stamp: String) -> Self {
         Self {
             repository: image::REPOSITORY.to_owned(),
@@ -95,7 +71,7 @@ impl Build {
         }
     }
 
-    /// Those that nodes pull from a repository. What its tags stand for is taken never to change.
+    /// Describes images in a registry. Their tags are assumed to be immutable.
     pub fn pulled(repository: &str) -> Self {
         Self {
             repository: repository.to_owned(),
@@ -103,135 +79,136 @@ impl Build {
         }
     }
 
-    /// The image with this release of etcd.
-    pub fn image(&self, release: &str) -> String {
-        image::name_in(&self.repository, release)
+    /// Returns the name of the image with this etcd version.
+    pub fn image(&self, version: &str) -> String {
+        image::name_in(&self.repository, version)
+    }
+
+    /// Returns an image vector that overrides every built-in image, so that nodes pull nothing else.
+    fn image_vector(&self) -> Value {
+        let [base, next] = RELEASES;
+        let entry = |(name, version): (&str, &str)| {
+            let image = self.image(version);
+            json!({ "name": name, "ref": image, "etcdVersion": version })
+        };
+        let images = [
+            ("etcd-wrapper", base),
+            ("etcd-wrapper-next", next),
+            ("etcd-backup-restore", base),
+            ("etcd-backup-restore-next", next),
+            ("alpine", next),
+        ];
+        json!({ "images": images.map(entry) })
     }
 }
 
-/// All objects, in the order in which they are to be applied.
+/// Returns the objects in `deploy/`, in the order in which to apply them.
 ///
-/// `gate`: whether `UpgradeEtcdVersion` is on, if it is named at all. `build`: members are of its images too, and not of those
-/// that are built in.
-///
-/// # Errors
-/// The types give no schema.
+/// `gate` sets the feature gate `UpgradeEtcdVersion`. `build` replaces the images of the operator and the members.
 pub fn objects(
     gate: impl Into<Option<bool>>,
     build: Option<&Build>,
 ) -> Result<Vec<Value>, DeployError> {
-    Ok(by_file(gate.into(), build)?.concat())
+    let mut config_maps = read_objects("deploy/config.yaml")?;
+    let mut workload = read_objects("deploy/operator.yaml")?;
+    let deployment = workload.iter_mut().find(|it| it["kind"] == "Deployment");
+    let deployment = deployment.ok_or_else(|| DeployError::Parse {
+        path: "deploy/operator.yaml".to_owned(),
+        reason: "the Deployment is missing".to_owned(),
+    })?;
+    let pod = &mut deployment["spec"]["template"];
+    if let Some(gate) = gate.into() {
+        let file = &mut config_maps[0]["data"]["config.yaml"];
+        let gates = format!("featureGates:\n  UpgradeEtcdVersion: {gate}");
+        let text = file
+            .as_str()
+            .unwrap_or_default()
+            .replace("featureGates: {}", &gates);
+        pod["metadata"]["annotations"]["checksum/config"] = checksum(&text);
+        *file = text.into();
+    }
+    if let Some(build) = build {
+        let vector = build.image_vector().to_string();
+        pod["metadata"]["annotations"]["checksum/images"] = checksum(&vector);
+        pod["metadata"]["annotations"]["checksum/image"] = json!(build.stamp);
+        pod["spec"]["containers"][0]["image"] = build.image(RELEASES[1]).into();
+        mount_image_vector(&mut pod["spec"])?;
+        let mut map = config_maps[0].clone();
+        map["metadata"]["name"] = json!("druid-images");
+        map["data"] = json!({ "images.yaml": vector });
+        config_maps.push(map);
+    }
+    let namespace = read_objects("deploy/namespace.yaml")?;
+    let rbac = read_objects("deploy/access.yaml")?;
+    Ok([namespace, crds()?, rbac, config_maps, workload].concat())
 }
 
-/// In the order of [`FILES`].
-fn by_file(gate: Option<bool>, build: Option<&Build>) -> Result<[Vec<Value>; 5], DeployError> {
-    let definitions = Kind::ALL.into_iter().map(Kind::definition);
-    Ok([
-        vec![operator::namespace()],
-        definitions.collect::<Result<_, _>>()?,
-        access::objects(),
-        operator::config_maps(gate, build),
-        operator::workload(gate, build),
-    ])
-}
-
-/// All that is made from code, by the path of the file under the root: the manifests in `deploy/`, and the
-/// chart but for its templates.
-///
-/// # Errors
-/// An object cannot be written.
-pub fn manifests() -> Result<Vec<(String, String)>, DeployError> {
-    let by_file = by_file(None, None)?;
-    let mut files = Vec::new();
-    for (name, objects) in FILES.into_iter().zip(&by_file) {
-        files.push((format!("deploy/{name}"), documents(objects)?));
-    }
-    // Not among those that are applied together: it is switched on by whoever wants it.
-    files.push((
-        "deploy/webhook.yaml".to_owned(),
-        documents(&webhook::objects())?,
-    ));
-    let kustomization = json!({
-        "apiVersion": "kustomize.config.k8s.io/v1beta1",
-        "kind": "Kustomization",
-        "resources": FILES,
-    });
-    files.push((
-        "deploy/kustomization.yaml".to_owned(),
-        serde_saphyr::to_string(&kustomization)?,
-    ));
-    let [_, definitions, ..] = &by_file;
-    for (name, text) in chart::files(definitions)? {
-        files.push((format!("{CHART}/{name}"), text));
-    }
-    let components = images::component()?.into_iter();
-    let components = components.chain(monitoring::files()?);
-    files.extend(components.map(|(path, text)| (path.to_owned(), text)));
-    for (path, text) in &mut files {
-        // JSON has no comments.
-        if Path::new(path).extension().is_none_or(|it| it != "json") {
-            text.insert_str(0, BANNER);
+/// Applies the patch of the kustomize component `deploy/images`.
+fn mount_image_vector(pod_spec: &mut Value) -> Result<(), DeployError> {
+    let patch = read_objects("deploy/images/operator.yaml")?;
+    let patch = &patch[0]["spec"]["template"]["spec"];
+    for path in [
+        "/volumes",
+        "/containers/0/env",
+        "/containers/0/volumeMounts",
+    ] {
+        if let Some(Value::Array(list)) = pod_spec.pointer_mut(path)
+            && let Some(Value::Array(added)) = patch.pointer(path)
+        {
+            list.extend_from_slice(added);
         }
     }
-    Ok(files)
+    Ok(())
 }
 
-fn documents(objects: &[Value]) -> Result<String, DeployError> {
-    let documents: Vec<_> = objects
-        .iter()
-        .map(serde_saphyr::to_string)
-        .collect::<Result<_, _>>()?;
-    Ok(format!("---\n{}", documents.join("---\n")))
+/// Returns the chart values that are equivalent to the same arguments of [`objects`].
+pub fn values(gate: impl Into<Option<bool>>, build: Option<&Build>) -> Value {
+    let mut values = json!({ "featureGates": {} });
+    if let Some(gate) = gate.into() {
+        values["featureGates"]["UpgradeEtcdVersion"] = gate.into();
+    }
+    if let Some(build) = build {
+        values["image"] = json!({ "repository": build.repository, "tag": image::tag(RELEASES[1]) });
+        values["imageVectorOverwrite"] = build.image_vector();
+        values["podAnnotations"] = json!({ "checksum/image": build.stamp });
+    }
+    values
 }
 
-/// Whether the gate is on in a configuration map of ours, as the API server has it.
+/// Returns the additional objects that the webhook requires. The webhook configuration is last.
+///
+/// # Panics
+/// `deploy/webhook.yaml` is missing or invalid.
+pub fn webhook_objects() -> Vec<Value> {
+    read_objects("deploy/webhook.yaml").expect("valid webhook manifests")
+}
+
+/// Returns the value of `UpgradeEtcdVersion` in the operator's ConfigMap.
 pub fn gate_of(config_map: &Value) -> Option<bool> {
     let text = config_map["data"]["config.yaml"].as_str()?;
     let file: Value = serde_saphyr::from_str(text).ok()?;
     file["featureGates"]["UpgradeEtcdVersion"].as_bool()
 }
 
-/// The name of that map.
-pub const CONFIG_MAP: &str = operator::CONFIG_MAP;
+fn crds() -> Result<Vec<Value>, serde_json::Error> {
+    Kind::ALL.into_iter().map(Kind::definition).collect()
+}
 
-fn labels() -> Value {
-    json!({ "app.kubernetes.io/name": NAME })
+fn checksum(text: &str) -> Value {
+    crate::hex(&Sha256::digest(text)).into()
+}
+
+fn read(path: &str) -> Result<String, DeployError> {
+    let path = crate::root().join(path);
+    std::fs::read_to_string(&path).map_err(|source| DeployError::File { path, source })
+}
+
+fn read_objects(path: &str) -> Result<Vec<Value>, DeployError> {
+    serde_saphyr::from_multiple(&read(path)?).map_err(|error| DeployError::Parse {
+        path: path.to_owned(),
+        reason: error.to_string(),
+    })
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_manifests_are_what_the_code_says() {
-        let created = manifests().unwrap();
-        for (path, text) in &created {
-            let stored = std::fs::read_to_string(crate::root().join(path)).unwrap_or_default();
-            assert!(stored == *text, "{path}: run `cargo xtask manifests`");
-        }
-        let count = |path: &str| std::fs::read_dir(crate::root().join(path)).unwrap().count();
-        let there = count("deploy") + count("deploy/images") + count("deploy/monitoring");
-        let created = created
-            .iter()
-            .filter(|(path, _)| path.starts_with("deploy/"));
-        // And the example, and the two directories.
-        assert_eq!(there, created.count() + 3, "deploy/ has another file");
-    }
-
-    #[test]
-    fn what_is_written_is_read_back_as_the_same_objects() {
-        let created = manifests().unwrap();
-        let mut all = Vec::new();
-        for name in FILES {
-            let path = format!("deploy/{name}");
-            let (_, text) = created.iter().find(|(it, _)| *it == path).unwrap();
-            all.extend(serde_saphyr::from_multiple::<Value>(text).unwrap());
-        }
-        assert!(all == objects(None, None).unwrap());
-        for gate in [None, Some(false), Some(true)] {
-            let all = objects(gate, None).unwrap();
-            let map = all.iter().find(|it| it["kind"] == "ConfigMap").unwrap();
-            assert_eq!(gate_of(map), gate);
-        }
-    }
-}
+mod tests;

@@ -14,7 +14,6 @@ use std::process::{Command, Stdio};
 use serde_json::json;
 use thiserror::Error;
 
-pub(crate) use archive::hex;
 use archive::{Content, Entry, Image, Layer};
 pub use etcd::{EtcdError, RELEASES, of_archives, of_tests};
 

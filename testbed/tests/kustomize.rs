@@ -40,14 +40,9 @@ fn built(page: &str, kustomization: &str) -> Vec<Value> {
 
 fn manifests() -> TempDir {
     let directory = tempfile::tempdir().unwrap();
-    for part in ["deploy/images", "deploy/monitoring"] {
-        fs::create_dir_all(directory.path().join(part)).unwrap();
-    }
-    for (path, text) in deploy::manifests().unwrap() {
-        if path.starts_with("deploy/") {
-            fs::write(directory.path().join(path), text).unwrap();
-        }
-    }
+    let mut copy = std::process::Command::new("cp");
+    copy.arg("-R").arg(testbed::root().join("deploy"));
+    assert!(copy.arg(directory.path()).status().unwrap().success());
     directory
 }
 

@@ -23,7 +23,7 @@ metadata:
   labels:
     {{- include "druid.labels" . | nindent 4 }}
 rules:
-{{ .Values.namespaces | empty | ternary (concat $within $whole) $whole | toYaml }}
+{{ .Values.namespaces | empty | ternary (.Files.Get "files/rules.yaml" | trim) (toYaml $whole) }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

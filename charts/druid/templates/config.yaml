@@ -6,6 +6,7 @@ metadata:
   labels:
     {{- include "druid.labels" . | nindent 4 }}
 data:
+  # See operatorConfig in charts/druid/values.yaml, and docs/reference/configuration.md.
   config.yaml: |
     {{- include "druid.config" . | nindent 4 }}
 {{- with .Values.imageVectorOverwrite }}

@@ -21,6 +21,7 @@ spec:
       labels:
         {{- include "druid.selector" . | nindent 8 }}
       annotations:
+        # The operator reads its configuration only at startup, so a change must replace the pod.
         checksum/config: {{ include "druid.config" . | sha256sum }}
         {{- with .Values.imageVectorOverwrite }}
         checksum/images: {{ toYaml . | sha256sum }}
@@ -30,6 +31,7 @@ spec:
         {{- end }}
     spec:
       serviceAccountName: {{ .Values.serviceAccount.name | quote }}
+      # Enough to stop the controllers, release the Lease and finish open requests.
       terminationGracePeriodSeconds: 20
       securityContext:
         runAsNonRoot: true

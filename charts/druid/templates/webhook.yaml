@@ -7,6 +7,7 @@ metadata:
   labels:
     {{- include "druid.labels" . | nindent 4 }}
 rules:
+# The operator keeps the webhook's certificate in a Secret. RBAC cannot restrict `create` by name.
 - apiGroups:
   - ""
   resources:
@@ -48,6 +49,7 @@ metadata:
   labels:
     {{- include "druid.labels" . | nindent 4 }}
 rules:
+# The operator writes its CA to caBundle.
 - apiGroups:
   - admissionregistration.k8s.io
   resources:
@@ -96,6 +98,7 @@ metadata:
   name: druid-webhook
   labels:
     {{- include "druid.labels" . | nindent 4 }}
+# The names and rules match the webhooks of etcd-druid v0.37.1.
 webhooks:
 - name: etcdcomponents.webhooks.druid.gardener.cloud
   admissionReviewVersions:
@@ -117,6 +120,7 @@ webhooks:
       values:
       {{- toYaml . | nindent 6 }}
   {{- end }}
+  # An update matches if either the old or the new object has the label.
   objectSelector:
     matchLabels:
       app.kubernetes.io/managed-by: etcd-druid
@@ -205,6 +209,7 @@ webhooks:
     - ""
     apiVersions:
     - v1
+    # Updates are allowed because volume expansion is harmless.
     operations:
     - DELETE
     resources:
@@ -222,6 +227,7 @@ webhooks:
     scope: Namespaced
   sideEffects: None
   timeoutSeconds: 10
+# The scale subresource has no labels, so it needs a webhook without an objectSelector.
 - name: stsscale.etcdcomponents.webhooks.druid.gardener.cloud
   admissionReviewVersions:
   - v1

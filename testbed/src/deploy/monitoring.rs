@@ -1,50 +1,24 @@
-//! What watches Etcds with Prometheus and Grafana: a kustomize component, and a part of the chart, for
-//! clusters that have the Prometheus operator.
-//!
-//! `monitors` says where numbers come from and which labels they get, `rules` when somebody has to look,
-//! `dashboard` what there is to see.
+//! Reads the monitors, alerts and dashboard in `deploy/monitoring/`, for tests.
+#![expect(clippy::missing_panics_doc, reason = "an invalid file fails the test")]
 
-mod dashboard;
-mod monitors;
-mod rules;
+use serde_json::Value;
 
-use serde_json::{Value, json};
+use super::{read, read_objects};
 
-use super::{DeployError, NAMESPACE, documents, labels};
-
-pub use dashboard::dashboard;
-pub use monitors::monitors;
-pub use rules::rules;
-
-/// The labels of a series that say which Etcd it is of.
-const OF_ETCD: &str = "etcd_namespace, etcd";
-
-/// The files, by their paths under the root, without the remark above them.
-pub(super) fn files() -> Result<[(&'static str, String); 4], DeployError> {
-    let component = json!({
-        "apiVersion": "kustomize.config.k8s.io/v1alpha1",
-        "kind": "Component",
-        "resources": ["monitors.yaml", "rules.yaml"],
-        "configMapGenerator": [{
-            "name": "druid-dashboard", "namespace": NAMESPACE,
-            "files": ["dashboard.json"],
-            // What Grafana's sidecar looks for.
-            "options": { "labels": { "grafana_dashboard": "1" }, "disableNameSuffixHash": true },
-        }],
-    });
-    let dashboard = serde_json::to_string_pretty(&dashboard())?;
-    Ok([
-        (
-            "deploy/monitoring/kustomization.yaml",
-            serde_saphyr::to_string(&component)?,
-        ),
-        ("deploy/monitoring/monitors.yaml", documents(&monitors())?),
-        ("deploy/monitoring/rules.yaml", documents(&[rules()])?),
-        ("deploy/monitoring/dashboard.json", format!("{dashboard}\n")),
-    ])
+/// Returns the operator's `ServiceMonitor` and the members' `PodMonitor`, in that order.
+pub fn monitors() -> Vec<Value> {
+    read_objects("deploy/monitoring/monitors.yaml").expect("valid monitors")
 }
 
-/// The metadata of an object.
-fn metadata(name: &str) -> Value {
-    json!({ "name": name, "namespace": NAMESPACE, "labels": labels() })
+/// Returns the `PrometheusRule` with all alerts.
+pub fn rules() -> Value {
+    read_objects("deploy/monitoring/rules.yaml")
+        .expect("valid alerts")
+        .remove(0)
+}
+
+/// Returns the Grafana dashboard.
+pub fn dashboard() -> Value {
+    let text = read("deploy/monitoring/dashboard.json").expect("a readable dashboard");
+    serde_json::from_str(&text).expect("a valid dashboard")
 }

@@ -68,7 +68,7 @@ fn each_part_of_an_archive_has_the_digest_that_it_is_named_by() {
     let mut blobs = 0;
     for (name, bytes) in &files {
         if let Some(digest) = name.strip_prefix("blobs/sha256/") {
-            assert_eq!(hex(&Sha256::digest(bytes)), digest);
+            assert_eq!(crate::hex(&Sha256::digest(bytes)), digest);
             blobs += 1;
         }
     }

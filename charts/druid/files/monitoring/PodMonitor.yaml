@@ -1,4 +1,5 @@
-# Made by `cargo xtask manifests`: change testbed/src/deploy, not this.
+# Scrapes etcd and the sidecar without TLS. An Etcd with TLS needs its own PodMonitor in the namespace of its Secret,
+# with the same relabelings. Both containers have a port named `server`, so each endpoint keeps one container.
 namespaceSelector:
   any: true
 podMetricsEndpoints:

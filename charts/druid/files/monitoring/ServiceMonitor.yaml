@@ -1,4 +1,4 @@
-# Made by `cargo xtask manifests`: change testbed/src/deploy, not this.
+# Scrapes the operator.
 endpoints:
 - interval: 30s
   path: /metrics
