@@ -61,19 +61,6 @@ pub(crate) fn built(module: &Module, wanted: &[Programs]) -> Result<PathBuf, GoE
     )
 }
 
-/// For the Go programs of a cluster. They collect garbage less often, as there is more memory than processor time, and
-/// use as many processors as the caller's `GOMAXPROCS` says.
-pub(crate) fn environment() -> impl Iterator<Item = (&'static str, String)> {
-    let memory = [("GOGC", "400"), ("GOMEMLIMIT", "14GiB")];
-    let processors = std::env::var(PROCESSORS).ok().map(|it| (PROCESSORS, it));
-    memory
-        .into_iter()
-        .map(|(name, it)| (name, it.to_owned()))
-        .chain(processors)
-}
-
-const PROCESSORS: &str = "GOMAXPROCS";
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -11,8 +11,8 @@ use serde_json::Value;
 use testbed::deploy::{self, Build, CONFIG_MAP, NAME, NAMESPACE};
 use testbed::image;
 
-use crate::make_image;
 use crate::target::{self, Target};
+use xtask::command::{Profile, build_druid};
 use xtask::root;
 
 /// How long the operator may take to be ready.
@@ -54,9 +54,14 @@ impl Images {
             image::druid(druid, &image::RELEASES, &archive)?;
             return Ok(archive);
         }
-        let archive = make_image::archive();
+        let archive = image::default_archive();
         if !archive.exists() {
-            make_image::make(self.debug)?;
+            let profile = if self.debug {
+                Profile::Dev
+            } else {
+                Profile::Release
+            };
+            image::druid(&build_druid(profile)?, &image::RELEASES, &archive)?;
         }
         Ok(archive)
     }

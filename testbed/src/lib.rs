@@ -5,8 +5,7 @@ pub mod cluster;
 pub mod deploy;
 mod go;
 pub mod goldens;
-pub mod image;
 pub mod promtool;
 pub mod relay;
 
-pub use xtask::{CROWDED, cache, debian, etcd, hex, light_load_if_crowded, packages, root};
+pub use xtask::{CROWDED, cache, debian, etcd, hex, image, light_load_if_crowded, packages, root};

@@ -5,7 +5,6 @@ mod chaos;
 mod demo;
 mod install;
 mod interrupts;
-mod make_image;
 mod target;
 
 use std::process::ExitCode;
@@ -37,11 +36,6 @@ enum Task {
         #[command(subcommand)]
         what: cluster::cli::Cluster,
     },
-    /// Make the container images: druid with etcd 3.4.34, and druid with etcd 3.5.27
-    ///
-    /// No container engine is needed. They go to target/image/druid.tar, which `docker load` and
-    /// `podman load` take too, and to the node of the cluster that is up.
-    Image(make_image::Image),
     /// Install the operator in the cluster that is up, or switch its feature gate
     ///
     /// A Deployment in the namespace druid-system, as deploy/ has it, with the images of `cargo xtask
@@ -117,7 +111,6 @@ fn main() -> ExitCode {
             what: Bench::Fleet(options),
         } => bench::fleet::run(&options),
         Task::Cluster { what } => cluster::cli::run(&what),
-        Task::Image(options) => make_image::run(&options),
         Task::Deploy(options) => install::run(&options),
         Task::Demo { what } => demo::run(&what),
         Task::Chaos(options) => chaos::run(&options),
@@ -128,30 +121,4 @@ fn main() -> ExitCode {
         eprintln!("xtask: {error}");
         ExitCode::FAILURE
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_containerfile_makes_an_image_to_ship() {
-        let text = std::fs::read_to_string(testbed::root().join("Containerfile")).unwrap();
-        let mut lines = text.lines().filter_map(|it| it.strip_prefix("RUN cargo "));
-        let echo = format!("echo {}", lines.next().unwrap());
-        for digest in [String::new(), "0".repeat(64)] {
-            let mut shell = std::process::Command::new("sh");
-            shell
-                .args(["-c", &echo])
-                .env("ETCD", "3.5.27")
-                .env("ETCD_SHA256", &digest);
-            let line = String::from_utf8(shell.output().unwrap().stdout).unwrap();
-            let Task::Image(options) = Args::try_parse_from(line.split_whitespace()).unwrap().task
-            else {
-                panic!("{line}");
-            };
-            assert!(options.archives.is_some() && options.files.is_some());
-            assert_eq!(line.contains("--sha256"), !digest.is_empty());
-        }
-    }
 }

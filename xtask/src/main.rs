@@ -2,6 +2,7 @@
 
 mod deny;
 mod fuzz;
+mod image_command;
 mod mutants;
 mod rehearse;
 mod suite;
@@ -70,7 +71,10 @@ enum Task {
     /// A real Kubernetes on this machine, for trying things by hand
     Cluster(Rest),
     /// Make the container images: druid with etcd 3.4.34, and druid with etcd 3.5.27
-    Image(Rest),
+    ///
+    /// No container engine is needed. They go to target/image/druid.tar, which `docker load` and
+    /// `podman load` take too, and to the node of the cluster that is up.
+    Image(image_command::Image),
     /// Install the operator in the cluster that is up, or switch its feature gate
     Deploy(Rest),
     /// Show what the operator does, in the cluster that is up
@@ -96,10 +100,10 @@ fn main() -> ExitCode {
         Task::Test(options) => suite::run(&options),
         Task::Mutants { args } => mutants::run(&args),
         Task::Fuzz(options) => fuzz::run(&options),
+        Task::Image(options) => image_command::run(&options),
         Task::Etcd { version } => etcd::run(version.as_deref()),
         Task::Bench(_)
         | Task::Cluster(_)
-        | Task::Image(_)
         | Task::Deploy(_)
         | Task::Demo(_)
         | Task::Chaos(_)

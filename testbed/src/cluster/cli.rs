@@ -50,6 +50,14 @@ pub enum Cluster {
         #[arg(long, default_value_t)]
         name: ClusterName,
     },
+    /// Load an image archive into the node of a cluster
+    Load {
+        /// An OCI archive, as written by `cargo xtask image`
+        archive: PathBuf,
+        /// The cluster name [default: `default`, if that cluster is up]
+        #[arg(long)]
+        name: Option<ClusterName>,
+    },
     /// Fetch the components of Kubernetes, and Helm, if that has not been done, and nothing else
     ///
     /// Small programs beside them are built, which needs Go. It says so if containers cannot run here.
@@ -96,6 +104,12 @@ pub fn run(task: &Cluster) -> Result<ExitCode, Box<dyn Error>> {
         }
         Cluster::Status { name } => return Ok(status(&clusters, name.as_ref())?),
         Cluster::Env { name } => env(&clusters, name)?,
+        Cluster::Load { archive, name } => match load(name.as_ref(), archive)? {
+            Some(name) => println!("  loaded into the cluster {name}"),
+            None => {
+                println!("  not loaded: no cluster with a node is up (`cargo xtask cluster up`)")
+            }
+        },
         Cluster::Build { control_plane_only } => build(*control_plane_only)?,
     }
     Ok(ExitCode::SUCCESS)

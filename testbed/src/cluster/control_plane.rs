@@ -260,7 +260,7 @@ pub(crate) fn kubectl(tools: &Tools, layout: &Layout) -> Command {
     let mut command = Command::new(tools.kubectl());
     command
         .env("KUBECONFIG", layout.kubeconfig())
-        .envs(crate::go::environment())
+        .envs(xtask::go_environment())
         .env("KUBECACHEDIR", layout.kubectl_cache())
         .env("KUBERC", "off");
     command

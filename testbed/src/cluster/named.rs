@@ -123,7 +123,7 @@ pub(crate) struct Clusters {
 impl Clusters {
     /// Those of `cargo xtask cluster`.
     pub(crate) fn of_the_repository() -> Self {
-        Self::in_directory(crate::root().join("target/cluster"))
+        Self::in_directory(crate::root().join(xtask::CLUSTERS))
     }
 
     fn in_directory(directory: PathBuf) -> Self {

@@ -79,7 +79,7 @@ impl Component {
             // etcd reads its flags from the environment too; nobody meant those for this one.
             .env_clear()
             .env("PATH", search_path())
-            .envs(crate::go::environment())
+            .envs(xtask::go_environment())
             .stdout(log.try_clone().map_err(failed)?)
             .stderr(log)
             // Ctrl-C is for whoever started it.

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use thiserror::Error;
-use xtask::fetch;
 
 use super::archive::architecture;
+use crate::fetch;
 
 /// The releases of etcd that the feature gate chooses between.
 pub const RELEASES: [&str; 2] = ["3.4.34", "3.5.27"];
@@ -157,7 +157,7 @@ impl Program {
 /// There is none, or it is another program.
 pub fn of_tests(release: &str) -> Result<PathBuf, EtcdError> {
     let program = Program::of(release)?;
-    let path = xtask::etcd::path(release).map_err(|why| EtcdError::Machine {
+    let path = crate::etcd::path(release).map_err(|why| EtcdError::Machine {
         release: release.to_owned(),
         why: why.to_string(),
     })?;
@@ -270,7 +270,7 @@ mod tests {
         let line = format!(
             "mkdir -p v3.5.27 {name} && printf %s '{content}' >{name}/etcd && tar -czf v3.5.27/{name}.tar.gz {name}"
         );
-        xtask::debian::run_in(directory.path(), "sh", &["-c", &line]).unwrap();
+        crate::debian::run_in(directory.path(), "sh", &["-c", &line]).unwrap();
         let sha256 = fetch::digest(&directory.path().join(&name).join("etcd")).unwrap();
         let program = Program {
             release: "3.5.27".to_owned(),
@@ -331,7 +331,7 @@ mod tests {
         let (here, name) = (directory.path(), archive_name("3.4.45"));
         let line =
             format!("mkdir {name} && printf new >{name}/etcd && tar -czf {name}.tar.gz {name}");
-        xtask::debian::run_in(here, "sh", &["-c", &line]).unwrap();
+        crate::debian::run_in(here, "sh", &["-c", &line]).unwrap();
         let archive = here.join(format!("{name}.tar.gz"));
         let sha256 = fetch::digest(&archive).unwrap();
         let path = of_archives("3.4.45", Some(&sha256), here, here).unwrap();

@@ -65,8 +65,13 @@ pub fn name_in(repository: &str, release: &str) -> String {
 }
 
 /// The tag of the image with this release of etcd: `etcd-3.5.27`.
-pub(crate) fn tag(release: &str) -> String {
+pub fn tag(release: &str) -> String {
     format!("etcd-{release}")
+}
+
+/// Returns the path that `cargo xtask image` writes to and `cargo xtask deploy` loads from.
+pub fn default_archive() -> PathBuf {
+    crate::root().join("target/image/druid.tar")
 }
 
 /// Writes an archive with an image for each of the releases: this druid, and the etcd that tests use.
@@ -75,7 +80,7 @@ pub fn druid(program: &Path, releases: &[&str], archive: &Path) -> Result<(), Im
     let etcds = etcds.collect::<Result<Vec<_>, EtcdError>>()?;
     let mut config = config();
     if let Some(variables) = config["Env"].as_array_mut() {
-        variables.extend(crate::go::environment().map(|(name, it)| json!(format!("{name}={it}"))));
+        variables.extend(crate::go_environment().map(|(name, it)| json!(format!("{name}={it}"))));
     }
     write_images(program, &etcds, &config, archive)
 }
@@ -126,7 +131,7 @@ pub fn druid_files(program: &Path, etcd: &Path, directory: &Path) -> Result<(), 
 }
 
 /// Writes an archive with the image that holds the namespaces of a pod: a static program.
-pub(crate) fn pause(program: &Path, name: &str, archive: &Path) -> Result<(), ImageError> {
+pub fn pause(program: &Path, name: &str, archive: &Path) -> Result<(), ImageError> {
     let layer = vec![program_at("pause", program)];
     let image = Image {
         name: name.to_owned(),

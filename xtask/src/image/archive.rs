@@ -2,7 +2,6 @@
 //! with the older index of docker beside it. The same input gives the same bytes.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, Write};
 use std::path::{Path, PathBuf};
@@ -183,7 +182,7 @@ impl Archive<'_> {
             hash.update(&buffer[..read]);
             size += read;
         }
-        let digest = hex(&hash.finalize());
+        let digest = crate::hex(&hash.finalize());
         let path = self.scratch.join(&digest);
         file.persist(&path).map_err(|error| error.error)?;
         let descriptor = json!({
@@ -194,13 +193,6 @@ impl Archive<'_> {
         self.blobs.insert(digest, path);
         Ok(descriptor)
     }
-}
-
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
 }
 
 fn write_layer(layer: &Layer, file: &mut File) -> io::Result<()> {

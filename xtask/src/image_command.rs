@@ -1,0 +1,147 @@
+//! `cargo xtask image`: the container images.
+#![expect(clippy::print_stdout, reason = "what a developer command says")]
+
+use std::error::Error;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode};
+
+use xtask::command::{Profile, become_it, build, build_druid, build_druid_to_ship};
+use xtask::{image, root};
+
+/// What to make.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Image {
+    /// Build druid without optimisation, which is quicker, and larger
+    #[arg(long)]
+    debug: bool,
+    /// The etcd to put beside it; may be given more than once [default: 3.4.34 and 3.5.27]
+    #[arg(long = "etcd", value_name = "VERSION", value_parser = parse_version)]
+    releases: Vec<String>,
+    /// The SHA-256 of the release archive, as published with the release; once for each --etcd, in
+    /// the same order. Required for versions whose digest is not built in
+    #[arg(long, value_name = "DIGEST", requires_all = ["archives", "releases"])]
+    sha256: Vec<String>,
+    /// Make images for others to run: with the etcd of the official release archives in this
+    /// directory, and a druid that names the crates it is made of. Archives that are not there are
+    /// fetched from GitHub
+    #[arg(long, value_name = "DIRECTORY", conflicts_with = "debug")]
+    archives: Option<PathBuf>,
+    /// Where the archive goes [default: target/image/druid.tar]
+    #[arg(long, value_name = "FILE")]
+    output: Option<PathBuf>,
+    /// The cluster to load it into [default: the one that is up under the name `default`]
+    #[arg(long)]
+    name: Option<String>,
+    /// Write the files of the one image into this directory, as a container sees them, and do
+    /// nothing else; only root can give them to their owners
+    #[arg(long, value_name = "DIRECTORY", conflicts_with_all = ["output", "name"], requires = "releases")]
+    files: Option<PathBuf>,
+}
+
+/// Accepts `3.5.27` and `v3.5.27`, and returns the first form.
+fn parse_version(text: &str) -> Result<String, &'static str> {
+    let parts = text.strip_prefix('v').unwrap_or(text).split('.');
+    let numbers: Result<Vec<u16>, _> = parts.map(str::parse).collect();
+    match numbers.as_deref() {
+        Ok([major, minor, patch]) => Ok(format!("{major}.{minor}.{patch}")),
+        _ => Err("use a version such as 3.5.27"),
+    }
+}
+
+/// Builds druid, writes the archive, loads it.
+pub(crate) fn run(options: &Image) -> Result<ExitCode, Box<dyn Error>> {
+    if !options.sha256.is_empty() && options.sha256.len() != options.releases.len() {
+        return Err("pass one --sha256 for each --etcd, in the same order".into());
+    }
+    let mut releases: Vec<_> = options.releases.iter().map(String::as_str).collect();
+    if releases.is_empty() {
+        releases = image::RELEASES.to_vec();
+    }
+    let scratch = tempfile::tempdir()?;
+    let etcds = releases.iter().enumerate().map(|(index, release)| {
+        let sha256 = options.sha256.get(index).map(String::as_str);
+        let program = match &options.archives {
+            Some(archives) => image::of_archives(release, sha256, archives, scratch.path()),
+            None => image::of_tests(release),
+        };
+        program.map(|program| (*release, program))
+    });
+    let etcds = etcds.collect::<Result<Vec<_>, _>>()?;
+    let druid = match &options.archives {
+        Some(_) => build_druid_to_ship()?,
+        None if options.debug => build_druid(Profile::Dev)?,
+        None => build_druid(Profile::Release)?,
+    };
+    if let Some(directory) = &options.files {
+        let [(release, etcd)] = etcds.as_slice() else {
+            return Err("--files is for one --etcd".into());
+        };
+        image::druid_files(&druid, etcd, directory)?;
+        println!("{}: etcd {release}", directory.display());
+        return Ok(ExitCode::SUCCESS);
+    }
+    let archive = options
+        .output
+        .clone()
+        .unwrap_or_else(image::default_archive);
+    image::druid_with(&druid, &etcds, &archive)?;
+    for release in releases {
+        println!("{}", image::name(release));
+    }
+    println!("  in {}", archive.display());
+    // `load` may replace this process, which skips destructors.
+    scratch.close()?;
+    load(options.name.as_deref(), &archive)
+}
+
+/// Loads the archive into a test cluster. `testbed` is compiled only if there may be such a cluster.
+fn load(cluster: Option<&str>, archive: &Path) -> Result<ExitCode, Box<dyn Error>> {
+    if cluster.is_none() && !root().join(xtask::CLUSTERS).join("default").exists() {
+        println!("  not loaded: no cluster with a node is up (`cargo xtask cluster up`)");
+        return Ok(ExitCode::SUCCESS);
+    }
+    let mut testbed = Command::new(build("testbed", Profile::Dev)?);
+    testbed.args(["cluster", "load"]);
+    testbed.args(cluster.map(|name| format!("--name={name}")));
+    testbed.arg("--").arg(archive);
+    Ok(become_it(testbed)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+    use crate::{Args, Task};
+
+    #[test]
+    fn a_version_has_three_numbers() {
+        for text in ["3.5.27", "v3.5.27"] {
+            assert_eq!(parse_version(text).unwrap(), "3.5.27");
+        }
+        for text in ["", "3.5", "3.5.27.1", "3.5.x", "../3.5.27"] {
+            assert!(parse_version(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn containerfile_builds_a_production_image() {
+        let text = std::fs::read_to_string(root().join("Containerfile")).unwrap();
+        let mut lines = text.lines().filter_map(|it| it.strip_prefix("RUN cargo "));
+        let echo = format!("echo {}", lines.next().unwrap());
+        for digest in [String::new(), "0".repeat(64)] {
+            let mut shell = Command::new("sh");
+            shell
+                .args(["-c", &echo])
+                .env("ETCD", "3.5.27")
+                .env("ETCD_SHA256", &digest);
+            let line = String::from_utf8(shell.output().unwrap().stdout).unwrap();
+            let Task::Image(options) = Args::try_parse_from(line.split_whitespace()).unwrap().task
+            else {
+                panic!("{line}");
+            };
+            assert!(options.archives.is_some() && options.files.is_some());
+            assert_eq!(line.contains("--sha256"), !digest.is_empty());
+        }
+    }
+}
