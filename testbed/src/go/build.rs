@@ -70,7 +70,7 @@ impl Recipe {
             .env("GOWORK", "off")
             .envs(MEMORY)
             // It is meant for the programs that tests run.
-            .env_remove(super::PROCESSORS)
+            .env_remove("GOMAXPROCS")
             .stdin(Stdio::null());
         go
     }
