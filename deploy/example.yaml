@@ -1,4 +1,4 @@
-# Three members, backed up into a directory of the node: to be tried, not to be relied on.
+# A three-member cluster with backups in a directory on the node. For evaluation, not for production.
 apiVersion: druid.gardener.cloud/v1alpha1
 kind: Etcd
 metadata:

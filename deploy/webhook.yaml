@@ -104,7 +104,7 @@ webhooks:
 - name: etcdcomponents.webhooks.druid.gardener.cloud
   admissionReviewVersions:
   - v1
-  # Whom to trust is written by the operator.
+  # The operator sets caBundle.
   clientConfig:
     service:
       name: druid-webhook
@@ -224,7 +224,7 @@ webhooks:
 - name: stsscale.etcdcomponents.webhooks.druid.gardener.cloud
   admissionReviewVersions:
   - v1
-  # Whom to trust is written by the operator.
+  # The operator sets caBundle.
   clientConfig:
     service:
       name: druid-webhook

@@ -1,5 +1,4 @@
-# The image of the operator. What `cargo xtask image` or the Containerfile makes, pushed to a registry of
-# yours.
+# The operator's image. Build it with `cargo xtask image` or the Containerfile, and push it to your registry.
 image:
   repository: druid.local/druid
   tag: etcd-3.5.27
@@ -9,11 +8,11 @@ image:
 # their own namespaces, unless operatorConfig.imagePullSecrets is set.
 imagePullSecrets: []
 
-# How many operators there are. One works, the others are ready to: more than one needs
-# operatorConfig.leaderElection.enabled, and gets a PodDisruptionBudget.
+# The number of operator replicas. One is active and the others are on standby. More than one replica requires
+# operatorConfig.leaderElection.enabled and adds a PodDisruptionBudget.
 replicas: 1
 
-# What the container of the operator may use.
+# Resource requests and limits of the operator's container.
 resources:
   limits:
     memory: 256Mi
@@ -21,7 +20,7 @@ resources:
     cpu: 50m
     memory: 64Mi
 
-# On which nodes the operator runs, as in any pod.
+# Scheduling constraints of the operator's pods.
 nodeSelector: {}
 affinity: {}
 tolerations: []
@@ -30,28 +29,28 @@ topologySpreadConstraints: []
 # Annotations of the operator's pods.
 podAnnotations: {}
 
-# The account of the operator. The chart makes it, with the rights that the operator needs.
+# The operator's service account. The chart creates it and grants it the RBAC permissions in files/rules.yaml.
 serviceAccount:
   name: druid
 
-# The namespaces whose Etcds the operator works on, and has rights in: a Role in each of them, which have to
-# be there. None named: all Etcds, with a ClusterRole.
+# Restricts the operator to these namespaces, with a Role in each. The namespaces must exist. Default: all namespaces,
+# with a ClusterRole.
 namespaces: []
 
-# NetworkPolicies that say who may talk to the operator, and to the members of Etcds in `namespaces`: members,
-# Jobs and the operator to all of a member, others only if they are listed here, as in `from` of a NetworkPolicy.
+# NetworkPolicies that restrict ingress to the operator and to the members of Etcds in `namespaces`. Members, Jobs and
+# the operator can reach all ports of a member. List other peers here, in the format of a NetworkPolicy's `from`.
 networkPolicy:
   enabled: false
-  clients: [{ podSelector: {} }]  # who may talk to etcd: all pods in the namespace of the Etcd
-  monitoring: []  # who may read numbers, and get to sidecars as `kubectl druid` does through the API server
+  clients: [{ podSelector: {} }]  # etcd clients. Default: all pods in the Etcd's namespace
+  monitoring: []  # peers that scrape metrics or reach sidecars, as `kubectl druid` does through the API server
 
-# Feature gates by name, in place of those in operatorConfig.featureGates: `UpgradeEtcdVersion: true`
-# takes all Etcds from etcd 3.4.34 to 3.5.27, `false` back. Not named, each keeps the release that it runs.
+# Feature gates, which override operatorConfig.featureGates. `UpgradeEtcdVersion: true` upgrades all Etcds from etcd
+# 3.4.34 to 3.5.27, and `false` rolls them back. If the gate is unset, each Etcd keeps its current version.
 featureGates: {}
 
-# Images in place of those that are built in: a list of name, and ref or repository and tag. Those that are
-# built in are etcd-druid's, whose sidecar verifies no snapshot for an upgrade and knows no recovery. With
-# `druid` from a registry of yours, in every place:
+# Overrides the built-in member images. Each entry has a name, and either ref or repository and tag. The built-in images
+# are etcd-druid's, whose sidecar supports neither snapshot verification before an upgrade nor quorum recovery. To use
+# druid images from your registry everywhere:
 #
 #   imageVectorOverwrite:
 #     images:
@@ -62,19 +61,20 @@ featureGates: {}
 #     - { name: alpine, ref: "registry.example/druid:etcd-3.5.27", etcdVersion: 3.5.27 }
 imageVectorOverwrite: {}
 
-# Alerts, a dashboard, and where Prometheus reads numbers: for clusters with the Prometheus operator, whose
-# kinds (monitoring.coreos.com/v1) have to be there, and with Grafana's sidecar for dashboards.
+# Installs alerts, a ServiceMonitor, a PodMonitor and a Grafana dashboard. Requires the Prometheus operator's CRDs
+# (monitoring.coreos.com/v1). Grafana's dashboard sidecar loads the dashboard.
 monitoring:
   enabled: false
-  labels: {}  # what your Prometheus selects monitors and rules by
+  labels: {}  # labels by which your Prometheus selects monitors and rules
 
-# The operator's configuration file, without apiVersion and kind: the fields of etcd-druid's
-# OperatorConfiguration. A change of it restarts the operator. Two are safe in a new installation, and as they were
-# in one from before there were such: `localStores.hostPaths`, the directories of nodes that Local stores may be in
-# (/etc/gardener/local-backupbuckets, or any), and `sidecars.requireClientCertificate` (true, or false).
+# The operator's configuration file (etcd-druid's OperatorConfiguration), without apiVersion and kind. Changing it
+# restarts the operator.
+# Two settings have secure defaults in a new installation. An installation that predates them keeps its behavior:
+# - localStores.hostPaths, the node directories that Local stores may use: /etc/gardener/local-backupbuckets (was: any)
+# - sidecars.requireClientCertificate: true (was: false)
 operatorConfig:
   clientConnection:
-    qps: -1  # no limit of ours: the API server is fair to everybody by itself
+    qps: -1  # no client-side rate limit; relies on API Priority and Fairness
   leaderElection:
     enabled: true
   server:
@@ -84,16 +84,15 @@ operatorConfig:
     etcd:
       enableEtcdSpecAutoReconcile: true
     compaction:
-      enabled: true  # one snapshot of many, by a Job, after 1,000,000 events
+      enabled: true  # a Job merges delta snapshots into a full snapshot after 1,000,000 events
     etcdCopyBackupsTask:
       enabled: true
   webhooks:
     etcdComponentProtection:
-      enabled: false  # true: nobody else changes what belongs to an Etcd
+      enabled: false  # if true, only the operator and exempt accounts can change the resources of an Etcd
       exemptServiceAccounts:
       - system:serviceaccount:kube-system:generic-garbage-collector
-  # UpgradeEtcdVersion: true takes all Etcds from etcd 3.4.34 to 3.5.27, false back. Not named, each keeps the
-  # release that it runs.
+  # See featureGates above.
   featureGates: {}
   logging:
     logLevel: info

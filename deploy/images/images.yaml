@@ -1,5 +1,4 @@
-# Write your registry in place of registry.example/druid, with the images that `cargo xtask image` or the
-# Containerfile make.
+# Replace registry.example/druid with your repository. Build the images with `cargo xtask image` or the Containerfile.
 images:
 - { name: etcd-wrapper, ref: "registry.example/druid:etcd-3.4.34", etcdVersion: 3.4.34 }
 - { name: etcd-wrapper-next, ref: "registry.example/druid:etcd-3.5.27", etcdVersion: 3.5.27 }

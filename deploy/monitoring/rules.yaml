@@ -8,252 +8,336 @@ metadata:
   labels:
     app.kubernetes.io/name: druid
 spec:
+  # Severity `critical` requires immediate action; `warning` requires action within the working day.
+  #
+  # No alert fires for a hibernated Etcd: the operator exports no conditions for it, the metrics of etcd and the sidecar
+  # disappear with the pods, and the remaining rules require druid_etcd_members > 0.
+  #
+  # Each alert has a promtool test in druid/tests/monitoring/alerts and a row in docs/monitoring.md.
   groups:
   - name: druid-upgrades
     rules:
     - alert: EtcdUpgradeHalted
-      annotations:
-        description: "The operator stopped in the middle of a roll and touches no further member until a person says so: three snapshots failed, a member did not come up with the new release and was put back, or data differed. All other members go on serving."
-        runbook: "See why: `kubectl druid upgrade status {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}`. Remove the cause; `kubectl druid preflight {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}` says what still stands against it. Then go on: `kubectl druid upgrade acknowledge {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}`. To go back instead, switch the gate or spec.upgrade.enabled off."
-        summary: The upgrade of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} is halted
       expr: >-
-        max by (etcd_namespace, etcd) (druid_upgrade_halted) == 1 and max by
-        (etcd_namespace, etcd) (druid_etcd_members) > 0
+        max by (etcd_namespace, etcd) (druid_upgrade_halted) == 1
+        and max by (etcd_namespace, etcd) (druid_etcd_members) > 0
       for: 1m
       labels:
         severity: warning
-    - alert: EtcdUpgradeStuck
       annotations:
-        description: >-
-          For an hour the upgrade has been refused or has waited for something that
-          should be. Nothing is broken by that, and it goes on by itself once the reason is gone.
-        runbook: "See for what: `kubectl druid upgrade status {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}`, and `kubectl druid preflight {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}` for what stands against it."
         summary: >-
-          The upgrade of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} does not go
-          on
+          The upgrade of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} is halted
+        description: >-
+          The operator halted the rolling update and restarts no further member until the halt is acknowledged. Three
+          snapshot attempts failed, a member failed to start on the target version and was reverted, or the members'
+          data differed. The other members continue to serve requests.
+        runbook: >-
+          Find the cause with `kubectl druid upgrade status {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}` and fix
+          it. `kubectl druid preflight {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}` lists the remaining blockers.
+          Then resume: `kubectl druid upgrade acknowledge {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}`. To roll
+          back instead, set the feature gate UpgradeEtcdVersion or spec.upgrade.enabled to false.
+
+    - alert: EtcdUpgradeStuck
       expr: >-
-        max by (etcd_namespace, etcd) (druid_upgrade_phase{phase=~"Refused|Waiting"})
-        == 1 and max by (etcd_namespace, etcd) (druid_etcd_members) > 0
+        max by (etcd_namespace, etcd) (druid_upgrade_phase{phase=~"Refused|Waiting"}) == 1
+        and max by (etcd_namespace, etcd) (druid_etcd_members) > 0
       for: 1h
       labels:
         severity: warning
+      annotations:
+        summary: >-
+          The upgrade of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} is not progressing
+        description: >-
+          The upgrade has been in phase Refused or Waiting for an hour. This does not harm the cluster, and the upgrade
+          resumes automatically when the blocker is resolved.
+        runbook: >-
+          Find the reason with `kubectl druid upgrade status {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}`.
+          `kubectl druid preflight {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}` lists the blockers.
+
   - name: druid-members
     rules:
     - alert: EtcdQuorumLost
-      annotations:
-        description: "The majority of members is not ready: nothing can be written, and reads that have to be current fail."
-        runbook: "See which members are missing: `kubectl druid list -n {{ $labels.etcd_namespace }}` and `kubectl get etcd {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} -o yaml` (status.members). Look at their pods, nodes and volumes. Delete no volume: what a member holds may be needed to come back. If the data of a majority is gone for good: `kubectl druid recover {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} --confirm`."
-        summary: Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} has lost its quorum
       expr: >-
-        max by (etcd_namespace, etcd)
-        (druid_etcd_condition{type="Ready",status="False"}) == 1
+        max by (etcd_namespace, etcd) (druid_etcd_condition{type="Ready",status="False"}) == 1
       for: 1m
       labels:
         severity: critical
-    - alert: EtcdQuorumAtRisk
       annotations:
+        summary: >-
+          Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} has lost quorum
         description: >-
-          Members are missing for ten minutes, and no more are ready than it takes to
-          serve, or fewer. With the next failure writes stop. A restart of one member by a
-          roll takes less.
-        runbook: "See which members are missing: `kubectl druid list -n {{ $labels.etcd_namespace }}` and `kubectl get etcd {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} -o yaml` (status.members). Drain no node with one of the others on it. Look at the pods of those that are missing, their nodes and volumes."
-        summary: Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} cannot lose another member
+          A majority of the members is not ready. Writes and linearizable reads fail.
+        runbook: >-
+          Find the unready members with `kubectl druid list -n {{ $labels.etcd_namespace }}` and `kubectl get etcd
+          {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} -o yaml` (status.members). Check their pods, nodes and
+          volumes. Do not delete any PVC: recovery may need its data. If a majority of the members has permanently lost
+          its data, run `kubectl druid recover {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} --confirm`.
+
+    - alert: EtcdQuorumAtRisk
       expr: >-
-        max by (etcd_namespace, etcd) (druid_etcd_members_ready) <= max by
-        (etcd_namespace, etcd) (druid_etcd_members_quorum) and max by (etcd_namespace, etcd)
-        (druid_etcd_members_ready) < max by (etcd_namespace, etcd) (druid_etcd_members)
+        max by (etcd_namespace, etcd) (druid_etcd_members_ready) <= max by (etcd_namespace, etcd)
+        (druid_etcd_members_quorum)
+        and max by (etcd_namespace, etcd) (druid_etcd_members_ready) < max by (etcd_namespace, etcd)
+        (druid_etcd_members)
       for: 10m
       labels:
         severity: warning
-    - alert: EtcdMemberWithoutLeader
       annotations:
-        description: "The member itself says so: it is cut off from the others, or the quorum is lost."
-        runbook: "If all members of the Etcd say so, the quorum is lost: see `kubectl druid list -n {{ $labels.etcd_namespace }}`. If it is this one alone, look at the network between its node and the others, and at its log: `kubectl logs {{ $labels.pod }} -c etcd -n {{ $labels.etcd_namespace }}`."
         summary: >-
-          Member {{ $labels.pod }} of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd
-          }} has no leader
-      expr: min by (etcd_namespace, etcd, pod) (etcd_server_has_leader) == 0
+          Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} cannot tolerate another member failure
+        description: >-
+          Members have been unready for 10 minutes, which is longer than a restart in a rolling update takes. The number
+          of ready members is at or below quorum, so one more failure stops writes.
+        runbook: >-
+          Find the unready members with `kubectl druid list -n {{ $labels.etcd_namespace }}` and `kubectl get etcd
+          {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} -o yaml` (status.members). Check their pods, nodes and
+          volumes. Do not drain a node that runs a ready member.
+
+    - alert: EtcdMemberWithoutLeader
+      expr: >-
+        min by (etcd_namespace, etcd, pod) (etcd_server_has_leader) == 0
       for: 2m
       labels:
         severity: warning
+      annotations:
+        summary: >-
+          Member {{ $labels.pod }} of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} has no leader
+        description: >-
+          The member reports no leader. It is partitioned from the other members, or the cluster has lost quorum.
+        runbook: >-
+          If the alert fires for all members, quorum is lost: check `kubectl druid list -n
+          {{ $labels.etcd_namespace }}`. Otherwise check the network between this member's node and the other members,
+          and the member's log: `kubectl logs {{ $labels.pod }} -c etcd -n {{ $labels.etcd_namespace }}`.
+
   - name: druid-backups
     rules:
     - alert: EtcdBackupFailing
-      annotations:
-        description: >-
-          The sidecar that takes snapshots says that something failed twice in a row,
-          that the store is more than three periods of deltas behind, or that its history is
-          another one. What was written since is in no backup.
-        runbook: "Read why: the log of the leading member's sidecar, `kubectl logs -n {{ $labels.etcd_namespace }} -c backup-restore -l app.kubernetes.io/part-of={{ $labels.etcd }} --prefix`. Most often the store refuses: credentials, quota, network. Then see whether one succeeds: `kubectl druid snapshot {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} --full --wait`."
-        summary: Backups of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} fail
-      expr: min by (etcd_namespace, etcd) (druid_backup_healthy) == 0
+      expr: >-
+        min by (etcd_namespace, etcd) (druid_backup_healthy) == 0
       for: 15m
       labels:
         severity: warning
-    - alert: EtcdBackupTooOld
       annotations:
-        description: >-
-          By its Leases, no snapshot was taken for longer than the schedule of this Etcd
-          allows. If its data are lost now, so is everything that was written since.
-        runbook: "See since when: `kubectl druid list -n {{ $labels.etcd_namespace }}`. Take one now: `kubectl druid snapshot {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} --full --wait`; if that fails, it says why. If it is never begun, look at the log of the sidecars: `kubectl logs -n {{ $labels.etcd_namespace }} -c backup-restore -l app.kubernetes.io/part-of={{ $labels.etcd }} --prefix`."
         summary: >-
-          The newest backup of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} is
-          too old
+          Backups of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} are failing
+        description: >-
+          The sidecar that takes snapshots reports two consecutive failures, a backup store that lags by more than three
+          delta snapshot periods, or a backup store with a different history. Recent writes are not backed up.
+        runbook: >-
+          Check the log of the leader's sidecar: `kubectl logs -n {{ $labels.etcd_namespace }} -c backup-restore -l
+          app.kubernetes.io/part-of={{ $labels.etcd }} --prefix`. Common causes are the backup store's credentials,
+          quota and network access. Verify the fix with `kubectl druid snapshot {{ $labels.etcd }} -n
+          {{ $labels.etcd_namespace }} --full --wait`.
+
+    - alert: EtcdBackupTooOld
       expr: >-
-        max by (etcd_namespace, etcd)
-        (druid_etcd_condition{type="BackupReady",status!="True"}) == 1
+        max by (etcd_namespace, etcd) (druid_etcd_condition{type="BackupReady",status!="True"}) == 1
       for: 30m
       labels:
         severity: critical
-    - alert: EtcdSnapshotCompactionFailing
       annotations:
-        description: >-
-          For an hour no compaction of its snapshots has succeeded, nor a full snapshot
-          in its place. Nothing is lost, but a restore has more and more deltas to read.
-        runbook: "See why: `kubectl get etcd {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} -o yaml` (the condition LastSnapshotCompactionSucceeded). Try it now, and be told: `kubectl druid snapshot {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} --compacted --wait`. Most often the Job has too little memory, time (spec.backup.snapshotCompaction) or room for its pod."
         summary: >-
-          Snapshots of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} are not
-          compacted
+          The latest backup of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} is too old
+        description: >-
+          According to the snapshot Leases, the latest snapshot is older than the backup schedule allows. A restore
+          would lose all writes since that snapshot.
+        runbook: >-
+          Check the age of the backup with `kubectl druid list -n {{ $labels.etcd_namespace }}`. Take a snapshot with
+          `kubectl druid snapshot {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} --full --wait`, which reports the
+          cause if it fails. If the snapshot never starts, check the sidecar logs: `kubectl logs -n
+          {{ $labels.etcd_namespace }} -c backup-restore -l app.kubernetes.io/part-of={{ $labels.etcd }} --prefix`.
+
+    - alert: EtcdSnapshotCompactionFailing
       expr: >-
-        max by (etcd_namespace, etcd)
-        (druid_etcd_condition{type="LastSnapshotCompactionSucceeded",status="False"}) == 1
+        max by (etcd_namespace, etcd) (druid_etcd_condition{type="LastSnapshotCompactionSucceeded",status="False"}) == 1
       for: 1h
       labels:
         severity: warning
+      annotations:
+        summary: >-
+          Snapshot compaction of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} is failing
+        description: >-
+          Neither a snapshot compaction nor a full snapshot in its place has succeeded for an hour. No data is lost, but
+          a restore takes longer as delta snapshots accumulate.
+        runbook: >-
+          Check the condition LastSnapshotCompactionSucceeded in `kubectl get etcd {{ $labels.etcd }} -n
+          {{ $labels.etcd_namespace }} -o yaml`. Retry with `kubectl druid snapshot {{ $labels.etcd }} -n
+          {{ $labels.etcd_namespace }} --compacted --wait`. Usually the Job runs out of memory or time
+          (spec.backup.snapshotCompaction), or its pod cannot be scheduled.
+
   - name: druid-tasks
     rules:
     - alert: EtcdTaskFailed
-      annotations:
-        description: >-
-          What somebody, or the operator itself, asked for with an EtcdOpsTask was tried
-          as often as is sensible, and could not be done. This ends when the task is
-          deleted, which happens by itself after spec.ttlSecondsAfterFinished.
-        runbook: "See why: `kubectl get etcdopstasks -n {{ $labels.etcd_namespace }}`, and status.lastErrors of the one that is Failed. Each says what to do about it. Then make a new task."
-        summary: "A task of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} has failed: {{ $labels.type }}"
       expr: >-
-        max by (etcd_namespace, etcd, type, state)
-        (etcddruid_operator_tasks{state="Failed"}) > 0 and on (etcd_namespace, etcd) max by (etcd_namespace, etcd)
-        (druid_etcd_members) > 0
+        max by (etcd_namespace, etcd, type, state) (etcddruid_operator_tasks{state="Failed"}) > 0
+        and on (etcd_namespace, etcd) max by (etcd_namespace, etcd) (druid_etcd_members) > 0
       for: 1m
       labels:
         severity: warning
-    - alert: EtcdTaskStuck
       annotations:
+        summary: >-
+          Task {{ $labels.type }} of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} failed
         description: >-
-          For two hours a task has waited for its turn, or has been at work. As long as
-          it has the turn, no other task of the Etcd begins, and no upgrade takes its
-          snapshot.
-        runbook: "See what it does: `kubectl get etcdopstasks -n {{ $labels.etcd_namespace }} -o yaml` (status.lastOperation), and the log of the operator: `kubectl logs -n druid-system deployment/druid`. One that is needed by nobody is given up when it is deleted."
-        summary: "A task of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} does not end: {{ $labels.type }} is {{ $labels.state }}"
+          An EtcdOpsTask created by a user or the operator failed and will not be retried. The alert resolves when the
+          task is deleted, which happens automatically after spec.ttlSecondsAfterFinished.
+        runbook: >-
+          Find the failed task with `kubectl get etcdopstasks -n {{ $labels.etcd_namespace }}`. Its status.lastErrors
+          has the cause and a remedy. Fix the cause, then create a new task.
+
+    - alert: EtcdTaskStuck
       expr: >-
-        time() - min by (etcd_namespace, etcd, type, state)
-        (etcddruid_operator_task_waiting_since_timestamp_seconds) > 2 * 3600 and on (etcd_namespace, etcd) max by
-        (etcd_namespace, etcd) (druid_etcd_members) > 0
+        time() - min by (etcd_namespace, etcd, type, state) (etcddruid_operator_task_waiting_since_timestamp_seconds) >
+        2 * 3600
+        and on (etcd_namespace, etcd) max by (etcd_namespace, etcd) (druid_etcd_members) > 0
       for: 10m
       labels:
         severity: warning
+      annotations:
+        summary: >-
+          Task {{ $labels.type }} of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} is stuck in state
+          {{ $labels.state }}
+        description: >-
+          An EtcdOpsTask has been pending or in progress for two hours. A running task blocks the other tasks of the
+          Etcd, including the snapshot before an upgrade.
+        runbook: >-
+          Check status.lastOperation in `kubectl get etcdopstasks -n {{ $labels.etcd_namespace }} -o yaml`, and the
+          operator's log: `kubectl logs -n druid-system deployment/druid`. To cancel the task, delete it.
+
   - name: druid-databases
     rules:
     - alert: EtcdDatabaseFragmented
-      annotations:
-        description: >-
-          The file is mostly holes, and takes more than a quarter of the quota. The quota
-          counts holes, too, and a snapshot of the file is as large.
-        runbook: "Defragment, one member after the other: `kubectl druid defrag {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} --wait`. The sidecars do it at the slots of spec.etcd.defragmentationSchedule. If it is set and the file stays as it is, the log of the leading member's sidecar says why: `kubectl logs -n {{ $labels.etcd_namespace }} -c backup-restore -l app.kubernetes.io/part-of={{ $labels.etcd }} --prefix`. If it is not, set it."
-        summary: >-
-          More than half of the database of {{ $labels.pod }} of Etcd {{
-          $labels.etcd_namespace }}/{{ $labels.etcd }} is free
       expr: >-
-        max by (etcd_namespace, etcd, pod) ((etcd_mvcc_db_total_size_in_bytes -
-        etcd_mvcc_db_total_size_in_use_in_bytes) / etcd_mvcc_db_total_size_in_bytes > 0.5 and
-        etcd_mvcc_db_total_size_in_bytes / etcd_server_quota_backend_bytes > 0.25)
+        max by (etcd_namespace, etcd, pod) ((etcd_mvcc_db_total_size_in_bytes - etcd_mvcc_db_total_size_in_use_in_bytes)
+        / etcd_mvcc_db_total_size_in_bytes > 0.5
+        and etcd_mvcc_db_total_size_in_bytes / etcd_server_quota_backend_bytes > 0.25)
       for: 1h
       labels:
         severity: warning
-    - alert: EtcdDatabaseNearQuota
       annotations:
-        description: >-
-          At the quota etcd raises the alarm NOSPACE and takes no more writes until
-          somebody disarms it. No upgrade begins then either.
-        runbook: "If much of the file is free (see the dashboard), defragment: `kubectl druid defrag {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} --wait`. If it is full of history, compact that, too: `kubectl druid compact {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} --defrag --wait`. If not, find out what writes so much, or raise spec.etcd.quota: members are restarted one at a time for that. `kubectl druid preflight {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}` says whether it stands against an upgrade."
         summary: >-
-          The database of {{ $labels.pod }} of Etcd {{ $labels.etcd_namespace }}/{{
-          $labels.etcd }} is near its quota
+          The database of member {{ $labels.pod }} of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} is fragmented
+        description: >-
+          More than half of the database file is free space, and the file uses more than 25% of the quota. Free space
+          counts toward the quota and the size of full snapshots.
+        runbook: >-
+          Defragment the members one at a time: `kubectl druid defrag {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}
+          --wait`. Set spec.etcd.defragmentationSchedule to defragment regularly. If it is set and the file does not
+          shrink, check the log of the leader's sidecar: `kubectl logs -n {{ $labels.etcd_namespace }} -c backup-restore
+          -l app.kubernetes.io/part-of={{ $labels.etcd }} --prefix`.
+
+    - alert: EtcdDatabaseNearQuota
       expr: >-
-        max by (etcd_namespace, etcd, pod) (etcd_mvcc_db_total_size_in_bytes /
-        etcd_server_quota_backend_bytes) > 0.85
+        max by (etcd_namespace, etcd, pod) (etcd_mvcc_db_total_size_in_bytes / etcd_server_quota_backend_bytes) > 0.85
       for: 15m
       labels:
         severity: critical
+      annotations:
+        summary: >-
+          The database of member {{ $labels.pod }} of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} is near its
+          quota
+        description: >-
+          The database file uses more than 85% of the quota. At the quota, etcd raises the NOSPACE alarm and rejects
+          writes until the alarm is disarmed. The alarm also blocks upgrades.
+        runbook: >-
+          If much of the file is free space (see the dashboard), defragment: `kubectl druid defrag {{ $labels.etcd }} -n
+          {{ $labels.etcd_namespace }} --wait`. If old revisions fill it, compact the history too: `kubectl druid
+          compact {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} --defrag --wait`. Otherwise find the source of the
+          writes, or raise spec.etcd.quota, which restarts the members one at a time. `kubectl druid preflight
+          {{ $labels.etcd }} -n {{ $labels.etcd_namespace }}` reports whether the size blocks an upgrade.
+
   - name: druid-certificates
     rules:
     - alert: EtcdCertificateExpiresSoon
-      annotations:
-        description: >-
-          Key {{ $labels.key }} of the Secret. Once it has expired, members, sidecars,
-          clients or the operator do not trust each other any more, and the Etcd serves
-          nobody. Of several authorities in one place the last to expire counts, of a chain the
-          first.
-        runbook: "See when: `kubectl get secret {{ $labels.secret }} -n {{ $labels.etcd_namespace }} -o yaml`. Have whoever issued it renew it in the same Secret; pods read it again by themselves, and the operator sees it within an hour. If it was renewed, and this goes on: `kubectl annotate etcd {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} druid.gardener.cloud/operation=reconcile`."
-        summary: "A certificate of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} expires: Secret {{ $labels.secret }}"
       expr: >-
-        min by (etcd_namespace, etcd, secret, key)
-        (druid_certificate_expiry_timestamp_seconds) - time() < 14 * 86400 and on (etcd_namespace, etcd) max by
-        (etcd_namespace, etcd) (druid_etcd_members) > 0
+        min by (etcd_namespace, etcd, secret, key) (druid_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
+        and on (etcd_namespace, etcd) max by (etcd_namespace, etcd) (druid_etcd_members) > 0
       for: 1h
       labels:
         severity: warning
-    - alert: EtcdCertificateExpires
       annotations:
+        summary: >-
+          A certificate of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} expires within 14 days: Secret
+          {{ $labels.secret }}
         description: >-
-          Key {{ $labels.key }} of the Secret. Once it has expired, members, sidecars,
-          clients or the operator do not trust each other any more, and the Etcd serves
-          nobody. Of several authorities in one place the last to expire counts, of a chain the
-          first.
-        runbook: "See when: `kubectl get secret {{ $labels.secret }} -n {{ $labels.etcd_namespace }} -o yaml`. Have whoever issued it renew it in the same Secret; pods read it again by themselves, and the operator sees it within an hour. If it was renewed, and this goes on: `kubectl annotate etcd {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} druid.gardener.cloud/operation=reconcile`."
-        summary: "A certificate of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} expires: Secret {{ $labels.secret }}"
+          The certificate in key {{ $labels.key }} of the Secret is about to expire or has expired. After expiry, TLS
+          connections between members, sidecars, clients or the operator fail and the Etcd is unavailable. A CA bundle
+          expires with its last certificate, a chain with its first.
+        runbook: >-
+          Inspect the certificate: `kubectl get secret {{ $labels.secret }} -n {{ $labels.etcd_namespace }} -o yaml`.
+          Have the issuer renew it in the same Secret. Pods reload it automatically, and the operator detects the
+          renewal within an hour. If the alert persists after renewal, trigger a reconcile: `kubectl annotate etcd
+          {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} druid.gardener.cloud/operation=reconcile`.
+
+    - alert: EtcdCertificateExpires
       expr: >-
-        min by (etcd_namespace, etcd, secret, key)
-        (druid_certificate_expiry_timestamp_seconds) - time() < 3 * 86400 and on (etcd_namespace, etcd) max by
-        (etcd_namespace, etcd) (druid_etcd_members) > 0
+        min by (etcd_namespace, etcd, secret, key) (druid_certificate_expiry_timestamp_seconds) - time() < 3 * 86400
+        and on (etcd_namespace, etcd) max by (etcd_namespace, etcd) (druid_etcd_members) > 0
       for: 10m
       labels:
         severity: critical
+      annotations:
+        summary: >-
+          A certificate of Etcd {{ $labels.etcd_namespace }}/{{ $labels.etcd }} expires within 3 days: Secret
+          {{ $labels.secret }}
+        description: >-
+          The certificate in key {{ $labels.key }} of the Secret is about to expire or has expired. After expiry, TLS
+          connections between members, sidecars, clients or the operator fail and the Etcd is unavailable. A CA bundle
+          expires with its last certificate, a chain with its first.
+        runbook: >-
+          Inspect the certificate: `kubectl get secret {{ $labels.secret }} -n {{ $labels.etcd_namespace }} -o yaml`.
+          Have the issuer renew it in the same Secret. Pods reload it automatically, and the operator detects the
+          renewal within an hour. If the alert persists after renewal, trigger a reconcile: `kubectl annotate etcd
+          {{ $labels.etcd }} -n {{ $labels.etcd_namespace }} druid.gardener.cloud/operation=reconcile`.
+
   - name: druid-operator
     rules:
     - alert: DruidOperatorAbsent
-      annotations:
-        description: >-
-          No operator runs, or none leads. Etcds go on serving and backing up, but nobody
-          heals or upgrades them, and most of these alerts are silent.
-        runbook: "`kubectl get pods -n druid-system`, then `kubectl logs -n druid-system deployment/druid`. Who holds the Lease: `kubectl get lease -n druid-system`."
-        summary: No operator looks after Etcds
-      expr: absent(etcddruid_build_info) or sum(leader_election_master_status) == 0
+      expr: >-
+        absent(etcddruid_build_info) or sum(leader_election_master_status) == 0
       for: 10m
       labels:
         severity: warning
+      annotations:
+        summary: >-
+          No druid operator is active
+        description: >-
+          No operator is running, or no replica is the leader. Etcds continue to serve requests and take backups, but
+          are not repaired or upgraded, and most other druid alerts cannot fire.
+        runbook: >-
+          Check `kubectl get pods -n druid-system` and `kubectl logs -n druid-system deployment/druid`. `kubectl get
+          lease -n druid-system` shows the holder of the leader election Lease.
+
   - name: druid-webhook
     rules:
     - alert: DruidWebhookFailing
-      annotations:
-        description: >-
-          Requests to change or delete such objects are refused without a verdict, those
-          of Kubernetes' own controllers, too.
-        runbook: "See why: `kubectl logs -n druid-system deployment/druid | grep 'no answer'`. If somebody is blocked who should not be, and it cannot be mended soon, take the webhook away: `kubectl delete validatingwebhookconfiguration druid-webhook`. Etcds are served on, without that protection."
-        summary: The webhook that protects what belongs to Etcds has no answers
-      expr: sum(rate(etcddruid_webhook_requests_total{decision="failed"}[5m])) > 0
+      expr: >-
+        sum(rate(etcddruid_webhook_requests_total{decision="failed"}[5m])) > 0
       for: 10m
       labels:
         severity: warning
-    - alert: DruidWebhookCertificateExpires
       annotations:
+        summary: >-
+          The etcd component protection webhook is failing
         description: >-
-          Once it has expired, nobody can change or delete such objects. One of the
-          operator's own is renewed a month before; the files in server.webhooks.serverCertDir
-          are their issuer's to renew.
-        runbook: "`kubectl logs -n druid-system deployment/druid | grep certificate` says what stands against it. An own certificate is made anew when its Secret is deleted."
-        summary: The certificate of the webhook that protects what belongs to Etcds expires
-      expr: min(etcddruid_webhook_certificate_expiry_timestamp_seconds) - time() < 3 * 86400
+          The webhook cannot evaluate requests to update or delete the resources of Etcds, so these requests are
+          rejected. This also affects Kubernetes controllers.
+        runbook: >-
+          Find the cause with `kubectl logs -n druid-system deployment/druid | grep -i webhook`. If legitimate requests
+          are blocked and there is no quick fix, remove the webhook: `kubectl delete validatingwebhookconfiguration
+          druid-webhook`. Etcds continue to run without the protection.
+
+    - alert: DruidWebhookCertificateExpires
+      expr: >-
+        min(etcddruid_webhook_certificate_expiry_timestamp_seconds) - time() < 3 * 86400
       for: 10m
       labels:
         severity: critical
+      annotations:
+        summary: >-
+          The certificate of the etcd component protection webhook expires within 3 days
+        description: >-
+          After expiry, the resources of Etcds cannot be updated or deleted. The operator renews a certificate that it
+          generated a month before expiry. A certificate in server.webhooks.serverCertDir must be renewed by its issuer.
+        runbook: >-
+          Find out why renewal fails with `kubectl logs -n druid-system deployment/druid | grep certificate`. To replace
+          a generated certificate, delete its Secret.

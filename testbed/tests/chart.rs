@@ -455,7 +455,7 @@ fn without_an_election_there_are_never_two_operators() {
     assert_eq!(strategy(true), json!(null));
     let why = refusal("replicas=2,operatorConfig.leaderElection.enabled=false");
     assert!(
-        why.contains("replicas: 2 operators need operatorConfig.leaderElection.enabled: true"),
+        why.contains("replicas: 2 replicas require operatorConfig.leaderElection.enabled: true"),
         "{why}"
     );
 }
@@ -522,19 +522,19 @@ fn what_is_misspelt_or_cannot_be_is_refused_by_name() {
 
 /// Values of etcd-druid's chart that have no meaning here, and what is said of them.
 const WITHOUT_MEANING: [(&str, &str); 7] = [
-    ("controllerManager", "write it to operatorConfig ("),
-    ("controllers", "write it to operatorConfig.controllers"),
-    ("enabledOperatorConfig", "leave it out"),
+    ("controllerManager", "move it to operatorConfig ("),
+    ("controllers", "move it to operatorConfig.controllers"),
+    ("enabledOperatorConfig", "remove it"),
     (
         "operatorConfig.clientConnection.acceptContentType",
-        "write it to acceptContentTypes",
+        "rename it to acceptContentTypes",
     ),
     (
         "operatorConfig.logConfiguration",
-        "write it to operatorConfig.logging",
+        "move it to operatorConfig.logging",
     ),
-    ("webhookPKI", "leave it out"),
-    ("webhooks", "write it to operatorConfig.webhooks"),
+    ("webhookPKI", "remove it"),
+    ("webhooks", "move it to operatorConfig.webhooks"),
 ];
 
 #[test]

@@ -16,7 +16,7 @@
   resources: [persistentvolumeclaims]
   verbs: [delete, get, list, patch, watch]
 
-# A member is restarted by deleting its pod, or by patching the pod if only its images changed. Members get `get`.
+# A member is restarted by deleting its pod, or by patching the pod if only its images changed.
 - apiGroups: [""]
   resources: [pods]
   verbs: [delete, get, list, patch, watch]
@@ -41,7 +41,7 @@
   resources: [controllerrevisions]
   verbs: [get]
 
-# The StatefulSet of each Etcd. Members get `get`.
+# The StatefulSet of each Etcd.
 - apiGroups: [apps]
   resources: [statefulsets]
   verbs: [create, delete, get, list, patch, update, watch]
@@ -51,7 +51,7 @@
   resources: [jobs]
   verbs: [create, delete, get, list, patch, update, watch]
 
-# Member and snapshot Leases, and leader election. Members get `get`, `patch` and `watch`.
+# Member and snapshot Leases, and leader election.
 - apiGroups: [coordination.k8s.io]
   resources: [leases]
   verbs: [create, delete, get, list, patch, update, watch]

@@ -1,4 +1,4 @@
-{{/* On every object. */}}
+{{/* Labels of every object. */}}
 {{- define "druid.labels" -}}
 {{ include "druid.selector" . }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
@@ -7,7 +7,7 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- end }}
 
-{{/* On pods. It cannot be changed, and is that of the manifests in deploy/. */}}
+{{/* Pod labels. They must not change, because a Deployment's selector is immutable. */}}
 {{- define "druid.selector" -}}
 app.kubernetes.io/name: druid
 {{- end }}
@@ -22,7 +22,7 @@ app.kubernetes.io/name: druid
 {{- end -}}
 {{- with .Values.featureGates -}}
 {{- $gates := $config.featureGates | default dict -}}
-{{- /* Not `merge`: it takes `false` for nothing. */ -}}
+{{- /* `merge` would treat `false` as unset. */ -}}
 {{- range $gate, $on := . -}}
 {{- $_ := set $gates $gate $on -}}
 {{- end -}}
@@ -33,7 +33,7 @@ app.kubernetes.io/name: druid
 {{- $_ := set . "serviceAccountInfo" (dict "name" $.Values.serviceAccount.name "namespace" $.Release.Namespace) -}}
 {{- end -}}
 {{- end -}}
-{{- /* An operator that was configured without them keeps its Local stores where they are, and its sidecars as they are. */ -}}
+{{- /* These secure defaults are not applied to an existing installation that lacks them. */ -}}
 {{- $new := dict
   "localStores" (dict "hostPaths" (list "/etc/gardener/local-backupbuckets"))
   "sidecars" (dict "requireClientCertificate" true)
@@ -47,12 +47,12 @@ app.kubernetes.io/name: druid
 {{- toYaml $config -}}
 {{- end }}
 
-{{/* The rights that are not for single namespaces. Each release with its own namespaces has its own. */}}
+{{/* The ClusterRole's name. Each release that is restricted to namespaces has its own ClusterRole. */}}
 {{- define "druid.clusterRole" -}}
 druid-operator{{ with .Values.namespaces }}-{{ $.Release.Namespace }}{{ end }}
 {{- end }}
 
-{{/* `true` if nobody but the operator changes what belongs to an Etcd. */}}
+{{/* `true` if the component protection webhook is enabled. */}}
 {{- define "druid.protects" -}}
 {{- $webhooks := (.Values.operatorConfig | default dict).webhooks | default dict -}}
 {{- with ($webhooks.etcdComponentProtection | default dict).enabled }}true{{ end -}}
@@ -64,38 +64,38 @@ druid-operator{{ with .Values.namespaces }}-{{ $.Release.Namespace }}{{ end }}
 {{- ($server.webhooks | default dict).port | default 9443 -}}
 {{- end }}
 
-{{/* `true` if one of several operators is chosen. */}}
+{{/* `true` if leader election is enabled. */}}
 {{- define "druid.elected" -}}
 {{- with dig "leaderElection" "enabled" false (.Values.operatorConfig | default dict) }}true{{ end -}}
 {{- end }}
 
-{{/* The port of health and numbers. */}}
+{{/* The port for health checks and metrics. */}}
 {{- define "druid.port" -}}
 {{- dig "server" "metrics" "port" 8080 (.Values.operatorConfig | default dict) -}}
 {{- end }}
 
-{{/* Refuses values that would have no effect, or a bad one. */}}
+{{/* Rejects values that would be ignored or harmful. */}}
 {{- define "druid.check" -}}
 {{- $refused := dict
-  "controllerManager" "write it to operatorConfig (leaderElection, server, logging)"
-  "controllers" "write it to operatorConfig.controllers"
-  "enabledOperatorConfig" "leave it out, the operator always reads operatorConfig"
-  "webhookPKI" "leave it out, the operator makes the certificate of its webhook by itself"
-  "webhooks" "write it to operatorConfig.webhooks"
+  "controllerManager" "move it to operatorConfig (leaderElection, server, logging)"
+  "controllers" "move it to operatorConfig.controllers"
+  "enabledOperatorConfig" "remove it, because the operator always reads operatorConfig"
+  "webhookPKI" "remove it, because the operator generates the webhook certificate"
+  "webhooks" "move it to operatorConfig.webhooks"
 -}}
 {{- range $name, $instead := $refused -}}
 {{- if hasKey $.Values $name -}}
-{{- fail (printf "%s: this chart has no such value: %s" $name $instead) -}}
+{{- fail (printf "%s: unsupported value; %s" $name $instead) -}}
 {{- end -}}
 {{- end -}}
 {{- $config := .Values.operatorConfig | default dict -}}
 {{- if hasKey $config "logConfiguration" -}}
-{{- fail "operatorConfig.logConfiguration: etcd-druid reads no such field either: write it to operatorConfig.logging" -}}
+{{- fail "operatorConfig.logConfiguration: unknown field (etcd-druid ignores it); move it to operatorConfig.logging" -}}
 {{- end -}}
 {{- if hasKey ($config.clientConnection | default dict) "acceptContentType" -}}
-{{- fail "operatorConfig.clientConnection.acceptContentType: etcd-druid reads no such field either: write it to acceptContentTypes, or leave it out" -}}
+{{- fail "operatorConfig.clientConnection.acceptContentType: unknown field (etcd-druid ignores it); rename it to acceptContentTypes, or remove it" -}}
 {{- end -}}
 {{- if and (gt (int .Values.replicas) 1) (ne (include "druid.elected" .) "true") -}}
-{{- fail (printf "replicas: %d operators need operatorConfig.leaderElection.enabled: true, or they work against each other" (int .Values.replicas)) -}}
+{{- fail (printf "replicas: %d replicas require operatorConfig.leaderElection.enabled: true; without leader election they would conflict" (int .Values.replicas)) -}}
 {{- end -}}
 {{- end }}

@@ -1,11 +1,11 @@
-{{- /* Only the definitions of the custom resources are read from the cluster as a whole. */ -}}
-{{- $whole := list -}}
-{{- $within := list -}}
+{{- /* Only the rule for CRDs requires cluster scope. */ -}}
+{{- $clusterScoped := list -}}
+{{- $namespaced := list -}}
 {{- range .Files.Get "files/rules.yaml" | fromYamlArray -}}
 {{- if has "apiextensions.k8s.io" .apiGroups -}}
-{{- $whole = append $whole . -}}
+{{- $clusterScoped = append $clusterScoped . -}}
 {{- else -}}
-{{- $within = append $within . -}}
+{{- $namespaced = append $namespaced . -}}
 {{- end -}}
 {{- end -}}
 apiVersion: v1
@@ -23,7 +23,7 @@ metadata:
   labels:
     {{- include "druid.labels" . | nindent 4 }}
 rules:
-{{ .Values.namespaces | empty | ternary (.Files.Get "files/rules.yaml" | trim) (toYaml $whole) }}
+{{ .Values.namespaces | empty | ternary (.Files.Get "files/rules.yaml" | trim) (toYaml $clusterScoped) }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -43,7 +43,7 @@ subjects:
 {{- $leader := list (dict "apiGroups" (list "coordination.k8s.io") "resources" (list "leases") "verbs" (list "create" "get" "update")) }}
 {{- $roles := list (dict "name" "druid-leader" "namespace" .Release.Namespace "rules" $leader) }}
 {{- range .Values.namespaces }}
-{{- $roles = append $roles (dict "name" "druid-operator" "namespace" . "rules" $within) }}
+{{- $roles = append $roles (dict "name" "druid-operator" "namespace" . "rules" $namespaced) }}
 {{- end }}
 {{- range $roles }}
 ---

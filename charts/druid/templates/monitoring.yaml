@@ -12,7 +12,7 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  {{- /* The texts of alerts have commands for the namespace of the manifests. */}}
+  {{- /* Runbook commands name the default namespace; substitute the release's namespace. */}}
   {{- $.Files.Get (printf "files/monitoring/%s.yaml" $kind) | replace "druid-system" $.Release.Namespace | nindent 2 }}
 {{- end }}
 ---

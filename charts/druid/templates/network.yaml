@@ -20,7 +20,7 @@ spec:
     - port: {{ include "druid.port" $ }}
   {{- end }}
   {{- if eq (include "druid.protects" .) "true" }}
-  # The API server is no pod that could be named.
+  # Open to all sources, because a selector cannot match the API server.
   - ports:
     - port: {{ include "druid.webhookPort" . }}
   {{- end }}

@@ -9,7 +9,7 @@ metadata:
 spec:
   replicas: {{ .Values.replicas }}
   {{- if ne (include "druid.elected" .) "true" }}
-  # Nobody would choose between the old pod and the new one.
+  # Without leader election, the old and the new pod must not overlap.
   strategy:
     type: Recreate
   {{- end }}
@@ -157,7 +157,7 @@ metadata:
     {{- include "druid.labels" . | nindent 4 }}
 spec:
   maxUnavailable: 1
-  # Operators that are not ready hold up nobody who drains a node.
+  # Unready replicas must not block a node drain.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:

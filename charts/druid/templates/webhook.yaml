@@ -103,7 +103,7 @@ webhooks:
 - name: etcdcomponents.webhooks.druid.gardener.cloud
   admissionReviewVersions:
   - v1
-  # Whom to trust is written by the operator.
+  # The operator sets caBundle.
   clientConfig:
     service:
       name: druid-webhook
@@ -231,7 +231,7 @@ webhooks:
 - name: stsscale.etcdcomponents.webhooks.druid.gardener.cloud
   admissionReviewVersions:
   - v1
-  # Whom to trust is written by the operator.
+  # The operator sets caBundle.
   clientConfig:
     service:
       name: druid-webhook

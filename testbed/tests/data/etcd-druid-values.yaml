@@ -1,4 +1,4 @@
-# What the values of etcd-druid's chart say if nobody says otherwise, v0.37, in our own words.
+# The default values of etcd-druid's v0.37 chart, restated for this test.
 image:
   repository: europe-docker.pkg.dev/gardener-project/public/gardener/etcd-druid
   tag: v0.37.1

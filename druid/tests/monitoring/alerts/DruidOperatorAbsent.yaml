@@ -1,7 +1,7 @@
 rule_files: [rules.yaml]
 evaluation_interval: 1m
 tests:
-- name: fires when there is none
+- name: fires when no operator runs
   interval: 1m
   input_series:
   - series: 'etcddruid_build_info{version="1",pod="druid-1"}'
@@ -16,7 +16,7 @@ tests:
     alertname: DruidOperatorAbsent
     exp_alerts:
     - exp_labels: { severity: warning }
-- name: fires when none leads
+- name: fires when no replica is the leader
   interval: 1m
   input_series:
   - series: 'etcddruid_build_info{version="1",pod="druid-1"}'
@@ -35,7 +35,7 @@ tests:
     alertname: DruidOperatorAbsent
     exp_alerts:
     - exp_labels: { severity: warning }
-- name: silent while one of two leads
+- name: silent while one of two replicas is the leader
   interval: 1m
   input_series:
   - series: 'etcddruid_build_info{version="1",pod="druid-1"}'
@@ -50,7 +50,7 @@ tests:
   - eval_time: 30m
     alertname: DruidOperatorAbsent
     exp_alerts: []
-- name: silent while one takes over from the other
+- name: silent during leader failover
   interval: 1m
   input_series:
   - series: 'etcddruid_build_info{version="1",pod="druid-1"}'
@@ -68,7 +68,7 @@ tests:
   - eval_time: 30m
     alertname: DruidOperatorAbsent
     exp_alerts: []
-- name: silent without an election
+- name: silent without leader election
   interval: 1m
   input_series:
   - series: 'etcddruid_build_info{version="1",pod="druid-1"}'

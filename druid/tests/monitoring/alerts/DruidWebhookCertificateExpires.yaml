@@ -1,7 +1,7 @@
 rule_files: [rules.yaml]
 evaluation_interval: 1m
 tests:
-- name: fires three days before that of any replica expires
+- name: fires three days before the certificate of any replica expires
   interval: 1m
   input_series:
   - series: 'etcddruid_webhook_certificate_expiry_timestamp_seconds{namespace="druid-system",pod="druid-1"}'
@@ -16,7 +16,7 @@ tests:
     alertname: DruidWebhookCertificateExpires
     exp_alerts:
     - exp_labels: { severity: critical }
-- name: silent earlier
+- name: silent while expiry is further away
   interval: 1m
   input_series:
   - series: 'etcddruid_webhook_certificate_expiry_timestamp_seconds{namespace="druid-system",pod="druid-1"}'

@@ -1,7 +1,7 @@
 rule_files: [rules.yaml]
 evaluation_interval: 1m
 tests:
-- name: fires when one of two replicas goes on failing
+- name: fires when one of two replicas keeps failing
   interval: 1m
   input_series:
   - series: 'etcddruid_webhook_requests_total{decision="failed",code="500",namespace="druid-system",pod="druid-1"}'
@@ -16,7 +16,7 @@ tests:
     alertname: DruidWebhookFailing
     exp_alerts:
     - exp_labels: { severity: warning }
-- name: silent after a single failure, and when it denies
+- name: silent after a single failure, and when requests are denied
   interval: 1m
   input_series:
   - series: 'etcddruid_webhook_requests_total{decision="failed",code="500",namespace="druid-system",pod="druid-1"}'

@@ -1,7 +1,7 @@
 rule_files: [rules.yaml]
 evaluation_interval: 1m
 tests:
-- name: fires when the sidecar that takes snapshots says so, and the others say nothing is wrong
+- name: fires when the sidecar that takes snapshots is unhealthy and the others are healthy
   interval: 1m
   input_series:
   - series: 'druid_backup_healthy{etcd_namespace="ns",etcd="a",namespace="ns",pod="a-0"}'
@@ -23,7 +23,7 @@ tests:
   - eval_time: 35m
     alertname: EtcdBackupFailing
     exp_alerts: []
-- name: silent when it is late for a while
+- name: silent during a short delay
   interval: 1m
   input_series:
   - series: 'druid_backup_healthy{etcd_namespace="ns",etcd="a",namespace="ns",pod="a-0"}'
@@ -46,7 +46,7 @@ tests:
   - eval_time: 60m
     alertname: EtcdBackupFailing
     exp_alerts: []
-- name: silent once it is hibernated
+- name: silent once the Etcd is hibernated
   interval: 1m
   input_series:
   - series: 'druid_backup_healthy{etcd_namespace="ns",etcd="a",namespace="ns",pod="a-0"}'

@@ -1,7 +1,7 @@
 rule_files: [rules.yaml]
 evaluation_interval: 1m
 tests:
-- name: fires when snapshots are not taken as planned, first perhaps, then certainly
+- name: fires when snapshots are overdue and BackupReady changes from Unknown to False
   interval: 1m
   input_series:
   - series: 'druid_etcd_condition{etcd_namespace="ns",etcd="a",type="BackupReady",status="True",namespace="druid-system",pod="druid-1"}'
@@ -22,7 +22,7 @@ tests:
     alertname: EtcdBackupTooOld
     exp_alerts:
     - exp_labels: { severity: critical, etcd_namespace: ns, etcd: a }
-- name: fires when there never was one
+- name: fires when no snapshot was ever taken
   interval: 1m
   input_series:
   - series: 'druid_etcd_condition{etcd_namespace="ns",etcd="a",type="BackupReady",status="Unknown",namespace="druid-system",pod="druid-1"}'
@@ -32,7 +32,7 @@ tests:
     alertname: EtcdBackupTooOld
     exp_alerts:
     - exp_labels: { severity: critical, etcd_namespace: ns, etcd: a }
-- name: silent while they are
+- name: silent while snapshots are on schedule
   interval: 1m
   input_series:
   - series: 'druid_etcd_condition{etcd_namespace="ns",etcd="a",type="BackupReady",status="True",namespace="druid-system",pod="druid-1"}'
@@ -41,7 +41,7 @@ tests:
   - eval_time: 60m
     alertname: EtcdBackupTooOld
     exp_alerts: []
-- name: silent around a slot that is late for a while
+- name: silent when a scheduled snapshot is briefly late
   interval: 1m
   input_series:
   - series: 'druid_etcd_condition{etcd_namespace="ns",etcd="a",type="BackupReady",status="True",namespace="druid-system",pod="druid-1"}'
@@ -66,7 +66,7 @@ tests:
   - eval_time: 60m
     alertname: EtcdBackupTooOld
     exp_alerts: []
-- name: silent while it is hibernated
+- name: silent while the Etcd is hibernated
   interval: 1m
   input_series:
   - series: 'druid_etcd_condition{etcd_namespace="ns",etcd="a",type="BackupReady",status="False",namespace="druid-system",pod="druid-1"}'

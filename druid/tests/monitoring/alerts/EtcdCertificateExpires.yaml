@@ -18,7 +18,7 @@ tests:
     alertname: EtcdCertificateExpires
     exp_alerts:
     - exp_labels: { severity: critical, etcd_namespace: ns, etcd: a, secret: s, key: tls.crt }
-- name: fires when it has expired
+- name: fires when the certificate has expired
   interval: 1m
   input_series:
   - series: 'druid_certificate_expiry_timestamp_seconds{etcd_namespace="ns",etcd="a",secret="s",key="tls.crt",namespace="druid-system",pod="druid-1"}'
@@ -32,7 +32,7 @@ tests:
     alertname: EtcdCertificateExpires
     exp_alerts:
     - exp_labels: { severity: critical, etcd_namespace: ns, etcd: a, secret: s, key: tls.crt }
-- name: silent earlier
+- name: silent while expiry is further away
   interval: 1m
   input_series:
   - series: 'druid_certificate_expiry_timestamp_seconds{etcd_namespace="ns",etcd="a",secret="s",key="tls.crt",namespace="druid-system",pod="druid-1"}'
@@ -45,7 +45,7 @@ tests:
   - eval_time: 200m
     alertname: EtcdCertificateExpires
     exp_alerts: []
-- name: silent while it is hibernated
+- name: silent while the Etcd is hibernated
   interval: 1m
   input_series:
   - series: 'druid_certificate_expiry_timestamp_seconds{etcd_namespace="ns",etcd="a",secret="s",key="tls.crt",namespace="druid-system",pod="druid-1"}'

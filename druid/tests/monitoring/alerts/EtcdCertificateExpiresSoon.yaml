@@ -18,7 +18,7 @@ tests:
     alertname: EtcdCertificateExpiresSoon
     exp_alerts:
     - exp_labels: { severity: warning, etcd_namespace: ns, etcd: a, secret: s, key: tls.crt }
-- name: fires until it is renewed
+- name: fires until the certificate is renewed
   interval: 1m
   input_series:
   - series: 'druid_certificate_expiry_timestamp_seconds{etcd_namespace="ns",etcd="a",secret="s",key="tls.crt",namespace="druid-system",pod="druid-1"}'
@@ -33,7 +33,7 @@ tests:
   - eval_time: 95m
     alertname: EtcdCertificateExpiresSoon
     exp_alerts: []
-- name: silent earlier
+- name: silent while expiry is further away
   interval: 1m
   input_series:
   - series: 'druid_certificate_expiry_timestamp_seconds{etcd_namespace="ns",etcd="a",secret="s",key="tls.crt",namespace="druid-system",pod="druid-1"}'
@@ -46,7 +46,7 @@ tests:
   - eval_time: 200m
     alertname: EtcdCertificateExpiresSoon
     exp_alerts: []
-- name: silent while it is hibernated
+- name: silent while the Etcd is hibernated
   interval: 1m
   input_series:
   - series: 'druid_certificate_expiry_timestamp_seconds{etcd_namespace="ns",etcd="a",secret="s",key="tls.crt",namespace="druid-system",pod="druid-1"}'

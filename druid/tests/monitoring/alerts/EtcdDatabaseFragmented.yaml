@@ -21,7 +21,7 @@ tests:
   - eval_time: 85m
     alertname: EtcdDatabaseFragmented
     exp_alerts: []
-- name: silent when most of it is used
+- name: silent when most of the file is used
   interval: 1m
   input_series:
   - series: 'etcd_mvcc_db_total_size_in_bytes{etcd_namespace="ns",etcd="a",namespace="ns",pod="a-0"}'
@@ -47,7 +47,7 @@ tests:
   - eval_time: 100m
     alertname: EtcdDatabaseFragmented
     exp_alerts: []
-- name: silent once it is hibernated
+- name: silent once the Etcd is hibernated
   interval: 1m
   input_series:
   - series: 'etcd_mvcc_db_total_size_in_bytes{etcd_namespace="ns",etcd="a",namespace="ns",pod="a-0"}'

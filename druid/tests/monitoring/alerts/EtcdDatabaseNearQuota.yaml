@@ -21,7 +21,7 @@ tests:
   - eval_time: 50m
     alertname: EtcdDatabaseNearQuota
     exp_alerts: []
-- name: silent below
+- name: silent below the threshold
   interval: 1m
   input_series:
   - series: 'etcd_mvcc_db_total_size_in_bytes{etcd_namespace="ns",etcd="a",namespace="ns",pod="a-0"}'
@@ -34,7 +34,7 @@ tests:
   - eval_time: 100m
     alertname: EtcdDatabaseNearQuota
     exp_alerts: []
-- name: silent once it is hibernated
+- name: silent once the Etcd is hibernated
   interval: 1m
   input_series:
   - series: 'etcd_mvcc_db_total_size_in_bytes{etcd_namespace="ns",etcd="a",namespace="ns",pod="a-0"}'

@@ -1,7 +1,7 @@
 rule_files: [rules.yaml]
 evaluation_interval: 1m
 tests:
-- name: fires for the member that has none
+- name: fires for the member without a leader
   interval: 1m
   input_series:
   - series: 'etcd_server_has_leader{etcd_namespace="ns",etcd="a",namespace="ns",pod="a-0"}'
@@ -37,7 +37,7 @@ tests:
   - eval_time: 20m
     alertname: EtcdMemberWithoutLeader
     exp_alerts: []
-- name: silent once it is hibernated
+- name: silent once the Etcd is hibernated
   interval: 1m
   input_series:
   - series: 'etcd_server_has_leader{etcd_namespace="ns",etcd="a",namespace="ns",pod="a-0"}'

@@ -39,7 +39,7 @@ tests:
     alertname: EtcdQuorumAtRisk
     exp_alerts:
     - exp_labels: { severity: warning, etcd_namespace: ns, etcd: a }
-- name: fires when the only one is missing
+- name: fires when the only member is missing
   interval: 1m
   input_series:
   - series: 'druid_etcd_members{etcd_namespace="ns",etcd="a",namespace="druid-system",pod="druid-1"}'
@@ -93,7 +93,7 @@ tests:
   - eval_time: 40m
     alertname: EtcdQuorumAtRisk
     exp_alerts: []
-- name: silent while a roll restarts one after the other
+- name: silent while a rolling update restarts the members
   interval: 1m
   input_series:
   - series: 'druid_etcd_members{etcd_namespace="ns",etcd="a",namespace="druid-system",pod="druid-1"}'
@@ -115,7 +115,7 @@ tests:
   - eval_time: 30m
     alertname: EtcdQuorumAtRisk
     exp_alerts: []
-- name: silent while it is hibernated
+- name: silent while the Etcd is hibernated
   interval: 1m
   input_series:
   - series: 'druid_etcd_members{etcd_namespace="ns",etcd="a",namespace="druid-system",pod="druid-1"}'

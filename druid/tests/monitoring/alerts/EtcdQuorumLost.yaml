@@ -1,7 +1,7 @@
 rule_files: [rules.yaml]
 evaluation_interval: 1m
 tests:
-- name: fires a minute after the status says so
+- name: fires a minute after the status reports quorum loss
   interval: 1m
   input_series:
   - series: 'druid_etcd_condition{etcd_namespace="ns",etcd="a",type="Ready",status="True",namespace="druid-system",pod="druid-1"}'
@@ -41,7 +41,7 @@ tests:
   - eval_time: 30m
     alertname: EtcdQuorumLost
     exp_alerts: []
-- name: silent while it is hibernated
+- name: silent while the Etcd is hibernated
   interval: 1m
   input_series:
   - series: 'druid_etcd_condition{etcd_namespace="ns",etcd="a",type="Ready",status="False",namespace="druid-system",pod="druid-1"}'

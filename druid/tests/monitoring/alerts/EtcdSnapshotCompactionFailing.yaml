@@ -14,7 +14,7 @@ tests:
     alertname: EtcdSnapshotCompactionFailing
     exp_alerts:
     - exp_labels: { severity: warning, etcd_namespace: ns, etcd: a }
-- name: silent when it succeeds meanwhile
+- name: silent when a compaction succeeds within the hour
   interval: 1m
   input_series:
   - series: 'druid_etcd_condition{etcd_namespace="ns",etcd="a",type="LastSnapshotCompactionSucceeded",status="False",namespace="druid-system",pod="druid-1"}'
@@ -25,7 +25,7 @@ tests:
   - eval_time: 90m
     alertname: EtcdSnapshotCompactionFailing
     exp_alerts: []
-- name: silent while it is hibernated, when no condition is told
+- name: silent while the Etcd is hibernated, when no condition is exported
   interval: 1m
   input_series:
   - series: 'druid_etcd_members{etcd_namespace="ns",etcd="a",namespace="druid-system",pod="druid-1"}'

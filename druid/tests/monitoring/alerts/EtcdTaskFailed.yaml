@@ -1,7 +1,7 @@
 rule_files: [rules.yaml]
 evaluation_interval: 1m
 tests:
-- name: fires as long as one that has failed is there
+- name: fires as long as a failed task exists
   interval: 1m
   input_series:
   - series: 'etcddruid_operator_tasks{type="onDemandSnapshot",state="Failed",etcd="main",etcd_namespace="shop",pod="druid-1"}'
@@ -24,7 +24,7 @@ tests:
   - eval_time: 20m
     alertname: EtcdTaskFailed
     exp_alerts: []
-- name: silent while others are at work, done or rejected
+- name: silent while tasks are in progress, succeeded or rejected
   interval: 1m
   input_series:
   - series: 'etcddruid_operator_tasks{type="onDemandSnapshot",state="InProgress",etcd="main",etcd_namespace="shop",pod="druid-1"}'
@@ -39,7 +39,7 @@ tests:
   - eval_time: 30m
     alertname: EtcdTaskFailed
     exp_alerts: []
-- name: silent while it is hibernated
+- name: silent while the Etcd is hibernated
   interval: 1m
   input_series:
   - series: 'etcddruid_operator_tasks{type="onDemandSnapshot",state="Failed",etcd="main",etcd_namespace="shop",pod="druid-1"}'

@@ -1,7 +1,7 @@
 rule_files: [rules.yaml]
 evaluation_interval: 1m
 tests:
-- name: fires when one has been at work for more than two hours
+- name: fires when a task has been in progress for more than two hours
   interval: 1m
   input_series:
   - series: 'etcddruid_operator_task_waiting_since_timestamp_seconds{type="onDemandMaintenance",state="InProgress",etcd="main",etcd_namespace="shop",pod="druid-1"}'
@@ -21,7 +21,7 @@ tests:
         etcd_namespace: shop
         type: onDemandMaintenance
         state: InProgress
-- name: silent while one follows the other
+- name: silent while tasks keep finishing
   interval: 1m
   input_series:
   - series: 'etcddruid_operator_task_waiting_since_timestamp_seconds{type="onDemandMaintenance",state="InProgress",etcd="main",etcd_namespace="shop",pod="druid-1"}'
@@ -32,7 +32,7 @@ tests:
   - eval_time: 180m
     alertname: EtcdTaskStuck
     exp_alerts: []
-- name: silent while it is hibernated
+- name: silent while the Etcd is hibernated
   interval: 1m
   input_series:
   - series: 'etcddruid_operator_task_waiting_since_timestamp_seconds{type="onDemandSnapshot",state="Pending",etcd="main",etcd_namespace="shop",pod="druid-1"}'

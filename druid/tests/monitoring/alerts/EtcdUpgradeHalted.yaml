@@ -1,7 +1,7 @@
 rule_files: [rules.yaml]
 evaluation_interval: 1m
 tests:
-- name: fires once it is halted, and until it goes on
+- name: fires from the halt until the upgrade resumes
   interval: 1m
   input_series:
   - series: 'druid_upgrade_halted{etcd_namespace="ns",etcd="a",namespace="druid-system",pod="druid-1"}'
@@ -23,7 +23,7 @@ tests:
   - eval_time: 16m
     alertname: EtcdUpgradeHalted
     exp_alerts: []
-- name: goes on firing when another operator takes over
+- name: keeps firing when another operator takes over
   interval: 1m
   input_series:
   - series: 'druid_upgrade_halted{etcd_namespace="ns",etcd="a",namespace="druid-system",pod="druid-1"}'
@@ -47,7 +47,7 @@ tests:
     alertname: EtcdUpgradeHalted
     exp_alerts:
     - exp_labels: { severity: warning, etcd_namespace: ns, etcd: a }
-- name: silent while it is hibernated
+- name: silent while the Etcd is hibernated
   interval: 1m
   input_series:
   - series: 'druid_upgrade_halted{etcd_namespace="ns",etcd="a",namespace="druid-system",pod="druid-1"}'

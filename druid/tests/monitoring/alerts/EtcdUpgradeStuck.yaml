@@ -1,7 +1,7 @@
 rule_files: [rules.yaml]
 evaluation_interval: 1m
 tests:
-- name: fires after an hour, whatever it waits for meanwhile
+- name: fires after an hour, even if the blocker changes
   interval: 1m
   input_series:
   - series: 'druid_upgrade_phase{etcd_namespace="ns",etcd="a",phase="Refused",namespace="druid-system",pod="druid-1"}'
@@ -22,7 +22,7 @@ tests:
     alertname: EtcdUpgradeStuck
     exp_alerts:
     - exp_labels: { severity: warning, etcd_namespace: ns, etcd: a }
-- name: silent when it goes on, is done, or a person paused it
+- name: silent when the upgrade progresses, has finished or is paused
   interval: 1m
   input_series:
   - series: 'druid_upgrade_phase{etcd_namespace="ns",etcd="a",phase="Refused",namespace="druid-system",pod="druid-1"}'
@@ -37,7 +37,7 @@ tests:
   - eval_time: 140m
     alertname: EtcdUpgradeStuck
     exp_alerts: []
-- name: silent while it is hibernated
+- name: silent while the Etcd is hibernated
   interval: 1m
   input_series:
   - series: 'druid_upgrade_phase{etcd_namespace="ns",etcd="a",phase="Waiting",namespace="druid-system",pod="druid-1"}'
