@@ -1,5 +1,5 @@
-//! The upgrade of an Etcd: the decision is `druid-upgrade`'s; here is how its record is kept in the
-//! status, and what people are told.
+//! Re-exports the upgrade decision from `druid-upgrade`, and adds its Kubernetes representation: the stored record and
+//! the summary in an Etcd's status.
 
 #[cfg(feature = "kubernetes")]
 mod stored;

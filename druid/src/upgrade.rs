@@ -1,5 +1,5 @@
-//! Carries an upgrade out: [`engine`] observes, lets `druid_core::upgrade` decide, and acts; `preflight`
-//! is the command that says whether an upgrade may begin.
+//! The I/O side of upgrades. [`engine`] executes the decisions of `druid_core::upgrade`, and `preflight` implements
+//! `druid preflight`.
 
 pub(crate) mod downgrade_job;
 pub(crate) mod engine;

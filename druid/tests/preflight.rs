@@ -1,4 +1,4 @@
-//! `druid preflight` against clusters of genuine etcd processes that were started by hand.
+//! Runs `druid preflight` against real etcd clusters that druid does not manage.
 
 mod idle;
 mod remedies;
@@ -20,7 +20,7 @@ use test_support::etcd::{Cluster, free_ports, http_get, keeps, until};
 const UP: &str = "3.5.27";
 const DOWN: &str = "3.4.34";
 
-/// What a run of `druid preflight` gave.
+/// The result of a run of `druid preflight`.
 struct CommandOutput {
     exit: i32,
     json: Value,
@@ -71,7 +71,7 @@ impl CommandOutput {
         found
     }
 
-    /// Refused for that reason alone.
+    /// Asserts that this is the only blocker.
     #[track_caller]
     fn refused_only(&self, code: &str) -> &Value {
         let found = self.refused(code);
@@ -187,7 +187,7 @@ backend-bbolt-freelist-type: array
 ";
 
 #[test]
-fn a_healthy_3_4_cluster_and_what_can_be_wrong_with_it() {
+fn healthy_3_4_cluster_passes_and_each_fault_is_refused() {
     let mut cluster = Cluster::start(&[V3_4_34; 3]);
     cluster.await_cluster_version("3.4");
     let url = cluster.nodes[0].client_url.clone();
@@ -204,7 +204,7 @@ fn a_healthy_3_4_cluster_and_what_can_be_wrong_with_it() {
 }
 
 #[test]
-fn a_member_that_answers_plain_http_elsewhere_is_asked_there() {
+fn separate_http_listener_is_queried() {
     let http = format!("http://127.0.0.1:{}", free_ports(1)[0]);
     let flag = format!("--listen-client-http-urls={http}");
     let mut cluster = Cluster::prepare(&[V3_4_34], "http", &[flag]);
@@ -290,7 +290,7 @@ fn steps_and_configurations(all: &str) {
     let ran = preflight(&["--endpoints", all, "--to", UP, "--config", &bad]);
     assert!(
         ran.stdout
-            .starts_with("REFUSED: 3.4.34 -> 3.5.27, for 1 reason\n")
+            .starts_with("REFUSED: 3.4.34 -> 3.5.27, 1 blocker\n")
     );
     assert!(
         ran.stdout
@@ -405,7 +405,7 @@ fn hung(cluster: &Cluster, all: &str) {
 }
 
 #[test]
-fn a_cluster_of_two_releases_is_refused() {
+fn mixed_versions_are_refused() {
     let mut cluster = Cluster::start(&[V3_4_34; 3]);
     cluster.await_cluster_version("3.4");
     cluster.nodes[1].stop();
@@ -419,7 +419,7 @@ fn a_cluster_of_two_releases_is_refused() {
 }
 
 #[test]
-fn a_3_5_cluster_may_go_back_until_its_downgrade_job_is_enabled() {
+fn rollback_from_3_5_is_refused_once_the_downgrade_job_is_enabled() {
     let cluster = Cluster::start(&[V3_5_27; 3]);
     cluster.await_cluster_version("3.5");
     let all = cluster.endpoints();
@@ -433,7 +433,7 @@ fn a_3_5_cluster_may_go_back_until_its_downgrade_job_is_enabled() {
     assert!(ran.json["warnings"].to_string().contains("NOSPACE"));
     gateway(url, "/v3/maintenance/alarm", &alarm("DEACTIVATE"));
 
-    // Whatever this answers, it is applied.
+    // etcd applies the request regardless of its response.
     let enable = json!({"action": "ENABLE", "version": "3.4"});
     gateway(url, "/v3/maintenance/downgrade", &enable);
     until("every member knows of the job", || {
@@ -442,7 +442,7 @@ fn a_3_5_cluster_may_go_back_until_its_downgrade_job_is_enabled() {
 }
 
 #[test]
-fn authentication_is_refused_on_both_releases() {
+fn authentication_is_refused_on_both_versions() {
     for (release, to) in [(V3_4_34, UP), (V3_5_27, DOWN)] {
         let cluster = Cluster::start(&[release]);
         cluster.await_cluster_version(if to == UP { "3.4" } else { "3.5" });
@@ -488,7 +488,7 @@ fn a_wrong_ca_is_named() {
 }
 
 #[test]
-fn a_command_line_that_is_wrong_says_what_to_write() {
+fn usage_errors_contain_a_remedy() {
     let url = "http://127.0.0.1:1";
     let cases: &[(&[&str], &str)] = &[
         (&["--to", UP], "--endpoints"),
@@ -530,5 +530,5 @@ fn a_command_line_that_is_wrong_says_what_to_write() {
     }
     let help = preflight(&["--help"]);
     assert_eq!(help.exit, 0);
-    assert!(help.stdout.contains("Examples:") && help.stdout.contains("Exit status:"));
+    assert!(help.stdout.contains("Examples:") && help.stdout.contains("Exit codes:"));
 }

@@ -15,7 +15,7 @@ enum Trigger {
 
 impl Round<'_> {
     /// Starts a new attempt if one is due.
-    pub(super) fn follow_the_target(&mut self) {
+    pub(super) fn start_attempt_if_due(&mut self) {
         let outdated = self.outdated_template();
         match self.trigger(outdated.as_ref()) {
             Some(trigger) => self.start_attempt(trigger, outdated),
@@ -39,7 +39,7 @@ impl Round<'_> {
     fn has_target_changed(&self) -> bool {
         let (target, last) = (&self.want.target, &self.record.to);
         match &self.record.halt {
-            Some(halt) if !halt.ends_with_the_template() => target.version != last.version,
+            Some(halt) if !halt.ends_on_spec_change() => target.version != last.version,
             Some(_) | None => target != last,
         }
     }
@@ -95,7 +95,7 @@ impl Round<'_> {
     fn outdated_template(&self) -> Option<MemberTemplate> {
         let target = &self.want.target;
         let differs = |(_, version): &(_, Version)| *version != target.version;
-        let outdated = || self.seen.off(target);
+        let outdated = || self.seen.outdated(target);
         let (name, version) = outdated().find(differs).or_else(|| outdated().next())?;
         let created_from = self.seen.processes[name].member_template();
         let template = created_from.unwrap_or(target).template.clone();

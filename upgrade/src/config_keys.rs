@@ -1,16 +1,15 @@
-//! Which keys a configuration file may have. etcd never reads its file strictly: what it does not
-//! know, or no longer knows, it ignores without a word. So these tables do the reading.
+//! Validates the keys of an etcd configuration file. etcd silently ignores unknown and removed keys, so this module
+//! lists the keys of each minor version.
 //!
-//! Source: `etcd --help` and the field names in the binaries of 3.4.34, 3.5.27, 3.6.15 and 3.7.2. Flags
-//! that a file cannot set (TLS, which is nested there, and a few others) are in [`super::flags`].
+//! Source: `etcd --help` and the field names in the binaries of 3.4.34, 3.5.27, 3.6.15 and 3.7.2. Flags without a key
+//! of the same name (the TLS flags and a few others) are in [`super::flags`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::etcd::version::{Minor, Version};
 use crate::refusal::Refusal;
 
-/// A configuration file: every scalar as text under its key, nested keys joined with a dot, lists
-/// joined with commas.
+/// A flattened configuration file. Nested keys are joined with dots, and list items with commas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Config(pub BTreeMap<String, String>);
 
@@ -99,7 +98,7 @@ const UNTIL_3_5: &[&str] = &[
     "proxy-write-timeout",
 ];
 
-/// In 3.4 alone.
+/// Only in 3.4.
 const ONLY_3_4: &[&str] = &[
     "debug",
     FREELIST_3_4,
@@ -166,11 +165,11 @@ const SINCE_3_6: &[&str] = &[
     "watch-progress-notify-interval",
 ];
 
-/// Lets a 3.4 member run in a cluster that has agreed on 3.5.
+/// Lets a 3.4 member run at cluster version 3.5.
 pub(super) const COMPATIBLE: &str = "next-cluster-version-compatible";
-/// How 3.4 spells the type of the freelist.
+/// The key for the freelist type in 3.4.
 const FREELIST_3_4: &str = "experimental-backend-bbolt-freelist-type";
-/// How 3.5 and later spell it.
+/// The key for the freelist type in 3.5 and later.
 const FREELIST_3_5: &str = "backend-bbolt-freelist-type";
 
 const V3_4: Minor = Minor::new(3, 4);
@@ -178,7 +177,7 @@ const V3_5: Minor = Minor::new(3, 5);
 const V3_6: Minor = Minor::new(3, 6);
 const V3_7: Minor = Minor::new(3, 7);
 
-/// The feature gates of 3.6, each with the key that it takes the place of.
+/// The feature gates of 3.6, each with the key that it replaces.
 const GATES_3_6: &[(&str, &str)] = &[
     ("AllAlpha", ""),
     ("AllBeta", ""),
@@ -204,19 +203,19 @@ const GATES_3_6: &[(&str, &str)] = &[
 ];
 const GATES_SINCE_3_7: &[&str] = &["FastLeaseKeepAlive", "PriorityRequest"];
 
-/// The feature gates that a series knows.
-pub fn gates(series: Minor) -> BTreeSet<&'static str> {
+/// Returns the feature gates of a minor version.
+pub fn gates(minor: Minor) -> BTreeSet<&'static str> {
     let first = GATES_3_6
         .iter()
         .map(|(gate, _)| gate)
-        .filter(|_| series >= V3_6);
-    let later = GATES_SINCE_3_7.iter().filter(|_| series >= V3_7);
+        .filter(|_| minor >= V3_6);
+    let later = GATES_SINCE_3_7.iter().filter(|_| minor >= V3_7);
     first.chain(later).copied().collect()
 }
 
-/// The keys that a series reads; `None` if there is no table for it.
-pub fn keys(series: Minor) -> Option<BTreeSet<&'static str>> {
-    let parts: &[&[&str]] = match series {
+/// Returns the keys of a minor version, or `None` if the version is unsupported.
+pub fn keys(minor: Minor) -> Option<BTreeSet<&'static str>> {
+    let parts: &[&[&str]] = match minor {
         V3_4 => &[ALWAYS, UNTIL_3_5, ONLY_3_4],
         V3_5 => &[ALWAYS, UNTIL_3_5, SINCE_3_5],
         V3_6 | V3_7 => &[ALWAYS, SINCE_3_5, SINCE_3_6],
@@ -226,55 +225,54 @@ pub fn keys(series: Minor) -> Option<BTreeSet<&'static str>> {
         key.starts_with("experimental-") || ["discovery", "discovery-proxy"].contains(&key)
     };
     let all = parts.iter().flat_map(|part| part.iter().copied());
-    Some(all.filter(|key| series < V3_7 || !dropped(key)).collect())
+    Some(all.filter(|key| minor < V3_7 || !dropped(key)).collect())
 }
 
-/// What a configuration file does on the way from one release to another.
+/// The result of checking a configuration file for a version step.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Findings {
-    /// Why not.
     pub refusals: Vec<Refusal>,
-    /// What could not be judged.
+    /// The checks that could not be made.
     pub unknowns: Vec<String>,
-    /// What to know.
     pub warnings: Vec<String>,
 }
 
-/// Judges a configuration file that is to serve both releases, so that a restart at any time, in
-/// either direction, is safe.
+/// Checks that a configuration file works on both versions, so that a member can restart on either at any time.
 pub fn judge(config: &Config, from: Version, to: Version) -> Findings {
     let mut found = Findings::default();
     let (Some(before), Some(after)) = (keys(from.minor), keys(to.minor)) else {
         let no_table = format!(
-            "no table of configuration keys for {} or {}",
+            "the configuration keys of etcd {} or {} are unknown",
             from.minor, to.minor
         );
         found.unknowns.push(no_table);
         return found;
     };
     for key in config.0.keys().map(String::as_str) {
-        if bridges(key, config) {
+        if is_for_other_version(key, config) {
             continue;
         }
         match (before.contains(key), after.contains(key)) {
             (true, true) => {}
-            (false, false) => found.refusals.push(unknown(key, from, to)),
+            (false, false) => found.refusals.push(unknown_key(key, from, to)),
             (true, false) if is_default(key, &config.0[key]) => {}
-            (true, false) => found.refusals.push(gone(key, to)),
+            (true, false) => found.refusals.push(removed_key(key, to)),
             (false, true) => found.warnings.push(format!(
-                "configuration key `{key}`: etcd {} ignores it, so it stops working on the way back",
+                "configuration key `{key}`: etcd {} ignores it, so it has no effect after a rollback",
                 from.minor
             )),
         }
     }
-    found.refusals.extend(values(config, to));
-    found.refusals.extend(compatible(config, from, to));
-    found.warnings.extend(freelist(config, from, to));
-    found.warnings.extend(v2(config, to));
+    found.refusals.extend(rejected_values(config, to));
+    found
+        .refusals
+        .extend(require_compatibility_key(config, from, to));
+    found.warnings.extend(freelist_warning(config, from, to));
+    found.warnings.extend(v2_warning(config, to));
     found
 }
 
-/// Whether a key says what is so without it.
+/// Whether the value is the default, so that ignoring the key changes nothing.
 fn is_default(key: &str, value: &str) -> bool {
     let off = matches!(value, "" | "false" | "0" | "0s" | "off");
     match key {
@@ -295,8 +293,8 @@ fn is_default(key: &str, value: &str) -> bool {
     }
 }
 
-/// Whether a key, where a release ignores it, is there for the sake of another.
-fn bridges(key: &str, config: &Config) -> bool {
+/// Whether the key is deliberately set for one version although the other version ignores it.
+fn is_for_other_version(key: &str, config: &Config) -> bool {
     match key {
         COMPATIBLE => true,
         FREELIST_3_4 => config.0.contains_key(FREELIST_3_5),
@@ -305,36 +303,39 @@ fn bridges(key: &str, config: &Config) -> bool {
     }
 }
 
-fn unknown(key: &str, from: Version, to: Version) -> Refusal {
+fn unknown_key(key: &str, from: Version, to: Version) -> Refusal {
     Refusal::ConfigKeyUnsupported {
         key: key.to_owned(),
         why: format!(
-            "neither etcd {} nor {} knows it; both ignore it",
+            "etcd {} and {} do not recognize this key and ignore it",
             from.minor, to.minor
         ),
         remedy: format!("correct the spelling of `{key}`, or remove it"),
     }
 }
 
-fn gone(key: &str, to: Version) -> Refusal {
+fn removed_key(key: &str, to: Version) -> Refusal {
     let remedy = match key {
-        FREELIST_3_4 => format!("write `{FREELIST_3_5}` with the same value beside it"),
-        FREELIST_3_5 => format!("write `{FREELIST_3_4}` with the same value beside it"),
-        _ => instead(key, to.minor, |name| {
+        FREELIST_3_4 => format!("also set `{FREELIST_3_5}` to the same value"),
+        FREELIST_3_5 => format!("also set `{FREELIST_3_4}` to the same value"),
+        _ => replacement_remedy(key, to.minor, |name| {
             keys(to.minor).is_some_and(|it| it.contains(name))
         }),
     };
     Refusal::ConfigKeyUnsupported {
         key: key.to_owned(),
-        why: format!("etcd {} does not know it and ignores it", to.minor),
+        why: format!(
+            "etcd {} does not recognize this key and ignores it",
+            to.minor
+        ),
         remedy,
     }
 }
 
-/// The remedy for a key or a flag that a minor version does not have. `exists`: whether it has another name.
-pub(super) fn instead(key: &str, series: Minor, exists: impl Fn(&str) -> bool) -> String {
+/// Returns the remedy for a key or a flag that a minor version lacks. `exists` reports whether it accepts a name.
+pub(super) fn replacement_remedy(key: &str, minor: Minor, exists: impl Fn(&str) -> bool) -> String {
     let gate = GATES_3_6.iter().find(|(_, of)| *of == key);
-    if let Some((gate, _)) = gate.filter(|_| series >= V3_6) {
+    if let Some((gate, _)) = gate.filter(|_| minor >= V3_6) {
         return format!("set `{gate}` in `feature-gates` instead");
     }
     if key == "feature-gates" {
@@ -352,13 +353,13 @@ pub(super) fn instead(key: &str, series: Minor, exists: impl Fn(&str) -> bool) -
         .into_iter()
         .find(|it| exists(it))
     {
-        Some(name) => format!("write `{name}` instead"),
+        Some(name) => format!("use `{name}` instead"),
         None => format!("remove `{key}`"),
     }
 }
 
-/// The values that a release does not start with.
-pub(super) fn values(config: &Config, to: Version) -> Vec<Refusal> {
+/// Returns the values that prevent `to` from starting.
+pub(super) fn rejected_values(config: &Config, to: Version) -> Vec<Refusal> {
     let known = gates(to.minor);
     let set = config.0.get("feature-gates").filter(|_| !known.is_empty());
     let pairs = set.into_iter().flat_map(|it| it.split(','));
@@ -369,7 +370,7 @@ pub(super) fn values(config: &Config, to: Version) -> Vec<Refusal> {
             .map(|gate| Refusal::ConfigKeyUnsupported {
                 key: "feature-gates".to_owned(),
                 why: format!("etcd {} does not start with the gate `{gate}`", to.minor),
-                remedy: format!("remove `{gate}` from it"),
+                remedy: format!("remove `{gate}` from `feature-gates`"),
             });
     unknown.chain(capnslog(config, to)).collect()
 }
@@ -379,49 +380,48 @@ fn capnslog(config: &Config, to: Version) -> Option<Refusal> {
     refused.then(|| Refusal::ConfigKeyUnsupported {
         key: "logger".to_owned(),
         why: format!("etcd {} does not start with `capnslog`", to.minor),
-        remedy: "write `logger: zap`".to_owned(),
+        remedy: "set `logger: zap`".to_owned(),
     })
 }
 
-fn compatible(config: &Config, from: Version, to: Version) -> Option<Refusal> {
+fn require_compatibility_key(config: &Config, from: Version, to: Version) -> Option<Refusal> {
     let crosses = [(V3_4, V3_5), (V3_5, V3_4)].contains(&(from.minor, to.minor));
     let set = config.0.get(COMPATIBLE).is_some_and(|v| v == "true");
     (crosses && !set).then(|| Refusal::ConfigKeyUnsupported {
         key: COMPATIBLE.to_owned(),
-        why: "without it a 3.4 member does not start in a cluster that has agreed on 3.5: there \
-              is no way back"
+        why: "a rollback requires this key, because a 3.4 member otherwise does not start at cluster version 3.5"
             .to_owned(),
-        remedy: format!("write `{COMPATIBLE}: true` and keep it there; 3.5 ignores it in a file"),
+        remedy: format!("set `{COMPATIBLE}: true` permanently; 3.5 ignores this key in a file"),
     })
 }
 
-/// What to know where the configuration is not: whether there is a way to 3.4 depends on it.
-pub fn unseen(from: Version, to: Version) -> Option<String> {
+/// Returns a warning for a step between 3.4 and 3.5 whose configuration file was not provided.
+pub fn unchecked_warning(from: Version, to: Version) -> Option<String> {
     let crosses = [(V3_4, V3_5), (V3_5, V3_4)].contains(&(from.minor, to.minor));
     crosses.then(|| {
         format!(
-            "the way to 3.4 is open only if the members' configuration has `{COMPATIBLE}: true`: give it with \
-             --config to be sure"
+            "a rollback to 3.4 requires `{COMPATIBLE}: true` in the members' configuration: pass the file with \
+             --config to check it"
         )
     })
 }
 
-fn freelist(config: &Config, from: Version, to: Version) -> Option<String> {
+fn freelist_warning(config: &Config, from: Version, to: Version) -> Option<String> {
     let crosses = (from.minor == V3_4) != (to.minor == V3_4);
     let pinned = config.0.contains_key(FREELIST_3_4) || config.0.contains_key(FREELIST_3_5);
     (crosses && !pinned).then(|| {
         format!(
-            "the type of the freelist changes with the release (array in 3.4, map later) and with \
-             it the size of the database file; pin it with `{FREELIST_3_4}: array` and \
+            "the default freelist type changes with the version (array in 3.4, map later), which affects \
+             the size of the database file; pin it with `{FREELIST_3_4}: array` and \
              `{FREELIST_3_5}: array`"
         )
     })
 }
 
-fn v2(config: &Config, to: Version) -> Option<String> {
+fn v2_warning(config: &Config, to: Version) -> Option<String> {
     let enabled = config.0.get("enable-v2").is_some_and(|v| v == "true");
     (enabled && to.minor < V3_6).then(|| {
-        "`enable-v2` is on; data written through the v2 API keeps etcd 3.6 from starting later"
+        "`enable-v2` is set; data written through the v2 API prevents a later upgrade to etcd 3.6"
             .to_owned()
     })
 }
@@ -470,13 +470,13 @@ mod tests {
     }
 
     #[test]
-    fn a_file_for_both_releases_passes_in_both_directions() {
+    fn file_for_both_versions_passes_in_both_directions() {
         assert_eq!(judge(&with(&[]), OLD, NEW), Findings::default());
         assert_eq!(judge(&with(&[]), NEW, OLD), Findings::default());
     }
 
     #[test]
-    fn a_key_that_nobody_knows_is_refused() {
+    fn unknown_key_is_refused() {
         let typo = with(&[("quota-backend-byte", "1")]);
         assert_eq!(refused(&typo, OLD, NEW), ["quota-backend-byte"]);
         assert_eq!(refused(&typo, NEW, NEW), ["quota-backend-byte"]);
@@ -496,7 +496,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_says_what_is_so_anyway_refuses_nothing() {
+    fn removed_key_with_its_default_value_is_allowed() {
         for (key, value) in [
             ("debug", "false"),
             ("log-output", "default"),
@@ -520,14 +520,18 @@ mod tests {
     }
 
     #[test]
-    fn whoever_does_not_show_the_configuration_is_told_what_the_way_to_3_4_takes() {
+    fn missing_configuration_is_a_warning_between_3_4_and_3_5() {
         for (from, to, reported) in [
             (OLD, NEW, true),
             (NEW, OLD, true),
             (NEW, Version::new(3, 5, 36), false),
             (NEW, Version::new(3, 6, 15), false),
         ] {
-            assert_eq!(unseen(from, to).is_some(), reported, "{from} {to}");
+            assert_eq!(
+                unchecked_warning(from, to).is_some(),
+                reported,
+                "{from} {to}"
+            );
         }
     }
 
@@ -538,14 +542,14 @@ mod tests {
     }
 
     #[test]
-    fn the_old_logger_is_refused_where_it_is_gone() {
+    fn capnslog_is_refused_from_3_5_on() {
         let old_logger = with(&[("logger", "capnslog")]);
         assert_eq!(refused(&old_logger, OLD, NEW), ["logger"]);
         assert!(refused(&old_logger, OLD, Version::new(3, 4, 45)).is_empty());
     }
 
     #[test]
-    fn the_way_back_has_to_be_configured() {
+    fn rollback_to_3_4_requires_the_compatibility_key() {
         for config in [without(&[COMPATIBLE]), with(&[(COMPATIBLE, "false")])] {
             assert_eq!(refused(&config, OLD, NEW), [COMPATIBLE]);
             assert_eq!(refused(&config, NEW, OLD), [COMPATIBLE]);
@@ -555,7 +559,7 @@ mod tests {
     }
 
     #[test]
-    fn half_a_pin_is_refused_and_none_is_a_warning() {
+    fn one_freelist_key_is_refused_and_none_is_a_warning() {
         assert_eq!(refused(&without(&[FREELIST_3_5]), OLD, NEW), [FREELIST_3_4]);
         assert_eq!(refused(&without(&[FREELIST_3_4]), NEW, OLD), [FREELIST_3_5]);
         let unpinned = without(&[FREELIST_3_4, FREELIST_3_5]);
@@ -576,7 +580,7 @@ mod tests {
     }
 
     #[test]
-    fn a_series_without_a_table_is_unknown() {
+    fn unsupported_minor_version_is_unknown() {
         let found = judge(&with(&[]), NEW, Version::new(3, 8, 0));
         assert_eq!((found.refusals.len(), found.unknowns.len()), (0, 1));
     }
@@ -590,7 +594,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_experimental_has_another_name_in_3_7() {
+    fn experimental_keys_are_renamed_in_3_7() {
         let (six, seven) = (Version::new(3, 6, 15), Version::new(3, 7, 2));
         let remedies = |key: &str, value: &str, from, to| -> Vec<_> {
             let config = Config([(key.to_owned(), value.to_owned())].into());
@@ -606,12 +610,12 @@ mod tests {
         );
         assert_eq!(
             remedies("experimental-corrupt-check-time", "1h", six, seven),
-            ["write `corrupt-check-time` instead"]
+            ["use `corrupt-check-time` instead"]
         );
         let gates = "LeaseCheckpoint=true, PriorityRequest=true";
         assert_eq!(
             remedies("feature-gates", gates, seven, six),
-            ["remove `PriorityRequest` from it"]
+            ["remove `PriorityRequest` from `feature-gates`"]
         );
         assert!(remedies("feature-gates", gates, seven, seven).is_empty());
     }

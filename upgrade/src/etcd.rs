@@ -1,4 +1,4 @@
-//! An etcd cluster as the decision sees it: its releases, its members and what was seen of them.
+//! The etcd types that decisions use: versions, members and observations of a cluster.
 
 pub mod cluster;
 pub mod hashkv;

@@ -10,7 +10,7 @@ use crate::etcd::member_template::TemplateHash;
 use crate::etcd::version::{Direction, Version};
 
 impl Round<'_> {
-    /// Evidence against the target's images refuses the attempt.
+    /// Refuses the attempt if the image check has failed.
     pub(super) fn refuse_unusable_images(&mut self) -> Option<Step> {
         let ImageCheck::Failed(why) = &self.seen.images else {
             return None;
@@ -81,7 +81,7 @@ impl Round<'_> {
             since: self.now,
             failed: None,
         });
-        self.settled()
+        self.await_replacement()
     }
 
     /// During a revert or the rollback of an unfinished upgrade, restarts every other member that fails on the new
@@ -102,7 +102,7 @@ impl Round<'_> {
             (None, Direction::Downgrade) => {
                 // With a leader and no replacement in progress, the ordinary rules restart the member.
                 let is_blocked = current.is_some() || self.seen.etcd.leader().is_none();
-                let may_revert = is_reverted || current.is_none() && self.was_ready();
+                let may_revert = is_reverted || current.is_none() && self.is_storage_migrated();
                 record.inherited() && !self.want.policy.paused && is_blocked && may_revert
             }
             (Some(_), _) | (None, Direction::Same) => false,
@@ -124,7 +124,7 @@ impl Round<'_> {
         }))
     }
 
-    /// The members that were created on this version and have exited too often, with their incarnations.
+    /// Returns the members that were created on this version and have exited too often, with their incarnations.
     fn failing_on(&self, version: Version) -> impl Iterator<Item = (&MemberName, u64)> {
         self.seen.processes.iter().filter_map(move |(name, it)| {
             let Process::Failing {
@@ -138,7 +138,7 @@ impl Round<'_> {
         })
     }
 
-    /// The version that a member got from the template. `None` if its image was changed manually.
+    /// Returns the version that a member got from the template, or `None` if its image was changed manually.
     fn created_on(&self, member: &MemberName) -> Option<Version> {
         let created_from = self.seen.processes.get(member)?.member_template()?;
         (created_from.template != TemplateHash::changed_by_hand()).then_some(created_from.version)

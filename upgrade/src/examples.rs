@@ -1,10 +1,9 @@
-//! Clusters of three members, as tests see them. `druid-etcd-core`'s tests of what people are told have the
-//! same file.
+//! Test fixtures: observations and records of a three-member cluster. The tests of `druid-etcd-core` use them too.
 #![allow(
     clippy::panic,
     clippy::missing_panics_doc,
     clippy::return_self_not_must_use,
-    reason = "an example that is used wrongly"
+    reason = "a misused fixture fails its test"
 )]
 
 use jiff::{SignedDuration, Timestamp};
@@ -53,7 +52,7 @@ fn status(number: u64, version: Version) -> Status {
     }
 }
 
-/// Three members that are well; `m1` leads.
+/// Returns three healthy members with `m1` as the leader.
 pub fn seen(version: Version) -> Observation {
     let members = 1..=3;
     let process = Process::Running {
@@ -87,7 +86,7 @@ pub fn seen(version: Version) -> Observation {
     }
 }
 
-/// What may have been seen instead.
+/// Modifies a fixture.
 pub trait Changed {
     fn status(&mut self, number: u64) -> &mut Status;
     fn runs(&mut self, number: u64, version: Version, incarnation: u64);

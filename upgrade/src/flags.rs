@@ -1,11 +1,11 @@
-//! The command line of members that somebody else runs, such as kubeadm. Unlike a key of its file, a flag that
-//! etcd does not know keeps it from starting, whatever its value.
+//! Checks the command line of externally managed members, such as kubeadm's. etcd ignores an unknown key in its
+//! configuration file, but does not start with an unknown flag, whatever its value.
 
 use super::config_keys::{self, COMPATIBLE, Config};
 use super::refusal::Refusal;
 use crate::etcd::version::{Minor, Version};
 
-/// Flags that are no keys of the file and that not every series has: from which minor of 3 on, and up to which.
+/// Version-specific flags without a configuration key, each with the first and the last 3.x version that accepts it.
 const FLAGS_ONLY: &[(&str, u16, u16)] = &[
     ("client-cert-file", 5, 7),
     ("client-key-file", 5, 7),
@@ -40,23 +40,24 @@ pub fn parse<'a>(words: impl IntoIterator<Item = &'a str>) -> Config {
     flags
 }
 
-/// Those of the flags that members of one release run with that another does not start with.
+/// Returns the flags and values that work on `from` and prevent `to` from starting.
 pub fn judge(flags: &Config, from: Version, to: Version) -> Vec<Refusal> {
-    let gone = flags
+    let removed = flags
         .0
         .keys()
-        .filter(|flag| has(from.minor, flag) && !has(to.minor, flag));
-    let gone = gone.map(|flag| Refusal::ConfigKeyUnsupported {
+        .filter(|flag| accepts(from.minor, flag) && !accepts(to.minor, flag));
+    let removed = removed.map(|flag| Refusal::ConfigKeyUnsupported {
         key: flag.clone(),
         why: format!("etcd {} does not start with this flag", to.minor),
         remedy: if flag == COMPATIBLE {
-            "remove it, and give it again on the way back to 3.4".to_owned()
+            "remove the flag, and pass it again for a rollback to 3.4".to_owned()
         } else {
-            config_keys::instead(flag, to.minor, |name| has(to.minor, name))
+            config_keys::replacement_remedy(flag, to.minor, |name| accepts(to.minor, name))
         },
     });
-    let values = config_keys::values(flags, to);
-    gone.chain(values)
+    let rejected_values = config_keys::rejected_values(flags, to);
+    removed
+        .chain(rejected_values)
         .chain(v2_deprecation(flags, to))
         .collect()
 }
@@ -73,10 +74,10 @@ fn v2_deprecation(flags: &Config, to: Version) -> Option<Refusal> {
     })
 }
 
-fn has(series: Minor, flag: &str) -> bool {
+fn accepts(version: Minor, flag: &str) -> bool {
     match FLAGS_ONLY.iter().find(|(name, ..)| *name == flag) {
-        Some((_, first, last)) => (first..=last).contains(&&series.minor),
-        None => config_keys::keys(series).is_some_and(|it| it.contains(flag)),
+        Some((_, first, last)) => (first..=last).contains(&&version.minor),
+        None => config_keys::keys(version).is_some_and(|it| it.contains(flag)),
     }
 }
 
@@ -103,17 +104,17 @@ mod tests {
             let old = format!("experimental-{new}");
             assert_eq!(
                 remedies(&format!("--{new}"), 6, 5),
-                [format!("write `{old}` instead")]
+                [format!("use `{old}` instead")]
             );
             assert_eq!(
                 remedies(&format!("--{old}"), 6, 7),
-                [format!("write `{new}` instead")]
+                [format!("use `{new}` instead")]
             );
         }
     }
 
     #[test]
-    fn a_flag_that_is_gone_refuses_whatever_its_value() {
+    fn removed_flag_is_refused_with_any_value() {
         let [five, six, seven] = [5, 6, 7].map(|minor| Version::new(3, minor, 40));
         let flags =
             "etcd --cert-file /a --enable-v2=false -experimental-initial-corrupt-check --name=m";

@@ -1,4 +1,4 @@
-//! Which members are well, and which run what.
+//! Determines which members are outdated, and which are unhealthy.
 
 use super::MemberProblem;
 use crate::etcd::cluster::{Answer, Observation, Process};
@@ -8,37 +8,40 @@ use crate::etcd::member_template::MemberTemplate;
 use crate::etcd::version::Version;
 
 impl Observation {
-    /// The members that are known to be of another template than this one, with the release that each
-    /// runs. What a member says of itself counts for more than what it was started as.
-    pub fn off(&self, target: &MemberTemplate) -> impl Iterator<Item = (&MemberName, Version)> {
+    /// Returns the members that are known to differ from the target, with their versions. The version that a member
+    /// reports takes precedence over the version in its template.
+    pub fn outdated(
+        &self,
+        target: &MemberTemplate,
+    ) -> impl Iterator<Item = (&MemberName, Version)> {
         self.processes.iter().filter_map(move |(name, process)| {
-            let says = self.etcd.members.get(name).and_then(Answer::status);
-            let version = says
+            let status = self.etcd.members.get(name).and_then(Answer::status);
+            let version = status
                 .map(|status| status.version)
                 .or_else(|| process.version())?;
             let template = process
                 .member_template()
                 .map(|member_template| &member_template.template);
-            let there = version == target.version
+            let is_updated = version == target.version
                 && template.is_none_or(|template| *template == target.template);
-            (!there).then_some((name, version))
+            (!is_updated).then_some((name, version))
         })
     }
 
-    /// Whether this member is known to be of another template than this one.
-    pub fn is_off(&self, name: &MemberName, target: &MemberTemplate) -> bool {
-        self.off(target).any(|(off, _)| off == name)
+    /// Whether the member is known to differ from the target.
+    pub fn is_outdated(&self, name: &MemberName, target: &MemberTemplate) -> bool {
+        self.outdated(target).any(|(member, _)| member == name)
     }
 
-    /// The members that are not well, and why.
+    /// Returns the unhealthy members with their problems.
     pub fn unhealthy(&self) -> impl Iterator<Item = (&MemberName, MemberProblem)> {
         self.processes
             .keys()
             .filter_map(|name| Some((name, self.problem(name)?)))
     }
 
-    /// Why a member is not well. One that is well runs, answers, votes, knows a leader, serves and
-    /// has caught up.
+    /// Returns why a member is unhealthy. A healthy member runs, responds, votes, has a leader, is ready and has caught
+    /// up.
     pub fn problem(&self, name: &MemberName) -> Option<MemberProblem> {
         match self.processes.get(name) {
             None | Some(Process::Absent) => return Some(MemberProblem::Absent),
@@ -57,7 +60,7 @@ impl Observation {
             Some(Process::Running { .. }) => {}
         }
         let status = match self.etcd.members.get(name) {
-            None => return Some(MemberProblem::Silent("it was not asked".to_owned())),
+            None => return Some(MemberProblem::Silent("not queried".to_owned())),
             Some(Answer::Silent(why)) => return Some(MemberProblem::Silent(why.clone())),
             Some(Answer::Status(status)) => status,
         };

@@ -1,9 +1,14 @@
-//! Every roll over a cluster's members, forward, back, or on the same release for the sake of
-//! something else that a person has changed: [`decide`] looks at what was asked for, at the record of
-//! how far it is and at what was seen, and says what is to be done next. `Round::RULES` is the whole
-//! decision; its state space is searched in `tests/exhaustive`.
+//! Decides the next step of an etcd upgrade, a rollback, or a rolling update that keeps the version.
 //!
-//! This is a separate crate so that test builds can optimize it for that search.
+//! [`decide`] is a pure function of the [`DesiredState`], the persisted [`Record`] and an [`Observation`] of the
+//! cluster. It returns one [`Step`], which the engine executes before it observes the cluster again. Start reading at
+//! `Round::RULES`, which lists the rules in order of precedence.
+//!
+//! An *attempt* moves all members to one *target*: an etcd version and a pod template. A member that differs from the
+//! target is *outdated*. The *platform* runs the members: Kubernetes, or local processes in a rehearsal.
+//!
+//! `tests/exhaustive` searches the state space of the decision. This is a separate crate so that test builds can
+//! optimize it for that search.
 
 mod attempt;
 pub mod config_keys;
@@ -45,16 +50,15 @@ use crate::refusal::Refusal;
 /// The number of restarts without progress that an attempt may make beyond one per member.
 const SPARE_RESTARTS: u32 = 2;
 
-/// What to do next, and the record to write before it is done.
+/// The next step, and the record to persist before it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
-    /// How far it is now. Has to be on stable storage before `step` is carried out.
+    /// Must be on stable storage before `step` is executed.
     pub record: Record,
-    /// The one thing to do.
     pub step: Step,
 }
 
-/// Decides. The same values always give the same decision.
+/// Returns the next step. Equal arguments always yield the same decision.
 pub fn decide(
     want: &DesiredState,
     record: &Record,
@@ -67,7 +71,7 @@ pub fn decide(
         now,
         record: record.clone(),
     };
-    round.follow_the_target();
+    round.start_attempt_if_due();
     let step = Round::RULES
         .iter()
         .find_map(|rule| rule(&mut round))
@@ -76,14 +80,14 @@ pub fn decide(
         .withdraw_template(&step)
         .or_else(|| round.limit_restarts(&step))
         .unwrap_or(step);
-    round.note(&step);
+    round.record_step(&step);
     Decision {
         record: round.record,
         step,
     }
 }
 
-/// One decision in the making.
+/// The inputs of one decision, and the copy of the record that the rules update.
 struct Round<'a> {
     want: &'a DesiredState,
     seen: &'a Observation,
@@ -92,30 +96,33 @@ struct Round<'a> {
 }
 
 impl Round<'_> {
-    /// Every rule, the most cautious first. Each says what to do, or nothing, which leaves it to
-    /// the next one.
+    /// The first rule that returns a step decides. The order is the safety argument: each rule can rely on the checks
+    /// of all earlier rules.
     const RULES: [fn(&mut Self) -> Option<Step>; 21] = [
+        // Resolve failures and the restart in progress.
         Self::revert_failed_members,
-        Self::halted,
-        Self::settled,
+        Self::stay_halted,
+        Self::await_replacement,
         Self::adopt_failed_member,
-        Self::called_off,
-        Self::complete,
-        Self::broken_first,
-        Self::allowed,
-        Self::paused,
-        Self::listed,
-        Self::healthy,
-        Self::led,
+        Self::cancel_obsolete_downgrade,
+        Self::finish_if_all_updated,
+        // Check that another member may restart.
+        Self::restart_broken_member,
+        Self::require_preflight,
+        Self::wait_if_paused,
+        Self::require_membership_and_no_alarm,
+        Self::require_healthy_members,
+        Self::require_leader,
         Self::refuse_unusable_images,
-        Self::snapshotted,
-        Self::held,
+        Self::require_snapshot,
+        Self::wait_if_held,
         Self::await_image_check,
-        Self::data_ready,
-        Self::templated,
-        Self::prepared,
-        Self::followers,
-        Self::leader,
+        Self::require_storage_version,
+        // Restart one member.
+        Self::update_template,
+        Self::await_preparation,
+        Self::restart_follower,
+        Self::restart_leader,
     ];
 
     /// Halts instead of restarting once restarts make no progress, whichever rule has decided the restart.
@@ -139,17 +146,18 @@ impl Round<'_> {
         })
     }
 
-    /// A halt stays until it is acknowledged, or until what it is about is no more: a member that did
-    /// not come up is well. It is still being replaced, so it is looked at closely before all else.
-    fn halted(&mut self) -> Option<Step> {
+    /// Keeps a halted attempt halted. Only a halt about a member that did not start clears itself, once that member
+    /// recovers. The member is still the current replacement then, so the next rule verifies it.
+    fn stay_halted(&mut self) -> Option<Step> {
         let halt = self.record.halt.clone()?;
-        let over = match &halt {
+        let has_recovered = match &halt {
             Halt::StaysDown { member, .. } | Halt::PutBackFailed { member, .. } => {
                 let problem = self.seen.problem(member);
-                // Without a leader it is up to the others.
-                let leads = self.seen.etcd.leader().is_some();
+                // A member is not at fault for having no leader while the whole cluster has none.
+                let has_leader = self.seen.etcd.leader().is_some();
                 self.seen.processes.contains_key(member)
-                    && (problem.is_none() || !leads && problem == Some(MemberProblem::NoLeader))
+                    && (problem.is_none()
+                        || !has_leader && problem == Some(MemberProblem::NoLeader))
             }
             Halt::SnapshotFailed { .. }
             | Halt::PutBack { .. }
@@ -157,7 +165,7 @@ impl Round<'_> {
             | Halt::HashMismatch { .. }
             | Halt::Corrupt => false,
         };
-        if !over {
+        if !has_recovered {
             return Some(Step::Halt(halt));
         }
         self.record.halt = None;
@@ -165,10 +173,10 @@ impl Round<'_> {
         None
     }
 
-    /// All members run the target, the cluster has agreed on it, and they hold the same data.
-    fn complete(&mut self) -> Option<Step> {
+    /// Completes the attempt once all members run the target, the cluster version has followed, and the hashes match.
+    fn finish_if_all_updated(&mut self) -> Option<Step> {
         let target = self.record.to.clone();
-        if self.seen.off(&target).next().is_some() {
+        if self.seen.outdated(&target).next().is_some() {
             return None;
         }
         if self.seen.template != target {
@@ -176,7 +184,7 @@ impl Round<'_> {
             if templates.any(|it| it.is_some()) {
                 return Some(Step::Act(Act::SetTemplate(target.version)));
             }
-            // Nobody is there, so nobody is on it: all would come up on it at once.
+            // No member is running. Changing the template now would start all members on the target version at once.
             let (member, problem) = self.seen.unhealthy().next()?;
             let member = member.clone();
             return Some(self.wait(WaitReason::Unhealthy { member, problem }));
@@ -190,10 +198,10 @@ impl Round<'_> {
             }
             self.record.phase = Phase::AwaitingClusterVersion;
             let expected = target.version.minor;
-            let other = |(_, status): &(_, &etcd::cluster::Status)| {
+            let differs = |(_, status): &(_, &etcd::cluster::Status)| {
                 status.cluster_version != Some(expected)
             };
-            if let Some((member, status)) = self.seen.etcd.answers().find(other) {
+            if let Some((member, status)) = self.seen.etcd.answers().find(differs) {
                 let found = status.cluster_version;
                 return Some(self.wait(WaitReason::ClusterVersion {
                     member: member.clone(),
@@ -204,7 +212,7 @@ impl Round<'_> {
             let DeepReads::Data(hashes) = &self.seen.deep_reads else {
                 return Some(Step::Observe(Needs::Data));
             };
-            if let Some(step) = self.same_data(hashes) {
+            if let Some(step) = self.require_equal_hashes(hashes) {
                 return Some(step);
             }
         }
@@ -213,67 +221,69 @@ impl Round<'_> {
         Some(Step::Done)
     }
 
-    /// The preflight has passed, not long ago if no member was touched yet. Going on backwards
-    /// with what an unfinished upgrade has left needs no more than a step that is allowed: the way
-    /// back is open at every point.
-    fn allowed(&mut self) -> Option<Step> {
-        let fresh = |at: Timestamp| {
+    /// Requires a passed preflight, which expires until the first member has restarted. The rollback of an unfinished
+    /// upgrade requires only a supported version step, because it must be possible from every point.
+    fn require_preflight(&mut self) -> Option<Step> {
+        let is_valid = |at: Timestamp| {
             self.record.touched || self.now.duration_since(at) <= self.want.limits.preflight_age
         };
-        if self.record.cleared.is_some_and(fresh) {
+        if self.record.cleared.is_some_and(is_valid) {
             return None;
         }
         self.record.phase = Phase::Preflight;
-        let goes_down = self.record.direction() == Direction::Downgrade;
-        let ends = (self.record.from.version, self.record.to.version);
-        // Members come as the earlier release, and some have. Somebody's hand has left the rest on the later one.
-        if goes_down && self.seen.template.version == ends.1 && self.any_member_runs_target() {
-            self.record.mixed.get_or_insert(ends);
+        let is_rollback = self.record.direction() == Direction::Downgrade;
+        let versions = (self.record.from.version, self.record.to.version);
+        // The template and some members have the old version, so the other members were upgraded manually. Treat that
+        // like an unfinished upgrade.
+        if is_rollback && self.seen.template.version == versions.1 && self.any_member_runs_target()
+        {
+            self.record.mixed.get_or_insert(versions);
         }
-        if goes_down && self.record.inherited() {
-            if let Err(step) = version::step(ends.0, ends.1) {
+        if is_rollback && self.record.inherited() {
+            if let Err(step) = version::step(versions.0, versions.1) {
                 return Some(Step::Refuse(vec![Refusal::VersionStepUnsupported(step)]));
             }
         } else {
-            let ask = preflight::PreflightRequest {
+            let request = preflight::PreflightRequest {
                 to: self.record.to.version,
                 config: None,
-                allowed_mixed: self.record.inherited().then_some(ends),
+                allowed_mixed: self.record.inherited().then_some(versions),
             };
-            let DeepReads::Preflight(deep) = &self.seen.deep_reads else {
-                let refusals = preflight::at_sight(&ask, &self.seen.etcd);
+            let DeepReads::Preflight(reads) = &self.seen.deep_reads else {
+                let refusals = preflight::quick_refusals(&request, &self.seen.etcd);
                 return Some(if refusals.is_empty() {
                     Step::Observe(Needs::Preflight)
                 } else {
                     Step::Refuse(refusals)
                 });
             };
-            let judged = preflight::judge(&ask, &self.seen.etcd, deep);
-            if wal_replay::forces_snapshot(&judged.refusals, deep.forced_snapshots) {
-                return self.paused().or(Some(Step::Act(Act::ForceRaftSnapshot)));
+            let result = preflight::judge(&request, &self.seen.etcd, reads);
+            if wal_replay::forces_snapshot(&result.refusals, reads.forced_snapshots) {
+                return self
+                    .wait_if_paused()
+                    .or(Some(Step::Act(Act::ForceRaftSnapshot)));
             }
-            if !judged.refusals.is_empty() {
-                return Some(Step::Refuse(judged.refusals));
+            if !result.refusals.is_empty() {
+                return Some(Step::Refuse(result.refusals));
             }
-            if !judged.unknowns.is_empty() {
-                return Some(self.wait(WaitReason::PreflightUnknown(judged.unknowns)));
+            if !result.unknowns.is_empty() {
+                return Some(self.wait(WaitReason::PreflightUnknown(result.unknowns)));
             }
         }
         self.record.cleared = Some(self.now);
         None
     }
 
-    /// No member is touched while it is paused.
-    fn paused(&mut self) -> Option<Step> {
+    fn wait_if_paused(&mut self) -> Option<Step> {
         self.want
             .policy
             .paused
             .then(|| self.wait(WaitReason::Paused))
     }
 
-    /// The member list is that of the platform, and no alarm is raised. NOSPACE keeps it from going
-    /// up only: the way back is open, and a larger quota comes with a restart.
-    fn listed(&mut self) -> Option<Step> {
+    /// Requires one listed member per process, and no active alarm. NOSPACE blocks only an upgrade: a rollback must
+    /// remain possible, and raising the quota requires a restart.
+    fn require_membership_and_no_alarm(&mut self) -> Option<Step> {
         let expected = self.seen.processes.len();
         match &self.seen.etcd.membership {
             Answered::Unknown(why) => {
@@ -293,24 +303,25 @@ impl Round<'_> {
             }
             Answered::Known(alarms) => alarms,
         };
-        let up = self.record.direction() == Direction::Upgrade;
+        let is_upgrade = self.record.direction() == Direction::Upgrade;
         if alarms.iter().any(|alarm| alarm.kind == AlarmKind::Corrupt) {
             return Some(self.halt(Halt::Corrupt));
         }
-        let stops = |kind: AlarmKind| up || kind != AlarmKind::NoSpace;
+        let blocks = |kind: AlarmKind| is_upgrade || kind != AlarmKind::NoSpace;
         let alarm = alarms
             .iter()
             .map(|alarm| alarm.kind)
-            .find(|kind| stops(*kind))?;
+            .find(|kind| blocks(*kind))?;
         Some(self.wait(WaitReason::AlarmActive(alarm)))
     }
 
-    /// All members are well. On the way back, the only one that is not goes first if it still has
-    /// to go: it cannot cost the quorum anything.
-    fn healthy(&mut self) -> Option<Step> {
+    /// Waits until all members are healthy, unless restarting the unhealthy member cannot cost the quorum.
+    fn require_healthy_members(&mut self) -> Option<Step> {
         let (member, problem) = self.seen.unhealthy().next()?;
-        if self.may_go_unwell(member, &problem) {
-            return self.templated().or_else(|| self.replace(member));
+        if self.can_restart_unhealthy(member, &problem) {
+            return self
+                .update_template()
+                .or_else(|| self.start_replacement(member));
         }
         Some(self.wait(WaitReason::Unhealthy {
             member: member.clone(),
@@ -318,8 +329,7 @@ impl Round<'_> {
         }))
     }
 
-    /// A majority agrees on who leads.
-    fn led(&mut self) -> Option<Step> {
+    fn require_leader(&mut self) -> Option<Step> {
         self.seen
             .etcd
             .leader()
@@ -327,8 +337,8 @@ impl Round<'_> {
             .then(|| self.wait(WaitReason::NoLeader))
     }
 
-    /// What to do unless all members hold the same data.
-    fn same_data(&mut self, hashes: &Hashes) -> Option<Step> {
+    /// Halts if the hashes differ, and waits if they could not be compared.
+    fn require_equal_hashes(&mut self, hashes: &Hashes) -> Option<Step> {
         match hashes {
             Hashes::Equal { .. } => None,
             Hashes::Unknown(why) => Some(self.wait(WaitReason::NotComparable(why.clone()))),
@@ -351,6 +361,7 @@ impl Round<'_> {
         Step::Halt(halt)
     }
 
+    /// Returns a wait with its deadline. A wait keeps its start time as long as its reason has the same code.
     fn wait(&mut self, why: WaitReason) -> Step {
         let limits = &self.want.limits;
         let since = match (&self.record.waiting, &self.record.current) {
@@ -374,9 +385,10 @@ impl Round<'_> {
         } else {
             limits.wait
         };
-        // Whoever is before the snapshot has a deadline of its own.
-        let open = why.is_for_a_person() || matches!(why, WaitReason::SnapshotQueued { .. });
-        let deadline = (!open).then(|| since + limit);
+        // The task ahead of a queued snapshot has its own timeout.
+        let is_unbounded =
+            why.is_for_a_person() || matches!(why, WaitReason::SnapshotQueued { .. });
+        let deadline = (!is_unbounded).then(|| since + limit);
         let overdue = deadline.is_some_and(|deadline| self.now > deadline);
         Step::Wait(Wait {
             why,
@@ -386,16 +398,16 @@ impl Round<'_> {
         })
     }
 
-    /// Since when this is under way, as far as we have seen.
-    fn begun(&mut self, what: String) -> Timestamp {
+    /// Returns when this snapshot or process was first observed running, and starts its timer if it is new.
+    fn running_since(&mut self, subject: String) -> Timestamp {
         match &self.record.begun {
-            Some((of, at)) if *of == what => *at,
-            Some(_) | None => self.record.begun.insert((what, self.now)).1,
+            Some((timed, at)) if *timed == subject => *at,
+            Some(_) | None => self.record.begun.insert((subject, self.now)).1,
         }
     }
 
-    /// Whether the wait is for what is looked for again, and so goes on.
-    fn waits_for(&self, needs: &Needs) -> bool {
+    /// Whether these reads retry the reads that the current wait is about, so that the wait continues.
+    fn continues_wait(&self, needs: &Needs) -> bool {
         let unknown = match needs {
             Needs::Preflight => WaitReason::PreflightUnknown(Vec::new()),
             Needs::Data => WaitReason::NotComparable(String::new()),
@@ -405,17 +417,18 @@ impl Round<'_> {
         waiting.is_some_and(|(code, _)| code == unknown.code())
     }
 
-    /// Keeps in the record what people see.
-    fn note(&mut self, step: &Step) {
-        let asked = matches!(self.record.snapshot.state, SnapshotState::Asked { .. });
-        if self.record.current.is_none() && !asked {
+    /// Updates the record's timer, wait and phase to match the step.
+    fn record_step(&mut self, step: &Step) {
+        let is_snapshot_requested =
+            matches!(self.record.snapshot.state, SnapshotState::Asked { .. });
+        if self.record.current.is_none() && !is_snapshot_requested {
             self.record.begun = None;
         }
         match step {
             Step::Wait(wait) => {
                 self.record.waiting = Some((wait.why.code().to_owned(), wait.since));
             }
-            Step::Observe(needs) if self.waits_for(needs) => {}
+            Step::Observe(needs) if self.continues_wait(needs) => {}
             Step::Done | Step::Observe(_) | Step::Act(_) | Step::Refuse(_) | Step::Halt(_) => {
                 self.record.waiting = None;
             }

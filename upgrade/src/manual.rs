@@ -1,5 +1,5 @@
-//! The preflight of a cluster whose members a person restarts. The engine prepares a cluster itself, with a probe
-//! write or etcd's downgrade job. Here the same preparations become advice.
+//! The preflight for a manual upgrade or rollback. The engine prepares a cluster itself, with a probe write or etcd's
+//! downgrade job. Here the same preparations are reported as warnings and refusals.
 
 use super::preflight::{self, Preflight, PreflightRequest};
 use super::refusal::Refusal;
@@ -7,49 +7,49 @@ use super::wal_replay;
 use crate::etcd::cluster::{ClusterState, PreflightReads};
 use crate::etcd::version::{Version, takes_downgrade_job};
 
-/// As [`preflight::judge`], for `druid preflight`.
-pub fn judge(ask: &PreflightRequest, etcd: &ClusterState, deep: &PreflightReads) -> Preflight {
+/// Runs [`preflight::judge`] and adds the checks that only `druid preflight` needs.
+pub fn judge(request: &PreflightRequest, etcd: &ClusterState, reads: &PreflightReads) -> Preflight {
     let newest = etcd.answers().map(|(_, it)| it.version).max();
-    if let Some(from) = newest.filter(|it| takes_downgrade_job(it.minor, ask.to.minor)) {
-        return judge_downgrade(from, ask, etcd, deep);
+    if let Some(from) = newest.filter(|it| takes_downgrade_job(it.minor, request.to.minor)) {
+        return judge_downgrade(from, request, etcd, reads);
     }
-    let mut found = preflight::judge(ask, etcd, deep);
-    if let (Some(from), None) = (found.from, &deep.write) {
-        let warning = wal_replay::never_written(from, ask.to, etcd);
-        found.warnings.extend(warning);
+    let mut result = preflight::judge(request, etcd, reads);
+    if let (Some(from), None) = (result.from, &reads.write) {
+        let warning = wal_replay::never_written(from, request.to, etcd);
+        result.warnings.extend(warning);
     }
-    found
+    result
 }
 
 /// The target starts only on data in its own storage version. The downgrade job keeps the data there, and so does a
 /// member that still runs the target.
 fn judge_downgrade(
     from: Version,
-    ask: &PreflightRequest,
+    request: &PreflightRequest,
     etcd: &ClusterState,
-    deep: &PreflightReads,
+    reads: &PreflightReads,
 ) -> Preflight {
-    let to = ask.to.minor;
+    let to = request.to.minor;
     let is_enabled = etcd.answers().any(|(_, it)| it.downgrade == Some(to));
     let is_held = is_enabled || etcd.answers().any(|(_, it)| it.version.minor == to);
-    let ask = PreflightRequest {
-        allowed_mixed: is_held.then_some((from, ask.to)),
-        ..ask.clone()
+    let request = PreflightRequest {
+        allowed_mixed: is_held.then_some((from, request.to)),
+        ..request.clone()
     };
-    let mut found = preflight::judge(&ask, etcd, deep);
+    let mut result = preflight::judge(&request, etcd, reads);
     if is_enabled {
-        let refusals = &mut found.refusals;
+        let refusals = &mut result.refusals;
         refusals.retain(|it| !matches!(it, Refusal::DowngradeInProgress { .. }));
     }
     if !is_held {
-        found.refusals.push(Refusal::DowngradeNotEnabled { to });
-        return found;
+        result.refusals.push(Refusal::DowngradeNotEnabled { to });
+        return result;
     }
     let pending = etcd.answers().filter(|(_, it)| {
         it.version.minor > to && [it.cluster_version, it.storage_version] != [Some(to); 2]
     });
-    found.unknowns.extend(pending.map(|(member, _)| {
+    result.unknowns.extend(pending.map(|(member, _)| {
         format!("{member} does not report storage version {to} yet: retry in a few seconds")
     }));
-    found
+    result
 }

@@ -1,5 +1,7 @@
-//! What 3.5 lives with and 3.6 does not. Members are kept in three places, which can differ unnoticed: in the
-//! member list, in each database and in raft. And 3.6 stops at whatever is left of the v2 API.
+//! Finds defects in data directories that etcd 3.5 tolerates and 3.6 does not, and plans their repair.
+//!
+//! Membership is stored in three places that can diverge unnoticed: the member list, each member's database, and the
+//! raft configuration. 3.6 also does not start on data of the v2 API.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,13 +13,13 @@ use crate::etcd::member::{MemberId, MemberName};
 use crate::etcd::member_files::{ConfState, MemberFiles};
 use crate::etcd::version::{Minor, Version};
 
-/// The first series that has raft's members in its database. What an earlier one has there may be left from a
-/// later one.
+/// The first minor version that stores the raft configuration in its database. In the database of an earlier version,
+/// that entry may be a stale remnant of a rollback.
 const KEEPS_CONF_STATE: Minor = Minor::new(3, 5);
-/// The first series without a v2 store.
+/// The first minor version without a v2 store.
 const WITHOUT_V2: Minor = Minor::new(3, 6);
 
-/// Whether the members' data directories have to be read before this step.
+/// Whether the preflight for this version step must read the members' data directories.
 pub fn matter(from: Version, to: Version) -> bool {
     reaches_3_6(from, to) || reaches_3_7(from, to)
 }
@@ -26,8 +28,8 @@ pub(super) fn reaches_3_6(from: Version, to: Version) -> bool {
     from.minor < WITHOUT_V2 && WITHOUT_V2 <= to.minor
 }
 
-/// The warning for members whose data directories were not read.
-pub fn unseen(
+/// Returns a warning that names the members whose data directories were not read.
+pub fn unchecked_warning(
     to: Version,
     etcd: &ClusterState,
     files: &BTreeMap<MemberName, Answered<MemberFiles>>,
@@ -35,30 +37,30 @@ pub fn unseen(
     let names = etcd.members.keys().filter(|it| !files.contains_key(it));
     let names: Vec<_> = names.map(MemberName::to_string).collect();
     let blockers = if to.minor > WITHOUT_V2 {
-        "v2 entries in the write-ahead log stop etcd 3.7"
+        "v2 entries in the WAL block etcd 3.7"
     } else {
-        "removed members and data of the v2 API stop etcd 3.6"
+        "removed members and v2 data block etcd 3.6"
     };
     (!names.is_empty()).then(|| {
         format!(
-            "{blockers}, and were not looked for in {}: run the preflight on the host of each member, with --data-dir",
+            "{blockers}, and were not checked on {}: run the preflight with --data-dir on the host of each member",
             names.join(", ")
         )
     })
 }
 
-/// What is wrong with those that were read.
-pub(super) fn judge(
+/// Returns the defects in the data directories that were read.
+pub(super) fn find_defects(
     etcd: &ClusterState,
     files: &BTreeMap<MemberName, Answered<MemberFiles>>,
 ) -> BTreeSet<Refusal> {
-    let mut found = BTreeSet::new();
+    let mut defects = BTreeSet::new();
     for (member, files) in files {
         let Answered::Known(files) = files else {
             continue;
         };
         if files.v2_in_snapshot || files.v2_in_log {
-            found.insert(Refusal::V2Data {
+            defects.insert(Refusal::V2Data {
                 member: member.clone(),
                 in_log: files.v2_in_log,
             });
@@ -67,22 +69,22 @@ pub(super) fn judge(
             continue;
         };
         let live = ConfState::of(listed.iter().map(|it| (it.id, !it.learner)));
-        found.extend(of_database(member, &files.database, &live));
+        defects.extend(database_defects(member, &files.database, &live));
         let marked = (&files.removed & &live.members()).into_iter();
-        found.extend(marked.map(|id| Refusal::MemberMarkedRemoved {
+        defects.extend(marked.map(|id| Refusal::MemberMarkedRemoved {
             member: member.clone(),
             id,
         }));
         let status = etcd.members.get(member).and_then(Answer::status);
-        let kept = status.is_some_and(|it| it.version.minor >= KEEPS_CONF_STATE);
-        if let Some(raft) = files.raft.as_ref().filter(|it| kept && **it != live) {
-            found.extend(of_raft(member, raft, listed));
+        let is_stored = status.is_some_and(|it| it.version.minor >= KEEPS_CONF_STATE);
+        if let Some(raft) = files.raft.as_ref().filter(|it| is_stored && **it != live) {
+            defects.extend(raft_defects(member, raft, listed));
         }
     }
-    found
+    defects
 }
 
-fn of_database(member: &MemberName, database: &ConfState, live: &ConfState) -> Vec<Refusal> {
+fn database_defects(member: &MemberName, database: &ConfState, live: &ConfState) -> Vec<Refusal> {
     let zombies = &database.members() - &live.members();
     let zombies = zombies.into_iter().map(|id| Refusal::ZombieMember {
         member: member.clone(),
@@ -96,38 +98,32 @@ fn of_database(member: &MemberName, database: &ConfState, live: &ConfState) -> V
     zombies.chain(lost).collect()
 }
 
-/// Of a raft that counts otherwise than the member list.
-fn of_raft(member: &MemberName, raft: &ConfState, listed: &[Listed]) -> Vec<Refusal> {
+/// Explains a raft configuration that differs from the member list.
+fn raft_defects(member: &MemberName, raft: &ConfState, listed: &[Listed]) -> Vec<Refusal> {
     let lost = listed
         .iter()
         .filter(|it| !it.learner && raft.learners.contains(&it.id));
-    let mut found: Vec<_> = lost
+    let mut defects: Vec<_> = lost
         .map(|it| Refusal::LearnerFlagLost {
             member: it.name.clone(),
             id: it.id,
         })
         .collect();
-    if found.is_empty() {
-        found.push(Refusal::RaftMembersDiffer {
+    if defects.is_empty() {
+        defects.push(Refusal::RaftMembersDiffer {
             member: member.clone(),
         });
     }
-    found
+    defects
 }
 
-/// What druid does about a refusal when it is asked to. None of it changes a key, or disturbs a member that votes.
+/// A fix for a refusal that druid applies on request. No repair changes a key or disrupts a voting member.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Repair {
-    /// Entries that change nothing go through raft until every member has saved a snapshot: what is before it in
-    /// the log is never read again.
+    /// Commits no-op entries until every member has saved a raft snapshot. Earlier WAL entries are never replayed.
     RaftSnapshot,
-    /// A member that can never vote is removed, so that it can join anew.
-    RemoveLearner {
-        /// Its name.
-        member: MemberName,
-        /// Its number.
-        id: MemberId,
-    },
+    /// Removes a learner that cannot be promoted, so that it can rejoin.
+    RemoveLearner { member: MemberName, id: MemberId },
 }
 
 impl fmt::Display for Repair {
@@ -138,14 +134,14 @@ impl fmt::Display for Repair {
             ),
             Self::RemoveLearner { member, .. } => write!(
                 f,
-                "remove {member}, which has no vote; druid's sidecar lets it join again, elsewhere add it with \
-                 an empty data directory"
+                "remove the non-voting member {member}; druid's sidecar rejoins it, and in other clusters you \
+                 must add it again with an empty data directory"
             ),
         }
     }
 }
 
-/// What can be repaired, in order: nothing while anything else is wrong with the cluster, and one member at most.
+/// Returns the repairs in execution order, or none if the cluster has any other blocker. At most one member is removed.
 pub fn repairs(refusals: &[Refusal]) -> Vec<Repair> {
     let (mut snapshot, mut removal) = (None, None);
     for refusal in refusals {

@@ -1,4 +1,5 @@
-//! Who goes next: at most one, followers before the leader, and one that serves nobody before all.
+//! Selects the next member to restart. Members restart one at a time: a member that serves no client first, then the
+//! followers, then the leader.
 
 use super::{Act, MemberPhase, MemberProblem, Phase, Replacement, Round, Step, WaitReason};
 use crate::etcd::cluster::{AlarmKind, Answered, Process};
@@ -6,26 +7,33 @@ use crate::etcd::member::MemberName;
 use crate::etcd::version::Direction;
 
 impl Round<'_> {
-    /// On a roll that changes no release, a member that serves nobody and has to go anyway goes
-    /// before everything else: a spec that was corrected has to reach the member that it is for,
-    /// and no preflight can pass while that is down.
-    pub(super) fn broken_first(&mut self) -> Option<Step> {
-        let corrupt = self.seen.etcd.has_alarm(AlarmKind::Corrupt);
-        if self.record.direction() != Direction::Same || self.want.policy.paused || corrupt {
+    /// In a same-version update, restarts an outdated member that serves no client. The new spec may be the fix for
+    /// that member, and no preflight can pass while it is down.
+    pub(super) fn restart_broken_member(&mut self) -> Option<Step> {
+        let is_corrupt = self.seen.etcd.has_alarm(AlarmKind::Corrupt);
+        if self.record.direction() != Direction::Same || self.want.policy.paused || is_corrupt {
             return None;
         }
-        let may =
-            |(member, problem): &(&MemberName, MemberProblem)| self.may_go_unwell(member, problem);
-        let (member, _) = self.seen.unhealthy().find(may)?;
+        let can_restart = |(member, problem): &(&MemberName, MemberProblem)| {
+            self.can_restart_unhealthy(member, problem)
+        };
+        let (member, _) = self.seen.unhealthy().find(can_restart)?;
         self.record.phase = Phase::Rolling;
-        self.templated().or_else(|| self.replace(member))
+        self.update_template()
+            .or_else(|| self.start_replacement(member))
     }
 
-    /// Whether a member may go although it is not well: it has to go anyway, and serves nobody. As
-    /// far as we can see, that is: so it must be the only one that is not well. One that ends by
-    /// itself or has not started surely serves nobody, and a single member has no quorum to lose.
-    pub(super) fn may_go_unwell(&self, member: &MemberName, problem: &MemberProblem) -> bool {
-        let ends = match problem {
+    /// Whether an unhealthy member is outdated and can restart without risk to the quorum.
+    ///
+    /// A member that does not respond or is not ready may still vote, so all other members must be healthy. A
+    /// same-version update has two exceptions: a member that crash-loops or has not started certainly does not vote,
+    /// and a single-member cluster has no quorum to protect.
+    pub(super) fn can_restart_unhealthy(
+        &self,
+        member: &MemberName,
+        problem: &MemberProblem,
+    ) -> bool {
+        let is_down = match problem {
             MemberProblem::Failing { .. } | MemberProblem::NotStarted(_) => true,
             MemberProblem::Silent(_) | MemberProblem::NotReady(_) => false,
             MemberProblem::Absent
@@ -37,123 +45,124 @@ impl Round<'_> {
             | MemberProblem::NoWrites(_)
             | MemberProblem::TargetChanged => return false,
         };
-        let single = self.seen.processes.len() == 1;
-        let goes = match self.record.direction() {
+        let is_single = self.seen.processes.len() == 1;
+        let is_safe = match self.record.direction() {
             Direction::Upgrade => false,
             Direction::Downgrade => {
-                self.record.inherited() && self.rest_is_well() && self.was_ready()
+                self.record.inherited() && self.are_others_healthy() && self.is_storage_migrated()
             }
-            Direction::Same => ends || single || self.rest_is_well(),
+            Direction::Same => is_down || is_single || self.are_others_healthy(),
         };
-        goes && self.seen.is_off(member, &self.record.to)
+        is_safe && self.seen.is_outdated(member, &self.record.to)
     }
 
-    /// One member is not well at the most, and the others are led.
-    fn rest_is_well(&self) -> bool {
-        let listed = match &self.seen.etcd.membership {
+    /// Whether the member list has the expected size, the cluster has a leader, and at most one member is unhealthy.
+    fn are_others_healthy(&self) -> bool {
+        let is_list_complete = match &self.seen.etcd.membership {
             Answered::Known(list) => list.len() == self.seen.processes.len(),
             Answered::Unknown(_) => false,
         };
-        listed && self.seen.etcd.leader().is_some() && self.seen.unhealthy().count() <= 1
+        is_list_complete && self.seen.etcd.leader().is_some() && self.seen.unhealthy().count() <= 1
     }
 
-    /// The places where a person wants to look first. They are about releases: until the last
-    /// member goes, the cluster version stays.
-    pub(super) fn held(&mut self) -> Option<Step> {
+    /// Applies `pause_after` and `hold_last`. Both exist to delay the change of the cluster version, so a same-version
+    /// update ignores them.
+    pub(super) fn wait_if_held(&mut self) -> Option<Step> {
         self.record.phase = Phase::Rolling;
         if self.record.direction() == Direction::Same {
             return None;
         }
         let members = self.seen.processes.len();
-        let replaced = members - self.on_another_release().count();
+        let replaced = members - self.members_on_other_version().count();
         let limit = self.want.policy.pause_after;
         if limit.is_some_and(|limit| replaced >= limit) {
             return Some(self.wait(WaitReason::PausedAfter { replaced, members }));
         }
-        let member = self.held_back()?.clone();
-        if self.due().next().is_some() {
+        let member = self.held_member()?.clone();
+        if self.restart_candidates().next().is_some() {
             return None;
         }
         Some(self.wait(WaitReason::HeldLast { member }))
     }
 
-    /// The members that run another release than the target's.
-    pub(super) fn on_another_release(&self) -> impl Iterator<Item = &MemberName> {
+    pub(super) fn members_on_other_version(&self) -> impl Iterator<Item = &MemberName> {
         let target = &self.record.to;
         self.seen
-            .off(target)
+            .outdated(target)
             .filter(|(_, version)| *version != target.version)
             .map(|(name, _)| name)
     }
 
-    /// The last member on the old release, if a person wants it left there. The way back holds nobody:
-    /// it is what the member was held for.
-    fn held_back(&self) -> Option<&MemberName> {
+    /// Returns the last member on the old version if `hold_last` is set. A rollback holds no member, because the
+    /// purpose of the hold is a simple rollback.
+    fn held_member(&self) -> Option<&MemberName> {
         if self.record.direction() != Direction::Upgrade {
             return None;
         }
-        let mut others = self.on_another_release();
+        let mut others = self.members_on_other_version();
         let last = others.next().filter(|_| self.want.policy.hold_last)?;
         others.next().is_none().then_some(last)
     }
 
-    /// The members that have to go and may.
-    fn due(&self) -> impl Iterator<Item = &MemberName> {
-        let held = self.held_back();
+    /// Returns the outdated members that are not held.
+    fn restart_candidates(&self) -> impl Iterator<Item = &MemberName> {
+        let held = self.held_member();
         self.seen
-            .off(&self.record.to)
+            .outdated(&self.record.to)
             .map(|(name, _)| name)
             .filter(move |name| Some(*name) != held)
     }
 
-    /// A member that is created now is made from the target.
-    pub(super) fn templated(&mut self) -> Option<Step> {
+    /// Sets the template to the target, so that a restarted member returns updated.
+    pub(super) fn update_template(&mut self) -> Option<Step> {
         let target = &self.record.to;
         (self.seen.template != *target).then_some(Step::Act(Act::SetTemplate(target.version)))
     }
 
-    /// The platform has done what can be done while all members still run.
-    pub(super) fn prepared(&mut self) -> Option<Step> {
+    /// Waits for the platform's preparations, which shorten a member's downtime.
+    pub(super) fn await_preparation(&mut self) -> Option<Step> {
         let what = self.seen.preparing.clone()?;
         Some(self.wait(WaitReason::Preparing(what)))
     }
 
-    /// Followers go first, the last one in name order before the others.
-    pub(super) fn followers(&mut self) -> Option<Step> {
+    /// Restarts the outdated followers in descending name order.
+    pub(super) fn restart_follower(&mut self) -> Option<Step> {
         let leader = self.seen.etcd.leader();
-        let follower = self.due().filter(|name| leader != Some(name));
+        let follower = self
+            .restart_candidates()
+            .filter(|name| leader != Some(name));
         let follower = follower.last()?.clone();
-        self.replace(&follower)
+        self.start_replacement(&follower)
     }
 
-    /// The leader goes last, after it has handed over to a member on the target. One that is alone
-    /// has nobody to hand over to.
-    pub(super) fn leader(&mut self) -> Option<Step> {
-        let leader = self.due().next()?.clone();
+    /// Transfers leadership to an updated member, after which the former leader restarts as a follower. The leader of a
+    /// single-member cluster restarts directly.
+    pub(super) fn restart_leader(&mut self) -> Option<Step> {
+        let leader = self.restart_candidates().next()?.clone();
         if self.seen.processes.len() == 1 {
-            return self.replace(&leader);
+            return self.start_replacement(&leader);
         }
-        let there = |name: &MemberName| !self.seen.is_off(name, &self.record.to);
-        Some(match self.successor(&leader, there) {
+        let is_updated = |name: &MemberName| !self.seen.is_outdated(name, &self.record.to);
+        Some(match self.successor(&leader, is_updated) {
             Some(to) => Step::Act(Act::MoveLeader { from: leader, to }),
             None => self.wait(WaitReason::NoSuccessor),
         })
     }
 
-    /// Who takes over from the leader: the last of the others that are fit in name order, which was
-    /// replaced first. All of them are well; a choice by who is ahead would change with every observation.
+    /// Returns the last eligible member in name order, which was updated first. All candidates are healthy, and a
+    /// choice by raft index would change with every observation.
     pub(super) fn successor(
         &self,
         leader: &MemberName,
-        fit: impl Fn(&MemberName) -> bool,
+        is_eligible: impl Fn(&MemberName) -> bool,
     ) -> Option<MemberName> {
         let others = self.seen.etcd.answers().map(|(name, _)| name);
-        let fit = others.filter(|name| *name != leader && fit(name));
-        fit.last().cloned()
+        let candidates = others.filter(|name| *name != leader && is_eligible(name));
+        candidates.last().cloned()
     }
 
-    /// Replaces a member.
-    pub(super) fn replace(&mut self, member: &MemberName) -> Option<Step> {
+    /// Records the member as the current replacement and restarts it. Returns `None` if the member has no process.
+    pub(super) fn start_replacement(&mut self, member: &MemberName) -> Option<Step> {
         let (Process::Running {
             incarnation,
             member_template,

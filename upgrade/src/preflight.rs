@@ -1,5 +1,5 @@
-//! May it begin? Every check of a cluster before it is upgraded, taken back or restarted, in one
-//! place, from one observation. Whatever could not be found out is never taken for good.
+//! The checks before an upgrade, a rollback or a rolling update. All checks evaluate the same observation, and a check
+//! that could not be made never counts as passed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,45 +15,41 @@ use crate::etcd::version::{self, Direction, Minor, Version};
 use crate::refusal::{MAX_QUOTA_PERCENT, Refusal};
 use crate::{member_files, wal_replay};
 
-/// What is asked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PreflightRequest {
-    /// Where the cluster is to go; what it runs already if its members are only to be restarted.
+    /// The target version. For a same-version update, the running version.
     pub to: Version,
-    /// The configuration file of the members, where it is known.
+    /// The members' configuration file, if available.
     pub config: Option<Config>,
-    /// The two releases of a roll that has begun already, and so may go on: members on either are
-    /// no skew, and the cluster version may be that of either.
+    /// The two versions of an unfinished attempt. The members and the cluster version may be on either.
     pub allowed_mixed: Option<(Version, Version)>,
 }
 
-/// The answer.
+/// The findings of a preflight.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Preflight {
-    /// What the cluster runs; `None` if no member answered.
+    /// The running version, or `None` if no member responded.
     pub from: Option<Version>,
-    /// Why not.
     pub refusals: Vec<Refusal>,
-    /// What could not be found out.
+    /// The checks that could not be made.
     pub unknowns: Vec<String>,
-    /// What to know, and nothing that stands in the way.
+    /// Findings that do not block the attempt.
     pub warnings: Vec<String>,
 }
 
-/// The answer in a word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PreflightVerdict {
     /// Every check passed.
     Allowed,
-    /// One did not.
+    /// At least one check failed.
     Refused,
-    /// One could not be made, and none failed.
+    /// No check failed, but at least one could not be made.
     Unknown,
 }
 
 impl Preflight {
-    /// A refusal outweighs what is unknown.
+    /// Returns the verdict. A refusal takes precedence over a check that could not be made.
     pub fn verdict(&self) -> PreflightVerdict {
         if !self.refusals.is_empty() {
             PreflightVerdict::Refused
@@ -65,10 +61,10 @@ impl Preflight {
     }
 }
 
-/// What stands against it at sight, before anything dear is read: all data may be many gigabytes.
-pub fn at_sight(ask: &PreflightRequest, etcd: &ClusterState) -> Vec<Refusal> {
-    let hashes = Hashes::Unknown("nobody was asked".to_owned());
-    let nothing = PreflightReads {
+/// Returns the blockers that show without the on-demand reads, which may hash gigabytes of data.
+pub fn quick_refusals(request: &PreflightRequest, etcd: &ClusterState) -> Vec<Refusal> {
+    let hashes = Hashes::Unknown("not queried".to_owned());
+    let no_reads = PreflightReads {
         hashes,
         auth: Answered::Known(Switch::Off),
         downgrade: BTreeMap::new(),
@@ -78,91 +74,93 @@ pub fn at_sight(ask: &PreflightRequest, etcd: &ClusterState) -> Vec<Refusal> {
         files: BTreeMap::new(),
         forced_snapshots: ForcedSnapshots::default(),
     };
-    judge(ask, etcd, &nothing).refusals
+    judge(request, etcd, &no_reads).refusals
 }
 
-/// Judges a cluster. It changes nothing and may be asked again.
-pub fn judge(ask: &PreflightRequest, etcd: &ClusterState, deep: &PreflightReads) -> Preflight {
+/// Runs all checks.
+pub fn judge(request: &PreflightRequest, etcd: &ClusterState, reads: &PreflightReads) -> Preflight {
     let mut found = Preflight::default();
     if etcd.answers().next().is_none() {
-        nobody_answers(etcd, &mut found);
+        report_unreachable(etcd, &mut found);
         return found;
     }
-    let from = starting_point(ask, etcd);
+    let from = source_version(request, etcd);
     found.from = Some(from);
-    let direction = Direction::between(from, ask.to);
-    steps(ask, from, &mut found);
-    members_answer(etcd, &mut found);
-    versions(ask, from, etcd, &mut found);
-    membership(etcd, &mut found);
-    leader(etcd, deep, &mut found);
-    raft_lag(etcd, &mut found);
-    alarms(direction, etcd, &mut found);
-    hashes(&deep.hashes, &mut found);
-    quota(ask, direction, etcd, &mut found);
-    auth(direction, &deep.auth, &mut found);
-    downgrade(etcd, deep, &mut found);
-    writes(deep, &mut found);
-    verifier(direction, deep, &mut found);
-    files(ask, from, etcd, deep, &mut found);
-    if let Some(config) = &ask.config {
-        let keys = config_keys::judge(config, from, ask.to);
+    let direction = Direction::between(from, request.to);
+    check_version_step(request, from, &mut found);
+    check_readiness(etcd, &mut found);
+    check_versions(request, from, etcd, &mut found);
+    check_membership(etcd, &mut found);
+    check_leader(etcd, reads, &mut found);
+    check_raft_lag(etcd, &mut found);
+    check_alarms(direction, etcd, &mut found);
+    check_hashes(&reads.hashes, &mut found);
+    check_quota(request, direction, etcd, &mut found);
+    check_auth(direction, &reads.auth, &mut found);
+    check_downgrade_job(etcd, reads, &mut found);
+    check_probe_write(reads, &mut found);
+    check_verifier(direction, reads, &mut found);
+    check_data_directories(request, from, etcd, reads, &mut found);
+    if let Some(config) = &request.config {
+        let keys = config_keys::judge(config, from, request.to);
         found.refusals.extend(keys.refusals);
         found.unknowns.extend(keys.unknowns);
         found.warnings.extend(keys.warnings);
     }
     if direction != Direction::Same {
-        found.warnings.extend(version::advice(ask.to));
+        found.warnings.extend(version::advice(request.to));
     }
     found
 }
 
-fn nobody_answers(etcd: &ClusterState, found: &mut Preflight) {
+fn report_unreachable(etcd: &ClusterState, found: &mut Preflight) {
     let silent = etcd
         .members
         .iter()
         .filter_map(|(name, answer)| match answer {
-            Answer::Silent(why) => Some(format!("{name} does not answer: {why}")),
+            Answer::Silent(why) => Some(format!("{name} does not respond: {why}")),
             Answer::Status(_) => None,
         });
     found.unknowns.extend(silent);
     if found.unknowns.is_empty() {
-        found.unknowns.push("there is no member to ask".to_owned());
+        found
+            .unknowns
+            .push("there is no member to query".to_owned());
     }
 }
 
-/// What the cluster is taken from: the release that most members run, the earlier one on a draw;
-/// in a roll that has begun, the end of it that the target is not.
-fn starting_point(ask: &PreflightRequest, etcd: &ClusterState) -> Version {
-    if let Some((one, other)) = ask.allowed_mixed {
-        return if ask.to == one { other } else { one };
+/// Returns the version that most members run, or the earlier version on a tie. For an unfinished attempt, returns the
+/// one of its two versions that is not the target.
+fn source_version(request: &PreflightRequest, etcd: &ClusterState) -> Version {
+    if let Some((one, other)) = request.allowed_mixed {
+        return if request.to == one { other } else { one };
     }
     let mut counts: BTreeMap<Version, usize> = BTreeMap::new();
     for (_, status) in etcd.answers() {
         *counts.entry(status.version).or_default() += 1;
     }
-    let most = counts.values().copied().max().unwrap_or_default();
-    let first = counts.into_iter().find(|(_, count)| *count == most);
-    first.map_or(ask.to, |(version, _)| version)
+    let max_count = counts.values().copied().max().unwrap_or_default();
+    let first = counts.into_iter().find(|(_, count)| *count == max_count);
+    first.map_or(request.to, |(version, _)| version)
 }
 
-fn steps(ask: &PreflightRequest, from: Version, found: &mut Preflight) {
-    let starts = match ask.allowed_mixed {
+fn check_version_step(request: &PreflightRequest, from: Version, found: &mut Preflight) {
+    let starts = match request.allowed_mixed {
         Some((one, other)) => BTreeSet::from([one, other]),
         None => BTreeSet::from([from]),
     };
-    for start in starts.into_iter().filter(|start| *start != ask.to) {
-        if let Err(why) = version::step(start, ask.to) {
+    for start in starts.into_iter().filter(|start| *start != request.to) {
+        if let Err(why) = version::step(start, request.to) {
             found.refusals.push(Refusal::VersionStepUnsupported(why));
         }
     }
-    if from == ask.to {
-        let nothing = format!("the cluster runs {from} already: nothing to do");
-        found.warnings.push(nothing);
+    if from == request.to {
+        let warning = format!("the cluster already runs {from}: nothing to do");
+        found.warnings.push(warning);
     }
 }
 
-fn members_answer(etcd: &ClusterState, found: &mut Preflight) {
+fn check_readiness(etcd: &ClusterState, found: &mut Preflight) {
     for (name, answer) in &etcd.members {
         let member = name.clone();
         match answer {
@@ -183,8 +181,13 @@ fn members_answer(etcd: &ClusterState, found: &mut Preflight) {
     }
 }
 
-fn versions(ask: &PreflightRequest, from: Version, etcd: &ClusterState, found: &mut Preflight) {
-    let (members, cluster): (BTreeSet<Version>, BTreeSet<Minor>) = match ask.allowed_mixed {
+fn check_versions(
+    request: &PreflightRequest,
+    from: Version,
+    etcd: &ClusterState,
+    found: &mut Preflight,
+) {
+    let (members, cluster): (BTreeSet<Version>, BTreeSet<Minor>) = match request.allowed_mixed {
         Some((one, other)) => ([one, other].into(), [one.minor, other.minor].into()),
         None => ([from].into(), [from.minor].into()),
     };
@@ -206,7 +209,7 @@ fn versions(ask: &PreflightRequest, from: Version, etcd: &ClusterState, found: &
     }
 }
 
-fn membership(etcd: &ClusterState, found: &mut Preflight) {
+fn check_membership(etcd: &ClusterState, found: &mut Preflight) {
     let listed = match &etcd.membership {
         Answered::Known(listed) => listed,
         Answered::Unknown(why) => {
@@ -218,8 +221,8 @@ fn membership(etcd: &ClusterState, found: &mut Preflight) {
     found.refusals.extend(learners(etcd, listed));
     found.refusals.extend(count_mismatch(etcd, listed));
     if listed.iter().filter(|member| !member.learner).count() == 2 {
-        let two = "a cluster of two members stops whenever one of them is restarted";
-        found.warnings.push(two.to_owned());
+        let warning = "a two-member cluster loses quorum whenever a member restarts";
+        found.warnings.push(warning.to_owned());
     }
 }
 
@@ -234,19 +237,19 @@ fn learners(etcd: &ClusterState, listed: &[Listed]) -> Vec<Refusal> {
             .iter()
             .any(|member| member.learner && member.id == id)
     };
-    let by_itself = etcd
+    let self_reported = etcd
         .answers()
         .filter(|(_, status)| status.learner && unlisted(status.id))
         .map(|(name, _)| name.clone());
-    let members: BTreeSet<_> = by_list.chain(by_itself).collect();
+    let members: BTreeSet<_> = by_list.chain(self_reported).collect();
     members
         .into_iter()
         .map(|member| Refusal::LearnerPresent { member })
         .collect()
 }
 
-/// Every listed member is to be asked exactly once. One that does not answer may be any of those
-/// that are not accounted for, unless it goes by a listed name.
+/// Checks that every listed member was queried exactly once. An unresponsive endpoint without a listed name can stand
+/// for any member that is not accounted for.
 fn count_mismatch(etcd: &ClusterState, listed: &[Listed]) -> Option<Refusal> {
     let ids: BTreeSet<MemberId> = etcd.answers().map(|(_, status)| status.id).collect();
     let absent: Vec<&Listed> = listed
@@ -259,10 +262,13 @@ fn count_mismatch(etcd: &ClusterState, listed: &[Listed]) -> Option<Refusal> {
         .iter()
         .filter(|(name, answer)| answer.status().is_none() && !listed_name(name))
         .count();
-    let twice = etcd.answers().count() != ids.len();
-    let foreign = ids.iter().any(|id| !listed.iter().any(|m| m.id == *id));
-    let wrong = listed.len() != etcd.members.len() || twice || foreign || absent.len() > nameless;
-    wrong.then(|| Refusal::MemberCountMismatch {
+    let has_duplicate = etcd.answers().count() != ids.len();
+    let has_unlisted = ids.iter().any(|id| !listed.iter().any(|m| m.id == *id));
+    let is_mismatch = listed.len() != etcd.members.len()
+        || has_duplicate
+        || has_unlisted
+        || absent.len() > nameless;
+    is_mismatch.then(|| Refusal::MemberCountMismatch {
         listed: listed.len(),
         given: etcd.members.len(),
         absent: absent
@@ -275,30 +281,30 @@ fn count_mismatch(etcd: &ClusterState, listed: &[Listed]) -> Option<Refusal> {
     })
 }
 
-fn leader(etcd: &ClusterState, deep: &PreflightReads, found: &mut Preflight) {
+fn check_leader(etcd: &ClusterState, reads: &PreflightReads, found: &mut Preflight) {
     let statuses = || etcd.answers().map(|(_, status)| status);
     let leaders: BTreeSet<MemberId> = statuses().map(|status| status.leader).collect();
     let terms: BTreeSet<u64> = statuses().map(|status| status.term).collect();
-    let all = match &etcd.membership {
+    let cluster_size = match &etcd.membership {
         Answered::Known(listed) => listed.iter().filter(|member| !member.learner).count(),
         Answered::Unknown(_) => etcd.members.len(),
     };
     let voters = statuses().filter(|status| !status.learner).count();
     let why = if leaders.contains(&MemberId::NOBODY) {
-        "a member knows of no leader".to_owned()
+        "a member has no leader".to_owned()
     } else if leaders.len() > 1 {
-        format!("members name {} different leaders", leaders.len())
+        format!("the members report {} different leaders", leaders.len())
     } else if terms.len() > 1 {
         "members are in different raft terms".to_owned()
-    } else if etcd.members.len() <= all / 2 {
-        // Too few were asked, which is refused for that reason.
+    } else if etcd.members.len() <= cluster_size / 2 {
+        // Too few members were queried, which `MemberCountMismatch` already reports.
         return;
-    } else if voters <= all / 2 {
-        "no majority of the members names one".to_owned()
-    } else if deep.terms.0 != deep.terms.1 {
+    } else if voters <= cluster_size / 2 {
+        "no leader is reported by a majority of the members".to_owned()
+    } else if reads.terms.0 != reads.terms.1 {
         format!(
-            "an election was held while we watched (raft term {} -> {})",
-            deep.terms.0, deep.terms.1
+            "an election took place during the preflight (raft term {} -> {})",
+            reads.terms.0, reads.terms.1
         )
     } else {
         return;
@@ -306,7 +312,7 @@ fn leader(etcd: &ClusterState, deep: &PreflightReads, found: &mut Preflight) {
     found.refusals.push(Refusal::NoStableLeader { why });
 }
 
-fn raft_lag(etcd: &ClusterState, found: &mut Preflight) {
+fn check_raft_lag(etcd: &ClusterState, found: &mut Preflight) {
     for (name, status) in etcd.answers() {
         if let Some(behind) = etcd.lag(status) {
             found.refusals.push(Refusal::RaftLag {
@@ -318,9 +324,8 @@ fn raft_lag(etcd: &ClusterState, found: &mut Preflight) {
     }
 }
 
-/// A full database keeps a cluster from going up only: etcd starts under NOSPACE, and a larger quota
-/// comes with a restart.
-fn alarms(direction: Direction, etcd: &ClusterState, found: &mut Preflight) {
+/// NOSPACE blocks only an upgrade: etcd starts under that alarm, and raising the quota requires a restart.
+fn check_alarms(direction: Direction, etcd: &ClusterState, found: &mut Preflight) {
     let raised = match &etcd.alarms {
         Answered::Known(raised) => raised,
         Answered::Unknown(why) => {
@@ -341,15 +346,15 @@ fn alarms(direction: Direction, etcd: &ClusterState, found: &mut Preflight) {
             | (_, AlarmKind::Corrupt | AlarmKind::Unknown) => found.refusals.push(refusal),
         }
     }
-    let complaints = etcd.answers().flat_map(|(name, status)| {
-        let new = |text: &&String| !text.contains("alarm:") && !text.contains("no leader");
-        let errors = status.errors.iter().filter(new);
+    let warnings = etcd.answers().flat_map(|(name, status)| {
+        let is_new = |text: &&String| !text.contains("alarm:") && !text.contains("no leader");
+        let errors = status.errors.iter().filter(is_new);
         errors.map(move |text| format!("{name} reports: {text}"))
     });
-    found.warnings.extend(complaints);
+    found.warnings.extend(warnings);
 }
 
-fn hashes(hashes: &Hashes, found: &mut Preflight) {
+fn check_hashes(hashes: &Hashes, found: &mut Preflight) {
     match hashes {
         Hashes::Equal { .. } => {}
         Hashes::Different { revision, hashes } => {
@@ -366,11 +371,16 @@ fn hashes(hashes: &Hashes, found: &mut Preflight) {
     }
 }
 
-/// Only the start of an upgrade needs headroom. Once a member is upgraded, a larger quota can reach the others only with
-/// their upgrade, so a refusal would block its own remedy.
-fn quota(ask: &PreflightRequest, direction: Direction, etcd: &ClusterState, found: &mut Preflight) {
+/// Only the start of an upgrade needs headroom. Once a member is upgraded, a larger quota can reach the others only
+/// with their upgrade, so a refusal would block its own remedy.
+fn check_quota(
+    request: &PreflightRequest,
+    direction: Direction,
+    etcd: &ClusterState,
+    found: &mut Preflight,
+) {
     let is_halfway =
-        ask.allowed_mixed.is_some() && etcd.answers().any(|(_, it)| it.version == ask.to);
+        request.allowed_mixed.is_some() && etcd.answers().any(|(_, it)| it.version == request.to);
     if direction != Direction::Upgrade || is_halfway {
         return;
     }
@@ -378,7 +388,7 @@ fn quota(ask: &PreflightRequest, direction: Direction, etcd: &ClusterState, foun
         match status.quota {
             None => found
                 .unknowns
-                .push(format!("{name} does not say its database quota")),
+                .push(format!("{name} does not report its database quota")),
             Some(quota) => {
                 let used = u128::from(status.db_size) * 100;
                 if used > u128::from(quota) * u128::from(MAX_QUOTA_PERCENT) {
@@ -393,8 +403,8 @@ fn quota(ask: &PreflightRequest, direction: Direction, etcd: &ClusterState, foun
     }
 }
 
-/// Users are stored differently in different series only.
-fn auth(direction: Direction, auth: &Answered<Switch>, found: &mut Preflight) {
+/// Authentication does not block a same-version update, because the storage format of users cannot change.
+fn check_auth(direction: Direction, auth: &Answered<Switch>, found: &mut Preflight) {
     if direction == Direction::Same {
         return;
     }
@@ -405,9 +415,9 @@ fn auth(direction: Direction, auth: &Answered<Switch>, found: &mut Preflight) {
     }
 }
 
-/// 3.4 has no downgrade job to ask for.
-fn downgrade(etcd: &ClusterState, deep: &PreflightReads, found: &mut Preflight) {
-    for (name, answer) in &deep.downgrade {
+/// Skips members on 3.4, which has no downgrade job.
+fn check_downgrade_job(etcd: &ClusterState, reads: &PreflightReads, found: &mut Preflight) {
+    for (name, answer) in &reads.downgrade {
         match answer {
             Answered::Known(Switch::Off) => {}
             Answered::Known(Switch::On) => found.refusals.push(Refusal::DowngradeInProgress {
@@ -420,15 +430,15 @@ fn downgrade(etcd: &ClusterState, deep: &PreflightReads, found: &mut Preflight) 
             }
         }
     }
-    let unasked = etcd.answers().filter(|(name, status)| {
-        status.version.minor >= Minor::new(3, 5) && !deep.downgrade.contains_key(name)
+    let unqueried = etcd.answers().filter(|(name, status)| {
+        status.version.minor >= Minor::new(3, 5) && !reads.downgrade.contains_key(name)
     });
-    let unasked = unasked.map(|(name, _)| format!("downgrade job of {name}: not asked"));
-    found.unknowns.extend(unasked);
+    let unqueried = unqueried.map(|(name, _)| format!("downgrade job of {name}: not queried"));
+    found.unknowns.extend(unqueried);
 }
 
-fn writes(deep: &PreflightReads, found: &mut Preflight) {
-    match &deep.write {
+fn check_probe_write(reads: &PreflightReads, found: &mut Preflight) {
+    match &reads.write {
         None | Some(Answered::Known(())) => {}
         Some(Answered::Unknown(why)) => {
             found.unknowns.push(format!("the probe write: {why}"));
@@ -436,43 +446,43 @@ fn writes(deep: &PreflightReads, found: &mut Preflight) {
     }
 }
 
-/// Only going up takes a snapshot, and none counts that was not verified.
-fn verifier(direction: Direction, deep: &PreflightReads, found: &mut Preflight) {
+/// Only an upgrade takes a snapshot, which the leader's sidecar must be able to verify.
+fn check_verifier(direction: Direction, reads: &PreflightReads, found: &mut Preflight) {
     if direction != Direction::Upgrade {
         return;
     }
-    match &deep.verifier {
+    match &reads.verifier {
         None | Some(Answered::Known(Verifier::Able)) => {}
         Some(Answered::Known(Verifier::Foreign)) => {
             found.refusals.push(Refusal::SidecarCannotVerify);
         }
         Some(Answered::Unknown(why)) => {
-            let what = format!("whether the leading sidecar can verify a snapshot: {why}");
+            let what = format!("whether the leader's sidecar can verify a snapshot: {why}");
             found.unknowns.push(what);
         }
     }
 }
 
 /// A finding that stops 3.6 refuses the step to 3.6, and is a warning on any other step.
-fn files(
-    ask: &PreflightRequest,
+fn check_data_directories(
+    request: &PreflightRequest,
     from: Version,
     etcd: &ClusterState,
-    deep: &PreflightReads,
+    reads: &PreflightReads,
     found: &mut Preflight,
 ) {
-    if wal_replay::reaches_3_7(from, ask.to) {
-        found.refusals.extend(wal_replay::v2_entries(etcd, deep));
+    if wal_replay::reaches_3_7(from, request.to) {
+        found.refusals.extend(wal_replay::v2_entries(etcd, reads));
     }
-    let refusals = member_files::judge(etcd, &deep.files);
-    if !member_files::reaches_3_6(from, ask.to) {
+    let refusals = member_files::find_defects(etcd, &reads.files);
+    if !member_files::reaches_3_6(from, request.to) {
         found
             .warnings
             .extend(refusals.iter().map(Refusal::to_string));
         return;
     }
     found.refusals.extend(refusals);
-    for (name, files) in &deep.files {
+    for (name, files) in &reads.files {
         if let Answered::Unknown(why) = files {
             found
                 .unknowns
@@ -481,8 +491,8 @@ fn files(
     }
 }
 
-/// Members that have saved no raft snapshot since they started: etcd's own corruption check at
-/// start has nothing to go by on them.
+/// Returns a warning about members that have saved no raft snapshot since they started. etcd's initial corruption check
+/// depends on such a snapshot.
 pub fn raft_snapshot_warning(saved: &BTreeMap<MemberName, Answered<u64>>) -> Option<String> {
     let without: Vec<_> = saved
         .iter()
@@ -491,8 +501,8 @@ pub fn raft_snapshot_warning(saved: &BTreeMap<MemberName, Answered<u64>>) -> Opt
         .collect();
     (!without.is_empty()).then(|| {
         format!(
-            "no raft snapshot saved since the start of {}: etcd's own corruption check at start \
-             proves nothing without one",
+            "no raft snapshot was saved since the start of {}: etcd's initial corruption check is \
+             ineffective without a raft snapshot",
             without.join(", ")
         )
     })

@@ -1,25 +1,24 @@
-//! The shape of every "no": a code, a severity, a message and a remedy. Log, Event, condition, metric, command line
-//! and report all take it from here.
+//! The common form of every reported problem: a code, a severity, a message and a remedy. Logs, Events, conditions,
+//! metrics, commands and reports all use it.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// How urgent something is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Severity {
-    /// The cluster does not serve, or is about to stop, or data may be lost, or is open to anybody.
+    /// The cluster is unavailable or about to be, or its data is at risk of loss or unauthorized access.
     Critical,
-    /// It serves, and somebody has to look.
+    /// The cluster is available but needs attention.
     #[default]
     Warning,
-    /// Good to know.
+    /// Informational.
     Note,
 }
 
 impl Severity {
-    /// As it is written.
+    /// Returns the name that appears in output.
     pub fn word(self) -> &'static str {
         match self {
             Self::Critical => "critical",
@@ -29,7 +28,7 @@ impl Severity {
     }
 }
 
-/// A problem as programs read it.
+/// The serializable form of a [`Diagnostic`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Problem {
     /// [`Diagnostic::code`].
@@ -37,7 +36,6 @@ pub struct Problem {
     /// [`Diagnostic::severity`]. Older reports have none.
     #[serde(default)]
     pub severity: Severity,
-    /// What was found.
     pub message: String,
     /// [`Diagnostic::remedy`].
     pub remedy: String,
@@ -52,30 +50,29 @@ impl fmt::Display for Problem {
     }
 }
 
-/// Something that is wrong, as decisions match on it. Its `Display` is the message.
+/// A typed problem that decisions can match on. Its `Display` output is the message.
 pub trait Diagnostic: fmt::Display {
-    /// A stable name for programs.
+    /// Returns the stable, machine-readable code.
     fn code(&self) -> &'static str;
 
-    /// What the user can do about it, as an instruction.
+    /// Returns an instruction that resolves the problem.
     fn remedy(&self) -> String;
 
-    /// How urgent it is.
     fn severity(&self) -> Severity {
         Severity::Warning
     }
 
-    /// The member that it is about, if it is about one.
+    /// Returns the affected member, if the problem concerns a single member.
     fn member(&self) -> Option<&str> {
         None
     }
 
-    /// Message and remedy on one line.
+    /// Returns the message and the remedy on one line.
     fn with_remedy(&self) -> String {
         format!("{self}: {}", self.remedy())
     }
 
-    /// As programs read it.
+    /// Returns the serializable form.
     fn problem(&self) -> Problem {
         Problem {
             code: self.code().to_owned(),
@@ -96,7 +93,7 @@ mod tests {
     use crate::refusal::Refusal;
 
     #[test]
-    fn doubt_about_the_data_is_critical() {
+    fn possible_corruption_is_critical() {
         let alarm = Refusal::AlarmActive {
             member: MemberId(1),
             kind: AlarmKind::Corrupt,

@@ -1,4 +1,4 @@
-//! Where an upgrade stands: the one value that survives a crash.
+//! The desired state of a cluster, and the record of its current attempt. Only the record survives an engine crash.
 
 use std::collections::BTreeMap;
 
@@ -10,51 +10,47 @@ use crate::etcd::member::MemberName;
 use crate::etcd::member_template::MemberTemplate;
 use crate::etcd::version::{Direction, Version};
 
-/// What the user asks for.
+/// The target and the settings that the user has specified.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct DesiredState {
-    /// What all members are to be made from.
     pub target: MemberTemplate,
-    /// Whether a full snapshot has to be taken before an upgrade: there is a backup store, and the
-    /// cluster is not being hibernated or woken.
+    /// Whether an upgrade requires a full snapshot: the cluster has a backup store, and is not being hibernated or
+    /// resumed.
     pub snapshot: bool,
-    /// Where a person wants to look first.
     pub policy: Policy,
-    /// The attempt whose halt a person has cleared; 0 for none.
+    /// The number of the attempt whose halt the user has acknowledged, or 0.
     pub acknowledged: u32,
-    /// How long things may take.
     pub limits: Limits,
 }
 
-/// Where a person wants to look before it goes on.
+/// The points at which an attempt waits for the user.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Policy {
-    /// Touch no further member.
+    /// Restart no further member.
     pub paused: bool,
-    /// Touch no further member once so many run the target's release. Only for rolls that change
-    /// the release.
+    /// Pause once this many members run the target version. Same-version updates ignore it.
     pub pause_after: Option<usize>,
-    /// Leave the last member on its release: until it goes, the cluster version stays and the way
-    /// back is a swap of binaries. Only for upgrades; the way back itself holds nobody.
+    /// Keep the last member on the old version. The cluster version then does not rise, and a rollback only exchanges
+    /// binaries. Applies only to upgrades.
     pub hold_last: bool,
 }
 
-/// How long things may take, and how often they may fail.
+/// Timeouts and failure limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Limits {
-    /// From the restart of a member until it is well; then it is put back, or the roll ends there.
+    /// The time that a restarted member has to become healthy before it is reverted or the attempt halts.
     pub member: SignedDuration,
-    /// From the demand of a snapshot until it is verified; then that attempt has failed.
+    /// The timeout for taking and verifying one snapshot.
     pub snapshot: SignedDuration,
-    /// How old a verified snapshot may be when the first member goes.
+    /// The maximum age of the verified snapshot at the first restart.
     pub snapshot_age: SignedDuration,
-    /// How old a passed preflight may be when the first member goes.
+    /// The maximum age of the passed preflight at the first restart.
     pub preflight_age: SignedDuration,
-    /// After which a wait for anything else is called overdue.
+    /// The time after which any other wait is reported as overdue.
     pub wait: SignedDuration,
-    /// How many snapshots may fail before a person has to look.
+    /// The number of failed snapshots that halts the attempt.
     pub snapshot_failures: u32,
-    /// How many exits of a restarted member are a failure.
+    /// The number of exits after which a restarted member has failed.
     pub exits: u32,
 }
 
@@ -65,7 +61,7 @@ impl Default for Limits {
             snapshot: SignedDuration::from_mins(30),
             snapshot_age: SignedDuration::from_mins(60),
             preflight_age: SignedDuration::from_mins(1),
-            // The leader asks every member every 4 s; 30 s is the deadline of etcd's own tests.
+            // The leader polls the members' versions every 4 s. etcd's own tests wait for 30 s.
             wait: SignedDuration::from_secs(30),
             snapshot_failures: 3,
             exits: 2,
@@ -73,44 +69,39 @@ impl Default for Limits {
     }
 }
 
-/// Where an upgrade stands. Written before every act, so that whoever reads it after a crash ends
-/// in the same place.
+/// The progress of the current attempt. It is persisted before every action, so that the engine resumes after a crash.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Record {
-    /// Counts the attempts of this cluster's life; 0 before the first.
+    /// The number of this attempt in the cluster's lifetime, or 0 before the first attempt.
     pub attempt: u32,
-    /// What the attempt set out from.
     pub from: MemberTemplate,
-    /// What it goes to.
     pub to: MemberTemplate,
-    /// How far it is, for people.
     pub phase: Phase,
-    /// When it began.
     pub started: Timestamp,
-    /// The two releases that an unfinished attempt may have left members on. Kept until all of them
-    /// are where they should be, whatever is asked for meanwhile.
+    /// The two versions on which an unfinished attempt may have left members. Later attempts inherit them until all
+    /// members have reached the target.
     pub mixed: Option<(Version, Version)>,
     /// When the preflight last passed.
     pub cleared: Option<Timestamp>,
-    /// The snapshot that makes it safe.
     pub snapshot: Snapshot,
-    /// Set once the attempt has restarted a member.
+    /// Whether the attempt has restarted a member or started the downgrade job.
     pub touched: bool,
     /// The restarts since a member last reached the target.
     #[serde(default)]
     pub restarts: Restarts,
-    /// The one member that is being replaced, until it has been seen to be well.
+    /// The member that is being replaced, until it has been verified.
     pub current: Option<Replacement>,
-    /// The snapshot, or the process of the member that is being replaced, and since when it was seen under way: its
-    /// time counts from then. Not stored: whoever takes over gives it the same time again.
+    /// The running snapshot or the process of the current replacement, and the start of its timeout. The operator does
+    /// not persist it, so the timeout restarts with the operator.
+    ///
     /// Between the decision to restart an unresponsive member and the request, it names that restart.
     #[serde(default)]
     pub begun: Option<(String, Timestamp)>,
-    /// How far each member is, for people; members that need nothing are not in it.
+    /// The phase of each member that this attempt has restarted.
     pub members: BTreeMap<MemberName, MemberPhase>,
-    /// What is waited for, by [`super::WaitReason::code`], and since when.
+    /// The [`super::WaitReason::code`] and the start time of the current wait.
     pub waiting: Option<(String, Timestamp)>,
-    /// Set if a person has to look.
+    /// Set while the attempt requires manual intervention.
     pub halt: Option<Halt>,
 }
 
@@ -125,90 +116,84 @@ pub struct Restarts {
     pub last: Option<u64>,
 }
 
-/// How far an attempt is.
+/// The phase of an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Phase {
-    /// Checking whether it may begin.
+    /// Running the preflight checks.
     Preflight,
     /// Taking and verifying the snapshot.
     Snapshot,
     /// Replacing members.
     Rolling,
-    /// All members run the target; the cluster has to agree on it.
+    /// All members run the target, and the cluster version has yet to follow.
     AwaitingClusterVersion,
-    /// Arrived.
     Done,
-    /// Putting a failed member back.
+    /// Reverting a failed member.
     PuttingBack,
-    /// Halted, with the failed member back on the old release.
+    /// Halted after a failed member was reverted.
     RolledBack,
     /// Halted for another reason.
     Blocked,
 }
 
-/// How far a member is.
+/// The progress of one member in an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum MemberPhase {
     /// Being restarted on the target.
     Replacing,
-    /// Seen to be well on the target.
+    /// Verified on the target.
     Replaced,
-    /// Back on the release that it came from.
+    /// Reverted to its previous version.
     PutBack,
 }
 
 /// The member that is being replaced.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Replacement {
-    /// Which.
     pub member: MemberName,
-    /// What it was made from.
     pub from: MemberTemplate,
-    /// What it is to be made from. Only the release counts: the rest is what the target says now.
+    /// Only the version is binding. The rest of the template follows the current target.
     pub to: MemberTemplate,
-    /// When it was last asked to restart.
+    /// When the restart was last requested.
     pub since: Timestamp,
-    /// Set once it is to be put back to the release of `from`, with the reason.
+    /// Why the member is being reverted to the version of `from`, if it is.
     pub failed: Option<MemberProblem>,
 }
 
 /// The snapshot of an attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Snapshot {
-    /// How many were asked for in this attempt; part of the name.
+    /// The number of snapshots requested in this attempt. It is part of the snapshot's name.
     pub tries: u32,
-    /// How many of those failed, in the taking or in the verification. Rejected ones do not count.
+    /// The number of snapshots that could not be taken or verified. Rejected requests do not count.
     pub failures: u32,
-    /// How far the last one is.
+    /// The state of the latest snapshot.
     pub state: SnapshotState,
 }
 
-/// How far a snapshot is.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SnapshotState {
-    /// None was asked for, or the last one does not serve.
+    /// No snapshot was requested, or the latest request failed or was rejected.
     Missing,
-    /// It was asked for.
+    /// Requested, and not verified yet.
     Asked {
-        /// The revision that it must have at least: read before it was asked for.
+        /// The minimum revision of the snapshot: the cluster's revision before the request.
         floor: i64,
-        /// When.
         at: Timestamp,
     },
-    /// It is whole and new enough.
+    /// The snapshot is intact and recent enough.
     Verified {
-        /// The last revision in it.
+        /// The last revision in the snapshot.
         revision: i64,
-        /// Its digest, in hexadecimal.
+        /// In hexadecimal.
         sha256: String,
-        /// When that was found out.
         at: Timestamp,
     },
 }
 
 impl Record {
-    /// The record of a cluster whose members are all of one template and were never rolled.
+    /// Returns the record of a cluster that has had no attempt, and whose members all have this template.
     pub fn new(member_template: MemberTemplate, now: Timestamp) -> Self {
         Self {
             attempt: 0,
@@ -233,26 +218,25 @@ impl Record {
         }
     }
 
-    /// Which way the attempt goes.
     pub fn direction(&self) -> Direction {
         Direction::between(self.from.version, self.to.version)
     }
 
-    /// Whether it goes on between the two releases that an unfinished attempt has left members on.
+    /// Whether this attempt stays within the two versions on which an unfinished attempt has left members.
     pub fn inherited(&self) -> bool {
-        let ends = [self.from.version, self.to.version];
+        let versions = [self.from.version, self.to.version];
         self.mixed
-            .is_some_and(|(one, other)| ends.iter().all(|end| [one, other].contains(end)))
+            .is_some_and(|(one, other)| versions.iter().all(|it| [one, other].contains(it)))
     }
 
-    /// The name of the last snapshot that was asked for: of this attempt and this try, so that no
-    /// earlier one can pass for it.
+    /// Returns the name of the latest requested snapshot. The name is unique to the attempt and the try, so an earlier
+    /// snapshot cannot be mistaken for it.
     pub fn snapshot_name(&self) -> String {
         format!("upgrade-{}-try-{}", self.attempt, self.snapshot.tries)
     }
 
-    /// Notes a decision to restart a process that runs and is already unhealthy. Until the restart is
-    /// requested, the member's silence does not mean that it is shutting down.
+    /// Records the decision to restart a running process that is already unhealthy. Until the restart is requested, a
+    /// missing response does not mean that the member is shutting down.
     pub(super) fn note_due_restart(
         &mut self,
         member: &MemberName,
@@ -268,8 +252,8 @@ impl Record {
         begun.is_some_and(|(what, _)| *what == due_restart(member, incarnation))
     }
 
-    /// The record once the platform has carried out `act`, if that changes it. It need not survive a
-    /// crash: a restart that is requested twice names the same process.
+    /// Returns the record after the platform has executed `act`, or `None` if it is unchanged. The change need not
+    /// survive a crash, because a repeated restart request names the same process.
     pub fn after_act(&self, act: &Act) -> Option<Self> {
         let Act::Restart {
             member,
@@ -288,8 +272,8 @@ impl Record {
         (after != *self).then_some(after)
     }
 
-    /// The reads for the second observation, which confirms an action that was decided with `needs`. The record keeps
-    /// the result of all reads except a failed preflight.
+    /// Returns the reads for the second observation, which confirms an action that was decided with `needs`. The record
+    /// keeps the result of all reads except a failed preflight.
     pub fn needs_to_confirm(&self, needs: &Needs) -> Needs {
         if *needs == Needs::Preflight && self.phase == Phase::Preflight {
             Needs::Preflight
@@ -303,8 +287,8 @@ impl Record {
         self.halt.is_some() && acknowledged == self.attempt
     }
 
-    /// The next attempt. A member that is being replaced stays that: whoever disturbed it has to
-    /// see it well again.
+    /// Returns the record of the next attempt. It inherits the current replacement, because a restarted member must be
+    /// verified even if the target has changed.
     #[must_use]
     pub(super) fn next_attempt(
         &self,

@@ -1,4 +1,4 @@
-//! Why a cluster may not be upgraded or taken back, and what to do about it.
+//! The blockers of an upgrade, a rollback or a rolling update, with their codes and remedies.
 
 use thiserror::Error;
 
@@ -7,63 +7,56 @@ use crate::etcd::member::{MemberId, MemberName};
 use crate::etcd::version::{Minor, StepRefusal, Version};
 use crate::problem::{Diagnostic, Severity};
 
-/// A reason not to begin.
+/// A reason why an attempt must not start.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Error)]
 pub enum Refusal {
-    /// The step itself is not allowed.
     #[error("{0}")]
     VersionStepUnsupported(StepRefusal),
     /// The image check has found a wrong version, or an image that cannot be pulled or run.
     #[error("the images for etcd {version} are unusable: {why}")]
     ImageUnusable { version: Version, why: String },
-    /// Members run different releases.
-    #[error("{member} runs {found} and others run {expected}")]
+    #[error("{member} runs {found}, but the other members run {expected}")]
     VersionSkew {
         member: MemberName,
         found: Version,
-        /// What the cluster is to be upgraded from.
+        /// The version that the attempt starts from.
         expected: Version,
     },
-    /// A member does not answer.
-    #[error("{member} does not answer: {why}")]
+    #[error("{member} does not respond: {why}")]
     MemberUnreachable { member: MemberName, why: String },
-    /// A member answers but says that it cannot serve.
     #[error("{member} is not ready: {why}")]
     MemberNotReady {
         member: MemberName,
-        /// What its `/readyz` says.
+        /// The response of `/readyz`.
         why: String,
     },
     /// The member list and the endpoints do not match.
     #[error(
-        "the cluster has {listed} members and {given} were given{}",
-        missing(absent)
+        "the cluster has {listed} members, but {given} were specified{}",
+        absent_suffix(absent)
     )]
     MemberCountMismatch {
-        /// How many the member list has.
+        /// The size of the member list.
         listed: usize,
         given: usize,
-        /// Those in the list that were not asked, by name or number.
+        /// The names or IDs of the listed members that were not queried.
         absent: Vec<String>,
     },
-    /// A member that does not vote.
     #[error("{member} is a learner")]
     LearnerPresent { member: MemberName },
-    /// Nobody leads, members disagree, or the leader changed while we watched.
+    /// There is no leader, the members disagree, or an election took place during the preflight.
     #[error("there is no stable leader: {why}")]
     NoStableLeader { why: String },
-    /// A member is behind.
     #[error("{member} is {behind} raft entries behind (at most {allowed} allowed)")]
     RaftLag {
         member: MemberName,
-        /// Entries committed and not applied by it.
+        /// The committed entries that the member has not applied.
         behind: u64,
         allowed: u64,
     },
-    /// An alarm is raised.
-    #[error("alarm {kind} is raised{}", raised_by(*member))]
+    #[error("alarm {kind} is active{}", member_suffix(*member))]
     AlarmActive {
-        /// By whom; [`MemberId::NOBODY`] if the cluster does not say.
+        /// [`MemberId::NOBODY`] for a cluster-wide alarm.
         member: MemberId,
         kind: AlarmKind,
     },
@@ -74,7 +67,6 @@ pub enum Refusal {
         /// Each member and its hash, as text.
         hashes: String,
     },
-    /// The database is near its quota.
     #[error(
         "{member} uses {db_size} of {quota} bytes of its database quota (at most {}% allowed)",
         MAX_QUOTA_PERCENT
@@ -84,51 +76,47 @@ pub enum Refusal {
         db_size: u64,
         quota: u64,
     },
-    /// Authentication is on.
-    #[error("authentication is enabled, and 3.4 and 3.5 do not agree on how users are stored")]
+    #[error(
+        "authentication is enabled, which blocks version changes (etcd 3.4 and 3.5 store users differently)"
+    )]
     AuthEnabled,
-    /// etcd's own downgrade is under way.
-    #[error("{member} says that etcd's own downgrade job is enabled")]
+    #[error("{member} reports that etcd's downgrade job is enabled")]
     DowngradeInProgress { member: MemberName },
-    /// The configuration has a key that the target refuses or silently ignores.
+    /// The configuration has a key that the target version rejects or silently ignores.
     #[error("configuration key `{key}`: {why}")]
     ConfigKeyUnsupported {
         key: String,
-        /// What the target does with it.
+        /// How the target version treats the key.
         why: String,
         remedy: String,
     },
-    /// The cluster version is not that of the members.
-    #[error("{member} says cluster version {}, and its members run {expected}", found_or_none(*found))]
+    /// The cluster version differs from the members' minor version.
+    #[error("{member} reports cluster version {}, but the members run {expected}", cluster_version_text(*found))]
     ClusterVersionUnexpected {
         member: MemberName,
         found: Option<Minor>,
         expected: Minor,
     },
-    /// Nobody could verify the snapshot that an upgrade begins with.
-    #[error("the sidecar of the leading member is not druid's, and cannot verify a snapshot")]
+    /// The snapshot before the upgrade could not be verified.
+    #[error("the leader's sidecar is not druid's sidecar and cannot verify a snapshot")]
     SidecarCannotVerify,
-    /// A database has a member that the cluster has not.
+    /// A database contains a member that is not in the member list.
     #[error(
-        "the database of {member} still has the removed member {id}, which etcd 3.6 brings back"
+        "the database of {member} still contains the removed member {id}, which would reappear on etcd 3.6"
     )]
-    ZombieMember {
-        member: MemberName,
-        /// The one that is too many.
-        id: MemberId,
-    },
-    /// A database has a voter as a learner, or not at all.
+    ZombieMember { member: MemberName, id: MemberId },
+    /// A database records a voter as a learner, or not at all.
     #[error(
-        "the database of {member} does not say that member {id} votes, and etcd 3.6 goes by it"
+        "the database of {member} does not record member {id} as a voter, and etcd 3.6 reads the membership from it"
     )]
     PromotionLost { member: MemberName, id: MemberId },
-    /// The member list has a learner as a voter.
+    /// The member list shows a learner as a voter.
     #[error(
-        "{member} is listed as a voter and is a learner to raft: it never votes, and cannot be promoted"
+        "{member} is listed as a voter but is a learner in raft, so it cannot vote or be promoted"
     )]
     LearnerFlagLost { member: MemberName, id: MemberId },
     /// Raft and the member list differ in another way.
-    #[error("the raft of {member} counts other members than the member list has")]
+    #[error("the raft configuration of {member} differs from the member list")]
     RaftMembersDiffer { member: MemberName },
     /// A database has a current member in its bucket `members_removed`.
     #[error(
@@ -137,7 +125,7 @@ pub enum Refusal {
     MemberMarkedRemoved { member: MemberName, id: MemberId },
     /// The WAL after the last raft snapshot has entries in the v2 encoding, or may have them.
     #[error(
-        "{member} needs a raft snapshot: etcd 3.7 panics on the v2 entries that 3.5 left in the write-ahead log"
+        "{member} needs a raft snapshot: etcd 3.7 panics on the v2 entries that 3.5 left in the WAL"
     )]
     RaftSnapshotRequired { member: MemberName },
     /// A manual rollback needs etcd's downgrade job.
@@ -145,23 +133,22 @@ pub enum Refusal {
         "etcd's downgrade job is not enabled, and etcd {to} does not start on the current storage version"
     )]
     DowngradeNotEnabled { to: Minor },
-    /// Something is left of the v2 API.
     #[error(
-        "the {} of {member} has data of the v2 API, with which etcd 3.6 does not start",
-        if *in_log { "write-ahead log" } else { "raft snapshot" }
+        "the {} of {member} contains v2 data, which prevents etcd 3.6 from starting",
+        if *in_log { "WAL" } else { "raft snapshot" }
     )]
     V2Data {
         member: MemberName,
-        /// Whether there are requests since the last raft snapshot, so that the next one may be clean.
+        /// Whether the WAL has v2 requests after the last raft snapshot. The next snapshot may then be clean.
         in_log: bool,
     },
 }
 
 /// The remedy for a failed image check. A node does not pull a tag again that it has cached.
-pub const IMAGE_REMEDY: &str = "push the missing image or fix the pull secret; replace a wrong image by a new tag \
+pub const IMAGE_REMEDY: &str = "push the absent_suffix image or fix the pull secret; replace a wrong image by a new tag \
     or digest, with its etcd version, in the image vector or spec.etcd.image. The check is retried every minute";
 
-/// The part of the quota that a database may use when an upgrade begins, percent.
+/// The maximum database size at the start of an upgrade, in percent of the quota.
 pub const MAX_QUOTA_PERCENT: u64 = 80;
 
 /// How to request a repair.
@@ -174,28 +161,28 @@ const REPLACE: &str = "Etcd: delete its PVC and its pod; other clusters: remove 
 const FREE_SPACE: &str = "raise the quota (Etcd: spec.etcd.quota; other clusters: --quota-backend-bytes), or \
                           compact and defragment every member (Etcd: an EtcdOpsTask with onDemandMaintenance)";
 
-fn missing(absent: &[String]) -> String {
+fn absent_suffix(absent: &[String]) -> String {
     if absent.is_empty() {
         String::new()
     } else {
-        format!(" (not given: {})", absent.join(", "))
+        format!(" (missing: {})", absent.join(", "))
     }
 }
 
-fn raised_by(member: MemberId) -> String {
+fn member_suffix(member: MemberId) -> String {
     if member == MemberId::NOBODY {
         String::new()
     } else {
-        format!(" by member {member}")
+        format!(" on member {member}")
     }
 }
 
-fn found_or_none(found: Option<Minor>) -> String {
+fn cluster_version_text(found: Option<Minor>) -> String {
     found.map_or_else(|| "not decided".to_owned(), |minor| minor.to_string())
 }
 
 impl Refusal {
-    /// Whether only the reads that a preflight makes on demand can tell that it is gone.
+    /// Whether detecting this blocker requires the preflight's on-demand reads.
     pub fn needs_deep_reads(&self) -> bool {
         match self {
             Self::HashMismatch { .. }
@@ -272,7 +259,7 @@ impl Diagnostic for Refusal {
                 format!("start {member}, or check its endpoint, certificates and network")
             }
             Self::MemberNotReady { member, .. } => {
-                format!("read the log of {member}; its /readyz?verbose names the failing check")
+                format!("check the logs of {member}; its /readyz?verbose names the failing check")
             }
             Self::MemberCountMismatch { .. } => {
                 "remove members that no longer exist with `etcdctl member remove`; for `druid preflight`, \
@@ -281,7 +268,7 @@ impl Diagnostic for Refusal {
             }
             Self::LearnerPresent { member } => format!(
                 "promote {member} (`etcdctl member promote`) or remove it (`etcdctl member remove`); in an \
-                 Etcd, the sidecar promotes its member once that has caught up"
+                 Etcd, the sidecar promotes its member once it has caught up"
             ),
             Self::NoStableLeader { .. } => {
                 "wait until the members agree on a leader; if they do not, check disk and network latency"

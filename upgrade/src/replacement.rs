@@ -1,6 +1,7 @@
-//! The one member that was disturbed has to be seen well before anything else happens. If it does
-//! not come up it is put back to the release that it ran, and it alone; where there is no other
-//! release, it stays and a person has to look. If the template changes meanwhile, it gets the new one.
+//! Tracks the member that restarted last, which must be verified before the attempt continues.
+//!
+//! A member that fails to start is reverted to its previous version; the other members keep theirs. If no revert is
+//! possible, the attempt halts. If the spec changes while the member is down, it restarts with the new template.
 
 use jiff::Timestamp;
 
@@ -13,80 +14,86 @@ use crate::etcd::member_template::{MemberTemplate, TemplateHash};
 use crate::etcd::version::{Direction, takes_downgrade_job};
 
 impl Round<'_> {
-    /// No member is being replaced, or the one that is has just been seen well.
-    pub(super) fn settled(&mut self) -> Option<Step> {
+    /// Returns a step until the current replacement, if there is one, has been verified.
+    pub(super) fn await_replacement(&mut self) -> Option<Step> {
         let replacement = self.record.current.clone()?;
         let Some(process) = self.seen.processes.get(&replacement.member) else {
-            // The platform no longer runs it (scaled in): nothing to bring back.
+            // The member was removed by a scale-in.
             self.record.current = None;
             return None;
         };
-        let ought = self.ought(&replacement, process);
+        let expected = self.expected_template(&replacement, process);
         match (process.member_template(), &replacement.failed) {
             (Some(member_template), None)
-                if *member_template == replacement.from && *member_template != ought =>
+                if *member_template == replacement.from && *member_template != expected =>
             {
-                return self.not_begun(&replacement, process);
+                return self.await_shutdown(&replacement, process);
             }
-            (Some(member_template), Some(problem)) if member_template.version != ought.version => {
-                let well = self.seen.problem(&replacement.member).is_none();
-                if *problem == MemberProblem::TargetChanged && well {
-                    // It came up after all: no reason to disturb it out of turn.
+            (Some(member_template), Some(problem))
+                if member_template.version != expected.version =>
+            {
+                let is_healthy = self.seen.problem(&replacement.member).is_none();
+                if *problem == MemberProblem::TargetChanged && is_healthy {
+                    // The member has started after all, so it can wait for its turn in the rollback.
                     self.record.current = None;
                     return None;
                 }
-                return Some(self.again(replacement, process));
+                return Some(self.restart_again(replacement, process));
             }
             (None | Some(_), None | Some(_)) => {}
         }
-        match self.shortcoming(&replacement, process) {
-            None => self.confirm(replacement),
-            Some(problem) => Some(self.missing(replacement, process, problem)),
+        match self.replacement_problem(&replacement, process) {
+            None => self.verify_replacement(replacement),
+            Some(problem) => Some(self.handle_problem(replacement, process, problem)),
         }
     }
 
-    /// What the member that is being replaced should be made from by now. Only a release can be chosen: the rest
-    /// is what a person asks for now. One that has come as what is asked for now is right.
-    fn ought(&self, replacement: &Replacement, process: &Process) -> MemberTemplate {
+    /// Returns the template that the replaced member should have. The engine selects only the version; the rest always
+    /// comes from the current spec. A member that has already returned on the current target stays there.
+    fn expected_template(&self, replacement: &Replacement, process: &Process) -> MemberTemplate {
         let target = &self.record.to;
         let Replacement { from, to, .. } = replacement;
-        let there = process
+        let is_on_target = process
             .member_template()
             .is_some_and(|it| it == target && it != from);
-        let release = match replacement.failed {
+        let source = match replacement.failed {
             Some(_) => from,
-            None if there => target,
+            None if is_on_target => target,
             None => to,
         };
         MemberTemplate {
-            version: release.version,
+            version: source.version,
             template: target.template.clone(),
         }
     }
 
-    /// It still is what it was. If it is well it was never disturbed and all is open again. One
-    /// that was to go because it is not well is asked again: whoever decided that may have died
-    /// before asking. The engine also decides a second time before it requests a restart, and that
-    /// decision must not take a hung member for one that is shutting down.
-    fn not_begun(&mut self, replacement: &Replacement, process: &Process) -> Option<Step> {
+    /// Handles a member that still has its previous template. If the member is healthy, the restart has not happened,
+    /// and the later rules decide again.
+    ///
+    /// The restart of a member that was already unhealthy is requested again, because the engine may have crashed
+    /// before the request. The engine also decides a second time before each restart, and that decision must not
+    /// mistake a hung member for a member that is shutting down.
+    fn await_shutdown(&mut self, replacement: &Replacement, process: &Process) -> Option<Step> {
         let problem = self.seen.problem(&replacement.member)?;
         let member = replacement.member.clone();
-        // One that ends by itself is not on its way down by our hand.
-        let ends = matches!(
+        // A requested restart does not explain these problems.
+        let is_down = matches!(
             problem,
             MemberProblem::Failing { .. } | MemberProblem::NotStarted(_)
         );
-        let late = self.now.duration_since(replacement.since) > self.want.limits.wait;
-        let open = !self.want.policy.paused && self.may_go_unwell(&member, &problem);
-        let due = matches!(process, Process::Running { incarnation, .. }
+        let is_overdue = self.now.duration_since(replacement.since) > self.want.limits.wait;
+        let can_restart = !self.want.policy.paused && self.can_restart_unhealthy(&member, &problem);
+        let is_due = matches!(process, Process::Running { incarnation, .. }
             if self.record.is_restart_due(&member, *incarnation));
-        if open && (ends || late || due) {
-            return self.templated().or_else(|| self.replace(&member));
+        if can_restart && (is_down || is_overdue || is_due) {
+            return self
+                .update_template()
+                .or_else(|| self.start_replacement(&member));
         }
-        if let Some(step) = self.quorum_first() {
+        if let Some(step) = self.restart_to_regain_quorum() {
             return Some(step);
         }
-        let why = if ends {
+        let why = if is_down {
             WaitReason::Unhealthy { member, problem }
         } else {
             WaitReason::GoingDown { member }
@@ -94,27 +101,31 @@ impl Round<'_> {
         Some(self.wait(why))
     }
 
-    /// Why the member is not well, or not what it should be.
-    fn shortcoming(&self, replacement: &Replacement, process: &Process) -> Option<MemberProblem> {
+    /// Returns the problem of a restarted member that is unhealthy, runs the wrong version or fails the probe write.
+    fn replacement_problem(
+        &self,
+        replacement: &Replacement,
+        process: &Process,
+    ) -> Option<MemberProblem> {
         if let Some(problem) = self.seen.problem(&replacement.member) {
             return Some(problem);
         }
-        let says = self
+        let reported = self
             .seen
             .etcd
             .members
             .get(&replacement.member)?
             .status()?
             .version;
-        if process.version() != Some(says) {
-            return Some(MemberProblem::OtherVersion(says));
+        if process.version() != Some(reported) {
+            return Some(MemberProblem::OtherVersion(reported));
         }
         match &self.seen.deep_reads {
             DeepReads::Member {
                 name,
                 write: Answered::Unknown(why),
                 ..
-            } if *name == replacement.member && !self.full() => {
+            } if *name == replacement.member && !self.is_out_of_space() => {
                 Some(MemberProblem::NoWrites(why.clone()))
             }
             DeepReads::Member { .. }
@@ -124,33 +135,35 @@ impl Round<'_> {
         }
     }
 
-    /// Whether the release that a member ran before can read its data, and will be able to when it starts. A
-    /// member that runs it keeps the cluster there; where all have left it, only one that keeps ending may try.
-    fn can_go_back(&self, replacement: &Replacement, process: &Process) -> bool {
-        let (before, now) = (replacement.from.version.minor, replacement.to.version.minor);
+    /// Whether the previous version can read the member's data, now and after the restart. Another member on that
+    /// version holds the cluster version back. Without such a member, the storage version can rise at any moment, so
+    /// only a crash-looping member is reverted.
+    fn can_revert(&self, replacement: &Replacement, process: &Process) -> bool {
+        let (previous, next) = (replacement.from.version.minor, replacement.to.version.minor);
         let mut answers = self.seen.etcd.answers();
-        let kept = answers.any(|(_, it)| it.version.minor == before);
-        let ends = matches!(process, Process::Failing { .. });
-        !takes_downgrade_job(now, before) || self.can_read(before) && (kept || ends)
+        let is_version_held = answers.any(|(_, it)| it.version.minor == previous);
+        let is_crash_looping = matches!(process, Process::Failing { .. });
+        !takes_downgrade_job(next, previous)
+            || self.can_read(previous) && (is_version_held || is_crash_looping)
     }
 
-    /// Whether only somebody's hand had taken it to the release that it ran, and not the others. To put it back there,
-    /// the template of all would have to be of a release that has had no preflight and no snapshot.
-    fn was_changed_by_hand_alone(&self, replacement: &Replacement) -> bool {
+    /// Whether the member got its previous version from a manual image change that did not cover all members. A revert
+    /// would set the shared template to a version that has had neither a preflight nor a snapshot.
+    fn is_isolated_manual_change(&self, replacement: &Replacement) -> bool {
         let mut others = self.seen.processes.iter();
-        let stayed = others.any(|(name, process)| {
+        let has_unchanged_peer = others.any(|(name, process)| {
             *name != replacement.member && process.version() == Some(replacement.to.version)
         });
-        stayed && replacement.from.template == TemplateHash::changed_by_hand()
+        has_unchanged_peer && replacement.from.template == TemplateHash::changed_by_hand()
     }
 
-    /// No member takes writes: that says nothing of the one being replaced.
-    fn full(&self) -> bool {
+    /// Under NOSPACE every write fails, so a failed probe write is no evidence against the restarted member.
+    fn is_out_of_space(&self) -> bool {
         self.seen.etcd.has_alarm(AlarmKind::NoSpace)
     }
 
-    /// Whether waiting will not mend it.
-    fn is_hopeless(&self, problem: &MemberProblem) -> bool {
+    /// Whether waiting cannot resolve the problem.
+    fn is_fatal(&self, problem: &MemberProblem) -> bool {
         match problem {
             MemberProblem::Failing { exits, .. } => *exits >= self.want.limits.exits,
             MemberProblem::OtherVersion(_) => true,
@@ -167,106 +180,111 @@ impl Round<'_> {
         }
     }
 
-    /// It is not well (yet): wait, replace it once more, put it back, or give up.
-    fn missing(
+    /// Waits for a replaced member that has a problem, restarts it again, reverts it, or halts.
+    fn handle_problem(
         &mut self,
         replacement: Replacement,
         process: &Process,
         problem: MemberProblem,
     ) -> Step {
         let limits = self.want.limits;
-        let waits = match process {
+        let pending = match process {
             Process::NotStarted { why, .. } => Some(why.clone()),
             Process::Absent | Process::Running { .. } | Process::Failing { .. } => None,
         };
-        let late = self.now.duration_since(self.started(&replacement, process)) > limits.member;
-        let hopeless = self.is_hopeless(&problem);
-        let lost = hopeless || late;
-        let back = replacement.failed.is_some();
-        let another = replacement.from.version != replacement.to.version;
-        let can_go_back = self.can_go_back(&replacement, process)
-            && !self.was_changed_by_hand_alone(&replacement);
-        let turned = self.record.to.version == replacement.from.version;
-        let (before, now) = (replacement.from.version.minor, replacement.to.version.minor);
-        let at_once = !takes_downgrade_job(now, before);
-        // One that is on its way down arrives first, if it can: the way up has a preflight and a snapshot.
-        if !back && another && turned && at_once && (before <= now || lost && can_go_back) {
-            let problem = if lost {
+        let timed_out = self
+            .now
+            .duration_since(self.timeout_start(&replacement, process))
+            > limits.member;
+        let is_fatal = self.is_fatal(&problem);
+        let has_failed = is_fatal || timed_out;
+        let is_reverting = replacement.failed.is_some();
+        let changes_version = replacement.from.version != replacement.to.version;
+        let can_revert =
+            self.can_revert(&replacement, process) && !self.is_isolated_manual_change(&replacement);
+        let is_reversed = self.record.to.version == replacement.from.version;
+        let (previous, next) = (replacement.from.version.minor, replacement.to.version.minor);
+        let is_direct = !takes_downgrade_job(next, previous);
+        // The target has returned to the member's previous version. A member that is being downgraded finishes first,
+        // unless it fails, because its revert would be an upgrade without a preflight or a snapshot.
+        let may_abort = previous <= next || has_failed && can_revert;
+        if !is_reverting && changes_version && is_reversed && is_direct && may_abort {
+            let problem = if has_failed {
                 problem
             } else {
                 MemberProblem::TargetChanged
             };
-            return self.fail(replacement, process, problem);
+            return self.start_revert(replacement, process, problem);
         }
-        if !hopeless && let Some(step) = self.quorum_first() {
+        if !is_fatal && let Some(step) = self.restart_to_regain_quorum() {
             return step;
         }
-        let ought = self.ought(&replacement, process);
-        if process
-            .member_template()
-            .is_some_and(|member_template| *member_template != ought)
-        {
-            return self.again(replacement, process);
+        let expected = self.expected_template(&replacement, process);
+        if process.member_template().is_some_and(|it| *it != expected) {
+            return self.restart_again(replacement, process);
         }
-        // The way back may have closed after the template was set to it.
-        let may_close = !at_once || takes_downgrade_job(before, now);
+        // The storage version may have changed since the template was set for a revert.
+        let changes_storage = !is_direct || takes_downgrade_job(previous, next);
         // A member that is to be reverted while its pod is absent returns on whatever the template has.
-        if (may_close || back) && self.seen.template.version != ought.version {
-            return Step::Act(Act::SetTemplate(ought.version));
+        if (changes_storage || is_reverting) && self.seen.template.version != expected.version {
+            return Step::Act(Act::SetTemplate(expected.version));
         }
         let member = replacement.member.clone();
-        // Nobody is blamed who may be waiting for the others.
-        let others = self.seen.unhealthy().any(|(name, _)| *name != member);
-        match (lost, back, another) {
-            (true, false, _) if (!another || !can_go_back) && (hopeless || !others) => {
+        // A timeout is no evidence against a member that may be waiting for its peers.
+        let has_unhealthy_peer = self.seen.unhealthy().any(|(name, _)| *name != member);
+        match (has_failed, is_reverting, changes_version) {
+            (true, false, _)
+                if (!changes_version || !can_revert) && (is_fatal || !has_unhealthy_peer) =>
+            {
                 self.halt(Halt::StaysDown { member, problem })
             }
             (true, true, _) => self.halt(Halt::PutBackFailed {
                 member,
-                version: ought.version,
+                version: expected.version,
                 problem,
             }),
-            (true, false, true) if can_go_back => self.fail(replacement, process, problem),
-            (true, false, _) | (false, _, _) => self.wait(match waits {
+            (true, false, true) if can_revert => self.start_revert(replacement, process, problem),
+            (true, false, _) | (false, _, _) => self.wait(match pending {
                 Some(what) => WaitReason::NotStarted { member, what },
                 None => WaitReason::ComingUp {
                     member,
-                    version: ought.version,
+                    version: expected.version,
                     problem,
                 },
             }),
         }
     }
 
-    /// From when on its time counts: a member cannot fail before it has started.
-    fn started(&mut self, replacement: &Replacement, process: &Process) -> Timestamp {
+    /// Returns when the member start timeout begins. Waiting for a node, a volume or an image does not count.
+    fn timeout_start(&mut self, replacement: &Replacement, process: &Process) -> Timestamp {
         match process {
             Process::Absent => replacement.since,
             Process::NotStarted { .. } => self.now,
             Process::Running { incarnation, .. } | Process::Failing { incarnation, .. } => {
-                self.begun(format!("{} {incarnation}", replacement.member))
+                self.running_since(format!("{} {incarnation}", replacement.member))
             }
         }
     }
 
-    /// Without quorum nobody can be seen well. Another that ends by itself serves nobody and has to
-    /// go anyway: with it the quorum may come back.
-    fn quorum_first(&mut self) -> Option<Step> {
-        let same = self.record.direction() == Direction::Same;
-        if !same || self.want.policy.paused || self.seen.etcd.leader().is_some() {
+    /// Restarts an outdated member that is down while the cluster has no leader. No replacement can be verified without
+    /// a quorum, and the new template may restore it.
+    fn restart_to_regain_quorum(&mut self) -> Option<Step> {
+        let keeps_version = self.record.direction() == Direction::Same;
+        if !keeps_version || self.want.policy.paused || self.seen.etcd.leader().is_some() {
             return None;
         }
         let (member, _) = self.seen.unhealthy().find(|(member, problem)| {
-            let idle = matches!(
+            let is_down = matches!(
                 problem,
                 MemberProblem::Failing { .. } | MemberProblem::NotStarted(_)
             );
-            idle && self.may_go_unwell(member, problem)
+            is_down && self.can_restart_unhealthy(member, problem)
         })?;
-        self.templated().or_else(|| self.replace(member))
+        self.update_template()
+            .or_else(|| self.start_replacement(member))
     }
 
-    fn fail(
+    fn start_revert(
         &mut self,
         replacement: Replacement,
         process: &Process,
@@ -278,22 +296,21 @@ impl Round<'_> {
             ..replacement
         };
         self.record.current = Some(replacement.clone());
-        self.again(replacement, process)
+        self.restart_again(replacement, process)
     }
 
-    /// Replaces the member that is being replaced once more: to put it back to the release that it ran, or for a
-    /// template that has changed since. One that does nothing for the quorum may be touched at any
-    /// time, any other only while the rest is well.
-    fn again(&mut self, replacement: Replacement, process: &Process) -> Step {
-        let ought = self.ought(&replacement, process);
+    /// Restarts the current replacement again, to revert it or to apply a changed template. A member that is down can
+    /// restart at any time. A running member may be part of the quorum, so all other members must be healthy.
+    fn restart_again(&mut self, replacement: Replacement, process: &Process) -> Step {
+        let expected = self.expected_template(&replacement, process);
         let Replacement { member, failed, .. } = replacement;
         self.record.phase = if failed.is_some() {
             Phase::PuttingBack
         } else {
             Phase::Rolling
         };
-        let version = ought.version;
-        if self.seen.template != ought {
+        let version = expected.version;
+        if self.seen.template != expected {
             return Step::Act(Act::SetTemplate(version));
         }
         let incarnation = match *process {
@@ -333,15 +350,17 @@ impl Round<'_> {
         })
     }
 
-    /// It is well by itself: do writes go through it, and does it hold the same data?
-    fn confirm(&mut self, replacement: Replacement) -> Option<Step> {
+    /// Verifies that the healthy member accepts a write and has the same hash as the other members.
+    fn verify_replacement(&mut self, replacement: Replacement) -> Option<Step> {
         let member = replacement.member.clone();
         let hashes = match &self.seen.deep_reads {
             DeepReads::Member {
                 name,
                 write,
                 hashes,
-            } if *name == member && (*write == Answered::Known(()) || self.full()) => hashes,
+            } if *name == member && (*write == Answered::Known(()) || self.is_out_of_space()) => {
+                hashes
+            }
             DeepReads::Member { .. }
             | DeepReads::Nothing
             | DeepReads::Preflight(_)
@@ -349,11 +368,12 @@ impl Round<'_> {
                 return Some(Step::Observe(Needs::Member(member)));
             }
         };
-        self.same_data(hashes).or_else(|| self.accept(replacement))
+        self.require_equal_hashes(hashes)
+            .or_else(|| self.finish_replacement(replacement))
     }
 
-    /// It is well. If it failed on the release that is still asked for, a person has to look.
-    fn accept(&mut self, replacement: Replacement) -> Option<Step> {
+    /// Ends a verified replacement. Halts if the member was reverted from a version that is still the target.
+    fn finish_replacement(&mut self, replacement: Replacement) -> Option<Step> {
         self.record.current = None;
         let Replacement {
             member,
@@ -363,8 +383,8 @@ impl Round<'_> {
             ..
         } = replacement;
         let Some(problem) = failed else {
-            // One that came up on what is no longer asked for goes again, in its turn.
-            if self.seen.is_off(&member, &self.record.to) {
+            // If the target has changed in the meantime, the member restarts again in its turn.
+            if self.seen.is_outdated(&member, &self.record.to) {
                 self.record.members.remove(&member);
             } else {
                 self.record.members.insert(member, MemberPhase::Replaced);

@@ -1,24 +1,24 @@
-//! Snapshot first: taken for this attempt, verified, and at least as new as the cluster was before
-//! it was asked for. Three that fail halt the attempt.
+//! The full snapshot before an upgrade. It must belong to this attempt, be verified, and contain the revision that the
+//! cluster had when it was requested. By default, the third failure halts the attempt.
 
 use super::{Act, Halt, Phase, Round, SnapshotState, Step, WaitReason};
 use crate::etcd::cluster::SnapshotWork;
 use crate::etcd::version::Direction;
 
 impl Round<'_> {
-    /// There is a verified snapshot, or none is needed: going down keeps the newer data, and a
-    /// member that stays on its release reads what it wrote.
-    pub(super) fn snapshotted(&mut self) -> Option<Step> {
-        let up = self.record.direction() == Direction::Upgrade
-            && self.on_another_release().next().is_some();
-        if !self.want.snapshot || !up {
+    /// Requires a verified snapshot before an upgrade. A rollback needs none because it keeps the current data, and a
+    /// same-version update needs none because the data format does not change.
+    pub(super) fn require_snapshot(&mut self) -> Option<Step> {
+        let is_upgrade = self.record.direction() == Direction::Upgrade
+            && self.members_on_other_version().next().is_some();
+        if !self.want.snapshot || !is_upgrade {
             return None;
         }
         match &self.record.snapshot.state {
-            SnapshotState::Missing => Some(self.ask_for_snapshot()),
+            SnapshotState::Missing => Some(self.request_snapshot()),
             SnapshotState::Asked { floor, at } => {
                 let (floor, at) = (*floor, *at);
-                // One that waits for its turn has not begun.
+                // Time in the queue does not count toward the timeout.
                 let since = match self.seen.snapshot {
                     SnapshotWork::Absent => at,
                     SnapshotWork::Queued(_) => self.now,
@@ -28,20 +28,20 @@ impl Round<'_> {
                     | SnapshotWork::Taken
                     | SnapshotWork::Verifying
                     | SnapshotWork::Verified { .. }
-                    | SnapshotWork::Damaged(_) => self.begun(self.record.snapshot_name()),
+                    | SnapshotWork::Damaged(_) => self.running_since(self.record.snapshot_name()),
                 };
                 let overdue = self.now.duration_since(since) > self.want.limits.snapshot;
-                self.follow_snapshot(floor, overdue)
+                self.await_snapshot(floor, overdue)
             }
             SnapshotState::Verified { at, .. } => {
                 let age = self.now.duration_since(*at);
-                let stale = !self.record.touched && age > self.want.limits.snapshot_age;
-                stale.then(|| self.ask_for_snapshot())
+                let is_stale = !self.record.touched && age > self.want.limits.snapshot_age;
+                is_stale.then(|| self.request_snapshot())
             }
         }
     }
 
-    fn ask_for_snapshot(&mut self) -> Step {
+    fn request_snapshot(&mut self) -> Step {
         self.record.phase = Phase::Snapshot;
         self.record.snapshot.tries += 1;
         let floor = self.seen.etcd.revision();
@@ -52,20 +52,23 @@ impl Round<'_> {
         Step::Act(Act::TakeSnapshot(self.record.snapshot_name()))
     }
 
-    /// Asks for the same one: it has not begun, so that it will have what there is by now.
-    fn ask_again(&mut self, floor: i64) -> Step {
+    /// Repeats the request under the same name. The snapshot has not started, so it must contain the current revision.
+    fn repeat_snapshot_request(&mut self, floor: i64) -> Step {
         let floor = floor.max(self.seen.etcd.revision());
-        if let SnapshotState::Asked { floor: asked, .. } = &mut self.record.snapshot.state {
-            *asked = floor;
+        if let SnapshotState::Asked {
+            floor: recorded, ..
+        } = &mut self.record.snapshot.state
+        {
+            *recorded = floor;
         }
         Step::Act(Act::TakeSnapshot(self.record.snapshot_name()))
     }
 
-    fn follow_snapshot(&mut self, floor: i64, overdue: bool) -> Option<Step> {
+    fn await_snapshot(&mut self, floor: i64, overdue: bool) -> Option<Step> {
         let name = self.record.snapshot_name();
         if self.seen.snapshot_name != name {
-            // Seen before it was asked for: what it says is about another one.
-            return Some(self.ask_again(floor));
+            // The observation predates the request and describes another snapshot.
+            return Some(self.repeat_snapshot_request(floor));
         }
         match &self.seen.snapshot {
             SnapshotWork::Verified {
@@ -78,12 +81,12 @@ impl Round<'_> {
                 };
                 None
             }
-            SnapshotWork::Verified { revision, .. } => Some(self.snapshot_failed(format!(
-                "it ends at revision {revision}, and the cluster was at {floor} before"
+            SnapshotWork::Verified { revision, .. } => Some(self.retry_snapshot_or_halt(format!(
+                "the snapshot ends at revision {revision}, but the cluster was already at revision {floor}"
             ))),
             SnapshotWork::Failed(why) | SnapshotWork::Damaged(why) => {
                 let why = why.clone();
-                Some(self.snapshot_failed(why))
+                Some(self.retry_snapshot_or_halt(why))
             }
             SnapshotWork::Rejected(why) => {
                 self.record.snapshot.state = SnapshotState::Missing;
@@ -100,16 +103,16 @@ impl Round<'_> {
             | SnapshotWork::Verifying
                 if overdue =>
             {
-                Some(self.snapshot_failed("it was not there in time".to_owned()))
+                Some(self.retry_snapshot_or_halt("the snapshot timed out".to_owned()))
             }
-            SnapshotWork::Absent => Some(self.ask_again(floor)),
+            SnapshotWork::Absent => Some(self.repeat_snapshot_request(floor)),
             SnapshotWork::Taken => Some(Step::Act(Act::VerifySnapshot(name))),
             SnapshotWork::Taking => Some(self.wait(WaitReason::SnapshotTaking(name))),
             SnapshotWork::Verifying => Some(self.wait(WaitReason::SnapshotVerifying(name))),
         }
     }
 
-    fn snapshot_failed(&mut self, why: String) -> Step {
+    fn retry_snapshot_or_halt(&mut self, why: String) -> Step {
         self.record.snapshot.failures += 1;
         self.record.snapshot.state = SnapshotState::Missing;
         let failures = self.record.snapshot.failures;
@@ -119,6 +122,6 @@ impl Round<'_> {
                 last: why,
             });
         }
-        self.ask_for_snapshot()
+        self.request_snapshot()
     }
 }

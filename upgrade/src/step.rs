@@ -1,4 +1,4 @@
-//! What comes next: acts, waits, refusals and halts as data, each with one sentence.
+//! The results of a decision (actions, waits and halts), with their codes, messages and remedies.
 
 use std::fmt;
 
@@ -12,21 +12,19 @@ use crate::etcd::version::{Minor, Version};
 use crate::problem::{Diagnostic, Severity};
 use crate::refusal::Refusal;
 
-/// The one thing to do now.
+/// What the engine does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Nothing: the cluster is where it was asked to be.
+    /// The cluster has reached the target.
     Done,
-    /// Observe again, with the reads that are named.
+    /// Observe again with these additional reads.
     Observe(Needs),
-    /// Do this, then observe again.
+    /// Execute the action, then observe again.
     Act(Act),
-    /// Nothing can be done now.
     Wait(Wait),
-    /// It must not begin. Asked again, it is judged again.
+    /// The attempt has blockers. Every decision evaluates them again.
     Refuse(Vec<Refusal>),
-    /// It went wrong and a person has to look at it. Stays so until acknowledged, or until
-    /// another target is asked for.
+    /// The attempt requires manual intervention: an acknowledgment or another target.
     Halt(Halt),
 }
 
@@ -34,18 +32,16 @@ pub enum Step {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Needs {
-    /// None.
     #[default]
     Nothing,
-    /// Those of a preflight.
     Preflight,
-    /// Those of a member that has just been restarted.
+    /// The probe write and the hash comparison for a restarted member.
     Member(MemberName),
     /// A comparison of all members' data.
     Data,
 }
 
-/// A change to the cluster. Every act may be repeated: doing it twice is doing it once.
+/// A change to the cluster. Every action is idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Act {
@@ -53,38 +49,33 @@ pub enum Act {
     TakeSnapshot(String),
     /// Verify the snapshot of this name.
     VerifySnapshot(String),
-    /// Let members that are created from now on run this release; the rest of what they are made
-    /// from is what a person asks for now.
+    /// Create members on this version from now on. The rest of the template comes from the current spec.
     SetTemplate(Version),
-    /// Start etcd's own downgrade job: it writes the data so that this series can read it.
+    /// Start etcd's downgrade job, which migrates the data to the storage version of this minor version.
     StartDowngradeJob(Minor),
-    /// End it: the cluster goes on where it is.
+    /// Cancel the downgrade job. The cluster keeps its current version.
     CancelDowngradeJob,
     /// Commit raft entries that change no key until every member has saved a raft snapshot.
     ForceRaftSnapshot,
-    /// Hand the leadership over.
     MoveLeader {
-        /// Who leads now.
         from: MemberName,
-        /// Who is to lead.
         to: MemberName,
     },
-    /// Stop the member and create it again from the template, if it still is this incarnation.
+    /// Stop the member and recreate it from the template, unless its incarnation has changed.
     Restart {
-        /// Which.
         member: MemberName,
-        /// What [`crate::etcd::cluster::Process::Running`] said.
+        /// The incarnation of the observed [`crate::etcd::cluster::Process`].
         incarnation: u64,
     },
 }
 
 impl Act {
-    /// Whether it matters that the observation was not stale. Such an act is done only if a
-    /// second, live observation leads to the same decision.
+    /// Whether the action is unsafe on a stale observation. The engine executes such an action only if a second, live
+    /// observation yields the same step.
     pub fn needs_live_observation(&self) -> bool {
         match self {
             Self::VerifySnapshot(_) | Self::ForceRaftSnapshot => false,
-            // A member that is down may be about to be created from it.
+            // A member that is down can be recreated from the template at any moment.
             Self::SetTemplate(_)
             | Self::TakeSnapshot(_)
             | Self::StartDowngradeJob(_)
@@ -95,58 +86,53 @@ impl Act {
     }
 }
 
-/// A wait.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wait {
-    /// For what.
     pub why: WaitReason,
-    /// Since when it has been waited for.
     pub since: Timestamp,
-    /// When it should have come at the latest; `None` if a person decides.
+    /// `None` if the wait is for the user or for another task.
     pub deadline: Option<Timestamp>,
-    /// Whether the deadline has passed.
     pub overdue: bool,
 }
 
-/// What is waited for.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum WaitReason {
-    /// A person has paused it.
     #[error("paused")]
     Paused,
-    /// It was asked to pause after so many members.
-    #[error("paused after {replaced} of {members} members, as asked")]
+    /// See [`crate::Policy::pause_after`].
+    #[error("paused after {replaced} of {members} members, as requested")]
     PausedAfter { replaced: usize, members: usize },
-    /// It was asked to hold the last member.
-    #[error("{member} is the last one and is held, as asked: until it goes, the way back is free")]
+    /// See [`crate::Policy::hold_last`].
+    #[error(
+        "the last member, {member}, is held on the old version, so a rollback requires only restarts"
+    )]
     HeldLast { member: MemberName },
-    /// The preflight could not find something out.
-    #[error("preflight could not find out: {}", .0.join("; "))]
+    #[error("preflight could not check: {}", .0.join("; "))]
     PreflightUnknown(Vec<String>),
-    /// The snapshot was asked for, and others are at work.
-    #[error("snapshot {name} waits for its turn: {what}")]
+    /// The snapshot waits for another task.
+    #[error("snapshot {name} is queued: {what}")]
     SnapshotQueued { name: String, what: String },
     #[error("snapshot {0} is being taken")]
     SnapshotTaking(String),
     #[error("snapshot {0} is being verified")]
     SnapshotVerifying(String),
-    /// The snapshot was refused; it will be asked for again. Not a failed attempt.
-    #[error("snapshot {name} was rejected ({why}) and will be asked for again")]
+    /// A rejected request does not count as a failed snapshot.
+    #[error("snapshot {name} was rejected ({why}) and will be retried")]
     SnapshotRejected { name: String, why: String },
-    /// A member that we restarted has not gone down yet.
+    /// The restart was requested, and the old process still exists.
     #[error("{member} is being restarted")]
     GoingDown { member: MemberName },
-    /// A member that we restarted is not back yet.
-    #[error("{member} is coming up on {version}: {problem}")]
+    /// The restarted member is not healthy yet.
+    #[error("{member} is starting on {version}: it {problem}")]
     ComingUp {
         member: MemberName,
         version: Version,
         problem: MemberProblem,
     },
-    /// A member that we restarted waits for a node, a volume or an image.
+    /// The restarted member waits for a node, a volume or an image.
     #[error("{member} has not started: {what}")]
     NotStarted { member: MemberName, what: String },
-    /// A member is not well, and not by our hand.
+    /// A member is unhealthy for a reason other than a requested restart.
     #[error("{member} {problem}")]
     Unhealthy {
         member: MemberName,
@@ -156,32 +142,25 @@ pub enum WaitReason {
     NotComparable(String),
     #[error("the member list could not be read: {0}")]
     MembershipUnknown(String),
-    /// The member list is not that of the platform.
-    #[error("the cluster has {listed} members and {expected} are to run")]
+    /// The member list does not match the platform's processes.
+    #[error("the cluster has {listed} members, expected {expected}")]
     MembershipDiffers { listed: usize, expected: usize },
-    /// Whether there are alarms could not be found out.
     #[error("the alarms could not be read: {0}")]
     AlarmsUnknown(String),
-    /// An alarm was raised while the roll was under way.
-    #[error("alarm {0} is raised")]
+    #[error("alarm {0} is active")]
     AlarmActive(AlarmKind),
-    #[error("no leader that a majority agrees on")]
+    #[error("no leader is reported by a majority of the members")]
     NoLeader,
-    /// Nobody on the target can take the leadership.
-    #[error("no member on the target is fit to lead")]
+    #[error("no updated member is available for the leadership transfer")]
     NoSuccessor,
     /// The platform is not ready for a quick restart.
     #[error("the restart is being prepared: {0}")]
     Preparing(String),
-    /// etcd's own downgrade job is under way, and not all data is written so that the target can read it.
-    #[error("{member} makes its data ready for {expected}")]
-    DataNotReady {
-        member: MemberName,
-        /// The series that is to read it.
-        expected: Minor,
-    },
-    /// All members run the target, and the cluster has not agreed on it yet.
-    #[error("all members run the target; {member} says cluster version {}, expected {expected}",
+    /// The downgrade job has not migrated this member's data yet.
+    #[error("{member} is migrating its data to storage version {expected}")]
+    DataNotReady { member: MemberName, expected: Minor },
+    /// All members run the target, and the cluster version has yet to follow.
+    #[error("all members run the target; {member} reports cluster version {}, expected {expected}",
         found.map_or("none".to_owned(), |found| found.to_string()))]
     ClusterVersion {
         member: MemberName,
@@ -191,7 +170,7 @@ pub enum WaitReason {
 }
 
 impl WaitReason {
-    /// A stable name for programs; a wait keeps its start as long as this stays the same.
+    /// Returns the stable, machine-readable code.
     pub fn code(&self) -> &'static str {
         match self {
             Self::Paused => "Paused",
@@ -219,7 +198,7 @@ impl WaitReason {
         }
     }
 
-    /// Whether only a person ends the wait.
+    /// Whether the wait is a requested pause or hold.
     pub fn is_for_a_person(&self) -> bool {
         match self {
             Self::Paused | Self::PausedAfter { .. } | Self::HeldLast { .. } => true,
@@ -246,73 +225,71 @@ impl WaitReason {
     }
 }
 
-/// What is wrong with a member.
+/// Why a member is unhealthy. Each message continues a sentence whose subject is the member.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberProblem {
-    #[error("has no process")]
+    #[error("is not running")]
     Absent,
-    /// It waits for a node, a volume or an image.
+    /// The member waits for a node, a volume or an image.
     #[error("has not started: {0}")]
     NotStarted(String),
-    /// Its process keeps ending.
-    #[error("has ended {exits} times: {last_words}")]
+    #[error("has exited {exits} times: {last_words}")]
     Failing {
         exits: u32,
-        /// The last thing that it said.
+        /// The last output of the process.
         last_words: String,
     },
-    #[error("does not answer: {0}")]
+    #[error("does not respond: {0}")]
     Silent(String),
-    /// It does not vote.
     #[error("is a learner")]
     Learner,
     #[error("is not in the member list")]
     NotListed,
-    /// It says that it cannot serve.
+    /// The member's readiness check fails.
     #[error("is not ready: {0}")]
     NotReady(String),
-    #[error("knows no leader")]
+    #[error("has no leader")]
     NoLeader,
     #[error("is {0} raft entries behind")]
     Behind(u64),
-    /// It runs another release than its image is named for.
-    #[error("says that it runs {0}")]
+    /// The member runs another version than its template specifies.
+    #[error("reports the unexpected version {0}")]
     OtherVersion(Version),
-    /// A write through it did not go in.
-    #[error("takes no writes: {0}")]
+    /// The probe write through this member failed.
+    #[error("does not accept writes: {0}")]
     NoWrites(String),
-    /// It was on its way when the target changed: nothing is wrong with it.
-    #[error("was on its way when the target changed")]
+    /// The member has no fault, but is reverted because the target is its previous version again.
+    #[error("was restarting when the target changed")]
     TargetChanged,
 }
 
-/// Why a person has to look.
+/// Why an attempt requires manual intervention.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Halt {
-    /// No snapshot, no upgrade.
-    #[error("{failures} snapshots failed, the last one because: {last}; no member was touched")]
+    #[error("{failures} snapshots failed (last error: {last}); no member was restarted")]
     SnapshotFailed { failures: u32, last: String },
-    /// The new release did not come up and the member is back on the old one.
-    #[error("{member} failed on {version} and is back on {back}: it {problem}")]
+    /// The member failed on `version`, and is healthy again on `back`.
+    #[error("{member} failed on {version} and was reverted to {back}: it {problem}")]
     PutBack {
         member: MemberName,
         version: Version,
         back: Version,
         problem: MemberProblem,
     },
-    /// The member does not come up, and there is no release to put it back to.
-    #[error("{member} does not come up as it is asked for now: it {problem}; no other is touched")]
+    /// The member fails to start and cannot be reverted.
+    #[error(
+        "{member} fails to start with the current spec: it {problem}; no other member is restarted"
+    )]
     StaysDown {
         member: MemberName,
         problem: MemberProblem,
     },
-    /// Neither release comes up on this member.
-    #[error("{member} was put back to {version} and does not come up there either: it {problem}")]
+    /// The member starts on neither version.
+    #[error("{member} was reverted to {version} and still fails to start: it {problem}")]
     PutBackFailed {
         member: MemberName,
-        /// What it was put back to.
         version: Version,
         problem: MemberProblem,
     },
@@ -326,15 +303,14 @@ pub enum Halt {
         /// Each member's hash, as text.
         hashes: String,
     },
-    /// etcd itself has found different data.
-    #[error("alarm CORRUPT is raised")]
+    /// etcd's corruption check has failed.
+    #[error("alarm CORRUPT is active")]
     Corrupt,
 }
 
 impl Halt {
-    /// Whether another template ends it: one member is down, and may come up if it is made from
-    /// something else. Every other halt is about more than that.
-    pub(super) fn ends_with_the_template(&self) -> bool {
+    /// Whether a spec change ends the halt, because the member that is down may start with another template.
+    pub(super) fn ends_on_spec_change(&self) -> bool {
         match self {
             Self::StaysDown { .. } | Self::PutBackFailed { .. } | Self::RestartLimit { .. } => true,
             Self::SnapshotFailed { .. }
@@ -361,29 +337,29 @@ impl Diagnostic for Halt {
     fn remedy(&self) -> String {
         match self {
             Self::SnapshotFailed { .. } => {
-                "repair the backup store, then acknowledge the halt to try again".to_owned()
+                "fix the backup store, then acknowledge the halt to retry".to_owned()
             }
             Self::PutBack {
                 member, version, ..
             } => format!(
-                "read the log of {member} on {version}; acknowledge the halt to try again, or ask \
-                 for the old release to take the others back"
+                "check the logs of {member} on {version}; acknowledge the halt to retry, or request the \
+                 previous version to roll back the other members"
             ),
             Self::StaysDown { member, .. } => format!(
-                "read the log of {member} and correct the spec: {member} then is restarted first. \
-                 If the cause lies elsewhere, remove it, then acknowledge the halt"
+                "check the logs of {member} and correct the spec, which restarts {member} first. \
+                 If the spec is not the cause, fix the cause, then acknowledge the halt"
             ),
             Self::PutBackFailed { member, .. } => format!(
-                "read the log of {member}; the others still have quorum. If the spec is the cause, \
-                 correct it: {member} then is restarted. If not, replace it (remove it, empty its \
-                 data directory, add it again), then acknowledge the halt"
+                "check the logs of {member}. If the spec is the cause, correct it, which restarts {member}. \
+                 Otherwise, provided that the other members have quorum, replace the member (remove it, empty \
+                 its data directory, add it again), then acknowledge the halt"
             ),
             Self::RestartLimit { member, .. } => format!(
                 "compare the pod of {member} with the StatefulSet's template, and stop the webhook \
                  or controller that changes its image; then acknowledge the halt"
             ),
             Self::HashMismatch { .. } | Self::Corrupt => {
-                "restart nothing: find the member that differs and replace it (remove it, empty \
+                "do not restart any member: find the member whose data differs and replace it (remove it, empty \
                  its data directory, add it again), clear any CORRUPT alarm with `etcdctl alarm \
                  disarm`, then acknowledge the halt"
                     .to_owned()
@@ -408,11 +384,11 @@ impl fmt::Display for Act {
         match self {
             Self::TakeSnapshot(name) => write!(f, "take full snapshot {name}"),
             Self::VerifySnapshot(name) => write!(f, "verify snapshot {name}"),
-            Self::SetTemplate(version) => write!(f, "let restarted members run {version}"),
-            Self::StartDowngradeJob(to) => write!(f, "make the data ready for {to}"),
-            Self::CancelDowngradeJob => f.write_str("end etcd's downgrade job"),
+            Self::SetTemplate(version) => write!(f, "set the member template to {version}"),
+            Self::StartDowngradeJob(to) => write!(f, "start etcd's downgrade job to {to}"),
+            Self::CancelDowngradeJob => f.write_str("cancel etcd's downgrade job"),
             Self::ForceRaftSnapshot => f.write_str("force a raft snapshot on every member"),
-            Self::MoveLeader { from, to } => write!(f, "move the leadership from {from} to {to}"),
+            Self::MoveLeader { from, to } => write!(f, "transfer leadership from {from} to {to}"),
             Self::Restart { member, .. } => write!(f, "restart {member}"),
         }
     }
@@ -433,8 +409,8 @@ impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Done => f.write_str("done"),
-            Self::Observe(Needs::Nothing) => f.write_str("look again"),
-            Self::Observe(Needs::Preflight) => f.write_str("check whether it may begin"),
+            Self::Observe(Needs::Nothing) => f.write_str("observe again"),
+            Self::Observe(Needs::Preflight) => f.write_str("run the preflight checks"),
             Self::Observe(Needs::Data) => f.write_str("compare the data of all members"),
             Self::Observe(Needs::Member(name)) => write!(f, "check writes and data of {name}"),
             Self::Act(act) => act.fmt(f),

@@ -1,4 +1,4 @@
-//! Rolls for another template: with the same release, and together with another one.
+//! Tests rolling updates that change the template, with and without a version change.
 #![allow(
     clippy::too_many_lines,
     clippy::wildcard_enum_match_arm,
@@ -28,7 +28,7 @@ fn wants(version: Version, template: &str) -> DesiredState {
 }
 
 impl Observation {
-    /// Its process is made from this; what it answers, if it does, follows.
+    /// Sets the template of a member's process, and the version in its status if it responds.
     fn with_template(&mut self, number: u64, member_template: &MemberTemplate, incarnation: u64) {
         self.runs(number, member_template.version, incarnation);
         self.processes.insert(
@@ -71,7 +71,7 @@ impl Observation {
     }
 }
 
-/// All members are of one make, and so is the template.
+/// Returns a cluster in which the platform and all members have the same template.
 fn all(member_template: &MemberTemplate) -> Observation {
     let mut seen = seen(member_template.version);
     for number in 1..=3 {
@@ -117,7 +117,7 @@ fn set(version: Version) -> Step {
     Step::Act(Act::SetTemplate(version))
 }
 
-/// The steps of a roll on which everything goes well.
+/// Returns the steps of a rolling update without faults.
 fn whole(mut seen: Observation, want: &DesiredState, mut record: Record) -> (Vec<String>, Record) {
     let mut message = Vec::new();
     let mut needs = Needs::Nothing;
@@ -191,13 +191,13 @@ fn another_template_takes_no_snapshot_and_restarts_the_leader_last() {
     let want = wants(OLD, "b");
     let (message, record) = whole(all(&before), &want, Record::new(before.clone(), NOW));
     let expected = [
-        "Preflight: check whether it may begin",
-        "Rolling: let restarted members run 3.4.34",
+        "Preflight: run the preflight checks",
+        "Rolling: set the member template to 3.4.34",
         "Rolling: restart m3",
         "Rolling: check writes and data of m3",
         "Rolling: restart m2",
         "Rolling: check writes and data of m2",
-        "Rolling: move the leadership from m1 to m3",
+        "Rolling: transfer leadership from m1 to m3",
         "Rolling: restart m1",
         "Rolling: check writes and data of m1",
         "AwaitingClusterVersion: compare the data of all members",
@@ -211,7 +211,7 @@ fn another_template_takes_no_snapshot_and_restarts_the_leader_last() {
 }
 
 #[test]
-fn release_and_template_change_in_one_roll() {
+fn version_and_template_change_in_one_rolling_update() {
     for (from, to) in [(OLD, NEW), (NEW, OLD)] {
         let before = of(from, "a");
         let (message, _) = whole(all(&before), &wants(to, "b"), Record::new(before, NOW));
@@ -223,34 +223,37 @@ fn release_and_template_change_in_one_roll() {
 }
 
 #[test]
-fn what_a_member_is_made_from_is_told_by_its_process_and_its_release_by_itself() {
+fn template_comes_from_the_process_and_version_from_the_status() {
     let member_template = of(OLD, "a");
     let mut seen = all(&member_template);
     let off = |seen: &Observation, member_template: &MemberTemplate| {
         let off = seen
-            .off(member_template)
+            .outdated(member_template)
             .map(|(name, version)| (name.0.clone(), version));
         off.collect::<Vec<_>>()
     };
     assert_eq!(off(&seen, &member_template), []);
     seen.with_template(2, &of(OLD, "b"), 1);
     assert_eq!(off(&seen, &member_template), [("m2".to_owned(), OLD)]);
-    assert!(seen.is_off(&name(2), &member_template) && !seen.is_off(&name(1), &member_template));
+    assert!(
+        seen.is_outdated(&name(2), &member_template)
+            && !seen.is_outdated(&name(1), &member_template)
+    );
     seen.status(1).version = NEW;
     assert_eq!(
         off(&seen, &member_template),
         [("m1".to_owned(), NEW), ("m2".to_owned(), OLD)]
     );
-    // Of one that is away nothing is known but what it answers.
+    // For a member without a process, only its status is known.
     seen.processes.insert(name(1), Process::Absent);
     assert_eq!(off(&seen, &of(NEW, "b")).len(), 2);
-    assert!(!seen.is_off(&name(1), &of(NEW, "b")));
+    assert!(!seen.is_outdated(&name(1), &of(NEW, "b")));
     seen.silent(1);
-    assert!(!seen.is_off(&name(1), &member_template));
+    assert!(!seen.is_outdated(&name(1), &member_template));
 }
 
 #[test]
-fn of_what_a_person_can_stop_only_the_pause_is_for_a_restart() {
+fn same_version_update_honors_only_the_pause() {
     let (a, b) = (of(OLD, "a"), of(OLD, "b"));
     let mut seen = all(&a);
     seen.template = b.clone();
@@ -278,13 +281,13 @@ fn of_what_a_person_can_stop_only_the_pause_is_for_a_restart() {
         ..Policy::default()
     };
     assert_eq!(*why(&with(paused, &seen)), WaitReason::Paused);
-    // Not even for one that serves nobody.
+    // The pause also applies to a member that is down.
     seen.ends(1, &a, 3);
     assert_eq!(*why(&with(paused, &seen)), WaitReason::Paused);
 }
 
 #[test]
-fn while_the_last_release_is_held_the_others_get_their_template() {
+fn other_members_get_the_template_while_the_last_is_held() {
     let (old, new, target) = (of(OLD, "a"), of(NEW, "a"), of(NEW, "b"));
     let mut seen = all(&new);
     seen.with_template(2, &old, 1);
@@ -305,7 +308,7 @@ fn while_the_last_release_is_held_the_others_get_their_template() {
         restart(2, 1)
     );
     seen.with_template(1, &target, 2);
-    // Not to m2, which comes later by name and is held on the old release.
+    // m2 is later in name order, but is held on the old version.
     let (from, to) = (name(3), name(1));
     let moved = Step::Act(Act::MoveLeader { from, to });
     assert_eq!(step(&want(policy), &record, &seen), moved);
@@ -327,7 +330,7 @@ fn while_the_last_release_is_held_the_others_get_their_template() {
 }
 
 #[test]
-fn another_template_ends_only_the_halts_that_it_may_cure() {
+fn template_change_ends_only_the_halts_that_it_can_fix() {
     let problem = MemberProblem::NoLeader;
     let member = name(3);
     let table = [
@@ -395,7 +398,7 @@ fn another_template_ends_only_the_halts_that_it_may_cure() {
 }
 
 #[test]
-fn a_member_that_does_not_come_up_stops_the_roll_until_the_template_is_corrected() {
+fn failed_member_halts_the_update_until_the_template_is_corrected() {
     let (a, b) = (of(OLD, "a"), of(OLD, "b"));
     let (record, mut seen) = is_replacing(&a, &b);
     seen.silent(3);
@@ -413,7 +416,7 @@ fn a_member_that_does_not_come_up_stops_the_roll_until_the_template_is_corrected
     assert_eq!(*member, name(3));
     assert!(matches!(problem, MemberProblem::Silent(_)));
     assert_eq!(halted.record.phase, Phase::Blocked);
-    // It may be waiting for another, unless it ends by itself.
+    // The member may be waiting for a peer, unless it crash-loops.
     let mut two = seen.clone();
     two.silent(2);
     let waits = decide(&wants(OLD, "b"), &record, &two, late());
@@ -449,7 +452,7 @@ fn a_member_that_does_not_come_up_stops_the_roll_until_the_template_is_corrected
 }
 
 #[test]
-fn a_member_in_hand_is_replaced_again_for_another_template_unless_it_is_well() {
+fn unhealthy_replacement_restarts_again_for_a_new_template() {
     let (a, b, c) = (of(OLD, "a"), of(OLD, "b"), of(OLD, "c"));
     let (record, mut seen) = is_replacing(&a, &b);
     seen.template = c.clone();
@@ -477,7 +480,7 @@ fn a_member_in_hand_is_replaced_again_for_another_template_unless_it_is_well() {
     assert_eq!(member, name(2), "never a second one");
     seen.ends(3, &b, 1);
     assert_eq!(step(&want, &record, &seen), restart(3, 1));
-    // It has come as what is asked for now: nothing is to be done but wait.
+    // The member has returned on the current target, so the engine only waits.
     seen.with_template(3, &c, 3);
     assert_eq!(why(&step(&want, &record, &seen)).code(), "ComingUp");
     seen.template = of(NEW, "c");
@@ -490,7 +493,7 @@ fn a_member_in_hand_is_replaced_again_for_another_template_unless_it_is_well() {
 }
 
 #[test]
-fn a_template_that_is_taken_back_is_waited_for_like_any_other() {
+fn undone_template_change_is_awaited_like_any_other() {
     let (a, b) = (of(OLD, "a"), of(OLD, "b"));
     let (record, mut seen) = is_replacing(&a, &b);
     seen.template = a.clone();
@@ -505,12 +508,12 @@ fn a_template_that_is_taken_back_is_waited_for_like_any_other() {
 }
 
 #[test]
-fn a_member_is_put_back_to_its_release_and_not_to_its_template() {
+fn revert_restores_the_version_and_keeps_the_new_template() {
     let (from, to) = (of(OLD, "a"), of(NEW, "a"));
     let (record, mut seen) = is_replacing(&from, &to);
     let want = wants(NEW, "b");
     seen.silent(3);
-    // Another template may be the cure.
+    // Another template may fix the member.
     assert_eq!(step(&want, &record, &seen), set(NEW));
     seen.template = of(NEW, "b");
     assert_eq!(step(&want, &record, &seen), restart(3, 2));
@@ -522,7 +525,7 @@ fn a_member_is_put_back_to_its_release_and_not_to_its_template() {
     seen.template = of(OLD, "b");
     assert_eq!(step(&want, &back.record, &seen), restart(3, 3));
 
-    // On its way back, and the template changes once more.
+    // The template changes again during the revert.
     seen.with_template(3, &of(OLD, "b"), 4);
     let changed = wants(NEW, "c");
     assert_eq!(step(&changed, &back.record, &seen), set(OLD));
@@ -538,7 +541,7 @@ fn a_member_is_put_back_to_its_release_and_not_to_its_template() {
 }
 
 #[test]
-fn a_member_that_is_called_back_gets_the_template_of_now() {
+fn member_reverted_by_a_target_change_gets_the_current_template() {
     let (from, to) = (of(OLD, "a"), of(NEW, "a"));
     let (record, mut seen) = is_replacing(&from, &to);
     seen.silent(3);
@@ -557,10 +560,10 @@ fn a_member_that_is_called_back_gets_the_template_of_now() {
     assert!(matches!(failed, Some(MemberProblem::Failing { .. })));
 }
 
-/// What happens to a cluster whose members are of this template.
+/// A fault in a cluster whose members have this template.
 type Mutation = fn(&mut Observation, &MemberTemplate);
 
-/// What is done first about a cluster that `m3` is not well in.
+/// Returns the first step for a cluster in which `m3` is unhealthy.
 fn first(mutate: impl FnOnce(&mut Observation, &MemberTemplate)) -> Step {
     let (a, b) = (of(OLD, "a"), of(OLD, "b"));
     let mut seen = all(&a);
@@ -574,7 +577,7 @@ fn first(mutate: impl FnOnce(&mut Observation, &MemberTemplate)) -> Step {
 }
 
 #[test]
-fn a_member_that_serves_nobody_gets_its_template_before_any_preflight() {
+fn broken_member_gets_the_template_before_the_preflight() {
     let asks = Step::Observe(Needs::Preflight);
     let table: &[(Step, Mutation)] = &[
         (restart(3, 1), |seen, a| seen.ends(3, a, 1)),
@@ -586,7 +589,7 @@ fn a_member_that_serves_nobody_gets_its_template_before_any_preflight() {
             seen.ends(3, a, 1);
             seen.template = a.clone();
         }),
-        // Whatever the others do, for one that ends by itself.
+        // A crash-looping member restarts regardless of the other members' health.
         (restart(3, 1), |seen, a| {
             seen.silent(1);
             seen.silent(2);
@@ -602,9 +605,9 @@ fn a_member_that_serves_nobody_gets_its_template_before_any_preflight() {
             seen.alarm(AlarmKind::Corrupt);
             seen.ends(3, a, 1);
         }),
-        // It does not have to go.
+        // The member is not outdated.
         (asks.clone(), |seen, _| seen.ends(3, &of(OLD, "b"), 1)),
-        // It may serve, for all that is known.
+        // The member may still be serving clients.
         (asks.clone(), |seen, _| {
             seen.silent(2);
             seen.silent(3);
@@ -631,7 +634,7 @@ fn a_member_that_serves_nobody_gets_its_template_before_any_preflight() {
     ];
     for (row, (expected, mutate)) in table.iter().enumerate() {
         let found = match first(mutate) {
-            // What stands against it at sight needs no closer look.
+            // A quick refusal needs no deep reads.
             Step::Refuse(_) => Step::Observe(Needs::Preflight),
             found => found,
         };
@@ -653,7 +656,7 @@ fn a_single_member_that_is_down_gets_its_template() {
 }
 
 #[test]
-fn a_roll_that_changes_the_release_waits_for_a_member_that_is_down() {
+fn version_change_waits_for_a_member_that_is_down() {
     let (a, b) = (of(OLD, "a"), of(NEW, "b"));
     let mut seen = all(&a);
     seen.ends(3, &a, 1);
@@ -665,7 +668,7 @@ fn a_roll_that_changes_the_release_waits_for_a_member_that_is_down() {
 }
 
 #[test]
-fn a_member_that_was_to_go_although_it_was_down_is_asked_again() {
+fn restart_of_a_broken_member_is_requested_again() {
     let (a, b) = (of(OLD, "a"), of(OLD, "b"));
     let (record, _) = is_replacing(&a, &b);
     let mut seen = all(&a);
@@ -691,7 +694,7 @@ fn a_member_that_was_to_go_although_it_was_down_is_asked_again() {
     assert_eq!(why(&step_at(&seen, &paused, NOW)).code(), "Unhealthy");
     seen.template = a.clone();
     assert_eq!(step_at(&seen, &want, NOW), set(OLD));
-    // It does not have to go any more.
+    // The member is no longer outdated.
     assert_eq!(
         why(&step_at(&seen, &wants(OLD, "a"), NOW)).code(),
         "ComingUp"
@@ -733,7 +736,7 @@ fn the_restart_of_a_hung_member_is_decided_again_until_it_is_requested() {
 }
 
 #[test]
-fn without_quorum_every_member_that_ends_by_itself_gets_its_template() {
+fn without_quorum_every_crash_looping_member_gets_the_template() {
     let (a, b) = (of(OLD, "a"), of(OLD, "b"));
     let (record, mut seen) = is_replacing(&a, &b);
     seen.etcd.membership = Answered::Unknown("no leader".to_owned());
@@ -753,11 +756,11 @@ fn without_quorum_every_member_that_ends_by_itself_gets_its_template() {
         ..want.clone()
     };
     assert_eq!(why(&step(&paused, &record, &seen)).code(), "ComingUp");
-    // One that did not go yet keeps nobody.
+    // A replacement that has not restarted yet does not block the other members.
     let mut not_begun = seen.clone();
     not_begun.with_template(3, &a, 1);
     assert_eq!(step(&want, &record, &not_begun), restart(2, 1));
-    // With a template that is no cure it would be the next victim.
+    // If the template does not fix the failure, this member would fail too.
     let mut hopeless = seen.clone();
     hopeless.ends(3, &b, 2);
     let halted = step(&want, &record, &hopeless);
@@ -779,7 +782,7 @@ fn without_quorum_every_member_that_ends_by_itself_gets_its_template() {
 }
 
 #[test]
-fn a_full_database_takes_no_writes_from_anybody() {
+fn failed_probe_write_is_ignored_under_nospace() {
     let unwritable = || Answered::Unknown("no space".to_owned());
     for (from, to) in [(of(OLD, "a"), of(OLD, "b")), (of(NEW, "a"), of(OLD, "a"))] {
         let (record, seen) = is_replacing(&from, &to);
@@ -802,7 +805,7 @@ fn a_full_database_takes_no_writes_from_anybody() {
 }
 
 #[test]
-fn an_unfinished_upgrade_is_inherited_whatever_becomes_of_the_template() {
+fn unfinished_upgrade_is_inherited_across_template_changes() {
     let (old, new) = (of(OLD, "a"), of(NEW, "a"));
     let mut seen = all(&old);
     seen.with_template(3, &new, 2);
@@ -814,7 +817,7 @@ fn an_unfinished_upgrade_is_inherited_whatever_becomes_of_the_template() {
     assert_eq!((&back.from, back.inherited()), (&new, true));
     let forward = decide(&wants(NEW, "b"), &record, &seen, NOW).record;
     assert_eq!((&forward.from, forward.inherited()), (&old, true));
-    // Also if it is the first by name that has gone already.
+    // This also holds if the first member in name order is already upgraded.
     let mut seen = all(&old);
     seen.with_template(1, &new, 2);
     let forward = decide(&wants(NEW, "b"), &record, &seen, NOW).record;
@@ -822,12 +825,12 @@ fn an_unfinished_upgrade_is_inherited_whatever_becomes_of_the_template() {
 }
 
 #[test]
-fn two_releases_are_remembered_through_rolls_that_cross_nothing() {
+fn mixed_versions_survive_same_version_updates() {
     let (old, new) = (of(OLD, "a"), of(NEW, "a"));
     let (record, _) = is_replacing(&old, &new);
     let mut seen = all(&new);
     seen.absent(3);
-    // The one that is away has gone, for all that is seen.
+    // The observation does not show that the absent member is outdated.
     let same = decide(&wants(NEW, "b"), &record, &seen, NOW).record;
     assert_eq!(same.direction(), Direction::Same);
     assert_eq!(same.mixed, Some((OLD, NEW)));
@@ -842,14 +845,14 @@ fn two_releases_are_remembered_through_rolls_that_cross_nothing() {
         (onward.mixed, onward.inherited()),
         (Some((OLD, NEW)), false)
     );
-    // Restarts alone leave nobody on two releases.
+    // A same-version update never leaves mixed versions.
     let (record, _) = is_replacing(&old, &of(OLD, "b"));
     let same = decide(&wants(OLD, "c"), &record, &all(&old), NOW).record;
     assert_eq!((same.attempt, same.mixed), (2, None));
 }
 
 #[test]
-fn a_member_that_turns_out_to_run_another_release_is_no_restart() {
+fn member_on_another_version_turns_the_update_into_a_version_change() {
     let (a, b) = (of(NEW, "a"), of(NEW, "b"));
     let record = Record {
         touched: true,
@@ -861,7 +864,7 @@ fn a_member_that_turns_out_to_run_another_release_is_no_restart() {
     assert_eq!(next.record.attempt, 2);
     assert_eq!(next.record.direction(), Direction::Upgrade);
     assert_eq!(next.step, Step::Observe(Needs::Preflight));
-    // The others run it: it may be brought there.
+    // The other members run the target, so the mixed versions are allowed.
     assert!(next.record.inherited());
     let halted = Record {
         halt: Some(Halt::Corrupt),
@@ -874,7 +877,7 @@ fn a_member_that_turns_out_to_run_another_release_is_no_restart() {
 }
 
 #[test]
-fn no_snapshot_for_members_that_stay_on_their_release() {
+fn no_snapshot_if_no_member_changes_its_version() {
     let (old, new, target) = (of(OLD, "a"), of(NEW, "a"), of(NEW, "b"));
     let record = Record {
         snapshot: Record::new(old.clone(), NOW).snapshot,
@@ -889,7 +892,7 @@ fn no_snapshot_for_members_that_stay_on_their_release() {
 }
 
 #[test]
-fn a_single_member_is_restarted_without_a_word() {
+fn single_member_restarts_directly() {
     let (a, b) = (of(OLD, "a"), of(OLD, "b"));
     let mut alone = all(&a);
     for number in [2, 3] {

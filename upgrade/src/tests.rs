@@ -1,5 +1,4 @@
-//! Each rule on its own, at its boundaries. What the rules do together is searched in
-//! `tests/exhaustive`.
+//! Tests each rule at its boundaries. `tests/exhaustive` covers the interaction of the rules.
 #![allow(
     clippy::too_many_lines,
     clippy::type_complexity,
@@ -47,7 +46,7 @@ pub(super) fn restart(number: u64, incarnation: u64) -> Step {
 }
 
 #[test]
-fn a_cluster_that_is_there_is_left_alone() {
+fn cluster_on_the_target_needs_no_step() {
     let record = Record::new(MemberTemplate::plain(OLD), NOW);
     let decision = decide(&want(OLD), &record, &seen(OLD), NOW);
     assert_eq!(
@@ -64,7 +63,7 @@ fn a_cluster_that_is_there_is_left_alone() {
 }
 
 #[test]
-fn the_whole_way_up() {
+fn upgrade_runs_its_steps_in_order() {
     let want = want(NEW);
     let mut seen = seen(OLD);
     let mut record = Record::new(MemberTemplate::plain(OLD), NOW);
@@ -126,18 +125,18 @@ fn the_whole_way_up() {
         }
     }
     let expected = [
-        "Preflight: check whether it may begin",
+        "Preflight: run the preflight checks",
         "Snapshot: take full snapshot upgrade-1-try-1",
         "Snapshot: verify snapshot upgrade-1-try-1",
-        "Rolling: let restarted members run 3.5.27",
+        "Rolling: set the member template to 3.5.27",
         "Rolling: restart m3",
         "Rolling: check writes and data of m3",
         "Rolling: restart m2",
         "Rolling: check writes and data of m2",
-        "Rolling: move the leadership from m1 to m3",
+        "Rolling: transfer leadership from m1 to m3",
         "Rolling: restart m1",
         "Rolling: check writes and data of m1",
-        "AwaitingClusterVersion: wait: all members run the target; m1 says cluster version 3.4, \
+        "AwaitingClusterVersion: wait: all members run the target; m1 reports cluster version 3.4, \
          expected 3.5",
         "AwaitingClusterVersion: compare the data of all members",
         "Done: done",
@@ -153,7 +152,7 @@ fn the_whole_way_up() {
 }
 
 #[test]
-fn a_refusal_is_not_kept() {
+fn refusal_is_reevaluated() {
     let mut sick = seen(OLD);
     sick.alarm(AlarmKind::NoSpace);
     let refused = decide(
@@ -183,7 +182,7 @@ fn a_refusal_is_not_kept() {
 }
 
 #[test]
-fn no_snapshot_is_taken_that_nobody_could_verify() {
+fn no_snapshot_is_taken_without_a_verifier() {
     let mut seen = seen(OLD).with_preflight();
     let DeepReads::Preflight(deep) = &mut seen.deep_reads else {
         panic!("{:?}", seen.deep_reads);
@@ -199,7 +198,7 @@ fn no_snapshot_is_taken_that_nobody_could_verify() {
 }
 
 #[test]
-fn what_a_preflight_cannot_find_out_is_waited_for() {
+fn inconclusive_preflight_waits() {
     let mut unknown = seen(OLD).with_preflight();
     let DeepReads::Preflight(deep) = &mut unknown.deep_reads else {
         panic!()
@@ -217,7 +216,7 @@ fn what_a_preflight_cannot_find_out_is_waited_for() {
         "{step}"
     );
 
-    // Each attempt to find it out begins with a look.
+    // Each retry starts with an observation.
     let late = NOW + Limits::default().wait + SignedDuration::from_nanos(1);
     let observe = decide(&want(NEW), &first.record, &seen(OLD), late);
     assert_eq!(observe.step, Step::Observe(Needs::Preflight));
@@ -229,7 +228,7 @@ fn what_a_preflight_cannot_find_out_is_waited_for() {
 }
 
 #[test]
-fn a_preflight_grows_old_until_the_first_member_is_touched() {
+fn preflight_expires_until_the_first_restart() {
     let age = Limits::default().preflight_age;
     let mut record = ready(OLD, NEW);
     let template = Step::Act(Act::SetTemplate(NEW));
@@ -242,7 +241,7 @@ fn a_preflight_grows_old_until_the_first_member_is_touched() {
 }
 
 #[test]
-fn a_snapshot_grows_old_until_the_first_member_is_touched() {
+fn snapshot_expires_until_the_first_restart() {
     let age = Limits::default().snapshot_age;
     let mut record = ready(OLD, NEW);
     let at = |record: &Record, now| {
@@ -263,7 +262,7 @@ fn a_snapshot_grows_old_until_the_first_member_is_touched() {
     assert_eq!(at(&record, late), template);
 }
 
-/// What is done about a snapshot in this state, and the failures counted by then.
+/// Returns the step for a snapshot in this state, and the failure count.
 fn with_snapshot(work: SnapshotWork, failures: u32, now: Timestamp) -> (Step, u32) {
     let mut record = ready(OLD, NEW);
     record.cleared = Some(now);
@@ -335,7 +334,7 @@ fn a_snapshot_has_a_deadline() {
 }
 
 #[test]
-fn a_snapshot_must_be_as_new_as_the_cluster_was_when_it_was_asked_for() {
+fn snapshot_must_contain_the_revision_at_its_request() {
     let mut cluster = seen(OLD);
     cluster.status(2).revision = 77;
     let record = Record {
@@ -367,7 +366,7 @@ fn a_snapshot_must_be_as_new_as_the_cluster_was_when_it_was_asked_for() {
 }
 
 #[test]
-fn no_snapshot_without_a_store_or_on_the_way_back() {
+fn no_snapshot_without_a_store_or_for_a_rollback() {
     let none = Snapshot {
         tries: 0,
         failures: 0,
@@ -449,12 +448,12 @@ fn a_member_that_leaves_the_target_begins_another_attempt() {
         (next.attempt, next.from.version, next.to.version),
         (1, OLD, NEW)
     );
-    // The others run it: it may be brought there.
+    // The other members run the target, so the mixed versions are allowed.
     assert!(next.inherited());
 }
 
 #[test]
-fn a_member_that_somebody_takes_to_the_target_first_does_not_keep_the_others_from_it() {
+fn member_that_reaches_the_target_early_does_not_block_the_upgrade() {
     let asked = decide(
         &want(NEW),
         &Record::new(MemberTemplate::plain(OLD), NOW),
@@ -473,7 +472,7 @@ fn a_member_that_somebody_takes_to_the_target_first_does_not_keep_the_others_fro
 }
 
 #[test]
-fn an_unfinished_attempt_is_inherited_between_its_own_two_releases_only() {
+fn unfinished_attempt_is_inherited_only_between_its_versions() {
     let (record, seen) = replacing(OLD, NEW);
     let settled = Record {
         current: None,
@@ -509,20 +508,20 @@ fn an_unfinished_attempt_is_inherited_between_its_own_two_releases_only() {
 }
 
 #[test]
-fn a_member_that_was_taken_up_by_hand_is_put_back_although_the_upgrade_is_called_off() {
+fn manually_upgraded_member_is_rolled_back_after_a_canceled_upgrade() {
     let record = Record::new(MemberTemplate::plain(OLD), NOW);
     let mut seen = seen(OLD);
     let up = decide(&want(NEW), &record, &seen, NOW).record;
     seen.runs(3, NEW, 2);
     assert_eq!(step(&want(OLD), &up, &seen), restart(3, 2));
-    // Where members come as the later release, the others are those that somebody has changed.
+    // If the template has the later version, the other members are the manually changed ones.
     seen.template = MemberTemplate::plain(NEW);
     let there = Record::new(MemberTemplate::plain(NEW), NOW);
     assert!(matches!(step(&want(OLD), &there, &seen), Step::Refuse(_)));
 }
 
 #[test]
-fn a_member_on_its_way_down_goes_up_again_behind_the_guards() {
+fn reversed_rollback_does_not_bypass_the_upgrade_checks() {
     let (record, mut seen) = replacing(NEW, OLD);
     seen.silent(3);
     let turned = decide(&want(NEW), &record, &seen, NOW);
@@ -533,7 +532,7 @@ fn a_member_on_its_way_down_goes_up_again_behind_the_guards() {
 }
 
 #[test]
-fn a_member_that_was_changed_by_hand_and_fails_goes_back_only_where_no_other_has_stayed() {
+fn manually_changed_member_is_reverted_only_if_all_members_were_changed() {
     let (mut record, mut seen) = replacing(NEW, OLD);
     record.current.as_mut().unwrap().from.template = TemplateHash::changed_by_hand();
     seen.silent(3);
@@ -550,7 +549,7 @@ fn a_member_that_was_changed_by_hand_and_fails_goes_back_only_where_no_other_has
 }
 
 #[test]
-fn an_inherited_way_back_still_has_to_be_a_step() {
+fn rollback_of_an_unfinished_upgrade_requires_a_supported_step() {
     let (bad_old, new) = (Version::new(3, 4, 20), NEW);
     let record = Record {
         touched: true,
@@ -566,7 +565,7 @@ fn an_inherited_way_back_still_has_to_be_a_step() {
 }
 
 #[test]
-fn nothing_is_touched_while_the_rest_is_not_known_to_be_well() {
+fn no_restart_unless_the_cluster_is_known_to_be_healthy() {
     let table: &[(&str, fn(&mut Observation))] = &[
         ("MembershipUnknown", |s| {
             s.etcd.membership = Answered::Unknown("deadline".to_owned())
@@ -665,7 +664,7 @@ fn corruption_halts() {
 }
 
 #[test]
-fn a_person_can_stop_it_anywhere() {
+fn policy_pauses_and_holds_the_upgrade() {
     let mut seen = seen(OLD);
     seen.template = MemberTemplate::plain(NEW);
     let record = ready(OLD, NEW);
@@ -699,7 +698,7 @@ fn a_person_can_stop_it_anywhere() {
 }
 
 #[test]
-fn the_way_back_holds_nobody() {
+fn rollback_ignores_hold_last() {
     let mut seen = seen(NEW);
     seen.template = MemberTemplate::plain(OLD);
     let policy = Policy {
@@ -710,7 +709,7 @@ fn the_way_back_holds_nobody() {
         policy,
         ..want(OLD)
     };
-    // Two of three are back: the third follows, first of all its leadership.
+    // Two members are rolled back. The third follows after a leadership transfer.
     for number in [1, 2] {
         seen.runs(number, OLD, 2);
     }
@@ -723,7 +722,7 @@ fn the_way_back_holds_nobody() {
 }
 
 #[test]
-fn followers_go_first_and_the_first_replaced_takes_over() {
+fn followers_restart_first_and_the_first_updated_becomes_leader() {
     let mut seen = seen(OLD);
     seen.template = MemberTemplate::plain(NEW);
     for number in 1..=3 {
@@ -743,7 +742,7 @@ fn followers_go_first_and_the_first_replaced_takes_over() {
 }
 
 #[test]
-fn a_restarted_member_is_waited_for_and_then_put_back() {
+fn restarted_member_is_reverted_after_its_timeout() {
     let limit = Limits::default().member;
     let (record, mut seen) = replacing(OLD, NEW);
     seen.silent(3);
@@ -794,7 +793,7 @@ fn a_restarted_member_is_waited_for_and_then_put_back() {
 }
 
 #[test]
-fn a_member_that_is_back_on_the_old_release_halts_the_upgrade() {
+fn reverted_member_halts_the_upgrade() {
     let (mut record, mut seen) = replacing(OLD, NEW);
     let problem = MemberProblem::Failing {
         exits: 2,
@@ -843,13 +842,13 @@ fn exits_are_counted() {
         Step::Act(Act::SetTemplate(OLD))
     );
     seen.template = MemberTemplate::plain(OLD);
-    // Another one is down as well: the failing one does nothing for the quorum anyway.
+    // A second unhealthy member does not delay the revert, because the failing member does not vote.
     seen.silent(1);
     assert_eq!(step(&want(NEW), &record, &seen), restart(3, 2));
 }
 
 #[test]
-fn a_member_that_may_serve_is_put_back_only_while_the_rest_is_well() {
+fn running_member_is_reverted_only_while_the_others_are_healthy() {
     let (mut record, mut seen) = replacing(OLD, NEW);
     if let Some(current) = &mut record.current {
         current.failed = Some(MemberProblem::Silent("deadline".to_owned()));
@@ -873,7 +872,7 @@ fn a_member_that_may_serve_is_put_back_only_while_the_rest_is_well() {
 }
 
 #[test]
-fn a_restarted_member_has_to_take_writes_and_hold_the_same_data() {
+fn restarted_member_must_accept_writes_and_match_the_hash() {
     let (record, seen) = replacing(OLD, NEW);
     let at = |seen: &Observation, now| decide(&want(NEW), &record, seen, now);
     assert_eq!(at(&seen, NOW).step, Step::Observe(Needs::Member(name(3))));
@@ -924,7 +923,7 @@ fn a_restarted_member_has_to_take_writes_and_hold_the_same_data() {
 }
 
 #[test]
-fn a_binary_that_lies_is_put_back() {
+fn member_that_reports_the_wrong_version_is_reverted() {
     let (record, mut seen) = replacing(OLD, NEW);
     seen.status(3).version = Version::new(3, 5, 28);
     let put_back = decide(&want(NEW), &record, &seen, NOW);
@@ -937,7 +936,7 @@ fn a_binary_that_lies_is_put_back() {
 }
 
 #[test]
-fn a_member_that_never_went_is_chosen_anew() {
+fn restart_that_never_happened_is_decided_again() {
     let (record, mut seen) = replacing(OLD, NEW);
     seen.runs(3, OLD, 1);
     assert_eq!(step(&want(NEW), &record, &seen), restart(3, 1));
@@ -970,7 +969,7 @@ fn a_member_that_never_went_is_chosen_anew() {
 }
 
 #[test]
-fn a_flip_calls_back_what_has_not_come_up() {
+fn reversed_target_reverts_a_starting_member() {
     let (record, mut seen) = replacing(OLD, NEW);
     seen.silent(3);
     let back = decide(&want(OLD), &record, &seen, NOW);
@@ -990,7 +989,7 @@ fn a_flip_calls_back_what_has_not_come_up() {
 }
 
 #[test]
-fn on_the_way_back_the_one_that_serves_nobody_goes_first() {
+fn rollback_restarts_the_unhealthy_member_first() {
     let record = Record {
         mixed: Some((OLD, NEW)),
         ..ready(NEW, OLD)
@@ -1050,7 +1049,7 @@ fn on_the_way_back_the_one_that_serves_nobody_goes_first() {
 }
 
 #[test]
-fn a_single_member_has_nobody_to_hand_over_to() {
+fn single_member_restarts_without_a_leadership_transfer() {
     let mut alone = seen(OLD);
     for number in [2, 3] {
         alone.processes.remove(&name(number));
@@ -1067,7 +1066,7 @@ fn a_single_member_has_nobody_to_hand_over_to() {
 }
 
 #[test]
-fn arrived_is_when_all_are_well_and_agree() {
+fn completion_requires_healthy_members_and_the_cluster_version() {
     let record = ready(OLD, NEW);
     let mut cluster = seen(NEW);
     cluster.template = MemberTemplate::plain(OLD);
@@ -1154,7 +1153,7 @@ fn a_wait_keeps_its_start_while_its_reason_stays() {
 }
 
 #[test]
-fn acts_say_whether_they_need_a_live_look() {
+fn disruptive_actions_need_a_live_observation() {
     let table = [
         (Act::TakeSnapshot(String::new()), true),
         (Act::VerifySnapshot(String::new()), false),
@@ -1180,7 +1179,7 @@ fn acts_say_whether_they_need_a_live_look() {
 }
 
 #[test]
-fn a_record_survives_being_written_and_read() {
+fn record_round_trips() {
     let (mut record, _) = replacing(OLD, NEW);
     record.halt = Some(Halt::Corrupt);
     record.waiting = Some(("Paused".to_owned(), NOW));
@@ -1189,7 +1188,7 @@ fn a_record_survives_being_written_and_read() {
 }
 
 #[test]
-fn only_an_unfinished_way_back_begins_without_a_preflight() {
+fn only_the_rollback_of_an_unfinished_upgrade_skips_the_preflight() {
     for (inherited, from, to, looks) in [
         (false, OLD, NEW, true),
         (true, OLD, NEW, true),
@@ -1220,7 +1219,7 @@ fn a_finished_attempt_leaves_nothing_to_inherit() {
 }
 
 #[test]
-fn a_member_in_hand_gets_its_time_anew_with_each_attempt() {
+fn new_attempt_resets_the_timeout_of_the_replacement() {
     let (mut record, mut seen) = replacing(OLD, NEW);
     seen.silent(3);
     record.halt = Some(Halt::Corrupt);
@@ -1266,7 +1265,7 @@ fn a_member_cannot_fail_before_it_has_started() {
 }
 
 #[test]
-fn a_halt_ends_when_the_member_that_it_is_about_is_well() {
+fn halt_ends_when_its_member_recovers() {
     let member = name(3);
     let problem = MemberProblem::NoLeader;
     for halt in [
@@ -1291,7 +1290,7 @@ fn a_halt_ends_when_the_member_that_it_is_about_is_well() {
 }
 
 #[test]
-fn a_snapshot_has_time_from_its_turn_on() {
+fn snapshot_timeout_excludes_time_in_the_queue() {
     let hours = SignedDuration::from_hours(2);
     let mut record = ready(OLD, NEW);
     record.snapshot.state = SnapshotState::Asked { floor: 50, at: NOW };
@@ -1310,9 +1309,9 @@ fn a_snapshot_has_time_from_its_turn_on() {
     assert_eq!(taking.record.snapshot.failures, 0);
 }
 
-/// Somebody has deleted their StatefulSet.
+/// This happens when the StatefulSet is deleted.
 #[test]
-fn members_that_are_all_away_come_back_on_what_they_ran() {
+fn template_is_unchanged_while_all_members_are_absent() {
     let mut seen = seen(OLD);
     for member in 1..=3 {
         seen.processes.insert(name(member), Process::Absent);
@@ -1326,9 +1325,9 @@ fn members_that_are_all_away_come_back_on_what_they_ran() {
     }
 }
 
-/// Reading all data of all members is not how to find out that one does not answer.
+/// Detecting an unresponsive member must not require hashing all data.
 #[test]
-fn what_stands_against_it_at_sight_needs_no_closer_look() {
+fn quick_refusals_skip_the_deep_reads() {
     let mut seen = seen(OLD);
     let record = Record::new(MemberTemplate::plain(OLD), NOW);
     assert_eq!(
@@ -1343,7 +1342,7 @@ fn what_stands_against_it_at_sight_needs_no_closer_look() {
 }
 
 #[test]
-fn a_release_that_keeps_ending_is_given_up_by_count_or_by_time() {
+fn crash_looping_member_fails_by_exit_count_or_timeout() {
     let late = NOW + Limits::default().member + SignedDuration::from_nanos(1);
     let failing = |version, exits| Process::Failing {
         incarnation: 2,

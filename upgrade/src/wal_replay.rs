@@ -30,8 +30,8 @@ pub fn reaches_3_7(from: Version, to: Version) -> bool {
     from.minor < WITHOUT_V2_ENTRIES && WITHOUT_V2_ENTRIES <= to.minor
 }
 
-/// A 3.4 member that the decided act can start on 3.5. If there is one, the members must apply a write first.
-/// Rollbacks, reverts and same-version rolls never depend on a write.
+/// Returns a 3.4 member that the decided action can start on 3.5, in which case the cluster must apply a write first.
+/// Rollbacks, reverts and same-version updates never depend on a write.
 pub fn member_to_probe<'a>(decision: &Decision, seen: &'a Observation) -> Option<&'a MemberName> {
     let Decision { record, step } = decision;
     let starts_as = |name: &MemberName| {
@@ -48,7 +48,7 @@ pub fn member_to_probe<'a>(decision: &Decision, seen: &'a Observation) -> Option
     leaves_3_4(record.from.version, record.to.version).then_some(member)
 }
 
-/// The step that replaces an act whose probe write failed.
+/// Returns the step that replaces an action whose probe write failed.
 pub fn after_failed_probe(
     member: &MemberName,
     why: &str,
@@ -70,7 +70,7 @@ pub fn after_failed_probe(
     })
 }
 
-/// The warning for a manual upgrade of a 3.4 cluster that has never applied a write.
+/// Returns the warning for a manual upgrade of a 3.4 cluster that has never applied a write.
 pub(super) fn never_written(from: Version, to: Version, etcd: &ClusterState) -> Option<String> {
     (leaves_3_4(from, to) && etcd.revision() <= 1).then(|| {
         "the cluster has never applied a write, so etcd 3.5 would mark live members as removed, which stops them on \
@@ -79,15 +79,16 @@ pub(super) fn never_written(from: Version, to: Version, etcd: &ClusterState) -> 
     })
 }
 
-/// The members whose WAL may stop 3.7. A member whose sidecar cannot tell counts until a forced snapshot succeeded.
-pub(super) fn v2_entries(etcd: &ClusterState, deep: &PreflightReads) -> Vec<Refusal> {
+/// Returns a refusal for each member whose WAL may crash 3.7. A member whose sidecar does not report v2 entries is
+/// included until a forced snapshot has succeeded.
+pub(super) fn v2_entries(etcd: &ClusterState, reads: &PreflightReads) -> Vec<Refusal> {
     let may_have = |member: &MemberName| {
-        let found = match deep.files.get(member) {
+        let found = match reads.files.get(member) {
             None => return false,
             Some(Answered::Known(files)) => files.v2_entries,
             Some(Answered::Unknown(_)) => None,
         };
-        found.unwrap_or(!deep.forced_snapshots.is_saved)
+        found.unwrap_or(!reads.forced_snapshots.is_saved)
     };
     etcd.answers()
         .filter(|(member, it)| it.version.minor < WITHOUT_V2_ENTRIES && may_have(member))
@@ -99,6 +100,6 @@ pub(super) fn v2_entries(etcd: &ClusterState, deep: &PreflightReads) -> Vec<Refu
 
 /// Whether the engine forces a raft snapshot instead of refusing: nothing else is wrong, and it has tries left.
 pub(super) fn forces_snapshot(refusals: &[Refusal], forced: ForcedSnapshots) -> bool {
-    let is_cured = |it| matches!(it, &Refusal::RaftSnapshotRequired { .. });
-    !refusals.is_empty() && refusals.iter().all(is_cured) && forced.tries < MAX_SNAPSHOT_TRIES
+    let is_fixed = |it| matches!(it, &Refusal::RaftSnapshotRequired { .. });
+    !refusals.is_empty() && refusals.iter().all(is_fixed) && forced.tries < MAX_SNAPSHOT_TRIES
 }

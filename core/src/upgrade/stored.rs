@@ -1,4 +1,4 @@
-//! The record, as it is kept in `status.upgrade.record` of an Etcd, and back.
+//! Converts between a [`Record`] and `status.upgrade.record` of an Etcd.
 
 use jiff::Timestamp;
 use thiserror::Error;
@@ -12,16 +12,15 @@ use crate::etcd::member_template::{MemberTemplate, TemplateHash};
 use crate::etcd::version::Version;
 use crate::problem::Diagnostic as _;
 
-/// A stored record that cannot be gone on from.
+/// An invalid stored record, from which the attempt cannot resume.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
-    "status.upgrade.record.{field}: {what}. Run the release of druid that wrote it, or, once all \
-     members run one release of etcd, remove status.upgrade"
+    "status.upgrade.record.{field}: {what}. Run the druid version that wrote the record, or remove \
+     status.upgrade once all members run the same etcd version"
 )]
 pub struct StoredError {
-    /// Where in the record.
+    /// The path of the field within the record.
     pub field: &'static str,
-    /// What is wrong there.
     pub what: FieldDefect,
 }
 
@@ -30,14 +29,14 @@ pub struct StoredError {
 pub enum FieldDefect {
     #[error("is missing")]
     Missing,
-    /// A word that this release does not know.
-    #[error("`{0}` is a word that this release does not know")]
+    /// An unknown enum value, possibly from a later druid version.
+    #[error("unknown value `{0}`")]
     Word(String),
-    #[error("`{0}` is no time")]
+    #[error("invalid timestamp `{0}`")]
     Time(String),
-    #[error("`{0}` is no release of etcd")]
+    #[error("invalid etcd version `{0}`")]
     Version(String),
-    #[error("{0} cannot be")]
+    #[error("{0} is out of range")]
     Number(i64),
 }
 
@@ -55,7 +54,7 @@ impl From<&Record> for api::UpgradeRecord {
             from_template: Some(record.from.template.0.clone()),
             to: record.to.version.to_string(),
             to_template: Some(record.to.template.0.clone()),
-            phase: phase_word(record.phase).to_owned(),
+            phase: phase_name(record.phase).to_owned(),
             started: api::Time::exact(record.started),
             mixed: record
                 .mixed
@@ -72,7 +71,7 @@ impl From<&Record> for api::UpgradeRecord {
                 .iter()
                 .map(|(name, phase)| api::MemberRecord {
                     name: name.0.clone(),
-                    phase: member_word(*phase).to_owned(),
+                    phase: member_phase_name(*phase).to_owned(),
                 })
                 .collect(),
             waiting: record
@@ -88,20 +87,20 @@ impl From<&Record> for api::UpgradeRecord {
 }
 
 impl api::UpgradeRecord {
-    /// Reads it. Where it was stored without a template, members were made from the `present` one.
+    /// Parses the record. `present` is the template hash for older records, which store none.
     pub fn read(&self, present: &TemplateHash) -> Result<Record, StoredError> {
         let current = self.current.as_ref();
         Ok(Record {
             attempt: number(self.attempt, "attempt")?,
             from: member_template(&self.from, self.from_template.as_ref(), present, "from")?,
             to: member_template(&self.to, self.to_template.as_ref(), present, "to")?,
-            phase: word(&self.phase, "phase", &PHASES, phase_word)?,
-            started: moment(&self.started, "started")?,
+            phase: parse_variant(&self.phase, "phase", &PHASES, phase_name)?,
+            started: timestamp(&self.started, "started")?,
             mixed: mixed(&self.mixed)?,
             cleared: self
                 .cleared
                 .as_ref()
-                .map(|at| moment(at, "cleared"))
+                .map(|at| timestamp(at, "cleared"))
                 .transpose()?,
             snapshot: (&self.snapshot).try_into()?,
             touched: self.touched,
@@ -115,14 +114,19 @@ impl api::UpgradeRecord {
                 .members
                 .iter()
                 .map(|member| {
-                    let phase = word(&member.phase, "members.phase", &MEMBER_PHASES, member_word)?;
+                    let phase = parse_variant(
+                        &member.phase,
+                        "members.phase",
+                        &MEMBER_PHASES,
+                        member_phase_name,
+                    )?;
                     Ok((MemberName(member.name.clone()), phase))
                 })
                 .collect::<Result<_, StoredError>>()?,
             waiting: self
                 .waiting
                 .as_ref()
-                .map(|wait| Ok((wait.code.clone(), moment(&wait.since, "waiting.since")?)))
+                .map(|wait| Ok((wait.code.clone(), timestamp(&wait.since, "waiting.since")?)))
                 .transpose()?,
             halt: self.halt.as_ref().map(TryInto::try_into).transpose()?,
         })
@@ -155,8 +159,8 @@ impl TryFrom<&api::SnapshotRecord> for Snapshot {
     type Error = StoredError;
 
     fn try_from(stored: &api::SnapshotRecord) -> Result<Self, StoredError> {
-        let at = || moment(needed(stored.at.as_ref(), "snapshot.at")?, "snapshot.at");
-        let revision = || needed(stored.revision, "snapshot.revision");
+        let at = || timestamp(required(stored.at.as_ref(), "snapshot.at")?, "snapshot.at");
+        let revision = || required(stored.revision, "snapshot.revision");
         let state = match stored.state.as_str() {
             "Missing" => SnapshotState::Missing,
             "Asked" => SnapshotState::Asked {
@@ -165,7 +169,7 @@ impl TryFrom<&api::SnapshotRecord> for Snapshot {
             },
             "Verified" => SnapshotState::Verified {
                 revision: revision()?,
-                sha256: needed(stored.sha256.clone(), "snapshot.sha256")?,
+                sha256: required(stored.sha256.clone(), "snapshot.sha256")?,
                 at: at()?,
             },
             other => return Err(FieldDefect::Word(other.to_owned()).of("snapshot.state")),
@@ -199,7 +203,7 @@ impl api::ReplacementRecord {
             member: MemberName(self.member.clone()),
             from: member_template(&self.from, from, present, "current.from")?,
             to: member_template(&self.to, to, present, "current.to")?,
-            since: moment(&self.since, "current.since")?,
+            since: timestamp(&self.since, "current.since")?,
             failed: self.failed.as_ref().map(TryInto::try_into).transpose()?,
         })
     }
@@ -207,36 +211,36 @@ impl api::ReplacementRecord {
 
 impl From<&MemberProblem> for api::ProblemRecord {
     fn from(problem: &MemberProblem) -> Self {
-        let of = |code: &str| Self {
+        let with_code = |code: &str| Self {
             code: code.to_owned(),
             ..Self::default()
         };
         let with_text = |code: &str, text: &str| Self {
             text: Some(text.to_owned()),
-            ..of(code)
+            ..with_code(code)
         };
         match problem {
-            MemberProblem::Absent => of("Absent"),
+            MemberProblem::Absent => with_code("Absent"),
             MemberProblem::Failing { exits, last_words } => Self {
                 exits: Some((*exits).into()),
                 ..with_text("Failing", last_words)
             },
             MemberProblem::NotStarted(text) => with_text("NotStarted", text),
             MemberProblem::Silent(text) => with_text("Silent", text),
-            MemberProblem::Learner => of("Learner"),
-            MemberProblem::NotListed => of("NotListed"),
+            MemberProblem::Learner => with_code("Learner"),
+            MemberProblem::NotListed => with_code("NotListed"),
             MemberProblem::NotReady(text) => with_text("NotReady", text),
-            MemberProblem::NoLeader => of("NoLeader"),
+            MemberProblem::NoLeader => with_code("NoLeader"),
             MemberProblem::Behind(entries) => Self {
                 behind: Some(i64::try_from(*entries).unwrap_or(i64::MAX)),
-                ..of("Behind")
+                ..with_code("Behind")
             },
             MemberProblem::OtherVersion(version) => Self {
                 version: Some(version.to_string()),
-                ..of("OtherVersion")
+                ..with_code("OtherVersion")
             },
             MemberProblem::NoWrites(text) => with_text("NoWrites", text),
-            MemberProblem::TargetChanged => of("TargetChanged"),
+            MemberProblem::TargetChanged => with_code("TargetChanged"),
         }
     }
 }
@@ -245,11 +249,11 @@ impl TryFrom<&api::ProblemRecord> for MemberProblem {
     type Error = StoredError;
 
     fn try_from(stored: &api::ProblemRecord) -> Result<Self, StoredError> {
-        let text = || needed(stored.text.clone(), "trouble.text");
+        let text = || required(stored.text.clone(), "trouble.text");
         Ok(match stored.code.as_str() {
             "Absent" => Self::Absent,
             "Failing" => Self::Failing {
-                exits: number(needed(stored.exits, "trouble.exits")?, "trouble.exits")?,
+                exits: number(required(stored.exits, "trouble.exits")?, "trouble.exits")?,
                 last_words: text()?,
             },
             "NotStarted" => Self::NotStarted(text()?),
@@ -259,12 +263,12 @@ impl TryFrom<&api::ProblemRecord> for MemberProblem {
             "NotReady" => Self::NotReady(text()?),
             "NoLeader" => Self::NoLeader,
             "Behind" => {
-                let entries = needed(stored.behind, "trouble.behind")?;
-                let wrong = |_| FieldDefect::Number(entries).of("trouble.behind");
-                Self::Behind(u64::try_from(entries).map_err(wrong)?)
+                let entries = required(stored.behind, "trouble.behind")?;
+                let out_of_range = |_| FieldDefect::Number(entries).of("trouble.behind");
+                Self::Behind(u64::try_from(entries).map_err(out_of_range)?)
             }
             "OtherVersion" => Self::OtherVersion(version(
-                &needed(stored.version.clone(), "trouble.version")?,
+                &required(stored.version.clone(), "trouble.version")?,
                 "trouble.version",
             )?),
             "NoWrites" => Self::NoWrites(text()?),
@@ -276,7 +280,7 @@ impl TryFrom<&api::ProblemRecord> for MemberProblem {
 
 impl From<&Halt> for api::HaltRecord {
     fn from(halt: &Halt) -> Self {
-        let of = Self {
+        let base = Self {
             code: halt.code().to_owned(),
             ..Self::default()
         };
@@ -284,7 +288,7 @@ impl From<&Halt> for api::HaltRecord {
             Halt::SnapshotFailed { failures, last } => Self {
                 failures: Some((*failures).into()),
                 text: Some(last.clone()),
-                ..of
+                ..base
             },
             Halt::PutBack {
                 member,
@@ -296,12 +300,12 @@ impl From<&Halt> for api::HaltRecord {
                 version: Some(version.to_string()),
                 back: Some(back.to_string()),
                 problem: Some(problem.into()),
-                ..of
+                ..base
             },
             Halt::StaysDown { member, problem } => Self {
                 member: Some(member.0.clone()),
                 problem: Some(problem.into()),
-                ..of
+                ..base
             },
             Halt::PutBackFailed {
                 member,
@@ -311,19 +315,19 @@ impl From<&Halt> for api::HaltRecord {
                 member: Some(member.0.clone()),
                 version: Some(version.to_string()),
                 problem: Some(problem.into()),
-                ..of
+                ..base
             },
             Halt::HashMismatch { revision, hashes } => Self {
                 revision: Some(*revision),
                 text: Some(hashes.clone()),
-                ..of
+                ..base
             },
             Halt::RestartLimit { member, restarts } => Self {
                 member: Some(member.0.clone()),
                 failures: Some((*restarts).into()),
-                ..of
+                ..base
             },
-            Halt::Corrupt => of,
+            Halt::Corrupt => base,
         }
     }
 }
@@ -332,14 +336,15 @@ impl TryFrom<&api::HaltRecord> for Halt {
     type Error = StoredError;
 
     fn try_from(stored: &api::HaltRecord) -> Result<Self, StoredError> {
-        let text = || needed(stored.text.clone(), "halt.text");
-        let member = || needed(stored.member.clone(), "halt.member").map(MemberName);
-        let failures = || number(needed(stored.failures, "halt.failures")?, "halt.failures");
+        let text = || required(stored.text.clone(), "halt.text");
+        let member = || required(stored.member.clone(), "halt.member").map(MemberName);
+        let failures = || number(required(stored.failures, "halt.failures")?, "halt.failures");
         let of_version = || {
-            let text = needed(stored.version.as_deref(), "halt.version")?;
+            let text = required(stored.version.as_deref(), "halt.version")?;
             version(text, "halt.version")
         };
-        let problem = || MemberProblem::try_from(needed(stored.problem.as_ref(), "halt.trouble")?);
+        let problem =
+            || MemberProblem::try_from(required(stored.problem.as_ref(), "halt.trouble")?);
         Ok(match stored.code.as_str() {
             "SnapshotFailed" => Self::SnapshotFailed {
                 failures: failures()?,
@@ -348,7 +353,7 @@ impl TryFrom<&api::HaltRecord> for Halt {
             "PutBack" => Self::PutBack {
                 member: member()?,
                 version: of_version()?,
-                back: version(needed(stored.back.as_deref(), "halt.back")?, "halt.back")?,
+                back: version(required(stored.back.as_deref(), "halt.back")?, "halt.back")?,
                 problem: problem()?,
             },
             "StaysDown" => Self::StaysDown {
@@ -361,7 +366,7 @@ impl TryFrom<&api::HaltRecord> for Halt {
                 problem: problem()?,
             },
             "HashMismatch" => Self::HashMismatch {
-                revision: needed(stored.revision, "halt.revision")?,
+                revision: required(stored.revision, "halt.revision")?,
                 hashes: text()?,
             },
             "RestartLimit" => Self::RestartLimit {
@@ -385,8 +390,8 @@ const PHASES: [Phase; 8] = [
     Phase::Blocked,
 ];
 
-/// How people are told of a phase.
-fn phase_word(phase: Phase) -> &'static str {
+/// Returns the stored name of a phase.
+fn phase_name(phase: Phase) -> &'static str {
     match phase {
         Phase::Preflight => "Preflight",
         Phase::Snapshot => "Snapshot",
@@ -405,7 +410,7 @@ const MEMBER_PHASES: [MemberPhase; 3] = [
     MemberPhase::PutBack,
 ];
 
-fn member_word(phase: MemberPhase) -> &'static str {
+fn member_phase_name(phase: MemberPhase) -> &'static str {
     match phase {
         MemberPhase::Replacing => "Replacing",
         MemberPhase::Replaced => "Replaced",
@@ -413,19 +418,19 @@ fn member_word(phase: MemberPhase) -> &'static str {
     }
 }
 
-fn word<T: Copy>(
+fn parse_variant<T: Copy>(
     text: &str,
     field: &'static str,
     all: &[T],
-    of: fn(T) -> &'static str,
+    name_of: fn(T) -> &'static str,
 ) -> Result<T, StoredError> {
     all.iter()
         .copied()
-        .find(|it| of(*it) == text)
+        .find(|it| name_of(*it) == text)
         .ok_or_else(|| FieldDefect::Word(text.to_owned()).of(field))
 }
 
-fn needed<T>(value: Option<T>, field: &'static str) -> Result<T, StoredError> {
+fn required<T>(value: Option<T>, field: &'static str) -> Result<T, StoredError> {
     value.ok_or_else(|| FieldDefect::Missing.of(field))
 }
 
@@ -439,25 +444,25 @@ fn mixed(stored: &[String]) -> Result<Option<(Version, Version)>, StoredError> {
         [] => Ok(None),
         [one, other] => Ok(Some((version(one, "mixed")?, version(other, "mixed")?))),
         [_] | [_, _, ..] => {
-            let many = i64::try_from(stored.len()).unwrap_or(i64::MAX);
-            Err(FieldDefect::Number(many).of("mixed"))
+            let count = i64::try_from(stored.len()).unwrap_or(i64::MAX);
+            Err(FieldDefect::Number(count).of("mixed"))
         }
     }
 }
 
 fn member_template(
-    release: &str,
+    version_text: &str,
     template: Option<&String>,
     present: &TemplateHash,
     field: &'static str,
 ) -> Result<MemberTemplate, StoredError> {
     Ok(MemberTemplate {
-        version: version(release, field)?,
+        version: version(version_text, field)?,
         template: template.map_or_else(|| present.clone(), |text| TemplateHash(text.clone())),
     })
 }
 
-fn moment(time: &api::Time, field: &'static str) -> Result<Timestamp, StoredError> {
+fn timestamp(time: &api::Time, field: &'static str) -> Result<Timestamp, StoredError> {
     time.at()
         .ok_or_else(|| FieldDefect::Time(time.0.clone()).of(field))
 }

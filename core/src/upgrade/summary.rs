@@ -1,9 +1,7 @@
-//! What people are told of an upgrade: one value for `status.upgrade`, its condition, Events,
-//! metrics and the command line.
+//! Summarizes an attempt for `status.upgrade`, its condition, Events, metrics and the command line.
 //!
-//! It is a fixed point: asked again about the same facts it says the same, to the letter. What
-//! changes with every look (how many entries a member is behind, how large its database is) is told
-//! without the number, and a look is no news.
+//! The summary is stable, so that a reconcile without progress writes nothing. It omits values that change with every
+//! observation, such as raft lag and database size, and an `Observe` step keeps the previous message.
 
 mod event;
 mod line;
@@ -16,7 +14,7 @@ mod tests;
 use jiff::Timestamp;
 
 pub use self::event::Event;
-use self::line::{Line, moments};
+use self::line::{Line, next_change_at};
 use self::parts::{members, snapshot, stored};
 pub use self::phase::ShownPhase;
 use crate::api::conditions::{Finding, Kind, Truth, put};
@@ -25,7 +23,7 @@ use crate::etcd::cluster::Observation;
 use crate::etcd::version::Direction;
 use crate::upgrade::{Decision, Step};
 
-/// The task that takes the snapshot of the attempt, as far as it is known.
+/// The task that takes the attempt's snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotTask {
     /// The name of the `EtcdOpsTask`.
@@ -34,24 +32,22 @@ pub struct SnapshotTask {
     pub object: Option<String>,
 }
 
-/// What people are told of an upgrade.
+/// The user-facing state of an attempt.
 #[derive(Clone, Debug, PartialEq)]
 pub struct UpgradeSummary {
-    /// How far it is.
     pub phase: ShownPhase,
-    /// Why it is not further, as a word.
+    /// The code of the current wait, refusal or halt.
     pub reason: Option<String>,
-    /// The same as a sentence, and what can be done about it.
+    /// The progress, or the problem and its remedy.
     pub message: String,
-    /// As it is written.
+    /// The value of `status.upgrade`.
     pub status: UpgradeStatus,
-    /// The first moment at which time alone may change it.
+    /// The earliest time at which the summary can change without a new observation.
     pub next_change: Option<Timestamp>,
     overdue: bool,
 }
 
-/// What is to be told now. `before`: what was told last. Nothing of a cluster that was never
-/// upgraded.
+/// Summarizes a decision. `before` is the previous status. Returns `None` for a cluster that has had no attempt.
 pub fn shown(
     decision: &Decision,
     seen: &Observation,
@@ -70,12 +66,12 @@ pub fn shown(
     let observes = matches!(step, Step::Observe(_));
     let kept = before.filter(|_| observes).and_then(Line::from_status);
     let line = kept.unwrap_or_else(|| Line::of(record, step, seen, now));
-    let same = before.filter(|before| before.phase.as_deref() == Some(line.phase.word()));
+    let same_phase = before.filter(|before| before.phase.as_deref() == Some(line.phase.word()));
     let since = |at: fn(&UpgradeStatus) -> Option<&Time>| {
-        let known = same.and_then(at).cloned();
+        let known = same_phase.and_then(at).cloned();
         Some(known.unwrap_or_else(|| Time::seconds(now)))
     };
-    // Told with a reason only: what passes in a moment is no wait.
+    // Brief, expected waits have no reason and are not reported.
     let waits = match step {
         Step::Wait(wait) if line.reason.is_some() => {
             let until = wait.deadline.map(Time::seconds);
@@ -87,7 +83,7 @@ pub fn shown(
         Step::Wait(_) | Step::Done | Step::Act(_) | Step::Refuse(_) | Step::Halt(_) => (None, None),
     };
     let (next_change, overdue) = match step {
-        Step::Wait(wait) => (moments(wait, now), wait.overdue),
+        Step::Wait(wait) => (next_change_at(wait, now), wait.overdue),
         Step::Done | Step::Observe(_) | Step::Act(_) | Step::Refuse(_) | Step::Halt(_) => {
             (None, false)
         }
@@ -128,7 +124,7 @@ pub fn shown(
 }
 
 impl UpgradeSummary {
-    /// One for tests of what is made from it.
+    /// Returns a summary for tests.
     #[cfg(test)]
     pub(crate) fn example(phase: ShownPhase, message: &str) -> Self {
         Self {
@@ -141,7 +137,7 @@ impl UpgradeSummary {
         }
     }
 
-    /// Puts it into a status, with its condition.
+    /// Writes the summary and its condition to a status.
     pub fn apply(&self, status: &mut EtcdStatus, now: Timestamp) {
         let finding = self.finding();
         put(status, &[finding.kind], vec![finding], now);
@@ -153,7 +149,7 @@ impl UpgradeSummary {
         });
     }
 
-    /// Its condition.
+    /// Returns the `UpgradeComplete` condition.
     pub fn finding(&self) -> Finding {
         let truth = match self.phase {
             ShownPhase::Succeeded => Truth::True,

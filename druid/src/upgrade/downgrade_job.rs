@@ -1,4 +1,4 @@
-//! Asks etcd for its own downgrade job.
+//! Starts and cancels etcd's downgrade job.
 
 use std::time::Duration;
 
@@ -8,16 +8,16 @@ use druid_core::etcd::version::Minor;
 use crate::etcd::observe::Members;
 use crate::etcd::transport::{Transport, call};
 
-/// etcd answers after 7 s at the latest.
-const DEADLINE: Duration = Duration::from_secs(8);
+/// etcd's own request timeout is 7 s.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Starts the job to this series, or ends it. Whether that was done is seen in the next observation: the answer may
-/// come late, or say that it timed out although it was done.
+/// Starts the job for this minor version, or cancels it for `None`. Errors are only logged, because etcd can apply a
+/// request and still report a timeout. The next observation shows the result.
 pub(crate) async fn set_downgrade_job(members: &Members<impl Transport>, to: Option<Minor>) {
     for (name, client) in members {
-        match call(client, Call::SetDowngradeJob(to), DEADLINE).await {
+        match call(client, Call::SetDowngradeJob(to), REQUEST_TIMEOUT).await {
             Ok(()) => return,
-            Err(error) => tracing::info!(member = %name, %error, "etcd's downgrade job"),
+            Err(error) => tracing::info!(member = %name, %error, "downgrade request failed"),
         }
     }
 }

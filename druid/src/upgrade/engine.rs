@@ -1,40 +1,40 @@
-//! The driver of every upgrade: observe, decide, record, act. It makes no choice of its own.
+//! The upgrade engine: observe, decide, persist the record, act. All decisions come from [`decide`], so the operator
+//! and the rehearsal behave identically.
 
 use druid_core::etcd::cluster::{Answered, ClusterState, Observation};
 use druid_core::upgrade::{Act, Decision, DesiredState, Needs, Record, Step, decide, wal_replay};
 
 use crate::clock;
 
-/// What a cluster runs on, and where its record is kept.
+/// Runs the members of a cluster and stores its record.
 pub(crate) trait Platform {
-    /// Why it could not do what it was asked to.
     type Error;
 
-    /// Observes the cluster, the snapshot of this name, and what the decision needs beyond that.
+    /// Observes the cluster and the named snapshot, including the additional reads in `needs`.
     async fn observe(&mut self, snapshot: &str, needs: &Needs) -> Result<Observation, Self::Error>;
 
-    /// Puts the record on stable storage.
+    /// Writes the record to stable storage.
     async fn record(&mut self, record: &Record) -> Result<(), Self::Error>;
 
-    /// Tells whoever watches.
+    /// Publishes the decision to the user.
     async fn report(&mut self, decision: &Decision, seen: &Observation) -> Result<(), Self::Error>;
 
-    /// Makes sure that the members have applied a write since their last membership change.
+    /// Ensures that the members have applied a write since their last membership change.
     async fn write_probe(&mut self, etcd: &ClusterState) -> Answered<()>;
 
-    /// Does what was decided.
+    /// Executes an action. The same action can be requested more than once.
     async fn act(&mut self, act: &Act) -> Result<(), Self::Error>;
 }
 
-/// One round. The step that comes back has been carried out if it was an act; an `Observe` is for the
-/// next round to take.
+/// Runs one round and returns its step. A returned action has been executed. For [`Step::Observe`], the caller passes
+/// the requested reads to the next round.
 pub(crate) async fn round<P: Platform>(
     platform: &mut P,
     want: &DesiredState,
     record: &mut Record,
     needs: &Needs,
 ) -> Result<Step, P::Error> {
-    let (mut decision, seen) = consider(platform, want, record, needs).await?;
+    let (mut decision, seen) = observe_and_decide(platform, want, record, needs).await?;
     if let Some(member) = wal_replay::member_to_probe(&decision, &seen)
         && let Answered::Unknown(why) = platform.write_probe(&seen.etcd).await
     {
@@ -46,10 +46,11 @@ pub(crate) async fn round<P: Platform>(
     let Step::Act(act) = &decided else {
         return Ok(decided);
     };
+    // The first observation may be stale, so a disruptive action must be decided twice.
     if act.needs_live_observation() {
         let needs = record.needs_to_confirm(needs);
-        let (again, _) = consider(platform, want, record, &needs).await?;
-        if again.step != decided {
+        let (confirmation, _) = observe_and_decide(platform, want, record, &needs).await?;
+        if confirmation.step != decided {
             return Ok(Step::Observe(Needs::Nothing));
         }
     }
@@ -61,7 +62,8 @@ pub(crate) async fn round<P: Platform>(
     Ok(decided)
 }
 
-async fn consider<P: Platform>(
+/// Persists the new record before it returns, so that no action precedes its record.
+async fn observe_and_decide<P: Platform>(
     platform: &mut P,
     want: &DesiredState,
     record: &mut Record,

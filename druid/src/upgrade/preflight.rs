@@ -1,4 +1,4 @@
-//! `druid preflight`: may this cluster, any cluster, be upgraded or taken back?
+//! `druid preflight`: checks any etcd cluster for blockers of an upgrade or a rollback.
 
 mod config;
 mod output;
@@ -26,43 +26,43 @@ use output::Report;
 
 const EXAMPLES: &str = "\
 Examples:
-  May a local cluster go to 3.5.27?
+  Check a local cluster for an upgrade to 3.5.27:
     druid preflight --to 3.5.27 \\
       --endpoints http://127.0.0.1:2379,http://127.0.0.1:22379,http://127.0.0.1:32379
 
-  The same with TLS and the members' configuration file, for a program:
+  Connect with TLS, also check the members' configuration file, and print JSON:
     druid preflight --to 3.5.27 --endpoints https://etcd-0:2379,https://etcd-1:2379,https://etcd-2:2379 \\
       --cacert ca.crt --cert client.crt --key client.key --config etcd.yaml --output json
 
-  May kubeadm's etcd go to 3.6? On each node of the control plane, with the flags of TLS:
+  Check kubeadm's etcd for an upgrade to 3.6 (run on each control plane node, and add the TLS flags):
     druid preflight --to 3.6.15 --endpoints https://10.0.0.1:2379,https://10.0.0.2:2379,https://10.0.0.3:2379 \\
       --config /etc/kubernetes/manifests/etcd.yaml --data-dir /var/lib/etcd
 
-Exit status:
+Exit codes:
    0  allowed
-   1  could not find out
-   3  refused; every reason comes with its remedy
-  64  the command line is wrong
+   1  a check could not be made
+   3  refused; each blocker is listed with its remedy
+  64  invalid command line
 
-Nothing is written to the cluster, unless --probe-writes or --repair is given.";
+The command is read-only unless --probe-writes or --repair is set.";
 
-/// Check whether an etcd cluster may be upgraded, or taken back, to another release.
+/// Check whether an etcd cluster can be upgraded or rolled back to another version.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Args {
-    /// The client URL of every member, separated by commas
+    /// Comma-separated client URLs of all members
     #[arg(long, required = true, value_delimiter = ',', value_name = "URL")]
     endpoints: Vec<Endpoint>,
-    /// The release to go to, for example 3.5.27
+    /// Target etcd version, for example 3.5.27
     #[arg(long, value_name = "VERSION")]
     to: Version,
     #[command(flatten)]
-    reach: ConnectionArgs,
-    /// The members' configuration file, or the manifest of their pod; keys and flags are checked against both releases
+    connection: ConnectionArgs,
+    /// The members' configuration file or pod manifest. Its keys or flags are checked against both versions
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The data directory of a member, which may be running; repeat it for each member on this machine. It is checked
-    /// for blockers of 3.6 and 3.7: wrong membership records, v2 data and v2 entries in the write-ahead log
+    /// Data directory of a member, which may be running; repeat for each member on this machine. It is checked for
+    /// blockers of 3.6 and 3.7: wrong membership records, v2 data and v2 entries in the WAL
     #[arg(long, value_name = "DIRECTORY")]
     data_dir: Vec<PathBuf>,
     /// Run the listed repairs and check again. In the data directory of a stopped member, clear false removal marks
@@ -71,21 +71,21 @@ pub(crate) struct Args {
     /// Also write the key druid.gardener.cloud/probe through one member and read it through every member
     #[arg(long)]
     probe_writes: bool,
-    /// How to print the result
+    /// Output format
     #[arg(long, value_enum, default_value_t)]
     output: Output,
 }
 
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
 enum Output {
-    /// For people
+    /// Human-readable text
     #[default]
     Text,
-    /// For programs
+    /// Machine-readable JSON
     Json,
 }
 
-/// A command line that cannot be carried out.
+/// An invalid command line.
 #[derive(Debug, Error)]
 enum UsageError {
     #[error(transparent)]
@@ -94,17 +94,17 @@ enum UsageError {
     Config(#[from] config::ConfigError),
 }
 
-struct Question {
+struct Inputs {
     members: Members,
-    ask: PreflightRequest,
-    /// The command line of the members, where that is known.
+    request: PreflightRequest,
+    /// The members' flags, if `--config` is a pod manifest.
     flags: Option<Config>,
 }
 
-/// Prints the answer, and gives the exit status that goes with it.
+/// Prints the report and returns the exit code of its verdict.
 pub(crate) async fn run(args: Args) -> ExitCode {
-    let question = match question(&args) {
-        Ok(question) => question,
+    let inputs = match read_inputs(&args) {
+        Ok(inputs) => inputs,
         Err(error) => {
             crate::output::eprint_line(format_args!("error: {error}"));
             return ExitCode::from(crate::exit::USAGE);
@@ -113,10 +113,10 @@ pub(crate) async fn run(args: Args) -> ExitCode {
     if args.repair {
         clear_removal_marks(&args.data_dir);
     }
-    let (mut seen, mut found) = answer(&question, &args).await;
+    let (mut seen, mut found) = run_checks(&inputs, &args).await;
     let repairs = member_files::repairs(&found.refusals);
     if args.repair && !repairs.is_empty() {
-        let (members, _) = question.members.survey(args.reach.timeout).await;
+        let (members, _) = inputs.members.survey(args.connection.timeout).await;
         for repair in &repairs {
             crate::output::eprint_line(format_args!("repair: {repair}"));
             if let Err(why) = super::repair::repair(repair, &members).await {
@@ -124,10 +124,10 @@ pub(crate) async fn run(args: Args) -> ExitCode {
                 break;
             }
         }
-        (seen, found) = answer(&question, &args).await;
+        (seen, found) = run_checks(&inputs, &args).await;
     }
     let report = Report::new(args.to, &seen, &found);
-    // Nobody reads it: the exit code still tells.
+    // If stdout is closed, the exit code still reports the verdict.
     let _ = match args.output {
         Output::Text => crate::output::say(report.text()),
         Output::Json => crate::output::document(&crate::output::json(&report)),
@@ -139,7 +139,7 @@ pub(crate) async fn run(args: Args) -> ExitCode {
     })
 }
 
-/// Repairs the data directories of stopped members. For a running member, the refusal says to stop it first.
+/// Repairs the data directories of stopped members. A running member is skipped; its remedy is to stop it first.
 fn clear_removal_marks(paths: &[PathBuf]) {
     for path in paths {
         match DataDir::new(path).and_then(|it| it.clear_removal_marks()) {
@@ -157,17 +157,17 @@ fn clear_removal_marks(paths: &[PathBuf]) {
     }
 }
 
-fn question(args: &Args) -> Result<Question, UsageError> {
-    let members = Members::new(&args.endpoints, &args.reach)?;
+fn read_inputs(args: &Args) -> Result<Inputs, UsageError> {
+    let members = Members::new(&args.endpoints, &args.connection)?;
     let (config, flags) = match args.config.as_deref().map(config::read).transpose()? {
         Some(Settings::File(config)) => (Some(config), None),
         Some(Settings::Flags(flags)) => (None, Some(flags)),
         None => (None, None),
     };
-    Ok(Question {
+    Ok(Inputs {
         flags,
         members,
-        ask: PreflightRequest {
+        request: PreflightRequest {
             to: args.to,
             config,
             allowed_mixed: None,
@@ -175,38 +175,42 @@ fn question(args: &Args) -> Result<Question, UsageError> {
     })
 }
 
-async fn answer(question: &Question, args: &Args) -> (ClusterState, Preflight) {
-    let (ask, deadline) = (&question.ask, args.reach.timeout);
-    let (members, seen) = question.members.survey(deadline).await;
+async fn run_checks(inputs: &Inputs, args: &Args) -> (ClusterState, Preflight) {
+    let (request, timeout) = (&inputs.request, args.connection.timeout);
+    let (members, seen) = inputs.members.survey(timeout).await;
     let (mut deep, saved) = tokio::join!(
-        observe::deep(&members, &seen, deadline, args.probe_writes),
-        observe::raft_snapshots(&members, deadline),
+        observe::deep(&members, &seen, timeout, args.probe_writes),
+        observe::raft_snapshots(&members, timeout),
     );
     let unread;
-    (deep.files, unread) = files(&args.data_dir, &seen.etcd);
-    let mut found = manual::judge(ask, &seen.etcd, &deep);
+    (deep.files, unread) = read_data_directories(&args.data_dir, &seen.etcd);
+    let mut found = manual::judge(request, &seen.etcd, &deep);
     found.unknowns.extend(unread);
     found
         .warnings
         .extend(preflight::raft_snapshot_warning(&saved));
     if let Some(from) = found.from {
-        if ask.config.is_none() {
-            found.warnings.extend(config_keys::unseen(from, ask.to));
-        }
-        if let Some(flags) = &question.flags {
-            found.refusals.extend(flags::judge(flags, from, ask.to));
-        }
-        if member_files::matter(from, ask.to) {
+        if request.config.is_none() {
             found
                 .warnings
-                .extend(member_files::unseen(ask.to, &seen.etcd, &deep.files));
+                .extend(config_keys::unchecked_warning(from, request.to));
+        }
+        if let Some(flags) = &inputs.flags {
+            found.refusals.extend(flags::judge(flags, from, request.to));
+        }
+        if member_files::matter(from, request.to) {
+            found.warnings.extend(member_files::unchecked_warning(
+                request.to,
+                &seen.etcd,
+                &deep.files,
+            ));
         }
     }
     (seen.etcd, found)
 }
 
-/// What the data directories say, by member, and why others say nothing.
-fn files(
+/// Returns the contents of the data directories by member, and an error for each unusable directory.
+fn read_data_directories(
     paths: &[PathBuf],
     etcd: &ClusterState,
 ) -> (BTreeMap<MemberName, Answered<MemberFiles>>, Vec<String>) {
@@ -217,7 +221,7 @@ fn files(
         match etcd.answers().find(|(_, it)| it.id == files.member) {
             Some((name, _)) => Ok((name.clone(), Answered::Known(files))),
             None => Err(format!(
-                "it is of member {}, which is none of those that answer",
+                "the directory belongs to member {}, which is not among the responding members",
                 files.member
             )),
         }

@@ -1,4 +1,4 @@
-//! Carries out what a preflight says can be repaired.
+//! Executes the repairs that a preflight proposes.
 
 use std::time::Duration;
 
@@ -10,39 +10,40 @@ use crate::etcd::Kind;
 use crate::etcd::observe::{self, Members};
 use crate::etcd::transport::{Transport, call};
 
-/// For one request.
-const DEADLINE: Duration = Duration::from_secs(10);
-/// etcd removes nobody until its members have been connected for so long, and they may just have been restarted.
-const CONNECTED: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// etcd rejects a member removal until its peers have been connected this long, which matters after a restart.
+const MIN_PEER_CONNECTION_AGE: Duration = Duration::from_secs(5);
 /// etcd saves a raft snapshot after `--snapshot-count` entries: by default 100,000 up to 3.5, and 10,000 from 3.6 on
 /// and in an Etcd.
 const MAX_ENTRIES: usize = 110_000;
 /// For all batches together.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_mins(5);
 /// For one batch of raft entries.
-const BATCH_DEADLINE: Duration = Duration::from_mins(1);
+const BATCH_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Whether it has helped is for the next preflight to say.
+/// Executes one repair. The next preflight shows whether the blocker is gone.
 pub(crate) async fn repair(
     repair: &Repair,
     members: &Members<impl Transport>,
 ) -> Result<(), String> {
     match repair {
-        Repair::RaftSnapshot => tokio::time::timeout(SNAPSHOT_TIMEOUT, raft_snapshot(members))
-            .await
-            .map_err(|_| {
-                format!("not every member saved a raft snapshot within {SNAPSHOT_TIMEOUT:?}")
-            })?,
+        Repair::RaftSnapshot => {
+            tokio::time::timeout(SNAPSHOT_TIMEOUT, force_raft_snapshot(members))
+                .await
+                .map_err(|_| {
+                    format!("not every member saved a raft snapshot within {SNAPSHOT_TIMEOUT:?}")
+                })?
+        }
         Repair::RemoveLearner { member, id } => {
             let other = members.iter().find(|(name, _)| name != member);
             let (_, client) = other.ok_or("there is no other member")?;
-            let mut removed = call(client, Call::RemoveMember(*id), DEADLINE).await;
+            let mut removed = call(client, Call::RemoveMember(*id), REQUEST_TIMEOUT).await;
             if removed
                 .as_ref()
                 .is_err_and(|it| it.kind == Kind::Refused("unhealthy cluster".to_owned()))
             {
-                tokio::time::sleep(CONNECTED).await;
-                removed = call(client, Call::RemoveMember(*id), DEADLINE).await;
+                tokio::time::sleep(MIN_PEER_CONNECTION_AGE).await;
+                removed = call(client, Call::RemoveMember(*id), REQUEST_TIMEOUT).await;
             }
             removed.map_err(|it| it.to_string())
         }
@@ -50,13 +51,13 @@ pub(crate) async fn repair(
 }
 
 /// Appends raft entries until every member has saved a raft snapshot.
-async fn raft_snapshot(members: &Members<impl Transport>) -> Result<(), String> {
+async fn force_raft_snapshot(members: &Members<impl Transport>) -> Result<(), String> {
     let (_, client) = members.first().ok_or("there is no member")?;
-    let before = saved(members).await?;
+    let before = snapshot_counts(members).await?;
     for _ in 0..MAX_ENTRIES / RAFT_ENTRIES {
-        let sent = call::<()>(client, Call::AppendEntries, BATCH_DEADLINE);
+        let sent = call::<()>(client, Call::AppendEntries, BATCH_TIMEOUT);
         sent.await.map_err(|it| it.to_string())?;
-        if saved(members)
+        if snapshot_counts(members)
             .await?
             .iter()
             .zip(&before)
@@ -66,13 +67,15 @@ async fn raft_snapshot(members: &Members<impl Transport>) -> Result<(), String> 
         }
     }
     Err(format!(
-        "not every member saved a raft snapshot after {MAX_ENTRIES} entries: lower the snapshot count (Etcd: \
+        "not every member snapshot_counts a raft snapshot after {MAX_ENTRIES} entries: lower the snapshot count (Etcd: \
          spec.etcd.snapshotCount; other clusters: --snapshot-count)"
     ))
 }
 
-async fn saved(members: &Members<impl Transport>) -> Result<Vec<u64>, String> {
-    let answers = observe::raft_snapshots(members, DEADLINE).await.into_iter();
+async fn snapshot_counts(members: &Members<impl Transport>) -> Result<Vec<u64>, String> {
+    let answers = observe::raft_snapshots(members, REQUEST_TIMEOUT)
+        .await
+        .into_iter();
     answers
         .map(|(name, answer)| match answer {
             Answered::Known(count) => Ok(count),

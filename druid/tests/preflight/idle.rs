@@ -1,4 +1,4 @@
-//! Clusters with few writes or none.
+//! Preflight checks for clusters with few writes or none.
 
 use serde_json::json;
 
@@ -81,7 +81,11 @@ fn v2_entries_stop_3_7_until_a_raft_snapshot_is_forced() {
     roll(&mut cluster, V3_6_15);
     cluster.await_cluster_version("3.6");
     let unread = ask(&cluster.endpoints(), "3.7.2", &[]);
-    assert!(unread.stdout.contains("stop etcd 3.7"), "{}", unread.stdout);
+    assert!(
+        unread.stdout.contains("block etcd 3.7"),
+        "{}",
+        unread.stdout
+    );
     with_data_dirs(&cluster, "3.7.2", &[]).refused_only("RaftSnapshotRequired");
     cluster.nodes[0].stop();
     cluster.nodes[0].release = V3_7_2;

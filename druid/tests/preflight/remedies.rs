@@ -1,4 +1,5 @@
-//! The remedies that change the input of `druid preflight`. `src/upgrade/remedy_tests.rs` covers the others.
+//! Tests the remedies that change the input of `druid preflight`. `src/upgrade/engine/tests/remedies.rs` covers the
+//! others.
 
 use super::{GOOD_CONFIG, UP, ask, put, write};
 use test_support::etcd::Cluster;

@@ -1,4 +1,4 @@
-//! What has broken clusters on their way to 3.6: made by genuine binaries, found, mended, and then upgraded.
+//! Reproduces known blockers of an upgrade to 3.6 with real etcd binaries, then detects and repairs them, and upgrades.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -68,7 +68,7 @@ pub(super) fn remove(cluster: &mut Cluster, at: usize) {
     cluster.await_health();
 }
 
-/// It is allowed, and 3.6 has the members and the data that there were.
+/// Asserts that the preflight passes, and that the upgrade to 3.6 preserves the members and the data.
 pub(super) fn upgrades(mut cluster: Cluster) {
     call(
         &cluster,
@@ -91,7 +91,7 @@ pub(super) fn upgrades(mut cluster: Cluster) {
 }
 
 #[test]
-fn a_zombie_is_found_and_the_way_through_3_5_34_removes_it() {
+fn zombie_member_is_detected_and_removed_by_3_5_34() {
     // As `etcdctl snapshot restore` of 3.4 leaves it: a new member on a database that still has the old one.
     let mut old = Cluster::start(&[V3_4_34]);
     old.nodes[0].stop();
@@ -112,7 +112,7 @@ fn a_zombie_is_found_and_the_way_through_3_5_34_removes_it() {
 }
 
 #[test]
-fn a_learner_that_lost_its_flag_is_found_and_removed_when_that_is_asked_for() {
+fn lost_learner_flag_is_detected_and_repaired_on_request() {
     let mut cluster = Cluster::start(&[V3_5_27]);
     let spare = cluster.spare(V3_5_27);
     let urls = json!([spare.peer_url]);
@@ -142,7 +142,7 @@ fn a_learner_that_lost_its_flag_is_found_and_removed_when_that_is_asked_for() {
     let unseen = ask(&cluster.endpoints(), "3.6.15", &[]);
     unseen.allowed();
     assert!(
-        unseen.stdout.contains("not looked for in m0, m1"),
+        unseen.stdout.contains("not checked on m0, m1"),
         "{}",
         unseen.stdout
     );
@@ -182,11 +182,7 @@ fn v2_data_is_found_in_log_and_snapshot_and_only_what_was_deleted_is_cleared() {
     v2(&cluster, "PUT");
     let found = to_3_6(&cluster, &[]);
     assert_eq!(found.codes(), ["V2Data"; 3]);
-    assert!(
-        found.stdout.contains("the write-ahead log of m0"),
-        "{}",
-        found.stdout
-    );
+    assert!(found.stdout.contains("the WAL of m0"), "{}", found.stdout);
     let kept = to_3_6(&cluster, &["--repair"]);
     assert!(
         kept.stdout.contains("the raft snapshot of m0"),
@@ -201,7 +197,7 @@ fn v2_data_is_found_in_log_and_snapshot_and_only_what_was_deleted_is_cleared() {
 }
 
 #[test]
-fn the_manifest_of_kubeadm_is_judged_by_its_flags_and_a_wrong_directory_is_named() {
+fn kubeadm_flags_are_checked_and_a_wrong_directory_is_reported() {
     let cluster = Cluster::start(&[V3_6_15]);
     cluster.await_cluster_version("3.6");
     let dir = tempfile::tempdir().unwrap();

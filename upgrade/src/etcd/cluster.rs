@@ -1,8 +1,8 @@
-//! What was seen of a cluster, at one moment: the only thing that decisions are made from.
+//! An observation of a cluster. Decisions have no other access to the cluster's state.
 //!
-//! [`ClusterState`] is what the members say and is all that a preflight needs. [`Observation`] adds what the
-//! platform says (Kubernetes, or the rehearsal's own process table). Reads that take seconds, or
-//! write, are in [`DeepReads`] and are made only when a decision asks for them.
+//! [`ClusterState`] holds the members' responses. [`Observation`] adds the state of the platform: Kubernetes, or the
+//! processes of a rehearsal. [`DeepReads`] holds the checks that are slow or that write, which run only when a decision
+//! requests them.
 
 use std::collections::BTreeMap;
 
@@ -16,23 +16,22 @@ use crate::etcd::version::{Minor, Version};
 /// A cluster and the platform that runs it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Observation {
-    /// What a member would be made from if it were created now.
+    /// The template from which a member would be created now.
     pub template: MemberTemplate,
-    /// The process of every member that the platform is to run, present or not.
+    /// The process of every expected member, including absent members.
     pub processes: BTreeMap<MemberName, Process>,
-    /// What the members answer. Its `members` has the same names as `processes`.
+    /// `etcd.members` has the same keys as `processes`.
     pub etcd: ClusterState,
-    /// The name of the snapshot that was looked for.
+    /// The name of the snapshot that `snapshot` describes.
     pub snapshot_name: String,
-    /// How far it is.
     pub snapshot: SnapshotWork,
-    /// What the platform does before members are restarted, to keep them away for less long. It ends by itself.
+    /// The platform's current preparation for a faster restart. It ends without an action of the engine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preparing: Option<String>,
     /// What the platform knows about the images of the target version.
     #[serde(default)]
     pub images: ImageCheck,
-    /// What a [`crate::Step::Observe`] asked for.
+    /// The reads that a [`crate::Step::Observe`] requested.
     pub deep_reads: DeepReads,
 }
 
@@ -53,139 +52,118 @@ pub enum ImageCheck {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Process {
-    /// There is none at the moment.
     Absent,
-    /// It is to run, and has not been started: it waits for a node, a volume or an image.
+    /// The process waits for a node, a volume or an image.
     NotStarted {
-        /// As in `Running`.
         incarnation: u64,
-        /// What it will be made from.
         member_template: MemberTemplate,
-        /// For what it waits.
         why: String,
     },
-    /// It runs, or is being stopped.
+    /// The process is running or terminating.
     Running {
-        /// Changes whenever the platform starts it anew on our demand.
+        /// Identifies the process. It changes with every requested restart.
         incarnation: u64,
-        /// What it was made from.
         member_template: MemberTemplate,
     },
-    /// It keeps ending by itself.
+    /// The process is crash-looping.
     Failing {
-        /// As in `Running`.
         incarnation: u64,
-        /// What it was made from.
         member_template: MemberTemplate,
-        /// How often it has ended in this incarnation.
+        /// The number of exits in this incarnation.
         exits: u32,
-        /// The last thing that it said.
+        /// The last output of the process.
         last_words: String,
     },
 }
 
-/// What a cluster's members answer.
+/// The responses of a cluster's members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterState {
-    /// Every member that was asked, by its name, or by its endpoint while its name is unknown.
+    /// Every queried member by name, or by endpoint if its name is unknown.
     pub members: BTreeMap<MemberName, Answer>,
-    /// The member list, read after a linearizable read on the same member: 3.4 answers the list
-    /// from local state (etcd #11198).
+    /// Read after a linearizable read on the same member, because 3.4 serves the member list from local state (etcd
+    /// #11198).
     pub membership: Answered<Vec<Listed>>,
-    /// Every raised alarm.
     pub alarms: Answered<Vec<Alarm>>,
 }
 
-/// Something that was asked for, or why there is no answer.
+/// The result of a query.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Answered<T> {
-    /// The answer.
     Known(T),
-    /// Why it could not be found out.
+    /// Why the query failed.
     Unknown(String),
 }
 
-/// One member's answer.
+/// One member's response to a status request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Answer {
-    /// It did not answer within the deadline, or answered nonsense; the text says which.
+    /// The request failed, timed out or returned an invalid response.
     Silent(String),
-    /// It answered.
     Status(Status),
 }
 
 /// `Maintenance.Status` and `/version` of one member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
-    /// Its number.
     pub id: MemberId,
-    /// The release that it runs.
     pub version: Version,
-    /// `etcdcluster` of its `/version`: what the cluster has agreed on, as this member knows it.
-    /// `None` while it says `not_decided`, as a starting cluster does.
+    /// `etcdcluster` in `/version`. `None` for `not_decided`, which a starting cluster reports.
     pub cluster_version: Option<Minor>,
-    /// Whom it takes for the leader.
+    /// The leader according to this member.
     pub leader: MemberId,
-    /// Its raft term.
     pub term: u64,
-    /// The last raft entry that it knows to be committed.
+    /// The last raft entry that the member knows to be committed.
     pub raft_index: u64,
-    /// The last raft entry that it has applied.
+    /// The last raft entry that the member has applied.
     pub raft_applied_index: u64,
-    /// The revision of its store.
     pub revision: i64,
-    /// The size of its database file, bytes.
+    /// The size of the database file in bytes.
     pub db_size: u64,
-    /// The part of it that holds data, bytes.
+    /// The bytes of the database file that hold data.
     pub db_size_in_use: u64,
-    /// The largest size that the database may have, bytes; `None` if it does not say.
+    /// The database quota in bytes, if the member reports it.
     pub quota: Option<u64>,
-    /// The series whose format its database is in. 3.6 and later say it.
+    /// The format of the database. Reported since 3.6.
     #[serde(default)]
     pub storage_version: Option<Minor>,
-    /// Where etcd's own downgrade job leads while one is under way. 3.6 and later say it.
+    /// The target of the downgrade job, if one is enabled. Reported since 3.6.
     #[serde(default)]
     pub downgrade: Option<Minor>,
-    /// Set if it does not vote yet.
     pub learner: bool,
-    /// What `/readyz` says: `Err` has its reason.
+    /// The result of `/readyz`.
     pub ready: Result<(), String>,
-    /// `errors` of its status: alarms, no leader.
+    /// The errors in the status response, such as alarms or a missing leader.
     pub errors: Vec<String>,
 }
 
-/// A line of the member list.
+/// An entry of the member list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listed {
-    /// Its number.
     pub id: MemberId,
-    /// Its name, empty if it was added but has never been started.
+    /// Empty if the member was added but has never started.
     pub name: MemberName,
-    /// Set if it does not vote yet.
     pub learner: bool,
 }
 
-/// An alarm. A cluster-wide one has the member [`MemberId::NOBODY`].
+/// An active alarm. A cluster-wide alarm has the member [`MemberId::NOBODY`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Alarm {
-    /// Who raised it.
     pub member: MemberId,
-    /// What it is about.
     pub kind: AlarmKind,
 }
 
-/// What an alarm is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum AlarmKind {
-    /// The quota is used up: only reads and deletes work.
+    /// The quota is exceeded, so only reads and deletes succeed.
     #[serde(rename = "NOSPACE")]
     NoSpace,
     /// Members differ in their data.
     #[serde(rename = "CORRUPT")]
     Corrupt,
-    /// One that this release of druid does not know.
+    /// An alarm type that this version of druid does not recognize.
     #[serde(rename = "UNKNOWN")]
     Unknown,
 }
@@ -200,24 +178,20 @@ impl std::fmt::Display for AlarmKind {
     }
 }
 
-/// Reads that take seconds or write, made on demand.
+/// The results of on-demand checks, which take seconds or write to the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DeepReads {
-    /// None were asked for.
     #[default]
     Nothing,
-    /// What a preflight needs.
     Preflight(PreflightReads),
     /// Whether all members hold the same data.
     Data(Hashes),
-    /// What the engine needs to know of a member that was just restarted.
+    /// The verification of a restarted member.
     Member {
-        /// Which.
         name: MemberName,
-        /// Whether a transaction through it went in and could be read through another member.
+        /// Whether a write through this member succeeded and could be read through another member.
         write: Answered<()>,
-        /// See [`Hashes`].
         hashes: Hashes,
     },
 }
@@ -227,19 +201,17 @@ pub enum DeepReads {
 pub struct PreflightReads {
     /// Whether the members hold the same data.
     pub hashes: Hashes,
-    /// Whether authentication is on.
     pub auth: Answered<Switch>,
-    /// Whether etcd's own downgrade is under way, as each member tells. 3.4 has no such thing and is
-    /// never in it.
+    /// Whether each member reports an enabled downgrade job. Members on 3.4, which has no such job, are omitted.
     pub downgrade: BTreeMap<MemberName, Answered<Switch>>,
     /// The raft terms of two readings, at least a second apart.
     pub terms: (u64, u64),
-    /// Whether a transaction went through; asked only with `--probe-writes`.
+    /// The result of the probe write. Set only with `--probe-writes`.
     pub write: Option<Answered<()>>,
-    /// Whether the leading sidecar can read a snapshot again; asked only if an upgrade takes one.
+    /// Whether the leader's sidecar can verify a snapshot. Set only if the upgrade takes a snapshot.
     #[serde(default)]
     pub verifier: Option<Answered<Verifier>>,
-    /// What the data directories say, of the members whose directories were to be read.
+    /// The contents of the data directories that were requested.
     #[serde(default)]
     pub files: BTreeMap<MemberName, Answered<MemberFiles>>,
     /// The raft snapshots that the engine has forced in this attempt.
@@ -247,12 +219,11 @@ pub struct PreflightReads {
     pub forced_snapshots: ForcedSnapshots,
 }
 
-/// The engine's tries to make every member save a raft snapshot. If they are forgotten, the engine only tries again.
+/// The engine's tries to make every member save a raft snapshot. Losing this state only causes a retry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForcedSnapshots {
-    /// The number of tries.
     pub tries: u32,
-    /// Whether one of them succeeded.
+    /// Whether a try has succeeded.
     pub is_saved: bool,
 }
 
@@ -264,35 +235,31 @@ impl ForcedSnapshots {
     }
 }
 
-/// Whether a sidecar can read a snapshot again.
+/// Whether a sidecar can verify a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verifier {
-    /// It can.
     Able,
-    /// It knows no such request: it is etcd-backup-restore.
+    /// The sidecar is etcd-backup-restore, which has no such route.
     Foreign,
 }
 
 impl Verifier {
-    /// What it answers at `/snapshot/verify` when no snapshot is named, whether it leads or not: ours
-    /// asks which one, and to others there is no such path.
+    /// Interprets the HTTP status of `/snapshot/verify` without a snapshot name. druid's sidecar rejects that request
+    /// on leaders and followers alike; other sidecars do not have the route.
     pub fn of(status: u16) -> Answered<Self> {
         match status {
             400 => Answered::Known(Self::Able),
             404 => Answered::Known(Self::Foreign),
-            other => Answered::Unknown(format!("it answers {other} at /snapshot/verify")),
+            other => Answered::Unknown(format!("/snapshot/verify returned HTTP status {other}")),
         }
     }
 }
 
-/// On or off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Switch {
-    /// It is on.
     On,
-    /// It is off.
     Off,
 }
 
@@ -301,61 +268,49 @@ pub enum Switch {
 #[serde(rename_all = "snake_case")]
 pub enum Hashes {
     /// All hold the same data.
-    Equal {
-        /// Where they were compared.
-        revision: i64,
-        /// The hash.
-        hash: u32,
-    },
-    /// They do not.
+    Equal { revision: i64, hash: u32 },
+    /// At least two voters hold different data.
     Different {
-        /// Where they were compared.
         revision: i64,
-        /// Each voter's hash.
         hashes: BTreeMap<MemberName, u32>,
     },
-    /// Nobody can tell: that is not the same as equal.
+    /// The hashes could not be compared. This must never be treated as equal.
     Unknown(String),
 }
 
-/// A full snapshot, as whoever takes it reports it. It goes by the name that the engine gave it,
-/// and an act that asks for the same name twice is the same snapshot.
+/// The progress of a full snapshot. The engine chooses the name, and repeated requests for one name refer to the same
+/// snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SnapshotWork {
-    /// Nobody has heard of it.
+    /// The platform has no request with this name.
     #[default]
     Absent,
-    /// It was asked for, and waits until others are done: for what.
+    /// The request waits for the described task.
     Queued(String),
-    /// It is being taken.
     Taking,
-    /// It was refused before it began (cluster not ready, another task runs).
+    /// The request was rejected, for example because the cluster is not ready or another task is running.
     Rejected(String),
-    /// It could not be taken.
     Failed(String),
-    /// It is there and has not been verified.
+    /// The snapshot exists and has not been verified.
     Taken,
-    /// It is being verified.
     Verifying,
-    /// It is whole.
+    /// The snapshot is intact.
     Verified {
-        /// The last revision in it.
+        /// The last revision in the snapshot.
         revision: i64,
-        /// Its size, bytes.
         bytes: u64,
-        /// Its digest, in hexadecimal.
+        /// In hexadecimal.
         sha256: String,
     },
-    /// It is damaged.
+    /// The snapshot is corrupt.
     Damaged(String),
 }
 
-/// How far a voter may be behind: raft entries committed somewhere and not applied by it.
+/// The maximum number of committed raft entries that a healthy member has not applied.
 pub const MAX_RAFT_LAG: u64 = 100;
 
 impl Process {
-    /// What the process was made from, if there is one.
     pub fn member_template(&self) -> Option<&MemberTemplate> {
         match self {
             Self::Absent => None,
@@ -371,7 +326,7 @@ impl Process {
         }
     }
 
-    /// The release that the process was started as, if there is one.
+    /// Returns the version in the template of the process.
     pub fn version(&self) -> Option<Version> {
         self.member_template()
             .map(|member_template| member_template.version)
@@ -379,7 +334,6 @@ impl Process {
 }
 
 impl Answer {
-    /// The status, if there is one.
     pub fn status(&self) -> Option<&Status> {
         match self {
             Self::Silent(_) => None,
@@ -389,14 +343,14 @@ impl Answer {
 }
 
 impl ClusterState {
-    /// The members that answered.
+    /// Returns the members that responded.
     pub fn answers(&self) -> impl Iterator<Item = (&MemberName, &Status)> {
         self.members
             .iter()
             .filter_map(|(name, answer)| Some((name, answer.status()?)))
     }
 
-    /// Whether an alarm of this kind is known to be raised.
+    /// Whether an alarm of this kind is known to be active.
     pub fn has_alarm(&self, kind: AlarmKind) -> bool {
         match &self.alarms {
             Answered::Known(alarms) => alarms.iter().any(|alarm| alarm.kind == kind),
@@ -404,7 +358,7 @@ impl ClusterState {
         }
     }
 
-    /// The highest raft index that any member knows to be committed.
+    /// Returns the highest raft index that any member knows to be committed.
     pub fn committed(&self) -> u64 {
         self.answers()
             .map(|(_, status)| status.raft_index)
@@ -412,7 +366,7 @@ impl ClusterState {
             .unwrap_or(0)
     }
 
-    /// The highest revision of any member's store.
+    /// Returns the highest revision of any member.
     pub fn revision(&self) -> i64 {
         self.answers()
             .map(|(_, status)| status.revision)
@@ -420,7 +374,7 @@ impl ClusterState {
             .unwrap_or(0)
     }
 
-    /// The leader: the one that a majority of *all* members names in the highest term seen.
+    /// Returns the leader that a majority of *all* members reports in the highest observed term.
     pub fn leader(&self) -> Option<&MemberName> {
         let term = self.answers().map(|(_, status)| status.term).max()?;
         let mut votes: BTreeMap<MemberId, usize> = BTreeMap::new();

@@ -1,57 +1,50 @@
-//! Do the members hold the same data? What a round of `HashKV` answers proves.
+//! Compares the members' `HashKV` responses to determine whether they hold the same data.
 //!
-//! A hash covers what compactions left of the store, so two members can be compared only if the
-//! same compaction decided that. After a compaction at R, 3.5 answers for R itself with the hash
-//! from before it and 3.4 with the one after it: the same data, two hashes. At a newer revision
-//! they agree. An idle cluster has no newer revision, so it is asked for its latest one without a number: etcd then
-//! computes the hash instead of returning the one that it cached during the compaction.
+//! A hash covers the revisions since the last compaction, so hashes are comparable only at the same compact revision.
+//! After a compaction at revision R, 3.5 returns the hash from before the compaction for R, and 3.4 the hash from after
+//! it. Both agree at any newer revision. An idle cluster has no newer revision, so it is queried without a revision:
+//! etcd then computes the hash instead of returning the hash that it cached during the compaction.
 
 use std::collections::BTreeMap;
 
 use crate::etcd::cluster::{Answered, Hashes};
 use crate::etcd::member::MemberName;
 
-/// How many revisions are tried before it is called unknown.
+/// The number of inconclusive rounds after which the result is unknown.
 pub const MAX_ROUNDS: usize = 5;
 
-/// One member's answer to `HashKV`.
+/// One member's `HashKV` response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hash {
-    /// The hash.
     pub hash: u32,
-    /// The revision of the compaction that it was taken over.
     pub compact_revision: i64,
 }
 
-/// What all voters answered for one revision.
+/// The responses of all voters for one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Round {
-    /// Which revision.
     pub revision: i64,
-    /// Every voter's answer.
     pub answers: BTreeMap<MemberName, Answered<Hash>>,
 }
 
-/// What a round proves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RoundResult {
-    /// The answer.
     Done(Hashes),
-    /// Nothing; ask again at a newer revision.
+    /// The round is inconclusive. Retry at a newer revision.
     Again(String),
 }
 
-/// Judges a round.
+/// Compares the hashes of a round. Any two comparable hashes can prove a difference; equality requires all voters.
 pub fn judge(round: &Round) -> RoundResult {
     let mut groups: BTreeMap<i64, BTreeMap<MemberName, u32>> = BTreeMap::new();
-    let mut silent = Vec::new();
+    let mut errors = Vec::new();
     for (member, answer) in &round.answers {
         match answer {
             Answered::Known(found) => {
                 let group = groups.entry(found.compact_revision).or_default();
                 group.insert(member.clone(), found.hash);
             }
-            Answered::Unknown(why) => silent.push(format!("{member}: {why}")),
+            Answered::Unknown(why) => errors.push(format!("{member}: {why}")),
         }
     }
     let differs = |group: &&BTreeMap<MemberName, u32>| {
@@ -65,19 +58,19 @@ pub fn judge(round: &Round) -> RoundResult {
             hashes: group.clone(),
         });
     }
-    if !silent.is_empty() {
-        return RoundResult::Again(silent.join("; "));
+    if !errors.is_empty() {
+        return RoundResult::Again(errors.join("; "));
     }
-    let mut alike = groups.into_values();
-    match (alike.next(), alike.next()) {
+    let mut groups = groups.into_values();
+    match (groups.next(), groups.next()) {
         (Some(group), None) => RoundResult::Done(Hashes::Equal {
             revision: round.revision,
             hash: group.into_values().next().unwrap_or_default(),
         }),
         (Some(_), Some(_)) => {
-            RoundResult::Again("the members are at different compactions".to_owned())
+            RoundResult::Again("the members have different compact revisions".to_owned())
         }
-        (None, _) => RoundResult::Again("no voter was asked".to_owned()),
+        (None, _) => RoundResult::Again("no voter was queried".to_owned()),
     }
 }
 
@@ -85,7 +78,7 @@ pub fn judge(round: &Round) -> RoundResult {
 mod tests {
     use super::*;
 
-    /// Hash and compaction, or why not.
+    /// The hash and the compact revision, or an error.
     type Found = Result<(u32, i64), &'static str>;
 
     fn round(answers: &[(&str, Found)]) -> RoundResult {
@@ -105,7 +98,7 @@ mod tests {
         })
     }
 
-    fn again(verdict: &RoundResult) -> bool {
+    fn is_inconclusive(verdict: &RoundResult) -> bool {
         matches!(verdict, RoundResult::Again(_))
     }
 
@@ -131,19 +124,28 @@ mod tests {
 
     #[test]
     fn different_hashes_over_different_compactions_prove_nothing() {
-        assert!(again(&round(&[("a", Ok((7, -1))), ("b", Ok((8, 5)))])));
+        assert!(is_inconclusive(&round(&[
+            ("a", Ok((7, -1))),
+            ("b", Ok((8, 5)))
+        ])));
     }
 
     #[test]
     fn equal_hashes_over_different_compactions_prove_nothing() {
-        assert!(again(&round(&[("a", Ok((7, -1))), ("b", Ok((7, 5)))])));
+        assert!(is_inconclusive(&round(&[
+            ("a", Ok((7, -1))),
+            ("b", Ok((7, 5)))
+        ])));
     }
 
     #[test]
-    fn a_silent_voter_is_never_equal() {
-        assert!(again(&round(&[("a", Ok((7, 1))), ("b", Err("gone"))])));
-        assert!(again(&round(&[("a", Err("gone"))])));
-        assert!(again(&round(&[])));
+    fn unresponsive_voter_makes_the_round_inconclusive() {
+        assert!(is_inconclusive(&round(&[
+            ("a", Ok((7, 1))),
+            ("b", Err("gone"))
+        ])));
+        assert!(is_inconclusive(&round(&[("a", Err("gone"))])));
+        assert!(is_inconclusive(&round(&[])));
     }
 
     #[test]

@@ -1,25 +1,24 @@
-//! Whether a member is healthy: the one answer that upgrades, scaling, maintenance, the status and the doctor go by.
+//! The definition of a healthy member, shared by upgrades, scaling, maintenance, the status and `doctor`.
 
 use super::cluster::{Answered, ClusterState, MAX_RAFT_LAG, Status};
 use super::member::MemberId;
 
-/// Why a member that answers is not healthy, the gravest first.
+/// Why a responding member is unhealthy, in descending order of severity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unhealthy {
-    /// The member list does not have it.
+    /// The member is not in the member list.
     NotListed,
-    /// It does not vote, by its own word or by the list.
+    /// The member's status or the member list shows a learner.
     Learner,
-    /// It knows of no leader.
     NoLeader,
-    /// It says why it cannot serve.
+    /// The readiness check fails.
     NotReady(String),
-    /// It serves, so many raft entries behind. Only what takes a member away minds that.
+    /// The member serves clients but lags by this many raft entries. Only operations that stop a member consider this.
     Behind(u64),
 }
 
 impl Status {
-    /// Whether the member says that it serves clients. One that does has read from a quorum.
+    /// Whether the member reports that it serves clients, which implies a successful quorum read.
     pub fn serves(&self) -> bool {
         self.unhealthy().is_none()
     }
@@ -36,8 +35,8 @@ impl Status {
 }
 
 impl ClusterState {
-    /// Why the member that gave this status is not healthy. A member list that is not known counts against nobody:
-    /// whoever needs it asks for it.
+    /// Returns why the member with this status is unhealthy. An unknown member list is ignored, so a caller that
+    /// depends on the list must check it separately.
     pub fn unhealthy(&self, status: &Status) -> Option<Unhealthy> {
         if let Answered::Known(list) = &self.membership {
             match list.iter().find(|listed| listed.id == status.id) {
@@ -51,7 +50,7 @@ impl ClusterState {
             .or_else(|| self.lag(status).map(Unhealthy::Behind))
     }
 
-    /// How many committed entries it has not applied, if that is more than a healthy member may.
+    /// Returns the number of committed entries that the member has not applied, if it exceeds [`MAX_RAFT_LAG`].
     pub fn lag(&self, status: &Status) -> Option<u64> {
         let behind = self.committed().saturating_sub(status.raft_applied_index);
         (behind > MAX_RAFT_LAG).then_some(behind)
@@ -65,7 +64,7 @@ mod tests {
     use crate::examples::{name, seen};
 
     #[test]
-    fn each_fault_hides_those_that_are_less_grave() {
+    fn most_severe_problem_is_reported() {
         let mut cluster = seen(Version::new(3, 5, 27)).etcd;
         let mut status = cluster.members[&name(2)].status().unwrap().clone();
         status.raft_applied_index -= MAX_RAFT_LAG;

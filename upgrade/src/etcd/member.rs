@@ -1,10 +1,10 @@
-//! What names a member, and a leader's term.
+//! Member names and IDs.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The name that a member was started with (`--name`); empty for one that never started.
+/// A member's `--name`. Empty if the member has never started.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct MemberName(pub String);
@@ -21,13 +21,13 @@ impl From<&str> for MemberName {
     }
 }
 
-/// etcd's own number for a member; shown, as etcd shows it, in hexadecimal. Zero is nobody.
+/// etcd's member ID, displayed in hexadecimal as etcd does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct MemberId(pub u64);
 
 impl MemberId {
-    /// Who leads when nobody leads.
+    /// The ID that stands for no member, for example as the leader during an election.
     pub const NOBODY: Self = Self(0);
 }
 

@@ -1,4 +1,4 @@
-//! What a member's data directory says and its API does not.
+//! The facts in a member's data directory that etcd's API does not expose.
 
 use std::collections::BTreeSet;
 
@@ -9,37 +9,35 @@ use super::member::MemberId;
 /// What etcd 3.6 or 3.7 would find if it were started on a member's data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberFiles {
-    /// Whose they are.
+    /// The owner of the data directory.
     pub member: MemberId,
-    /// The members in the database. 3.6 goes by these; 3.5 goes by its v2 store.
+    /// The membership in the database, which 3.6 uses. 3.5 uses its v2 store.
     pub database: ConfState,
-    /// The members as raft counts them. 3.4 does not always write that down.
+    /// The raft configuration. 3.4 does not always persist it.
     pub raft: Option<ConfState>,
     /// Whether the newest raft snapshot has keys or users of the v2 API.
     pub v2_in_snapshot: bool,
-    /// Whether the log after that snapshot has requests of the v2 API.
+    /// Whether the WAL after that snapshot has requests of the v2 API.
     pub v2_in_log: bool,
     /// The members in the bucket `members_removed`. Older sidecars do not report them.
     #[serde(default)]
     pub removed: BTreeSet<MemberId>,
-    /// Whether the log after that snapshot has any entry in the v2 encoding, including those that 3.4 and 3.5 write
-    /// themselves. `None` if an older sidecar answered.
+    /// Whether the WAL after that snapshot has any entry in the v2 encoding, including those that 3.4 and 3.5 write
+    /// themselves. `None` if an older sidecar responded.
     #[serde(default)]
     pub v2_entries: Option<bool>,
 }
 
-/// Who is a member, and who of these votes.
+/// The voters and learners of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ConfState {
-    /// Those that vote.
     pub voters: BTreeSet<MemberId>,
-    /// Those that do not.
     pub learners: BTreeSet<MemberId>,
 }
 
 impl ConfState {
-    /// From members, each with whether it votes.
+    /// Builds the state from pairs of a member ID and whether that member votes.
     pub fn of(members: impl IntoIterator<Item = (MemberId, bool)>) -> Self {
         let mut state = Self::default();
         for (id, votes) in members {
@@ -52,7 +50,7 @@ impl ConfState {
         state
     }
 
-    /// Voters and learners.
+    /// Returns all voters and learners.
     pub fn members(&self) -> BTreeSet<MemberId> {
         &self.voters | &self.learners
     }

@@ -1,35 +1,31 @@
-//! What a member is made from.
+//! The template from which a member is created.
 
 use serde::{Deserialize, Serialize};
 
 use crate::etcd::version::Version;
 
-/// A release of etcd, and the rest of the pod template. A member that was made from another one
-/// than the one asked for has to be restarted.
+/// An etcd version and the rest of the pod template. A member whose template differs from the target must restart.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct MemberTemplate {
-    /// The release of etcd.
     pub version: Version,
-    /// Everything else that a person asked for.
     pub template: TemplateHash,
 }
 
-/// The fingerprint of everything in a member's template that a person asked for, but for the
-/// release of etcd. The platform computes it; here it is only compared. Members with equal ones
-/// need no restart, whatever else differs: that rides along with the next one.
+/// A hash of the user-specified parts of a member's template, excluding the etcd version. The platform computes it. A
+/// change that the hash does not cover causes no restart, and takes effect with the next restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct TemplateHash(pub String);
 
 impl TemplateHash {
-    /// That of a member whose image somebody has changed. It is in stored records.
+    /// Returns the marker for a member whose image was changed manually. Stored records contain this value.
     pub fn changed_by_hand() -> Self {
         Self("changed by hand".to_owned())
     }
 }
 
 impl MemberTemplate {
-    /// The template of a member of which there is nothing to say but its release.
+    /// Returns a template that specifies only the version.
     pub fn plain(version: Version) -> Self {
         Self {
             version,

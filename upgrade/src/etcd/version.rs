@@ -1,5 +1,4 @@
-//! etcd versions, and which step from one to another is allowed. The rules are data ([`MINORS`],
-//! [`KNOWN_BAD`], [`HOPS`]); nothing else in the project knows a version number.
+//! etcd versions and the supported steps between them. The rules are the tables [`MINORS`], [`HOPS`] and [`KNOWN_BAD`].
 
 use std::cmp::Ordering;
 use std::collections::{BTreeSet, VecDeque};
@@ -9,18 +8,15 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// A release of etcd, such as `3.5.27`. Pre-releases are not versions that anyone should run.
+/// An etcd version, such as `3.5.27`. Pre-releases are not supported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Version {
-    /// The series that the release belongs to.
     pub minor: Minor,
-    /// The number within the series.
     pub patch: u16,
 }
 
-/// A series of releases, such as `3.5`. etcd's *cluster version* is one of these: the lowest that
-/// any member runs.
+/// A minor version, such as `3.5`. etcd's *cluster version* is the lowest minor version among the members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Minor {
@@ -30,11 +26,9 @@ pub struct Minor {
     pub minor: u16,
 }
 
-/// Text that is no version.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("`{text}` is not an etcd version; write MAJOR.MINOR.PATCH, for example 3.5.27")]
+#[error("`{text}` is not an etcd version; use MAJOR.MINOR.PATCH, for example 3.5.27")]
 pub struct ParseVersionError {
-    /// What was given.
     pub text: String,
 }
 
@@ -54,7 +48,7 @@ impl Minor {
         Self { major, minor }
     }
 
-    /// The one before in the same major series; 3.4 of 3.5.
+    /// Returns the previous minor version, for example 3.4 for 3.5.
     #[must_use]
     pub const fn before(self) -> Self {
         Self::new(self.major, self.minor.saturating_sub(1))
@@ -73,7 +67,7 @@ impl fmt::Display for Minor {
     }
 }
 
-fn numbers<const N: usize>(text: &str) -> Result<[u16; N], ParseVersionError> {
+fn parse_numbers<const N: usize>(text: &str) -> Result<[u16; N], ParseVersionError> {
     let bad = || ParseVersionError {
         text: text.to_owned(),
     };
@@ -97,17 +91,17 @@ impl FromStr for Version {
     type Err = ParseVersionError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let [major, minor, patch] = numbers(text)?;
+        let [major, minor, patch] = parse_numbers(text)?;
         Ok(Self::new(major, minor, patch))
     }
 }
 
-/// Reads `3.5` and, because etcd's `/version` answers so, `3.5.0`.
+/// Parses `3.5`, and also `3.5.0`, the form in which etcd's `/version` reports the cluster version.
 impl FromStr for Minor {
     type Err = ParseVersionError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        if let Ok([major, minor]) = numbers(text) {
+        if let Ok([major, minor]) = parse_numbers(text) {
             return Ok(Self::new(major, minor));
         }
         Ok(text.parse::<Version>()?.minor)
@@ -142,21 +136,17 @@ impl From<Minor> for String {
     }
 }
 
-/// Which way a roll goes. Going up takes a snapshot first; going down keeps the newer data; a roll
-/// that stays only restarts.
+/// The direction of an attempt. Only an upgrade takes a snapshot first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Direction {
-    /// To a later release.
     Upgrade,
-    /// To an earlier release.
     Downgrade,
-    /// To the same release: something else is to change.
+    /// A rolling update that keeps the version.
     Same,
 }
 
 impl Direction {
-    /// The way from one release to another.
     pub fn between(from: Version, to: Version) -> Self {
         match to.cmp(&from) {
             Ordering::Less => Self::Downgrade,
@@ -176,7 +166,7 @@ impl fmt::Display for Direction {
     }
 }
 
-/// The series that druid has been run against.
+/// The minor versions that druid is tested with.
 pub const MINORS: &[Minor] = &[
     Minor::new(3, 4),
     Minor::new(3, 5),
@@ -184,27 +174,24 @@ pub const MINORS: &[Minor] = &[
     Minor::new(3, 7),
 ];
 
-/// A way from one series to the next or back, with the patch levels that it takes.
+/// A supported step between adjacent minor versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hop {
-    /// The series that the cluster is on.
     pub from: Minor,
-    /// The lowest patch of `from` that may take the hop.
+    /// The minimum patch version of `from`.
     pub from_patch: u16,
-    /// The series that the cluster goes to.
     pub to: Minor,
-    /// The lowest patch of `to` that may be gone to.
+    /// The minimum patch version of `to`.
     pub to_patch: u16,
-    /// Set if etcd's own downgrade job has to lead the way: it writes the data so that `to` can read it.
+    /// Whether etcd's downgrade job must first migrate the data to the storage version of `to`.
     pub downgrade_job: bool,
 }
 
-/// Every way between series; whatever is not here is refused.
+/// All supported steps between minor versions.
 ///
-/// Sources: 3.4.32 is the first 3.4 that lowers the cluster version again (etcd #17818), 3.5.26 the
-/// first 3.5 that cleans up zombie members (etcd #20967), 3.5.32 the first that etcd's own
-/// `upgrade_3_6.md` lets go to 3.6, 3.6.12 the first that keeps a learner's flag, and 3.6.11 the first that
-/// `upgrade_3_7.md` lets go to 3.7.
+/// Sources: 3.4.32 is the first 3.4 that lowers the cluster version again (etcd #17818), 3.5.26 the first 3.5 that
+/// cleans up zombie members (etcd #20967), and 3.6.12 the first 3.6 that keeps a learner's flag. etcd's
+/// `upgrade_3_6.md` requires 3.5.32, and its `upgrade_3_7.md` requires 3.6.11.
 pub const HOPS: &[Hop] = &[
     hop((3, 4, 32), (3, 5, 26), false),
     hop((3, 5, 26), (3, 4, 32), false),
@@ -224,16 +211,15 @@ const fn hop(from: (u16, u16, u16), to: (u16, u16, u16), downgrade_job: bool) ->
     }
 }
 
-/// Whether members of `from` have to be made ready by etcd's own downgrade job before they may run `to`.
+/// Whether the step from `from` to `to` requires etcd's downgrade job.
 pub fn takes_downgrade_job(from: Minor, to: Minor) -> bool {
     let mut hops = HOPS.iter();
     hops.any(|hop| hop.from == from && hop.to == to && hop.downgrade_job)
 }
 
-/// Releases that lose or corrupt data, and the issue that says so.
+/// A range of patch versions with a critical bug, such as data loss or corruption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KnownBad {
-    /// The series.
     pub minor: Minor,
     /// The first bad patch.
     pub first: u16,
@@ -241,12 +227,11 @@ pub struct KnownBad {
     pub last: u16,
     /// What goes wrong, in one clause.
     pub what: &'static str,
-    /// etcd's issue.
+    /// The number of the etcd issue.
     pub issue: u32,
 }
 
-/// Releases that nothing may be moved to. Releases *from* which a cluster has to get away are
-/// limited by [`HOPS`] alone: staying on them helps nobody.
+/// Versions that are refused as a target. Leaving such a version is restricted only by [`HOPS`].
 pub const KNOWN_BAD: &[KnownBad] = &[
     bad(
         (3, 4),
@@ -260,14 +245,14 @@ pub const KNOWN_BAD: &[KnownBad] = &[
         (3, 4),
         25,
         30,
-        "a call of AuthStatus by a 3.5 member kills it; watch events are lost",
+        "an AuthStatus request from a 3.5 member crashes it, and watch events are lost",
         17529,
     ),
     bad(
         (3, 4),
         31,
         31,
-        "the cluster version stays at 3.5 for ever after a downgrade",
+        "the cluster version stays at 3.5 permanently after a downgrade",
         17818,
     ),
     bad(
@@ -302,7 +287,7 @@ pub const KNOWN_BAD: &[KnownBad] = &[
         (3, 5),
         13,
         16,
-        "a write transaction can be applied in part",
+        "a write transaction can be applied partially",
         18799,
     ),
     bad(
@@ -314,16 +299,16 @@ pub const KNOWN_BAD: &[KnownBad] = &[
     ),
 ];
 
-/// A fault that is no reason to refuse a release, and the first release of each series without it.
+/// A bug that does not block a version, with the first fixed patch of each minor version.
 struct Fault {
     what: &'static str,
     fixed: &'static [Version],
 }
 
-/// By the changelogs of etcd 3.4.45, 3.5.36 and 3.6.17.
+/// Source: the changelogs of etcd 3.4.45, 3.5.36 and 3.6.17.
 const FAULTS: &[Fault] = &[
     Fault {
-        what: "a member that is sent a database while it is defragmented can end up with a damaged one",
+        what: "receiving a snapshot during defragmentation can corrupt a member's database",
         fixed: &[
             Version::new(3, 4, 38),
             Version::new(3, 5, 23),
@@ -331,7 +316,7 @@ const FAULTS: &[Fault] = &[
         ],
     },
     Fault {
-        what: "a read can miss the newest writes around a change of the leader",
+        what: "a read can miss the latest writes during a leader change",
         fixed: &[
             Version::new(3, 4, 42),
             Version::new(3, 5, 28),
@@ -343,7 +328,7 @@ const FAULTS: &[Fault] = &[
         fixed: &[Version::new(3, 5, 31), Version::new(3, 6, 12)],
     },
     Fault {
-        what: "a power loss right after a member was sent a database can keep it from starting",
+        what: "a power loss right after receiving a snapshot can prevent a member from starting",
         fixed: &[Version::new(3, 5, 35), Version::new(3, 6, 15)],
     },
     Fault {
@@ -380,17 +365,17 @@ const FAULTS: &[Fault] = &[
     },
 ];
 
-/// A bug or vulnerability that a later patch release fixes.
+/// A bug or vulnerability that a later patch version fixes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct KnownIssue {
-    /// The first patch release with the fix.
+    /// The first patch version with the fix.
     pub fixed_in: Version,
     /// What goes wrong.
     pub what: &'static str,
 }
 
-/// The known issues of a version that later patch releases of its minor version fix.
+/// Returns the issues of a version that later patches of its minor version fix.
 pub fn known_issues(version: Version) -> impl Iterator<Item = KnownIssue> {
     FAULTS.iter().filter_map(move |&Fault { what, fixed }| {
         let fixed_in = *fixed.iter().find(|it| it.minor == version.minor)?;
@@ -398,14 +383,14 @@ pub fn known_issues(version: Version) -> impl Iterator<Item = KnownIssue> {
     })
 }
 
-/// The known issues of a version in one sentence, with the first patch release that fixes all of them.
+/// Returns the known issues of a version in one sentence, with the first patch version that fixes all of them.
 pub fn advice(version: Version) -> Option<String> {
     let fixed_in = known_issues(version).map(|it| it.fixed_in).max()?;
     let what: Vec<_> = known_issues(version)
         .map(|it| format!("{}, fixed in {}", it.what, it.fixed_in))
         .collect();
     Some(format!(
-        "etcd {version} has known faults: {}; prefer {fixed_in} or later",
+        "etcd {version} has known issues: {}; prefer {fixed_in} or later",
         what.join("; ")
     ))
 }
@@ -420,76 +405,66 @@ const fn bad(minor: (u16, u16), first: u16, last: u16, what: &'static str, issue
     }
 }
 
-/// The first release of each series whose `RequestProgress` is reliable: a notification overtakes no event
-/// (etcd #15220; 3.4.25, 3.5.8), and comes on an idle watch, too (etcd #17507; 3.4.31, 3.5.13).
-const PROGRESS: &[Version] = &[Version::new(3, 4, 31), Version::new(3, 5, 13)];
+/// The first patch of each minor version with a reliable `RequestProgress`: a notification never overtakes an event
+/// (etcd #15220; 3.4.25, 3.5.8), and is also sent on an idle watch (etcd #17507; 3.4.31, 3.5.13).
+const RELIABLE_PROGRESS_SINCE: &[Version] = &[Version::new(3, 4, 31), Version::new(3, 5, 13)];
 
-/// Why a step from one release to another is refused.
+/// Why a version step is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Error)]
 pub enum StepRefusal {
-    /// A series that the table does not know.
-    #[error("etcd {0} is not a series that druid knows")]
+    #[error("druid does not support etcd {0}")]
     UnknownMinor(Minor),
-    /// More than one series at once: a 3.6 member makes every 3.4 member panic.
-    #[error("{from} -> {to} skips a series, which etcd does not survive")]
-    SkipsMinor {
-        from: Version,
-        /// Where it was asked to go.
-        to: Version,
-    },
-    /// A target that loses data.
-    #[error("etcd {to} is known to be bad: {} (etcd issue {})", why.what, why.issue)]
-    KnownBad {
-        /// Where the cluster was asked to go.
-        to: Version,
-        /// The entry of the table.
-        why: KnownBad,
-    },
-    /// The cluster runs too early a patch to leave its series this way.
-    #[error("{from} cannot go to etcd {to}: it takes at least {floor}")]
+    /// For example, a 3.6 member makes every 3.4 member panic.
+    #[error("{from} -> {to} skips a minor version, which etcd does not support")]
+    SkipsMinor { from: Version, to: Version },
+    /// The target is in [`KNOWN_BAD`].
+    #[error("etcd {to} has a critical bug: {} (etcd issue {})", why.what, why.issue)]
+    KnownBad { to: Version, why: KnownBad },
+    /// The running patch version is too old for this step.
+    #[error("{from} -> {to} requires the cluster to run at least {floor}")]
     SourceTooOld {
         from: Version,
-        /// Where it was asked to go.
         to: Version,
-        /// The first release that can.
+        /// The minimum source version.
         floor: Version,
     },
-    /// The target patch is too early to arrive on.
-    #[error("{from} cannot go to {to}: the first release fit for it is {floor}")]
+    /// The target patch version is too old for this step.
+    #[error("{from} -> {to} requires a target version of at least {floor}")]
     TargetTooOld {
         from: Version,
-        /// Where it was asked to go.
         to: Version,
-        /// The first release that is.
+        /// The minimum target version.
         floor: Version,
     },
 }
 
 impl StepRefusal {
-    /// What the user can do.
     pub fn remedy(&self) -> String {
         match self {
             Self::UnknownMinor(_) => {
                 let known: Vec<_> = MINORS.iter().map(Minor::to_string).collect();
-                format!("choose a release of {}", known.join(", "))
+                format!("choose a supported minor version: {}", known.join(", "))
             }
-            Self::SkipsMinor { from, to } => match stepping_stone(*from, *to) {
-                Some(stone) => format!("go to {stone} or a later patch of it first"),
-                None => "go one series at a time".to_owned(),
+            Self::SkipsMinor { from, to } => match intermediate_version(*from, *to) {
+                Some(next) => format!("move to {next} or a later patch version first"),
+                None => "change one minor version at a time".to_owned(),
             },
             Self::KnownBad { to, why } => {
-                format!("choose a patch of {} later than {}", to.minor, why.last)
+                format!(
+                    "choose a patch version later than {}.{}",
+                    to.minor, why.last
+                )
             }
             Self::SourceTooOld { floor, .. } => {
-                format!("go to {floor} or a later patch of it first")
+                format!("move to {floor} or a later patch version first")
             }
-            Self::TargetTooOld { floor, .. } => format!("choose {floor} or a later patch of it"),
+            Self::TargetTooOld { floor, .. } => format!("choose {floor} or a later patch version"),
         }
     }
 }
 
-/// The lowest release of the next series on the way from `from` to `to`.
-fn stepping_stone(from: Version, to: Version) -> Option<Version> {
+/// Returns the lowest supported version of the next minor version between `from` and `to`.
+fn intermediate_version(from: Version, to: Version) -> Option<Version> {
     let next = if to < from {
         from.minor.minor.checked_sub(1)?
     } else {
@@ -505,28 +480,29 @@ fn stepping_stone(from: Version, to: Version) -> Option<Version> {
     })
 }
 
-/// The data that a release loses or corrupts, if it does.
+/// Returns the entry of [`KNOWN_BAD`] that covers this version.
 pub fn known_bad(version: Version) -> Option<KnownBad> {
-    let is_it = |bad: &&KnownBad| {
+    let covers = |bad: &&KnownBad| {
         bad.minor == version.minor && (bad.first..=bad.last).contains(&version.patch)
     };
-    KNOWN_BAD.iter().find(is_it).copied()
+    KNOWN_BAD.iter().find(covers).copied()
 }
 
-/// Whether kube-apiserver answers consistent lists from its cache with members of this release
-/// (`ConsistentListFromCache`; KEP-2340). It asks each of its endpoints once, and keeps a "no" until it is
-/// started again: kubernetes/kubernetes,
-/// `staging/src/k8s.io/apiserver/pkg/storage/feature/feature_support_checker.go`.
+/// Whether kube-apiserver serves consistent lists from its cache with this etcd version (`ConsistentListFromCache`,
+/// KEP-2340). It checks each endpoint once, and keeps a negative result until it restarts. See
+/// `staging/src/k8s.io/apiserver/pkg/storage/feature/feature_support_checker.go` in kubernetes/kubernetes.
 pub fn lists_from_cache(version: Version) -> bool {
-    let first = PROGRESS.iter().find(|it| it.minor == version.minor);
-    let last = PROGRESS.iter().map(|it| it.minor).max();
+    let first = RELIABLE_PROGRESS_SINCE
+        .iter()
+        .find(|it| it.minor == version.minor);
+    let last = RELIABLE_PROGRESS_SINCE.iter().map(|it| it.minor).max();
     match first {
         Some(first) => version >= *first,
         None => last.is_some_and(|last| version.minor > last),
     }
 }
 
-/// Whether a cluster on `from` may be taken to `to`.
+/// Checks that a cluster can move from `from` to `to` in one step.
 pub fn step(from: Version, to: Version) -> Result<Direction, StepRefusal> {
     let direction = Direction::between(from, to);
     if let Some(unknown) = [from.minor, to.minor]
@@ -564,23 +540,29 @@ pub fn step(from: Version, to: Version) -> Result<Direction, StepRefusal> {
     Ok(direction)
 }
 
-/// The releases that lead from one to another, `to` included: the fewest of those that are offered, and of
-/// these the latest. Each step may be taken both ways. `to` alone if nothing leads there: [`step`] says why.
+/// Returns the shortest path of reversible steps through the offered versions, including `to`, and prefers later
+/// versions. If there is no path, returns only `to`, for which [`step`] reports the reason.
 pub fn way(from: Version, to: Version, offered: &[Version]) -> Vec<Version> {
-    let mut left: BTreeSet<Version> = offered.iter().copied().chain([to]).collect();
-    left.remove(&from);
-    let mut ways = VecDeque::from([Vec::new()]);
-    while let Some(way) = ways.pop_front() {
-        let last = way.last().copied().unwrap_or(from);
-        let both = |next: &&Version| step(last, **next).is_ok() && step(**next, last).is_ok();
-        let next: Vec<_> = left.iter().rev().filter(both).copied().collect();
+    let mut unvisited: BTreeSet<Version> = offered.iter().copied().chain([to]).collect();
+    unvisited.remove(&from);
+    let mut paths = VecDeque::from([Vec::new()]);
+    while let Some(path) = paths.pop_front() {
+        let last = path.last().copied().unwrap_or(from);
+        let is_reversible =
+            |next: &&Version| step(last, **next).is_ok() && step(**next, last).is_ok();
+        let next: Vec<_> = unvisited
+            .iter()
+            .rev()
+            .filter(is_reversible)
+            .copied()
+            .collect();
         for next in next {
-            left.remove(&next);
-            let way = [way.as_slice(), &[next]].concat();
+            unvisited.remove(&next);
+            let path = [path.as_slice(), &[next]].concat();
             if next == to {
-                return way;
+                return path;
             }
-            ways.push_back(way);
+            paths.push_back(path);
         }
     }
     vec![to]
@@ -596,7 +578,7 @@ mod tests {
 
     /// The table of kubernetes/kubernetes, `feature_support_checker_test.go`, and beyond.
     #[test]
-    fn consistent_lists_come_from_the_cache_from_these_releases_on() {
+    fn consistent_lists_from_cache_require_a_minimum_patch() {
         for (version, works) in [
             ("3.3.27", false),
             ("3.4.25", false),
@@ -616,7 +598,7 @@ mod tests {
     }
 
     #[test]
-    fn text_goes_both_ways() {
+    fn versions_round_trip_through_text() {
         for text in ["3.4.34", "3.5.27", "3.6.0", "10.20.30"] {
             assert_eq!(v(text).to_string(), text);
         }
@@ -632,7 +614,7 @@ mod tests {
     }
 
     #[test]
-    fn text_that_is_no_version_is_named() {
+    fn parse_error_contains_the_input() {
         for text in [
             "",
             "3",
@@ -675,32 +657,32 @@ mod tests {
             (
                 "3.4.31",
                 "3.5.27",
-                Err("go to 3.4.32 or a later patch of it first"),
+                Err("move to 3.4.32 or a later patch version first"),
             ),
             (
                 "3.5.25",
                 "3.4.34",
-                Err("go to 3.5.26 or a later patch of it first"),
+                Err("move to 3.5.26 or a later patch version first"),
             ),
             (
                 "3.4.34",
                 "3.5.25",
-                Err("choose 3.5.26 or a later patch of it"),
+                Err("choose 3.5.26 or a later patch version"),
             ),
             (
                 "3.4.34",
                 "3.5.16",
-                Err("choose a patch of 3.5 later than 16"),
+                Err("choose a patch version later than 3.5.16"),
             ),
             (
                 "3.5.27",
                 "3.4.31",
-                Err("choose a patch of 3.4 later than 31"),
+                Err("choose a patch version later than 3.4.31"),
             ),
             (
                 "3.5.27",
                 "3.4.20",
-                Err("choose a patch of 3.4 later than 20"),
+                Err("choose a patch version later than 3.4.20"),
             ),
         ]);
     }
@@ -712,52 +694,52 @@ mod tests {
             (
                 "3.4.34",
                 "3.6.15",
-                Err("go to 3.5.26 or a later patch of it first"),
+                Err("move to 3.5.26 or a later patch version first"),
             ),
             (
                 "3.6.15",
                 "3.4.34",
-                Err("go to 3.5.32 or a later patch of it first"),
+                Err("move to 3.5.32 or a later patch version first"),
             ),
             (
                 "3.5.27",
                 "3.6.15",
-                Err("go to 3.5.32 or a later patch of it first"),
+                Err("move to 3.5.32 or a later patch version first"),
             ),
             ("3.5.34", "3.6.15", Ok(Upgrade)),
             ("3.6.15", "3.5.34", Ok(Downgrade)),
             (
                 "3.5.34",
                 "3.6.11",
-                Err("choose 3.6.12 or a later patch of it"),
+                Err("choose 3.6.12 or a later patch version"),
             ),
             ("3.6.15", "3.7.2", Ok(Upgrade)),
             ("3.7.2", "3.6.15", Ok(Downgrade)),
             (
                 "3.6.15",
                 "3.5.31",
-                Err("choose 3.5.32 or a later patch of it"),
+                Err("choose 3.5.32 or a later patch version"),
             ),
             (
                 "3.5.34",
                 "3.7.2",
-                Err("go to 3.6.12 or a later patch of it first"),
+                Err("move to 3.6.12 or a later patch version first"),
             ),
             (
                 "3.3.27",
                 "3.4.34",
-                Err("choose a release of 3.4, 3.5, 3.6, 3.7"),
+                Err("choose a supported minor version: 3.4, 3.5, 3.6, 3.7"),
             ),
             (
                 "3.7.2",
                 "3.8.0",
-                Err("choose a release of 3.4, 3.5, 3.6, 3.7"),
+                Err("choose a supported minor version: 3.4, 3.5, 3.6, 3.7"),
             ),
         ]);
     }
 
     #[test]
-    fn the_way_takes_one_series_at_a_time_and_can_be_gone_back() {
+    fn path_has_reversible_steps_of_one_minor_version() {
         let offered = ["3.4.34", "3.5.27", "3.5.34", "3.6.5", "3.6.15", "3.7.2"].map(v);
         for (from, to, expected) in [
             ("3.4.34", "3.5.27", "3.5.27"),
@@ -776,7 +758,7 @@ mod tests {
     }
 
     #[test]
-    fn no_hop_starts_or_ends_on_a_bad_release() {
+    fn no_hop_ends_on_a_known_bad_version() {
         for hop in HOPS {
             let to = Version {
                 minor: hop.to,

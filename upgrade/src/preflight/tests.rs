@@ -1,3 +1,5 @@
+//! Tests each preflight check on a modified healthy cluster.
+
 use super::*;
 use crate::etcd::cluster::Alarm;
 use crate::etcd::member_files::{ConfState, MemberFiles};
@@ -130,11 +132,11 @@ fn allowed(scenario: &Scenario) {
     assert_eq!(found.verdict(), PreflightVerdict::Allowed, "{found:#?}");
 }
 
-/// What is done to a scene.
+/// A modification of a scenario.
 type Mutation = fn(&mut Scenario);
 
 #[test]
-fn healthy_clusters_may_go_both_ways() {
+fn healthy_cluster_passes_in_both_directions() {
     for members in [1, 3, 5] {
         for (from, to) in [(OLD, NEW), (NEW, OLD)] {
             let found = sized(members, from, to).judge();
@@ -160,23 +162,23 @@ fn unsupported_steps_are_refused() {
 }
 
 #[test]
-fn being_there_already_is_a_warning() {
+fn running_the_target_is_a_warning() {
     let scenario = healthy(NEW, NEW);
     allowed(&scenario);
     assert!(scenario.judge().warnings[0].contains("nothing to do"));
 }
 
 #[test]
-fn a_restart_is_no_step_on_any_release() {
+fn same_version_update_is_allowed_on_any_version() {
     for version in ["3.3.27", "3.5.2", "3.7.1"] {
         let version = version.parse().unwrap();
         allowed(&healthy(version, version));
     }
 }
 
-/// Whatever makes a restart unsafe is refused, and nothing else.
+/// Only findings that make a restart unsafe are blockers.
 #[test]
-fn a_restart_is_kept_from_a_cluster_that_is_not_well_only() {
+fn same_version_update_is_refused_only_for_an_unhealthy_cluster() {
     let mut full = healthy(NEW, NEW);
     full.raise(AlarmKind::NoSpace);
     full.member("m3").db_size = 100;
@@ -226,7 +228,7 @@ fn a_restart_is_kept_from_a_cluster_that_is_not_well_only() {
 }
 
 #[test]
-fn the_odd_version_is_named() {
+fn version_skew_names_the_member() {
     let mut scenario = healthy(OLD, NEW);
     scenario.member("m2").version = Version::new(3, 4, 45);
     only(&scenario, "VersionSkew");
@@ -235,14 +237,14 @@ fn the_odd_version_is_named() {
 }
 
 #[test]
-fn on_a_draw_the_earlier_release_is_where_the_cluster_is() {
+fn tie_selects_the_earlier_source_version() {
     let mut scenario = sized(2, OLD, NEW);
     scenario.member("m1").version = Version::new(3, 4, 45);
     assert_eq!(scenario.judge().from, Some(OLD));
 }
 
 #[test]
-fn a_roll_that_has_begun_may_go_on_and_back_from_two_releases() {
+fn unfinished_attempt_allows_mixed_versions_in_both_directions() {
     for (to, cluster) in [(NEW, OLD), (OLD, OLD), (OLD, NEW), (NEW, NEW)] {
         let mut scenario = healthy(OLD, to);
         scenario.ask.allowed_mixed = Some((OLD, NEW));
@@ -261,7 +263,7 @@ fn a_roll_that_has_begun_may_go_on_and_back_from_two_releases() {
 }
 
 #[test]
-fn a_roll_that_has_begun_may_not_go_to_a_third_release_that_one_end_cannot_reach() {
+fn third_version_must_be_reachable_from_both_mixed_versions() {
     let mut scenario = healthy(OLD, Version::new(3, 5, 34));
     scenario.ask.allowed_mixed = Some((OLD, NEW));
     allowed(&scenario);
@@ -276,7 +278,7 @@ fn a_roll_that_has_begun_may_not_go_to_a_third_release_that_one_end_cannot_reach
 }
 
 #[test]
-fn the_cluster_version_has_to_be_that_of_the_members() {
+fn cluster_version_must_match_the_members() {
     for found in [None, Some(Minor::new(3, 5)), Some(Minor::new(3, 3))] {
         let mut scenario = healthy(OLD, NEW);
         scenario.member("m3").cluster_version = found;
@@ -289,7 +291,7 @@ fn the_cluster_version_has_to_be_that_of_the_members() {
 }
 
 #[test]
-fn a_silent_member_is_refused_by_name() {
+fn unresponsive_member_is_refused_by_name() {
     let mut scenario = healthy(OLD, NEW);
     scenario.silence("m3");
     only(&scenario, "MemberUnreachable");
@@ -304,7 +306,7 @@ fn a_member_that_is_not_ready_is_refused() {
 }
 
 #[test]
-fn if_nobody_answers_it_is_unknown_and_not_refused() {
+fn verdict_is_unknown_if_no_member_responds() {
     let mut scenario = healthy(OLD, NEW);
     for name in ["m1", "m2", "m3"] {
         scenario.silence(name);
@@ -356,7 +358,7 @@ fn a_member_of_another_cluster_is_a_mismatch() {
 }
 
 #[test]
-fn a_silent_endpoint_may_be_the_member_that_is_missing_and_only_one() {
+fn unresponsive_endpoint_accounts_for_one_missing_member() {
     let mut scenario = healthy(OLD, NEW);
     scenario.etcd.members.remove(&"m3".into());
     scenario.silence("http://10.0.0.3:2379");
@@ -373,7 +375,7 @@ fn a_silent_endpoint_may_be_the_member_that_is_missing_and_only_one() {
 }
 
 #[test]
-fn an_address_that_is_no_member_is_a_mismatch() {
+fn endpoint_of_a_non_member_is_a_mismatch() {
     let mut scenario = healthy(OLD, NEW);
     scenario.silence("http://10.0.0.9:2379");
     assert_eq!(
@@ -383,7 +385,7 @@ fn an_address_that_is_no_member_is_a_mismatch() {
 }
 
 #[test]
-fn members_that_go_by_their_addresses_are_found_by_their_numbers() {
+fn members_named_by_endpoint_are_matched_by_id() {
     let mut scenario = healthy(OLD, NEW);
     let members = std::mem::take(&mut scenario.etcd.members).into_iter();
     scenario.etcd.members = members
@@ -425,7 +427,7 @@ fn a_learner_does_not_count_for_a_majority() {
 }
 
 #[test]
-fn a_learner_that_never_started_goes_by_its_number() {
+fn learner_that_never_started_is_reported_by_id() {
     let mut scenario = healthy(OLD, NEW);
     let mut learner = listed(0xab, "");
     learner.learner = true;
@@ -435,7 +437,7 @@ fn a_learner_that_never_started_goes_by_its_number() {
 }
 
 #[test]
-fn a_release_with_known_faults_is_a_warning_that_names_a_better_one_and_closes_no_way() {
+fn known_issues_are_a_warning_that_names_the_fixed_version() {
     for (from, to, better) in [(OLD, NEW, "3.5.35"), (NEW, OLD, "3.4.42")] {
         let scenario = healthy(from, to);
         allowed(&scenario);
@@ -452,7 +454,7 @@ fn a_release_with_known_faults_is_a_warning_that_names_a_better_one_and_closes_n
 }
 
 #[test]
-fn too_few_endpoints_are_one_reason() {
+fn too_few_endpoints_cause_one_refusal() {
     let mut scenario = healthy(OLD, NEW);
     let one = scenario.etcd.members.pop_first().unwrap();
     scenario.etcd.members = [one].into();
@@ -488,7 +490,7 @@ fn all_members_have_to_be_in_one_term() {
 }
 
 #[test]
-fn one_of_three_cannot_vouch_for_a_leader() {
+fn minority_cannot_confirm_a_leader() {
     let mut scenario = healthy(OLD, NEW);
     scenario.silence("m2");
     scenario.silence("m3");
@@ -500,14 +502,14 @@ fn one_of_three_cannot_vouch_for_a_leader() {
 }
 
 #[test]
-fn a_leader_that_was_not_given_is_a_leader() {
+fn leader_need_not_be_among_the_endpoints() {
     let mut scenario = healthy(OLD, NEW);
     scenario.etcd.members.remove(&"m1".into());
     only(&scenario, "MemberCountMismatch");
 }
 
 #[test]
-fn only_voters_can_vouch_for_a_leader() {
+fn only_voters_confirm_a_leader() {
     let mut scenario = healthy(OLD, NEW);
     scenario.silence("m2");
     scenario.list()[2].learner = true;
@@ -519,14 +521,14 @@ fn only_voters_can_vouch_for_a_leader() {
 }
 
 #[test]
-fn addresses_that_are_no_members_do_not_count_against_a_leader() {
+fn non_members_do_not_count_against_a_leader() {
     let mut scenario = sized(1, OLD, NEW);
     scenario.silence("http://10.0.0.9:2379");
     assert!(!scenario.codes().contains(&"NoStableLeader"));
 }
 
 #[test]
-fn without_a_member_list_a_majority_of_those_asked_has_to_vouch() {
+fn without_a_member_list_a_majority_of_endpoints_confirms_the_leader() {
     let mut scenario = healthy(OLD, NEW);
     scenario.etcd.membership = Answered::Unknown("no answer".to_owned());
     scenario.silence("m2");
@@ -536,7 +538,7 @@ fn without_a_member_list_a_majority_of_those_asked_has_to_vouch() {
 }
 
 #[test]
-fn an_election_while_we_watch_is_refused() {
+fn election_during_the_preflight_is_refused() {
     let mut scenario = healthy(OLD, NEW);
     scenario.deep.terms = (5, 6);
     only(&scenario, "NoStableLeader");
@@ -552,7 +554,7 @@ fn a_lag_of_100_entries_is_allowed_and_101_are_not() {
 }
 
 #[test]
-fn every_alarm_keeps_a_cluster_from_going_up() {
+fn every_alarm_blocks_an_upgrade() {
     for kind in [AlarmKind::NoSpace, AlarmKind::Corrupt, AlarmKind::Unknown] {
         let mut scenario = healthy(OLD, NEW);
         scenario.raise(kind);
@@ -561,7 +563,7 @@ fn every_alarm_keeps_a_cluster_from_going_up() {
 }
 
 #[test]
-fn only_a_full_database_may_go_down_with_its_alarm() {
+fn only_nospace_allows_a_rollback() {
     let mut scenario = healthy(NEW, OLD);
     scenario.raise(AlarmKind::NoSpace);
     scenario.member("m2").errors = vec!["memberID:2 alarm:NOSPACE".to_owned()];
@@ -581,7 +583,7 @@ fn unknown_alarms_are_unknown() {
 }
 
 #[test]
-fn what_a_member_complains_of_is_passed_on() {
+fn status_errors_become_warnings() {
     let mut scenario = healthy(OLD, NEW);
     scenario.member("m2").errors = vec!["something new".to_owned()];
     assert_eq!(scenario.judge().warnings[0], "m2 reports: something new");
@@ -624,7 +626,7 @@ fn huge_quotas_do_not_overflow() {
 }
 
 #[test]
-fn a_full_database_may_go_down() {
+fn rollback_needs_no_quota_headroom() {
     let mut scenario = healthy(NEW, OLD);
     scenario.member("m3").db_size = 100;
     scenario.member("m2").quota = None;
@@ -632,7 +634,7 @@ fn a_full_database_may_go_down() {
 }
 
 #[test]
-fn a_quota_that_nobody_says_is_unknown() {
+fn unreported_quota_is_unknown() {
     let mut scenario = healthy(OLD, NEW);
     scenario.member("m3").quota = None;
     unknown(&scenario);
@@ -650,7 +652,7 @@ fn authentication_is_refused_in_both_directions() {
 }
 
 #[test]
-fn a_downgrade_job_is_refused_and_not_knowing_is_unknown() {
+fn downgrade_job_is_refused_and_a_failed_query_is_unknown() {
     let mut scenario = healthy(NEW, OLD);
     let job = |scenario: &mut Scenario, answer| scenario.deep.downgrade.insert("m2".into(), answer);
     job(&mut scenario, Answered::Known(Switch::On));
@@ -671,7 +673,7 @@ fn a_probe_write_that_failed_is_unknown() {
 }
 
 #[test]
-fn the_configuration_is_judged_with_the_cluster() {
+fn configuration_is_part_of_the_preflight() {
     let mut scenario = healthy(OLD, NEW);
     scenario.ask.config = Some(Config::default());
     only(&scenario, "ConfigKeyUnsupported");
@@ -681,7 +683,7 @@ fn the_configuration_is_judged_with_the_cluster() {
 }
 
 #[test]
-fn a_refusal_outweighs_what_is_unknown() {
+fn refusal_takes_precedence_over_unknown() {
     let mut scenario = healthy(OLD, NEW);
     scenario.deep.auth = Answered::Unknown("no answer".to_owned());
     scenario.raise(AlarmKind::Corrupt);
@@ -700,7 +702,7 @@ fn members_without_a_raft_snapshot_are_a_warning() {
 }
 
 #[test]
-fn an_upgrade_whose_snapshot_nobody_could_verify_is_refused() {
+fn upgrade_is_refused_without_a_snapshot_verifier() {
     let with = |from, to, verifier| {
         let mut scenario = healthy(from, to);
         scenario.deep.verifier = Some(verifier);
@@ -710,7 +712,7 @@ fn an_upgrade_whose_snapshot_nobody_could_verify_is_refused() {
     let foreign = || Answered::Known(Verifier::Foreign);
     only(&with(OLD, NEW, foreign()), "SidecarCannotVerify");
     unknown(&with(OLD, NEW, Answered::Unknown("refused".to_owned())));
-    // These take no snapshot, and are how another sidecar comes to the members.
+    // These directions take no snapshot, and are needed to replace the sidecar.
     for to in [OLD, NEW] {
         allowed(&with(NEW, to, foreign()));
         allowed(&with(NEW, to, Answered::Unknown("refused".to_owned())));
@@ -718,7 +720,7 @@ fn an_upgrade_whose_snapshot_nobody_could_verify_is_refused() {
 }
 
 #[test]
-fn a_sidecar_is_known_by_how_it_asks_back() {
+fn sidecar_is_identified_by_its_http_status() {
     assert_eq!(Verifier::of(400), Answered::Known(Verifier::Able));
     assert_eq!(Verifier::of(404), Answered::Known(Verifier::Foreign));
     for odd in [200, 405, 429, 500, 503] {
@@ -726,7 +728,7 @@ fn a_sidecar_is_known_by_how_it_asks_back() {
     }
 }
 
-/// A cluster on its way to 3.6, with the files of `m2` as they are after a change.
+/// Returns a cluster before an upgrade to 3.6, with modified files for `m2`.
 fn with_files(change: impl FnOnce(&mut MemberFiles)) -> Scenario {
     let mut scenario = healthy(Version::new(3, 5, 34), Version::new(3, 6, 15));
     let mut files = MemberFiles {
@@ -751,7 +753,7 @@ fn voting(voters: u64, of: u64) -> ConfState {
 }
 
 #[test]
-fn what_3_6_would_find_refuses_the_way_there_and_no_other() {
+fn data_directory_defects_block_only_the_step_to_3_6() {
     assert_eq!(
         with_files(|_| {}).judge().verdict(),
         PreflightVerdict::Allowed
@@ -810,7 +812,7 @@ fn what_3_6_would_find_refuses_the_way_there_and_no_other() {
 }
 
 #[test]
-fn only_a_clean_log_or_a_forced_snapshot_allows_3_7() {
+fn only_a_clean_wal_or_a_forced_snapshot_allows_3_7() {
     for (v2_entries, is_saved, is_allowed) in [
         (Some(false), false, true),
         (Some(true), false, false),

@@ -1,11 +1,11 @@
-//! What a state is known by.
+//! Hashes of model states. The search stores these keys instead of the visited states.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 use std::ops::Deref;
 use std::rc::Rc;
 
-/// Two 64-bit hashes: a search of millions of states must not take one for another.
+/// Two 64-bit hashes, so that a collision is negligible among millions of states.
 pub(crate) type Key = (u64, u64);
 
 pub(crate) fn key(state: &impl Hash) -> Key {
@@ -14,14 +14,14 @@ pub(crate) fn key(state: &impl Hash) -> Key {
     (both.0, both.1)
 }
 
-pub(crate) type KeyMap<T> = HashMap<Key, T, BuildHasherDefault<Mixed>>;
-pub(crate) type KeySet = HashSet<Key, BuildHasherDefault<Mixed>>;
+pub(crate) type KeyMap<T> = HashMap<Key, T, BuildHasherDefault<KeyHasher>>;
+pub(crate) type KeySet = HashSet<Key, BuildHasherDefault<KeyHasher>>;
 
-/// The hash of what is made of hashes.
+/// Hashes a [`Key`] with XOR, because its words are already hashes.
 #[derive(Default)]
-pub(crate) struct Mixed(u64);
+pub(crate) struct KeyHasher(u64);
 
-impl Hasher for Mixed {
+impl Hasher for KeyHasher {
     fn finish(&self) -> u64 {
         self.0
     }
@@ -35,7 +35,7 @@ impl Hasher for Mixed {
     }
 }
 
-/// A large part of a state that most moves leave as it is: it is neither copied nor hashed again.
+/// A large part of a state that most transitions do not change. Clones share the value and its cached hash.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Shared<T>(Rc<(Key, T)>);
 
@@ -65,11 +65,14 @@ impl<T> Hash for Shared<T> {
     }
 }
 
-/// Two hashes at once, of the folded-multiply kind: what is hashed here are hundreds of bytes a state.
+/// Computes two folded-multiply hashes in one pass. Speed matters, because each state has hundreds of bytes.
 struct DoubleHash(u64, u64);
 
 impl DoubleHash {
-    #[expect(clippy::cast_possible_truncation, reason = "its two halves")]
+    #[expect(
+        clippy::cast_possible_truncation,
+        reason = "splits the product into its halves"
+    )]
     fn fold(state: u64, word: u64, key: u64) -> u64 {
         let product = u128::from(state ^ word) * u128::from(key);
         let [low, high] = [product, product >> 64].map(|part| part as u64);

@@ -1,46 +1,47 @@
-//! Searches every state that the upgrade engine can get into, breadth first, against an environment
-//! that crashes the engine, takes members down and brings them back, moves the leader, lets
-//! deadlines pass, serves stale observations, spoils snapshots, changes the target, pauses and
-//! acknowledges. Every act is checked for safety, every state for liveness; a violation comes with
-//! the shortest way to it.
+//! A model checker for the upgrade decision.
+//!
+//! Each test searches all states that are reachable within a fault budget. The environment can crash the engine, stop
+//! and evict members, change the leader, expire timeouts, serve stale observations, fail snapshots, change the target,
+//! pause and acknowledge. Every action is checked for safety and every state for liveness. A violation is reported with
+//! its shortest trace.
 
 #![allow(
     clippy::panic,
     clippy::print_stdout,
     clippy::needless_pass_by_value,
-    reason = "all of it is a test"
+    reason = "test code"
 )]
 
 mod key;
 mod model;
 mod search;
 
-use model::{Broken, Budget, Releases, Setup, Way};
+use model::{Broken, Budget, Change, Setup, Versions};
 use search::explore;
 
-fn budget(spend: impl FnOnce(&mut Budget)) -> Budget {
+fn budget(faults: impl FnOnce(&mut Budget)) -> Budget {
     let mut budget = Budget::default();
-    spend(&mut budget);
+    faults(&mut budget);
     budget
 }
 
-/// Runs the search forward and back, prints how large it was, and panics on a violation.
+/// Searches an upgrade and a rollback, prints the number of states, and panics on a violation.
 fn search(name: &str, setup: Setup) {
-    search_ways(name, &[Way::Up, Way::Down], setup);
+    search_changes(name, &[Change::Up, Change::Down], setup);
 }
 
-fn search_ways(name: &str, ways: &[Way], setup: Setup) {
-    for way in ways {
-        let way = *way;
+fn search_changes(name: &str, changes: &[Change], setup: Setup) {
+    for change in changes {
+        let change = *change;
         let setup = Setup {
-            way,
+            change,
             ..setup.clone()
         };
         let started = std::time::Instant::now();
         let size = explore(&setup).unwrap_or_else(|violation| panic!("{name}: {violation}"));
         let (members, took) = (setup.members, started.elapsed().as_secs_f32());
-        println!("{name}, {members} members, {way:?}: {size} states, {took:.1} s");
-        assert!(size >= 10, "{name}: the search has not searched");
+        println!("{name}, {members} members, {change:?}: {size} states, {took:.1} s");
+        assert!(size >= 10, "{name}: the search reached too few states");
     }
 }
 
@@ -60,7 +61,7 @@ fn undisturbed() {
 }
 
 #[test]
-fn the_engine_crashes_and_sees_stale_things() {
+fn engine_crashes_and_observations_are_stale() {
     for members in [1, 3] {
         search(
             "crashes and stale observations",
@@ -105,7 +106,7 @@ fn members_fail_and_recover() {
 fn the_new_version_does_not_start() {
     for members in [1, 3] {
         let bad = Setup {
-            broken: Broken::Release,
+            broken: Broken::Version,
             ..setup(
                 members,
                 budget(|b| (b.crash, b.flip, b.fail, b.acknowledge) = (1, 1, 1, 1)),
@@ -128,25 +129,25 @@ fn deadlines_pass() {
     }
 }
 
-/// What takes longer than any deadline is no failure as long as it has not begun.
+/// A member or a snapshot cannot time out before it has started.
 #[test]
-fn volumes_are_slow_and_others_are_at_work() {
+fn volumes_are_slow_and_snapshots_are_queued() {
     for members in [1, 3] {
         let slow = Setup {
             slow: true,
             ..setup(members, budget(|b| b.expire = 2))
         };
-        let ways = [Way::Up, Way::Down, Way::Same];
-        search_ways("slow volumes", &ways, slow);
-        let changes = Setup {
+        let changes = [Change::Up, Change::Down, Change::Same];
+        search_changes("slow volumes", &changes, slow);
+        let changing = Setup {
             slow: true,
             ..setup(members, budget(|b| (b.expire, b.flip) = (1, 1)))
         };
-        search_ways("slow volumes, changes", &ways, changes);
+        search_changes("slow volumes, changes", &changes, changing);
     }
 }
 
-/// Between the patch of a pod and its restart, the old etcd answers as if nothing had happened.
+/// Between the patch of a pod and its restart, the old etcd process still responds.
 #[test]
 fn members_are_restarted_in_place() {
     let faults = [
@@ -156,22 +157,22 @@ fn members_are_restarted_in_place() {
         ),
         (Broken::Nothing, budget(|b| (b.expire, b.flip) = (1, 1))),
         (
-            Broken::Release,
+            Broken::Version,
             budget(|b| (b.crash, b.acknowledge) = (1, 1)),
         ),
     ];
     for (broken, budget) in faults {
-        for (members, releases) in [
-            (1, Releases::SHIPPED),
-            (3, Releases::SHIPPED),
-            (1, Releases::WITH_JOB),
-            (3, Releases::WITH_JOB),
+        for (members, versions) in [
+            (1, Versions::SHIPPED),
+            (3, Versions::SHIPPED),
+            (1, Versions::WITH_JOB),
+            (3, Versions::WITH_JOB),
         ] {
             search(
                 "in place",
                 Setup {
                     in_place: true,
-                    releases,
+                    versions,
                     broken,
                     ..setup(members, budget.clone())
                 },
@@ -198,20 +199,20 @@ fn snapshots_fail() {
 }
 
 #[test]
-fn a_person_pauses_and_holds() {
+fn user_pauses_and_holds() {
     for members in [1, 3] {
-        let spend = || budget(|b| (b.pause, b.flip, b.crash) = (2, 1, 1));
-        search("pauses", setup(members, spend()));
+        let faults = || budget(|b| (b.pause, b.flip, b.crash) = (2, 1, 1));
+        search("pauses", setup(members, faults()));
         search(
-            "the last one held",
+            "last member held",
             Setup {
                 hold_last: true,
-                ..setup(members, spend())
+                ..setup(members, faults())
             },
         );
         let after = Setup {
             pause_after: Some(1),
-            ..setup(members, spend())
+            ..setup(members, faults())
         };
         search("paused after one", after);
     }
@@ -238,27 +239,27 @@ fn alarms_come_and_go() {
     }
 }
 
-/// Nodes are drained, and pods removed: what comes is made from the template of now.
+/// An evicted pod is recreated from the current template.
 #[test]
-fn pods_are_removed_by_others() {
+fn pods_are_evicted() {
     for members in [1, 3] {
-        let spend = budget(|b| (b.evict, b.flip, b.crash) = (1, 1, 1));
-        search("removed pods", setup(members, spend));
+        let faults = budget(|b| (b.evict, b.flip, b.crash) = (1, 1, 1));
+        search("removed pods", setup(members, faults));
     }
 }
 
 #[test]
 fn pods_are_evicted_while_the_upgrade_is_paused_or_held() {
-    for releases in [Releases::SHIPPED, Releases::WITH_JOB] {
+    for versions in [Versions::SHIPPED, Versions::WITH_JOB] {
         for (members, hold_last) in [(1, false), (3, false), (3, true)] {
-            let spend = budget(|b| (b.evict, b.pause, b.flip) = (1, 1, 1));
+            let faults = budget(|b| (b.evict, b.pause, b.flip) = (1, 1, 1));
             let stopped = Setup {
-                releases,
+                versions,
                 hold_last,
                 backup: false,
-                ..setup(members, spend)
+                ..setup(members, faults)
             };
-            search_ways("evictions, stopped", &[Way::Up], stopped);
+            search_changes("evictions, stopped", &[Change::Up], stopped);
         }
     }
 }
@@ -266,52 +267,52 @@ fn pods_are_evicted_while_the_upgrade_is_paused_or_held() {
 #[test]
 fn the_image_is_wrong_or_missing_and_the_image_vector_changes() {
     for members in [1, 3] {
-        let spend = budget(|b| (b.image_vector, b.evict, b.flip, b.crash) = (2, 1, 1, 1));
+        let faults = budget(|b| (b.image_vector, b.evict, b.flip, b.crash) = (2, 1, 1, 1));
         let wrong = Setup {
             broken: Broken::Image,
             backup: false,
-            ..setup(members, spend)
+            ..setup(members, faults)
         };
-        search_ways("wrong image", &[Way::Up], wrong);
+        search_changes("wrong image", &[Change::Up], wrong);
     }
 }
 
 #[test]
 fn evictions_move_members_to_a_version_that_does_not_start() {
     for members in [1, 3] {
-        let spend = budget(|b| (b.evict, b.flip) = (2, 1));
+        let faults = budget(|b| (b.evict, b.flip) = (2, 1));
         let bad = Setup {
-            broken: Broken::Release,
+            broken: Broken::Version,
             backup: false,
-            ..setup(members, spend)
+            ..setup(members, faults)
         };
-        search_ways("evictions, bad version", &[Way::Up], bad);
+        search_changes("evictions, bad version", &[Change::Up], bad);
     }
 }
 
 #[test]
 fn admission_rewrites_the_new_image() {
     for members in [1, 3] {
-        let spend = budget(|b| (b.flip, b.crash, b.acknowledge) = (1, 1, 1));
+        let faults = budget(|b| (b.flip, b.crash, b.acknowledge) = (1, 1, 1));
         let rewritten = Setup {
             broken: Broken::Admission,
-            ..setup(members, spend)
+            ..setup(members, faults)
         };
-        search_ways("rewritten image", &[Way::Up], rewritten);
+        search_changes("rewritten image", &[Change::Up], rewritten);
     }
 }
 
-/// From 3.6 on, a member of the series before reads the data only after etcd's own downgrade job.
+/// Since 3.6, the previous minor version can read the data only after etcd's downgrade job.
 #[test]
-fn the_way_back_takes_a_downgrade_job() {
-    let spends = [
+fn rollback_requires_the_downgrade_job() {
+    let budgets = [
         budget(|_| ()),
         budget(|b| (b.flip, b.crash) = (2, 1)),
         budget(|b| (b.flip, b.fail, b.expire) = (1, 1, 1)),
         budget(|b| (b.flip, b.evict) = (2, 1)),
     ];
     let alone = Setup {
-        releases: Releases::WITH_JOB,
+        versions: Versions::WITH_JOB,
         ..setup(
             1,
             budget(|b| (b.flip, b.fail, b.expire, b.evict, b.pause) = (1, 1, 1, 1, 1)),
@@ -319,30 +320,38 @@ fn the_way_back_takes_a_downgrade_job() {
     };
     search("a downgrade job, alone", alone);
     for members in [1, 3] {
-        for spend in &spends {
+        for faults in &budgets {
             let with_job = Setup {
-                releases: Releases::WITH_JOB,
-                ..setup(members, spend.clone())
+                versions: Versions::WITH_JOB,
+                ..setup(members, faults.clone())
             };
             search("a downgrade job", with_job);
         }
         let bad = Setup {
-            releases: Releases::WITH_JOB,
-            broken: Broken::Release,
+            versions: Versions::WITH_JOB,
+            broken: Broken::Version,
             ..setup(members, budget(|b| (b.flip, b.acknowledge) = (1, 1)))
         };
         search("a downgrade job, bad version", bad);
     }
 }
 
-const ROLLS: [Way; 3] = [Way::Same, Way::UpAndTemplate, Way::DownAndTemplate];
+const TEMPLATE_CHANGES: [Change; 3] =
+    [Change::Same, Change::UpAndTemplate, Change::DownAndTemplate];
 
 #[test]
 fn another_template_undisturbed() {
     for members in [1, 3, 5] {
-        for late in [false, true] {
+        for delayed_create in [false, true] {
             let plain = setup(members, Budget::default());
-            search_ways("another template", &ROLLS, Setup { late, ..plain });
+            search_changes(
+                "another template",
+                &TEMPLATE_CHANGES,
+                Setup {
+                    delayed_create,
+                    ..plain
+                },
+            );
         }
     }
 }
@@ -350,24 +359,32 @@ fn another_template_undisturbed() {
 #[test]
 fn the_template_changes_at_any_time() {
     for members in [1, 3] {
-        let spend = budget(|b| (b.template, b.crash, b.stale) = (2, 1, 1));
-        let ways = [Way::Up, Way::Down, Way::Same];
-        search_ways("changing templates", &ways, setup(members, spend));
-        let late = Setup {
-            late: true,
+        let faults = budget(|b| (b.template, b.crash, b.stale) = (2, 1, 1));
+        let changes = [Change::Up, Change::Down, Change::Same];
+        search_changes("changing templates", &changes, setup(members, faults));
+        let delayed_create = Setup {
+            delayed_create: true,
             ..setup(members, budget(|b| (b.template, b.flip) = (2, 1)))
         };
-        search_ways("templates, and members created late", &ways, late);
+        search_changes(
+            "templates, and members created late",
+            &changes,
+            delayed_create,
+        );
     }
     let five = setup(5, budget(|b| b.template = 1));
-    search_ways("changing templates", &ROLLS, five);
+    search_changes("changing templates", &TEMPLATE_CHANGES, five);
 }
 
 #[test]
 fn the_template_changes_while_members_fail() {
     for members in [1, 3] {
-        let spend = budget(|b| (b.template, b.fail, b.expire) = (1, 2, 1));
-        search_ways("another template, failing", &ROLLS, setup(members, spend));
+        let faults = budget(|b| (b.template, b.fail, b.expire) = (1, 2, 1));
+        search_changes(
+            "another template, failing",
+            &TEMPLATE_CHANGES,
+            setup(members, faults),
+        );
     }
 }
 
@@ -381,25 +398,24 @@ fn the_new_template_does_not_start() {
                 budget(|b| (b.template, b.crash, b.fail, b.acknowledge) = (2, 1, 1, 1)),
             )
         };
-        search_ways("bad template", &ROLLS, bad);
+        search_changes("bad template", &TEMPLATE_CHANGES, bad);
     }
 }
 
-/// What is asked for is the cure: members that are down stay so until they get it, all of them
-/// maybe.
+/// The new template is the fix: members that fail, possibly all of them, stay down until they get it.
 #[test]
 fn the_old_template_does_not_start_any_more() {
     for members in [1, 3] {
-        let worn = Setup {
+        let broken = Setup {
             broken: Broken::Template(0),
             ..setup(members, budget(|b| (b.crash, b.fail, b.expire) = (1, 3, 1)))
         };
-        search_ways("worn template", &[Way::Same], worn);
+        search_changes("broken old template", &[Change::Same], broken);
     }
 }
 
 #[test]
-fn a_template_is_rolled_out_while_a_person_pauses_and_holds() {
+fn template_changes_while_the_user_pauses_and_holds() {
     for members in [1, 3] {
         for (hold_last, pause_after) in [(false, None), (true, None), (false, Some(1))] {
             let held = Setup {
@@ -410,66 +426,78 @@ fn a_template_is_rolled_out_while_a_person_pauses_and_holds() {
                     budget(|b| (b.template, b.pause, b.flip) = (1, 1, 1)),
                 )
             };
-            let ways = [Way::Up, Way::Same];
-            search_ways("templates, held", &ways, held);
+            let changes = [Change::Up, Change::Same];
+            search_changes("templates, held", &changes, held);
         }
     }
 }
 
 #[test]
-fn a_template_is_rolled_out_with_alarms_and_other_data() {
+fn template_changes_with_alarms_and_diverged_data() {
     for members in [1, 3] {
-        let spend = budget(|b| (b.template, b.alarm, b.diverge, b.acknowledge) = (1, 1, 1, 1));
-        search_ways("templates, alarms", &ROLLS, setup(members, spend));
+        let faults = budget(|b| (b.template, b.alarm, b.diverge, b.acknowledge) = (1, 1, 1, 1));
+        search_changes(
+            "templates, alarms",
+            &TEMPLATE_CHANGES,
+            setup(members, faults),
+        );
     }
 }
 
 #[test]
 fn everything_at_once() {
-    let most = budget(|b| (b.fail, b.flip, b.leader, b.expire) = (1, 1, 1, 1));
+    let faults = budget(|b| (b.fail, b.flip, b.leader, b.expire) = (1, 1, 1, 1));
     search(
         "everything but the snapshot",
         Setup {
             backup: false,
-            ..setup(3, most)
+            ..setup(3, faults)
         },
     );
 }
 
 #[test]
 fn everything_at_once_and_templates() {
-    let spends = [
+    let budgets = [
         budget(|b| (b.flip, b.template, b.stale) = (1, 1, 1)),
         budget(|b| (b.flip, b.template, b.fail) = (1, 1, 1)),
     ];
-    for spend in spends {
-        let late = Setup {
+    for faults in budgets {
+        let delayed_create = Setup {
             backup: false,
-            late: true,
-            ..setup(3, spend)
+            delayed_create: true,
+            ..setup(3, faults)
         };
-        search_ways("everything, with templates", &ROLLS, late);
+        search_changes(
+            "everything, with templates",
+            &TEMPLATE_CHANGES,
+            delayed_create,
+        );
     }
 }
 
-/// Tens of millions of states. What is above searches parts of it on every run.
+/// Searches tens of millions of states. The other tests cover subsets of them on every run.
 #[test]
 #[ignore = "takes an hour and 8 GiB: run it after a change of the rules"]
 fn everything_at_once_at_length() {
     let at_once = budget(|b| (b.fail, b.flip, b.template, b.stale) = (1, 1, 1, 1));
-    let late = Setup {
+    let delayed_create = Setup {
         backup: false,
-        late: true,
+        delayed_create: true,
         ..setup(3, at_once)
     };
-    search_ways("everything, with templates", &ROLLS, late);
-    let in_time = budget(|b| (b.fail, b.flip, b.template, b.expire) = (1, 1, 1, 1));
-    for broken in [Broken::Release, Broken::Template(1)] {
+    search_changes(
+        "everything, with templates",
+        &TEMPLATE_CHANGES,
+        delayed_create,
+    );
+    let with_timeouts = budget(|b| (b.fail, b.flip, b.template, b.expire) = (1, 1, 1, 1));
+    for broken in [Broken::Version, Broken::Template(1)] {
         let bad = Setup {
             backup: false,
             broken,
-            ..setup(3, in_time.clone())
+            ..setup(3, with_timeouts.clone())
         };
-        search_ways("everything, and it does not start", &ROLLS, bad);
+        search_changes("everything, and it does not start", &TEMPLATE_CHANGES, bad);
     }
 }

@@ -1,6 +1,6 @@
-//! The world that the engine is searched against: small enough to be searched whole, and shown to
-//! the engine as the same [`druid_upgrade::etcd::cluster::Observation`] that a real cluster is.
-#![allow(clippy::unwrap_used, reason = "all of it is a test")]
+//! A model of the cluster, the platform and the user that is small enough for an exhaustive search. The real decision
+//! code sees it as an ordinary [`druid_upgrade::etcd::cluster::Observation`].
+#![allow(clippy::unwrap_used, reason = "test code")]
 
 mod checks;
 mod cluster;
@@ -10,7 +10,7 @@ mod images;
 use std::fmt;
 use std::rc::Rc;
 
-use cluster::{Cluster, Image, Kind, Member, Snap, State, name, number};
+use cluster::{Cluster, Image, Member, PodTemplate, SnapshotPhase, State, name, number};
 use decisions::decide;
 use druid_upgrade::etcd::member::MemberName;
 use druid_upgrade::etcd::version::{Direction, Version};
@@ -22,16 +22,16 @@ use jiff::{SignedDuration, Timestamp};
 
 use crate::key::Shared;
 
-/// Two releases, one series apart.
+/// Two versions with adjacent minor versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Releases {
+pub(crate) struct Versions {
     pub(crate) old: Version,
     pub(crate) new: Version,
-    /// Whether the old one reads the data of the new one only after etcd's downgrade job.
+    /// Whether a rollback from `new` to `old` requires etcd's downgrade job.
     pub(crate) job: bool,
 }
 
-impl Releases {
+impl Versions {
     pub(crate) const SHIPPED: Self = Self {
         old: Version::new(3, 4, 34),
         new: Version::new(3, 5, 27),
@@ -44,12 +44,12 @@ impl Releases {
     };
 }
 
-/// Time stands still, so that states can be compared; [`Move::Expire`] moves everything that the
-/// record remembers into a past in which every deadline has gone by.
+/// The clock is constant, so that states are comparable. [`Transition::Expire`] instead sets the record's timestamps to
+/// [`PAST`], which expires every timeout.
 const NOW: Timestamp = Timestamp::constant(1_800_000_000, 0);
 const PAST: Timestamp = Timestamp::constant(1_700_000_000, 0);
 
-/// How often the environment may do each of its things.
+/// How often the environment may inject each kind of event.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Budget {
     pub(crate) crash: u8,
@@ -69,22 +69,19 @@ pub(crate) struct Budget {
     pub(crate) image_vector: u8,
 }
 
-/// Where a search begins.
+/// The parameters of one search.
 #[derive(Clone, Debug)]
-#[expect(
-    clippy::struct_excessive_bools,
-    reason = "each of them may happen or not"
-)]
+#[expect(clippy::struct_excessive_bools, reason = "the options are independent")]
 pub(crate) struct Setup {
     pub(crate) members: usize,
-    pub(crate) releases: Releases,
-    pub(crate) way: Way,
+    pub(crate) versions: Versions,
+    pub(crate) change: Change,
     pub(crate) broken: Broken,
-    /// A member that was stopped is created again some time later, from what is asked for by then.
-    pub(crate) late: bool,
-    /// Members that are created wait for their volumes, and snapshots for their turn.
+    /// A stopped member is recreated in a separate transition, from the template of that moment.
+    pub(crate) delayed_create: bool,
+    /// New members wait for their volumes, and snapshots are queued.
     pub(crate) slow: bool,
-    /// Members that are up get another release by a patch of their pods.
+    /// Running members change their version through a patch of their pod.
     pub(crate) in_place: bool,
     pub(crate) backup: bool,
     pub(crate) hold_last: bool,
@@ -96,10 +93,10 @@ impl Default for Setup {
     fn default() -> Self {
         Self {
             members: 3,
-            releases: Releases::SHIPPED,
-            way: Way::Up,
+            versions: Versions::SHIPPED,
+            change: Change::Up,
             broken: Broken::Nothing,
-            late: false,
+            delayed_create: false,
             slow: false,
             in_place: false,
             backup: true,
@@ -110,116 +107,114 @@ impl Default for Setup {
     }
 }
 
-/// What is asked for in the beginning.
+/// The change that the user requests at the start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Way {
+pub(crate) enum Change {
     Up,
     Down,
-    /// Another template, and no other release.
+    /// The template changes and the version stays.
     Same,
-    /// Another template as well.
+    /// The version and the template change together.
     UpAndTemplate,
     DownAndTemplate,
 }
 
-impl Way {
-    fn ends(self, releases: Releases) -> (Kind, Kind) {
-        let Releases { old, new, .. } = releases;
-        let kind = |version, template| Kind { version, template };
+impl Change {
+    fn source_and_target(self, versions: Versions) -> (PodTemplate, PodTemplate) {
+        let Versions { old, new, .. } = versions;
+        let pod = |version, template| PodTemplate { version, template };
         match self {
-            Self::Up => (kind(old, 0), kind(new, 0)),
-            Self::Down => (kind(new, 0), kind(old, 0)),
-            Self::Same => (kind(old, 0), kind(old, 1)),
-            Self::UpAndTemplate => (kind(old, 0), kind(new, 1)),
-            Self::DownAndTemplate => (kind(new, 0), kind(old, 1)),
+            Self::Up => (pod(old, 0), pod(new, 0)),
+            Self::Down => (pod(new, 0), pod(old, 0)),
+            Self::Same => (pod(old, 0), pod(old, 1)),
+            Self::UpAndTemplate => (pod(old, 0), pod(new, 1)),
+            Self::DownAndTemplate => (pod(new, 0), pod(old, 1)),
         }
     }
 }
 
-/// What does not start.
+/// What prevents members from starting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Broken {
     Nothing,
-    /// The new release, although the image check has no objection.
-    Release,
+    /// The new version, although it passes the image check.
+    Version,
     /// The image of the new version is missing or contains another version, and the image check finds that.
     Image,
     /// Admission gives each pod of the new version an image that cannot be pulled, and no check finds that.
     Admission,
-    /// A template, of either release.
+    /// This template, on either version.
     Template(u8),
 }
 
-/// How many templates there are to choose from.
-const TEMPLATES: u8 = 3;
+const TEMPLATE_COUNT: u8 = 3;
 
-/// The most that a search has.
-const MEMBERS: usize = 5;
+const MAX_MEMBERS: usize = 5;
 
-/// What is kept only to judge by.
+/// History that only the invariants use. The engine cannot observe it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Audit {
     attempt: u32,
-    restarts: [u8; MEMBERS],
+    restarts: [u8; MAX_MEMBERS],
     snapshots: u8,
-    moves: u8,
-    /// Members that we have restarted and that were not up since.
-    disrupted: [bool; MEMBERS],
-    /// Something has happened that may make a second restart right.
+    leader_transfers: u8,
+    /// The members that the engine has restarted and that have not been up since.
+    disrupted: [bool; MAX_MEMBERS],
+    /// Whether an event justifies a second restart of a member.
     faults: bool,
-    /// Something has happened that may make another snapshot right.
+    /// The number of events that justify another snapshot.
     snapshot_faults: u8,
     leader_faults: u8,
-    /// The members differed when the attempt began, and still do.
+    /// Whether the members' data has differed since the start of the attempt.
     began_diverged: bool,
-    /// Members that had all the time that they may take since they were started.
-    had_time: [bool; MEMBERS],
-    /// Whether the snapshot had, since it was begun.
-    snapshot_had_time: bool,
+    /// The members whose start timeout has elapsed.
+    timed_out: [bool; MAX_MEMBERS],
+    /// Whether the snapshot timeout has elapsed.
+    snapshot_timed_out: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct ModelState {
     cluster: Cluster,
     record: Shared<Record>,
-    target: Kind,
+    target: PodTemplate,
     paused: bool,
     acknowledged: u32,
     captured: Option<Shared<(Cluster, String)>>,
     broken: Broken,
-    late: bool,
+    delayed_create: bool,
     slow: bool,
-    left: Budget,
+    budget: Budget,
     audit: Audit,
 }
 
-/// Something that happens.
+/// One atomic step of the engine or the environment. A `usize` is the index of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Move {
+pub(crate) enum Transition {
     Start,
     Engine,
-    EngineDiesBeforeActing,
+    EngineCrashesBeforeActing,
     Capture,
     EngineActsOnCaptured,
     Created(usize),
     Mounted(usize),
-    Comes(usize),
+    Starts(usize),
     Fails(usize),
     Recovers(usize),
-    /// Somebody else removes its pod, and it is made anew from the template of now.
+    /// The member's pod is deleted and recreated from the current template.
     Evicted(usize),
     Elected(usize),
     LeaderMoves(usize),
-    Agrees,
-    /// Its data is written in the format of the series that the cluster has agreed on.
-    Written(usize),
+    ClusterVersionChanges,
+    /// The member migrates its data to the storage version that matches the cluster version.
+    StorageMigrated(usize),
     DowngradeJobEnds,
-    SnapshotGoesOn,
+    SnapshotAdvances,
     SnapshotFails,
     SnapshotRejected,
     SnapshotTooOld,
-    Flip,
-    Template,
+    TargetFlips,
+    TemplateChanges,
     Rendered,
     Pause,
     Resume,
@@ -234,7 +229,7 @@ pub(crate) enum Move {
     ImageVectorChanges,
 }
 
-impl fmt::Display for Move {
+impl fmt::Display for Transition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{self:?}")
     }
@@ -242,24 +237,24 @@ impl fmt::Display for Move {
 
 impl ModelState {
     pub(crate) fn new(setup: &Setup) -> Self {
-        let (from, target) = setup.way.ends(setup.releases);
+        let (from, target) = setup.change.source_and_target(setup.versions);
         let member = Member {
-            kind: from,
+            pod: from,
             state: State::Up,
             incarnation: 1,
             format: from.version,
-            still_answers: None,
+            lingering_version: None,
         };
         Self {
             cluster: Cluster {
                 members: vec![member; setup.members],
                 template: from,
                 leader: Some(setup.members - 1),
-                agreed: from.version,
-                releases: setup.releases,
+                version: from.version,
+                versions: setup.versions,
                 job: false,
                 snapshot_name: String::new().into(),
-                snapshot: Snap::Absent,
+                snapshot: SnapshotPhase::Absent,
                 diverged: false,
                 alarm: false,
                 image: if setup.broken == Broken::Image {
@@ -274,16 +269,15 @@ impl ModelState {
             acknowledged: 0,
             captured: None,
             broken: setup.broken,
-            late: setup.late,
+            delayed_create: setup.delayed_create,
             slow: setup.slow,
-            left: setup.budget.clone(),
+            budget: setup.budget.clone(),
             audit: Audit::new(0, setup.broken != Broken::Nothing),
         }
     }
 
-    /// Whether the new release is asked for.
-    pub(crate) fn goes_up(&self) -> bool {
-        self.target.version == self.cluster.releases.new
+    pub(crate) fn targets_new_version(&self) -> bool {
+        self.target.version == self.cluster.versions.new
     }
 
     fn want(&self, setup: &Setup) -> DesiredState {
@@ -300,288 +294,310 @@ impl ModelState {
         }
     }
 
-    /// Everything that can happen now.
-    pub(crate) fn moves(&self) -> Vec<Move> {
-        let mut moves = vec![Move::Engine];
-        let left = &self.left;
-        let mut may = |happens: bool, what: Move| {
-            if happens {
-                moves.push(what);
+    /// Returns the transitions that are enabled in this state.
+    pub(crate) fn transitions(&self) -> Vec<Transition> {
+        let mut transitions = vec![Transition::Engine];
+        let budget = &self.budget;
+        let mut enable_if = |is_enabled: bool, transition: Transition| {
+            if is_enabled {
+                transitions.push(transition);
             }
         };
-        may(left.crash > 0, Move::EngineDiesBeforeActing);
-        may(left.stale > 0 && self.captured.is_none(), Move::Capture);
-        may(self.captured.is_some(), Move::EngineActsOnCaptured);
+        enable_if(budget.crash > 0, Transition::EngineCrashesBeforeActing);
+        enable_if(
+            budget.stale > 0 && self.captured.is_none(),
+            Transition::Capture,
+        );
+        enable_if(self.captured.is_some(), Transition::EngineActsOnCaptured);
         for (m, member) in self.cluster.members.iter().enumerate() {
-            let leads = self.cluster.leader == Some(m);
-            let nobody = self.cluster.leader.is_none();
-            let quorate = self.cluster.ups() >= self.cluster.quorum();
-            may(member.state == State::Gone, Move::Created(m));
-            may(member.state == State::Waiting, Move::Mounted(m));
-            may(member.state == State::Starting, Move::Comes(m));
-            may(member.state == State::Down, Move::Recovers(m));
-            may(member.state == State::Up && left.fail > 0, Move::Fails(m));
-            may(
-                member.state == State::Up && left.evict > 0,
-                Move::Evicted(m),
+            let is_leader = self.cluster.leader == Some(m);
+            let is_leaderless = self.cluster.leader.is_none();
+            let has_quorum = self.cluster.up_count() >= self.cluster.quorum();
+            enable_if(member.state == State::Gone, Transition::Created(m));
+            enable_if(member.state == State::Waiting, Transition::Mounted(m));
+            enable_if(member.state == State::Starting, Transition::Starts(m));
+            enable_if(member.state == State::Down, Transition::Recovers(m));
+            enable_if(
+                member.state == State::Up && budget.fail > 0,
+                Transition::Fails(m),
             );
-            may(
-                member.state == State::Up && nobody && quorate,
-                Move::Elected(m),
+            enable_if(
+                member.state == State::Up && budget.evict > 0,
+                Transition::Evicted(m),
             );
-            may(
-                member.state == State::Up && !leads && !nobody && left.leader > 0,
-                Move::LeaderMoves(m),
+            enable_if(
+                member.state == State::Up && is_leaderless && has_quorum,
+                Transition::Elected(m),
+            );
+            enable_if(
+                member.state == State::Up && !is_leader && !is_leaderless && budget.leader > 0,
+                Transition::LeaderMoves(m),
             );
         }
-        may(
-            self.cluster.agreement() != self.cluster.agreed,
-            Move::Agrees,
+        enable_if(
+            self.cluster.next_version() != self.cluster.version,
+            Transition::ClusterVersionChanges,
         );
         for m in 0..self.cluster.members.len() {
-            may(self.cluster.writes_anew(m), Move::Written(m));
+            enable_if(
+                self.cluster.needs_migration(m),
+                Transition::StorageMigrated(m),
+            );
         }
-        may(self.cluster.is_job_over(), Move::DowngradeJobEnds);
+        enable_if(self.cluster.is_job_over(), Transition::DowngradeJobEnds);
         let snapshot = self.cluster.snapshot;
-        let going = matches!(snapshot, Snap::Taking | Snap::Verifying);
-        may(going || snapshot == Snap::Queued, Move::SnapshotGoesOn);
-        may(going && left.snapshot > 0, Move::SnapshotFails);
-        may(
-            snapshot == Snap::Verifying && left.snapshot > 0,
-            Move::SnapshotTooOld,
+        let is_running = matches!(snapshot, SnapshotPhase::Taking | SnapshotPhase::Verifying);
+        enable_if(
+            is_running || snapshot == SnapshotPhase::Queued,
+            Transition::SnapshotAdvances,
         );
-        may(
-            snapshot == Snap::Taking && left.reject > 0,
-            Move::SnapshotRejected,
+        enable_if(is_running && budget.snapshot > 0, Transition::SnapshotFails);
+        enable_if(
+            snapshot == SnapshotPhase::Verifying && budget.snapshot > 0,
+            Transition::SnapshotTooOld,
         );
-        may(left.flip > 0, Move::Flip);
-        may(left.template > 0, Move::Template);
+        enable_if(
+            snapshot == SnapshotPhase::Taking && budget.reject > 0,
+            Transition::SnapshotRejected,
+        );
+        enable_if(budget.flip > 0, Transition::TargetFlips);
+        enable_if(budget.template > 0, Transition::TemplateChanges);
         let lags = self.cluster.template.template != self.target.template;
-        may(lags, Move::Rendered);
-        may(left.pause > 0 && !self.paused, Move::Pause);
-        may(self.paused, Move::Resume);
+        enable_if(lags, Transition::Rendered);
+        enable_if(budget.pause > 0 && !self.paused, Transition::Pause);
+        enable_if(self.paused, Transition::Resume);
         let halted = self.record.halt.is_some() && self.acknowledged != self.record.attempt;
-        may(left.acknowledge > 0 && halted, Move::Acknowledge);
-        may(left.expire > 0, Move::Expire);
-        may(left.diverge > 0 && !self.cluster.diverged, Move::Diverge);
-        may(self.cluster.diverged, Move::Repaired);
-        may(left.alarm > 0 && !self.cluster.alarm, Move::Alarm);
-        may(self.cluster.alarm, Move::Disarmed);
-        may(self.cluster.image == Image::Checking, Move::ImageChecked);
-        may(self.can_change_image(), Move::ImageVectorChanges);
-        moves
+        enable_if(budget.acknowledge > 0 && halted, Transition::Acknowledge);
+        enable_if(budget.expire > 0, Transition::Expire);
+        enable_if(
+            budget.diverge > 0 && !self.cluster.diverged,
+            Transition::Diverge,
+        );
+        enable_if(self.cluster.diverged, Transition::Repaired);
+        enable_if(budget.alarm > 0 && !self.cluster.alarm, Transition::Alarm);
+        enable_if(self.cluster.alarm, Transition::Disarmed);
+        enable_if(
+            self.cluster.image == Image::Checking,
+            Transition::ImageChecked,
+        );
+        enable_if(self.can_change_image(), Transition::ImageVectorChanges);
+        transitions
     }
 
-    /// What the world is after `what`. An error is a broken promise.
-    pub(crate) fn after(&self, what: Move, setup: &Setup) -> Result<Self, String> {
-        Ok(self.after_saying(what, setup)?.0)
+    /// Returns the state after the transition, or the violated invariant.
+    pub(crate) fn after(&self, transition: Transition, setup: &Setup) -> Result<Self, String> {
+        Ok(self.after_with_step(transition, setup)?.0)
     }
 
-    /// And what the engine decided, if it did.
-    pub(crate) fn after_saying(
+    /// Like [`Self::after`], and also returns the engine's step if the engine ran.
+    pub(crate) fn after_with_step(
         &self,
-        what: Move,
+        transition: Transition,
         setup: &Setup,
     ) -> Result<(Self, Option<Rc<Step>>), String> {
         let mut next = self.clone();
-        let mut message = None;
-        match what {
-            Move::Start => {}
-            Move::Engine => message = Some(next.engine(setup, None, false)?),
-            Move::EngineDiesBeforeActing => {
-                next.left.crash -= 1;
-                message = Some(next.engine(setup, None, true)?);
+        let mut step = None;
+        match transition {
+            Transition::Start => {}
+            Transition::Engine => step = Some(next.engine(setup, None, false)?),
+            Transition::EngineCrashesBeforeActing => {
+                next.budget.crash -= 1;
+                step = Some(next.engine(setup, None, true)?);
             }
-            Move::Capture => {
-                next.left.stale -= 1;
+            Transition::Capture => {
+                next.budget.stale -= 1;
                 next.captured = Some((self.cluster.clone(), self.record.snapshot_name()).into());
             }
-            Move::EngineActsOnCaptured => {
+            Transition::EngineActsOnCaptured => {
                 let captured = next.captured.take();
-                message = Some(next.engine(setup, captured.as_deref(), false)?);
+                step = Some(next.engine(setup, captured.as_deref(), false)?);
             }
-            Move::Flip => {
-                next.left.flip -= 1;
+            Transition::TargetFlips => {
+                next.budget.flip -= 1;
                 next.audit.faults = true;
                 next.audit.snapshot_faults += 1;
                 let version = self.target.version;
-                let Releases { old, new, .. } = self.cluster.releases;
+                let Versions { old, new, .. } = self.cluster.versions;
                 next.target.version = if version == new { old } else { new };
             }
-            Move::Template => {
-                next.left.template -= 1;
+            Transition::TemplateChanges => {
+                next.budget.template -= 1;
                 next.audit.faults = true;
                 next.audit.snapshot_faults += 1;
-                next.target.template = (self.target.template + 1) % TEMPLATES;
+                next.target.template = (self.target.template + 1) % TEMPLATE_COUNT;
             }
-            Move::Rendered => next.cluster.template.template = self.target.template,
-            Move::Pause => {
-                next.left.pause -= 1;
+            Transition::Rendered => next.cluster.template.template = self.target.template,
+            Transition::Pause => {
+                next.budget.pause -= 1;
                 next.paused = true;
             }
-            Move::Resume => next.paused = false,
-            Move::Acknowledge => {
-                next.left.acknowledge -= 1;
+            Transition::Resume => next.paused = false,
+            Transition::Acknowledge => {
+                next.budget.acknowledge -= 1;
                 next.acknowledged = self.record.attempt;
             }
-            Move::Expire => next.expire(),
-            Move::ImageChecked => next.finish_image_check(),
-            Move::ImageVectorChanges => next.change_image(),
-            Move::Created(_)
-            | Move::Mounted(_)
-            | Move::Comes(_)
-            | Move::Fails(_)
-            | Move::Recovers(_)
-            | Move::Evicted(_)
-            | Move::Elected(_)
-            | Move::LeaderMoves(_)
-            | Move::Agrees
-            | Move::Written(_)
-            | Move::DowngradeJobEnds
-            | Move::SnapshotGoesOn
-            | Move::SnapshotFails
-            | Move::SnapshotRejected
-            | Move::SnapshotTooOld
-            | Move::Diverge
-            | Move::Repaired
-            | Move::Alarm
-            | Move::Disarmed => next.cluster_moves(what),
+            Transition::Expire => next.expire(),
+            Transition::ImageChecked => next.finish_image_check(),
+            Transition::ImageVectorChanges => next.change_image(),
+            Transition::Created(_)
+            | Transition::Mounted(_)
+            | Transition::Starts(_)
+            | Transition::Fails(_)
+            | Transition::Recovers(_)
+            | Transition::Evicted(_)
+            | Transition::Elected(_)
+            | Transition::LeaderMoves(_)
+            | Transition::ClusterVersionChanges
+            | Transition::StorageMigrated(_)
+            | Transition::DowngradeJobEnds
+            | Transition::SnapshotAdvances
+            | Transition::SnapshotFails
+            | Transition::SnapshotRejected
+            | Transition::SnapshotTooOld
+            | Transition::Diverge
+            | Transition::Repaired
+            | Transition::Alarm
+            | Transition::Disarmed => next.apply_to_cluster(transition),
         }
-        Ok((next, message))
+        Ok((next, step))
     }
 
-    fn cluster_moves(&mut self, what: Move) {
-        match what {
-            Move::Created(m) => self.create(m),
-            Move::Comes(m) => self.comes(m),
-            Move::Fails(m) => {
-                self.left.fail -= 1;
+    fn apply_to_cluster(&mut self, transition: Transition) {
+        match transition {
+            Transition::Created(m) => self.create(m),
+            Transition::Starts(m) => self.finish_start(m),
+            Transition::Fails(m) => {
+                self.budget.fail -= 1;
                 self.audit.faults = true;
                 self.audit.leader_faults += 1;
                 self.cluster.members[m].state = State::Down;
             }
-            Move::Evicted(m) => self.evict(m),
-            Move::Mounted(m) | Move::Recovers(m) => {
+            Transition::Evicted(m) => self.evict(m),
+            Transition::Mounted(m) | Transition::Recovers(m) => {
                 self.cluster.members[m].state = State::Starting;
-                self.cluster.members[m].still_answers = None;
+                self.cluster.members[m].lingering_version = None;
             }
-            Move::Elected(m) => self.cluster.leader = Some(m),
-            Move::LeaderMoves(m) => {
-                self.left.leader -= 1;
+            Transition::Elected(m) => self.cluster.leader = Some(m),
+            Transition::LeaderMoves(m) => {
+                self.budget.leader -= 1;
                 self.audit.leader_faults += 1;
                 self.cluster.leader = Some(m);
             }
-            Move::Agrees => self.cluster.agreed = self.cluster.agreement(),
-            Move::Written(m) => self.cluster.members[m].format = self.cluster.agreed,
-            Move::DowngradeJobEnds => self.cluster.job = false,
-            Move::SnapshotGoesOn => self.snapshot_goes_on(),
-            Move::SnapshotFails => {
-                self.left.snapshot -= 1;
+            Transition::ClusterVersionChanges => self.cluster.version = self.cluster.next_version(),
+            Transition::StorageMigrated(m) => self.cluster.members[m].format = self.cluster.version,
+            Transition::DowngradeJobEnds => self.cluster.job = false,
+            Transition::SnapshotAdvances => self.advance_snapshot(),
+            Transition::SnapshotFails => {
+                self.budget.snapshot -= 1;
                 self.audit.snapshot_faults += 1;
-                let taking = self.cluster.snapshot == Snap::Taking;
-                self.cluster.snapshot = if taking { Snap::Failed } else { Snap::Damaged };
+                let taking = self.cluster.snapshot == SnapshotPhase::Taking;
+                self.cluster.snapshot = if taking {
+                    SnapshotPhase::Failed
+                } else {
+                    SnapshotPhase::Damaged
+                };
             }
-            Move::SnapshotTooOld => {
-                self.left.snapshot -= 1;
+            Transition::SnapshotTooOld => {
+                self.budget.snapshot -= 1;
                 self.audit.snapshot_faults += 1;
-                self.cluster.snapshot = Snap::TooOld;
+                self.cluster.snapshot = SnapshotPhase::TooOld;
             }
-            Move::SnapshotRejected => {
-                self.left.reject -= 1;
+            Transition::SnapshotRejected => {
+                self.budget.reject -= 1;
                 self.audit.snapshot_faults += 1;
-                self.cluster.snapshot = Snap::Rejected;
+                self.cluster.snapshot = SnapshotPhase::Rejected;
             }
-            Move::Diverge => {
-                self.left.diverge -= 1;
+            Transition::Diverge => {
+                self.budget.diverge -= 1;
                 self.cluster.diverged = true;
             }
-            Move::Repaired => {
+            Transition::Repaired => {
                 self.cluster.diverged = false;
                 self.audit.began_diverged = false;
             }
-            Move::Alarm => {
-                self.left.alarm -= 1;
+            Transition::Alarm => {
+                self.budget.alarm -= 1;
                 self.cluster.alarm = true;
             }
-            Move::Disarmed => self.cluster.alarm = false,
-            Move::Start
-            | Move::Engine
-            | Move::EngineDiesBeforeActing
-            | Move::Capture
-            | Move::EngineActsOnCaptured
-            | Move::Flip
-            | Move::Template
-            | Move::Rendered
-            | Move::Pause
-            | Move::Resume
-            | Move::Acknowledge
-            | Move::ImageChecked
-            | Move::ImageVectorChanges
-            | Move::Expire => {}
+            Transition::Disarmed => self.cluster.alarm = false,
+            Transition::Start
+            | Transition::Engine
+            | Transition::EngineCrashesBeforeActing
+            | Transition::Capture
+            | Transition::EngineActsOnCaptured
+            | Transition::TargetFlips
+            | Transition::TemplateChanges
+            | Transition::Rendered
+            | Transition::Pause
+            | Transition::Resume
+            | Transition::Acknowledge
+            | Transition::ImageChecked
+            | Transition::ImageVectorChanges
+            | Transition::Expire => {}
         }
-        self.cluster.depose();
+        self.cluster.drop_lost_leader();
     }
 
-    fn snapshot_goes_on(&mut self) {
+    fn advance_snapshot(&mut self) {
         let snapshot = &mut self.cluster.snapshot;
-        if *snapshot == Snap::Queued {
-            *snapshot = Snap::Taking;
-        } else if *snapshot == Snap::Taking {
-            *snapshot = Snap::Taken;
-        } else if *snapshot == Snap::Verifying {
-            *snapshot = Snap::Verified;
+        if *snapshot == SnapshotPhase::Queued {
+            *snapshot = SnapshotPhase::Taking;
+        } else if *snapshot == SnapshotPhase::Taking {
+            *snapshot = SnapshotPhase::Taken;
+        } else if *snapshot == SnapshotPhase::Verifying {
+            *snapshot = SnapshotPhase::Verified;
         }
     }
 
     fn evict(&mut self, m: usize) {
-        self.left.evict -= 1;
+        self.budget.evict -= 1;
         self.audit.faults = true;
         self.audit.leader_faults += 1;
         self.create(m);
     }
 
     fn restart(&mut self, m: usize, in_place: bool) {
-        let ran = self.cluster.members[m].kind.version;
-        let patched = in_place && self.cluster.up(m) && ran != self.cluster.template.version;
+        let ran = self.cluster.members[m].pod.version;
+        let patched = in_place && self.cluster.is_up(m) && ran != self.cluster.template.version;
         self.cluster.members[m].state = State::Gone;
-        if patched || !self.late {
+        if patched || !self.delayed_create {
             self.create(m);
         }
-        self.cluster.members[m].still_answers = patched.then_some(ran);
+        self.cluster.members[m].lingering_version = patched.then_some(ran);
         if patched {
             self.cluster.members[m].state = State::Waiting;
         }
     }
 
-    /// What was stopped is there again, from what the platform has by now.
+    /// Recreates a member from the current template.
     fn create(&mut self, m: usize) {
-        let kind = self.admitted(self.cluster.template);
+        let pod = self.admitted(self.cluster.template);
         let member = &mut self.cluster.members[m];
-        member.kind = kind;
-        member.still_answers = None;
+        member.pod = pod;
+        member.lingering_version = None;
         member.state = if self.slow {
             State::Waiting
         } else {
             State::Starting
         };
         member.incarnation += 1;
-        self.audit.had_time[m] = false;
+        self.audit.timed_out[m] = false;
     }
 
-    fn comes(&mut self, m: usize) {
+    fn finish_start(&mut self, m: usize) {
         let unreadable = !self
             .cluster
-            .can_read(m, self.cluster.members[m].kind.version);
+            .can_read(m, self.cluster.members[m].pod.version);
         let member = &mut self.cluster.members[m];
-        member.still_answers = None;
+        member.lingering_version = None;
         let broken = match self.broken {
             Broken::Nothing => false,
-            Broken::Release | Broken::Image | Broken::Admission => {
-                member.kind.version == self.cluster.releases.new
+            Broken::Version | Broken::Image | Broken::Admission => {
+                member.pod.version == self.cluster.versions.new
             }
-            Broken::Template(template) => member.kind.template == template,
+            Broken::Template(template) => member.pod.template == template,
         };
-        if broken || unreadable || member.kind.template == Kind::REWRITTEN {
+        if broken || unreadable || member.pod.template == PodTemplate::REWRITTEN {
             member.state = State::Failing;
         } else {
             member.state = State::Up;
@@ -590,15 +606,15 @@ impl ModelState {
     }
 
     fn expire(&mut self) {
-        self.left.expire -= 1;
+        self.budget.expire -= 1;
         self.audit.faults = true;
         self.audit.snapshot_faults += 1;
-        // Where nothing waits, everything has its time: no need to remember that.
+        // Only searches with `slow` check these flags. In other searches they would only add states.
         if self.slow {
             for (m, member) in self.cluster.members.iter().enumerate() {
-                self.audit.had_time[m] |= member.state != State::Waiting;
+                self.audit.timed_out[m] |= member.state != State::Waiting;
             }
-            self.audit.snapshot_had_time |= self.cluster.snapshot != Snap::Queued;
+            self.audit.snapshot_timed_out |= self.cluster.snapshot != SnapshotPhase::Queued;
         }
         let mut record = Record::clone(&self.record);
         record.started = PAST;
@@ -615,27 +631,27 @@ impl ModelState {
         self.record = record.into();
     }
 
-    /// One round of the engine, as the driver does it: decide, look if asked to, write the record,
-    /// look again before a disruptive act, act.
+    /// Mirrors one round of the real engine: decide, make the requested reads, persist the record, confirm a disruptive
+    /// action with a second observation, and act.
     fn engine(
         &mut self,
         setup: &Setup,
         captured: Option<&(Cluster, String)>,
-        dies: bool,
+        crashes: bool,
     ) -> Result<Rc<Step>, String> {
         let want = self.want(setup);
         let before = self.record.clone();
         let mut needs = Needs::Nothing;
         let mut step = Rc::new(Step::Observe(Needs::Nothing));
         for _ in 0..4 {
-            // Only the first look can be stale: one that was asked for is always live.
+            // Only the first observation can be stale. Requested reads are always live.
             let (cluster, snapshot) = match captured.filter(|_| needs == Needs::Nothing) {
                 Some((cluster, snapshot)) => (cluster, Some(snapshot)),
                 None => (&self.cluster, None),
             };
             let decision = decide(&want, &self.record, cluster, snapshot, &needs);
-            self.check_blame(&decision.record)?;
-            self.turn_page(&decision.record);
+            self.check_timeouts(&decision.record)?;
+            self.reset_audit_on_new_attempt(&decision.record);
             self.record = decision.record;
             step = decision.step;
             match &*step {
@@ -646,7 +662,7 @@ impl ModelState {
             }
         }
         if let Step::Observe(needs) = &*step {
-            return Err(format!("looks for ever at {needs:?}"));
+            return Err(format!("the engine observes {needs:?} forever"));
         }
         let Step::Act(act) = &*step else {
             if *step == Step::Done && captured.is_none() {
@@ -657,23 +673,23 @@ impl ModelState {
             }
             return Ok(step);
         };
-        if dies {
+        if crashes {
             return Ok(step);
         }
         if act.needs_live_observation() {
             let needs = self.record.needs_to_confirm(&needs);
-            let again = decide(&want, &self.record, &self.cluster, None, &needs);
-            self.turn_page(&again.record);
-            self.record = again.record;
-            if again.step != step {
+            let confirmation = decide(&want, &self.record, &self.cluster, None, &needs);
+            self.reset_audit_on_new_attempt(&confirmation.record);
+            self.record = confirmation.record;
+            if confirmation.step != step {
                 // Nothing has changed between two live observations, so the action would never be carried out.
                 if captured.is_none() {
                     return Err(format!(
-                        "decides to {act}, and from its own record: {}",
-                        again.step
+                        "the engine decides to {act}, but the confirmation yields: {}",
+                        confirmation.step
                     ));
                 }
-                return Ok(again.step);
+                return Ok(confirmation.step);
             }
         }
         self.act(act, setup, before.current.as_ref())?;
@@ -683,14 +699,14 @@ impl ModelState {
         Ok(step)
     }
 
-    fn turn_page(&mut self, record: &Record) {
+    fn reset_audit_on_new_attempt(&mut self, record: &Record) {
         if record.attempt != self.audit.attempt {
             let faults =
                 self.broken != Broken::Nothing || record.inherited() || record.current.is_some();
             let before = self.audit.clone();
             self.audit = Audit::new(record.attempt, faults);
             self.audit.disrupted = before.disrupted;
-            self.audit.had_time = before.had_time;
+            self.audit.timed_out = before.timed_out;
             self.audit.began_diverged = self.cluster.diverged;
         }
     }
@@ -710,24 +726,26 @@ impl ModelState {
                 if *self.cluster.snapshot_name != *name {
                     self.cluster.snapshot_name = name.clone().into();
                     self.cluster.snapshot = if self.slow {
-                        Snap::Queued
+                        SnapshotPhase::Queued
                     } else {
-                        Snap::Taking
+                        SnapshotPhase::Taking
                     };
-                    self.audit.snapshot_had_time = false;
+                    self.audit.snapshot_timed_out = false;
                     self.audit.snapshots += 1;
                 }
                 self.check_snapshots(want)?;
             }
             Act::VerifySnapshot(name) => {
-                if *self.cluster.snapshot_name == *name && self.cluster.snapshot == Snap::Taken {
-                    self.cluster.snapshot = Snap::Verifying;
+                if *self.cluster.snapshot_name == *name
+                    && self.cluster.snapshot == SnapshotPhase::Taken
+                {
+                    self.cluster.snapshot = SnapshotPhase::Verifying;
                 }
             }
             Act::StartDowngradeJob(minor) => {
-                let Releases { old, new, job } = self.cluster.releases;
-                if !job || *minor != old.minor || self.cluster.agreed != new {
-                    return Err(format!("no etcd takes this: {act}"));
+                let Versions { old, new, job } = self.cluster.versions;
+                if !job || *minor != old.minor || self.cluster.version != new {
+                    return Err(format!("etcd would reject this action: {act}"));
                 }
                 self.cluster.job = true;
             }
@@ -735,15 +753,15 @@ impl ModelState {
             Act::ForceRaftSnapshot => panic!("the model has no data directories"),
             Act::SetTemplate(version) => {
                 self.check_template(*version)?;
-                // The platform can choose a release only.
-                self.cluster.template = Kind {
+                // The action selects only the version. The rest comes from the current spec.
+                self.cluster.template = PodTemplate {
                     version: *version,
                     ..self.target
                 };
             }
             Act::MoveLeader { from, to } => {
-                self.check_move(number(from), number(to), want)?;
-                self.audit.moves += u8::from(!self.putting_back());
+                self.check_leader_transfer(number(from), number(to), want)?;
+                self.audit.leader_transfers += u8::from(!self.is_reverting());
                 self.cluster.leader = Some(number(to));
             }
             Act::Restart {
@@ -751,26 +769,26 @@ impl ModelState {
                 incarnation,
             } => {
                 let m = number(member);
-                let kind = self.cluster.members[m].kind.member_template();
-                let again = before.is_some_and(|it| it.member == *member && it.from != kind);
+                let pod = self.cluster.members[m].pod.member_template();
+                let is_repeat = before.is_some_and(|it| it.member == *member && it.from != pod);
                 if !self.reverts_failed_member(act) {
-                    self.check_restart(m, *incarnation, again, want)?;
+                    self.check_restart(m, *incarnation, is_repeat, want)?;
                 }
                 self.audit.restarts[m] += 1;
-                // Nobody is disrupted that keeps ending by itself.
+                // Restarting a member that crash-loops or has not started disrupts nothing.
                 let idle =
                     [State::Failing, State::Waiting].contains(&self.cluster.members[m].state);
                 self.audit.disrupted[m] |= !idle;
-                self.restart(m, setup.in_place && !again);
-                self.cluster.depose();
+                self.restart(m, setup.in_place && !is_repeat);
+                self.cluster.drop_lost_leader();
             }
         }
         Ok(())
     }
 
-    /// All faults end but that of a release that does not start, and everything that can go on goes
-    /// on; then one round of the engine.
-    pub(crate) fn fair(&self, setup: &Setup) -> Result<(Self, Rc<Step>), String> {
+    /// Ends all transient faults, advances everything that is pending, and runs one round of the engine. The fault in
+    /// [`Broken`] remains.
+    pub(crate) fn fair_round(&self, setup: &Setup) -> Result<(Self, Rc<Step>), String> {
         let mut next = self.clone();
         next.paused = false;
         next.captured = None;
@@ -781,29 +799,29 @@ impl ModelState {
                 next.create(m);
             }
             if next.cluster.members[m].state != State::Up {
-                next.comes(m);
+                next.finish_start(m);
             }
-            next.audit.had_time[m] = self.slow;
+            next.audit.timed_out[m] = self.slow;
         }
-        next.cluster.depose();
-        if next.cluster.leader.is_none() && next.cluster.ups() >= next.cluster.quorum() {
-            next.cluster.leader = (0..next.cluster.members.len()).find(|m| next.cluster.up(*m));
+        next.cluster.drop_lost_leader();
+        if next.cluster.leader.is_none() && next.cluster.up_count() >= next.cluster.quorum() {
+            next.cluster.leader = (0..next.cluster.members.len()).find(|m| next.cluster.is_up(*m));
         }
-        next.cluster.agreed = next.cluster.agreement();
+        next.cluster.version = next.cluster.next_version();
         for m in 0..next.cluster.members.len() {
-            if next.cluster.writes_anew(m) {
-                next.cluster.members[m].format = next.cluster.agreed;
+            if next.cluster.needs_migration(m) {
+                next.cluster.members[m].format = next.cluster.version;
             }
         }
         next.cluster.job &= !next.cluster.is_job_over();
-        next.snapshot_goes_on();
+        next.advance_snapshot();
         next.finish_image_check();
-        next.audit.snapshot_had_time = self.slow;
+        next.audit.snapshot_timed_out = self.slow;
         let step = next.engine(setup, None, false)?;
         Ok((next, step))
     }
 
-    /// The state after a person has removed the cause of every failure and acknowledged the halt.
+    /// Returns the state after the user has removed the cause of every failure and acknowledged the halt.
     pub(crate) fn remedied(&self) -> Self {
         let mut next = self.clone();
         next.broken = Broken::Nothing;
@@ -817,26 +835,26 @@ impl ModelState {
     }
 
     pub(crate) fn is_up(&self, member: &MemberName) -> bool {
-        self.cluster.up(number(member))
+        self.cluster.is_up(number(member))
     }
 
-    /// Whether a member cannot start for no other reason than its release.
-    pub(crate) fn is_on_data_that_it_cannot_read(&self) -> bool {
+    /// Whether a member's version cannot read that member's data.
+    pub(crate) fn has_unreadable_data(&self) -> bool {
         let mut members = self.cluster.members.iter().enumerate();
-        members.any(|(m, it)| !self.cluster.can_read(m, it.kind.version))
+        members.any(|(m, it)| !self.cluster.can_read(m, it.pod.version))
     }
 
-    /// Whether a member is down for good, and the engine has no reason to touch it: it was not put
-    /// on what does not start by the attempt. A person has to help.
+    /// Whether a member crash-loops for a reason that the attempt neither caused nor can fix. Such a failure requires
+    /// manual intervention.
     pub(crate) fn has_foreign_failure(&self) -> bool {
-        let begun = |m: usize, member: &Member| {
+        let is_replaced = |m: usize, member: &Member| {
             let current = self.record.current.as_ref();
             current
-                .is_some_and(|c| number(&c.member) == m && c.from != member.kind.member_template())
+                .is_some_and(|c| number(&c.member) == m && c.from != member.pod.member_template())
         };
-        let same = self.record.direction() == Direction::Same;
+        let keeps_version = self.record.direction() == Direction::Same;
         let foreign = |(m, member): (usize, &Member)| {
-            let helped = same && member.kind != self.target;
+            let awaits_fix = keeps_version && member.pod != self.target;
             // The engine is responsible for every member that its upgrade has made fail.
             let upgraded = self.record.direction() == Direction::Upgrade
                 && self.record.phase != Phase::Done
@@ -845,23 +863,23 @@ impl ModelState {
                     .record
                     .current
                     .as_ref()
-                    .is_none_or(|it| it.from.version != member.kind.version)
-                && member.kind == self.target
+                    .is_none_or(|it| it.from.version != member.pod.version)
+                && member.pod == self.target
                 && self.record.members.get(&name(m)) != Some(&MemberPhase::Replaced);
-            member.state == State::Failing && !begun(m, member) && !helped && !upgraded
+            member.state == State::Failing && !is_replaced(m, member) && !awaits_fix && !upgraded
         };
         self.cluster.members.iter().enumerate().any(foreign)
     }
 
-    fn putting_back(&self) -> bool {
+    fn is_reverting(&self) -> bool {
         let current = self.record.current.as_ref();
         current.is_some_and(|current| current.failed.is_some())
     }
 
-    /// The same world for the question whether it ends: what has been spent plays no part.
-    pub(crate) fn unburdened(&self) -> Self {
+    /// Returns the state without its budget and history, which do not affect termination.
+    pub(crate) fn without_history(&self) -> Self {
         let mut same = self.clone();
-        same.left = Budget::default();
+        same.budget = Budget::default();
         same.audit = Audit::new(self.audit.attempt, true);
         same.captured = None;
         same
@@ -872,23 +890,23 @@ impl Audit {
     fn new(attempt: u32, faults: bool) -> Self {
         Self {
             attempt,
-            restarts: [0; MEMBERS],
+            restarts: [0; MAX_MEMBERS],
             snapshots: 0,
-            moves: 0,
-            disrupted: [false; MEMBERS],
+            leader_transfers: 0,
+            disrupted: [false; MAX_MEMBERS],
             faults,
             snapshot_faults: 0,
             leader_faults: 0,
             began_diverged: false,
-            had_time: [false; MEMBERS],
-            snapshot_had_time: false,
+            timed_out: [false; MAX_MEMBERS],
+            snapshot_timed_out: false,
         }
     }
 }
 
-/// So that a limit that nobody notices cannot be removed.
+/// `Transition::Expire` exercises a timeout only if `PAST` is earlier than that timeout.
 #[test]
-fn the_past_is_past_every_limit() {
+fn expiry_exceeds_every_timeout() {
     let limits = Limits::default();
     let gone = NOW.duration_since(PAST);
     for limit in [

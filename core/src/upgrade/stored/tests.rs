@@ -1,3 +1,5 @@
+//! Tests that stored records round-trip and stay compatible across druid versions.
+
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
@@ -156,7 +158,7 @@ fn records() -> impl Strategy<Value = Record> {
 
 proptest! {
     #[test]
-    fn a_record_is_read_as_it_was_stored(record in records()) {
+    fn record_round_trips(record in records()) {
         let stored = api::UpgradeRecord::from(&record);
         let text = serde_json::to_string(&stored).unwrap();
         let read: api::UpgradeRecord = serde_json::from_str(&text).unwrap();
@@ -168,7 +170,7 @@ proptest! {
 type Mutation = fn(&mut api::UpgradeRecord);
 
 #[test]
-fn a_record_of_another_release_is_refused_with_the_field() {
+fn invalid_record_is_rejected_with_the_field_name() {
     let now = Timestamp::constant(1_800_000_000, 0);
     let good = MemberTemplate::plain(Version::new(3, 4, 34));
     let good = api::UpgradeRecord::from(&Record::new(good, now));
@@ -220,7 +222,7 @@ fn a_record_of_another_release_is_refused_with_the_field() {
 }
 
 #[test]
-fn a_record_without_templates_is_of_the_present_one() {
+fn record_without_templates_gets_the_current_template() {
     let now = Timestamp::constant(1_800_000_000, 0);
     let of = |template: &str| {
         let member_template = MemberTemplate {
@@ -249,9 +251,9 @@ fn a_record_without_templates_is_of_the_present_one() {
     assert_eq!(stored.read(&present), Ok(of("present")));
 }
 
-/// What may stand in the status of an Etcd, whichever release has written it. A line is never removed.
+/// The golden file lists every value that any druid version has stored in a status. Never remove a line.
 #[test]
-fn every_word_that_was_ever_stored_is_read() {
+fn every_previously_stored_value_is_readable() {
     let at = "2026-01-02T03:04:05.000000006Z";
     let full = json!({
         "attempt": 1, "from": "3.4.34", "fromTemplate": "a", "to": "3.5.27", "toTemplate": "b",

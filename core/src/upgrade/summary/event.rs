@@ -1,4 +1,4 @@
-//! Events about an upgrade. There are few: each one is a write.
+//! Events about an upgrade. Each Event costs an API write, so only significant transitions emit one.
 
 use super::{ShownPhase, UpgradeSummary};
 use crate::api::UpgradeStatus;
@@ -6,19 +6,17 @@ use crate::api::UpgradeStatus;
 /// An Event about an Etcd.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// Whether somebody should look: `Warning`, else `Normal`.
+    /// Whether the type is `Warning` rather than `Normal`.
     pub warning: bool,
-    /// What happened, as a word.
     pub reason: String,
-    /// What happened.
     pub message: String,
 }
 
 impl UpgradeSummary {
-    /// The Event that there is about it, compared with what was told last.
+    /// Returns the Event for the transition from the previous status, if any.
     pub fn event(&self, before: Option<&UpgradeStatus>) -> Option<Event> {
-        let number = |status: &UpgradeStatus| status.record.as_ref().map(|it| it.attempt);
-        let before = before.filter(|before| number(before) == number(&self.status));
+        let attempt = |status: &UpgradeStatus| status.record.as_ref().map(|it| it.attempt);
+        let before = before.filter(|before| attempt(before) == attempt(&self.status));
         let phase = before.and_then(|before| before.phase.as_deref());
         let entered = phase != Some(self.phase.word());
         let other_reason = before.is_none_or(|before| before.reason != self.reason);
@@ -51,7 +49,7 @@ impl UpgradeSummary {
     }
 }
 
-/// Whether anything was done for the attempt.
+/// Whether the attempt has requested a snapshot or changed the cluster.
 fn has_begun(status: &UpgradeStatus) -> bool {
     let record = status.record.as_ref();
     record.is_some_and(|record| record.touched || record.snapshot.tries > 0)

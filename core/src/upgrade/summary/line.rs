@@ -1,4 +1,4 @@
-//! Phase, reason and message.
+//! Derives the phase, the reason and the message of `status.upgrade` from a step.
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -10,10 +10,9 @@ use crate::etcd::version::Direction;
 use crate::problem::Diagnostic as _;
 use crate::upgrade::{Phase, Record, Step, Wait, WaitReason};
 
-/// From when on it is told what a member is missing that comes up.
-const SLOW: SignedDuration = SignedDuration::from_secs(15);
+/// An expected wait is reported with its reason once it has lasted this long.
+const SLOW_WAIT_THRESHOLD: SignedDuration = SignedDuration::from_secs(15);
 
-/// Phase, reason and message.
 pub(super) struct Line {
     pub(super) phase: ShownPhase,
     pub(super) reason: Option<String>,
@@ -35,7 +34,7 @@ impl Line {
                 message: progress(record, seen),
             },
             Step::Wait(wait) if is_progress(&wait.why) => {
-                let slow = now >= wait.since + SLOW && !takes_long(&wait.why);
+                let slow = now >= wait.since + SLOW_WAIT_THRESHOLD && !takes_long(&wait.why);
                 let reason = (slow || wait.overdue).then(|| wait.why.code().to_owned());
                 let message = match &reason {
                     Some(_) => steady::wait(wait),
@@ -73,7 +72,7 @@ impl Line {
         }
     }
 
-    /// As it was told.
+    /// Reads the line from the previous status.
     pub(super) fn from_status(before: &UpgradeStatus) -> Option<Self> {
         Some(Self {
             phase: ShownPhase::read(before.phase.as_deref()?)?,
@@ -83,7 +82,7 @@ impl Line {
     }
 }
 
-/// Whether it is what comes after an act, if all goes well.
+/// Whether the wait is the expected consequence of an action.
 pub(super) fn is_progress(why: &WaitReason) -> bool {
     match why {
         WaitReason::SnapshotTaking(_)
@@ -111,7 +110,7 @@ pub(super) fn is_progress(why: &WaitReason) -> bool {
     }
 }
 
-/// Whether it is no wonder that it takes minutes.
+/// Whether the wait normally takes minutes.
 fn takes_long(why: &WaitReason) -> bool {
     matches!(
         why,
@@ -119,10 +118,10 @@ fn takes_long(why: &WaitReason) -> bool {
     )
 }
 
-/// When a wait is told otherwise.
-pub(super) fn moments(wait: &Wait, now: Timestamp) -> Option<Timestamp> {
+/// Returns when the message of a wait changes next, because the wait becomes slow or overdue.
+pub(super) fn next_change_at(wait: &Wait, now: Timestamp) -> Option<Timestamp> {
     let slow = is_progress(&wait.why) && !takes_long(&wait.why);
-    let slow = slow.then(|| wait.since + SLOW);
+    let slow = slow.then(|| wait.since + SLOW_WAIT_THRESHOLD);
     // A wait is overdue after its deadline, not at it.
     let overdue = wait.deadline.map(|at| at + SignedDuration::from_nanos(1));
     [slow, overdue]
@@ -132,19 +131,19 @@ pub(super) fn moments(wait: &Wait, now: Timestamp) -> Option<Timestamp> {
         .min()
 }
 
-/// What is being done, in words that stay the same from the act to its end.
+/// Describes the progress. The text does not change between an action and its completion.
 fn progress(record: &Record, seen: &Observation) -> String {
-    let goal = match record.direction() {
-        Direction::Same => "what the spec asks for".to_owned(),
+    let target = match record.direction() {
+        Direction::Same => "the current spec".to_owned(),
         Direction::Upgrade | Direction::Downgrade => record.to.version.to_string(),
     };
-    let all = seen.processes.len();
+    let total = seen.processes.len();
     match (record.phase, &record.current) {
         (Phase::PuttingBack, Some(current)) => {
             let (member, from) = (&current.member, current.from.version);
             let problem = current.failed.as_ref().map(steady::problem);
             let problem = problem.unwrap_or_default();
-            format!("{member} is being put back to {from}: it {problem}")
+            format!("{member} is being reverted to {from}: it {problem}")
         }
         (
             Phase::Preflight | Phase::Snapshot | Phase::Rolling | Phase::AwaitingClusterVersion,
@@ -155,24 +154,27 @@ fn progress(record: &Record, seen: &Observation) -> String {
             if from == to {
                 format!("{member} is being restarted")
             } else {
-                format!("{member} is being replaced, {from} by {to}")
+                format!("{member} is being updated from {from} to {to}")
             }
         }
-        (Phase::Preflight, None) => "checking whether it may begin".to_owned(),
+        (Phase::Preflight, None) => "running the preflight checks".to_owned(),
         (Phase::Snapshot, None) => match record.snapshot.failures {
             0 => "a full snapshot is being taken and verified".to_owned(),
             failed => format!("a full snapshot is being taken and verified; {failed} failed"),
         },
         (Phase::Rolling, None) => {
-            let off = seen.off(&record.to).count();
-            format!("{} of {all} members run {goal}", all.saturating_sub(off))
+            let outdated = seen.outdated(&record.to).count();
+            format!(
+                "{} of {total} members run {target}",
+                total.saturating_sub(outdated)
+            )
         }
         (Phase::AwaitingClusterVersion, None) => {
-            format!("all members run {goal}; the cluster has to agree on it")
+            format!("all members run {target}; waiting for the cluster version")
         }
-        (Phase::Done, _) => format!("all members run {goal}"),
+        (Phase::Done, _) => format!("all members run {target}"),
         (Phase::PuttingBack | Phase::RolledBack | Phase::Blocked, _) => {
-            format!("halted on the way to {goal}")
+            format!("the update to {target} is halted")
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Members, snapshot and record.
+//! Builds the fields `members`, `snapshot` and `record` of `status.upgrade`.
 
 use super::SnapshotTask;
 use super::line::is_progress;
@@ -7,34 +7,34 @@ use crate::etcd::cluster::{Answer, Observation, SnapshotWork};
 use crate::etcd::version::Version;
 use crate::upgrade::{MemberPhase, Record, SnapshotState, Step};
 
-/// All members, with what each one runs. One that is being replaced counts as on the old release
-/// until it is well.
+/// Returns the version and the phase of each member. The current replacement keeps its previous version until it has
+/// been verified.
 pub(super) fn members(
     record: &Record,
     seen: &Observation,
     before: Option<&UpgradeStatus>,
 ) -> Vec<UpgradeMember> {
-    let known = before.and_then(|before| before.members.as_deref());
-    let known = known.unwrap_or_default();
+    let previous = before.and_then(|before| before.members.as_deref());
+    let previous = previous.unwrap_or_default();
     let members = seen.processes.iter().map(|(name, process)| {
         let current = record.current.as_ref().filter(|it| it.member == *name);
-        let says = seen.etcd.members.get(name).and_then(Answer::status);
-        let runs = says
+        let status = seen.etcd.members.get(name).and_then(Answer::status);
+        let running = status
             .map(|status| status.version)
             .or_else(|| process.version());
         let version = match current {
             Some(current) => Some(current.from.version.to_string()),
-            None => runs.as_ref().map(Version::to_string).or_else(|| {
-                let known = known.iter().find(|it| it.name == name.0)?;
-                known.version.clone()
+            None => running.as_ref().map(Version::to_string).or_else(|| {
+                let previous = previous.iter().find(|it| it.name == name.0)?;
+                previous.version.clone()
             }),
         };
         let phase = match record.members.get(name) {
             Some(MemberPhase::Replacing) if current.is_some() => "Replacing",
             Some(MemberPhase::PutBack) => "PutBack",
             Some(MemberPhase::Replacing | MemberPhase::Replaced) | None => {
-                let arrived = current.is_none() && process.member_template() == Some(&record.to);
-                if arrived { "Replaced" } else { "Pending" }
+                let is_updated = current.is_none() && process.member_template() == Some(&record.to);
+                if is_updated { "Replaced" } else { "Pending" }
             }
         };
         UpgradeMember {
@@ -46,7 +46,7 @@ pub(super) fn members(
     members.collect()
 }
 
-/// The snapshot, as far as it is.
+/// Returns the status of the attempt's snapshot, if one was requested.
 pub(super) fn snapshot(
     record: &Record,
     seen: &Observation,
@@ -57,7 +57,7 @@ pub(super) fn snapshot(
     if snapshot.tries == 0 {
         return None;
     }
-    let known = before.and_then(|before| before.snapshot.as_ref());
+    let previous = before.and_then(|before| before.snapshot.as_ref());
     let task_name = task.map(|task| task.name.clone());
     let SnapshotState::Verified {
         revision,
@@ -66,12 +66,12 @@ pub(super) fn snapshot(
     } = &snapshot.state
     else {
         return Some(UpgradeSnapshot {
-            task_name: task_name.or_else(|| known?.task_name.clone()),
+            task_name: task_name.or_else(|| previous?.task_name.clone()),
             ..UpgradeSnapshot::default()
         });
     };
-    // The task may be gone by now.
-    let known = known.filter(|known| known.task_name.is_some());
+    // The task may have been deleted, so fall back to the previous status.
+    let previous = previous.filter(|previous| previous.task_name.is_some());
     let size = match &seen.snapshot {
         SnapshotWork::Verified {
             bytes, sha256: of, ..
@@ -89,17 +89,17 @@ pub(super) fn snapshot(
     Some(UpgradeSnapshot {
         name: task
             .and_then(|task| task.object.clone())
-            .or_else(|| known?.name.clone()),
-        task_name: task_name.or_else(|| known?.task_name.clone()),
+            .or_else(|| previous?.name.clone()),
+        task_name: task_name.or_else(|| previous?.task_name.clone()),
         revision: Some(*revision),
-        size: size.or_else(|| known?.size),
+        size: size.or_else(|| previous?.size),
         sha256: Some(sha256.clone()),
         verified_at: Some(Time::seconds(*at)),
     })
 }
 
-/// The record, without a wait for what comes after an act: it would be written with every step of
-/// a member that comes up, and nothing is decided from it after a crash.
+/// Returns the record to store. An expected wait is omitted: it would cause a write at every stage of a member's start,
+/// and no decision after a crash depends on it.
 pub(super) fn stored(record: &Record, step: &Step) -> UpgradeRecord {
     let mut stored = UpgradeRecord::from(record);
     if let Step::Wait(wait) = step

@@ -1,36 +1,24 @@
-//! How far an upgrade is, for people.
+//! The values of `status.upgrade.phase`.
 
 use crate::upgrade::Phase;
 
-/// How far an upgrade is, for people.
+/// The record's [`Phase`], or the refusal, wait or pause that interrupts it. See [`Self::meaning`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ShownPhase {
-    /// Checking whether it may begin.
     Preflight,
-    /// Taking and verifying the snapshot.
     Snapshot,
-    /// Replacing members.
     Rolling,
-    /// All members run the target; the cluster has to agree on it.
     Finalizing,
-    /// Arrived.
     Succeeded,
-    /// Putting a failed member back.
     PuttingBack,
-    /// Halted, with the failed member back on the old release.
     RolledBack,
-    /// Halted for another reason.
     Blocked,
-    /// It must not begin; nothing was touched.
     Refused,
-    /// Something that should be is not.
     Waiting,
-    /// A person wants to look first.
     Paused,
 }
 
 impl ShownPhase {
-    /// All of them.
     pub const ALL: [Self; 11] = [
         Self::Preflight,
         Self::Snapshot,
@@ -45,7 +33,7 @@ impl ShownPhase {
         Self::Paused,
     ];
 
-    /// As `status.upgrade.phase` and metrics have it.
+    /// Returns the name in `status.upgrade.phase` and in metrics.
     pub fn word(self) -> &'static str {
         match self {
             Self::Preflight => "Preflight",
@@ -62,29 +50,29 @@ impl ShownPhase {
         }
     }
 
-    /// What it says, for people.
+    /// Returns the user-facing description.
     pub fn meaning(self) -> &'static str {
         match self {
-            Self::Preflight => "it is checked whether it may begin",
+            Self::Preflight => "the preflight checks are running",
             Self::Snapshot => "a full snapshot is being taken and verified",
-            Self::Rolling => "members are being replaced, one at a time",
-            Self::Finalizing => "all members are replaced; the cluster has to agree on its version",
-            Self::Succeeded => "all members run the release",
-            Self::PuttingBack => "a member that failed is put back to the release before",
-            Self::RolledBack => "that is done, and a person has to look",
-            Self::Blocked => "it is halted, and a person has to look",
-            Self::Refused => "it must not begin; nothing was touched",
-            Self::Waiting => "it goes on by itself as soon as it can",
-            Self::Paused => "a person said so",
+            Self::Rolling => "members are being restarted, one at a time",
+            Self::Finalizing => "all members are updated; waiting for the cluster version",
+            Self::Succeeded => "all members run the target version",
+            Self::PuttingBack => "a failed member is being reverted to its previous version",
+            Self::RolledBack => "a failed member was reverted; requires manual intervention",
+            Self::Blocked => "the upgrade is halted; requires manual intervention",
+            Self::Refused => "the preflight or the image check found a blocker",
+            Self::Waiting => "the upgrade is waiting and continues automatically",
+            Self::Paused => "the upgrade is paused, held or waiting for its turn",
         }
     }
 
-    /// The phase with this name.
+    /// Parses the name of a phase.
     pub fn read(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|phase| phase.word() == word)
     }
 
-    /// Whether it stays so until a person acknowledges it.
+    /// Whether the phase is a halt, which the user can acknowledge.
     pub fn is_halted(self) -> bool {
         match self {
             Self::RolledBack | Self::Blocked => true,

@@ -1,12 +1,12 @@
-//! Sentences that stay the same as long as what they are about does: without the numbers that every
-//! look finds changed. The numbers are in the log.
+//! Stable status messages. They omit numbers that change with every observation and would cause a status write each
+//! time. The operator logs the full messages.
 
 use crate::upgrade::refusal::{MAX_QUOTA_PERCENT, Refusal};
 use crate::upgrade::{MemberProblem, Wait, WaitReason};
 
-/// A wait, and what ends it.
+/// Describes a wait and, for a pause or a hold, how to resume.
 pub(super) fn wait(wait: &Wait) -> String {
-    let message = why(&wait.why);
+    let message = wait_reason(&wait.why);
     if wait.overdue {
         format!("{message} (overdue)")
     } else {
@@ -14,7 +14,7 @@ pub(super) fn wait(wait: &Wait) -> String {
     }
 }
 
-fn why(why: &WaitReason) -> String {
+fn wait_reason(why: &WaitReason) -> String {
     match why {
         WaitReason::Unhealthy { member, problem } => format!("{member} {}", self::problem(problem)),
         WaitReason::ComingUp {
@@ -22,18 +22,18 @@ fn why(why: &WaitReason) -> String {
             version,
             problem,
         } => format!(
-            "{member} is coming up on {version}: {}",
+            "{member} is starting on {version}: it {}",
             self::problem(problem)
         ),
         WaitReason::ClusterVersion { expected, .. } => {
-            format!("all members run the target; the cluster has not agreed on {expected} yet")
+            format!("all members run the target; the cluster version is not {expected} yet")
         }
-        WaitReason::Paused => format!("{why}: set spec.upgrade.paused to false to go on"),
+        WaitReason::Paused => format!("{why}: set spec.upgrade.paused to false to resume"),
         WaitReason::HeldLast { .. } => {
-            format!("{why}; set spec.upgrade.holdLast to false to go on")
+            format!("{why}; set spec.upgrade.holdLast to false to resume")
         }
         WaitReason::PausedAfter { replaced: 0, .. } => {
-            "all is ready, and it waits for its turn in the rollout".to_owned()
+            "the upgrade is ready and waits for its turn in the rollout".to_owned()
         }
         WaitReason::PausedAfter { .. }
         | WaitReason::PreflightUnknown(_)
@@ -55,11 +55,10 @@ fn why(why: &WaitReason) -> String {
     }
 }
 
-/// What is wrong with a member.
 pub(super) fn problem(problem: &MemberProblem) -> String {
     match problem {
         MemberProblem::Behind(_) => "has not caught up".to_owned(),
-        MemberProblem::Failing { last_words, .. } => format!("keeps ending: {last_words}"),
+        MemberProblem::Failing { last_words, .. } => format!("is crash-looping: {last_words}"),
         MemberProblem::Absent
         | MemberProblem::NotStarted(_)
         | MemberProblem::Silent(_)
@@ -73,7 +72,6 @@ pub(super) fn problem(problem: &MemberProblem) -> String {
     }
 }
 
-/// Why it may not begin.
 pub(super) fn refusal(refusal: &Refusal) -> String {
     match refusal {
         Refusal::RaftLag {

@@ -1,3 +1,5 @@
+//! Tests the status, the condition and the Events that an attempt reports.
+
 use jiff::SignedDuration;
 use proptest::prelude::*;
 
@@ -12,7 +14,7 @@ use druid_upgrade::examples::{
     Changed as _, EQUAL, NEW, NOW, OLD, after, name, ready, replacing, seen, want,
 };
 
-/// A cluster that is upgraded, and what was told of it.
+/// A cluster during an upgrade, and the statuses that were reported for it.
 struct Walk {
     want: DesiredState,
     record: Record,
@@ -49,7 +51,7 @@ impl Walk {
         };
     }
 
-    /// One decision; what was told is kept if it is new.
+    /// Makes one decision, and records the status if it has changed.
     fn decide(&mut self) -> Step {
         self.observe_once();
         let decision = decide(&self.want, &self.record, &self.seen, self.now);
@@ -69,8 +71,7 @@ impl Walk {
         decision.step
     }
 
-    /// Does what was decided, with all that is seen on the way. A member goes down, comes up, and
-    /// is well again.
+    /// Executes the step, including the intermediate states of a restart: stopped, starting and healthy.
     fn act(&mut self, act: &Act) {
         match act {
             Act::TakeSnapshot(name) => {
@@ -183,18 +184,18 @@ fn up() -> Walk {
 }
 
 #[test]
-fn the_way_up_is_told_in_few_words() {
+fn upgrade_writes_one_status_per_stage() {
     let mut walk = up();
     walk.run();
     let expected = [
-        "Preflight Pend Pend Pend: checking whether it may begin",
+        "Preflight Pend Pend Pend: running the preflight checks",
         "Snapshot Pend Pend Pend: a full snapshot is being taken and verified",
         "Rolling Pend Pend Pend: 0 of 3 members run 3.5.27",
-        "Rolling Pend Pend Repl: m3 is being replaced, 3.4.34 by 3.5.27",
-        "Rolling Pend Repl Repl: m2 is being replaced, 3.4.34 by 3.5.27",
+        "Rolling Pend Pend Repl: m3 is being updated from 3.4.34 to 3.5.27",
+        "Rolling Pend Repl Repl: m2 is being updated from 3.4.34 to 3.5.27",
         "Rolling Pend Repl Repl: 2 of 3 members run 3.5.27",
-        "Rolling Repl Repl Repl: m1 is being replaced, 3.4.34 by 3.5.27",
-        "Finalizing Repl Repl Repl: all members run 3.5.27; the cluster has to agree on it",
+        "Rolling Repl Repl Repl: m1 is being updated from 3.4.34 to 3.5.27",
+        "Finalizing Repl Repl Repl: all members run 3.5.27; waiting for the cluster version",
         "Succeeded Repl Repl Repl: all members run 3.5.27",
     ];
     assert_eq!(walk.lines(), expected);
@@ -214,7 +215,7 @@ fn the_way_up_is_told_in_few_words() {
 }
 
 #[test]
-fn the_way_back_is_one_too() {
+fn rollback_is_reported_like_an_upgrade() {
     let mut walk = up();
     walk.run();
     walk.reported.clear();
@@ -231,7 +232,7 @@ fn the_way_back_is_one_too() {
 }
 
 #[test]
-fn a_cluster_that_was_never_upgraded_has_nothing_to_tell() {
+fn cluster_without_an_attempt_has_no_summary() {
     let decision = decide(
         &want(OLD),
         &Record::new(MemberTemplate::plain(OLD), NOW),
@@ -242,7 +243,7 @@ fn a_cluster_that_was_never_upgraded_has_nothing_to_tell() {
 }
 
 #[test]
-fn a_refusal_is_told_once_however_often_it_is_judged() {
+fn repeated_refusal_is_reported_once() {
     let mut walk = up();
     walk.seen.silent(2);
     for second in 0..5 {
@@ -253,7 +254,7 @@ fn a_refusal_is_told_once_however_often_it_is_judged() {
         walk.decide();
     }
     let expected = [
-        "Refused Pend Pend Pend: m2 does not answer: refused: start m2, or check its endpoint, \
+        "Refused Pend Pend Pend: m2 does not respond: refused: start m2, or check its endpoint, \
          certificates and network; m3 is more than 100 raft entries behind: wait until m3 has \
          caught up; if it does not, check its disk latency; m1 uses more than 80% of its database quota \
          of 1000 bytes: raise the quota (Etcd: spec.etcd.quota; other clusters: --quota-backend-bytes), \
@@ -268,7 +269,7 @@ fn a_refusal_is_told_once_however_often_it_is_judged() {
 }
 
 #[test]
-fn a_halt_says_how_to_end_it() {
+fn halt_message_contains_the_remedy() {
     let mut walk = up();
     for attempt in 1..=3 {
         while !matches!(
@@ -285,8 +286,8 @@ fn a_halt_says_how_to_end_it() {
     assert_eq!(last.attempts, Some(3));
     assert_eq!(
         last.message.as_deref().unwrap(),
-        "3 snapshots failed, the last one because: disk 3; no member was touched: repair the backup \
-         store, then acknowledge the halt to try again (annotate the Etcd with \
+        "3 snapshots failed (last error: disk 3); no member was restarted: fix the backup \
+         store, then acknowledge the halt to retry (annotate the Etcd with \
          druid.gardener.cloud/acknowledge-upgrade-halt=1)"
     );
     assert_eq!(walk.events, ["UpgradeStarted", "UpgradeHalted"]);
@@ -308,7 +309,7 @@ fn a_halt_says_how_to_end_it() {
 }
 
 #[test]
-fn a_member_that_takes_long_is_told_with_what_it_is_missing() {
+fn slow_member_is_reported_with_its_problem() {
     let (record, mut seen) = replacing(OLD, NEW);
     seen.silent(3);
     let told_at = |seconds, before: Option<&UpgradeStatus>| {
@@ -317,14 +318,14 @@ fn a_member_that_takes_long_is_told_with_what_it_is_missing() {
     };
     let early = told_at(14, None);
     assert_eq!((early.phase, &early.reason), (ShownPhase::Rolling, &None));
-    assert_eq!(early.message, "m3 is being replaced, 3.4.34 by 3.5.27");
+    assert_eq!(early.message, "m3 is being updated from 3.4.34 to 3.5.27");
     assert_eq!(early.next_change, Some(after(15)));
     let late = told_at(15, Some(&early.status));
     assert_eq!(late.phase, ShownPhase::Rolling);
     assert_eq!(late.reason.as_deref(), Some("ComingUp"));
     assert_eq!(
         late.message,
-        "m3 is coming up on 3.5.27: does not answer: refused"
+        "m3 is starting on 3.5.27: it does not respond: refused"
     );
     assert_eq!(
         late.status.last_transition_time,
@@ -336,7 +337,7 @@ fn a_member_that_takes_long_is_told_with_what_it_is_missing() {
 }
 
 #[test]
-fn a_member_that_is_put_back_and_the_halt_after_it_are_warned_of() {
+fn revert_and_its_halt_emit_warnings() {
     let (mut record, mut seen) = replacing(OLD, NEW);
     let problem = MemberProblem::Failing {
         exits: 2,
@@ -355,7 +356,7 @@ fn a_member_that_is_put_back_and_the_halt_after_it_are_warned_of() {
     let reported = shown(&decision, &seen, None, None, NOW).unwrap();
     assert_eq!(
         reported.message,
-        "m3 is being put back to 3.4.34: it keeps ending: bad flag"
+        "m3 is being reverted to 3.4.34: it is crash-looping: bad flag"
     );
     let event = reported.event(None).unwrap();
     assert_eq!(
@@ -388,7 +389,7 @@ fn a_member_that_is_put_back_and_the_halt_after_it_are_warned_of() {
 }
 
 #[test]
-fn who_waits_is_told_for_what() {
+fn wait_is_reported_with_its_reason() {
     let (mut record, mut seen) = (ready(OLD, NEW), seen(OLD));
     let reported = |want: &DesiredState, record: &Record, seen: &Observation, seconds| {
         let decision = decide(want, record, seen, after(seconds));
@@ -405,7 +406,7 @@ fn who_waits_is_told_for_what() {
     assert_eq!(shown.phase, ShownPhase::Paused);
     assert_eq!(
         shown.message,
-        "paused: set spec.upgrade.paused to false to go on"
+        "paused: set spec.upgrade.paused to false to resume"
     );
     assert_eq!(shown.event(None).unwrap().reason, "UpgradePaused");
     assert_eq!(shown.finding().reason, "Paused");
@@ -414,21 +415,21 @@ fn who_waits_is_told_for_what() {
     let shown = reported(&want(NEW), &record, &seen, 0);
     assert_eq!(shown.phase, ShownPhase::Waiting);
     assert_eq!(shown.reason.as_deref(), Some("Unhealthy"));
-    assert_eq!(shown.message, "m2 does not answer: refused");
+    assert_eq!(shown.message, "m2 does not respond: refused");
     assert_eq!(shown.event(None).unwrap().reason, "UpgradeStarted");
     record.waiting = Some(("Unhealthy".to_owned(), NOW));
     let late = reported(&want(NEW), &record, &seen, 31);
-    assert_eq!(late.message, "m2 does not answer: refused (overdue)");
+    assert_eq!(late.message, "m2 does not respond: refused (overdue)");
     let event = late.event(Some(&shown.status)).unwrap();
     assert_eq!((event.warning, &*event.reason), (true, "UpgradeOverdue"));
     assert_eq!(late.event(Some(&late.status)), None);
-    // What is waited for survives a crash.
+    // The wait survives a crash.
     let stored = late.status.record.unwrap();
     assert_eq!(stored.waiting.unwrap().code, "Unhealthy");
 }
 
 #[test]
-fn a_task_that_is_gone_is_still_told_of() {
+fn deleted_snapshot_task_stays_in_the_status() {
     let record = ready(OLD, NEW);
     let mut seen = seen(OLD);
     seen.snapshot_name = record.snapshot_name();
@@ -455,14 +456,14 @@ fn a_task_that_is_gone_is_still_told_of() {
 }
 
 #[test]
-fn every_phase_has_its_word() {
+fn phase_names_round_trip() {
     for phase in ShownPhase::ALL {
         assert_eq!(ShownPhase::read(phase.word()), Some(phase));
     }
     assert_eq!(ShownPhase::read("Levitating"), None);
 }
 
-/// What may happen to a cluster between two looks.
+/// A change to the cluster between two observations.
 #[derive(Clone, Debug)]
 enum Disturbance {
     Nothing,
@@ -593,7 +594,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
     #[test]
-    fn as_long_as_nothing_changes_the_same_is_told(
+    fn summary_is_stable_while_nothing_changes(
         way in prop::collection::vec(what_happens(), 0..40),
     ) {
         let mut walk = up();
@@ -606,7 +607,7 @@ proptest! {
             let again = shown(&decision, &grown, None, Some(&reported), walk.now).unwrap();
             prop_assert_eq!(&again.status, &reported);
             prop_assert_eq!(again.event(Some(&reported)), None);
-            // Nor when it is decided again.
+            // A repeated decision does not change the summary either.
             if !matches!(step, Step::Act(_)) {
                 walk.observe_once();
                 let decision = decide(&walk.want, &walk.record, &grown, walk.now);

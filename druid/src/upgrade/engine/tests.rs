@@ -1,4 +1,4 @@
-//! Rolls that change no release, on real etcd: the engine on a lab whose template a person changes.
+//! Runs the engine on real etcd processes, for rolling updates that change the template and keep the version.
 
 mod remedies;
 
@@ -123,7 +123,7 @@ impl LabPlatform {
         self.lab.dir().join(&name.0).join("etcd.yaml")
     }
 
-    /// What a person wants now.
+    /// Changes the desired template.
     fn ask_for(&self, template: &str) -> DesiredState {
         let template = TemplateHash(template.to_owned());
         self.lab.ask_for(template.clone());
@@ -142,7 +142,7 @@ impl LabPlatform {
         }
     }
 
-    /// Rounds until it is done, or a person has to look.
+    /// Runs rounds until the attempt completes or requires manual intervention.
     async fn roll(&mut self, want: &DesiredState, record: &mut Record) -> Step {
         let rounds = async {
             let mut needs = Needs::Nothing;
@@ -159,10 +159,10 @@ impl LabPlatform {
         };
         timeout(Duration::from_mins(1), rounds)
             .await
-            .expect("it came to no end")
+            .expect("the attempt did not finish")
     }
 
-    /// The engine asks again as long as it sees the same process, and that is one restart.
+    /// Repeated requests for the same process count as one restart.
     fn restarted(&self) -> Vec<&MemberName> {
         let acts = self.acts.chunk_by(PartialEq::eq).map(|same| &same[0]);
         acts.filter_map(|act| match act {

@@ -1,4 +1,4 @@
-//! Reads a member's configuration file, or the manifest of its pod.
+//! Reads a member's configuration file or pod manifest.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,6 @@ use druid_core::upgrade::flags;
 use serde_json::Value;
 use thiserror::Error;
 
-/// A file that is no configuration.
 #[derive(Debug, Error)]
 pub(super) enum ConfigError {
     #[error("--config {}: cannot be read: {source}", path.display())]
@@ -16,8 +15,8 @@ pub(super) enum ConfigError {
         path: PathBuf,
         source: std::io::Error,
     },
-    /// It is no YAML mapping.
-    #[error("--config {}: {why}; it must be a YAML file with keys of etcd", path.display())]
+    /// The file is neither a YAML mapping of etcd keys nor a usable manifest.
+    #[error("--config {}: {why}; expected an etcd configuration file or a pod manifest in YAML", path.display())]
     Parse { path: PathBuf, why: String },
 }
 
@@ -45,10 +44,10 @@ pub(super) fn read(path: &Path) -> Result<Settings, ConfigError> {
 fn parse(text: &str) -> Result<Settings, String> {
     let value: Value = crate::text::yaml(text)?;
     let Value::Object(top) = &value else {
-        return Err("it is not a mapping".to_owned());
+        return Err("the document is not a mapping".to_owned());
     };
     if top.contains_key("apiVersion") && top.contains_key("kind") {
-        let why = "it is an object of Kubernetes without a container `etcd` that has etcd's flags";
+        let why = "the manifest has no container `etcd` that is configured with etcd's flags";
         return flags_in(&value)
             .map(Settings::Flags)
             .ok_or_else(|| why.to_owned());
@@ -60,7 +59,7 @@ fn parse(text: &str) -> Result<Settings, String> {
     Ok(Settings::File(Config(keys)))
 }
 
-/// In a pod, or in what has a template of one.
+/// Returns etcd's flags from a pod, or from an object with a pod template.
 fn flags_in(object: &Value) -> Option<Config> {
     let pod = object.pointer("/spec/template").unwrap_or(object);
     let containers = pod.pointer("/spec/containers")?.as_array()?;
@@ -69,7 +68,7 @@ fn flags_in(object: &Value) -> Option<Config> {
         .into_iter()
         .filter_map(|it| etcd[it].as_array());
     let flags = flags::parse(words.flatten().filter_map(Value::as_str));
-    // Not those of a shell or a wrapper that starts it.
+    // Ignore the flags of a shell or a wrapper, and flags that a configuration file overrides.
     let has = |flag| flags.0.contains_key(flag);
     (has("data-dir") && !has("config-file")).then_some(flags)
 }
@@ -118,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_mapping_is_refused() {
+    fn invalid_documents_are_rejected() {
         for text in [
             "- a\n",
             "a: [",

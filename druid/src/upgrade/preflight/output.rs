@@ -1,4 +1,4 @@
-//! The answer of a preflight, for people and for programs.
+//! Renders the preflight report as text or JSON.
 
 use comfy_table::{Table, presets};
 use druid_core::etcd::cluster::{Answer, ClusterState};
@@ -11,7 +11,6 @@ use druid_core::upgrade::preflight::{Preflight, PreflightVerdict};
 use druid_core::upgrade::refusal::Refusal;
 use serde::Serialize;
 
-/// What is printed.
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
     pub(super) verdict: PreflightVerdict,
@@ -25,7 +24,7 @@ pub(super) struct Report {
     warnings: Vec<String>,
 }
 
-/// A member; one that does not answer has a name only.
+/// Only `name` is set for a member that does not respond.
 #[derive(Debug, Default, Serialize)]
 struct MemberReport {
     name: String,
@@ -89,7 +88,7 @@ impl Report {
             text.add(format_args!("--repair would {repair}"));
         }
         for unknown in &self.unknowns {
-            text.add(format_args!("could not find out: {unknown}"));
+            text.add(format_args!("could not check: {unknown}"));
         }
         for warning in &self.warnings {
             text.add(format_args!("warning: {warning}"));
@@ -100,16 +99,16 @@ impl Report {
     fn headline(&self) -> String {
         let from = self
             .from
-            .map_or_else(|| "an unknown release".to_owned(), |from| from.to_string());
+            .map_or_else(|| "unknown version".to_owned(), |from| from.to_string());
         let step = format!("{from} -> {}", self.to);
         match self.verdict {
             PreflightVerdict::Allowed => format!("ALLOWED: {step}"),
             PreflightVerdict::Refused => match self.refusals.len() {
-                1 => format!("REFUSED: {step}, for 1 reason"),
-                reasons => format!("REFUSED: {step}, for {reasons} reasons"),
+                1 => format!("REFUSED: {step}, 1 blocker"),
+                count => format!("REFUSED: {step}, {count} blockers"),
             },
             PreflightVerdict::Unknown => {
-                format!("UNKNOWN: {step}, not everything could be found out")
+                format!("UNKNOWN: {step}, some checks could not be made")
             }
         }
     }
@@ -134,7 +133,7 @@ impl Report {
                 (Some(true), _) => "leader",
                 (Some(false), Some(true)) => "learner",
                 (Some(false), _) => "follower",
-                (None, _) => "no answer",
+                (None, _) => "unreachable",
             };
             table.add_row([
                 Line::new(&member.name).into(),

@@ -1,3 +1,5 @@
+//! Compares the tables of configuration keys, flags and feature gates with real etcd binaries.
+
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
@@ -21,7 +23,7 @@ const FLAGS_ONLY: &[&str] = &[
     "socket-reuse-port",
 ];
 
-/// Keys that a file may have and `--help` does not show, of either release.
+/// Configuration keys that `--help` omits in either version.
 const FILE_ONLY: &[&str] = &[
     "client-transport-security.allowed-cn",
     "client-transport-security.allowed-hostname",
@@ -33,7 +35,7 @@ const FILE_ONLY: &[&str] = &[
     "socket-options.reuse-port",
 ];
 
-/// Flags of TLS, which a file nests.
+/// TLS flags, whose configuration keys are nested.
 const NESTED: &[&str] = &[
     "auto-tls",
     "cert-file",
@@ -73,7 +75,7 @@ fn keys_by_help(binary: &Path) -> BTreeSet<String> {
 }
 
 #[test]
-fn the_tables_of_keys_are_those_of_the_genuine_binaries() {
+fn key_tables_match_the_etcd_binaries() {
     let binaries = [
         (
             Minor::new(3, 4),
@@ -96,7 +98,7 @@ fn the_tables_of_keys_are_those_of_the_genuine_binaries() {
 }
 
 #[test]
-fn the_flags_and_gates_that_a_later_release_refuses_are_those_that_its_binary_lacks() {
+fn refused_flags_and_gates_match_the_etcd_binaries() {
     let all = ["3.4.34", "3.5.34", "3.6.15", "3.7.2"].map(|it| {
         (
             it.parse::<Version>().unwrap(),
@@ -104,7 +106,7 @@ fn the_flags_and_gates_that_a_later_release_refuses_are_those_that_its_binary_la
         )
     });
     for ((from, before), (to, after)) in all.iter().zip(&all[1..]) {
-        // 3.7 has dropped the discovery of v2, and its help has not.
+        // 3.7 has removed v2 discovery, but its help still lists the flags.
         for flag in flags_in(before).filter(|it| !it.starts_with("discovery")) {
             let refused = flags::judge(&flags::parse([format!("--{flag}").as_str()]), *from, *to);
             assert_eq!(

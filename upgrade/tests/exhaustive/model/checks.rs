@@ -1,19 +1,19 @@
-//! What must never happen.
+//! The safety invariants. Each check returns a description of the violation.
 
 use druid_upgrade::etcd::version::{Direction, Version};
 use druid_upgrade::{Act, DesiredState, Halt, MemberProblem, Record, Step};
 
 use super::ModelState;
-use super::cluster::{Cluster, Image, Member, Snap, State, number};
+use super::cluster::{Cluster, Image, Member, SnapshotPhase, State, number};
 
 impl ModelState {
-    /// The safety of a restart: `again` if it is being replaced, has not been seen well since, and goes
-    /// once more.
+    /// Checks that a restart is safe. `is_repeat` is set if the member has already restarted and was not verified
+    /// since.
     pub(super) fn check_restart(
         &self,
         m: usize,
         incarnation: u64,
-        again: bool,
+        is_repeat: bool,
         want: &DesiredState,
     ) -> Result<(), String> {
         let Self {
@@ -22,134 +22,137 @@ impl ModelState {
             audit,
             ..
         } = self;
-        let broken = |promise: &str| Err(format!("restart of m{m}: {promise}"));
+        let violation = |reason: &str| Err(format!("restart of m{m}: {reason}"));
         let member = &cluster.members[m];
-        let others = cluster.ups() - usize::from(cluster.up(m));
-        let alone = cluster.members.len() == 1;
-        let putting_back = self.putting_back();
-        // It serves nobody, and never did.
+        let others = cluster.up_count() - usize::from(cluster.is_up(m));
+        let is_single = cluster.members.len() == 1;
+        let is_reverting = self.is_reverting();
+        // The process has never served a client.
         let failing = matches!(member.state, State::Failing | State::Waiting);
-        let same = record.direction() == Direction::Same;
+        let keeps_version = record.direction() == Direction::Same;
         if member.incarnation != incarnation {
-            return broken("it is another incarnation");
+            return violation("the incarnation has changed");
         }
-        if !alone && !failing && others < cluster.quorum() {
-            return broken("below quorum by our hand");
+        if !is_single && !failing && others < cluster.quorum() {
+            return violation("the cluster would lose quorum");
         }
-        let two = (0..cluster.members.len()).any(|other| other != m && audit.disrupted[other]);
-        let lost = same && failing && cluster.leader.is_none();
-        if two && !lost {
-            return broken("two disrupted at once");
+        let is_other_disrupted =
+            (0..cluster.members.len()).any(|other| other != m && audit.disrupted[other]);
+        let restores_quorum = keeps_version && failing && cluster.leader.is_none();
+        if is_other_disrupted && !restores_quorum {
+            return violation("two members would be disrupted at once");
         }
-        if !alone && cluster.leader == Some(m) {
-            return broken("it leads");
+        if !is_single && cluster.leader == Some(m) {
+            return violation("the member is the leader");
         }
-        // One that is down gets the template of now whatever becomes of its release.
-        let stays = again && member.kind.version == cluster.template.version;
-        if cluster.template != self.target && !putting_back && !stays {
-            return broken("it would come back as what nobody asks for");
+        // A member that is down gets the current spec even if its version is not the target.
+        let stays = is_repeat && member.pod.version == cluster.template.version;
+        if cluster.template != self.target && !is_reverting && !stays {
+            return violation("the member would not return on the target");
         }
         if cluster.template.template != self.target.template {
-            return broken("it would come back with an old template");
+            return violation("the member would return with an outdated template");
         }
-        if cluster.ups() > 0 && !cluster.can_read(m, cluster.template.version) {
-            return broken("it could not read its data");
+        if cluster.up_count() > 0 && !cluster.can_read(m, cluster.template.version) {
+            return violation("the member could not read its data");
         }
-        if member.kind == cluster.template {
-            return broken("it is there already");
+        if member.pod == cluster.template {
+            return violation("the member already has the template");
         }
-        if self.paused && !putting_back && !again {
-            return broken("it is paused");
+        if self.paused && !is_reverting && !is_repeat {
+            return violation("the attempt is paused");
         }
-        let crosses = member.kind.version != cluster.template.version;
-        let up = crosses && cluster.template.version == cluster.releases.new && !putting_back;
-        let good = cluster.snapshot == Snap::Verified
+        let changes_version = member.pod.version != cluster.template.version;
+        let is_upgrade =
+            changes_version && cluster.template.version == cluster.versions.new && !is_reverting;
+        let has_snapshot = cluster.snapshot == SnapshotPhase::Verified
             && cluster
                 .snapshot_name
                 .starts_with(&format!("upgrade-{}-", record.attempt));
-        if up && want.snapshot && !good {
-            return broken("no verified snapshot of this attempt");
+        if is_upgrade && want.snapshot && !has_snapshot {
+            return violation("no verified snapshot of this attempt");
         }
-        let checked = up || (same && cluster.up(m) && !again);
-        if audit.began_diverged && checked {
-            return broken("the members differ");
+        let requires_equal_data = is_upgrade || (keeps_version && cluster.is_up(m) && !is_repeat);
+        if audit.began_diverged && requires_equal_data {
+            return violation("the members' data differs");
         }
-        if cluster.alarm && up {
-            return broken("an alarm is raised");
+        if cluster.alarm && is_upgrade {
+            return violation("an alarm is active");
         }
         if !audit.faults && audit.restarts[m] > 0 {
-            return broken("a second time");
+            return violation("repeated without a fault");
         }
         self.check_policy(m, want)
     }
 
-    /// What a person wants to look at first: only ever a change of the release.
+    /// Checks `hold_last` and `pause_after`, which apply only to version changes.
     fn check_policy(&self, m: usize, want: &DesiredState) -> Result<(), String> {
-        let broken = |promise: &str| Err(format!("restart of m{m}: {promise}"));
+        let violation = |reason: &str| Err(format!("restart of m{m}: {reason}"));
         let member = &self.cluster.members[m];
-        if self.putting_back() || member.kind.version == self.cluster.template.version {
+        if self.is_reverting() || member.pod.version == self.cluster.template.version {
             return Ok(());
         }
-        let remaining = self.on_another_release().count();
-        let arrived = self.cluster.members.len() - remaining;
-        let goes_up = member.kind.version < self.cluster.template.version;
-        if want.policy.hold_last && goes_up && remaining == 1 && member.state == State::Up {
-            return broken("the last one is held");
+        let remaining = self.members_on_other_version().count();
+        let updated = self.cluster.members.len() - remaining;
+        let is_upgrade = member.pod.version < self.cluster.template.version;
+        if want.policy.hold_last && is_upgrade && remaining == 1 && member.state == State::Up {
+            return violation("the last member is held");
         }
         let limit = want.policy.pause_after;
-        if limit.is_some_and(|limit| arrived >= limit) && !self.audit.faults {
-            return broken("it is paused after fewer");
+        if limit.is_some_and(|limit| updated >= limit) && !self.audit.faults {
+            return violation("`pause_after` is exceeded");
         }
         Ok(())
     }
 
-    fn on_another_release(&self) -> impl Iterator<Item = &Member> {
+    fn members_on_other_version(&self) -> impl Iterator<Item = &Member> {
         let members = self.cluster.members.iter();
-        members.filter(|member| member.kind.version != self.target.version)
+        members.filter(|member| member.pod.version != self.target.version)
     }
 
-    pub(super) fn check_move(
+    pub(super) fn check_leader_transfer(
         &self,
         from: usize,
         to: usize,
         want: &DesiredState,
     ) -> Result<(), String> {
         let cluster = &self.cluster;
-        let broken = |promise: &str| Err(format!("leadership from m{from} to m{to}: {promise}"));
+        let violation = |reason: &str| Err(format!("leadership from m{from} to m{to}: {reason}"));
         if cluster.leader != Some(from) {
-            return broken("it does not lead");
+            return violation("the source is not the leader");
         }
-        if !cluster.up(to) {
-            return broken("the successor is down");
+        if !cluster.is_up(to) {
+            return violation("the successor is down");
         }
-        if self.putting_back() {
+        if self.is_reverting() {
             return Ok(());
         }
-        if cluster.members[to].kind != self.target {
-            return broken("the successor is not on the target");
+        if cluster.members[to].pod != self.target {
+            return violation("the successor is not on the target");
         }
-        let others = self.on_another_release().count();
+        let others = self.members_on_other_version().count();
         let held = |member: &Member| {
-            let last = others == 1 && member.kind.version < self.target.version;
+            let last = others == 1 && member.pod.version < self.target.version;
             want.policy.hold_last && last
         };
-        let off = cluster.members.iter().filter(|m| m.kind != self.target);
-        if off.filter(|member| !held(member)).count() != 1 {
-            return broken("followers go first");
+        let outdated = cluster.members.iter().filter(|m| m.pod != self.target);
+        if outdated.filter(|member| !held(member)).count() != 1 {
+            return violation("a follower is still outdated");
         }
-        if self.audit.moves > self.audit.leader_faults {
-            return broken("a second time");
+        if self.audit.leader_transfers > self.audit.leader_faults {
+            return violation("repeated without a leader change");
         }
         Ok(())
     }
 
     pub(super) fn check_snapshots(&self, want: &DesiredState) -> Result<(), String> {
-        let up = self.goes_up() && self.on_another_release().next().is_some();
-        if !want.snapshot || !up {
-            return Err("takes a snapshot that nobody asked for".to_owned());
+        let is_upgrade =
+            self.targets_new_version() && self.members_on_other_version().next().is_some();
+        if !want.snapshot || !is_upgrade {
+            return Err("a snapshot is taken although none is required".to_owned());
         }
         if self.audit.snapshots > 1 + self.audit.snapshot_faults {
-            return Err("takes a snapshot again for no reason".to_owned());
+            return Err("a snapshot is repeated without a fault".to_owned());
         }
         if self.record.snapshot.failures >= 3 {
             return Err("three snapshots have failed".to_owned());
@@ -157,12 +160,12 @@ impl ModelState {
         Ok(())
     }
 
-    /// Nobody fails before it has begun, and had its time.
-    pub(super) fn check_blame(&self, next: &Record) -> Result<(), String> {
+    /// Checks that no member or snapshot counts as failed without a fault or an elapsed timeout.
+    pub(super) fn check_timeouts(&self, next: &Record) -> Result<(), String> {
         if !self.slow {
             return Ok(());
         }
-        let blamed = |record: &Record| {
+        let failed_member = |record: &Record| {
             let current = record.current.as_ref()?;
             let problem = current.failed.as_ref()?;
             (*problem != MemberProblem::TargetChanged).then(|| current.member.clone())
@@ -171,17 +174,23 @@ impl ModelState {
             Some(Halt::StaysDown { member, .. }) if self.record.halt.is_none() => Some(member),
             Some(_) | None => None,
         };
-        let now = blamed(next).filter(|it| blamed(&self.record).as_ref() != Some(it));
-        if let Some(member) = now.as_ref().or(halted) {
+        let newly_failed =
+            failed_member(next).filter(|it| failed_member(&self.record).as_ref() != Some(it));
+        if let Some(member) = newly_failed.as_ref().or(halted) {
             let m = number(member);
-            if self.cluster.members[m].state != State::Failing && !self.audit.had_time[m] {
-                return Err(format!("{member} is blamed before it had its time"));
+            if self.cluster.members[m].state != State::Failing && !self.audit.timed_out[m] {
+                return Err(format!("{member} counts as failed before its timeout"));
             }
         }
         let failed = next.snapshot.failures > self.record.snapshot.failures;
-        let spoilt = [Snap::Failed, Snap::Damaged, Snap::TooOld].contains(&self.cluster.snapshot);
-        if failed && !spoilt && !self.audit.snapshot_had_time {
-            return Err("a snapshot has failed before it had its time".to_owned());
+        let has_fault = [
+            SnapshotPhase::Failed,
+            SnapshotPhase::Damaged,
+            SnapshotPhase::TooOld,
+        ]
+        .contains(&self.cluster.snapshot);
+        if failed && !has_fault && !self.audit.snapshot_timed_out {
+            return Err("a snapshot counts as failed before its timeout".to_owned());
         }
         Ok(())
     }
@@ -190,11 +199,11 @@ impl ModelState {
     pub(super) fn check_template(&self, version: Version) -> Result<(), String> {
         let cluster = &self.cluster;
         let mut members = 0..cluster.members.len();
-        // Without an answering member, the engine cannot know the data format.
-        if cluster.ups() > 0 && members.any(|m| !cluster.can_read(m, version)) {
+        // Without a responding member, the engine cannot know the data format.
+        if cluster.up_count() > 0 && members.any(|m| !cluster.can_read(m, version)) {
             return Err(format!("a new pod on {version} could not read its data"));
         }
-        if version == cluster.releases.new && cluster.image != Image::Accepted {
+        if version == cluster.versions.new && cluster.image != Image::Accepted {
             return Err("the template gets an image that the check has not accepted".to_owned());
         }
         Ok(())
@@ -206,7 +215,7 @@ impl ModelState {
             || matches!(step, Step::Wait(wait) if wait.why.is_for_a_person());
         let cluster = &self.cluster;
         let would_upgrade =
-            |it: &Member| it.state == State::Up && it.kind.version < cluster.template.version;
+            |it: &Member| it.state == State::Up && it.pod.version < cluster.template.version;
         if is_stopped && cluster.members.iter().any(would_upgrade) {
             return Err(format!("{step}, but an eviction would upgrade a member"));
         }
@@ -217,7 +226,7 @@ impl ModelState {
     /// That is what an eviction would do, and it is allowed during a revert's halt too.
     pub(super) fn reverts_failed_member(&self, act: &Act) -> bool {
         let cluster = &self.cluster;
-        let old = cluster.releases.old;
+        let old = cluster.versions.old;
         let current = self.record.current.as_ref().map(|it| &it.member);
         let is_revert = |it: &Halt| matches!(it, Halt::PutBack { .. } | Halt::PutBackFailed { .. });
         if cluster.template.version != old || !self.record.halt.as_ref().is_none_or(is_revert) {
@@ -233,16 +242,16 @@ impl ModelState {
         let it = &cluster.members[number(member)];
         current != Some(member)
             && (it.state, it.incarnation) == (State::Failing, *incarnation)
-            && it.kind.version != old
-            && (cluster.ups() == 0 || cluster.can_read(number(member), old))
+            && it.pod.version != old
+            && (cluster.up_count() == 0 || cluster.can_read(number(member), old))
     }
 
     pub(super) fn check_done(&self) -> Result<(), String> {
         let Cluster {
             members, template, ..
         } = &self.cluster;
-        if *template != self.target || members.iter().any(|member| member.kind != self.target) {
-            return Err("says done and is not".to_owned());
+        if *template != self.target || members.iter().any(|member| member.pod != self.target) {
+            return Err("the engine reports completion before the target is reached".to_owned());
         }
         Ok(())
     }

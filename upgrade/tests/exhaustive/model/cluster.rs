@@ -1,4 +1,4 @@
-//! The cluster of the model, and how the engine sees it.
+//! The modeled cluster, and its conversion to an observation.
 
 use std::collections::BTreeMap;
 
@@ -11,19 +11,19 @@ use druid_upgrade::etcd::member::{MemberId, MemberName};
 use druid_upgrade::etcd::member_template::{MemberTemplate, TemplateHash};
 use druid_upgrade::etcd::version::Version;
 
-use super::Releases;
+use super::Versions;
 use crate::key::Shared;
 
 const REVISION: i64 = 10;
 
-/// What a member is made from; smaller than a [`MemberTemplate`].
+/// A compact form of [`MemberTemplate`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Kind {
+pub(crate) struct PodTemplate {
     pub(crate) version: Version,
     pub(crate) template: u8,
 }
 
-impl Kind {
+impl PodTemplate {
     /// The template of a pod whose image is not the one that it was created from.
     pub(crate) const REWRITTEN: u8 = u8::MAX;
 
@@ -42,9 +42,9 @@ impl Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum State {
     Up,
-    /// It was stopped, and the platform has not created it again yet.
+    /// Stopped, and not recreated yet.
     Gone,
-    /// It waits for its volume, or for kubelet to restart it in its pod.
+    /// Waiting for a volume, or for kubelet's in-place restart.
     Waiting,
     Starting,
     Failing,
@@ -53,17 +53,17 @@ pub(super) enum State {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Member {
-    pub(super) kind: Kind,
+    pub(super) pod: PodTemplate,
     pub(super) state: State,
     pub(super) incarnation: u64,
-    /// What its data is written for.
+    /// The storage version of the member's data.
     pub(super) format: Version,
-    /// Its pod is patched, and the etcd of this release has not been stopped yet.
-    pub(super) still_answers: Option<Version>,
+    /// The version of the old process that still responds after the pod was patched.
+    pub(super) lingering_version: Option<Version>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Snap {
+pub(super) enum SnapshotPhase {
     Absent,
     Queued,
     Taking,
@@ -84,18 +84,18 @@ pub(super) enum Image {
     Rejected,
 }
 
-/// What can be observed.
+/// The part of the model that the engine can observe.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Cluster {
     pub(super) members: Vec<Member>,
-    pub(super) template: Kind,
+    pub(super) template: PodTemplate,
     pub(super) leader: Option<usize>,
-    pub(super) agreed: Version,
-    pub(super) releases: Releases,
-    /// etcd's own downgrade job is under way.
+    pub(super) version: Version,
+    pub(super) versions: Versions,
+    /// Whether etcd's downgrade job is enabled.
     pub(super) job: bool,
     pub(super) snapshot_name: Shared<String>,
-    pub(super) snapshot: Snap,
+    pub(super) snapshot: SnapshotPhase,
     pub(super) diverged: bool,
     pub(super) alarm: bool,
     pub(super) image: Image,
@@ -110,11 +110,11 @@ pub(super) fn number(name: &MemberName) -> usize {
 }
 
 impl Cluster {
-    pub(super) fn up(&self, member: usize) -> bool {
+    pub(super) fn is_up(&self, member: usize) -> bool {
         self.members[member].state == State::Up
     }
 
-    pub(super) fn ups(&self) -> usize {
+    pub(super) fn up_count(&self) -> usize {
         self.members
             .iter()
             .filter(|member| member.state == State::Up)
@@ -125,62 +125,63 @@ impl Cluster {
         self.members.len() / 2 + 1
     }
 
-    /// A leader that went away or lost its quorum leads no more.
-    pub(super) fn depose(&mut self) {
-        if self.ups() < self.quorum() || self.leader.is_some_and(|leader| !self.up(leader)) {
+    /// Clears the leader if it is down or has lost quorum.
+    pub(super) fn drop_lost_leader(&mut self) {
+        if self.up_count() < self.quorum() || self.leader.is_some_and(|leader| !self.is_up(leader))
+        {
             self.leader = None;
         }
     }
 
-    /// What the leader's version monitor would set: it asks every member.
-    pub(super) fn agreement(&self) -> Version {
-        if self.leader.is_none() || self.ups() < self.members.len() {
-            return self.agreed;
+    /// Returns the cluster version that the leader would set. A change requires a response from every member.
+    pub(super) fn next_version(&self) -> Version {
+        if self.leader.is_none() || self.up_count() < self.members.len() {
+            return self.version;
         }
         if self.job {
-            return self.releases.old;
+            return self.versions.old;
         }
         self.members
             .iter()
-            .map(|member| member.kind.version)
+            .map(|member| member.pod.version)
             .min()
             .unwrap()
     }
 
-    /// Whether the data of a member is to be written in another format now. The old release has none.
-    pub(super) fn writes_anew(&self, m: usize) -> bool {
-        let Member { kind, format, .. } = self.members[m];
-        self.releases.job
-            && self.up(m)
-            && kind.version == self.releases.new
-            && format != self.agreed
+    /// Whether the member's storage version differs from the cluster version. Only the new version migrates data.
+    pub(super) fn needs_migration(&self, m: usize) -> bool {
+        let Member { pod, format, .. } = self.members[m];
+        self.versions.job
+            && self.is_up(m)
+            && pod.version == self.versions.new
+            && format != self.version
     }
 
     pub(super) fn is_job_over(&self) -> bool {
-        let old = self.releases.old;
-        let all = self.members.iter().all(|it| it.kind.version == old);
-        self.job && all && self.leader.is_some() && self.ups() == self.members.len()
+        let old = self.versions.old;
+        let all = self.members.iter().all(|it| it.pod.version == old);
+        self.job && all && self.leader.is_some() && self.up_count() == self.members.len()
     }
 
-    /// Whether a member that is started as this release can read its data.
+    /// Whether this version can read the member's data.
     pub(super) fn can_read(&self, m: usize, version: Version) -> bool {
-        let Releases { new, job, .. } = self.releases;
-        !job || version == new || self.agreed != new && self.members[m].format != new
+        let Versions { new, job, .. } = self.versions;
+        !job || version == new || self.version != new && self.members[m].format != new
     }
 
     fn status(&self, member: usize) -> Status {
         let Member {
-            kind,
+            pod,
             format,
-            still_answers,
+            lingering_version,
             ..
         } = self.members[member];
-        let version = still_answers.unwrap_or(kind.version);
-        let tells = self.releases.job && version == self.releases.new;
+        let version = lingering_version.unwrap_or(pod.version);
+        let reports_storage = self.versions.job && version == self.versions.new;
         Status {
             id: MemberId(member as u64 + 1),
             version,
-            cluster_version: Some(self.agreed.minor),
+            cluster_version: Some(self.version.minor),
             leader: self
                 .leader
                 .map_or(MemberId::NOBODY, |leader| MemberId(leader as u64 + 1)),
@@ -191,8 +192,8 @@ impl Cluster {
             db_size: 1,
             db_size_in_use: 1,
             quota: Some(1000),
-            storage_version: tells.then_some(format.minor),
-            downgrade: (tells && self.job).then_some(self.releases.old.minor),
+            storage_version: reports_storage.then_some(format.minor),
+            downgrade: (reports_storage && self.job).then_some(self.versions.old.minor),
             learner: false,
             ready: Ok(()),
             errors: Vec::new(),
@@ -200,7 +201,7 @@ impl Cluster {
     }
 
     fn process(member: &Member) -> Process {
-        let (incarnation, member_template) = (member.incarnation, member.kind.member_template());
+        let (incarnation, member_template) = (member.incarnation, member.pod.member_template());
         match member.state {
             State::Gone => Process::Absent,
             State::Waiting => Process::NotStarted {
@@ -236,7 +237,7 @@ impl Cluster {
         }
     }
 
-    fn observe_once(&self, needs: &Needs) -> DeepReads {
+    fn deep_reads(&self, needs: &Needs) -> DeepReads {
         let job = if self.job { Switch::On } else { Switch::Off };
         match needs {
             Needs::Nothing => DeepReads::Nothing,
@@ -275,10 +276,10 @@ impl Cluster {
 
     fn image_check(&self, target: Version) -> ImageCheck {
         match self.image {
-            Image::Checking if target == self.releases.new => {
+            Image::Checking if target == self.versions.new => {
                 ImageCheck::Pending("a pull".to_owned())
             }
-            Image::Rejected if target == self.releases.new => {
+            Image::Rejected if target == self.versions.new => {
                 ImageCheck::Failed("wrong version".to_owned())
             }
             Image::Accepted | Image::Checking | Image::Rejected => ImageCheck::NoObjection,
@@ -292,7 +293,7 @@ impl Cluster {
         needs: &Needs,
     ) -> Observation {
         let answer = |member: usize| {
-            if self.up(member) || self.members[member].still_answers.is_some() {
+            if self.is_up(member) || self.members[member].lingering_version.is_some() {
                 Answer::Status(self.status(member))
             } else {
                 Answer::Silent("no answer".to_owned())
@@ -307,16 +308,16 @@ impl Cluster {
         let linearizable = self.leader.is_some();
         let snapshot = match self.snapshot {
             _ if snapshot_name != *self.snapshot_name => SnapshotWork::Absent,
-            Snap::Absent => SnapshotWork::Absent,
-            Snap::Queued => SnapshotWork::Queued("a compaction".to_owned()),
-            Snap::Taking => SnapshotWork::Taking,
-            Snap::Taken => SnapshotWork::Taken,
-            Snap::Verifying => SnapshotWork::Verifying,
-            Snap::Verified => verified(REVISION),
-            Snap::TooOld => verified(REVISION - 1),
-            Snap::Failed => SnapshotWork::Failed("disk full".to_owned()),
-            Snap::Damaged => SnapshotWork::Damaged("digest".to_owned()),
-            Snap::Rejected => SnapshotWork::Rejected("busy".to_owned()),
+            SnapshotPhase::Absent => SnapshotWork::Absent,
+            SnapshotPhase::Queued => SnapshotWork::Queued("a compaction".to_owned()),
+            SnapshotPhase::Taking => SnapshotWork::Taking,
+            SnapshotPhase::Taken => SnapshotWork::Taken,
+            SnapshotPhase::Verifying => SnapshotWork::Verifying,
+            SnapshotPhase::Verified => verified(REVISION),
+            SnapshotPhase::TooOld => verified(REVISION - 1),
+            SnapshotPhase::Failed => SnapshotWork::Failed("disk full".to_owned()),
+            SnapshotPhase::Damaged => SnapshotWork::Damaged("digest".to_owned()),
+            SnapshotPhase::Rejected => SnapshotWork::Rejected("busy".to_owned()),
         };
         Observation {
             preparing: None,
@@ -336,7 +337,7 @@ impl Cluster {
             },
             snapshot_name,
             snapshot,
-            deep_reads: self.observe_once(needs),
+            deep_reads: self.deep_reads(needs),
         }
     }
 }

@@ -1,5 +1,5 @@
-//! `decide`, asked once for each input. It is pure, and most worlds differ only in what it does not see: the faults that
-//! are left, and what is kept to judge by.
+//! Memoizes `decide`. The function is pure, and most states differ only in the budget and the audit history, which are
+//! not among its inputs.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -10,10 +10,10 @@ use super::NOW;
 use super::cluster::Cluster;
 use crate::key::{KeyMap, Shared, key};
 
-/// So many are remembered.
+/// The cache is cleared when it reaches this size.
 const CAPACITY: usize = 100_000;
 
-/// What was decided, cheap to copy.
+/// A decision that is cheap to clone.
 #[derive(Clone)]
 pub(super) struct Decision {
     pub(super) record: Shared<Record>,
@@ -21,10 +21,10 @@ pub(super) struct Decision {
 }
 
 thread_local! {
-    static KNOWN: RefCell<KeyMap<Decision>> = RefCell::default();
+    static CACHE: RefCell<KeyMap<Decision>> = RefCell::default();
 }
 
-/// `snapshot`: which was looked for, if not the record's.
+/// Returns the decision for this cluster. `snapshot` overrides the record's snapshot name in a stale observation.
 pub(super) fn decide(
     want: &DesiredState,
     record: &Shared<Record>,
@@ -32,11 +32,11 @@ pub(super) fn decide(
     snapshot: Option<&String>,
     needs: &Needs,
 ) -> Decision {
-    KNOWN.with_borrow_mut(|known| {
-        if known.len() == CAPACITY {
-            known.clear();
+    CACHE.with_borrow_mut(|cache| {
+        if cache.len() == CAPACITY {
+            cache.clear();
         }
-        let entry = known.entry(key(&(want, record, cluster, snapshot, needs)));
+        let entry = cache.entry(key(&(want, record, cluster, snapshot, needs)));
         let decision = entry.or_insert_with(|| {
             let snapshot = snapshot.map_or_else(|| record.snapshot_name(), Clone::clone);
             let observation = cluster.observe(want.target.version, snapshot, needs);
