@@ -1,44 +1,65 @@
-//! Everything that druid says of an upgrade, word for word: people search for these sentences, and
-//! programs for the codes. `UPDATE_GOLDEN=1` rewrites the file.
+//! Pins the upgrade's codes, messages and remedies, and the names that are API. `UPDATE_GOLDEN=1` rewrites the golden
+//! files.
+//!
+//! `docs/reference/codes.md` is generated from these examples, so each example must be able to occur.
 #![allow(
     clippy::unwrap_used,
     clippy::too_many_lines,
-    reason = "a list of everything"
+    reason = "tables of examples"
 )]
 
 use std::collections::BTreeSet;
 
 use druid_core::etcd::cluster::AlarmKind;
 use druid_core::etcd::member::{MemberId, MemberName};
-use druid_core::etcd::version::{Direction, KNOWN_BAD, Minor, StepRefusal, Version};
+use druid_core::etcd::version::{self, Direction, Version};
 use druid_core::problem::Diagnostic as _;
+use druid_core::upgrade::config_keys::{self, Config};
 use druid_core::upgrade::refusal::Refusal;
 use druid_core::upgrade::{Act, Halt, MemberProblem, Needs, Step, Wait, WaitReason};
 use jiff::Timestamp;
 
 const OLD: Version = Version::new(3, 4, 34);
 const NEW: Version = Version::new(3, 5, 27);
+const MEMBER_ID: MemberId = MemberId(0x8e9e_05c5_2164_694d);
+const HASHES: &str = "m1 5a1c09e3, m2 b7724f10, m3 b7724f10";
+const SNAPSHOT: &str = "upgrade-1-try-1";
+const NOT_READY: &str = "[-]linearizable_read failed: etcdserver: request timed out";
+const NOT_STARTED: &str = "its node is preparing volumes and images";
 
 fn m1() -> MemberName {
     MemberName::from("m1")
 }
 
+fn connection_error(call: &str) -> String {
+    format!("{call} on https://10.0.0.1:2379: cannot connect: Connection refused (os error 111)")
+}
+
+fn crash_loop() -> MemberProblem {
+    MemberProblem::Failing {
+        exits: 2,
+        last_words: "etcd: OOMKilled, exit code 137".to_owned(),
+    }
+}
+
+/// Returns the real refusal of a version step, so that the example cannot contradict the version tables.
+fn refused_step(from: &str, to: &str) -> Refusal {
+    let step = version::step(from.parse().unwrap(), to.parse().unwrap());
+    Refusal::VersionStepUnsupported(step.unwrap_err())
+}
+
+fn refused_key() -> Refusal {
+    let config = Config([("debug".to_owned(), "true".to_owned())].into());
+    config_keys::judge(&config, OLD, NEW).refusals.remove(0)
+}
+
 fn refusals() -> Vec<Refusal> {
-    let step = |step| Refusal::VersionStepUnsupported(step);
-    let floor = Version::new(3, 5, 26);
-    let (from, to) = (OLD, NEW);
     vec![
-        step(StepRefusal::UnknownMinor(Minor::new(3, 7))),
-        step(StepRefusal::SkipsMinor {
-            from,
-            to: Version::new(3, 6, 15),
-        }),
-        step(StepRefusal::KnownBad {
-            to: Version::new(3, 5, 0),
-            why: KNOWN_BAD[4],
-        }),
-        step(StepRefusal::SourceTooOld { from, to, floor }),
-        step(StepRefusal::TargetTooOld { from, to, floor }),
+        refused_step("3.3.27", "3.4.34"),
+        refused_step("3.4.34", "3.6.15"),
+        refused_step("3.5.27", "3.5.19"),
+        refused_step("3.5.27", "3.6.15"),
+        refused_step("3.4.34", "3.5.25"),
         Refusal::VersionSkew {
             member: m1(),
             found: NEW,
@@ -46,11 +67,11 @@ fn refusals() -> Vec<Refusal> {
         },
         Refusal::MemberUnreachable {
             member: m1(),
-            why: "refused".to_owned(),
+            why: connection_error("Status"),
         },
         Refusal::MemberNotReady {
             member: m1(),
-            why: "no leader".to_owned(),
+            why: NOT_READY.to_owned(),
         },
         Refusal::MemberCountMismatch {
             listed: 3,
@@ -64,7 +85,7 @@ fn refusals() -> Vec<Refusal> {
         },
         Refusal::LearnerPresent { member: m1() },
         Refusal::NoStableLeader {
-            why: "the term changed".to_owned(),
+            why: "an election took place during the preflight (raft term 4 -> 5)".to_owned(),
         },
         Refusal::RaftLag {
             member: m1(),
@@ -72,7 +93,7 @@ fn refusals() -> Vec<Refusal> {
             allowed: 100,
         },
         Refusal::AlarmActive {
-            member: MemberId(0xabc),
+            member: MEMBER_ID,
             kind: AlarmKind::NoSpace,
         },
         Refusal::AlarmActive {
@@ -84,21 +105,17 @@ fn refusals() -> Vec<Refusal> {
             kind: AlarmKind::Unknown,
         },
         Refusal::HashMismatch {
-            revision: 5,
-            hashes: "m1 1, m2 2".to_owned(),
+            revision: 48_211,
+            hashes: HASHES.to_owned(),
         },
         Refusal::QuotaHeadroom {
             member: m1(),
-            db_size: 90,
-            quota: 100,
+            db_size: 7 << 30,
+            quota: 8 << 30,
         },
         Refusal::AuthEnabled,
         Refusal::DowngradeInProgress { member: m1() },
-        Refusal::ConfigKeyUnsupported {
-            key: "debug".to_owned(),
-            why: "3.5 ignores it".to_owned(),
-            remedy: "write log-level".to_owned(),
-        },
+        refused_key(),
         Refusal::ClusterVersionUnexpected {
             member: m1(),
             found: Some(OLD.minor),
@@ -116,20 +133,20 @@ fn refusals() -> Vec<Refusal> {
         },
         Refusal::ZombieMember {
             member: m1(),
-            id: MemberId(0xab),
+            id: MEMBER_ID,
         },
         Refusal::PromotionLost {
             member: m1(),
-            id: MemberId(0xab),
+            id: MEMBER_ID,
         },
         Refusal::LearnerFlagLost {
             member: m1(),
-            id: MemberId(0xab),
+            id: MEMBER_ID,
         },
         Refusal::RaftMembersDiffer { member: m1() },
         Refusal::MemberMarkedRemoved {
             member: m1(),
-            id: MemberId(0xab),
+            id: MEMBER_ID,
         },
         Refusal::RaftSnapshotRequired { member: m1() },
         Refusal::DowngradeNotEnabled { to: NEW.minor },
@@ -143,25 +160,22 @@ fn refusals() -> Vec<Refusal> {
 fn problems() -> Vec<MemberProblem> {
     vec![
         MemberProblem::Absent,
-        MemberProblem::Failing {
-            exits: 2,
-            last_words: "fatal".to_owned(),
-        },
-        MemberProblem::NotStarted("no volume".to_owned()),
-        MemberProblem::Silent("refused".to_owned()),
+        crash_loop(),
+        MemberProblem::NotStarted(NOT_STARTED.to_owned()),
+        MemberProblem::Silent(connection_error("Status")),
         MemberProblem::Learner,
         MemberProblem::NotListed,
-        MemberProblem::NotReady("no leader".to_owned()),
+        MemberProblem::NotReady(NOT_READY.to_owned()),
         MemberProblem::NoLeader,
         MemberProblem::Behind(101),
         MemberProblem::OtherVersion(OLD),
-        MemberProblem::NoWrites("no space".to_owned()),
+        MemberProblem::NoWrites(connection_error("Txn")),
         MemberProblem::TargetChanged,
     ]
 }
 
-fn whys() -> Vec<WaitReason> {
-    let s1 = || "s1".to_owned();
+fn wait_reasons() -> Vec<WaitReason> {
+    let snapshot = || SNAPSHOT.to_owned();
     vec![
         WaitReason::Paused,
         WaitReason::PausedAfter {
@@ -169,21 +183,21 @@ fn whys() -> Vec<WaitReason> {
             members: 3,
         },
         WaitReason::HeldLast { member: m1() },
-        WaitReason::PreflightUnknown(vec!["auth".to_owned(), "alarms".to_owned()]),
+        WaitReason::PreflightUnknown(vec!["m1 does not report its database quota".to_owned()]),
         WaitReason::SnapshotQueued {
-            name: s1(),
-            what: "Waits behind EtcdOpsTask t1".to_owned(),
+            name: snapshot(),
+            what: "Waiting for EtcdOpsTask defragment, which is in progress".to_owned(),
         },
-        WaitReason::SnapshotTaking(s1()),
-        WaitReason::SnapshotVerifying(s1()),
+        WaitReason::SnapshotTaking(snapshot()),
+        WaitReason::SnapshotVerifying(snapshot()),
         WaitReason::SnapshotRejected {
-            name: s1(),
-            why: "busy".to_owned(),
+            name: snapshot(),
+            why: "EtcdOpsTask main-upgrade-1-try-1 already exists and is not owned by this Etcd; delete it".to_owned(),
         },
         WaitReason::GoingDown { member: m1() },
         WaitReason::NotStarted {
             member: m1(),
-            what: "no volume".to_owned(),
+            what: NOT_STARTED.to_owned(),
         },
         WaitReason::ComingUp {
             member: m1(),
@@ -194,20 +208,20 @@ fn whys() -> Vec<WaitReason> {
             member: m1(),
             problem: MemberProblem::NoLeader,
         },
-        WaitReason::NotComparable("compacted".to_owned()),
-        WaitReason::MembershipUnknown("refused".to_owned()),
+        WaitReason::NotComparable("the members have different compact revisions".to_owned()),
+        WaitReason::MembershipUnknown(connection_error("MemberList")),
         WaitReason::MembershipDiffers {
             listed: 4,
             expected: 3,
         },
-        WaitReason::AlarmsUnknown("refused".to_owned()),
+        WaitReason::AlarmsUnknown(connection_error("Alarm")),
         WaitReason::AlarmActive(AlarmKind::NoSpace),
         WaitReason::NoLeader,
         WaitReason::NoSuccessor,
-        WaitReason::Preparing("kubelet mounts the new configuration".to_owned()),
+        WaitReason::Preparing("the image check is starting".to_owned()),
         WaitReason::DataNotReady {
             member: m1(),
-            expected: OLD.minor,
+            expected: NEW.minor,
         },
         WaitReason::ClusterVersion {
             member: m1(),
@@ -223,11 +237,11 @@ fn whys() -> Vec<WaitReason> {
 }
 
 fn halts() -> Vec<Halt> {
-    let problem = MemberProblem::NoLeader;
+    let problem = crash_loop();
     vec![
         Halt::SnapshotFailed {
             failures: 3,
-            last: "disk full".to_owned(),
+            last: "the snapshot timed out".to_owned(),
         },
         Halt::PutBack {
             member: m1(),
@@ -245,8 +259,8 @@ fn halts() -> Vec<Halt> {
             problem,
         },
         Halt::HashMismatch {
-            revision: 5,
-            hashes: "m1 1, m2 2".to_owned(),
+            revision: 48_211,
+            hashes: HASHES.to_owned(),
         },
         Halt::Corrupt,
         Halt::RestartLimit {
@@ -273,8 +287,8 @@ fn steps() -> Vec<Step> {
         Step::Observe(Needs::Preflight),
         Step::Observe(Needs::Member(m1())),
         Step::Observe(Needs::Data),
-        act(Act::TakeSnapshot("s1".to_owned())),
-        act(Act::VerifySnapshot("s1".to_owned())),
+        act(Act::TakeSnapshot(SNAPSHOT.to_owned())),
+        act(Act::VerifySnapshot(SNAPSHOT.to_owned())),
         act(Act::SetTemplate(NEW)),
         act(Act::StartDowngradeJob(NEW.minor)),
         act(Act::CancelDowngradeJob),
@@ -298,7 +312,7 @@ fn steps() -> Vec<Step> {
 }
 
 #[test]
-fn every_sentence_is_the_agreed_one() {
+fn messages_match_the_golden_file() {
     let mut text = String::new();
     let mut line = |words: String| text.push_str(&(words + "\n"));
     for refusal in refusals() {
@@ -310,7 +324,7 @@ fn every_sentence_is_the_agreed_one() {
     for problem in problems() {
         line(format!("trouble m1 {problem}"));
     }
-    for why in whys() {
+    for why in wait_reasons() {
         line(format!(
             "wait {} for a person: {}: {why}",
             why.code(),
@@ -337,10 +351,10 @@ fn every_sentence_is_the_agreed_one() {
     assert_eq!(text, golden, "UPDATE_GOLDEN=1 rewrites {path}");
 }
 
-/// Names that people, scripts and stored objects have. A line of the golden file is never removed: what a name
-/// is replaced by is read beside it.
+/// Users, scripts and stored objects depend on these names. Never remove a line from the golden file: a replaced name
+/// must keep working beside its successor.
 #[test]
-fn no_name_that_others_rely_on_goes() {
+fn no_api_name_is_removed() {
     use druid_core::api::names;
     use druid_core::operator::images::ImageVector;
     use druid_core::operator::webhook::certificate;
@@ -375,16 +389,16 @@ fn no_name_that_others_rely_on_goes() {
     .into();
     lines.extend(ImageVector::names().map(|it| format!("image {it}")));
     lines.extend(ImageVector::FIELDS.map(|it| format!("image field {it}")));
-    grows("names.txt", &lines);
+    assert_append_only("names.txt", &lines);
 }
 
-/// A golden file that nothing may be missing from: `UPDATE_GOLDEN=1` adds to it, and removes nothing.
-fn grows(name: &str, lines: &BTreeSet<String>) {
+/// Compares with an append-only golden file. `UPDATE_GOLDEN=1` adds lines and never removes any.
+fn assert_append_only(name: &str, lines: &BTreeSet<String>) {
     let path = format!("{}/tests/golden/{name}", env!("CARGO_MANIFEST_DIR"));
     let golden = std::fs::read_to_string(&path).unwrap_or_default();
     let golden: BTreeSet<String> = golden.lines().map(str::to_owned).collect();
-    let gone: Vec<_> = golden.difference(lines).collect();
-    assert!(gone.is_empty(), "gone: {gone:?}");
+    let removed: Vec<_> = golden.difference(lines).collect();
+    assert!(removed.is_empty(), "removed names: {removed:?}");
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         let all: Vec<_> = lines.iter().map(String::as_str).collect();
         std::fs::write(&path, all.join("\n") + "\n").unwrap();
