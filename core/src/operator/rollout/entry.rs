@@ -22,19 +22,19 @@ const STALL_LIMIT: SignedDuration = SignedDuration::from_mins(2);
 /// It is also reported after this many snapshot requests that neither succeeded nor failed.
 const REJECTED_SNAPSHOTS_LIMIT: i64 = 10;
 
-/// What the operator's configuration asks of Etcds.
+/// The target version according to the operator's configuration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Target {
-    /// The release that `controllers.etcd.etcdVersion` stands for.
+    /// The version that `controllers.etcd.etcdVersion` selects.
     pub series: Option<Version>,
-    /// The one that the feature gate stands for, if it is on.
+    /// The version that the feature gate selects, if it is enabled.
     pub gate: Option<Version>,
     /// Whether a changed spec needs no approval.
     pub auto_reconcile: bool,
 }
 
 impl Target {
-    /// The release that it asks of an Etcd. Nothing if the Etcd chooses its own: that one waits for no wave.
+    /// Returns the target version of an Etcd, or `None` if the Etcd selects its own version and so waits for no wave.
     pub fn of(&self, etcd: &Etcd) -> Option<Version> {
         let requested = upgrade_settings(etcd);
         match requested.enabled {
@@ -131,7 +131,7 @@ impl fmt::Display for State {
 }
 
 impl Entry {
-    /// An entry of which only the state is known.
+    /// Returns an entry that has only a state.
     pub(crate) fn new(name: String, wave: usize, state: State) -> Self {
         Self {
             wave,
@@ -145,7 +145,7 @@ impl Entry {
         }
     }
 
-    /// Reads an Etcd.
+    /// Derives the entry from the Etcd's spec and status.
     pub fn of(etcd: &Etcd, policy: &Policy, target: Target) -> Self {
         let empty = (EtcdStatus::default(), UpgradeStatus::default());
         let status = etcd.status.as_ref().unwrap_or(&empty.0);
@@ -232,7 +232,7 @@ impl Facts<'_> {
                 State::RolledBack,
             );
         }
-        if let Some(why) = skipped(self.etcd, self.upgrade) {
+        if let Some(why) = skip_reason(self.etcd, self.upgrade) {
             return State::Skipped(why);
         }
         let has_failed = |it: ShownPhase| it.is_halted() || it == ShownPhase::PuttingBack;
@@ -243,7 +243,7 @@ impl Facts<'_> {
         } else if self.is_rolling() {
             State::Rolling
         } else {
-            refused(self.etcd, self.upgrade, target).map_or(State::Pending, State::Refused)
+            refusal_reason(self.etcd, self.upgrade, target).map_or(State::Pending, State::Refused)
         }
     }
 
@@ -391,7 +391,7 @@ impl Facts<'_> {
     }
 }
 
-fn skipped(etcd: &Etcd, upgrade: &UpgradeStatus) -> Option<&'static str> {
+fn skip_reason(etcd: &Etcd, upgrade: &UpgradeStatus) -> Option<&'static str> {
     let annotated = |name| etcd.annotations().contains_key(name);
     let external = etcd
         .spec
@@ -421,7 +421,7 @@ fn skipped(etcd: &Etcd, upgrade: &UpgradeStatus) -> Option<&'static str> {
     reasons.into_iter().find_map(|(is, why)| is.then_some(why))
 }
 
-fn refused(etcd: &Etcd, upgrade: &UpgradeStatus, target: Target) -> Option<String> {
+fn refusal_reason(etcd: &Etcd, upgrade: &UpgradeStatus, target: Target) -> Option<String> {
     let status = etcd.status.as_ref()?;
     if upgrade.phase.as_deref() == Some(ShownPhase::Refused.word()) {
         return upgrade.message.clone();

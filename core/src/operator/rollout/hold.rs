@@ -34,7 +34,7 @@ pub enum Hold {
     )]
     NoEvidence { wave: String, cause: String },
     #[error(
-        "stopped: all Etcds of wave {wave} were deleted or relabelled during the rollout; label another Etcd for \
+        "stopped: all Etcds of wave {wave} were deleted or relabeled during the rollout; label another Etcd for \
          that wave, or remove the wave from rollout.waves"
     )]
     WaveEmptied { wave: String },
@@ -45,7 +45,7 @@ pub enum Hold {
 }
 
 impl Hold {
-    /// A stable name for programs.
+    /// Returns the stable, machine-readable code.
     pub fn code(&self) -> &'static str {
         match self {
             Self::Failures { .. } => "StoppedByFailures",

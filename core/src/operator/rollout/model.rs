@@ -265,7 +265,7 @@ impl Fleet {
         }
     }
 
-    /// Does what the messages of a rollout without progress say.
+    /// Applies the remedies that a stalled rollout reports.
     fn apply_printed_remedy(&mut self) -> Result<(), String> {
         let Schedule { hold, problems, .. } = self.schedule();
         if matches!(hold, Some(Hold::WaveEmptied { .. })) {

@@ -10,22 +10,22 @@ use serde_json::Value;
 
 use super::window::Window;
 
-/// How a fleet is upgraded. The default is no rule at all.
+/// The rules for upgrading a fleet. The default imposes no restriction.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Policy {
-    /// In order. Etcds that none selects are a last one.
+    /// In upgrade order. The Etcds that no wave selects form an implicit last wave.
     pub waves: Vec<Wave>,
-    /// When upgrades may begin; always if there is none.
+    /// When upgrades may start. An empty list allows any time.
     pub windows: Vec<Window>,
-    /// From the end of one wave to the beginning of the next.
+    /// The time between the end of one wave and the start of the next.
     pub pause: SignedDuration,
-    /// So many Etcds that have failed or are refused stop the rest.
+    /// The number of failed or refused Etcds that stops the rollout.
     pub max_failures: Option<usize>,
-    /// A cluster that took no write for longer stops the rest.
+    /// The rollout stops if a cluster has accepted no write for longer than this.
     pub max_write_gap: Option<SignedDuration>,
 }
 
-/// Etcds that go together.
+/// A group of Etcds that are upgraded together.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct Wave {
@@ -35,7 +35,7 @@ pub struct Wave {
     at_a_time: Option<AtATime>,
 }
 
-/// Kubernetes' own type passes over a misspelt field, and would select every Etcd for the first wave.
+/// Rejects unknown fields. `LabelSelector` ignores a misspelled field, and the wave would then select every Etcd.
 fn selector<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Selector, D::Error> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields, rename_all = "camelCase")]
@@ -54,13 +54,12 @@ fn selector<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Selector, D::Er
     .map_err(serde::de::Error::custom)
 }
 
-/// How many of a wave are upgraded at once.
+/// The maximum number of concurrent upgrades in a wave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "Value")]
 pub enum AtATime {
-    /// So many.
     Number(usize),
-    /// So many in a hundred, rounded up.
+    /// A percentage of the wave, rounded up.
     Percent(usize),
 }
 
@@ -71,20 +70,20 @@ impl TryFrom<Value> for AtATime {
         let text = value
             .as_str()
             .map_or_else(|| value.to_string(), str::to_owned);
-        let read = match text.strip_suffix('%') {
-            Some(share) => share
+        let parsed = match text.strip_suffix('%') {
+            Some(percent) => percent
                 .parse()
                 .ok()
                 .filter(|it| (1..=100).contains(it))
                 .map(Self::Percent),
             None => text.parse().ok().filter(|it| *it > 0).map(Self::Number),
         };
-        read.ok_or("atATime is neither a number above 0 nor a share from 1% to 100%")
+        parsed.ok_or("atATime must be a positive integer or a percentage from 1% to 100%")
     }
 }
 
 impl Policy {
-    /// The number of the first wave that selects these labels.
+    /// Returns the index of the first wave that selects these labels.
     pub(super) fn wave_of(&self, labels: &BTreeMap<String, String>) -> usize {
         self.waves
             .iter()
@@ -92,21 +91,20 @@ impl Policy {
             .unwrap_or(self.waves.len())
     }
 
-    /// The name of a wave.
     pub fn name(&self, wave: usize) -> &str {
         self.waves.get(wave).map_or("rest", |it| &it.name)
     }
 
-    /// How many of a wave of this size go at once, where the operator lets `most`.
-    pub fn at_a_time(&self, wave: usize, size: usize, most: usize) -> usize {
-        most.min(match self.waves.get(wave).and_then(|it| it.at_a_time) {
-            Some(AtATime::Number(many)) => many,
-            Some(AtATime::Percent(share)) => (size * share).div_ceil(100),
-            None => most,
+    /// Returns the number of concurrent upgrades for a wave of this size, capped at the operator's `limit`.
+    pub fn at_a_time(&self, wave: usize, size: usize, limit: usize) -> usize {
+        limit.min(match self.waves.get(wave).and_then(|it| it.at_a_time) {
+            Some(AtATime::Number(count)) => count,
+            Some(AtATime::Percent(percent)) => (size * percent).div_ceil(100),
+            None => limit,
         })
     }
 
-    /// The first moment from `now` on at which upgrades may begin.
+    /// Returns the earliest time, from `now` on, at which upgrades may start.
     pub fn opens(&self, now: Timestamp) -> Timestamp {
         let opens = self
             .windows

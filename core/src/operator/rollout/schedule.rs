@@ -52,19 +52,19 @@ impl<K: Clone + Ord> Schedule<K> {
         };
         let problems = || fleet.iter().filter(|(_, it)| is_problem(it));
         let hold = wave.and_then(|wave| {
-            stop_rules(
+            check_stop_rules(
                 policy,
                 &problems().map(|(_, it)| it).collect::<Vec<_>>(),
                 now,
             )
-            .or_else(|| earlier_waves(policy, fleet, wave, now))
+            .or_else(|| require_soaked_waves(policy, fleet, wave, now))
             .or_else(|| {
                 Some(policy.opens(now))
                     .filter(|it| *it > now)
                     .map(Hold::Window)
             })
         });
-        // Only the engine finds out that a refusal or a halt is over.
+        // Only the engine can detect that a refusal or a halt has ended, so these Etcds must run it.
         let mut turns: BTreeMap<_, _> = problems()
             .filter(|(_, it)| matches!(it.state(now), State::Failed(_) | State::Refused(_)))
             .map(|(key, _)| (key.clone(), Turn::Soon))
@@ -73,10 +73,10 @@ impl<K: Clone + Ord> Schedule<K> {
             let size = fleet.values().filter(|it| it.wave == wave).count();
             let mut queue: Vec<_> = open().filter(|(_, it)| it.wave == wave).collect();
             queue.sort_by_key(|(_, it)| *it.state(now) != State::Rolling);
-            let places = [Turn::Now, Turn::Soon]
+            let slots = [Turn::Now, Turn::Soon]
                 .into_iter()
                 .flat_map(|it| std::iter::repeat_n(it, policy.at_a_time(wave, size, limit)));
-            turns.extend(queue.into_iter().map(|(key, _)| key.clone()).zip(places));
+            turns.extend(queue.into_iter().map(|(key, _)| key.clone()).zip(slots));
         }
         let stalled = open()
             .filter(|(key, _)| turns.get(key) == Some(&Turn::Now))
@@ -137,8 +137,8 @@ fn cause(entry: &Entry, now: Timestamp) -> String {
     format!("{}: {}", entry.name, entry.state(now))
 }
 
-/// Evidence against the version. `stop.failures` tolerates only upgrades that did not complete.
-fn stop_rules(policy: &Policy, problems: &[&Entry], now: Timestamp) -> Option<Hold> {
+/// Stops the rollout on evidence against the version. `stop.failures` tolerates only upgrades that did not complete.
+fn check_stop_rules(policy: &Policy, problems: &[&Entry], now: Timestamp) -> Option<Hold> {
     let first = |is: fn(&State) -> bool| {
         let found = problems.iter().find(|it| is(it.state(now)));
         found.map(|it| cause(it, now))
@@ -161,8 +161,8 @@ fn stop_rules(policy: &Policy, problems: &[&Entry], now: Timestamp) -> Option<Ho
         })
 }
 
-/// Evidence for the version: each earlier wave has an Etcd that has soaked, and no upgrade that is too recent.
-fn earlier_waves<K>(
+/// Holds the rollout until each earlier wave has an Etcd that has soaked, and no upgrade that is too recent.
+fn require_soaked_waves<K>(
     policy: &Policy,
     fleet: &BTreeMap<K, Entry>,
     current: usize,

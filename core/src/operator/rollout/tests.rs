@@ -1,3 +1,5 @@
+//! Tests rollout policies, windows, history and schedules.
+
 use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
@@ -112,7 +114,7 @@ fn a_rollback_stops_only_a_rollout_that_has_yet_to_pass_its_version() {
 }
 
 #[test]
-fn what_is_misspelt_is_refused_by_name_and_selects_nobody() {
+fn invalid_policy_is_rejected_with_the_field_name() {
     let window = |zone: &str, day: &str| json!({ "windows": [{ "from": "22:00", "to": "04:00", "timeZone": zone, "days": [day] }] });
     for (rollout, says) in [
         (
@@ -125,7 +127,7 @@ fn what_is_misspelt_is_refused_by_name_and_selects_nobody() {
         ),
         (json!({ "wave": [] }), "rollout.wave: "),
         (json!({ "stop": { "gap": "1s" } }), "rollout.stop.gap: "),
-        (window("Berlin", "Mon"), "\"Berlin\" is no time zone"),
+        (window("Berlin", "Mon"), "unknown time zone \"Berlin\""),
         (window("UTC", "Monday"), "expected one of `Mon`"),
     ] {
         let why = policy(&rollout).unwrap_err();
@@ -134,11 +136,11 @@ fn what_is_misspelt_is_refused_by_name_and_selects_nobody() {
 }
 
 #[test]
-fn a_window_runs_past_midnight_by_the_clocks_of_its_zone() {
+fn window_crosses_midnight_in_its_time_zone() {
     let window =
         json!({ "days": ["Sat"], "from": "22:00", "to": "04:00", "timeZone": "Europe/Berlin" });
     let policy = policy(&json!({ "windows": [window] })).unwrap();
-    // Summer time begins in the night to 29 March.
+    // Daylight saving time starts on March 29.
     for (now, opens) in [
         ("2026-03-25T12:00Z", "2026-03-28T21:00Z"),
         ("2026-03-29T01:59Z", "2026-03-29T01:59Z"),
@@ -151,7 +153,7 @@ fn a_window_runs_past_midnight_by_the_clocks_of_its_zone() {
 }
 
 #[test]
-fn a_write_gap_over_the_limit_counts_until_somebody_pauses_the_etcd() {
+fn excessive_write_gap_counts_until_the_etcd_is_paused() {
     let policy = policy(&json!({ "stop": { "writeGap": "500ms" } })).unwrap();
     let state = |gap: i64, paused: bool| {
         let mut etcd = without_history("3.4.34", "Upgrade");
@@ -169,7 +171,7 @@ fn a_write_gap_over_the_limit_counts_until_somebody_pauses_the_etcd() {
 
 /// Two waves of two, each Etcd in every state.
 #[test]
-fn in_no_state_does_anybody_begin_out_of_turn_or_wait_for_nothing() {
+fn no_etcd_starts_out_of_turn_or_waits_without_a_cause() {
     let waves = json!([{ "name": "a", "atATime": 1 }, { "name": "b", "atATime": "50%" }]);
     let policy = policy(&json!({ "waves": waves, "pauseBetweenWaves": "1h" })).unwrap();
     let now = at("2026-01-01T12:00Z");
@@ -206,7 +208,7 @@ fn in_no_state_does_anybody_begin_out_of_turn_or_wait_for_nothing() {
 }
 
 #[test]
-fn of_ten_thousand_a_wave_that_fails_stops_the_rest() {
+fn failed_wave_stops_a_fleet_of_ten_thousand() {
     let waves = json!([{ "name": "a", "atATime": 5 }, { "name": "b", "atATime": "10%" }]);
     let policy = policy(&json!({ "waves": waves, "stop": { "failures": 3 } })).unwrap();
     for (bad, untouched) in [(None, 0), (Some(0), 9995), (Some(1), 9890)] {

@@ -1,45 +1,44 @@
-//! What its place in a rollout lets one Etcd do.
+//! Limits an Etcd's upgrade according to its position in the rollout.
 
 use crate::etcd::version::{Direction, Version};
 use crate::upgrade::{Phase, Record};
 
-/// Whether it is an Etcd's turn.
+/// An Etcd's position in the rollout.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Turn {
-    /// It is.
     Now,
-    /// It is among the next, or has to find out whether what stood against it is gone.
+    /// The Etcd is next in line, or must check whether its blocker still exists.
     Soon,
-    /// It is not.
     #[default]
     Later,
 }
 
-/// How far the engine of upgrades may go.
+/// What the upgrade engine may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Permit {
-    /// All the way.
+    /// Run the entire attempt.
     Roll,
-    /// Preflight and snapshot.
+    /// Run only the preflight and the snapshot.
     Snapshot,
-    /// A changed spec reaches the members, on the release that they run.
+    /// Apply spec changes on the running version.
     KeepRelease,
-    /// An attempt that has begun stays as it is.
+    /// Leave the current attempt unchanged.
     Nothing,
 }
 
 impl Turn {
-    /// `has`: the release of the pods' template. `next`: where the next roll would lead. The way back waits for nobody,
-    /// and a roll that has begun is finished: no cluster is left on two releases because a window has closed.
-    pub fn permit(self, record: &Record, has: Version, next: Version) -> Permit {
-        let attempted = record.phase != Phase::Done && record.direction() == Direction::Upgrade;
-        let begun = attempted && record.touched && record.halt.is_none();
-        let needs_engine = attempted && (record.halt.is_some() || record.current.is_some());
-        if self == Self::Now || next <= has || begun {
+    /// Returns the permit for a step from `current`, the version in the pod template, to `next`. A rollback never
+    /// waits. An upgrade that has restarted a member continues, so that a closing window leaves no cluster on two
+    /// versions.
+    pub fn permit(self, record: &Record, current: Version, next: Version) -> Permit {
+        let is_upgrading = record.phase != Phase::Done && record.direction() == Direction::Upgrade;
+        let is_rolling = is_upgrading && record.touched && record.halt.is_none();
+        let needs_engine = is_upgrading && (record.halt.is_some() || record.current.is_some());
+        if self == Self::Now || next <= current || is_rolling {
             Permit::Roll
         } else if self == Self::Soon || needs_engine {
             Permit::Snapshot
-        } else if attempted {
+        } else if is_upgrading {
             Permit::Nothing
         } else {
             Permit::KeepRelease
