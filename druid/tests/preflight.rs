@@ -298,7 +298,7 @@ fn steps_and_configurations(all: &str) {
     );
     assert!(
         ran.stdout
-            .contains("  remedy: write `next-cluster-version-compatible: true`")
+            .contains("  remedy: set `next-cluster-version-compatible: true`")
     );
 }
 

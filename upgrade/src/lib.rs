@@ -99,15 +99,15 @@ impl Round<'_> {
     /// The first rule that returns a step decides. The order is the safety argument: each rule can rely on the checks
     /// of all earlier rules.
     const RULES: [fn(&mut Self) -> Option<Step>; 21] = [
-        // Resolve failures and the restart in progress.
+        // Finish the work in progress, and recover from failures.
         Self::revert_failed_members,
         Self::stay_halted,
         Self::await_replacement,
         Self::adopt_failed_member,
         Self::cancel_obsolete_downgrade,
         Self::finish_if_all_updated,
-        // Check that another member may restart.
         Self::restart_broken_member,
+        // Check that another member may restart.
         Self::require_preflight,
         Self::wait_if_paused,
         Self::require_membership_and_no_alarm,

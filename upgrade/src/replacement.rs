@@ -187,15 +187,12 @@ impl Round<'_> {
         process: &Process,
         problem: MemberProblem,
     ) -> Step {
-        let limits = self.want.limits;
         let pending = match process {
             Process::NotStarted { why, .. } => Some(why.clone()),
             Process::Absent | Process::Running { .. } | Process::Failing { .. } => None,
         };
-        let timed_out = self
-            .now
-            .duration_since(self.timeout_start(&replacement, process))
-            > limits.member;
+        let started = self.timeout_start(&replacement, process);
+        let timed_out = self.now.duration_since(started) > self.want.limits.member;
         let is_fatal = self.is_fatal(&problem);
         let has_failed = is_fatal || timed_out;
         let is_reverting = replacement.failed.is_some();
@@ -205,8 +202,8 @@ impl Round<'_> {
         let is_reversed = self.record.to.version == replacement.from.version;
         let (previous, next) = (replacement.from.version.minor, replacement.to.version.minor);
         let is_direct = !takes_downgrade_job(next, previous);
-        // The target has returned to the member's previous version. A member that is being downgraded finishes first,
-        // unless it fails, because its revert would be an upgrade without a preflight or a snapshot.
+        // Abort the restart if the target is the previous version again. A member that is being rolled back finishes
+        // first unless it fails, because its revert would be an upgrade without a preflight or a snapshot.
         let may_abort = previous <= next || has_failed && can_revert;
         if !is_reverting && changes_version && is_reversed && is_direct && may_abort {
             let problem = if has_failed {

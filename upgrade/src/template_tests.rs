@@ -40,7 +40,7 @@ impl Observation {
         );
     }
 
-    fn ends(&mut self, number: u64, member_template: &MemberTemplate, exits: u32) {
+    fn crash_loops(&mut self, number: u64, member_template: &MemberTemplate, exits: u32) {
         self.silent(number);
         self.processes.insert(
             name(number),
@@ -66,7 +66,7 @@ impl Observation {
         }
     }
 
-    fn well(self, number: u64) -> Self {
+    fn healthy(self, number: u64) -> Self {
         self.with_deep_reads_of(number, Answered::Known(()), EQUAL)
     }
 }
@@ -282,7 +282,7 @@ fn same_version_update_honors_only_the_pause() {
     };
     assert_eq!(*why(&with(paused, &seen)), WaitReason::Paused);
     // The pause also applies to a member that is down.
-    seen.ends(1, &a, 3);
+    seen.crash_loops(1, &a, 3);
     assert_eq!(*why(&with(paused, &seen)), WaitReason::Paused);
 }
 
@@ -374,7 +374,7 @@ fn template_change_ends_only_the_halts_that_it_can_fix() {
         ),
         (false, Halt::Corrupt),
     ];
-    for (ends, halt) in table {
+    for (crash_loops, halt) in table {
         let (from, to) = (of(OLD, "a"), of(NEW, "a"));
         let record = Record {
             halt: Some(halt.clone()),
@@ -386,7 +386,10 @@ fn template_change_ends_only_the_halts_that_it_can_fix() {
         let same = of_want(&wants(NEW, "a"));
         assert_eq!((same.attempt, same.halt), (1, Some(halt.clone())));
         let changed = of_want(&wants(NEW, "b"));
-        assert_eq!((changed.attempt == 2, changed.halt.is_none()), (ends, ends));
+        assert_eq!(
+            (changed.attempt == 2, changed.halt.is_none()),
+            (crash_loops, crash_loops)
+        );
         let released = of_want(&wants(OLD, "b"));
         assert_eq!((released.attempt, released.to), (2, of(OLD, "b")));
         let acknowledged = of_want(&DesiredState {
@@ -421,14 +424,14 @@ fn failed_member_halts_the_update_until_the_template_is_corrected() {
     two.silent(2);
     let waits = decide(&wants(OLD, "b"), &record, &two, late());
     assert_eq!(why(&waits.step).code(), "ComingUp");
-    two.ends(3, &b, 2);
+    two.crash_loops(3, &b, 2);
     let halted = decide(&wants(OLD, "b"), &record, &two, NOW);
     assert!(matches!(halted.step, Step::Halt(Halt::StaysDown { .. })));
-    seen.ends(3, &b, 2);
-    let hopeless = decide(&wants(OLD, "b"), &record, &seen, NOW);
-    assert!(matches!(hopeless.step, Step::Halt(Halt::StaysDown { .. })));
+    seen.crash_loops(3, &b, 2);
+    let fatal = decide(&wants(OLD, "b"), &record, &seen, NOW);
+    assert!(matches!(fatal.step, Step::Halt(Halt::StaysDown { .. })));
 
-    let corrected = decide(&wants(OLD, "c"), &hopeless.record, &seen, after(500));
+    let corrected = decide(&wants(OLD, "c"), &fatal.record, &seen, after(500));
     assert_eq!((corrected.step, corrected.record.attempt), (set(OLD), 2));
     assert_eq!(corrected.record.phase, Phase::Rolling);
     seen.template = of(OLD, "c");
@@ -440,15 +443,15 @@ fn failed_member_halts_the_update_until_the_template_is_corrected() {
     seen.with_template(3, &of(OLD, "c"), 2);
     let observe = decide(&wants(OLD, "c"), &again.record, &seen, after(502));
     assert_eq!(observe.step, Step::Observe(Needs::Member(name(3))));
-    let well = decide(
+    let healthy = decide(
         &wants(OLD, "c"),
         &observe.record,
-        &seen.clone().well(3),
+        &seen.clone().healthy(3),
         after(502),
     );
-    assert_eq!(well.step, Step::Observe(Needs::Preflight));
-    assert_eq!(well.record.members[&name(3)], MemberPhase::Replaced);
-    assert_eq!(well.record.current, None);
+    assert_eq!(healthy.step, Step::Observe(Needs::Preflight));
+    assert_eq!(healthy.record.members[&name(3)], MemberPhase::Replaced);
+    assert_eq!(healthy.record.current, None);
 }
 
 #[test]
@@ -459,10 +462,13 @@ fn unhealthy_replacement_restarts_again_for_a_new_template() {
     let want = wants(OLD, "c");
     let observe = decide(&want, &record, &seen, NOW);
     assert_eq!(observe.step, Step::Observe(Needs::Member(name(3))));
-    let well = decide(&want, &observe.record, &seen.clone().well(3), NOW);
-    assert_eq!(well.step, Step::Observe(Needs::Preflight));
-    assert_eq!(well.record.current, None);
-    assert!(!well.record.members.contains_key(&name(3)), "it goes again");
+    let healthy = decide(&want, &observe.record, &seen.clone().healthy(3), NOW);
+    assert_eq!(healthy.step, Step::Observe(Needs::Preflight));
+    assert_eq!(healthy.record.current, None);
+    assert!(
+        !healthy.record.members.contains_key(&name(3)),
+        "it goes again"
+    );
 
     seen.status(3).ready = Err("no".to_owned());
     assert_eq!(step(&want, &record, &seen), restart(3, 2));
@@ -478,7 +484,7 @@ fn unhealthy_replacement_restarts_again_for_a_new_template() {
         panic!()
     };
     assert_eq!(member, name(2), "never a second one");
-    seen.ends(3, &b, 1);
+    seen.crash_loops(3, &b, 1);
     assert_eq!(step(&want, &record, &seen), restart(3, 1));
     // The member has returned on the current target, so the engine only waits.
     seen.with_template(3, &c, 3);
@@ -532,7 +538,7 @@ fn revert_restores_the_version_and_keeps_the_new_template() {
     seen.template = of(OLD, "c");
     assert_eq!(step(&changed, &back.record, &seen), restart(3, 4));
     seen.etcd.members = all(&from).etcd.members;
-    let seen = seen.well(3);
+    let seen = seen.healthy(3);
     let halted = decide(&changed, &back.record, &seen, NOW);
     let Step::Halt(Halt::PutBack { version, back, .. }) = halted.step else {
         panic!("{}", halted.step)
@@ -554,9 +560,9 @@ fn member_reverted_by_a_target_change_gets_the_current_template() {
     assert_eq!(back.record.direction(), Direction::Downgrade);
     seen.template = of(OLD, "b");
     assert_eq!(step(&want, &back.record, &seen), restart(3, 2));
-    seen.ends(3, &to, 2);
-    let hopeless = decide(&want, &record, &seen, NOW).record;
-    let failed = hopeless.current.and_then(|it| it.failed);
+    seen.crash_loops(3, &to, 2);
+    let fatal = decide(&want, &record, &seen, NOW).record;
+    let failed = fatal.current.and_then(|it| it.failed);
     assert!(matches!(failed, Some(MemberProblem::Failing { .. })));
 }
 
@@ -580,33 +586,35 @@ fn first(mutate: impl FnOnce(&mut Observation, &MemberTemplate)) -> Step {
 fn broken_member_gets_the_template_before_the_preflight() {
     let asks = Step::Observe(Needs::Preflight);
     let table: &[(Step, Mutation)] = &[
-        (restart(3, 1), |seen, a| seen.ends(3, a, 1)),
+        (restart(3, 1), |seen, a| seen.crash_loops(3, a, 1)),
         (restart(3, 1), |seen, _| seen.silent(3)),
         (restart(3, 1), |seen, _| {
             seen.status(3).ready = Err("no".to_owned());
         }),
         (set(OLD), |seen, a| {
-            seen.ends(3, a, 1);
+            seen.crash_loops(3, a, 1);
             seen.template = a.clone();
         }),
         // A crash-looping member restarts regardless of the other members' health.
         (restart(3, 1), |seen, a| {
             seen.silent(1);
             seen.silent(2);
-            seen.ends(3, a, 1);
+            seen.crash_loops(3, a, 1);
             seen.etcd.membership = Answered::Unknown("no leader".to_owned());
             seen.etcd.alarms = Answered::Unknown("no leader".to_owned());
         }),
         (restart(3, 1), |seen, a| {
             seen.alarm(AlarmKind::NoSpace);
-            seen.ends(3, a, 1);
+            seen.crash_loops(3, a, 1);
         }),
         (asks.clone(), |seen, a| {
             seen.alarm(AlarmKind::Corrupt);
-            seen.ends(3, a, 1);
+            seen.crash_loops(3, a, 1);
         }),
         // The member is not outdated.
-        (asks.clone(), |seen, _| seen.ends(3, &of(OLD, "b"), 1)),
+        (asks.clone(), |seen, _| {
+            seen.crash_loops(3, &of(OLD, "b"), 1)
+        }),
         // The member may still be serving clients.
         (asks.clone(), |seen, _| {
             seen.silent(2);
@@ -659,7 +667,7 @@ fn a_single_member_that_is_down_gets_its_template() {
 fn version_change_waits_for_a_member_that_is_down() {
     let (a, b) = (of(OLD, "a"), of(NEW, "b"));
     let mut seen = all(&a);
-    seen.ends(3, &a, 1);
+    seen.crash_loops(3, &a, 1);
     let record = between(&a, &b);
     assert_eq!(
         why(&step(&wants(NEW, "b"), &record, &seen)).code(),
@@ -689,7 +697,7 @@ fn restart_of_a_broken_member_is_requested_again() {
         ..want.clone()
     };
     assert_eq!(why(&step_at(&seen, &paused, overdue)).code(), "GoingDown");
-    seen.ends(3, &a, 1);
+    seen.crash_loops(3, &a, 1);
     assert_eq!(step_at(&seen, &want, NOW), restart(3, 1));
     assert_eq!(why(&step_at(&seen, &paused, NOW)).code(), "Unhealthy");
     seen.template = a.clone();
@@ -742,7 +750,7 @@ fn without_quorum_every_crash_looping_member_gets_the_template() {
     seen.etcd.membership = Answered::Unknown("no leader".to_owned());
     seen.led_by(0);
     seen.silent(1);
-    seen.ends(2, &a, 5);
+    seen.crash_loops(2, &a, 5);
     let want = wants(OLD, "b");
     let next = decide(&want, &record, &seen, NOW);
     assert_eq!(next.step, restart(2, 1));
@@ -757,27 +765,27 @@ fn without_quorum_every_crash_looping_member_gets_the_template() {
     };
     assert_eq!(why(&step(&paused, &record, &seen)).code(), "ComingUp");
     // A replacement that has not restarted yet does not block the other members.
-    let mut not_begun = seen.clone();
-    not_begun.with_template(3, &a, 1);
-    assert_eq!(step(&want, &record, &not_begun), restart(2, 1));
+    let mut not_restarted = seen.clone();
+    not_restarted.with_template(3, &a, 1);
+    assert_eq!(step(&want, &record, &not_restarted), restart(2, 1));
     // If the template does not fix the failure, this member would fail too.
-    let mut hopeless = seen.clone();
-    hopeless.ends(3, &b, 2);
-    let halted = step(&want, &record, &hopeless);
+    let mut fatal = seen.clone();
+    fatal.crash_loops(3, &b, 2);
+    let halted = step(&want, &record, &fatal);
     assert!(matches!(halted, Step::Halt(Halt::StaysDown { .. })));
-    let mut there = seen.clone();
-    there.ends(2, &b, 5);
-    assert_eq!(why(&step(&want, &record, &there)).code(), "ComingUp");
+    let mut on_target = seen.clone();
+    on_target.crash_loops(2, &b, 5);
+    assert_eq!(why(&step(&want, &record, &on_target)).code(), "ComingUp");
     let mut silent = seen.clone();
     silent.with_template(2, &a, 1);
     assert_eq!(why(&step(&want, &record, &silent)).code(), "ComingUp");
-    let (record, mut led) = is_replacing(&a, &b);
-    led.status(3).ready = Err("no".to_owned());
-    led.ends(2, &a, 5);
-    assert_eq!(why(&step(&want, &record, &led)).code(), "ComingUp");
+    let (record, mut with_leader) = is_replacing(&a, &b);
+    with_leader.status(3).ready = Err("no".to_owned());
+    with_leader.crash_loops(2, &a, 5);
+    assert_eq!(why(&step(&want, &record, &with_leader)).code(), "ComingUp");
     let (up, mut mixed) = is_replacing(&a, &of(NEW, "a"));
     mixed.led_by(0);
-    mixed.ends(2, &a, 5);
+    mixed.crash_loops(2, &a, 5);
     assert_eq!(why(&step(&wants(NEW, "a"), &up, &mixed)).code(), "ComingUp");
 }
 
@@ -830,7 +838,7 @@ fn mixed_versions_survive_same_version_updates() {
     let (record, _) = is_replacing(&old, &new);
     let mut seen = all(&new);
     seen.absent(3);
-    // The observation does not show that the absent member is outdated.
+    // The absent member counts as upgraded, because its version is unknown.
     let same = decide(&wants(NEW, "b"), &record, &seen, NOW).record;
     assert_eq!(same.direction(), Direction::Same);
     assert_eq!(same.mixed, Some((OLD, NEW)));

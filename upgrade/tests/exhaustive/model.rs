@@ -44,7 +44,7 @@ impl Versions {
     };
 }
 
-/// The clock is constant, so that states are comparable. [`Transition::Expire`] instead sets the record's timestamps to
+/// The clock is constant, so that states are comparable. [`Event::Expire`] instead sets the record's timestamps to
 /// [`PAST`], which expires every timeout.
 const NOW: Timestamp = Timestamp::constant(1_800_000_000, 0);
 const PAST: Timestamp = Timestamp::constant(1_700_000_000, 0);
@@ -77,7 +77,7 @@ pub(crate) struct Setup {
     pub(crate) versions: Versions,
     pub(crate) change: Change,
     pub(crate) broken: Broken,
-    /// A stopped member is recreated in a separate transition, from the template of that moment.
+    /// A stopped member is recreated in a separate event, from the template of that moment.
     pub(crate) delayed_create: bool,
     /// New members wait for their volumes, and snapshots are queued.
     pub(crate) slow: bool,
@@ -190,7 +190,7 @@ pub(crate) struct ModelState {
 
 /// One atomic step of the engine or the environment. A `usize` is the index of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Transition {
+pub(crate) enum Event {
     Start,
     Engine,
     EngineCrashesBeforeActing,
@@ -229,7 +229,7 @@ pub(crate) enum Transition {
     ImageVectorChanges,
 }
 
-impl fmt::Display for Transition {
+impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{self:?}")
     }
@@ -294,125 +294,105 @@ impl ModelState {
         }
     }
 
-    /// Returns the transitions that are enabled in this state.
-    pub(crate) fn transitions(&self) -> Vec<Transition> {
-        let mut transitions = vec![Transition::Engine];
+    /// Returns the events that are enabled in this state.
+    pub(crate) fn events(&self) -> Vec<Event> {
+        let mut events = vec![Event::Engine];
         let budget = &self.budget;
-        let mut enable_if = |is_enabled: bool, transition: Transition| {
+        let mut add_if = |is_enabled: bool, event: Event| {
             if is_enabled {
-                transitions.push(transition);
+                events.push(event);
             }
         };
-        enable_if(budget.crash > 0, Transition::EngineCrashesBeforeActing);
-        enable_if(
-            budget.stale > 0 && self.captured.is_none(),
-            Transition::Capture,
-        );
-        enable_if(self.captured.is_some(), Transition::EngineActsOnCaptured);
+        add_if(budget.crash > 0, Event::EngineCrashesBeforeActing);
+        add_if(budget.stale > 0 && self.captured.is_none(), Event::Capture);
+        add_if(self.captured.is_some(), Event::EngineActsOnCaptured);
         for (m, member) in self.cluster.members.iter().enumerate() {
+            let is_up = member.state == State::Up;
             let is_leader = self.cluster.leader == Some(m);
             let is_leaderless = self.cluster.leader.is_none();
             let has_quorum = self.cluster.up_count() >= self.cluster.quorum();
-            enable_if(member.state == State::Gone, Transition::Created(m));
-            enable_if(member.state == State::Waiting, Transition::Mounted(m));
-            enable_if(member.state == State::Starting, Transition::Starts(m));
-            enable_if(member.state == State::Down, Transition::Recovers(m));
-            enable_if(
-                member.state == State::Up && budget.fail > 0,
-                Transition::Fails(m),
-            );
-            enable_if(
-                member.state == State::Up && budget.evict > 0,
-                Transition::Evicted(m),
-            );
-            enable_if(
-                member.state == State::Up && is_leaderless && has_quorum,
-                Transition::Elected(m),
-            );
-            enable_if(
-                member.state == State::Up && !is_leader && !is_leaderless && budget.leader > 0,
-                Transition::LeaderMoves(m),
+            add_if(member.state == State::Gone, Event::Created(m));
+            add_if(member.state == State::Waiting, Event::Mounted(m));
+            add_if(member.state == State::Starting, Event::Starts(m));
+            add_if(member.state == State::Down, Event::Recovers(m));
+            add_if(is_up && budget.fail > 0, Event::Fails(m));
+            add_if(is_up && budget.evict > 0, Event::Evicted(m));
+            add_if(is_up && is_leaderless && has_quorum, Event::Elected(m));
+            add_if(
+                is_up && !is_leader && !is_leaderless && budget.leader > 0,
+                Event::LeaderMoves(m),
             );
         }
-        enable_if(
+        add_if(
             self.cluster.next_version() != self.cluster.version,
-            Transition::ClusterVersionChanges,
+            Event::ClusterVersionChanges,
         );
         for m in 0..self.cluster.members.len() {
-            enable_if(
-                self.cluster.needs_migration(m),
-                Transition::StorageMigrated(m),
-            );
+            add_if(self.cluster.needs_migration(m), Event::StorageMigrated(m));
         }
-        enable_if(self.cluster.is_job_over(), Transition::DowngradeJobEnds);
+        add_if(self.cluster.is_job_over(), Event::DowngradeJobEnds);
         let snapshot = self.cluster.snapshot;
         let is_running = matches!(snapshot, SnapshotPhase::Taking | SnapshotPhase::Verifying);
-        enable_if(
+        add_if(
             is_running || snapshot == SnapshotPhase::Queued,
-            Transition::SnapshotAdvances,
+            Event::SnapshotAdvances,
         );
-        enable_if(is_running && budget.snapshot > 0, Transition::SnapshotFails);
-        enable_if(
+        add_if(is_running && budget.snapshot > 0, Event::SnapshotFails);
+        add_if(
             snapshot == SnapshotPhase::Verifying && budget.snapshot > 0,
-            Transition::SnapshotTooOld,
+            Event::SnapshotTooOld,
         );
-        enable_if(
+        add_if(
             snapshot == SnapshotPhase::Taking && budget.reject > 0,
-            Transition::SnapshotRejected,
+            Event::SnapshotRejected,
         );
-        enable_if(budget.flip > 0, Transition::TargetFlips);
-        enable_if(budget.template > 0, Transition::TemplateChanges);
+        add_if(budget.flip > 0, Event::TargetFlips);
+        add_if(budget.template > 0, Event::TemplateChanges);
         let lags = self.cluster.template.template != self.target.template;
-        enable_if(lags, Transition::Rendered);
-        enable_if(budget.pause > 0 && !self.paused, Transition::Pause);
-        enable_if(self.paused, Transition::Resume);
+        add_if(lags, Event::Rendered);
+        add_if(budget.pause > 0 && !self.paused, Event::Pause);
+        add_if(self.paused, Event::Resume);
         let halted = self.record.halt.is_some() && self.acknowledged != self.record.attempt;
-        enable_if(budget.acknowledge > 0 && halted, Transition::Acknowledge);
-        enable_if(budget.expire > 0, Transition::Expire);
-        enable_if(
-            budget.diverge > 0 && !self.cluster.diverged,
-            Transition::Diverge,
-        );
-        enable_if(self.cluster.diverged, Transition::Repaired);
-        enable_if(budget.alarm > 0 && !self.cluster.alarm, Transition::Alarm);
-        enable_if(self.cluster.alarm, Transition::Disarmed);
-        enable_if(
-            self.cluster.image == Image::Checking,
-            Transition::ImageChecked,
-        );
-        enable_if(self.can_change_image(), Transition::ImageVectorChanges);
-        transitions
+        add_if(budget.acknowledge > 0 && halted, Event::Acknowledge);
+        add_if(budget.expire > 0, Event::Expire);
+        add_if(budget.diverge > 0 && !self.cluster.diverged, Event::Diverge);
+        add_if(self.cluster.diverged, Event::Repaired);
+        add_if(budget.alarm > 0 && !self.cluster.alarm, Event::Alarm);
+        add_if(self.cluster.alarm, Event::Disarmed);
+        add_if(self.cluster.image == Image::Checking, Event::ImageChecked);
+        add_if(self.can_change_image(), Event::ImageVectorChanges);
+        events
     }
 
-    /// Returns the state after the transition, or the violated invariant.
-    pub(crate) fn after(&self, transition: Transition, setup: &Setup) -> Result<Self, String> {
-        Ok(self.after_with_step(transition, setup)?.0)
+    /// Returns the state after the event, or the violated invariant.
+    pub(crate) fn after(&self, event: Event, setup: &Setup) -> Result<Self, String> {
+        Ok(self.after_with_step(event, setup)?.0)
     }
 
     /// Like [`Self::after`], and also returns the engine's step if the engine ran.
     pub(crate) fn after_with_step(
         &self,
-        transition: Transition,
+        event: Event,
         setup: &Setup,
     ) -> Result<(Self, Option<Rc<Step>>), String> {
         let mut next = self.clone();
         let mut step = None;
-        match transition {
-            Transition::Start => {}
-            Transition::Engine => step = Some(next.engine(setup, None, false)?),
-            Transition::EngineCrashesBeforeActing => {
+        match event {
+            Event::Start => {}
+            Event::Engine => step = Some(next.engine(setup, None, false)?),
+            Event::EngineCrashesBeforeActing => {
                 next.budget.crash -= 1;
                 step = Some(next.engine(setup, None, true)?);
             }
-            Transition::Capture => {
+            Event::Capture => {
                 next.budget.stale -= 1;
                 next.captured = Some((self.cluster.clone(), self.record.snapshot_name()).into());
             }
-            Transition::EngineActsOnCaptured => {
+            Event::EngineActsOnCaptured => {
                 let captured = next.captured.take();
                 step = Some(next.engine(setup, captured.as_deref(), false)?);
             }
-            Transition::TargetFlips => {
+            Event::TargetFlips => {
                 next.budget.flip -= 1;
                 next.audit.faults = true;
                 next.audit.snapshot_faults += 1;
@@ -420,122 +400,124 @@ impl ModelState {
                 let Versions { old, new, .. } = self.cluster.versions;
                 next.target.version = if version == new { old } else { new };
             }
-            Transition::TemplateChanges => {
+            Event::TemplateChanges => {
                 next.budget.template -= 1;
                 next.audit.faults = true;
                 next.audit.snapshot_faults += 1;
                 next.target.template = (self.target.template + 1) % TEMPLATE_COUNT;
             }
-            Transition::Rendered => next.cluster.template.template = self.target.template,
-            Transition::Pause => {
+            Event::Rendered => next.cluster.template.template = self.target.template,
+            Event::Pause => {
                 next.budget.pause -= 1;
                 next.paused = true;
             }
-            Transition::Resume => next.paused = false,
-            Transition::Acknowledge => {
+            Event::Resume => next.paused = false,
+            Event::Acknowledge => {
                 next.budget.acknowledge -= 1;
                 next.acknowledged = self.record.attempt;
             }
-            Transition::Expire => next.expire(),
-            Transition::ImageChecked => next.finish_image_check(),
-            Transition::ImageVectorChanges => next.change_image(),
-            Transition::Created(_)
-            | Transition::Mounted(_)
-            | Transition::Starts(_)
-            | Transition::Fails(_)
-            | Transition::Recovers(_)
-            | Transition::Evicted(_)
-            | Transition::Elected(_)
-            | Transition::LeaderMoves(_)
-            | Transition::ClusterVersionChanges
-            | Transition::StorageMigrated(_)
-            | Transition::DowngradeJobEnds
-            | Transition::SnapshotAdvances
-            | Transition::SnapshotFails
-            | Transition::SnapshotRejected
-            | Transition::SnapshotTooOld
-            | Transition::Diverge
-            | Transition::Repaired
-            | Transition::Alarm
-            | Transition::Disarmed => next.apply_to_cluster(transition),
+            Event::Expire => next.expire(),
+            Event::ImageChecked => next.finish_image_check(),
+            Event::ImageVectorChanges => next.change_image(),
+            Event::Created(_)
+            | Event::Mounted(_)
+            | Event::Starts(_)
+            | Event::Fails(_)
+            | Event::Recovers(_)
+            | Event::Evicted(_)
+            | Event::Elected(_)
+            | Event::LeaderMoves(_)
+            | Event::ClusterVersionChanges
+            | Event::StorageMigrated(_)
+            | Event::DowngradeJobEnds
+            | Event::SnapshotAdvances
+            | Event::SnapshotFails
+            | Event::SnapshotRejected
+            | Event::SnapshotTooOld
+            | Event::Diverge
+            | Event::Repaired
+            | Event::Alarm
+            | Event::Disarmed => next.apply_to_cluster(event),
         }
         Ok((next, step))
     }
 
-    fn apply_to_cluster(&mut self, transition: Transition) {
-        match transition {
-            Transition::Created(m) => self.create(m),
-            Transition::Starts(m) => self.finish_start(m),
-            Transition::Fails(m) => {
+    fn apply_to_cluster(&mut self, event: Event) {
+        match event {
+            Event::Created(m) => self.create(m),
+            Event::Starts(m) => self.finish_start(m),
+            Event::Fails(m) => {
                 self.budget.fail -= 1;
                 self.audit.faults = true;
                 self.audit.leader_faults += 1;
                 self.cluster.members[m].state = State::Down;
             }
-            Transition::Evicted(m) => self.evict(m),
-            Transition::Mounted(m) | Transition::Recovers(m) => {
+            Event::Evicted(m) => self.evict(m),
+            Event::Mounted(m) | Event::Recovers(m) => {
                 self.cluster.members[m].state = State::Starting;
                 self.cluster.members[m].lingering_version = None;
             }
-            Transition::Elected(m) => self.cluster.leader = Some(m),
-            Transition::LeaderMoves(m) => {
+            Event::Elected(m) => self.cluster.leader = Some(m),
+            Event::LeaderMoves(m) => {
                 self.budget.leader -= 1;
                 self.audit.leader_faults += 1;
                 self.cluster.leader = Some(m);
             }
-            Transition::ClusterVersionChanges => self.cluster.version = self.cluster.next_version(),
-            Transition::StorageMigrated(m) => self.cluster.members[m].format = self.cluster.version,
-            Transition::DowngradeJobEnds => self.cluster.job = false,
-            Transition::SnapshotAdvances => self.advance_snapshot(),
-            Transition::SnapshotFails => {
-                self.budget.snapshot -= 1;
-                self.audit.snapshot_faults += 1;
-                let taking = self.cluster.snapshot == SnapshotPhase::Taking;
-                self.cluster.snapshot = if taking {
-                    SnapshotPhase::Failed
-                } else {
-                    SnapshotPhase::Damaged
-                };
-            }
-            Transition::SnapshotTooOld => {
+            Event::ClusterVersionChanges => self.cluster.version = self.cluster.next_version(),
+            Event::StorageMigrated(m) => self.cluster.members[m].format = self.cluster.version,
+            Event::DowngradeJobEnds => self.cluster.job = false,
+            Event::SnapshotAdvances => self.advance_snapshot(),
+            Event::SnapshotFails => self.fail_snapshot(),
+            Event::SnapshotTooOld => {
                 self.budget.snapshot -= 1;
                 self.audit.snapshot_faults += 1;
                 self.cluster.snapshot = SnapshotPhase::TooOld;
             }
-            Transition::SnapshotRejected => {
+            Event::SnapshotRejected => {
                 self.budget.reject -= 1;
                 self.audit.snapshot_faults += 1;
                 self.cluster.snapshot = SnapshotPhase::Rejected;
             }
-            Transition::Diverge => {
+            Event::Diverge => {
                 self.budget.diverge -= 1;
                 self.cluster.diverged = true;
             }
-            Transition::Repaired => {
+            Event::Repaired => {
                 self.cluster.diverged = false;
                 self.audit.began_diverged = false;
             }
-            Transition::Alarm => {
+            Event::Alarm => {
                 self.budget.alarm -= 1;
                 self.cluster.alarm = true;
             }
-            Transition::Disarmed => self.cluster.alarm = false,
-            Transition::Start
-            | Transition::Engine
-            | Transition::EngineCrashesBeforeActing
-            | Transition::Capture
-            | Transition::EngineActsOnCaptured
-            | Transition::TargetFlips
-            | Transition::TemplateChanges
-            | Transition::Rendered
-            | Transition::Pause
-            | Transition::Resume
-            | Transition::Acknowledge
-            | Transition::ImageChecked
-            | Transition::ImageVectorChanges
-            | Transition::Expire => {}
+            Event::Disarmed => self.cluster.alarm = false,
+            Event::Start
+            | Event::Engine
+            | Event::EngineCrashesBeforeActing
+            | Event::Capture
+            | Event::EngineActsOnCaptured
+            | Event::TargetFlips
+            | Event::TemplateChanges
+            | Event::Rendered
+            | Event::Pause
+            | Event::Resume
+            | Event::Acknowledge
+            | Event::ImageChecked
+            | Event::ImageVectorChanges
+            | Event::Expire => {}
         }
         self.cluster.drop_lost_leader();
+    }
+
+    fn fail_snapshot(&mut self) {
+        self.budget.snapshot -= 1;
+        self.audit.snapshot_faults += 1;
+        let taking = self.cluster.snapshot == SnapshotPhase::Taking;
+        self.cluster.snapshot = if taking {
+            SnapshotPhase::Failed
+        } else {
+            SnapshotPhase::Damaged
+        };
     }
 
     fn advance_snapshot(&mut self) {
@@ -904,7 +886,7 @@ impl Audit {
     }
 }
 
-/// `Transition::Expire` exercises a timeout only if `PAST` is earlier than that timeout.
+/// `Event::Expire` exercises a timeout only if `PAST` is earlier than that timeout.
 #[test]
 fn expiry_exceeds_every_timeout() {
     let limits = Limits::default();

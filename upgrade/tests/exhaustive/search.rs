@@ -7,7 +7,7 @@ use druid_upgrade::refusal::Refusal;
 use druid_upgrade::{Halt, Step, WaitReason};
 
 use crate::key::{Key, KeyMap, KeySet, key};
-use crate::model::{ModelState, Setup, Transition};
+use crate::model::{Event, ModelState, Setup};
 
 /// The number of fault-free rounds within which every attempt must finish.
 const MAX_ROUNDS: usize = 60;
@@ -18,18 +18,18 @@ pub(crate) fn explore(setup: &Setup) -> Result<usize, String> {
     let mut came_from = KeyMap::default();
     let mut terminating = Terminating::default();
     let mut queue = VecDeque::from([(key(&start), start.clone())]);
-    came_from.insert(key(&start), (key(&start), Transition::Start));
+    came_from.insert(key(&start), (key(&start), Event::Start));
     while let Some((current, model)) = queue.pop_front() {
         terminating
             .check(&model, setup)
             .map_err(|violation| report(setup, &came_from, current, None, &violation))?;
-        for transition in model.transitions() {
-            let next = model.after(transition, setup).map_err(|violation| {
-                report(setup, &came_from, current, Some(transition), &violation)
-            })?;
+        for event in model.events() {
+            let next = model
+                .after(event, setup)
+                .map_err(|violation| report(setup, &came_from, current, Some(event), &violation))?;
             let next_key = key(&next);
             if let std::collections::hash_map::Entry::Vacant(new) = came_from.entry(next_key) {
-                new.insert((current, transition));
+                new.insert((current, event));
                 queue.push_back((next_key, next));
             }
         }
@@ -40,14 +40,14 @@ pub(crate) fn explore(setup: &Setup) -> Result<usize, String> {
 /// Formats a violation and its trace, including the engine's steps.
 fn report(
     setup: &Setup,
-    came_from: &KeyMap<(Key, Transition)>,
+    came_from: &KeyMap<(Key, Event)>,
     mut current: Key,
-    last: Option<Transition>,
+    last: Option<Event>,
     violation: &str,
 ) -> String {
-    let mut trace: Vec<Transition> = last.into_iter().collect();
-    while let Some((before, transition)) = came_from.get(&current) {
-        trace.push(*transition);
+    let mut trace: Vec<Event> = last.into_iter().collect();
+    while let Some((before, event)) = came_from.get(&current) {
+        trace.push(*event);
         if *before == current {
             break;
         }
@@ -56,9 +56,9 @@ fn report(
     trace.reverse();
     let mut model = ModelState::new(setup);
     let mut lines = Vec::new();
-    for (at, transition) in trace.iter().enumerate() {
-        let mut line = format!("  {at:3} {transition}");
-        if let Ok((next, step)) = model.after_with_step(*transition, setup) {
+    for (at, event) in trace.iter().enumerate() {
+        let mut line = format!("  {at:3} {event}");
+        if let Ok((next, step)) = model.after_with_step(*event, setup) {
             if let Some(step) = step {
                 let _ = write!(line, ": {step}");
             }
