@@ -1,4 +1,4 @@
-//! The rules and the dashboard in `deploy/monitoring/` ask for what there is, and fire when they should.
+//! Tests that the alerts and the dashboard query only exported metrics, and that each alert fires when expected.
 
 pub(crate) mod exported;
 mod expression;
@@ -15,8 +15,8 @@ use test_support::cluster::Cluster;
 use testbed::deploy::monitoring;
 use testbed::promtool::{NoPromtool, promtool};
 
-/// What the Prometheus operator adds to every series of a pod.
-const OF_TARGET: [&str; 6] = [
+/// The target labels that the Prometheus operator adds to every series of a pod.
+const TARGET_LABELS: [&str; 6] = [
     "container",
     "endpoint",
     "instance",
@@ -25,7 +25,7 @@ const OF_TARGET: [&str; 6] = [
     "pod",
 ];
 
-/// Each series that there is, with the labels that its target adds.
+/// Returns the metrics of each scrape target, with its target labels.
 fn sources() -> [(Exported, Vec<String>); 3] {
     let monitors = monitoring::monitors();
     let endpoints = monitors[1]["spec"]["podMetricsEndpoints"]
@@ -37,20 +37,22 @@ fn sources() -> [(Exported, Vec<String>); 3] {
             .iter()
             .filter_map(|it| it["targetLabel"].as_str());
         let added = added.map(str::to_owned);
-        OF_TARGET
+        TARGET_LABELS
             .map(str::to_owned)
             .into_iter()
             .chain(added)
             .collect()
     };
     [
-        (exported::operator(), OF_TARGET.map(str::to_owned).into()),
+        (
+            exported::operator(),
+            TARGET_LABELS.map(str::to_owned).into(),
+        ),
         (exported::etcd(), of_member(0)),
         (exported::sidecar(), of_member(1)),
     ]
 }
 
-/// Every alert.
 fn alerts() -> Vec<Value> {
     let rule = monitoring::rules();
     let groups = rule["spec"]["groups"].as_array().unwrap();
@@ -58,7 +60,7 @@ fn alerts() -> Vec<Value> {
     rules.cloned().collect()
 }
 
-/// Every expression, by where it is.
+/// Returns every expression, with the name of its alert, panel or variable.
 fn expressions() -> Vec<(String, String)> {
     let text = |it: &Value| it.as_str().unwrap().to_owned();
     let mut all: Vec<_> = alerts()
@@ -80,7 +82,7 @@ fn expressions() -> Vec<(String, String)> {
 }
 
 #[test]
-fn rules_and_dashboard_ask_only_for_what_is_exported() {
+fn alerts_and_dashboard_query_only_exported_metrics() {
     let sources = sources();
     let find = |metric: &str| {
         let mut found = sources
@@ -96,7 +98,7 @@ fn rules_and_dashboard_ask_only_for_what_is_exported() {
         for selector in &parsed.selectors {
             let metric = &selector.metric;
             let (labels, added) =
-                find(metric).unwrap_or_else(|| panic!("{place}: nobody exports {metric}"));
+                find(metric).unwrap_or_else(|| panic!("{place}: {metric} is not exported"));
             known.extend(labels.keys().chain(added));
             for (label, value) in &selector.matchers {
                 if added.contains(label) {
@@ -105,7 +107,7 @@ fn rules_and_dashboard_ask_only_for_what_is_exported() {
                 let values = labels
                     .get(label)
                     .unwrap_or_else(|| panic!("{place}: {metric} has no label {label}"));
-                // What is chosen in the dashboard.
+                // A dashboard variable.
                 let chosen = value.starts_with('$');
                 assert!(
                     chosen || values.contains(value),
@@ -121,9 +123,12 @@ fn rules_and_dashboard_ask_only_for_what_is_exported() {
 }
 
 #[test]
-fn no_label_of_ours_is_hidden_by_one_of_the_target() {
+fn metric_labels_do_not_collide_with_target_labels() {
     for (exported, added) in [
-        (exported::operator(), OF_TARGET.map(str::to_owned).to_vec()),
+        (
+            exported::operator(),
+            TARGET_LABELS.map(str::to_owned).to_vec(),
+        ),
         (exported::sidecar(), sources()[2].1.clone()),
     ] {
         for metric in exported.names() {
@@ -139,7 +144,7 @@ fn no_label_of_ours_is_hidden_by_one_of_the_target() {
 }
 
 #[test]
-fn the_commands_that_alerts_tell_of_are_there() {
+fn runbook_commands_exist() {
     let mut reported = BTreeSet::new();
     for alert in alerts() {
         let runbook = alert["annotations"]["runbook"].as_str().unwrap();
@@ -169,29 +174,29 @@ fn example_labels() -> BTreeMap<String, String> {
         .into()
 }
 
-/// A text of an alert as Prometheus writes it.
+/// Substitutes labels in an annotation, as Prometheus does.
 fn expand(text: &str, labels: &BTreeMap<String, String>) -> String {
     let mut text = text.to_owned();
     for (label, value) in labels {
         text = text.replace(&format!("{{{{ $labels.{label} }}}}"), value);
     }
-    assert!(!text.contains("{{"), "a label is not there: {text}");
+    assert!(!text.contains("{{"), "a label is missing: {text}");
     text
 }
 
-/// promtool; nothing, with the reason printed, where it cannot be had.
+/// Returns promtool, or skips the test if it cannot be installed.
 fn tool() -> Option<PathBuf> {
     match promtool() {
         Ok(found) => Some(found),
         Err(why @ (NoPromtool::NotRoot | NoPromtool::NoPackages)) => {
-            eprintln!("skipped: {why}");
+            test_support::skip(why);
             None
         }
         Err(why) => panic!("{why}"),
     }
 }
 
-/// The rules as Prometheus itself reads them, in a directory.
+/// Writes a Prometheus rule file.
 fn write_rules(directory: &Path, rules: &Value) -> PathBuf {
     let path = directory.join("rules.yaml");
     let text = serde_saphyr::to_string(rules).unwrap();
@@ -199,7 +204,7 @@ fn write_rules(directory: &Path, rules: &Value) -> PathBuf {
     path
 }
 
-fn said(output: &Output) -> String {
+fn output_text(output: &Output) -> String {
     [&output.stdout, &output.stderr]
         .map(|it| String::from_utf8_lossy(it).into_owned())
         .concat()
@@ -215,9 +220,13 @@ fn prometheus_accepts_the_rules() {
         .arg(rules)
         .output()
         .unwrap();
-    assert!(output.status.success(), "{}", said(&output));
+    assert!(output.status.success(), "{}", output_text(&output));
     let found = format!("SUCCESS: {} rules found", alerts().len());
-    assert!(said(&output).contains(&found), "{}", said(&output));
+    assert!(
+        output_text(&output).contains(&found),
+        "{}",
+        output_text(&output)
+    );
 }
 
 #[test]
@@ -232,9 +241,9 @@ fn every_alert_fires_when_it_should_and_not_when_it_should_not() {
         let name = alert["alert"].as_str().unwrap();
         let text = fs::read_to_string(cases.join(format!("{name}.yaml"))).unwrap();
         let mut file: Value = serde_saphyr::from_str(&text).unwrap();
-        whole(&file, alert);
+        assert_cases_complete(&file, alert);
         annotate(&mut file, alert);
-        // No rule reads what another one gives, and promtool would evaluate all of them for each minute.
+        // The rules are independent, and promtool would evaluate all of them for each minute.
         let alone = json!({ "groups": [{ "name": name, "rules": [alert] }] });
         write_rules(directory.path(), &alone);
         let path = directory.path().join(format!("{name}.yaml"));
@@ -244,12 +253,12 @@ fn every_alert_fires_when_it_should_and_not_when_it_should_not() {
             .arg(&path)
             .output()
             .unwrap();
-        assert!(output.status.success(), "{name}: {}", said(&output));
+        assert!(output.status.success(), "{name}: {}", output_text(&output));
     }
 }
 
-/// Whether a file looks at all that an alert promises.
-fn whole(file: &Value, alert: &Value) {
+/// Checks that an alert has firing and silent test cases, including a hibernated Etcd.
+fn assert_cases_complete(file: &Value, alert: &Value) {
     let name = alert["alert"].as_str().unwrap();
     let tests = file["tests"].as_array().unwrap();
     let cases = tests
@@ -266,7 +275,7 @@ fn whole(file: &Value, alert: &Value) {
         fire |= fires(case);
         silent |= !fires(case);
     }
-    assert!(fire && silent, "{name} fires, and is silent");
+    assert!(fire && silent, "{name} needs a firing and a silent case");
     let mut promised = vec!["hibernated"];
     if name.contains("Backup") {
         promised.push("without a store");
@@ -284,7 +293,7 @@ fn whole(file: &Value, alert: &Value) {
     }
 }
 
-/// What each alert that is expected says: the texts of its rule with its labels, which promtool compares.
+/// Fills in the expected annotations from the rule, because promtool compares them.
 fn annotate(file: &mut Value, alert: &Value) {
     let texts = alert["annotations"].as_object().unwrap();
     for test in file["tests"].as_array_mut().unwrap() {
@@ -335,7 +344,7 @@ fn the_component_adds_rules_monitors_and_dashboard_to_what_is_deployed() {
 }
 
 #[test]
-fn no_panel_of_the_dashboard_lies_on_another() {
+fn dashboard_panels_do_not_overlap() {
     let dashboard = monitoring::dashboard();
     let mut taken = BTreeSet::new();
     let mut ids = BTreeSet::new();

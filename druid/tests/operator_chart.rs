@@ -1,4 +1,4 @@
-//! The Helm chart installs the operator on a real node, switches its gate, and goes again, by the commands of the manual.
+//! Installs the Helm chart on a real node, sets the feature gate and uninstalls, using the documented commands.
 
 use serde_json::{Value, json};
 use test_support::cluster::Cluster;
@@ -6,7 +6,7 @@ use test_support::docs::{arguments, example};
 use test_support::operator::{Operator, eventually};
 use testbed::deploy::{self, Build, NAME, NAMESPACE};
 
-/// Of what Helm installed, all kinds.
+/// The kinds that Helm installs.
 const KINDS: &str = "deployments,replicasets,pods,services,configmaps,serviceaccounts,\
                      poddisruptionbudgets,clusterroles,clusterrolebindings,secrets";
 
@@ -26,7 +26,7 @@ fn kubectl(cluster: &Cluster, command: &str) {
     assert!(output.status.success(), "{command}: {output:?}");
 }
 
-/// There are two replicas, so that there is all that the chart can make.
+/// Installs with two replicas, so that the chart also creates the disruption budget.
 fn install(cluster: &Cluster) {
     let build = Build::loaded("of-the-test".to_owned());
     let mut values = deploy::values(false, Some(&build));
@@ -37,7 +37,7 @@ fn install(cluster: &Cluster) {
     helm(cluster, &example("production.md", "helm install", &values));
 }
 
-/// What the operator of Prometheus would define, without its fields.
+/// Defines the Prometheus operator's CRDs, without their fields.
 fn define_monitoring(cluster: &Cluster) {
     let definition = |kind: &str| {
         let (group, plural) = ("monitoring.coreos.com", kind.to_lowercase() + "s");
@@ -90,7 +90,7 @@ fn options_are_taken(cluster: &Cluster) {
     kubectl(cluster, &example("production.md", "rollout restart", &[]));
 }
 
-/// What there is of the operator, in any namespace.
+/// Lists the operator's resources in all namespaces.
 fn of_the_operator(cluster: &Cluster) -> Vec<String> {
     let label = format!("--selector=app.kubernetes.io/name={NAME}");
     let mut found = Vec::new();
@@ -112,7 +112,7 @@ fn helm_installs_the_operator_switches_its_gate_and_removes_it() {
     let first = eventually("one leads", || operator.leader());
     let starts = cluster.logs(NAMESPACE, &first, NAME);
     assert!(starts.contains("UpgradeEtcdVersion=false"), "{starts}");
-    // Those of the build, not those that are built in.
+    // The build's images override the built-in ones.
     assert!(starts.contains("\"etcd_next\":\"3.5.27\""), "{starts}");
     let there = of_the_operator(&cluster);
     for kind in KINDS.split(',') {
@@ -126,7 +126,7 @@ fn helm_installs_the_operator_switches_its_gate_and_removes_it() {
     let stateful_set = || cluster.try_kubectl(&["get", "statefulset", "main"]).status;
     eventually("it works", || stateful_set().success().then_some(()));
 
-    // The same again restarts nothing.
+    // An upgrade without changes restarts nothing.
     let generation =
         || cluster.get(NAMESPACE, "deployment", NAME)["metadata"]["generation"].clone();
     let before = generation();
@@ -137,7 +137,7 @@ fn helm_installs_the_operator_switches_its_gate_and_removes_it() {
     helm(&cluster, &example("production.md", "helm upgrade", &[]));
     assert_eq!(generation(), before);
 
-    // What is safe in a new installation stays as it was in one from before.
+    // The secure defaults are not applied to an installation that predates them.
     let file = || {
         let map = cluster.get(NAMESPACE, "configmap", "druid-config");
         map["data"]["config.yaml"].as_str().unwrap().to_owned()

@@ -1,10 +1,8 @@
-//! A real Kubernetes on this machine, from nothing but package registries: packages have the components, a
-//! crate brings etcd.
+//! A real Kubernetes cluster on this machine. Its components come from conda-forge and its etcd from a crate.
 //!
-//! `control_plane` is kube-apiserver with etcd behind it, `node` is that and everything that runs pods: both for
-//! tests ([`ControlPlane`], [`Node`]) and for `cargo xtask cluster` ([`cli`], which keeps its clusters in `named`).
-//! `helm` installs charts there, `store` keeps their backups. `tools` has the programs, `pki` and `kubeconfig` say
-//! who may come in, `process` starts and ends.
+//! `control_plane` runs kube-apiserver and etcd, and `node` adds everything needed to run pods. Tests use them through
+//! [`ControlPlane`] and [`Node`], and `cargo xtask cluster` through [`cli`] and `named`. `tools` provides the binaries,
+//! `pki` and `kubeconfig` the credentials, and `store` the object stores. `process` starts and stops the components.
 
 pub mod cli;
 mod control_plane;

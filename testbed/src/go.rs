@@ -1,5 +1,5 @@
-//! Programs of the Go modules in this repository, for tests. Each is built once and kept in the cache; `build`
-//! runs the compiler, `progress` tells people how far it is, `release` which Go there is.
+//! Builds and caches the Go binaries that tests use. `build` runs the compiler, `progress` reports progress, and
+//! `release` checks the Go version.
 
 mod build;
 mod error;
@@ -14,25 +14,25 @@ use xtask::cache::Cache;
 /// A Go module of this repository.
 #[derive(Debug)]
 pub(crate) struct Module {
-    /// In the names of directories.
+    /// Used in the name of the cache directory.
     pub(crate) name: &'static str,
-    /// Under the root of the repository.
+    /// Relative to the repository root.
     pub(crate) directory: &'static str,
     /// The build tags.
     pub(crate) tags: &'static str,
 }
 
-/// What is built at once.
+/// Binaries that are built together.
 #[derive(Debug)]
 pub(crate) struct Programs {
-    /// What it is, to people.
+    /// A description for messages.
     pub(crate) what: &'static str,
-    /// Main packages. Each makes a program with the last part of its name.
+    /// Main packages. Each binary is named after the last segment of its package path.
     pub(crate) packages: &'static [&'static str],
 }
 
 impl Programs {
-    /// What comes of the packages.
+    /// Returns the names of the binaries.
     fn programs(&self) -> impl Iterator<Item = &'static str> {
         let last = |package: &&'static str| package.rsplit('/').next().unwrap_or(package);
         self.packages.iter().map(last)
@@ -43,8 +43,7 @@ impl Programs {
     }
 }
 
-/// The directory where programs of a module are. Those that are not there are built, which takes minutes
-/// the first time, and says so; whoever else builds is waited for.
+/// Returns the directory with a module's binaries, after building the missing ones under the cache lock.
 pub(crate) fn built(module: &Module, wanted: &[Programs]) -> Result<PathBuf, GoError> {
     let source = crate::root().join(module.directory);
     let what = wanted.first().map_or(module.name, |it| it.what);

@@ -1,6 +1,6 @@
-//! `cargo xtask goldens DIR`: is what we render what etcd-druid rendered?
+//! `cargo xtask goldens DIR`: compares rendered objects with etcd-druid's output.
 //!
-//! The directory is laid out as `core/tests/etcd-druid-output` is, whose `README.md` tells how.
+//! `core/tests/etcd-druid-output/README.md` describes the directory layout.
 
 mod case;
 mod cli;
@@ -20,27 +20,24 @@ pub use case::{Case, Objects, as_stored, rendered};
 pub use cli::{Goldens, run};
 pub use read::{ReadError, object};
 
-/// What a comparison found.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
     /// How many objects were compared.
     pub objects: usize,
     /// How many cases had objects to be compared.
     pub cases: usize,
-    /// What differs and is not meant to.
+    /// Unintended differences.
     pub differences: Vec<Found>,
-    /// How often each difference that is meant was met, by kind and place.
+    /// The number of intended differences, by kind and field path.
     pub meant: BTreeMap<String, usize>,
 }
 
-/// A difference, and of which object.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Found {
     /// The directory of the case.
     pub case: String,
     /// Kind and name.
     pub object: String,
-    /// What differs.
     pub difference: Difference,
 }
 
@@ -50,30 +47,23 @@ impl fmt::Display for Found {
     }
 }
 
-/// Why there is nothing to be compared.
 #[derive(Debug, Error)]
 pub enum GoldensError {
-    /// A directory cannot be listed.
     #[error("cannot list {}: {source}", path.display())]
     List {
         path: PathBuf,
         source: std::io::Error,
     },
-    /// A file cannot be read.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// It is laid out otherwise.
-    #[error("{} has no folder gate-off, gate-on, gate-off-copy or gate-on-copy with cases in it", .0.display())]
+    #[error("{} has no directory gate-off, gate-on, gate-off-copy or gate-on-copy that contains cases", .0.display())]
     Nothing(PathBuf),
     /// A case cannot be rendered at all.
     #[error("{case}: {why}")]
     Case { case: String, why: String },
 }
 
-/// Compares every case in a directory.
-///
-/// # Errors
-/// If something cannot be read. Differences are no error.
+/// Compares every case in a directory. Differences are reported in the result, not as errors.
 pub fn compare(directory: &Path) -> Result<Report, GoldensError> {
     let mut report = Report::default();
     for case in cases(directory)? {
@@ -82,10 +72,7 @@ pub fn compare(directory: &Path) -> Result<Report, GoldensError> {
     Ok(report)
 }
 
-/// Reads and renders every case in a directory.
-///
-/// # Errors
-/// If something cannot be read, or there is none.
+/// Reads and renders every case in a directory. Fails if there are no cases.
 pub fn cases(directory: &Path) -> Result<Vec<Case>, GoldensError> {
     let mut cases = Vec::new();
     for (folder, release) in case::FOLDERS {
@@ -106,7 +93,7 @@ pub fn cases(directory: &Path) -> Result<Vec<Case>, GoldensError> {
     Ok(cases)
 }
 
-/// What is in a directory, in order.
+/// Returns the sorted entries of a directory.
 fn listed(path: &Path) -> Result<Vec<PathBuf>, GoldensError> {
     let failed = |source| GoldensError::List {
         path: path.to_owned(),

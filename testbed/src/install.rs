@@ -1,5 +1,5 @@
-//! `cargo xtask manifests` and `cargo xtask deploy`: the operator in a cluster.
-#![expect(clippy::print_stdout, reason = "what a developer command says")]
+//! `cargo xtask manifests` and `cargo xtask deploy`: generate the manifests and install the operator.
+#![expect(clippy::print_stdout, reason = "command output")]
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -18,15 +18,14 @@ use xtask::root;
 /// How long the operator may take to be ready.
 const READY: &str = "--timeout=120s";
 
-/// How to install it.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Deploy {
-    /// Whether Etcds are taken to etcd 3.5.27, or back to 3.4.34 [default: as it is, off at first]
+    /// Upgrade Etcds to etcd 3.5.27 (on) or roll them back to 3.4.34 (off) [default: unchanged, initially unset]
     #[arg(long, value_name = "on|off")]
     gate: Option<Gate>,
-    /// With Helm, from charts/druid, in place of the manifests
+    /// Install the Helm chart in charts/druid instead of the manifests
     ///
-    /// One that is there stays as it was installed.
+    /// An existing installation keeps its installation method.
     #[arg(long)]
     chart: bool,
     #[command(flatten)]
@@ -35,19 +34,18 @@ pub(crate) struct Deploy {
     cluster: target::Options,
 }
 
-/// What a node of ours is given to run.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Images {
-    /// Build druid without optimisation if there is no image yet
+    /// Build druid without optimization if no image exists yet
     #[arg(long)]
     debug: bool,
-    /// Make the images of this druid instead, wherever it was built
+    /// Build the images from this druid binary
     #[arg(long, value_name = "FILE", hide = true)]
     druid: Option<PathBuf>,
 }
 
 impl Images {
-    /// Their archive, which is made if it never was. That of `--druid` is for this run alone, and goes into `scratch`.
+    /// Returns the image archive, and builds it if it is missing. `--druid` builds a temporary archive in `scratch`.
     fn archive(&self, scratch: &Path) -> Result<PathBuf, Box<dyn Error>> {
         if let Some(druid) = &self.druid {
             let archive = scratch.join("druid.tar");
@@ -67,14 +65,13 @@ impl Images {
     }
 }
 
-/// A feature gate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Gate {
     On,
     Off,
 }
 
-/// Writes `deploy/`, and what is made of the chart.
+/// Writes the generated CRDs and manifests.
 pub(crate) fn manifests() -> Result<ExitCode, Box<dyn Error>> {
     for (path, text) in deploy::manifests()? {
         let file = root().join(&path);
@@ -89,16 +86,14 @@ pub(crate) fn manifests() -> Result<ExitCode, Box<dyn Error>> {
 
 #[derive(Debug)]
 pub(crate) struct Installed {
-    /// Whether the operator was there before.
+    /// Whether the operator was already installed.
     pub(crate) there: bool,
-    /// Whether its gate was on then; nothing if it was not named.
+    /// The previous value of the feature gate, or `None` if it was unset.
     pub(crate) gate: Option<bool>,
-    /// The images.
     pub(crate) build: Build,
     pub(crate) by: Installer,
 }
 
-/// What installs the operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Installer {
     /// kubectl, the manifests of `deploy/`.
@@ -113,11 +108,11 @@ impl Installer {
     }
 }
 
-/// Installs the operator, or brings what is there to what it should be.
+/// Installs or updates the operator.
 pub(crate) fn run(options: &Deploy) -> Result<ExitCode, Box<dyn Error>> {
     let start = Instant::now();
     let cluster = &options.cluster.target();
-    // That it is up, before anything is built for it.
+    // Fail before building anything if the cluster is not up.
     cluster.kubectl()?;
     let gate = options.gate.map(|gate| gate == Gate::On);
     let mut installed = None;
@@ -132,12 +127,14 @@ pub(crate) fn run(options: &Deploy) -> Result<ExitCode, Box<dyn Error>> {
         "{NAMESPACE}/{NAME}: ready after {:.1} s, UpgradeEtcdVersion is {word}",
         start.elapsed().as_secs_f64()
     );
-    next(cluster, gate);
+    print_next_steps(cluster, gate);
     Ok(ExitCode::SUCCESS)
 }
 
-/// Does it; `by`: if it is not there yet; `gate`: as it is, if it is not said. Before the first change, `done` says what was there.
-/// False if it does not become ready, for reasons that are printed.
+/// Installs or updates the operator. Returns `false` and prints diagnostics if it does not become ready.
+///
+/// `by` applies only to a new installation. A `gate` of `None` keeps the current value. `done` receives the previous
+/// state before the first change.
 pub(crate) fn install(
     cluster: &Target,
     by: Installer,
@@ -170,7 +167,7 @@ pub(crate) fn install(
     rolled_out(cluster)
 }
 
-/// Switches the gate of an operator that is installed, and does not wait for it.
+/// Sets the feature gate of an installed operator without waiting for the rollout.
 pub(crate) fn switch(
     cluster: &Target,
     gate: Option<bool>,
@@ -186,7 +183,7 @@ pub(crate) fn switch(
     }
 }
 
-/// Installs the chart, or brings the release to these values. Others that it was given stay.
+/// Installs or upgrades the Helm release. Other values of an existing release are kept.
 fn upgrade(cluster: &Target, gate: Option<bool>, build: &Build) -> Result<(), Box<dyn Error>> {
     let mut helm = cluster.helm()?;
     helm.args(["upgrade", "--install", NAME]);
@@ -197,21 +194,21 @@ fn upgrade(cluster: &Target, gate: Option<bool>, build: &Build) -> Result<(), Bo
     Ok(xtask::command::feed(&mut helm, values.as_bytes())?)
 }
 
-/// Removes the operator, with all that [`install`] makes.
+/// Removes everything that [`install`] creates.
 pub(crate) fn uninstall(cluster: &Target, by: Installer) -> Result<(), Box<dyn Error>> {
     if by == Installer::Chart {
         let mut helm = cluster.helm()?;
         helm.args(["uninstall", NAME, "--namespace", NAMESPACE]);
         xtask::command::output(helm.args(["--ignore-not-found", "--wait"]))?;
     }
-    // Helm leaves the definitions and the namespace.
+    // Helm does not delete the CRDs and the namespace.
     let mut kubectl = cluster.kubectl()?;
     kubectl.args(["delete", "--ignore-not-found", "--timeout=90s"]);
     kubectl.arg("--filename=-");
     feed(kubectl, &deploy::objects(false, None)?)
 }
 
-fn next(cluster: &Target, gate: bool) {
+fn print_next_steps(cluster: &Target, gate: bool) {
     let (kubectl, flags) = (cluster.typed(), cluster.flags());
     if let Some(environment) = cluster.environment() {
         println!("  {environment}");
@@ -223,7 +220,7 @@ fn next(cluster: &Target, gate: bool) {
     println!("  cargo xtask deploy{flags} --gate {other}");
 }
 
-/// One object as the API server has it.
+/// Reads an object in the operator's namespace.
 fn get(cluster: &Target, kind: &str, name: &str) -> Result<Option<Value>, Box<dyn Error>> {
     let mut kubectl = cluster.kubectl()?;
     kubectl.args(["--namespace", NAMESPACE, "get", kind, name]);
@@ -239,7 +236,7 @@ fn get(cluster: &Target, kind: &str, name: &str) -> Result<Option<Value>, Box<dy
     Ok(Some(serde_json::from_str(&text)?))
 }
 
-/// What installed the operator that is there.
+/// Returns how the existing operator was installed.
 fn installed_by(cluster: &Target) -> Result<Option<Installer>, Box<dyn Error>> {
     let deployment = get(cluster, "deployment", NAME)?;
     Ok(deployment.map(|it| {
@@ -248,14 +245,14 @@ fn installed_by(cluster: &Target) -> Result<Option<Installer>, Box<dyn Error>> {
     }))
 }
 
-/// The build that the operator runs.
+/// Returns the stamp of the build that the operator runs.
 fn loaded(cluster: &Target) -> Result<Option<String>, Box<dyn Error>> {
     let deployment = get(cluster, "deployment", NAME)?.unwrap_or_default();
     let annotations = &deployment["spec"]["template"]["metadata"]["annotations"];
     Ok(annotations["checksum/image"].as_str().map(str::to_owned))
 }
 
-/// Gives objects to the API server.
+/// Applies objects with server-side apply.
 pub(crate) fn apply(cluster: &Target, objects: &[Value]) -> Result<(), Box<dyn Error>> {
     let mut kubectl = cluster.kubectl()?;
     kubectl.args(["apply", "--server-side", "--force-conflicts"]);
@@ -269,7 +266,7 @@ fn feed(mut kubectl: Command, objects: &[Value]) -> Result<(), Box<dyn Error>> {
     Ok(xtask::command::feed(&mut kubectl, all.concat().as_bytes())?)
 }
 
-/// Waits for it. If it does not come, says what the cluster knows of it.
+/// Waits for the operator's rollout, and prints pods, Events and logs if it fails.
 fn rolled_out(cluster: &Target) -> Result<bool, Box<dyn Error>> {
     let deployment = format!("deployment/{NAME}");
     let ask = |args: &[&str]| -> Result<Command, Box<dyn Error>> {
@@ -279,7 +276,7 @@ fn rolled_out(cluster: &Target) -> Result<bool, Box<dyn Error>> {
     };
     let mut wait = ask(&["rollout", "status", &deployment, READY])?;
     if xtask::command::run(wait.stdout(Stdio::null()))?.success() {
-        until_alone(cluster)?;
+        await_old_pods_deleted(cluster)?;
         return Ok(true);
     }
     for args in [
@@ -293,9 +290,9 @@ fn rolled_out(cluster: &Target) -> Result<bool, Box<dyn Error>> {
     Ok(false)
 }
 
-/// Waits until the operators of before have ended. One that is about to may still lead, and what it does
-/// is what it was told before: pods of an image that no node finds stay as they are.
-fn until_alone(cluster: &Target) -> Result<(), Box<dyn Error>> {
+/// Waits until the previous operator pods are gone. A terminating pod may still be the leader and act on its old
+/// configuration. Member pods that it creates with an unavailable image would remain stuck.
+fn await_old_pods_deleted(cluster: &Target) -> Result<(), Box<dyn Error>> {
     let mut kubectl = cluster.kubectl()?;
     kubectl.args(["--namespace", NAMESPACE, "get", "pods", "--output=json"]);
     kubectl.arg(format!("--selector=app.kubernetes.io/name={NAME}"));

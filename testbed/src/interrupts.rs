@@ -1,9 +1,9 @@
-//! A person who wants a command to end.
+//! Signal handling for commands that clean up when interrupted.
 
 use nix::sys::signal::{SigSet, Signal};
 
-/// From now on an interrupt is told, and does not end this process; programs that are run are not concerned.
-/// To be called before there is another thread. `on_interrupt`: whether anybody still wants to know.
+/// Calls `on_interrupt` for SIGINT, SIGTERM and SIGHUP instead of exiting, until the callback returns `false`. Child
+/// processes are not affected. Call this before starting any other thread.
 pub(crate) fn on_interrupt(
     mut on_interrupt: impl FnMut() -> bool + Send + 'static,
 ) -> nix::Result<()> {

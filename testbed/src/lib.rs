@@ -1,5 +1,5 @@
-//! What developer commands and tests share: a real Kubernetes on this machine, the container image, the
-//! manifests of the operator, promtool, and the comparison of what we render with what etcd-druid rendered.
+//! Shared infrastructure of developer commands and tests: a local Kubernetes cluster, the operator's manifests,
+//! promtool, and the comparison with etcd-druid's output.
 
 pub mod cluster;
 pub mod deploy;

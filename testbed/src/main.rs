@@ -1,4 +1,4 @@
-//! Those of the developer commands that take more than cargo: `cargo xtask` runs them here.
+//! Developer commands with heavy dependencies. `cargo xtask` builds this binary on demand and forwards to it.
 
 mod bench;
 mod chaos;
@@ -12,8 +12,8 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use testbed::{cluster, goldens};
 
-/// Developer commands of druid. None needs anything installed but Rust, and Go where Kubernetes is
-/// concerned: etcd itself comes with the dependencies.
+/// Developer commands for druid. They require Rust, and Go for anything that involves Kubernetes. The etcd binaries
+/// come from Cargo dependencies.
 #[derive(Parser)]
 #[command(name = "cargo xtask", bin_name = "cargo xtask", max_term_width = 100)]
 struct Args {
@@ -23,76 +23,76 @@ struct Args {
 
 #[derive(Subcommand)]
 enum Task {
-    /// Measure, side by side, under the same load on this machine
+    /// Run benchmarks
     Bench {
         #[command(subcommand)]
         what: Bench,
     },
-    /// A real Kubernetes on this machine, for trying things by hand
+    /// Manage a local Kubernetes cluster for manual testing
     ///
-    /// With one node that runs pods, or as an API server alone.
-    /// Its components are built from source with Go, which takes some minutes the first time.
+    /// The cluster has one node that runs pods, or only an API server. On first use, Kubernetes is downloaded from
+    /// conda-forge and a few helpers are built with Go.
     Cluster {
         #[command(subcommand)]
         what: cluster::cli::Cluster,
     },
-    /// Install the operator in the cluster that is up, or switch its feature gate
+    /// Install the operator in a running cluster, or set its feature gate
     ///
-    /// A Deployment in the namespace druid-system, as deploy/ has it, with the images of `cargo xtask
-    /// image` for the operator and for every member. They are made first if they were never; after a
-    /// change `cargo xtask image` makes them anew, and `cargo xtask deploy` runs them. What is there
-    /// is brought to what it should be, and waited for. `--gate on` takes all Etcds from 3.4.34 to
-    /// 3.5.27, `--gate off` back.
+    /// Applies the manifests in deploy/ (namespace druid-system) and waits for the rollout. The operator and all
+    /// members use the images from `cargo xtask image`, which are built if missing. After a code change, run `cargo
+    /// xtask image` and then this command again. `--gate on` upgrades all Etcds from 3.4.34 to 3.5.27, and `--gate off`
+    /// rolls them back.
     Deploy(install::Deploy),
-    /// Show what the operator does, in the cluster that is up
+    /// Demonstrate the operator in a running cluster
     Demo {
         #[command(subcommand)]
         what: demo::Demo,
     },
-    /// Let everything go wrong at once, on a node of its own, and see that no write is lost
+    /// Inject concurrent faults on a dedicated node and verify that no write is lost
     ///
-    /// A cluster of three members, later five, is upgraded, taken back, snapshotted, defragmented and
-    /// compacted under load, while members, sidecars, the operator and the API server are killed and
-    /// hang, volumes are lost and full, networks part, and the object store fails. In the end no
-    /// acknowledged write may be lost, the history must be linearizable, all members must hold the same
-    /// data, and no task may be stuck. Needs root. Exits with 0 if all that is so, with 2 if not.
+    /// A cluster of three members, later five, is upgraded, rolled back, snapshotted, defragmented and compacted under
+    /// load. Meanwhile members, sidecars, the operator and the API server are killed or frozen, volumes are lost or
+    /// filled, the network is partitioned and the object store fails.
+    ///
+    /// The run passes if no acknowledged write is lost, the history is linearizable, all members have the same data and
+    /// no task is stuck. Requires root. Exits with code 0 if the run passes, and 2 if it fails.
     Chaos(chaos::Chaos),
-    /// Write the manifests in deploy/ anew, and the chart in charts/ but for its templates
+    /// Regenerate the CRDs from the Rust types, and deploy/ from the Helm chart
     ///
-    /// `kubectl apply --server-side --kustomize deploy` installs the operator anywhere, and so does Helm.
-    /// A test says when they are not what the code says.
+    /// Run this after changing the API types or charts/druid. A test fails if a generated file is out of date. To
+    /// install the result, run `kubectl apply --server-side --kustomize deploy`.
     Manifests,
-    /// Compare what we render with what etcd-druid v0.37.1 rendered for the same objects
+    /// Compare rendered objects with the output of etcd-druid v0.37.1
     ///
-    /// Prints every difference with the object, where in it, what they have and what we have, and exits
-    /// with 1 if one is not meant (`core/src/operator/render/deviations.rs`). The directory is laid out as
-    /// core/tests/etcd-druid-output is; Secrets in it are those of its README.
+    /// Prints each difference with the object, the field path and both values. Exits with code 1 if a difference is not
+    /// listed in `core/src/operator/render/deviations.rs`. The directory must have the layout of
+    /// core/tests/etcd-druid-output and use the Secrets described in its README.
     Goldens(goldens::Goldens),
 }
 
 #[derive(Subcommand)]
 enum Bench {
-    /// Our roll against the one that a StatefulSet does
+    /// Compare druid's rolling update with a StatefulSet's
     ///
-    /// Ours: followers first, the leader last and moved away before. The other: highest ordinal
-    /// first, SIGTERM, wait for /readyz, the next. Both alternately, 3.4.34 -> 3.5.27, under the
-    /// same load. Prints a table as it stands in BENCHMARKS.md.
+    /// druid restarts the followers first and the leader last, after a leadership transfer. A StatefulSet starts at the
+    /// highest ordinal, sends SIGTERM and waits for /readyz. The two strategies take turns upgrading from 3.4.34 to
+    /// 3.5.27 under the same load. Prints a table for BENCHMARKS.md.
     Upgrade(bench::upgrade::Upgrade),
-    /// Taking, restoring and compacting backups: seconds and memory
+    /// Measure the time and memory of backup, restore and snapshot compaction
     ///
-    /// The sizes are those that etcd-backup-restore was measured with. Prints a table as it stands in
-    /// BENCHMARKS.md. Takes some minutes and 3 GB of disk.
+    /// Uses the data sizes that etcd-backup-restore was measured with. Takes a few minutes and 3 GB of disk. Prints a
+    /// table for BENCHMARKS.md.
     Backup(bench::backup::Backup),
-    /// What many Etcds cost the operator: its writes, memory, and how soon it follows
+    /// Measure the operator's API writes, memory and latency with many Etcds
     ///
-    /// On a real API server; controllers, kubelets and members are simulated. Needs root, for a network namespace.
-    /// Prints a table as it stands in BENCHMARKS.md. Takes about ten minutes.
+    /// Uses a real API server with simulated controllers, kubelets and members. Requires root, for a network namespace.
+    /// Takes about ten minutes. Prints a table for BENCHMARKS.md.
     Operator(bench::operator::Operator),
-    /// Upgrade a fleet in waves: a bad image has to stop it, a good one has to reach all
+    /// Upgrade a fleet in waves: a bad image must stop the rollout, and a good image must reach every Etcd
     ///
-    /// On a real API server; controllers, kubelets and members are simulated. Needs root, for a network namespace.
-    /// Fails if two members of a cluster are away, one goes up without a verified snapshot, or a wave begins early.
-    /// Prints a table as it stands in BENCHMARKS.md.
+    /// Uses a real API server with simulated controllers, kubelets and members. Requires root, for a network namespace.
+    /// Fails if two members of a cluster are down at once, a member is upgraded without a verified snapshot, or a wave
+    /// starts early. Prints a table for BENCHMARKS.md.
     Fleet(bench::fleet::Fleet),
 }
 

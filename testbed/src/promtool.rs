@@ -1,5 +1,5 @@
-//! promtool, which reads rules as Prometheus does. Debian has it in the package of Prometheus itself; of
-//! that nothing else is taken, so that no Prometheus is installed or started.
+//! Provides promtool for testing alerts. The binary is extracted from Debian's Prometheus package, so no Prometheus
+//! server is installed or started.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,31 +13,25 @@ use crate::root;
 const PROGRAM: &str = "promtool";
 const PACKAGE: &str = "prometheus";
 
-/// Why there is none. Tests that need it are skipped for the first three.
+/// promtool is unavailable. Tests are skipped for `NotRoot` and `NoPackages`.
 #[derive(Debug, Error)]
 pub enum NoPromtool {
-    /// It would have to be fetched.
-    #[error("there is no promtool, and only root can fetch it: install the package {PACKAGE}")]
+    #[error("promtool is missing and downloading it requires root; install the package {PACKAGE}")]
     NotRoot,
-    /// No way to fetch it is known.
-    #[error("there is no promtool, and no apt-get to fetch it with: install it from {PACKAGE}")]
+    #[error("promtool is missing and apt-get is unavailable; install it from {PACKAGE}")]
     NoPackages,
-    /// The package did not come.
-    #[error("there is no promtool, and `{line}` failed ({why}): install the package {PACKAGE}")]
+    #[error("promtool is missing and `{line}` failed ({why}); install the package {PACKAGE}")]
     Fetch { line: &'static str, why: String },
-    #[error("{}: {source}; is there space, and is it yours?", path.display())]
+    #[error("{}: {source}; check disk space and permissions", path.display())]
     File {
         path: PathBuf,
         source: std::io::Error,
     },
 }
 
-/// Where it is: in the `PATH`, or in `target/tools/`, where it is put if it is in neither.
-///
-/// # Errors
-/// It is nowhere and cannot be fetched.
+/// Finds promtool in `PATH` or `target/tools/`, and downloads it to the latter if it is missing.
 pub fn promtool() -> Result<PathBuf, NoPromtool> {
-    // Of two that look for it at once, one fetches it.
+    // Concurrent callers share one download.
     static LOOKING: Mutex<()> = Mutex::new(());
     let _looking = LOOKING.lock().unwrap_or_else(PoisonError::into_inner);
     let tools = root().join("target/tools");
@@ -69,7 +63,7 @@ fn fetch(tools: &Path) -> Result<PathBuf, NoPromtool> {
     apt_get(directory, &["download", PACKAGE]).map_err(failed("apt-get download"))?;
     let unpack = "dpkg-deb --extract prometheus_*.deb .";
     run_in(directory, "sh", &["-c", unpack]).map_err(failed("dpkg-deb"))?;
-    // At once: another process may look for it.
+    // Rename atomically, because another process may be looking for the binary.
     let (unpacked, kept) = (directory.join("usr/bin/promtool"), tools.join(PROGRAM));
     fs::rename(unpacked, &kept).map_err(file(&kept))?;
     Ok(kept)

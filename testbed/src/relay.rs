@@ -1,4 +1,4 @@
-//! A TCP server in front of another one, which can be away, busy, or say nothing.
+//! A TCP proxy that can simulate a server that is down, overloaded or unresponsive.
 
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, SocketAddrV4, TcpListener, TcpStream};
@@ -6,19 +6,18 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// How soon a change is seen.
+/// The polling interval for mode changes.
 const TICK: Duration = Duration::from_millis(5);
 
-/// How it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// What comes is passed on, and the answer back.
+    /// Forwards traffic in both directions.
     Up,
-    /// Nobody listens.
+    /// Refuses connections.
     Down,
-    /// It accepts and says nothing.
+    /// Accepts connections but never responds.
     Mute,
-    /// It answers every request of HTTP with 503.
+    /// Responds to every HTTP request with 503.
     Busy,
 }
 
@@ -31,7 +30,7 @@ struct Shared {
     refused: usize,
 }
 
-/// One that runs until it is dropped.
+/// A proxy that runs until it is dropped.
 #[derive(Debug)]
 pub struct Relay {
     address: SocketAddrV4,
@@ -44,14 +43,11 @@ fn locked(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
 }
 
 impl Relay {
-    /// One in front of `upstream`. `address`: where it listens; port 0 is any that is free.
-    ///
-    /// # Errors
-    /// It cannot listen there.
+    /// Starts a proxy for `upstream` that listens on `address`. Port 0 selects a free port.
     pub fn start(address: (Ipv4Addr, u16), upstream: SocketAddr, mode: Mode) -> io::Result<Self> {
         let listener = listen(SocketAddrV4::new(address.0, address.1))?;
         let SocketAddr::V4(address) = listener.local_addr()? else {
-            return Err(io::Error::other("not an address of IPv4"));
+            return Err(io::Error::other("not an IPv4 address"));
         };
         let shared = Arc::new(Mutex::new(Shared {
             wanted: mode,
@@ -70,17 +66,16 @@ impl Relay {
         })
     }
 
-    /// Where it listens.
     pub fn address(&self) -> SocketAddrV4 {
         self.address
     }
 
-    /// How many were answered with 503.
+    /// Returns the number of 503 responses.
     pub fn refused(&self) -> usize {
         locked(&self.shared).refused
     }
 
-    /// Changes it, and waits until it is so. What was open is closed.
+    /// Sets the mode and waits until it is in effect. A change closes all open connections.
     pub fn become_so(&self, mode: Mode) {
         locked(&self.shared).wanted = mode;
         let ended = || self.thread.as_ref().is_none_or(JoinHandle::is_finished);
@@ -94,7 +89,7 @@ impl Drop for Relay {
     fn drop(&mut self) {
         locked(&self.shared).over = true;
         if let Some(thread) = self.thread.take() {
-            // It panicked at worst, which was told.
+            // A panic in the thread has already been printed.
             let _ = thread.join();
         }
     }
@@ -119,12 +114,12 @@ fn run(
         };
         if wanted != is || over {
             for stream in std::mem::take(&mut locked(shared).open) {
-                // Its other end may have closed it.
+                // The peer may have closed the connection.
                 let _ = stream.shutdown(Shutdown::Both);
             }
             listener = match wanted {
                 Mode::Down => None,
-                // If it cannot listen again now, it is tried again.
+                // A failed bind is retried in the next iteration.
                 Mode::Up | Mode::Mute | Mode::Busy => {
                     listener.take().or_else(|| listen(address).ok())
                 }
@@ -173,7 +168,7 @@ fn take(client: TcpStream, upstream: SocketAddr, mode: Mode, shared: &Mutex<Shar
     locked(shared).open.extend(open);
 }
 
-/// One request, then the connection is closed.
+/// Responds to one request with 503 and closes the connection.
 fn refuse(mut client: TcpStream) {
     let mut head = Vec::new();
     let mut byte = [0];
@@ -185,14 +180,14 @@ fn refuse(mut client: TcpStream) {
         .lines()
         .find_map(|it| it.strip_prefix("content-length: "));
     let mut body = vec![0; length.and_then(|it| it.parse().ok()).unwrap_or(0)];
-    // Whoever does not read the answer has his own reasons.
+    // The client may disconnect at any time.
     let _ = client.read_exact(&mut body);
     let answer = "HTTP/1.1 503 Busy\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
     let _ = client.write_all(answer.as_bytes());
     let _ = client.shutdown(Shutdown::Both);
 }
 
-/// Until one side has said all.
+/// Copies bytes in a background thread until the end of the stream.
 fn pass(mut from: TcpStream, mut to: TcpStream) {
     std::thread::spawn(move || {
         let _ = io::copy(&mut from, &mut to);

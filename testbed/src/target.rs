@@ -1,4 +1,4 @@
-//! The cluster that a command is about: one of `cargo xtask cluster up`, or somebody's own.
+//! The cluster that a command acts on: a local cluster from `cargo xtask cluster up`, or an external cluster.
 
 use std::error::Error;
 use std::ffi::OsString;
@@ -8,10 +8,9 @@ use std::process::Command;
 use testbed::cluster::{ClusterName, cli};
 use testbed::deploy::Build;
 
-/// Which.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Options {
-    /// The cluster
+    /// The name of the local cluster
     #[arg(
         long,
         default_value_t,
@@ -19,15 +18,16 @@ pub(crate) struct Options {
         conflicts_with = "kubeconfig"
     )]
     name: ClusterName,
-    /// A cluster of your own instead, in the current context of this file
+    /// Use the external cluster in the current context of this kubeconfig
     ///
-    /// $KUBECTL, or kubectl, is run, and $HELM, or helm, where --chart is said. The cluster has to be able to pull the image: see --image.
+    /// Runs $KUBECTL (default: kubectl) and, with --chart, $HELM (default: helm). The cluster must be able to pull the
+    /// images in --image.
     #[arg(long, value_name = "FILE", requires = "image")]
     kubeconfig: Option<PathBuf>,
-    /// The image in your own cluster, without its tag
+    /// The image repository for an external cluster
     ///
-    /// What `cargo xtask image` or the Containerfile makes, pushed to a registry of yours with the
-    /// tags etcd-3.4.34 and etcd-3.5.27.
+    /// Push the images from `cargo xtask image` or the Containerfile to this repository, with the tags etcd-3.4.34 and
+    /// etcd-3.5.27.
     #[arg(long, value_name = "REPOSITORY", requires = "kubeconfig")]
     image: Option<String>,
 }
@@ -44,8 +44,8 @@ impl Options {
     }
 }
 
-/// A program of theirs, which a variable may name.
-fn their(variable: &str, program: &str, kubeconfig: &Path) -> Command {
+/// Returns a command for the user's own tool. The environment variable overrides the binary.
+fn external_tool(variable: &str, program: &str, kubeconfig: &Path) -> Command {
     let program = std::env::var_os(variable).unwrap_or_else(|| program.into());
     let mut command = Command::new(program);
     let mut option = OsString::from("--kubeconfig=");
@@ -54,38 +54,37 @@ fn their(variable: &str, program: &str, kubeconfig: &Path) -> Command {
     command
 }
 
-/// A cluster.
 #[derive(Clone, Debug)]
 pub(crate) enum Target {
-    /// One that `cargo xtask cluster up` brought up.
+    /// A local cluster from `cargo xtask cluster up`.
     Ours(ClusterName),
-    /// Somebody's own.
+    /// An external cluster.
     Theirs {
-        /// Of whoever may install things there.
+        /// Must grant permission to install the operator.
         kubeconfig: PathBuf,
-        /// Where nodes find the image, without its tag.
+        /// The image repository.
         image: String,
     },
 }
 
 impl Target {
-    /// kubectl as its administrator.
+    /// Returns a kubectl command with administrator access.
     pub(crate) fn kubectl(&self) -> Result<Command, Box<dyn Error>> {
         match self {
             Self::Ours(name) => cli::kubectl(name),
-            Self::Theirs { kubeconfig, .. } => Ok(their("KUBECTL", "kubectl", kubeconfig)),
+            Self::Theirs { kubeconfig, .. } => Ok(external_tool("KUBECTL", "kubectl", kubeconfig)),
         }
     }
 
-    /// Helm as its administrator.
+    /// Returns a Helm command with administrator access.
     pub(crate) fn helm(&self) -> Result<Command, Box<dyn Error>> {
         match self {
             Self::Ours(name) => cli::helm(name),
-            Self::Theirs { kubeconfig, .. } => Ok(their("HELM", "helm", kubeconfig)),
+            Self::Theirs { kubeconfig, .. } => Ok(external_tool("HELM", "helm", kubeconfig)),
         }
     }
 
-    /// What its nodes run. One of ours runs what is in an archive, which is made only for it.
+    /// Returns the images to run. `archive` is called only for a local cluster.
     pub(crate) fn build(
         &self,
         archive: impl FnOnce() -> Result<PathBuf, Box<dyn Error>>,
@@ -99,7 +98,7 @@ impl Target {
         }
     }
 
-    /// Gives the images of an archive to its node.
+    /// Loads an image archive into the node of a local cluster.
     pub(crate) fn load(&self, archive: &Path) -> Result<(), Box<dyn Error>> {
         match self {
             Self::Ours(name) => cli::load(Some(name), archive).map(drop),
@@ -107,7 +106,7 @@ impl Target {
         }
     }
 
-    /// Where its API server writes down each request, if we know.
+    /// Returns the path of a local cluster's audit log.
     pub(crate) fn audit_log(&self) -> Result<Option<PathBuf>, Box<dyn Error>> {
         match self {
             Self::Ours(name) => cli::audit_log(name).map(Some),
@@ -115,7 +114,7 @@ impl Target {
         }
     }
 
-    /// Removes a directory of its nodes. False if only their owner can.
+    /// Removes a directory on the node. Returns `false` for an external cluster, whose nodes are not accessible.
     pub(crate) fn remove_on_node(&self, directory: &Path) -> Result<bool, Box<dyn Error>> {
         match self {
             Self::Ours(name) => cli::remove_on_node(name, directory).map(|()| true),
@@ -123,7 +122,7 @@ impl Target {
         }
     }
 
-    /// What `env` of it has to be evaluated before kubectl, in a shell; nothing for one of theirs.
+    /// Returns the shell command that sets up kubectl for a local cluster.
     pub(crate) fn environment(&self) -> Option<String> {
         match self {
             Self::Ours(name) => Some(format!(
@@ -134,7 +133,7 @@ impl Target {
         }
     }
 
-    /// The flags that name it.
+    /// Returns the flags that select this cluster.
     pub(crate) fn flags(&self) -> String {
         match self {
             Self::Ours(name) => name.flag(),
@@ -144,7 +143,7 @@ impl Target {
         }
     }
 
-    /// kubectl, as a person would type it.
+    /// Returns the kubectl invocation to show in instructions.
     pub(crate) fn typed(&self) -> String {
         match self {
             Self::Ours(_) => "$KUBECTL".to_owned(),

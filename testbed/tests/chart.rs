@@ -1,9 +1,9 @@
-//! The Helm chart makes what `cargo xtask deploy` makes, puts each value where it belongs, and refuses what
-//! would be to no effect.
+//! Tests that the Helm chart renders the same objects as `cargo xtask deploy`, applies each value, and rejects values
+//! that would have no effect.
 #![allow(
     clippy::panic,
     clippy::unwrap_used,
-    reason = "a test that cannot look fails"
+    reason = "a failed setup fails the test"
 )]
 
 use std::collections::BTreeMap;
@@ -17,8 +17,8 @@ use testbed::deploy::{self, Build, NAME, NAMESPACE, monitoring};
 /// Objects by kind and name.
 type Objects = BTreeMap<(String, String), Value>;
 
-/// What Helm, or the chart for it, adds to every object.
-const HELMS: [&str; 4] = [
+/// The labels that only a Helm release has.
+const HELM_LABELS: [&str; 4] = [
     "app.kubernetes.io/instance",
     "app.kubernetes.io/managed-by",
     "app.kubernetes.io/version",
@@ -36,7 +36,7 @@ fn helm_in(namespace: &str, args: &[&str]) -> Output {
     helm.current_dir(testbed::root()).output().unwrap()
 }
 
-/// What comes of these values.
+/// Renders the chart with these values.
 fn rendered(values: &Value) -> Objects {
     let output = template(values);
     let why = String::from_utf8_lossy(&output.stderr);
@@ -44,7 +44,7 @@ fn rendered(values: &Value) -> Objects {
     objects(output)
 }
 
-/// What Helm says of values.
+/// Runs `helm template` with these values.
 fn template(values: &Value) -> Output {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, values.to_string()).unwrap();
@@ -58,10 +58,10 @@ fn objects(output: Output) -> Objects {
     by_name(serde_saphyr::from_multiple(&text).unwrap())
 }
 
-/// Why nothing comes of a value that is set as `helm --set` takes it.
+/// Returns Helm's error for an invalid `--set` argument.
 fn refusal(set: &str) -> String {
     let output = helm(&["template", NAME, deploy::CHART, "--set", set]);
-    assert!(!output.status.success(), "{set} is taken");
+    assert!(!output.status.success(), "{set} was accepted");
     String::from_utf8(output.stderr).unwrap()
 }
 
@@ -97,7 +97,7 @@ fn map(value: &mut Value) -> &mut Map<String, Value> {
     value.as_object_mut().unwrap()
 }
 
-/// Files are compared by what they say, and the digests of them, which have to be there, not at all.
+/// Normalizes objects: embedded files are parsed, and their checksums are required but not compared.
 fn comparable(mut objects: Objects) -> Objects {
     for object in objects.values_mut() {
         if object["kind"] == "ConfigMap" {
@@ -119,7 +119,7 @@ fn comparable(mut objects: Objects) -> Objects {
 }
 
 #[test]
-fn the_chart_makes_the_objects_of_the_manifests() {
+fn chart_and_manifests_have_the_same_objects() {
     let pulled = Build::pulled("r.example/a/druid");
     for (values, gate, build) in [
         (json!({}), None, None),
@@ -132,17 +132,17 @@ fn the_chart_makes_the_objects_of_the_manifests() {
     ] {
         let mut chart = rendered(&values);
         for ((kind, name), object) in &mut chart {
-            // Helm takes these as they are.
+            // Helm does not template CRDs.
             if kind == "CustomResourceDefinition" {
                 continue;
             }
             let labels = map(&mut object["metadata"]["labels"]);
-            for helms in HELMS {
+            for helms in HELM_LABELS {
                 assert!(labels.remove(helms).is_some(), "{kind} {name}: {helms}");
             }
         }
         let mut manifests = by_name(deploy::objects(gate, build).unwrap());
-        // Whoever installs a chart says in which namespace, and makes it.
+        // The chart does not create its namespace.
         let namespace = ("Namespace".to_owned(), NAMESPACE.to_owned());
         manifests.remove(&namespace).unwrap();
         let (chart, manifests) = (comparable(chart), comparable(manifests));
@@ -154,7 +154,7 @@ fn the_chart_makes_the_objects_of_the_manifests() {
 }
 
 #[test]
-fn the_webhook_is_there_when_it_is_switched_on_and_what_it_needs_is_that_of_the_manifests() {
+fn enabled_webhook_matches_the_manifests() {
     let enabled = json!({ "etcdComponentProtection": { "enabled": true } });
     let mut objects = rendered(&json!({ "operatorConfig": { "webhooks": enabled } }));
     let mut loaded = Config::read(config(&objects)).unwrap();
@@ -175,7 +175,7 @@ fn the_webhook_is_there_when_it_is_switched_on_and_what_it_needs_is_that_of_the_
     objects.retain(|which, _| !off.contains_key(which));
     for object in objects.values_mut() {
         let labels = map(&mut object["metadata"]["labels"]);
-        labels.retain(|label, _| !HELMS.contains(&label.as_str()));
+        labels.retain(|label, _| !HELM_LABELS.contains(&label.as_str()));
     }
     assert!(
         objects == by_name(deploy::webhook_objects()),
@@ -184,7 +184,7 @@ fn the_webhook_is_there_when_it_is_switched_on_and_what_it_needs_is_that_of_the_
 }
 
 #[test]
-fn the_webhook_follows_the_port_the_account_and_who_is_said_to_be_the_operator() {
+fn webhook_uses_the_configured_port_and_service_account() {
     let rendered = |protection: Value| {
         rendered(&json!({
             "serviceAccount": { "name": "somebody" },
@@ -213,14 +213,14 @@ fn the_webhook_follows_the_port_the_account_and_who_is_said_to_be_the_operator()
 }
 
 #[test]
-fn what_watches_it_is_there_when_it_is_switched_on_and_is_that_of_the_manifests() {
+fn enabled_monitoring_matches_the_manifests() {
     let watched = json!({ "enabled": true, "labels": { "release": "my-prometheus" } });
     let mut objects = rendered(&json!({ "monitoring": watched }));
     let off = rendered(&json!({}));
     objects.retain(|which, _| !off.contains_key(which));
     for object in objects.values_mut() {
         let labels = map(&mut object["metadata"]["labels"]);
-        labels.retain(|label, _| !HELMS.contains(&label.as_str()));
+        labels.retain(|label, _| !HELM_LABELS.contains(&label.as_str()));
     }
     let map_of = ("ConfigMap".to_owned(), "druid-dashboard".to_owned());
     let shown = objects.remove(&map_of).unwrap();
@@ -247,7 +247,7 @@ fn the_texts_of_alerts_name_the_namespace_of_the_release() {
 }
 
 #[test]
-fn with_namespaces_it_has_all_rights_in_them_and_is_asked_about_no_other() {
+fn namespaces_restrict_rbac_and_the_webhook() {
     let protection = json!({ "etcdComponentProtection": { "enabled": true } });
     let objects = rendered(&json!({
         "namespaces": ["a", "b"],
@@ -279,7 +279,7 @@ fn with_namespaces_it_has_all_rights_in_them_and_is_asked_about_no_other() {
 }
 
 #[test]
-fn network_policies_let_in_who_is_listed_and_are_there_when_they_are_asked_for() {
+fn network_policies_are_opt_in_and_admit_the_listed_peers() {
     let policies = |values: &Value| {
         let mut objects = rendered(values);
         objects.retain(|(kind, _), _| kind == "NetworkPolicy");
@@ -297,7 +297,7 @@ fn network_policies_let_in_who_is_listed_and_are_there_when_they_are_asked_for()
         assert_eq!(spec["policyTypes"], json!(["Ingress"]));
         spec["ingress"].as_array().cloned().unwrap_or_default()
     };
-    // A rule without `from` lets everybody in.
+    // A rule without `from` would admit all sources.
     let alone = network(&[]);
     assert_eq!(ingress(&alone, "druid"), Vec::<Value>::new());
     let watched = network(&[peer("prometheus")]);
@@ -361,7 +361,7 @@ fn each_value_arrives_where_it_belongs() {
     let container = container(&objects);
     assert_eq!(container["image"], "r.example/druid:t");
     assert_eq!(container["imagePullPolicy"], "Always");
-    // The memory is not that of the default, the rest of it is.
+    // The given values are merged with the defaults.
     let resources = json!({
         "limits": { "memory": "1Gi" },
         "requests": { "cpu": "1", "memory": "64Mi" },
@@ -375,12 +375,12 @@ fn each_value_arrives_where_it_belongs() {
     assert_eq!(binding["subjects"][0]["name"], "somebody");
 
     let config = config(&objects);
-    // Not 2e+06, which is no whole number.
+    // Helm must not render the integer as 2e+06.
     assert_eq!(
         config["controllers"]["compaction"]["eventsThreshold"],
         2_000_000
     );
-    // The rest of the section is that of the default.
+    // The other fields keep their defaults.
     assert_eq!(config["leaderElection"]["enabled"], true);
     assert_eq!(config["featureGates"]["UpgradeEtcdVersion"], true);
     assert_eq!(Config::read(config).unwrap().warnings, []);
@@ -401,7 +401,7 @@ fn each_value_arrives_where_it_belongs() {
 }
 
 #[test]
-fn whatever_the_pod_reads_at_its_start_replaces_it() {
+fn configuration_changes_replace_the_pod() {
     let template = |values: Value| pod(&rendered(&values)).clone();
     let first = template(json!({}));
     assert_eq!(first, template(json!({ "replicas": 2 })));
@@ -416,7 +416,7 @@ fn whatever_the_pod_reads_at_its_start_replaces_it() {
 }
 
 #[test]
-fn a_gate_by_itself_is_stronger_than_that_of_the_file() {
+fn feature_gates_value_overrides_operator_config() {
     for (gate, file) in [(false, true), (true, false)] {
         let objects = rendered(&json!({
             "featureGates": { "UpgradeEtcdVersion": gate },
@@ -430,7 +430,7 @@ fn a_gate_by_itself_is_stronger_than_that_of_the_file() {
 }
 
 #[test]
-fn several_operators_have_a_budget_and_one_has_not() {
+fn only_multiple_replicas_get_a_disruption_budget() {
     let budget = |replicas: u32| {
         let objects = rendered(&json!({ "replicas": replicas }));
         let kind = "PodDisruptionBudget".to_owned();
@@ -461,7 +461,7 @@ fn without_an_election_there_are_never_two_operators() {
 }
 
 #[test]
-fn without_its_sections_the_file_says_no_more_than_what_it_is() {
+fn configuration_is_valid_without_the_default_sections() {
     let config = json!({
         "clientConnection": null, "controllers": null, "featureGates": null,
         "leaderElection": null, "logging": null, "server": null, "webhooks": null,
@@ -474,7 +474,7 @@ fn without_its_sections_the_file_says_no_more_than_what_it_is() {
 }
 
 #[test]
-fn what_is_misspelt_or_cannot_be_is_refused_by_name() {
+fn unknown_or_invalid_values_are_rejected_by_name() {
     for (set, why) in [
         ("replica=2", "'replica' not allowed"),
         ("monitoring.enable=true", "'enable' not allowed"),
@@ -520,8 +520,8 @@ fn what_is_misspelt_or_cannot_be_is_refused_by_name() {
     }
 }
 
-/// Values of etcd-druid's chart that have no meaning here, and what is said of them.
-const WITHOUT_MEANING: [(&str, &str); 7] = [
+/// Unsupported values of etcd-druid's chart, with the expected remedies.
+const UNSUPPORTED: [(&str, &str); 7] = [
     ("controllerManager", "move it to operatorConfig ("),
     ("controllers", "move it to operatorConfig.controllers"),
     ("enabledOperatorConfig", "remove it"),
@@ -543,7 +543,7 @@ fn values_of_etcd_druids_chart_are_taken_or_refused_with_a_remedy() {
     let mut values: Value =
         serde_saphyr::from_str(&std::fs::read_to_string(path).unwrap()).unwrap();
     let guide = std::fs::read_to_string(testbed::root().join("docs/migration.md")).unwrap();
-    let mut left = WITHOUT_MEANING.to_vec();
+    let mut left = UNSUPPORTED.to_vec();
     let objects = loop {
         let output = template(&values);
         if output.status.success() {

@@ -1,4 +1,4 @@
-//! `cargo xtask cluster`, as a person runs it: a cluster with a node, where containers can run.
+//! End-to-end tests of `cargo xtask cluster` with a node. They require a machine that can run containers.
 #![allow(
     clippy::panic,
     clippy::unwrap_used,
@@ -32,7 +32,7 @@ fn a_cluster_with_a_node_comes_up_once_and_leaves_nothing_behind() {
     let init = cluster.pid("init").unwrap();
     let status = cluster.says("status");
     assert!(status.contains(": ready, https://198.18."), "{status}");
-    assert_eq!(status.matches(" runs, process ").count(), 11, "{status}");
+    assert_eq!(status.matches(" is running, PID ").count(), 11, "{status}");
     let env = cluster.says("env");
     for variable in ["KUBECONFIG", "KUBECTL", "AUDIT_LOG", "CONTAINERD_SOCK"] {
         assert!(env.contains(&format!("export {variable}='/")), "{env}");
@@ -46,16 +46,16 @@ fn a_cluster_with_a_node_comes_up_once_and_leaves_nothing_behind() {
         "{why}"
     );
 
-    // One that is broken is replaced as a whole.
+    // A broken cluster is recreated.
     let broken = cluster.traces();
     kill(cluster.pid("kubelet").unwrap());
     let output = cluster.run("status");
     let status = String::from_utf8(output.stdout).unwrap();
-    assert!(status.contains("kubelet has ended"), "{status}");
+    assert!(status.contains("kubelet has exited"), "{status}");
     assert!(!output.status.success());
     assert!(cluster.up());
     assert_ne!(cluster.pid("init"), Some(init));
-    // The new one has its directory, and may have namespaces of the same numbers.
+    // The new cluster reuses the directory and may reuse the namespace IDs.
     let left = broken.left().unwrap();
     assert!(
         !left.iter().any(|it| it.starts_with("the control group ")),
@@ -86,7 +86,7 @@ fn an_up_that_is_killed_leaves_nothing_once_the_cluster_is_taken_down() {
         }
         up.kill().unwrap();
         up.wait().unwrap();
-        // It may have ended by itself: it was told to go on, or it was not.
+        // The init process exits by itself if `up` was killed before resuming it.
         let traces = cluster
             .pid("init")
             .filter(|pid| is_there(*pid))
@@ -106,8 +106,8 @@ fn is_there(pid: i32) -> bool {
 }
 
 #[test]
-fn an_ordinary_user_is_told_why_there_is_no_node_and_programs_by_the_exit_status() {
-    // Where it can be run by anybody.
+fn non_root_user_gets_a_reason_and_exit_code_3() {
+    // Any user must be able to execute the binary.
     let dir = tempfile::tempdir().unwrap();
     let program = dir.path().join("xtask");
     std::fs::copy(env!("CARGO_BIN_EXE_testbed"), &program).unwrap();

@@ -1,5 +1,5 @@
-//! `cargo xtask demo upgrade`, as a person runs it, where containers can run: the whole way there and
-//! back under load. Times are not looked at: other tests may run at the same time.
+//! End-to-end test of `cargo xtask demo upgrade`: an upgrade and a rollback under load. It requires a machine that can
+//! run containers. Timings are not checked, because other tests may run concurrently.
 #![allow(
     clippy::panic,
     clippy::unwrap_used,
@@ -22,9 +22,9 @@ use testbed::deploy::{self, NAME, NAMESPACE};
 
 const OLD: Version = Version::new(3, 4, 34);
 const NEW: Version = Version::new(3, 5, 27);
-/// What an interrupted demo exits with.
+/// The exit code of an interrupted demo.
 const INTERRUPTED: i32 = 130;
-/// How long volumes may stay that nobody claims any more.
+/// The time that a released volume may take to be deleted.
 const GONE: Duration = Duration::from_secs(30);
 
 /// The druid of the same build.
@@ -34,7 +34,7 @@ fn druid() -> PathBuf {
     druid
 }
 
-/// A shell in the checkout with these lines. `cargo xtask` in it is about this cluster, and builds nothing.
+/// Returns a shell that runs these lines in the repository. `cargo xtask` targets this cluster and builds nothing.
 fn shell(cluster: &Named, lines: &[String]) -> Command {
     let xtask = r#"shopt -s expand_aliases
 cargo() {
@@ -58,7 +58,7 @@ cargo() {
     shell
 }
 
-/// What it prints; it has to succeed.
+/// Requires success and returns the output.
 fn succeeds(command: &mut Command) -> String {
     let output = command.output().unwrap();
     let printed = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -77,7 +77,7 @@ fn demo(cluster: &Named, report: &Path) -> Command {
     command
 }
 
-/// What is there of a demo and of the operator.
+/// Lists the remaining resources of the demo and the operator.
 fn left(cluster: &Named) -> BTreeSet<String> {
     let name = cluster.0.parse().unwrap();
     let kubectl = |args: &[&str]| {
@@ -91,7 +91,7 @@ fn left(cluster: &Named) -> BTreeSet<String> {
     all.lines().filter(ours).map(str::to_owned).collect()
 }
 
-/// Sees that no more than this is left. Volumes go a moment after their claims.
+/// Waits until only the expected resources remain. Volumes are deleted shortly after their PVCs.
 fn leaves(cluster: &Named, expected: &BTreeSet<String>) {
     let start = Instant::now();
     while left(cluster) != *expected {
@@ -101,7 +101,7 @@ fn leaves(cluster: &Named, expected: &BTreeSet<String>) {
     }
 }
 
-/// One that is interrupted as soon as there is an Etcd removes what it made, Helm's release too.
+/// Checks that a demo that is interrupted after creating the Etcd cleans up, including the Helm release.
 fn interrupted(cluster: &Named, report: &Path) {
     let mut child = demo(cluster, report)
         .arg("--chart")
@@ -139,7 +139,7 @@ fn the_demo_loses_nothing_restarts_each_member_once_and_leaves_nothing_behind() 
     let report: Report = serde_json::from_str(&text).unwrap();
     assert_eq!(report.outcome, Outcome::Passed, "{}", report.reason);
     assert_eq!(report.broken_promises(), [""; 0]);
-    // The load was there all along.
+    // The load ran throughout.
     assert!(report.writes.acknowledged > 1_000, "{:?}", report.writes);
     assert_eq!(report.writes.lost, 0);
     assert_eq!(report.hash_kv.equal, Some(true));
@@ -209,8 +209,7 @@ fn helm(cluster: &Named, args: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// The same cluster by its kubeconfig, where somebody has installed the chart, with an Etcd of a person's
-/// own.
+/// Runs the demo as on an external cluster: with a kubeconfig, an existing Helm release and a custom Etcd.
 fn as_somebody_elses(cluster: &Named, directory: &Path) {
     let kept = "operatorConfig.logging.logLevel=debug";
     let install = ["install", NAME, deploy::CHART, "--create-namespace"];
@@ -239,9 +238,9 @@ fn as_somebody_elses(cluster: &Named, directory: &Path) {
     assert_eq!(report.outcome, Outcome::Passed, "{}", report.reason);
     assert_eq!(report.writes.lost, 0);
     assert_eq!(report.snapshots_taken, Some(1));
-    // Nobody lets us read what the API server wrote down.
+    // The audit log of an external cluster is not accessible.
     assert!(report.operator_writes.is_none());
-    // The operator is there as before, by Helm alone.
+    // The Helm release is restored to its previous state.
     let values = helm(cluster, &["get", "values", NAME, "--output=json"]);
     let values: Value = serde_json::from_str(&values).unwrap();
     assert_eq!(values["featureGates"]["UpgradeEtcdVersion"], false);

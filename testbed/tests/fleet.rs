@@ -1,8 +1,7 @@
-//! `cargo xtask bench fleet` with few Etcds: the operator on a real API server, against simulated members. The command
-//! itself fails when a bad image spreads, a wave begins early, or a member goes up unguarded. No time is looked at.
-#![allow(clippy::unwrap_used, reason = "a test that cannot look fails")]
+//! Runs `cargo xtask bench fleet` with a few Etcds, a real API server and simulated members. The command fails if a bad
+//! image spreads, a wave starts early or a member is upgraded unsafely. Timings are not checked.
+#![allow(clippy::unwrap_used, reason = "a failed setup fails the test")]
 
-use std::io::Write as _;
 use std::path::Path;
 use std::process::Command;
 
@@ -16,8 +15,7 @@ fn a_bad_image_stops_a_fleet_and_a_good_one_reaches_all_in_waves() {
         .unwrap();
     let [table, errors] = [output.stdout, output.stderr].map(|it| String::from_utf8(it).unwrap());
     if errors.contains("no network namespace can be made") {
-        // Not captured as what tests print is.
-        return write!(std::io::stderr(), "skipped: {errors}").unwrap();
+        return test_support::skip(errors);
     }
     assert!(output.status.success(), "{table}{errors}");
     for row in [

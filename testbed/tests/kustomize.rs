@@ -1,5 +1,5 @@
-//! What kustomize makes of `deploy/` and its components, as the manual shows them.
-#![allow(clippy::unwrap_used, reason = "a test that cannot look fails")]
+//! Tests the documented kustomizations of `deploy/` and its components.
+#![allow(clippy::unwrap_used, reason = "a failed setup fails the test")]
 
 use std::fs;
 
@@ -8,21 +8,21 @@ use tempfile::TempDir;
 use testbed::cluster;
 use testbed::deploy::{self, Build};
 
-/// The operator with members of ours.
+/// The operator with druid images for members.
 const OURS: &str = "\
 # kustomization.yaml
 resources: [deploy]
 components: [deploy/images]
 images: [{ name: druid.local/druid, newName: registry.example/druid }]
 ";
-/// The operator and what watches it.
+/// The operator with monitoring.
 const WATCHED: &str = "\
 # kustomization.yaml
 resources: [deploy]
 components: [deploy/monitoring]
 labels: [{ pairs: { release: my-prometheus } }]";
 
-/// What comes of a file that a page of the manual has in it.
+/// Builds a kustomization, which must appear verbatim in the documentation page.
 fn built(page: &str, kustomization: &str) -> Vec<Value> {
     let text = fs::read_to_string(testbed::root().join("docs").join(page)).unwrap();
     assert!(
@@ -55,12 +55,12 @@ fn of<'a>(objects: &'a [Value], kind: &str, name: &str) -> &'a Value {
     found.unwrap()
 }
 
-/// The file of an image vector.
+/// Parses the image vector in a ConfigMap.
 fn images(map: &Value) -> Value {
     serde_saphyr::from_str(map["data"]["images.yaml"].as_str().unwrap()).unwrap()
 }
 
-/// A list of named things by name: kustomize puts them in an order of its own.
+/// Sorts a list by name, because kustomize reorders lists.
 fn by_name(list: &Value) -> Vec<Value> {
     let mut list = list.as_array().unwrap().clone();
     list.sort_by_key(|it| it["name"].as_str().unwrap().to_owned());
@@ -68,7 +68,7 @@ fn by_name(list: &Value) -> Vec<Value> {
 }
 
 #[test]
-fn the_component_runs_the_operator_with_members_of_ours() {
+fn images_component_overrides_the_member_images() {
     let build = Build::pulled("registry.example/druid");
     let ours = deploy::objects(false, Some(&build)).unwrap();
     let found = built("production.md", OURS);
@@ -85,7 +85,7 @@ fn the_component_runs_the_operator_with_members_of_ours() {
         assert_eq!(found, ours, "{field}");
     }
     let mut volumes = by_name(&found["volumes"]);
-    // Its name has a digest, so that another image vector replaces the pod.
+    // The name contains a hash, so that changing the image vector replaces the pod.
     assert_eq!(volumes[1]["configMap"]["name"], map["metadata"]["name"]);
     assert_ne!(map["metadata"]["name"], "druid-images");
     volumes[1]["configMap"]["name"] = json!("druid-images");
@@ -93,7 +93,7 @@ fn the_component_runs_the_operator_with_members_of_ours() {
 }
 
 #[test]
-fn the_operators_prometheus_selects_what_watches_it() {
+fn monitoring_objects_get_the_prometheus_selector_label() {
     let found = built("monitoring.md", WATCHED);
     let watching = [
         ("PodMonitor", "druid-members"),

@@ -1,4 +1,4 @@
-//! Where the programs are kept that tests run beside druid: outside the clone, so that the next one finds them.
+//! The cache of tools that tests run. It is outside the repository by default, so that clones share it.
 
 use std::ffi::OsString;
 use std::fs::{self, File, TryLockError};
@@ -11,8 +11,7 @@ use thiserror::Error;
 /// A file in the cache could not be read, written or moved.
 #[derive(Debug, Error)]
 #[error(
-    "{}: {source}; programs for tests are kept there: free some space, or name another directory in \
-     DRUID_CACHE",
+    "cannot use the tool cache at {}: {source}; free disk space or set DRUID_CACHE to another directory",
     path.display()
 )]
 pub struct CacheError {
@@ -20,7 +19,7 @@ pub struct CacheError {
     source: io::Error,
 }
 
-/// For `map_err`.
+/// Returns a `map_err` adapter that adds the path.
 pub fn file(path: &Path) -> impl Fn(io::Error) -> CacheError + use<> {
     let path = path.to_owned();
     move |source| CacheError {
@@ -29,29 +28,28 @@ pub fn file(path: &Path) -> impl Fn(io::Error) -> CacheError + use<> {
     }
 }
 
-/// How many directories of one name stay.
+/// The number of versions of a tool that are always kept.
 const KEPT: usize = 3;
-/// Nor does one go that was used this long before the newest: a cluster that is up may be made of it.
+/// Versions used within this time of the latest one are also kept, because a running cluster may need them.
 const IN_USE_FOR: Duration = Duration::from_hours(24);
-/// What is being made is in directories with names that start so.
+/// The name prefix of staging directories.
 const UNFINISHED: &str = "unfinished-";
-/// A file that is written whenever the programs beside it are used.
+/// A marker file whose modification time records the last use.
 const USED: &str = ".used";
 
-/// The directory that has all of it.
 #[derive(Debug)]
 pub struct Cache {
     directory: PathBuf,
 }
 
 impl Cache {
-    /// The one that the environment says, or else one in the home directory, or in the clone.
+    /// Finds the cache: `DRUID_CACHE`, the user's cache directory, or a directory under `target/`.
     pub fn find() -> Result<Self, CacheError> {
         let in_clone = crate::root().join("target/tools/cache");
         Self::first_of(roots(|name| std::env::var_os(name), in_clone))
     }
 
-    /// The first that can be written to.
+    /// Selects the first writable directory.
     fn first_of(places: Vec<PathBuf>) -> Result<Self, CacheError> {
         let mut failed = None;
         for directory in places {
@@ -64,22 +62,18 @@ impl Cache {
         Err(failed.unwrap_or_else(|| file(Path::new("target"))(io::ErrorKind::NotFound.into())))
     }
 
-    /// One of a test.
     pub fn in_directory(directory: &Path) -> Self {
         let directory = directory.to_owned();
         Self { directory }
     }
 
-    /// The directory of what was made by one recipe: `key` is another one for any other.
+    /// Returns the directory of a cache entry. `key` identifies the inputs that produced the entry.
     pub fn directory(&self, name: &str, key: &str) -> PathBuf {
         self.directory.join(format!("{name}-{key}"))
     }
 
-    /// The directory of what one recipe makes, with all that is wanted in it. What is missing is made by one at a
-    /// time: whoever comes second finds it.
-    ///
-    /// # Errors
-    /// It was not made, or the cache cannot be used.
+    /// Returns the directory of a cache entry, after calling `make` for the missing items. `make` runs under a lock, so
+    /// concurrent callers create each item once.
     pub fn filled<T, E: From<CacheError>>(
         &self,
         name: &str,
@@ -104,14 +98,14 @@ impl Cache {
         Ok(directory)
     }
 
-    /// One at a time fills it, here and in other clones. What others left unfinished is removed.
+    /// Locks the cache across processes and removes abandoned staging directories.
     fn lock(&self) -> Result<File, CacheError> {
         let failed = file(&self.directory);
         let lock = File::open(&self.directory).map_err(&failed)?;
         match lock.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
-                eprintln!("waiting for somebody else who gets programs for tests");
+                eprintln!("waiting for another process to release the tool cache");
                 lock.lock().map_err(&failed)?;
             }
             Err(TryLockError::Error(error)) => return Err(failed(error)),
@@ -122,7 +116,7 @@ impl Cache {
         Ok(lock)
     }
 
-    /// Where something is made before it is moved to its place. It is removed when dropped.
+    /// Creates a staging directory that is removed on drop.
     pub fn unfinished(&self) -> Result<tempfile::TempDir, CacheError> {
         tempfile::Builder::new()
             .prefix(UNFINISHED)
@@ -130,14 +124,14 @@ impl Cache {
             .map_err(file(&self.directory))
     }
 
-    /// Removes those of one name that nobody has used for long. A program that runs goes on.
+    /// Removes unused versions of a tool. Running processes are not affected.
     fn remove_old(&self, name: &str) {
         for path in old(self.directories(&format!("{name}-"))) {
             let _ = fs::remove_dir_all(path);
         }
     }
 
-    /// Those whose names start so, each with when it was used.
+    /// Lists the directories with a name prefix, each with the time of its last use.
     fn directories(&self, start: &str) -> Vec<(PathBuf, SystemTime)> {
         let entries = fs::read_dir(&self.directory)
             .into_iter()
@@ -157,12 +151,12 @@ impl Cache {
     }
 }
 
-/// Says that programs are in use, for whoever removes old ones.
+/// Protects an entry from eviction.
 fn mark_used(directory: &Path) {
     let _ = fs::write(directory.join(USED), "");
 }
 
-/// In the order in which they are tried. Somebody who names one means that one.
+/// Returns the candidate locations in order of preference. `DRUID_CACHE` has no fallback.
 fn roots(variable: impl Fn(&str) -> Option<OsString>, in_clone: PathBuf) -> Vec<PathBuf> {
     let path = |name| {
         variable(name)
@@ -181,7 +175,7 @@ fn roots(variable: impl Fn(&str) -> Option<OsString>, in_clone: PathBuf) -> Vec<
         .collect()
 }
 
-/// Which of the directories of one name go.
+/// Selects the versions of a tool to evict.
 fn old(mut all: Vec<(PathBuf, SystemTime)>) -> Vec<PathBuf> {
     all.sort_by_key(|(_, used)| std::cmp::Reverse(*used));
     let Some((_, newest)) = all.first().cloned() else {
@@ -207,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_are_kept_where_the_environment_says_or_else_at_home_or_in_the_clone() {
+    fn cache_location_follows_the_environment() {
         let home = ("HOME", "/home/me");
         for (variables, expected) in [
             (&[][..], &["/clone"][..]),
@@ -238,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_stay_and_whatever_may_be_in_use() {
+    fn eviction_keeps_recently_used_entries() {
         let at = |hours| SystemTime::UNIX_EPOCH + Duration::from_hours(hours);
         let all = [
             ("a", 1),
@@ -263,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_left_unfinished_is_removed_by_the_next() {
+    fn locking_removes_abandoned_staging_directories() {
         let directory = tempfile::tempdir().unwrap();
         let cache = Cache::in_directory(directory.path());
         let left = cache.unfinished().unwrap().keep();
@@ -275,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn one_at_a_time_fills_it() {
+    fn lock_is_exclusive() {
         let directory = tempfile::tempdir().unwrap();
         let cache = Cache::in_directory(directory.path());
         let first = cache.lock().unwrap();

@@ -1,4 +1,4 @@
-//! Runs other programs, cargo above all.
+//! Runs cargo and other commands.
 
 use std::ffi::OsString;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -10,28 +10,20 @@ use thiserror::Error;
 
 use crate::root;
 
-/// Why a program did not do what it was run for.
 #[derive(Debug, Error)]
 pub enum CommandError {
-    /// It did not start.
     #[error("cannot run `{line}`: {source}")]
     Start {
-        /// As one would type it.
         line: String,
         source: std::io::Error,
     },
     #[error("`{line}` failed ({status})")]
-    Failed {
-        /// As one would type it.
-        line: String,
-        status: ExitStatus,
-    },
-    /// It succeeded, and did not say what was built.
-    #[error("cargo built `{program}` without saying where")]
+    Failed { line: String, status: ExitStatus },
+    #[error("cargo built `{program}` but did not report its path")]
     NoExecutable { program: &'static str },
 }
 
-/// The cargo that runs us, at the root.
+/// Returns a command that runs the invoking cargo in the repository root.
 pub fn cargo<'a>(args: impl IntoIterator<Item = &'a str>) -> Command {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| OsString::from("cargo"));
     let mut command = Command::new(cargo);
@@ -39,7 +31,7 @@ pub fn cargo<'a>(args: impl IntoIterator<Item = &'a str>) -> Command {
     command
 }
 
-/// A command as one would type it.
+/// Formats a command as a shell command line.
 pub fn line(command: &Command) -> String {
     let program = command.get_program().to_string_lossy();
     let name = program.rsplit('/').next().unwrap_or(&program).to_owned();
@@ -74,18 +66,18 @@ fn succeeded(command: &Command, status: ExitStatus) -> Result<(), CommandError> 
         })
 }
 
-/// Runs it to its end, with our own input and output.
+/// Runs a command with inherited standard streams.
 pub fn run(command: &mut Command) -> Result<ExitStatus, CommandError> {
     command.status().map_err(not_started(command))
 }
 
-/// The same without input; it has to succeed.
+/// Runs a command without stdin and requires success.
 pub fn succeed(command: &mut Command) -> Result<(), CommandError> {
     let status = run(command.stdin(Stdio::null()))?;
     succeeded(command, status)
 }
 
-/// Runs it to its end and takes what it prints; it has to succeed.
+/// Runs a command, requires success and returns its stdout.
 pub fn output(command: &mut Command) -> Result<String, CommandError> {
     let output = command.stderr(Stdio::inherit()).output();
     let output = output.map_err(not_started(command))?;
@@ -93,7 +85,7 @@ pub fn output(command: &mut Command) -> Result<String, CommandError> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Runs it to its end and hands over each line as it is printed; it has to succeed.
+/// Runs a command, streams its stdout to `read` line by line and requires success.
 pub fn each_line(command: &mut Command, mut read: impl FnMut(&str)) -> Result<(), CommandError> {
     let child = command.stdout(Stdio::piped()).spawn();
     let mut child = child.map_err(not_started(command))?;
@@ -104,7 +96,7 @@ pub fn each_line(command: &mut Command, mut read: impl FnMut(&str)) -> Result<()
     succeeded(command, child.wait().map_err(not_started(command))?)
 }
 
-/// Runs it to its end and gives it something to read; it has to succeed. What it prints is left out.
+/// Runs a command with `text` as stdin, discards its stdout and requires success.
 pub fn feed(command: &mut Command, text: &[u8]) -> Result<(), CommandError> {
     let child = command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn();
     let mut child = child.map_err(not_started(command))?;
@@ -114,7 +106,7 @@ pub fn feed(command: &mut Command, text: &[u8]) -> Result<(), CommandError> {
     succeeded(command, child.wait().map_err(not_started(command))?)
 }
 
-/// Where a tool that cargo installs is; builds it into target/tools if it is not there yet.
+/// Returns the path of a tool in target/tools, after `cargo install` if it is missing.
 pub fn installed(tool: &str, version: &str) -> Result<PathBuf, CommandError> {
     let tools = root().join("target/tools");
     let program = tools.join("bin").join(tool);
@@ -125,9 +117,8 @@ pub fn installed(tool: &str, version: &str) -> Result<PathBuf, CommandError> {
     Ok(program)
 }
 
-/// Becomes the program, where that is possible: signals and the exit status are then its own, and
-/// nothing stays between the terminal and it.
-pub fn become_it(mut command: Command) -> Result<ExitCode, CommandError> {
+/// Replaces this process with the command on Unix, so that signals and the exit status need no forwarding.
+pub fn exec(mut command: Command) -> Result<ExitCode, CommandError> {
     #[cfg(unix)]
     {
         use std::os::unix::process::CommandExt as _;
@@ -143,34 +134,32 @@ pub fn become_it(mut command: Command) -> Result<ExitCode, CommandError> {
     }
 }
 
-/// How druid is compiled.
+/// A Cargo build profile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Profile {
-    /// Quick to build.
     Dev,
-    /// Quick to run.
     Release,
 }
 
-/// Builds druid and says where it is.
+/// Builds druid and returns the binary's path.
 pub fn build_druid(profile: Profile) -> Result<PathBuf, CommandError> {
     build("druid", profile)
 }
 
-/// Builds the druid of images that others run: whoever scans it reads in it which crates it is made of.
-pub fn build_druid_to_ship() -> Result<PathBuf, CommandError> {
+/// Builds druid for production images, with an embedded dependency list for vulnerability scanners.
+pub fn build_auditable_druid() -> Result<PathBuf, CommandError> {
     let mut build = Command::new(installed("cargo-auditable", "0.7.7")?);
     build.args(["auditable", "build", "--locked", "--package=druid"]);
     build.args(["--bin=druid", "--release"]).current_dir(root());
-    built(&mut build, "druid")
+    run_build(&mut build, "druid")
 }
 
-/// Builds the part of druid that rehearses upgrades, with stores of this machine, and says where it is. It has
-/// a directory of its own: it is not to take the place of the whole one.
+/// Builds a reduced druid that supports rehearsals with local stores, and returns its path. A separate target directory
+/// keeps it from overwriting the full binary.
 pub fn build_rehearsal() -> Result<PathBuf, CommandError> {
     let mut build = cargo(["build", "--locked", "--package=druid", "--bin=druid"]);
     build.args(["--no-default-features", "--target-dir=target/rehearse"]);
-    built(&mut build, "druid")
+    run_build(&mut build, "druid")
 }
 
 /// Builds the binary of the package `program` and returns its path.
@@ -182,10 +171,10 @@ pub fn build(program: &'static str, profile: Profile) -> Result<PathBuf, Command
         // Features that only tests need must not reach a release.
         Profile::Release => build.args(["--release", "--package", program]),
     };
-    built(&mut build, program)
+    run_build(&mut build, program)
 }
 
-fn built(build: &mut Command, program: &'static str) -> Result<PathBuf, CommandError> {
+fn run_build(build: &mut Command, program: &'static str) -> Result<PathBuf, CommandError> {
     #[derive(Deserialize)]
     struct Message {
         #[serde(default)]
@@ -203,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_is_shown_as_one_would_type_it() {
+    fn command_line_is_shell_quoted() {
         let mut command = Command::new("/usr/bin/cargo");
         command.args(["test", "it's", "a*", ""]);
         assert_eq!(line(&command), "cargo test 'it'\\''s' 'a*' ''");

@@ -1,4 +1,4 @@
-//! Debian packages, where there are any, and other programs of the system.
+//! Finds and runs system binaries, and installs missing ones from Debian packages.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -6,17 +6,18 @@ use std::process::{Command, Stdio};
 
 use thiserror::Error;
 
-/// Why a program is not there. Tests that need it are skipped for the first two.
+/// A binary is unavailable. Tests are skipped for `NotRoot` and `NoPackages`.
 #[derive(Debug, Error)]
 pub enum NoProgram {
-    /// It would have to be installed.
-    #[error("`{line}` fails, and only root can change that: install the package {package}")]
+    #[error(
+        "`{line}` failed; install the package {package} (automatic installation requires root)"
+    )]
     NotRoot { line: String, package: String },
-    /// No way to install it is known.
-    #[error("`{line}` fails, and there is no apt-get: install what Debian has in {package}")]
+    #[error(
+        "`{line}` failed and apt-get is unavailable; install the equivalent of Debian's {package}"
+    )]
     NoPackages { line: String, package: String },
-    /// The package did not come, or did not help.
-    #[error("`{line}` fails, and so does `{step}` ({why}): install the package {package}")]
+    #[error("`{line}` failed, and so did `{step}` ({why}); install the package {package} manually")]
     Install {
         line: String,
         step: &'static str,
@@ -25,10 +26,7 @@ pub enum NoProgram {
     },
 }
 
-/// Sees to it that a line of a shell succeeds, by installing a package if it does not.
-///
-/// # Errors
-/// It cannot be installed here, or that did not help.
+/// Runs a shell command, and installs `package` and retries if the command fails.
 pub fn need(line: &str, package: &str) -> Result<(), NoProgram> {
     if run("sh", &["-c", line]).is_ok() {
         return Ok(());
@@ -57,42 +55,41 @@ pub fn need(line: &str, package: &str) -> Result<(), NoProgram> {
     run("sh", &["-c", line]).map_err(failed("the same after apt-get install"))
 }
 
-/// Ours, and where the tools of an administrator are.
+/// Returns `PATH` extended by the system directories.
 pub fn search_path() -> OsString {
     let mut path = std::env::var_os("PATH").unwrap_or_default();
     path.push(":/usr/local/sbin:/usr/sbin:/sbin:/usr/bin:/bin");
     path
 }
 
-/// Whether packages can be had here.
+/// Returns whether `apt-get` is available.
 pub fn has_packages() -> bool {
     is_there("apt-get")
 }
 
-/// Whether there is such a program.
 pub fn is_there(program: &str) -> bool {
     find(program).is_some()
 }
 
-/// Where a program is.
+/// Looks up a binary in [`search_path`].
 pub fn find(program: &str) -> Option<PathBuf> {
     let path = search_path();
     let mut places = std::env::split_paths(&path).map(|it| it.join(program));
     places.find(|it| it.is_file())
 }
 
-/// Runs apt-get without a word or a question. Why it failed is the last line it said.
+/// Runs `apt-get` quietly and without prompts. The error is the last line of stderr.
 pub fn apt_get(directory: &Path, words: &[&str]) -> Result<(), String> {
     let quiet = ["-qq", "-o", "DPkg::Lock::Timeout=300"];
     run_in(directory, "apt-get", &[&quiet[..], words].concat())
 }
 
-/// Runs a program to its end. Why it failed is the last line it said.
+/// Runs a command. The error is the last line of stderr.
 pub fn run(program: &str, arguments: &[&str]) -> Result<(), String> {
     run_in(Path::new("."), program, arguments)
 }
 
-/// The same in a directory.
+/// Runs a command like [`run`], in `directory`.
 pub fn run_in(directory: &Path, program: &str, arguments: &[&str]) -> Result<(), String> {
     let output = Command::new(program)
         .args(arguments)

@@ -1,4 +1,4 @@
-//! cargo-deny: may everything that we depend on be depended on? `deny.toml` says what may.
+//! Checks dependencies against the policy in `deny.toml` with cargo-deny.
 
 use std::env;
 use std::path::PathBuf;
@@ -19,11 +19,11 @@ const PACKAGES: Packages = Packages {
     otherwise: "install it with `cargo install --locked cargo-deny`",
 };
 
-/// Set to anything, it asks for known vulnerabilities too. Those are looked up on the network, and a
-/// change must not fail for what somebody has found out since yesterday.
+/// If this variable is set, security advisories are checked too. The check is optional because it needs the network,
+/// and a new advisory must not fail an unrelated change.
 const ADVISORIES: &str = "DRUID_ADVISORIES";
 
-/// The check, to be run at the root.
+/// Returns the cargo-deny command.
 pub(crate) fn command() -> Result<Command, PackageError> {
     let mut deny = Command::new(program()?);
     deny.args(arguments(env::var_os(ADVISORIES).is_some()))
@@ -38,7 +38,7 @@ fn arguments(advisories: bool) -> Vec<&'static str> {
     all
 }
 
-/// The one that is installed, or else the package's.
+/// Returns the installed cargo-deny, or downloads it.
 fn program() -> Result<PathBuf, PackageError> {
     match debian::find(NAME) {
         Some(program) => Ok(program),
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_who_asks_for_advisories_needs_a_network() {
+    fn advisories_are_opt_in() {
         assert!(!arguments(false).contains(&"advisories"));
         assert_eq!(arguments(true).last(), Some(&"advisories"));
     }

@@ -1,4 +1,4 @@
-//! Fetches a file, and tells what is in it by its digest.
+//! Downloads files and computes their digests.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};
@@ -11,13 +11,12 @@ use sha2::{Digest as _, Sha256};
 use crate::debian::search_path;
 use crate::hex;
 
-/// How often people hear how far a download is.
 const PRINT_INTERVAL: Duration = Duration::from_secs(10);
 const POLL_EVERY: Duration = Duration::from_millis(50);
-/// A server that sends nothing for so many seconds sends nothing more.
+/// A download is aborted after this many seconds without data.
 const STALLED: &str = "60";
 
-/// Fetches a file. Why it failed is what curl said.
+/// Downloads a file. The error is curl's message.
 pub fn download(url: &str, to: &Path, megabytes: u64) -> Result<(), String> {
     download_within(url, to, megabytes, STALLED)
 }
@@ -51,7 +50,7 @@ fn download_within(url: &str, to: &Path, megabytes: u64, stalled: &str) -> Resul
     Err(String::from_utf8_lossy(&output.stderr).trim().to_owned())
 }
 
-/// The SHA-256 of a file.
+/// Returns the SHA-256 of a file.
 pub fn digest(path: &Path) -> io::Result<String> {
     let mut file = File::open(path)?;
     let mut hash = Sha256::new();
@@ -69,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_that_sends_nothing_is_given_up() {
+    fn stalled_download_times_out() {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", silent.local_addr().unwrap());
         let directory = tempfile::tempdir().unwrap();

@@ -1,6 +1,5 @@
-//! `cargo xtask fuzz`: does any input make a parser of foreign bytes panic, hang or disagree with
-//! itself?
-#![expect(clippy::print_stdout, reason = "what a developer command says")]
+//! `cargo xtask fuzz`: searches for inputs that make a parser panic, hang or return inconsistent results.
+#![expect(clippy::print_stdout, reason = "command output")]
 
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
@@ -10,26 +9,22 @@ use thiserror::Error;
 use xtask::command;
 use xtask::root;
 
-/// The release of cargo-fuzz that `fuzz/` was made for.
+/// The cargo-fuzz version that `fuzz/` is written for.
 const CARGO_FUZZ: &str = "0.13.2";
 
-/// What `cargo xtask fuzz` takes.
 #[derive(clap::Args)]
 pub(crate) struct Fuzz {
-    /// Which parser; all of them, one after another, if left out
+    /// The fuzz target [default: all, in sequence]
     target: Option<String>,
-    /// How long each is tried
+    /// The time to fuzz each target
     #[arg(long, default_value_t = 60)]
     seconds: u32,
 }
 
-/// Why nothing was tried.
 #[derive(Debug, Error)]
 enum FuzzError {
-    /// There is no such target.
-    #[error("there is no fuzz target {name}; there are {}", known.join(", "))]
+    #[error("unknown fuzz target {name}; use one of {}", known.join(", "))]
     Unknown { name: String, known: Vec<String> },
-    /// The list of targets could not be read.
     #[error("cannot read {}: {source}", path.display())]
     Targets {
         path: PathBuf,
@@ -37,7 +32,7 @@ enum FuzzError {
     },
 }
 
-/// Runs the targets. Fails with the input that made one fail.
+/// Runs the targets and stops at the first failure.
 pub(crate) fn run(options: &Fuzz) -> Result<ExitCode, Box<dyn std::error::Error>> {
     let known = targets()?;
     let chosen = match &options.target {
@@ -53,7 +48,7 @@ pub(crate) fn run(options: &Fuzz) -> Result<ExitCode, Box<dyn std::error::Error>
         println!("== {target}, {} s", options.seconds);
         let mut fuzz = Command::new(&tool);
         fuzz.current_dir(root().join("fuzz"))
-            // Coverage needs flags of the compiler that are not stable; nothing else does.
+            // Coverage instrumentation requires unstable compiler flags.
             .env("RUSTC_BOOTSTRAP", "1")
             .args(["fuzz", "run", "--sanitizer=none", "--fuzz-dir=.", &target])
             .args([
@@ -69,7 +64,7 @@ pub(crate) fn run(options: &Fuzz) -> Result<ExitCode, Box<dyn std::error::Error>
             return Ok(ExitCode::FAILURE);
         }
     }
-    println!("== nothing was found");
+    println!("== no failures");
     Ok(ExitCode::SUCCESS)
 }
 

@@ -1,7 +1,7 @@
-//! The container image: our binary beside a release of etcd, and the few files that both need. It
-//! is made without a container engine.
+//! Builds the container image without a container engine. An image contains druid, one etcd version, their shared
+//! libraries and a few system files.
 //!
-//! `archive` knows how images are written; this page knows what is in ours.
+//! This module defines the content, `archive` writes the OCI format, and `etcd` obtains the etcd binary.
 
 mod archive;
 mod etcd;
@@ -17,54 +17,46 @@ use thiserror::Error;
 use archive::{Content, Entry, Image, Layer};
 pub use etcd::{EtcdError, RELEASES, of_archives, of_tests};
 
-/// The user that containers run as, and its home.
+/// The UID and GID that containers run as.
 const USER: u32 = 65532;
 const HOME: &str = "home/nonroot";
 
-/// Where distributions keep the authorities that TLS servers are signed by.
-const AUTHORITIES: [&str; 3] = [
+/// Locations of the CA bundle in common distributions.
+const CA_BUNDLES: [&str; 3] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
     "/etc/ssl/cert.pem",
 ];
 
-/// Why there is no image.
 #[derive(Debug, Error)]
 pub enum ImageError {
     #[error(transparent)]
     Etcd(#[from] EtcdError),
-    /// The libraries that a program needs are unknown.
-    #[error("cannot tell which libraries {} needs: {why}", program.display())]
+    #[error("cannot list the shared libraries of {}: {why}", program.display())]
     Libraries {
         program: PathBuf,
-        /// What `ldd` says.
+        /// The output of `ldd`.
         why: String,
     },
-    #[error("no bundle of certificate authorities on this machine; install ca-certificates")]
+    #[error("no CA bundle found on this machine; install ca-certificates")]
     Authorities,
-    /// A file could not be read or written.
-    #[error("cannot make {}: {source}; is there space, and is it yours?", path.display())]
-    File {
-        /// What was to be made.
-        path: PathBuf,
-        source: io::Error,
-    },
+    #[error("cannot create {}: {source}; check disk space and permissions", path.display())]
+    File { path: PathBuf, source: io::Error },
 }
 
-/// What the images are called that we make, without the tag. No registry has them.
+/// The name of locally built images, without the tag. No registry serves this name.
 pub const REPOSITORY: &str = "druid.local/druid";
 
-/// The name of the image with this release of etcd: `druid.local/druid:etcd-3.5.27`.
+/// Returns the image name for an etcd version, such as `druid.local/druid:etcd-3.5.27`.
 pub fn name(release: &str) -> String {
     name_in(REPOSITORY, release)
 }
 
-/// The same in another repository.
 pub fn name_in(repository: &str, release: &str) -> String {
     format!("{repository}:{}", tag(release))
 }
 
-/// The tag of the image with this release of etcd: `etcd-3.5.27`.
+/// Returns the image tag for an etcd version, such as `etcd-3.5.27`.
 pub fn tag(release: &str) -> String {
     format!("etcd-{release}")
 }
@@ -74,7 +66,7 @@ pub fn default_archive() -> PathBuf {
     crate::root().join("target/image/druid.tar")
 }
 
-/// Writes an archive with an image for each of the releases: this druid, and the etcd that tests use.
+/// Writes an archive with one test image per etcd version, using the vendored etcd binaries.
 pub fn druid(program: &Path, releases: &[&str], archive: &Path) -> Result<(), ImageError> {
     let etcds = releases.iter().map(|it| Ok((*it, of_tests(it)?)));
     let etcds = etcds.collect::<Result<Vec<_>, EtcdError>>()?;
@@ -85,7 +77,7 @@ pub fn druid(program: &Path, releases: &[&str], archive: &Path) -> Result<(), Im
     write_images(program, &etcds, &config, archive)
 }
 
-/// The same with these programs. The images share all but etcd.
+/// Writes an archive with one image per etcd binary. The images share their base layer.
 pub fn druid_with(
     program: &Path,
     etcds: &[(&str, PathBuf)],
@@ -115,7 +107,7 @@ fn write_images(
     write(&images, archive)
 }
 
-/// How containers of it are started. Their arguments begin with the subcommand.
+/// Returns the OCI runtime configuration. A container's arguments start with the druid subcommand.
 fn config() -> serde_json::Value {
     json!({
         "User": format!("{USER}:{USER}"),
@@ -125,12 +117,12 @@ fn config() -> serde_json::Value {
     })
 }
 
-/// Writes the files of one such image into a directory, as a container sees them.
+/// Writes the root file system of one image to a directory.
 pub fn druid_files(program: &Path, etcd: &Path, directory: &Path) -> Result<(), ImageError> {
     archive::unpack(&[&base(program)?, &etcd_layer(etcd)?], directory).map_err(file(directory))
 }
 
-/// Writes an archive with the image that holds the namespaces of a pod: a static program.
+/// Writes an archive with the pod sandbox image. `program` must be statically linked.
 pub fn pause(program: &Path, name: &str, archive: &Path) -> Result<(), ImageError> {
     let layer = vec![program_at("pause", program)];
     let image = Image {
@@ -187,7 +179,7 @@ fn etcd_layer(etcd: &Path) -> Result<Layer, ImageError> {
 }
 
 fn base(druid: &Path) -> Result<Layer, ImageError> {
-    let authorities = AUTHORITIES
+    let authorities = CA_BUNDLES
         .iter()
         .map(Path::new)
         .find(|path| path.is_file())
@@ -218,7 +210,7 @@ fn base(druid: &Path) -> Result<Layer, ImageError> {
     });
     layer.extend(libraries(druid)?);
     layer.push(program_at("usr/local/bin/druid", druid));
-    // The init container of a member with a Local store runs it.
+    // The init container of a member with a Local store runs `chown`.
     layer.push(Entry {
         path: "usr/local/bin/chown".to_owned(),
         mode: 0o777,
@@ -228,7 +220,7 @@ fn base(druid: &Path) -> Result<Layer, ImageError> {
     Ok(layer)
 }
 
-/// The libraries of a program, and their directories, where it looks for them.
+/// Returns the shared libraries of a binary, with their parent directories, at their original paths.
 fn libraries(program: &Path) -> Result<Layer, ImageError> {
     let failed = |why: String| ImageError::Libraries {
         program: program.to_owned(),
@@ -236,7 +228,7 @@ fn libraries(program: &Path) -> Result<Layer, ImageError> {
     };
     let output = Command::new("ldd")
         .arg(program)
-        // cargo sets it for what it runs.
+        // cargo sets this variable for its child processes.
         .env_remove("LD_LIBRARY_PATH")
         .env("LC_ALL", "C")
         .stdin(Stdio::null())
@@ -247,8 +239,8 @@ fn libraries(program: &Path) -> Result<Layer, ImageError> {
     if text.contains("not a dynamic executable") {
         return Ok(Vec::new());
     }
-    let mut paths = loaded(&text).map_err(failed)?;
-    // Older C libraries load these by name, when a name is to be looked up.
+    let mut paths = parse_ldd(&text).map_err(failed)?;
+    // Older versions of glibc load these libraries at runtime for name resolution.
     for path in paths.clone() {
         let Some(directory) = path.parent().filter(|_| path.ends_with("libc.so.6")) else {
             continue;
@@ -273,8 +265,8 @@ fn libraries(program: &Path) -> Result<Layer, ImageError> {
     Ok(layer)
 }
 
-/// The files that `ldd` lists: `NAME => PATH (ADDRESS)`, and `PATH (ADDRESS)` for the loader.
-fn loaded(text: &str) -> Result<BTreeSet<PathBuf>, String> {
+/// Parses the output of `ldd`: `NAME => PATH (ADDRESS)`, or `PATH (ADDRESS)` for the loader.
+fn parse_ldd(text: &str) -> Result<BTreeSet<PathBuf>, String> {
     let mut paths = BTreeSet::new();
     for line in text.lines().map(str::trim) {
         let path = line.split(" => ").last().unwrap_or(line);

@@ -1,39 +1,37 @@
-//! `cargo xtask image`: the container images.
-#![expect(clippy::print_stdout, reason = "what a developer command says")]
+//! `cargo xtask image`: builds the container images.
+#![expect(clippy::print_stdout, reason = "command output")]
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
-use xtask::command::{Profile, become_it, build, build_druid, build_druid_to_ship};
+use xtask::command::{Profile, build, build_auditable_druid, build_druid, exec};
 use xtask::{image, root};
 
-/// What to make.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Image {
-    /// Build druid without optimisation, which is quicker, and larger
+    /// Build druid without optimization: a faster build and a larger image
     #[arg(long)]
     debug: bool,
-    /// The etcd to put beside it; may be given more than once [default: 3.4.34 and 3.5.27]
+    /// The etcd version to include; repeat for more images [default: 3.4.34 and 3.5.27]
     #[arg(long = "etcd", value_name = "VERSION", value_parser = parse_version)]
     releases: Vec<String>,
     /// The SHA-256 of the release archive, as published with the release; once for each --etcd, in
     /// the same order. Required for versions whose digest is not built in
     #[arg(long, value_name = "DIGEST", requires_all = ["archives", "releases"])]
     sha256: Vec<String>,
-    /// Make images for others to run: with the etcd of the official release archives in this
-    /// directory, and a druid that names the crates it is made of. Archives that are not there are
-    /// fetched from GitHub
+    /// Build production images: take etcd from the official release archives in this directory, and embed druid's
+    /// dependency list with cargo-auditable. Missing archives are downloaded from GitHub
     #[arg(long, value_name = "DIRECTORY", conflicts_with = "debug")]
     archives: Option<PathBuf>,
-    /// Where the archive goes [default: target/image/druid.tar]
+    /// The archive to write [default: target/image/druid.tar]
     #[arg(long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// The cluster to load it into [default: the one that is up under the name `default`]
+    /// The local cluster to load the images into [default: `default`, if that cluster is up]
     #[arg(long)]
     name: Option<String>,
-    /// Write the files of the one image into this directory, as a container sees them, and do
-    /// nothing else; only root can give them to their owners
+    /// Write the root file system of one image to this directory instead of an archive. Requires root, to set file
+    /// ownership
     #[arg(long, value_name = "DIRECTORY", conflicts_with_all = ["output", "name"], requires = "releases")]
     files: Option<PathBuf>,
 }
@@ -48,7 +46,7 @@ fn parse_version(text: &str) -> Result<String, &'static str> {
     }
 }
 
-/// Builds druid, writes the archive, loads it.
+/// Builds druid, writes the archive and loads it into the local cluster.
 pub(crate) fn run(options: &Image) -> Result<ExitCode, Box<dyn Error>> {
     if !options.sha256.is_empty() && options.sha256.len() != options.releases.len() {
         return Err("pass one --sha256 for each --etcd, in the same order".into());
@@ -68,13 +66,13 @@ pub(crate) fn run(options: &Image) -> Result<ExitCode, Box<dyn Error>> {
     });
     let etcds = etcds.collect::<Result<Vec<_>, _>>()?;
     let druid = match &options.archives {
-        Some(_) => build_druid_to_ship()?,
+        Some(_) => build_auditable_druid()?,
         None if options.debug => build_druid(Profile::Dev)?,
         None => build_druid(Profile::Release)?,
     };
     if let Some(directory) = &options.files {
         let [(release, etcd)] = etcds.as_slice() else {
-            return Err("--files is for one --etcd".into());
+            return Err("--files requires exactly one --etcd".into());
         };
         image::druid_files(&druid, etcd, directory)?;
         println!("{}: etcd {release}", directory.display());
@@ -104,7 +102,7 @@ fn load(cluster: Option<&str>, archive: &Path) -> Result<ExitCode, Box<dyn Error
     testbed.args(["cluster", "load"]);
     testbed.args(cluster.map(|name| format!("--name={name}")));
     testbed.arg("--").arg(archive);
-    Ok(become_it(testbed)?)
+    Ok(exec(testbed)?)
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What all developer commands share: how cargo is run, and where other programs come from.
+//! Shared code of the developer commands: running cargo, downloading tools and building images.
 
 pub mod cache;
 pub mod command;
@@ -14,13 +14,13 @@ use std::path::PathBuf;
 /// The directory of named test clusters, relative to the repository root.
 pub const CLUSTERS: &str = "target/cluster";
 
-/// The root of the repository.
+/// Returns the repository root.
 pub fn root() -> PathBuf {
     let here = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
     here.parent().map_or(here.clone(), PathBuf::from)
 }
 
-/// Bytes as people write digests.
+/// Encodes bytes as lowercase hexadecimal.
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |mut text, byte| {
         let _ = write!(text, "{byte:02x}");
@@ -28,10 +28,10 @@ pub fn hex(bytes: &[u8]) -> String {
     })
 }
 
-/// The variable that tells tests that others run beside them.
+/// The environment variable that is set when tests run concurrently with other tests.
 pub const CROWDED: &str = "DRUID_CROWDED";
 
-/// The flag for the load of a rehearsal then: at its usual rate it takes a processor for itself.
+/// Returns a flag that reduces a rehearsal's write rate if [`CROWDED`] is set. The default rate occupies a CPU.
 pub fn light_load_if_crowded() -> Option<&'static str> {
     std::env::var_os(CROWDED).map(|_| "--writes-per-second=100")
 }

@@ -1,4 +1,4 @@
-//! Developer commands. `cargo xtask --help` teaches them.
+//! Developer commands. See `cargo xtask --help`.
 
 mod deny;
 mod fuzz;
@@ -11,11 +11,11 @@ use std::ffi::OsString;
 use std::process::{Command, ExitCode};
 
 use clap::{Parser, Subcommand};
-use xtask::command::{Profile, become_it, build};
+use xtask::command::{Profile, build, exec};
 use xtask::etcd;
 
-/// Developer commands of druid. None needs anything installed but Rust, and Go where Kubernetes is
-/// concerned: etcd itself comes with the dependencies.
+/// Developer commands for druid. They require Rust, and Go for anything that involves Kubernetes. The etcd binaries
+/// come from Cargo dependencies.
 #[derive(Parser)]
 #[command(name = "cargo xtask", bin_name = "cargo xtask", max_term_width = 100)]
 #[command(after_help = "Start with `cargo xtask rehearse`.")]
@@ -24,7 +24,7 @@ struct Args {
     task: Task,
 }
 
-/// What the package `testbed` takes, `--help` included: it is built when it is first asked for.
+/// Arguments that are forwarded to `testbed`, including `--help`. That package is built on first use.
 #[derive(clap::Args)]
 #[command(disable_help_flag = true)]
 struct Rest {
@@ -34,62 +34,61 @@ struct Rest {
 
 #[derive(Subcommand)]
 enum Task {
-    /// Upgrade a throwaway cluster of real etcd processes 3.4.34 -> 3.5.27, take it back, and
-    /// upgrade it again
+    /// Upgrade a temporary cluster of real etcd processes from 3.4.34 to 3.5.27, roll back, and upgrade again
     ///
-    /// Builds druid and runs `druid rehearse` with the etcd releases of the dependency graph. The
-    /// report goes to target/rehearsal unless --report says otherwise. Exits as druid does:
-    /// 0 passed, 1 could not be held, 2 failed, 3 refused, 4 halted or put back.
+    /// Builds druid and runs `druid rehearse` with the etcd binaries from Cargo dependencies. The report is written to
+    /// target/rehearsal unless --report is given. Exit codes: 0 passed, 1 could not run, 2 failed, 3 refused, 4 halted
+    /// or reverted.
     ///
-    /// `cargo xtask rehearse -- --members 5 --fault kill-leader` rehearses something else, and
-    /// `cargo xtask rehearse -- --help` says what.
+    /// Example: `cargo xtask rehearse -- --members 5 --fault kill-leader`. For all options, run `cargo xtask rehearse
+    /// -- --help`.
     Rehearse {
-        /// What to pass to `druid rehearse`
+        /// Arguments for `druid rehearse`
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
     Test(suite::Options),
-    /// Change the decision code in every small way and see whether the tests notice
+    /// Run mutation tests on the upgrade decision code
     ///
-    /// Runs cargo-mutants (installed into target/tools if need be) on upgrade/src: upgrade,
-    /// version.rs, preflight.rs and hashkv.rs. Fails if a mutant survives that
-    /// core/mutants-accepted.txt does not give a reason for. Each mutant is a build and a run of the tests;
-    /// `-- --shard 0/8` or `-- --file upgrade/src/etcd/version.rs` does a part.
+    /// Runs cargo-mutants (installed into target/tools if missing) on the decision, preflight, version and hash
+    /// comparison modules in upgrade/src. Fails if a surviving mutant is not justified in core/mutants-accepted.txt.
+    /// Each mutant takes a build and a test run. To run a subset, pass `-- --shard 0/8` or `-- --file
+    /// upgrade/src/etcd/version.rs`.
     Mutants {
-        /// What to pass to cargo-mutants
+        /// Arguments for cargo-mutants
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
-    /// Try every parser of foreign bytes on inputs that nobody would write
+    /// Fuzz the parsers of untrusted input
     ///
-    /// Names, deltas, snapshots and logs come from outside, damaged or worse. Each target is tried
-    /// for --seconds with libFuzzer (cargo-fuzz is installed into target/tools if need be). An input that makes one
-    /// fail is kept under fuzz/artifacts; make a test of it.
+    /// Snapshot names, delta snapshots, full snapshots and WAL files may be corrupt or malicious. Each target runs
+    /// under libFuzzer for --seconds (cargo-fuzz is installed into target/tools if missing). A failing input is saved
+    /// in fuzz/artifacts; turn it into a regression test.
     Fuzz(fuzz::Fuzz),
-    /// Measure, side by side, under the same load on this machine
+    /// Run benchmarks
     Bench(Rest),
-    /// A real Kubernetes on this machine, for trying things by hand
+    /// Manage a local Kubernetes cluster for manual testing
     Cluster(Rest),
-    /// Make the container images: druid with etcd 3.4.34, and druid with etcd 3.5.27
+    /// Build the container images, one per etcd version
     ///
-    /// No container engine is needed. They go to target/image/druid.tar, which `docker load` and
-    /// `podman load` take too, and to the node of the cluster that is up.
+    /// Requires no container engine. Writes target/image/druid.tar, which `docker load` and `podman load` accept, and
+    /// loads the images into the local cluster if it is up.
     Image(image_command::Image),
-    /// Install the operator in the cluster that is up, or switch its feature gate
+    /// Install the operator in a running cluster, or set its feature gate
     Deploy(Rest),
-    /// Show what the operator does, in the cluster that is up
+    /// Demonstrate the operator in a running cluster
     Demo(Rest),
-    /// Let everything go wrong at once, on a node of its own, and see that no write is lost
+    /// Inject concurrent faults on a dedicated node and verify that no write is lost
     Chaos(Rest),
-    /// Write the manifests in deploy/ anew, and the chart in charts/ but for its templates
+    /// Regenerate the CRDs from the Rust types, and deploy/ from the Helm chart
     Manifests(Rest),
-    /// Compare what we render with what etcd-druid v0.37.1 rendered for the same objects
+    /// Compare rendered objects with the output of etcd-druid v0.37.1
     Goldens(Rest),
-    /// Print where an etcd binary is: 3.4.34, 3.5.27, 3.5.34, 3.6.15 or 3.7.2
+    /// Print the path of an etcd binary: 3.4.34, 3.5.27, 3.5.34, 3.6.15 or 3.7.2
     ///
-    /// For starting one by hand: `$(cargo xtask etcd 3.5.27) --version`.
+    /// Example: `$(cargo xtask etcd 3.5.27) --version`.
     Etcd {
-        /// Which release; all of them if left out
+        /// The etcd version [default: all]
         version: Option<String>,
     },
 }
@@ -116,9 +115,9 @@ fn main() -> ExitCode {
     })
 }
 
-/// Builds the package `testbed` and becomes its program, with our own arguments.
+/// Builds `testbed` and executes it with this process's arguments.
 fn testbed() -> Result<ExitCode, Box<dyn std::error::Error>> {
     let mut testbed = Command::new(build("testbed", Profile::Dev)?);
     testbed.args(std::env::args_os().skip(1));
-    Ok(become_it(testbed)?)
+    Ok(exec(testbed)?)
 }

@@ -1,5 +1,5 @@
-//! `cargo xtask mutants`: does some test notice when a decision changes?
-#![expect(clippy::print_stdout, reason = "what a developer command says")]
+//! `cargo xtask mutants`: mutation tests for the upgrade decision code.
+#![expect(clippy::print_stdout, reason = "command output")]
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -10,10 +10,10 @@ use thiserror::Error;
 use xtask::command::{self, CommandError};
 use xtask::root;
 
-/// The release of cargo-mutants that the accepted list was made with.
+/// The cargo-mutants version that the list of accepted mutants is based on.
 const CARGO_MUTANTS: &str = "27.1.0";
 
-/// The code that decides.
+/// The files to mutate.
 const DECISIONS: [&str; 4] = [
     "upgrade/src/{lib,health,order,record,replacement,snapshot,step}.rs",
     "upgrade/src/preflight.rs",
@@ -23,25 +23,20 @@ const DECISIONS: [&str; 4] = [
 
 const ACCEPTED: &str = "core/mutants-accepted.txt";
 
-/// Why there is no answer.
 #[derive(Debug, Error)]
 enum MutantsError {
-    /// The accepted list gives no reason.
     #[error("{ACCEPTED} line {line}: `{mutant}` has no reason; indent one below it")]
     NoReason { line: usize, mutant: String },
-    /// The accepted list has a reason for nothing.
     #[error("{ACCEPTED} line {line}: a reason without a mutant above it")]
     NoMutant { line: usize },
-    /// A file could not be read.
     #[error("cannot read {}: {source}", path.display())]
     Read {
         path: PathBuf,
         source: std::io::Error,
     },
     /// The tests fail without any mutant, or cargo-mutants itself failed.
-    #[error("cargo-mutants could not do its work (exit code {code}); see above")]
+    #[error("cargo-mutants failed with exit code {code}; see its output above")]
     NoWork { code: i32 },
-    /// A program did not run.
     #[error(transparent)]
     Command(#[from] CommandError),
 }
@@ -56,7 +51,7 @@ pub(crate) fn run(args: &[String]) -> Result<ExitCode, Box<dyn std::error::Error
             "mutants",
             "--package=druid-etcd-core",
             "--package=druid-upgrade",
-            // What is told of a decision is told by the other one.
+            // The messages of a decision are tested in the core crate.
             "--test-package=druid-etcd-core,druid-upgrade",
             "--no-shuffle",
             "--colors",
@@ -65,7 +60,7 @@ pub(crate) fn run(args: &[String]) -> Result<ExitCode, Box<dyn std::error::Error
         .args(["--timeout", "300", "--output"])
         .arg(&found)
         .current_dir(root());
-    // Two copies of so small a crate keep two cores busy; more would fight for memory.
+    // One job per CPU, capped to limit memory use.
     let jobs = std::thread::available_parallelism()
         .map_or(1, usize::from)
         .min(4);
@@ -77,8 +72,8 @@ pub(crate) fn run(args: &[String]) -> Result<ExitCode, Box<dyn std::error::Error
         mutants.args(DECISIONS.map(|files| format!("--file={files}")));
     }
     mutants.args(args);
-    // A mutant is built more often than it is run: unoptimised is faster in all. The exhaustive
-    // search would take a minute of each, and what it finds the tests of the single rules find too.
+    // Build time dominates, so optimization is disabled. The exhaustive search is skipped: it takes a minute per
+    // mutant, and the tests of individual rules catch the same mutants.
     mutants.args([
         "--cargo-arg=--config",
         "--cargo-arg=profile.dev.package.druid-upgrade.opt-level=0",
@@ -87,7 +82,7 @@ pub(crate) fn run(args: &[String]) -> Result<ExitCode, Box<dyn std::error::Error
         "--test=words",
     ]);
     println!("== {}", command::line(&mutants));
-    // 0: all caught, 2: some survived, 3: some ran into the time limit, which is being caught.
+    // Exit codes: 0 if all mutants were caught, 2 if some survived, 3 if some timed out (counted as caught).
     let code = command::run(&mut mutants)?.code().unwrap_or(-1);
     if ![0, 2, 3].contains(&code) {
         return Err(MutantsError::NoWork { code }.into());
@@ -117,12 +112,12 @@ fn verdict(missed: &str, accepted: &BTreeMap<String, String>) -> ExitCode {
     if new.is_empty() {
         ExitCode::SUCCESS
     } else {
-        println!("write a test that fails for each, or its reason into {ACCEPTED}");
+        println!("for each survivor, add a test that catches it or a justification to {ACCEPTED}");
         ExitCode::FAILURE
     }
 }
 
-/// `core/src/a.rs:12:5: replace x` is `core/src/a.rs: replace x`: lines move.
+/// Strips the line and column, which change often: `a.rs:12:5: replace x` becomes `a.rs: replace x`.
 fn without_place(mutant: &str) -> String {
     let Some((place, what)) = mutant.split_once(": ") else {
         return mutant.to_owned();
@@ -131,7 +126,7 @@ fn without_place(mutant: &str) -> String {
     format!("{file}: {what}")
 }
 
-/// The accepted list: a mutant per line, its reason indented below it, `#` for remarks.
+/// Parses the accepted list: one mutant per line, its reason indented below, and `#` for comments.
 fn accepted(text: &str) -> Result<BTreeMap<String, String>, MutantsError> {
     let mut list: BTreeMap<String, String> = BTreeMap::new();
     let mut above: Option<(usize, String)> = None;

@@ -1,5 +1,5 @@
-//! Programs that conda-forge has built, for tests and developers: fetched once, checked, and kept in the cache.
-//! Only what a package has in `bin/` is taken, and nothing of it is run.
+//! Downloads tools from conda-forge, verifies their digests and caches them. Only files in a package's `bin/` are
+//! extracted, and no install script runs.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,72 +12,60 @@ use crate::debian::{self, NoProgram, run};
 use crate::fetch::{digest, download};
 use crate::hex;
 
-/// Packages for this kind of machine.
 const CHANNEL: &str = "https://conda.anaconda.org/conda-forge/linux-64";
 
-/// Packages whose programs are kept in one directory.
+/// Packages whose binaries share a cache directory.
 #[derive(Debug)]
 pub struct Packages {
-    /// In the name of the directory, and to people.
+    /// Used in the directory name and in messages.
     pub name: &'static str,
-    /// What they are.
     pub packages: &'static [Package],
-    /// What to do where they cannot be had.
+    /// The remedy to print if the packages are unavailable.
     pub otherwise: &'static str,
 }
 
-/// One of them.
 #[derive(Debug)]
 pub struct Package {
-    /// As the channel calls it.
+    /// The file name in the channel.
     pub file: &'static str,
-    /// Of the file.
     pub sha256: &'static str,
-    /// How large the file is.
     pub megabytes: u64,
-    /// What is taken of it.
+    /// The binaries to extract.
     pub programs: &'static [&'static str],
 }
 
-/// Why there is no program.
 #[derive(Debug, Error)]
 pub enum PackageError {
-    /// There are none for this kind of machine.
-    #[error("{name} is not fetched for {machine}; {otherwise}")]
+    #[error("no prebuilt {name} is available for {machine}; {otherwise}")]
     Machine {
         name: &'static str,
         /// `std::env::consts`.
         machine: String,
         otherwise: &'static str,
     },
-    /// What fetches or unpacks them is not there.
+    /// A download or extraction tool is missing.
     #[error(transparent)]
     Program(#[from] NoProgram),
-    /// The file did not come.
-    #[error("{url} was not fetched ({why}); see that it is reached, or {otherwise}")]
+    #[error("cannot download {url} ({why}); check network access, or {otherwise}")]
     Fetch {
         url: String,
         why: String,
         otherwise: &'static str,
     },
-    #[error("{url} has another content than it had ({found}); {otherwise}")]
+    #[error("{url} has an unexpected SHA-256 ({found}); {otherwise}")]
     Digest {
         url: String,
         found: String,
         otherwise: &'static str,
     },
-    /// It has no such programs.
-    #[error("{file} was not unpacked: {why}")]
+    #[error("cannot extract {file}: {why}")]
     Unpack { file: &'static str, why: String },
     #[error(transparent)]
     Cache(#[from] CacheError),
 }
 
 impl Packages {
-    /// The directory that has the programs. Those that are not there are fetched.
-    ///
-    /// # Errors
-    /// They cannot be had.
+    /// Returns the directory with the binaries, after downloading the missing ones.
     pub fn directory(&self) -> Result<PathBuf, PackageError> {
         self.fetched(CHANNEL, &Cache::find()?)
     }
@@ -93,7 +81,7 @@ impl Packages {
         })
     }
 
-    /// Another one for any other package.
+    /// Returns a cache key that changes with any package.
     fn key(&self) -> String {
         let all = self.packages.iter().map(|it| it.sha256);
         let hash = Sha256::digest(all.collect::<String>());
@@ -112,7 +100,7 @@ impl Packages {
         })
     }
 
-    /// What is in the place is whole, also after an interrupt: the next run goes on from there.
+    /// Downloads one package. Binaries are moved into place atomically, so an interrupted run can resume.
     fn fetch(
         &self,
         package: &Package,
@@ -155,7 +143,7 @@ impl Package {
     }
 
     fn unpack(&self, archive: &Path, to: &Path) -> Result<(), PackageError> {
-        // The newer kind is an archive in an archive.
+        // A `.conda` file is a zip file that contains a tar archive.
         let line = if Path::new(self.file)
             .extension()
             .is_some_and(|it| it == "conda")
@@ -220,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_with_another_content_or_none_leaves_nothing_and_says_what_to_do() {
+    fn failed_download_leaves_no_files_and_has_a_remedy() {
         let (source, mut package) = channel("one-1-0.tar.bz2");
         let directory = tempfile::tempdir().unwrap();
         let cache = Cache::in_directory(directory.path());

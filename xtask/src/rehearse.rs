@@ -1,15 +1,15 @@
-//! `cargo xtask rehearse`: druid, with the etcd binaries that its path needs.
+//! `cargo xtask rehearse`: runs `druid rehearse` with the etcd binaries that the upgrade path requires.
 
 use std::path::Path;
 use std::process::{Command, ExitCode};
 
-use xtask::command::{Profile, become_it, build_druid, build_rehearsal};
+use xtask::command::{Profile, build_druid, build_rehearsal, exec};
 use xtask::{etcd, root};
 
-/// Builds druid and becomes it.
+/// Builds and executes druid.
 ///
-/// Whoever runs this for the first time waits for a build. So it is that of the dev profile, and leaves out what a
-/// rehearsal does not need, unless all of druid was built before or a remote store is to be read.
+/// To keep a new user's first build short, this uses the dev profile and only the features that a rehearsal needs. It
+/// uses the full binary if that was built before or the arguments name a remote backup store.
 pub(crate) fn run(args: &[String]) -> Result<ExitCode, Box<dyn std::error::Error>> {
     let mut etcd = etcd::flags()?;
     for version in missing_versions(args) {
@@ -29,7 +29,7 @@ pub(crate) fn run(args: &[String]) -> Result<ExitCode, Box<dyn std::error::Error
     if !has_report(args) {
         druid.arg("--report").arg(root().join("target/rehearsal"));
     }
-    Ok(become_it(druid)?)
+    Ok(exec(druid)?)
 }
 
 /// The later etcd versions between `--from` and `--to` for which the arguments name no binary.
@@ -59,7 +59,7 @@ fn has_report(args: &[String]) -> bool {
     values(args, "--report").next().is_some()
 }
 
-/// `--from-store s3://bucket/prefix`. Directories are read by every build.
+/// Detects arguments such as `--from-store s3://bucket/prefix`. Every build can read local stores.
 fn names_remote_store(args: &[String]) -> bool {
     args.iter()
         .any(|arg| arg.contains("://") && !arg.contains("file://"))

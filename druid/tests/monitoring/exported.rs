@@ -1,5 +1,4 @@
-//! What there is to be scraped: our own numbers with every value that they can have, and those of real etcd
-//! processes of both releases.
+//! Collects the exported metrics: druid's, with every possible label value, and those of real etcd processes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,12 +18,12 @@ use serde_json::json;
 
 use test_support::etcd::{Cluster, Release, http_get};
 
-/// Metrics, their labels, and the values of those.
+/// Label values by metric and label.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Exported(BTreeMap<String, BTreeMap<String, BTreeSet<String>>>);
 
 impl Exported {
-    /// Of the text that Prometheus reads.
+    /// Parses the Prometheus text format.
     pub(crate) fn read(text: &str) -> Self {
         let mut all = Self::default();
         for line in text
@@ -52,19 +51,18 @@ impl Exported {
         self.0.keys().map(String::as_str)
     }
 
-    /// What both have.
+    /// Keeps the metrics that both sets contain.
     fn common(mut self, other: &Self) -> Self {
         self.0.retain(|name, _| other.0.contains_key(name));
         self
     }
 }
 
-/// Those of the operator.
 pub(crate) fn operator() -> Exported {
     Exported::read(&operator_text())
 }
 
-/// What Prometheus reads of the operator.
+/// Returns the operator's `/metrics` response.
 pub(crate) fn operator_text() -> String {
     let about = OperatorInfo {
         version: "1.2.3",
@@ -161,12 +159,11 @@ fn etcds(now: Timestamp) -> String {
     metrics.to_string()
 }
 
-/// Those of a sidecar with a store.
 pub(crate) fn sidecar() -> Exported {
     Exported::read(&sidecar_text())
 }
 
-/// What Prometheus reads of a sidecar with a store.
+/// Returns the `/metrics` response of a sidecar with a backup store.
 pub(crate) fn sidecar_text() -> String {
     let mut metrics = Metrics::default();
     metrics.set(Gauge::Healthy, 1.0);
@@ -177,7 +174,7 @@ pub(crate) fn sidecar_text() -> String {
     metrics.text(Process::default())
 }
 
-/// Those that etcd has whichever release it is.
+/// Returns the metrics that every supported etcd version exports.
 pub(crate) fn etcd() -> Exported {
     let all = [
         Release::V3_4_34,

@@ -1,20 +1,19 @@
-//! What an expression of `PromQL` names: as much of the language as tells metrics and labels from the rest.
+//! A minimal `PromQL` parser that extracts metric and label names.
 
 use std::iter::Peekable;
 use std::str::Chars;
 
-/// What an expression names.
 #[derive(Debug, Default)]
 pub(crate) struct Expression {
     pub(crate) selectors: Vec<Selector>,
-    /// Those by which series are grouped or joined.
+    /// The labels by which series are grouped or joined.
     pub(crate) labels: Vec<String>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Selector {
     pub(crate) metric: String,
-    /// Label and value; of alternatives each.
+    /// Label and value, with one entry per alternative of a regular expression.
     pub(crate) matchers: Vec<(String, String)>,
 }
 
@@ -31,7 +30,7 @@ const AGGREGATES: [&str; 5] = ["avg", "count", "max", "min", "sum"];
 
 impl Expression {
     pub(crate) fn parse(text: &str) -> Self {
-        // What a variable of a dashboard asks for.
+        // The query of a dashboard variable.
         if let Some(inner) = text.strip_prefix("label_values(") {
             let (series, label) = inner.trim_end_matches(')').rsplit_once(',').unwrap();
             let mut parsed = Self::parse(series);
@@ -83,7 +82,7 @@ fn word(rest: &mut Peekable<Chars<'_>>) -> String {
     std::iter::from_fn(|| rest.next_if(is_part)).collect()
 }
 
-/// With what it ends with.
+/// Also consumes the terminator.
 fn until(rest: &mut Peekable<Chars<'_>>, end: char) -> String {
     let mut text = String::new();
     for it in rest.by_ref() {
@@ -113,7 +112,7 @@ fn matchers(rest: &mut Peekable<Chars<'_>>) -> Vec<(String, String)> {
 }
 
 #[test]
-fn metrics_and_labels_are_told_from_the_rest() {
+fn parser_extracts_metrics_and_labels() {
     let text = "max by (a, b) (rate(one{x=\"1\",y=~\"2|3\"}[5m])) - 2 * 86400 > 0.5 and on (c) two or \
         absent(three) == bool 1";
     let parsed = Expression::parse(text);

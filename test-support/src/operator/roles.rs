@@ -1,4 +1,4 @@
-//! With `DRUID_ROLES=1` the operator has no other rights than the chart gives it for the namespaces of the tests.
+//! With `DRUID_ROLES=1`, the operator has only the chart's namespaced RBAC permissions for the test namespaces.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use testbed::deploy::{CHART, NAME, NAMESPACE};
 
 use crate::cluster::Cluster;
 
-/// Puts the chart's Roles in the place of the manifests' rights.
+/// Replaces the RBAC objects of the manifests with the chart's Roles.
 pub(super) fn limit_if_asked(cluster: &Cluster, objects: &mut Vec<Value>) {
     if std::env::var_os("DRUID_ROLES").is_none() {
         return;
@@ -30,8 +30,8 @@ pub(super) fn limit_if_asked(cluster: &Cluster, objects: &mut Vec<Value>) {
     assert!(created.status.success(), "{created:?}");
     let created: Vec<Value> =
         serde_saphyr::from_multiple(str::from_utf8(&created.stdout).unwrap()).unwrap();
-    let is_right = |it: &Value| it["apiVersion"] == "rbac.authorization.k8s.io/v1";
-    objects.retain(|it| !is_right(it));
+    let is_rbac = |it: &Value| it["apiVersion"] == "rbac.authorization.k8s.io/v1";
+    objects.retain(|it| !is_rbac(it));
     let deployment = objects
         .iter_mut()
         .find(|it| it["kind"] == "Deployment")
@@ -40,7 +40,7 @@ pub(super) fn limit_if_asked(cluster: &Cluster, objects: &mut Vec<Value>) {
     args.as_array_mut()
         .unwrap()
         .push(json!(format!("--namespace={list}")));
-    // Once is enough, and they are many.
+    // Apply these objects only on the first installation, because there are many.
     if !cluster
         .try_kubectl(&["get", "namespace", NAMESPACE])
         .status
@@ -49,11 +49,11 @@ pub(super) fn limit_if_asked(cluster: &Cluster, objects: &mut Vec<Value>) {
         objects.extend(namespaces.iter().map(
             |it| json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": it } }),
         ));
-        objects.extend(created.into_iter().filter(is_right));
+        objects.extend(created.into_iter().filter(is_rbac));
     }
 }
 
-/// The operator has to know them before any test has named its own, so they are read from the sources.
+/// Extracts the test namespaces from the sources, because the operator needs the list before any test starts.
 fn namespaces(path: &Path) -> Vec<String> {
     if path.is_dir() {
         return path

@@ -1,5 +1,5 @@
-// Runs a command for as long as its own standard input is open: whoever holds the other end can
-// end in any way, and nothing that it started goes on. Usage: leash PROGRAM [ARGUMENT...]
+// Runs a command and kills it when stdin closes, so that the command cannot outlive the process that holds the pipe.
+// Usage: leash PROGRAM [ARGUMENT...]
 package main
 
 import (
@@ -14,10 +14,10 @@ import (
 
 func main() {
 	if len(os.Args) < 2 {
-		fmt.Fprintln(os.Stderr, "leash: name the program to run")
+		fmt.Fprintln(os.Stderr, "usage: leash PROGRAM [ARGUMENT...]")
 		os.Exit(64)
 	}
-	// The kernel ends the command with the thread that started it; this one lives to the end.
+	// Pdeathsig fires when the parent thread exits, so keep this thread alive.
 	runtime.LockOSThread()
 	command := exec.Command(os.Args[1], os.Args[2:]...)
 	command.Stdout, command.Stderr = os.Stdout, os.Stderr

@@ -1,6 +1,5 @@
-// The first process of a namespace of processes: it waits, and reaps those that lost their parent.
-// Whatever is in the namespace ends with it. With --held it ends when its standard input does, and
-// so with whoever holds the other end.
+// The init process of a PID namespace. It reaps orphans, and its exit kills every process in the namespace. With
+// --held, it exits when stdin closes.
 package main
 
 import (
@@ -23,7 +22,7 @@ func main() {
 		if received != syscall.SIGCHLD {
 			os.Exit(0)
 		}
-		// One signal may stand for several.
+		// SIGCHLD signals can be coalesced.
 		for {
 			pid, err := syscall.Wait4(-1, nil, syscall.WNOHANG, nil)
 			if pid <= 0 && err != syscall.EINTR {

@@ -1,5 +1,5 @@
-// Lets everybody write to each new volume. The provisioner makes them for root alone, and fsGroup does
-// nothing for a path of the host.
+// Makes each new volume world-writable. The provisioner creates volumes for root only, and fsGroup does not apply to
+// hostPath volumes.
 package main
 
 import (
@@ -38,13 +38,13 @@ func main() {
 				open(event.Name)
 			}
 		case err := <-watcher.Errors:
-			log.Println("watch the volumes:", err)
+			log.Println("cannot watch volumes:", err)
 		}
 	}
 }
 
 func open(path string) {
 	if err := os.Chmod(path, 0o777); err != nil && !os.IsNotExist(err) {
-		log.Println("open a volume:", err)
+		log.Println("cannot make a volume writable:", err)
 	}
 }

@@ -1,5 +1,5 @@
-//! `cargo xtask cluster`: a Kubernetes for trying things by hand.
-#![expect(clippy::print_stdout, reason = "what a developer command says")]
+//! `cargo xtask cluster`: manages local Kubernetes clusters for manual testing.
+#![expect(clippy::print_stdout, reason = "command output")]
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -17,28 +17,26 @@ use super::node::machine;
 use super::record::{Kind, Record};
 use super::tools::Tools;
 
-/// What `up` exits with where containers cannot run, whatever one does.
-const UNABLE: u8 = 3;
+/// The exit code of `up` on a machine that cannot run containers.
+const EXIT_NO_CONTAINERS: u8 = 3;
 
-/// What to do with a cluster.
 #[derive(Debug, clap::Subcommand)]
 pub enum Cluster {
-    /// Bring a cluster up and wait until it is ready; one that is up stays as it is
+    /// Start a cluster and wait until it is ready; a running cluster is left unchanged
     ///
-    /// It has one node, which runs pods: kubelet, containerd, services, volumes, names. Needs root,
-    /// and installs what it needs with apt-get. It is reached from this machine and from nowhere
-    /// else, and its pods reach this machine and nothing else. Exits with 3 where containers cannot
-    /// run.
+    /// The cluster has one node with kubelet, containerd, Services, volumes and DNS. Requires root, and installs
+    /// missing packages with apt-get. Only this machine can reach the cluster, and pods can reach no other machine.
+    /// Exits with code 3 if this machine cannot run containers.
     Up(Up),
-    /// Take a cluster down: its processes end, and nothing is left of it
+    /// Stop a cluster and delete its data
     Down {
-        /// Which
+        /// The cluster name
         #[arg(long, default_value_t)]
         name: ClusterName,
     },
-    /// Say what runs; exits with 1 unless it does
+    /// Show the status of clusters; exits with code 1 unless they are ready
     Status {
-        /// Which; all of them if left out
+        /// The cluster name [default: all]
         #[arg(long)]
         name: Option<ClusterName>,
     },
@@ -46,7 +44,7 @@ pub enum Cluster {
     ///
     /// `eval "$(cargo xtask cluster env)"`, and then `$KUBECTL get leases --all-namespaces`.
     Env {
-        /// Which
+        /// The cluster name
         #[arg(long, default_value_t)]
         name: ClusterName,
     },
@@ -58,42 +56,34 @@ pub enum Cluster {
         #[arg(long)]
         name: Option<ClusterName>,
     },
-    /// Fetch the components of Kubernetes, and Helm, if that has not been done, and nothing else
+    /// Download Kubernetes and Helm without starting a cluster
     ///
-    /// Small programs beside them are built, which needs Go. It says so if containers cannot run here.
+    /// Also builds a few helpers, which requires Go, and reports if this machine cannot run containers.
     Build {
-        /// For tests that need no node: nothing is installed that runs containers
+        /// Do not install the container runtime; sufficient for tests that need no node
         #[arg(long)]
         control_plane_only: bool,
     },
 }
 
-/// What to bring up.
 #[derive(Debug, clap::Args)]
 pub struct Up {
-    /// kube-apiserver and etcd alone, on free ports of 127.0.0.1, as an ordinary user
+    /// Run only kube-apiserver and etcd, on free ports of 127.0.0.1; does not require root
     ///
-    /// Objects, watches, RBAC and CRDs work as they do everywhere. No controller and no kubelet
-    /// runs.
+    /// Objects, watches, RBAC and CRDs work as usual. No controllers and no kubelet run.
     #[arg(long)]
     control_plane_only: bool,
-    /// Several can be up side by side
+    /// The cluster name; several clusters can run at once
     #[arg(long, default_value_t)]
     name: ClusterName,
 }
 
-/// Why there are no `export` lines.
 #[derive(Debug, Error)]
 enum EnvError {
-    /// It cannot be written in a shell script.
     #[error("{0} is not UTF-8; clone the repository to another directory")]
     Path(String),
 }
 
-/// Does it.
-///
-/// # Errors
-/// A cluster, a file, a process or Go was not as it has to be; nothing is left half done that `down` would not remove.
 pub fn run(task: &Cluster) -> Result<ExitCode, Box<dyn Error>> {
     let clusters = Clusters::of_the_repository();
     match task {
@@ -117,7 +107,7 @@ pub fn run(task: &Cluster) -> Result<ExitCode, Box<dyn Error>> {
 
 fn build(control_plane_only: bool) -> Result<(), Box<dyn Error>> {
     Tools::find()?;
-    println!("all of Kubernetes is there");
+    println!("the Kubernetes binaries are ready");
     if !control_plane_only && let Err(unable) = machine::prepare() {
         println!("tests on a node are skipped: this machine cannot run containers: {unable}");
     }
@@ -137,7 +127,7 @@ fn up(clusters: &Clusters, options: &Up) -> Result<ExitCode, Box<dyn Error>> {
         Ok(Was::Now) => println!("{name}: up after {:.1} s", start.elapsed().as_secs_f64()),
         Err(NamedError::Node(unable @ NodeError::NoContainerSupport(_))) => {
             eprintln!("xtask: {unable}");
-            return Ok(ExitCode::from(UNABLE));
+            return Ok(ExitCode::from(EXIT_NO_CONTAINERS));
         }
         Err(error) => return Err(error.into()),
     }
@@ -159,16 +149,16 @@ fn status(clusters: &Clusters, name: Option<&ClusterName>) -> Result<ExitCode, N
     }
     let mut code = ExitCode::SUCCESS;
     for (name, record) in all {
-        if !is_well(clusters, &name, &record) {
+        if !print_status(clusters, &name, &record) {
             code = ExitCode::FAILURE;
         }
     }
     Ok(code)
 }
 
-/// Says what runs and what is missing.
-fn is_well(clusters: &Clusters, name: &ClusterName, record: &Record) -> bool {
-    let ended = record.ended().map(|it| format!("{it} has ended"));
+/// Prints the status of a cluster and returns whether it is ready.
+fn print_status(clusters: &Clusters, name: &ClusterName, record: &Record) -> bool {
+    let ended = record.ended().map(|it| format!("{it} has exited"));
     let missing = ended.or_else(|| {
         let missing = record.kind.missing(&clusters.layout(name));
         missing.map(ToOwned::to_owned)
@@ -181,11 +171,11 @@ fn is_well(clusters: &Clusters, name: &ClusterName, record: &Record) -> bool {
     for process in &record.processes {
         let identity = &process.identity;
         let word = if identity.is_running() {
-            "runs"
+            "is running"
         } else {
-            "has ended"
+            "has exited"
         };
-        println!("  {} {word}, process {}", process.name, identity.pid());
+        println!("  {} {word}, PID {}", process.name, identity.pid());
     }
     missing.is_none()
 }
@@ -209,10 +199,7 @@ fn env(clusters: &Clusters, name: &ClusterName) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// kubectl as the administrator of one that is up.
-///
-/// # Errors
-/// It is not up.
+/// Returns a kubectl command with administrator access to a running cluster.
 pub fn kubectl(name: &ClusterName) -> Result<Command, Box<dyn Error>> {
     let clusters = Clusters::of_the_repository();
     clusters.find(name)?;
@@ -220,21 +207,15 @@ pub fn kubectl(name: &ClusterName) -> Result<Command, Box<dyn Error>> {
     Ok(control_plane::kubectl(&tools, &clusters.layout(name)))
 }
 
-/// Helm as the administrator of one that is up.
-///
-/// # Errors
-/// It is not up, or there is no Helm and it cannot be built.
+/// Returns a Helm command with administrator access to a running cluster.
 pub fn helm(name: &ClusterName) -> Result<Command, Box<dyn Error>> {
     let clusters = Clusters::of_the_repository();
     clusters.find(name)?;
     Ok(helm_in(&clusters.layout(name))?)
 }
 
-/// Gives the images of an archive to the node of a cluster, and says which: the one that is named, or
-/// the one that `up` makes, if it is up and has a node.
-///
-/// # Errors
-/// The one that is named is not up, or does not take them.
+/// Loads an image archive into a cluster's node and returns the cluster's name. Without `name`, uses the default
+/// cluster, and returns `None` if that cluster is down or has no node.
 pub fn load(
     name: Option<&ClusterName>,
     archive: &Path,
@@ -248,25 +229,19 @@ pub fn load(
     }
 }
 
-/// Where the API server of one that is up writes down each request.
-///
-/// # Errors
-/// It is not up.
+/// Returns the path of a running cluster's audit log.
 pub fn audit_log(name: &ClusterName) -> Result<PathBuf, Box<dyn Error>> {
     let clusters = Clusters::of_the_repository();
     clusters.find(name)?;
     Ok(clusters.layout(name).audit_log())
 }
 
-/// Removes a directory of the node of one that is up, if it is there.
-///
-/// # Errors
-/// It is not up, has no node, or the directory does not go.
+/// Removes a directory on a running cluster's node, if the directory exists.
 pub fn remove_on_node(name: &ClusterName, directory: &Path) -> Result<(), Box<dyn Error>> {
     Ok(Clusters::of_the_repository().remove_on_node(name, directory)?)
 }
 
-/// As one word of a shell script.
+/// Quotes a path for a shell.
 fn quoted(path: &Path) -> Result<String, EnvError> {
     let text = path
         .to_str()

@@ -1,6 +1,6 @@
-//! kube-apiserver with etcd behind it: objects, watches, authentication, authorization, admission
-//! by CRDs and policies. No controller runs: nothing makes pods of a `StatefulSet`, nothing is
-//! collected as garbage, a namespace that is deleted stays `Terminating`.
+//! Runs kube-apiserver and etcd, which provide objects, watches, authentication, authorization and admission. No
+//! controllers run: a `StatefulSet` gets no pods, there is no garbage collection, and a deleted namespace stays
+//! `Terminating`.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,49 +19,42 @@ use super::process::{Component, ProcessError, last_lines};
 use super::site::{NODE_PORT, Site};
 use super::tools::{Tools, ToolsError};
 
-/// It takes 5 s on two idle cores.
+/// Startup takes 5 s on two idle cores.
 const READY_WITHIN: Duration = Duration::from_secs(90);
 pub(crate) const POLL_EVERY: Duration = Duration::from_millis(300);
-/// From closing its standard input to its end.
+/// The time that a component has to exit after its stdin is closed.
 const ENDED_WITHIN: Duration = Duration::from_secs(5);
 
-/// Why there is no control plane.
 #[derive(Debug, Error)]
 pub enum ControlPlaneError {
-    /// The components could not be built.
     #[error(transparent)]
     Tools(#[from] ToolsError),
-    #[error("there is no etcd 3.5.27 for this kind of machine: {0}")]
+    #[error("etcd 3.5.27 is not available for this platform: {0}")]
     Etcd(String),
-    /// Certificates could not be made.
     #[error(transparent)]
     Pki(#[from] PkiError),
-    /// A component did not start.
     #[error(transparent)]
     Process(#[from] ProcessError),
     #[error("no free port on 127.0.0.1: {0}")]
     Ports(io::Error),
-    /// The path cannot be told to the components.
-    #[error("{} is no absolute path in UTF-8; choose another directory", .0.display())]
+    #[error("{} is not an absolute UTF-8 path; choose another directory", .0.display())]
     Path(PathBuf),
-    /// A file could not be read or written.
     #[error("{}: {source}; free some space or choose another directory", path.display())]
     File { path: PathBuf, source: io::Error },
-    #[error("{component} ended before the API server was ready. {} ends with:\n{last}", log.display())]
+    #[error("{component} exited before the API server was ready. Last lines of {}:\n{last}", log.display())]
     Ended {
         component: &'static str,
         log: PathBuf,
         last: String,
     },
-    /// The API server was not ready in time.
     #[error(
-        "the API server was not ready within {READY_WITHIN:?}; is the machine busy? {} ends with:\n{last}",
+        "the API server was not ready within {READY_WITHIN:?}; check the machine's load. Last lines of {}:\n{last}",
         log.display()
     )]
     NotReady { log: PathBuf, last: String },
 }
 
-/// What is to be started, and where its files and ports are.
+/// The binaries, files and ports of a control plane.
 #[derive(Debug)]
 pub(crate) struct Plan {
     site: Site,
@@ -76,7 +69,7 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// Chooses ports, makes certificates, and writes whatever the components read.
+    /// Chooses ports, creates certificates and writes the configuration files.
     pub(crate) fn prepare(
         layout: Layout,
         tools: Tools,
@@ -121,7 +114,7 @@ impl Plan {
         format!("https://{}:{}", self.site.address(), self.port)
     }
 
-    /// In the order in which they are started.
+    /// Returns the components in start order.
     pub(crate) fn components(&self) -> Result<[Component; 2], ControlPlaneError> {
         let (etcd, kube_apiserver) = match self.site {
             Site::Machine => (etcd()?, self.tools.kube_apiserver()),
@@ -155,9 +148,9 @@ impl Plan {
             format!("--listen-peer-urls={peer}"),
             format!("--initial-advertise-peer-urls={peer}"),
             format!("--initial-cluster=etcd={peer}"),
-            // Whoever wants this cluster after a power failure makes another one.
+            // A test cluster does not need to survive a power failure.
             "--unsafe-no-fsync".to_owned(),
-            // Ten thousand Etcds that change leave more than the usual 2 GiB between two compactions.
+            // Ten thousand changing Etcds exceed the default 2 GiB between compactions.
             format!("--quota-backend-bytes={}", 8_u64 << 30),
             "--log-level=warn".to_owned(),
         ])
@@ -185,15 +178,15 @@ impl Plan {
             "--authorization-mode=Node,RBAC".to_owned(),
             "--allow-privileged".to_owned(),
             "--profiling=false".to_owned(),
-            // For a metric, it would read all objects from etcd every five minutes.
+            // This feature reads all objects from etcd every five minutes, only for a metric.
             "--feature-gates=DetectCacheInconsistency=false".to_owned(),
             flag("--audit-policy-file", &files.audit_policy())?,
             flag("--audit-log-path", &files.audit_log())?,
-            // In MB. Requests are counted in it, so it is not to be cut.
+            // In MB. Tests count requests in the audit log, so it must not be rotated.
             "--audit-log-maxsize=4096".to_owned(),
         ];
         if std::env::var_os(xtask::CROWDED).is_some() {
-            // Queueing requests fairly takes processor time, and only benchmarks make enough of them to be queued.
+            // Fair queueing costs CPU time, and only benchmarks send enough requests to need it.
             arguments.push("--enable-priority-and-fairness=false".to_owned());
         }
         match self.site {
@@ -201,7 +194,7 @@ impl Plan {
                 "--bind-address=127.0.0.1".to_owned(),
                 // A loopback address must not be an endpoint of a service.
                 "--endpoint-reconciler-type=none".to_owned(),
-                // It wants the account `default` of each namespace, which a controller makes.
+                // This plugin requires the `default` service account, which a controller would create.
                 "--disable-admission-plugins=ServiceAccount".to_owned(),
             ]),
             Site::Node(_) => arguments.extend([
@@ -218,7 +211,7 @@ impl Plan {
         Ok(arguments)
     }
 
-    /// Until the API server answers that it is ready and the namespace `default` is there.
+    /// Waits until [`is_ready`] holds. Fails if a component exits.
     pub(crate) fn await_ready(
         &self,
         running: &mut [(&'static str, Child)],
@@ -249,13 +242,13 @@ impl Plan {
     }
 }
 
-/// Whether the API server answers that it is ready, and the namespace `default` is there.
+/// Returns whether the API server is ready and the `default` namespace exists.
 pub(crate) fn is_ready(layout: &Layout) -> bool {
     let paths = ["/readyz", "/api/v1/namespaces/default"];
     paths.iter().all(|path| probe::get(layout, path).is_some())
 }
 
-/// kubectl as the administrator. It leaves nothing in the home directory and takes nothing from it.
+/// Returns a kubectl command with administrator access that does not use the home directory.
 pub(crate) fn kubectl(tools: &Tools, layout: &Layout) -> Command {
     let mut command = Command::new(tools.kubectl());
     command
@@ -266,7 +259,7 @@ pub(crate) fn kubectl(tools: &Tools, layout: &Layout) -> Command {
     command
 }
 
-/// The etcd that keeps the objects.
+/// Returns the etcd binary for the API server.
 pub(crate) fn etcd() -> Result<PathBuf, ControlPlaneError> {
     etcd35::etcd_bin_path()
         .map(ToOwned::to_owned)
@@ -280,8 +273,7 @@ pub(crate) fn flag(name: &str, path: &Path) -> Result<String, ControlPlaneError>
     }
 }
 
-/// A control plane of its own on free ports, for a test. It ends when it is dropped, and also when
-/// the program that started it ends in any other way.
+/// A control plane for a test, on free ports. It stops when it is dropped or the test process exits.
 #[derive(Debug)]
 pub struct ControlPlane {
     layout: Layout,
@@ -291,13 +283,13 @@ pub struct ControlPlane {
 }
 
 impl ControlPlane {
-    /// Gets its programs unless they are in the cache, as [`Self::start`] would.
+    /// Downloads the binaries unless they are cached, as [`Self::start`] would.
     pub fn fetch() -> Result<(), ControlPlaneError> {
         Ok(Tools::find().map(drop)?)
     }
 
-    /// Starts one that keeps its files in `directory`, which has to be an absolute path, and waits
-    /// until it is ready: 5 s, and more the first time, when it is fetched.
+    /// Starts a control plane in `directory`, which must be absolute, and waits until it is ready. This takes about 5
+    /// s, plus the download on first use.
     pub fn start(directory: &Path) -> Result<Self, ControlPlaneError> {
         let plan = Plan::prepare(Layout::new(directory), Tools::find()?, Site::Machine)?;
         Self::launch(&plan, &plan.components()?)
@@ -326,17 +318,17 @@ impl ControlPlane {
         Ok(control_plane)
     }
 
-    /// Where it is: `https://127.0.0.1:PORT`.
+    /// Returns the API server's URL: `https://127.0.0.1:PORT`.
     pub fn server(&self) -> &str {
         &self.server
     }
 
-    /// Its files: kubeconfig, certificates, logs.
+    /// Returns the paths of the kubeconfig, certificates and logs.
     pub fn layout(&self) -> &Layout {
         &self.layout
     }
 
-    /// kubectl as the administrator.
+    /// Returns a kubectl command with administrator access.
     pub fn kubectl(&self) -> Command {
         kubectl(&self.tools, &self.layout)
     }

@@ -1,4 +1,4 @@
-//! How clients are told of a cluster, and what the API server writes down of them.
+//! The kubeconfig and audit policy of a test cluster.
 
 use std::io;
 use std::path::Path;
@@ -9,8 +9,7 @@ use serde_json::json;
 
 use super::layout::Layout;
 
-/// One line in the audit log for each request that was answered: who, what, when, how it ended;
-/// not what was sent.
+/// Logs the metadata of each completed request, without the body.
 pub(crate) const AUDIT_POLICY: &str = "\
 apiVersion: audit.k8s.io/v1
 kind: Policy
@@ -19,10 +18,7 @@ rules:
 - level: Metadata
 ";
 
-/// A kubeconfig for the holder of a certificate, with everything in it. JSON is YAML too.
-///
-/// # Errors
-/// A certificate or a key could not be read.
+/// Returns a kubeconfig with the user's certificate and key embedded. The text is JSON, which is valid YAML.
 pub(crate) fn kubeconfig(layout: &Layout, server: &str, user: &str) -> io::Result<String> {
     let embedded = |path: &Path| std::fs::read(path).map(|bytes| BASE64.encode(bytes));
     let config = json!({

@@ -1,4 +1,4 @@
-//! Where the files of a cluster are.
+//! The file paths of a cluster.
 
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -7,108 +7,101 @@ use std::path::{Path, PathBuf};
 use kube::Config;
 use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
 
-/// The directory of a cluster. Whatever the cluster writes is in it.
+/// The directory that contains everything that a cluster writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layout {
     directory: PathBuf,
 }
 
 impl Layout {
-    /// `directory` has to be absolute: the processes of the cluster are told of it.
+    /// `directory` must be absolute, because it is passed to the cluster's processes.
     pub(crate) fn new(directory: &Path) -> Self {
         Self {
             directory: directory.to_owned(),
         }
     }
 
-    /// All of it.
     pub fn directory(&self) -> &Path {
         &self.directory
     }
 
-    /// For clients: an administrator who may do everything. It holds its certificates, and can be
-    /// copied elsewhere.
+    /// Returns the administrator's kubeconfig. The file embeds its certificates and can be copied.
     pub fn kubeconfig(&self) -> PathBuf {
         self.directory.join("kubeconfig")
     }
 
-    /// The same for a client in this process.
+    /// Loads the administrator's kubeconfig for an in-process client.
     pub async fn client_config(&self) -> Result<Config, KubeconfigError> {
         let file = Kubeconfig::read_from(self.kubeconfig())?;
         let mut config =
             Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
-        // It is on this machine.
+        // The cluster is local.
         config.proxy_url = None;
         Ok(config)
     }
 
-    /// One line of JSON for each request that was answered.
+    /// Returns the audit log, which has one JSON line per request.
     pub fn audit_log(&self) -> PathBuf {
         self.directory.join("audit.log")
     }
 
-    /// Which requests are logged.
     pub(crate) fn audit_policy(&self) -> PathBuf {
         self.directory.join("audit-policy.yaml")
     }
 
-    /// What etcd keeps.
+    /// Returns etcd's data directory.
     pub(crate) fn etcd(&self) -> PathBuf {
         self.directory.join("etcd")
     }
 
-    /// What kubectl remembers of this cluster.
     pub(crate) fn kubectl_cache(&self) -> PathBuf {
         self.directory.join("kubectl-cache")
     }
 
-    /// What Helm remembers.
+    /// Returns Helm's state directory.
     pub(crate) fn helm(&self) -> PathBuf {
         self.directory.join("helm")
     }
 
-    /// What a process says.
     pub fn log(&self, process: &str) -> PathBuf {
         self.directory.join(format!("{process}.log"))
     }
 
-    /// Certificates and keys, in PEM.
+    /// Returns the directory of certificates and keys, all in PEM format.
     pub(crate) fn pki(&self) -> PathBuf {
         self.directory.join("pki")
     }
 
-    /// Who signed all certificates, in PEM.
+    /// Returns the certificate of the CA that signed all other certificates.
     pub fn ca(&self) -> PathBuf {
         self.pki().join("ca.crt")
     }
 
-    /// The certificate of `admin` or another one with a certificate, in PEM.
+    /// Returns the certificate of a user or component, such as `admin`.
     pub fn certificate(&self, of: &str) -> PathBuf {
         self.pki().join(format!("{of}.crt"))
     }
 
-    /// The key to [`Self::certificate`], in PEM.
+    /// Returns the private key for [`Self::certificate`].
     pub fn key(&self, of: &str) -> PathBuf {
         self.pki().join(format!("{of}.key"))
     }
 
-    /// For a component that is a client.
     pub(crate) fn kubeconfig_of(&self, component: &str) -> PathBuf {
         self.pki().join(format!("{component}.kubeconfig"))
     }
 
-    /// Where the containers of the cluster are managed.
     pub fn containerd_socket(&self) -> PathBuf {
         self.directory.join("containerd.sock")
     }
 
-    /// What tells that a service account's token is genuine, in PEM.
+    /// Returns the public key that verifies service account tokens.
     pub(crate) fn service_account_public(&self) -> PathBuf {
         self.pki().join("service-account.pub")
     }
 }
 
-/// Writes a file that nobody else on this machine can read: whoever reads it may do everything.
+/// Writes a file that only its owner can read, because credentials grant full access to the cluster.
 pub(crate) fn write_private(path: &Path, text: &str) -> io::Result<()> {
     std::fs::OpenOptions::new()
         .write(true)

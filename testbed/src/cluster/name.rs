@@ -1,4 +1,4 @@
-//! What clusters are called.
+//! Validated cluster names.
 
 use std::str::FromStr;
 
@@ -7,7 +7,7 @@ use thiserror::Error;
 /// Longer names make paths that are too long for sockets.
 const LONGEST_NAME: usize = 40;
 
-/// The name of a cluster, which is the name of its directory: small letters, digits and dashes.
+/// The name of a cluster and of its directory: lowercase letters, digits and dashes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClusterName(String);
 
@@ -18,8 +18,7 @@ impl Default for ClusterName {
 }
 
 impl ClusterName {
-    /// What names it on a command line, after a blank; nothing for the one that is meant if none is
-    /// named.
+    /// Returns ` --name NAME`, or an empty string for the default cluster.
     pub fn flag(&self) -> String {
         if *self == Self::default() {
             String::new()
@@ -35,11 +34,10 @@ impl std::fmt::Display for ClusterName {
     }
 }
 
-/// Why it is no name.
 #[derive(Debug, Error, PartialEq, Eq)]
 #[error(
-    "`{0}` cannot name a cluster; use at most {LONGEST_NAME} small letters, digits and dashes, and \
-     no dash first"
+    "invalid cluster name `{0}`; use at most {LONGEST_NAME} lowercase letters, digits and dashes, without \
+         a leading dash"
 )]
 pub struct NameError(String);
 

@@ -1,5 +1,5 @@
-//! Clusters that stay up until they are taken down: each has a name, a directory under
-//! `target/cluster/`, and a record of the processes that were started for it.
+//! Clusters that run until `cargo xtask cluster down`. Each has a name, a directory under `target/cluster/` and a
+//! record of its processes.
 
 use std::fs::{DirBuilder, File};
 use std::io;
@@ -19,7 +19,6 @@ use super::record::{self, Kind, Process, Record, RecordError, read};
 use super::site::Site;
 use super::tools::{Tools, ToolsError};
 
-/// Why a cluster was not brought up, taken down or found.
 #[derive(Debug, Error)]
 pub(crate) enum NamedError {
     #[error(
@@ -27,9 +26,8 @@ pub(crate) enum NamedError {
         up_command(name, None)
     )]
     NotUp { name: ClusterName },
-    /// Some of its processes have ended.
     #[error(
-        "{process} of the cluster {name} has ended; bring it up anew with `{}`",
+        "{process} of the cluster {name} has exited; recreate the cluster with `{}`",
         up_command(name, Some(*kind))
     )]
     Broken {
@@ -42,28 +40,21 @@ pub(crate) enum NamedError {
         kind.words()
     )]
     OtherKind { name: ClusterName, kind: Kind },
-    /// It needs a node.
     #[error(
         "the cluster {name} has no node; take it down and bring it up with `{}`",
         up_command(name, Some(Kind::Node))
     )]
     NoNode { name: ClusterName },
-    /// The components are not there.
     #[error(transparent)]
     Tools(#[from] ToolsError),
-    /// It did not start.
     #[error(transparent)]
     Start(#[from] ControlPlaneError),
-    /// Its node did not start.
     #[error(transparent)]
     Node(#[from] NodeError),
-    /// A process did not start or end.
     #[error(transparent)]
     Process(#[from] ProcessError),
-    /// A file could not be read, written or removed.
-    #[error("{}: {source}; free some space, or see whose file it is", path.display())]
+    #[error("{}: {source}; check disk space and permissions", path.display())]
     File { path: PathBuf, source: io::Error },
-    /// What was started is not known.
     #[error(transparent)]
     Record(#[from] RecordError),
 }
@@ -87,7 +78,7 @@ impl Kind {
         }
     }
 
-    /// What it is made of.
+    /// Prepares the tools that this kind of cluster requires.
     fn tools(self) -> Result<Tools, NamedError> {
         if self == Self::Node {
             machine::prepare().map_err(NodeError::from)?;
@@ -95,10 +86,10 @@ impl Kind {
         Ok(Tools::find()?)
     }
 
-    /// The first thing that is not as it should be.
+    /// Returns the first unmet readiness condition.
     pub(crate) fn missing(self, layout: &Layout) -> Option<&'static str> {
         if !is_ready(layout) {
-            return Some("the API server does not say that it is ready");
+            return Some("the API server is not ready");
         }
         match self {
             Self::ControlPlane => None,
@@ -107,7 +98,7 @@ impl Kind {
     }
 }
 
-/// Whether a cluster was brought up, or was so before.
+/// Whether a cluster was started or was already running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Up {
     Now,
@@ -121,7 +112,7 @@ pub(crate) struct Clusters {
 }
 
 impl Clusters {
-    /// Those of `cargo xtask cluster`.
+    /// Returns the clusters that `cargo xtask cluster` manages.
     pub(crate) fn of_the_repository() -> Self {
         Self::in_directory(crate::root().join(xtask::CLUSTERS))
     }
@@ -134,7 +125,7 @@ impl Clusters {
         Layout::new(&self.directory.join(name.to_string()))
     }
 
-    /// Brings it up unless it is. What is left of one that has ended is removed first.
+    /// Starts a cluster unless it is running. The remains of a broken cluster are removed first.
     pub(crate) fn up(&self, name: &ClusterName, kind: Kind) -> Result<Up, NamedError> {
         let tools = kind.tools()?;
         let _lock = self.lock()?;
@@ -159,13 +150,13 @@ impl Clusters {
             Kind::Node => start_node(&layout, &tools),
         };
         if started.is_err() {
-            // Its logs stay until the next time.
+            // Keep the logs until the next start.
             kill(&layout)?;
         }
         started.map(|()| Up::Now)
     }
 
-    /// Takes it down and removes its directory. Says whether there was one.
+    /// Stops a cluster and removes its directory. Returns whether the cluster existed.
     pub(crate) fn down(&self, name: &ClusterName) -> Result<bool, NamedError> {
         let layout = self.layout(name);
         if !layout.directory().exists() {
@@ -176,7 +167,7 @@ impl Clusters {
         Ok(true)
     }
 
-    /// The record of one that is up.
+    /// Returns the record of a running cluster.
     pub(crate) fn find(&self, name: &ClusterName) -> Result<Record, NamedError> {
         let record =
             read(&self.layout(name))?.ok_or_else(|| NamedError::NotUp { name: name.clone() })?;
@@ -190,7 +181,7 @@ impl Clusters {
         }
     }
 
-    /// Gives images to the node of one that is up.
+    /// Loads an image archive into a running cluster's node.
     pub(crate) fn load(&self, name: &ClusterName, archive: &Path) -> Result<(), NamedError> {
         let record = self.find(name)?;
         match record.init() {
@@ -199,7 +190,7 @@ impl Clusters {
         }
     }
 
-    /// Removes a directory of the node of one that is up.
+    /// Removes a directory on a running cluster's node.
     pub(crate) fn remove_on_node(
         &self,
         name: &ClusterName,
@@ -215,7 +206,7 @@ impl Clusters {
         }
     }
 
-    /// All that have a record, up or not.
+    /// Lists all recorded clusters, running or not.
     pub(crate) fn all(&self) -> Result<Vec<(ClusterName, Record)>, NamedError> {
         let entries = match std::fs::read_dir(&self.directory) {
             Ok(entries) => entries,
@@ -236,7 +227,7 @@ impl Clusters {
         Ok(all)
     }
 
-    /// One at a time brings clusters up or takes them down.
+    /// Serializes starting and stopping clusters across processes.
     fn lock(&self) -> Result<File, NamedError> {
         let failed = file(&self.directory);
         std::fs::create_dir_all(&self.directory)
@@ -255,7 +246,7 @@ fn start_control_plane(layout: &Layout, tools: Tools) -> Result<(), NamedError> 
     for component in plan.components()? {
         let mut child = component.detached(layout)?;
         if let Err(error) = remember(&mut record, component.name, &child, layout) {
-            // Nothing that is not recorded may go on.
+            // `down` could not stop an unrecorded process.
             let _ = child.kill();
             let _ = child.wait();
             return Err(error);
@@ -297,7 +288,7 @@ fn start_node(layout: &Layout, tools: &Tools) -> Result<(), NamedError> {
     Ok(())
 }
 
-/// The last started first. Of a node, nothing that the kernel keeps is left.
+/// Kills the processes in reverse start order and releases the node's kernel resources.
 fn kill(layout: &Layout) -> Result<(), NamedError> {
     let Some(record) = read(layout)? else {
         return Ok(());
@@ -307,7 +298,7 @@ fn kill(layout: &Layout) -> Result<(), NamedError> {
         process.identity.kill(&process.name)?;
     }
     if let Some(init) = record.init() {
-        // If it had ended before, its network may be another one's by now.
+        // If the node had already exited, another node may have reused its network.
         node::remove(init, record.network.filter(|_| ran))?;
     }
     Ok(())

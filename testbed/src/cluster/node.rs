@@ -1,8 +1,8 @@
-//! A Kubernetes that runs pods: one node in namespaces of its own, with everything that a cluster
-//! has. Pods, services and the API server are reached from this machine and from nowhere else.
+//! A single-node Kubernetes cluster that runs pods inside its own Linux namespaces. Pods, Services and the API server
+//! are reachable only from this machine.
 //!
-//! `machine` says whether that is possible, `namespaces` makes the namespaces, `network` and `cgroup`
-//! what the kernel keeps outside of them, `plan` says what runs.
+//! `machine` checks the prerequisites, `namespaces` creates the namespaces, `network` and `cgroup` manage the kernel
+//! resources outside them, and `plan` configures the components.
 
 pub(crate) mod cgroup;
 mod handle;
@@ -35,83 +35,65 @@ use network::{Network, NetworkError};
 use plan::{PAUSE_IMAGE, Plan, file};
 pub use traces::Traces;
 
-/// Why there is no node.
 #[derive(Debug, Error)]
 pub enum NodeError {
-    /// Not here. Whoever can do without should go on.
+    /// Callers that can work without a node should continue.
     #[error("this machine cannot run containers: {0}")]
     NoContainerSupport(#[from] NoContainerSupport),
-    /// The components could not be built.
     #[error(transparent)]
     Tools(#[from] ToolsError),
-    /// The control plane did not start.
     #[error(transparent)]
     ControlPlane(#[from] ControlPlaneError),
-    /// A component did not start.
     #[error(transparent)]
     Process(#[from] ProcessError),
     #[error(transparent)]
     Namespaces(#[from] NamespacesError),
-    /// There are no addresses.
     #[error(transparent)]
     Network(#[from] NetworkError),
-    /// There are no control groups.
     #[error(transparent)]
     Cgroup(#[from] CgroupError),
-    /// An image could not be made.
     #[error(transparent)]
     Image(#[from] ImageError),
-    /// An image could not be loaded.
-    #[error("containerd does not take {}: {why}", archive.display())]
+    #[error("cannot import {} into containerd: {why}", archive.display())]
     Load { archive: PathBuf, why: String },
-    /// A directory could not be removed.
-    #[error("{} stays on the node: {why}", directory.display())]
+    #[error("cannot remove {} on the node: {why}", directory.display())]
     Remove { directory: PathBuf, why: String },
-    /// A file could not be read or written.
     #[error("{}: {source}; free some space or choose another directory", path.display())]
     File { path: PathBuf, source: io::Error },
-    /// An object could not be made.
-    #[error("the API server does not take the {what}: {why}")]
+    #[error("cannot apply the {what}: {why}")]
     Apply { what: &'static str, why: String },
-    #[error("{component} ended before the node was ready. {} ends with:\n{last}", log.display())]
+    #[error("{component} exited before the node was ready. Last lines of {}:\n{last}", log.display())]
     Ended {
         component: &'static str,
         log: PathBuf,
         last: String,
     },
-    /// The node was not ready in time.
     #[error(
-        "the node was not ready within {:?} ({missing}); is the machine busy? {} ends \
-         with:\n{last}",
+        "the node was not ready within {:?} ({missing}); check the machine's load. Last lines of {}:\n{last}",
         ready::WITHIN,
         log.display()
     )]
     NotReady {
         missing: &'static str,
-        /// Where it may say why.
         log: PathBuf,
         last: String,
     },
-    /// What was to be remembered of it could not be written.
-    #[error("the node cannot be recorded: {0}")]
+    #[error("cannot write the node's record: {0}")]
     Record(String),
 }
 
-/// What is to be remembered of a node, as soon as it is known.
+/// A resource of a node, recorded as soon as it exists.
 #[derive(Debug)]
 pub(crate) enum NodeResource {
-    /// A process of it runs.
     Process(&'static str, Identity),
-    /// It has addresses.
     Network(Network),
-    /// It has an API server.
     Server(String),
 }
 
-/// A node that runs.
+/// A running node.
 #[derive(Debug)]
 pub(crate) struct Started {
-    /// What holds it, then its components.
+    /// The process that owns the namespaces, followed by the components.
     running: Vec<(&'static str, Child)>,
     /// How each component was started.
     components: Vec<Component>,
@@ -119,11 +101,11 @@ pub(crate) struct Started {
     network: Network,
 }
 
-/// What is told to whoever removes the node later, before more is done.
+/// Records resources for later cleanup, before startup continues.
 pub(crate) type ResourceRecorder<'a> = dyn FnMut(&[NodeResource]) -> Result<(), String> + 'a;
 
 impl Started {
-    fn begin(
+    fn start_component(
         &mut self,
         component: Component,
         layout: &Layout,
@@ -140,8 +122,8 @@ impl Started {
         remember(&[NodeResource::Process(name, identity)]).map_err(NodeError::Record)
     }
 
-    /// Tells a component something. What entered the namespaces for it stops when it is stopped, and has to
-    /// be told too that it goes on.
+    /// Sends a signal to a component. Its `nsenter` parent stops when the component stops, so the parent also needs
+    /// SIGCONT.
     fn signal(&self, name: &str, signal: Signal) -> io::Result<()> {
         let Some((_, child)) = self.running.iter().find(|(it, _)| *it == name) else {
             return Ok(());
@@ -156,8 +138,8 @@ impl Started {
         Ok(())
     }
 
-    /// Starts a component again that was killed.
-    fn begin_again(&mut self, name: &str, layout: &Layout) -> Result<(), NodeError> {
+    /// Restarts a component that was killed.
+    fn restart_component(&mut self, name: &str, layout: &Layout) -> Result<(), NodeError> {
         let was = self.running.iter().position(|(it, _)| *it == name);
         let component = self.components.iter().position(|it| it.name == name);
         if let (Some(was), Some(component)) = (was, component) {
@@ -165,12 +147,12 @@ impl Started {
             let _ = child.kill();
             let _ = child.wait();
             let component = self.components.remove(component);
-            self.begin(component, layout, &mut |_| Ok(()))?;
+            self.start_component(component, layout, &mut |_| Ok(()))?;
         }
         Ok(())
     }
 
-    /// Fails if something has ended.
+    /// Fails if a component has exited.
     fn check(&mut self, layout: &Layout) -> Result<(), NodeError> {
         for (component, child) in &mut self.running {
             if !matches!(child.try_wait(), Ok(None)) {
@@ -186,7 +168,7 @@ impl Started {
         Ok(())
     }
 
-    /// Ends it and waits until nothing is left of it.
+    /// Stops the node and waits until its resources are released.
     fn end(&mut self) -> Result<(), NodeError> {
         end(
             &mut self.running,
@@ -202,17 +184,17 @@ fn end(
     network: Option<Network>,
 ) -> Result<(), NodeError> {
     let ran = init.is_running();
-    init.kill("the first process of the node")?;
+    init.kill("the node's init process")?;
     for (_, child) in running {
-        // What it waits for has ended.
+        // The process that this wrapper waits for has already exited.
         let _ = child.kill();
         let _ = child.wait();
     }
-    // If it had ended before, its network may be another one's by now.
+    // If the node had already exited, another node may have reused its network.
     remove(init, network.filter(|_| ran))
 }
 
-/// Removes what the kernel keeps of a node whose processes have ended.
+/// Releases the kernel resources of a node whose processes have exited.
 pub(crate) fn remove(init: &Identity, network: Option<Network>) -> Result<(), NodeError> {
     if let Some(network) = network {
         network.await_gone()?;
@@ -220,8 +202,8 @@ pub(crate) fn remove(init: &Identity, network: Option<Network>) -> Result<(), No
     Ok(cgroup::remove(init)?)
 }
 
-/// Starts a node and waits until it runs pods. Each fact is told before what builds on it is done,
-/// so that a node that was started half can be removed.
+/// Starts a node and waits until it can run pods. Each resource is recorded before it is used, so that a partially
+/// started node can be removed.
 pub(crate) fn start(
     layout: &Layout,
     tools: &Tools,
@@ -239,7 +221,7 @@ pub(crate) fn start(
     ])
     .map_err(NodeError::Record)?;
     let (outer, namespaces) = waiting.enter()?;
-    // From here on only what is outside of the namespaces has to be removed by hand.
+    // From here on, only resources outside the namespaces need explicit cleanup.
     let connected = cgroup::create(namespaces.init())
         .map_err(NodeError::from)
         .and_then(|()| Ok(Network::connect(&namespaces)?));
@@ -288,9 +270,9 @@ fn bring_up(
         cni_plugins,
     };
     plan.write()?;
-    started.begin(Plan::containerd(), layout, remember)?;
+    started.start_component(Plan::containerd(), layout, remember)?;
     for component in api.components()? {
-        started.begin(component, layout, remember)?;
+        started.start_component(component, layout, remember)?;
     }
     let pause = layout.directory().join("pause.tar");
     image::pause(&tools.pause(), PAUSE_IMAGE, &pause)?;
@@ -298,7 +280,7 @@ fn bring_up(
     load(&started.namespaces, &pause)?;
     api.await_ready(&mut started.running)?;
     for component in plan.components() {
-        started.begin(component, layout, remember)?;
+        started.start_component(component, layout, remember)?;
     }
     apply(tools, layout, "StorageClass", &plan::storage_class())?;
     ready::await_node(started, layout)
@@ -321,7 +303,7 @@ fn apply(
     succeeded(output).map_err(failed)
 }
 
-/// What was run has to succeed; if not, what it said.
+/// Converts a failed command into an error with its stderr.
 fn succeeded(output: io::Result<Output>) -> Result<(), String> {
     match output {
         Ok(output) if output.status.success() => Ok(()),
@@ -330,7 +312,7 @@ fn succeeded(output: io::Result<Output>) -> Result<(), String> {
     }
 }
 
-/// Gives the node the images of an archive, as `docker save` or [`crate::image`] write it.
+/// Imports an archive from `docker save` or [`crate::image`] into containerd.
 pub(crate) fn load(namespaces: &Namespaces, archive: &Path) -> Result<(), NodeError> {
     let failed = |why: String| NodeError::Load {
         archive: archive.to_owned(),
@@ -349,7 +331,7 @@ pub(crate) fn load(namespaces: &Namespaces, archive: &Path) -> Result<(), NodeEr
     succeeded(output).map_err(failed)
 }
 
-/// Removes a directory of the node, if it is there.
+/// Removes a directory on the node, if it exists.
 pub(crate) fn remove_directory(namespaces: &Namespaces, directory: &Path) -> Result<(), NodeError> {
     let failed = |why: String| NodeError::Remove {
         directory: directory.to_owned(),

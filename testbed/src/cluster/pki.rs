@@ -1,4 +1,4 @@
-//! Who may speak to the API server: one authority, made for this cluster alone, and what it signs.
+//! Creates a test cluster's CA and certificates.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use thiserror::Error;
 
 use super::layout::{self, Layout};
 
-/// The names of the files of each key and its certificate.
+/// The file stems of the keys and certificates.
 pub(crate) const API_SERVER: &str = "apiserver";
 pub(crate) const ADMIN: &str = "admin";
 pub(crate) const SERVICE_ACCOUNT: &str = "service-account";
@@ -23,13 +23,12 @@ pub(crate) const PROXY: &str = "kube-proxy";
 pub(crate) const DNS: &str = "coredns";
 const CA: &str = "ca";
 
-/// The group of those who may do everything.
+/// The group with unrestricted access.
 const MASTERS: &str = "system:masters";
 
-/// Who else there is where pods run: the name of the file, the user, its group. The components may
-/// do everything, each under its own name, so that the audit log tells them apart; a node has the
-/// rights that the authorizer `Node` gives it.
-const OF_A_NODE: [(&str, &str, &str); 6] = [
+/// The additional clients in a cluster with a node: file stem, user and group. Components have unrestricted access,
+/// under distinct names for the audit log. The kubelet gets its permissions from the `Node` authorizer.
+const NODE_CLIENTS: [(&str, &str, &str); 6] = [
     (KUBELET, "system:node:node-0", "system:nodes"),
     (KUBELET_CLIENT, "kube-apiserver", MASTERS),
     (
@@ -42,25 +41,20 @@ const OF_A_NODE: [(&str, &str, &str); 6] = [
     (DNS, "coredns", MASTERS),
 ];
 
-/// Why there are no certificates.
 #[derive(Debug, Error)]
 pub enum PkiError {
-    /// A certificate could not be made.
-    #[error("cannot make the certificate {name}: {source}")]
+    #[error("cannot create the certificate {name}: {source}")]
     Make {
-        /// The name of its file, without the end.
+        /// The file stem.
         name: &'static str,
         source: rcgen::Error,
     },
-    /// A file could not be written.
     #[error("cannot write {}: {source}; free some space or choose another directory", path.display())]
     Write { path: PathBuf, source: io::Error },
 }
 
-/// Makes everything that the API server and its administrator need, in `pki/`.
-///
-/// `names` are the DNS names and addresses by which the API server is reached. With a node, its
-/// components have certificates too.
+/// Creates the keys and certificates in `pki/`. `names` are the API server's DNS names and IP addresses. If `node` is
+/// set, the node's components get certificates too.
 pub(crate) fn create(layout: &Layout, names: &[String], node: bool) -> Result<(), PkiError> {
     let authority = Authority::new(layout)?;
     authority.sign(API_SERVER, Holder::Server(names))?;
@@ -68,7 +62,7 @@ pub(crate) fn create(layout: &Layout, names: &[String], node: bool) -> Result<()
     let group = MASTERS;
     authority.sign(ADMIN, Holder::Client { name, group })?;
     if node {
-        for (file, name, group) in OF_A_NODE {
+        for (file, name, group) in NODE_CLIENTS {
             authority.sign(file, Holder::Client { name, group })?;
         }
     }
@@ -77,12 +71,12 @@ pub(crate) fn create(layout: &Layout, names: &[String], node: bool) -> Result<()
     write(&layout.service_account_public(), &pair.public_key_pem())
 }
 
-/// Who a certificate is for.
+/// The subject of a certificate.
 #[derive(Clone, Copy)]
 enum Holder<'a> {
-    /// Reached under these names and addresses.
+    /// A server with these DNS names and IP addresses.
     Server(&'a [String]),
-    /// A user of Kubernetes, of one group.
+    /// A Kubernetes user in one group.
     Client { name: &'a str, group: &'a str },
 }
 

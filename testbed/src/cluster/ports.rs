@@ -1,8 +1,8 @@
-//! Free ports on 127.0.0.1, from below the range that the kernel gives to outgoing connections:
-//! one from within it can go to a client before a server listens on it.
+//! Allocates free ports on 127.0.0.1 below the ephemeral range. An ephemeral port could be assigned to a client before
+//! the server binds it.
 //!
-//! Nobody listens on a port before its server has started, or while that restarts. So it is claimed as a rehearsal
-//! does it: by the UDP port of the same number.
+//! A TCP port is unbound until its server starts and while the server restarts. Like `druid rehearse`, this module
+//! reserves it by binding the UDP port with the same number.
 
 use std::collections::VecDeque;
 use std::hash::{BuildHasher as _, RandomState};
@@ -10,19 +10,16 @@ use std::io;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::sync::{Mutex, PoisonError};
 
-/// The ports of a cluster's Services begin at 30000, and those of outgoing connections at 32768.
+/// Node ports start at 30000 and ephemeral ports at 32768.
 const RANGE: std::ops::Range<u16> = 10_240..30_000;
 
-/// How many are tried before the kernel is asked for any.
+/// The number of attempts before falling back to an ephemeral port.
 const TRIES: usize = 200;
 
-/// So many of the latest ports stay claimed: more than tests use at once, and fewer than a process may have files.
+/// The number of reservations to keep: more than tests use at once, and below the open file limit.
 const CLAIMED: usize = 256;
 
-/// Ports that nobody listens on, and that no other test or rehearsal takes.
-///
-/// # Errors
-/// No port is free.
+/// Reserves unused ports against other tests and rehearsals.
 pub fn free<const N: usize>() -> io::Result<[u16; N]> {
     static CLAIMS: Mutex<VecDeque<UdpSocket>> = Mutex::new(VecDeque::new());
     let mut claims = CLAIMS.lock().unwrap_or_else(PoisonError::into_inner);
@@ -39,7 +36,7 @@ pub fn free<const N: usize>() -> io::Result<[u16; N]> {
 fn claim_any() -> io::Result<UdpSocket> {
     let size = u64::from(RANGE.end - RANGE.start);
     for attempt in 0..TRIES {
-        // Anywhere: whoever looks for a port at the same time should look elsewhere.
+        // A random choice avoids collisions with concurrent callers.
         let offset = RandomState::new().hash_one(attempt) % size;
         if let Ok(claim) = claim(RANGE.start + u16::try_from(offset).unwrap_or(0)) {
             return Ok(claim);

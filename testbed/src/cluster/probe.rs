@@ -1,4 +1,4 @@
-//! Asks an API server that is starting. A kubectl for each question would take the processor from it.
+//! Polls a starting API server in-process. Running kubectl for each request would compete with it for CPU.
 
 use std::time::Duration;
 
@@ -7,16 +7,20 @@ use kube::Client;
 
 use super::layout::Layout;
 
-const ANSWER: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What the administrator is answered; nothing unless that is a success.
+/// Sends a GET request as the administrator and returns the body of a successful response.
 pub(crate) fn get(layout: &Layout, path: &str) -> Option<String> {
     let wait = || {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_all().build().ok()?;
-        runtime.block_on(async { tokio::time::timeout(ANSWER, ask(layout, path)).await.ok()? })
+        runtime.block_on(async {
+            tokio::time::timeout(TIMEOUT, ask(layout, path))
+                .await
+                .ok()?
+        })
     };
-    // The caller may be in a runtime of its own.
+    // The caller may already be inside a Tokio runtime.
     std::thread::scope(|scope| scope.spawn(wait).join().ok()?)
 }
 

@@ -1,4 +1,4 @@
-//! Starts the processes of a cluster, and ends those alone.
+//! Starts and stops the processes of a cluster, with protection against PID reuse.
 
 use std::fs::File;
 use std::io;
@@ -16,50 +16,45 @@ use thiserror::Error;
 use super::layout::Layout;
 use crate::debian::search_path;
 
-/// The kernel takes this long at most to end a process that is killed, with all that it held, unless the disk
-/// hangs.
+/// The time that a killed process may take to exit and release its resources, unless the disk hangs.
 const KILLED_WITHIN: Duration = Duration::from_secs(30);
 
-/// Why a process was not started or ended.
 #[derive(Debug, Error)]
 pub enum ProcessError {
-    /// It did not start.
     #[error("cannot start {name} ({}): {source}", program.display())]
     Start {
         name: &'static str,
         program: PathBuf,
         source: io::Error,
     },
-    /// It did not end.
-    #[error("cannot end {name}, process {pid}: {why}; end it by hand")]
+    #[error("cannot stop {name} (PID {pid}): {why}; kill it manually")]
     End { name: String, pid: i32, why: String },
 }
 
-/// Something to run.
 #[derive(Clone, Debug)]
 pub(crate) struct Component {
-    /// What it is called, in messages and for its log.
+    /// Used in messages and as the log file's name.
     pub(crate) name: &'static str,
     pub(crate) program: PathBuf,
     pub(crate) arguments: Vec<String>,
 }
 
 impl Component {
-    /// Runs on when we end.
+    /// Starts the component so that it outlives this process.
     pub(crate) fn detached(&self, layout: &Layout) -> Result<Child, ProcessError> {
         let mut command = Command::new(&self.program);
         command.stdin(Stdio::null());
         self.start(command, layout)
     }
 
-    /// Its standard input is ours to write, and to close.
+    /// Starts the component with a pipe as stdin.
     pub(crate) fn held(&self, layout: &Layout) -> Result<Child, ProcessError> {
         let mut command = Command::new(&self.program);
         command.stdin(Stdio::piped());
         self.start(command, layout)
     }
 
-    /// Ends when its standard input is closed, and so when we end, in whatever way.
+    /// Starts the component so that it is killed when its stdin closes, which includes any exit of this process.
     pub(crate) fn leashed(&self, leash: &Path, layout: &Layout) -> Result<Child, ProcessError> {
         let mut command = Command::new(leash);
         command.arg(&self.program).stdin(Stdio::piped());
@@ -76,42 +71,41 @@ impl Component {
         command
             .args(&self.arguments)
             .current_dir(layout.directory())
-            // etcd reads its flags from the environment too; nobody meant those for this one.
+            // etcd would read flags from the user's environment variables.
             .env_clear()
             .env("PATH", search_path())
             .envs(xtask::go_environment())
             .stdout(log.try_clone().map_err(failed)?)
             .stderr(log)
-            // Ctrl-C is for whoever started it.
+            // Ctrl-C must reach only the parent.
             .process_group(0)
             .spawn()
             .map_err(failed)
     }
 }
 
-/// Which process: its number alone may be another's by now.
+/// Identifies a process even if its PID is reused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Identity {
     pid: i32,
-    /// Clock ticks after the machine was started.
+    /// The start time in clock ticks since boot.
     started: u64,
-    /// Which start of the machine.
+    /// The kernel's boot ID.
     boot: String,
 }
 
 impl Identity {
-    /// Of a process that was just started.
     pub(crate) fn of(child: &Child) -> io::Result<Self> {
         let pid = i32::try_from(child.id()).map_err(io::Error::other)?;
         Self::read(pid)
     }
 
-    /// Of the one that has this number now.
+    /// Identifies the process that currently has this PID.
     pub(crate) fn read(pid: i32) -> io::Result<Self> {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
         let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
         let started = running_since(&stat)
-            .ok_or_else(|| io::Error::other(format!("process {pid} has ended")))?;
+            .ok_or_else(|| io::Error::other(format!("process {pid} has exited")))?;
         Ok(Self {
             pid,
             started,
@@ -119,29 +113,28 @@ impl Identity {
         })
     }
 
-    /// Its number.
     pub(crate) fn pid(&self) -> i32 {
         self.pid
     }
 
-    /// When it was started, in clock ticks after the machine was.
+    /// Returns the start time in clock ticks since boot.
     pub(crate) fn started(&self) -> u64 {
         self.started
     }
 
-    /// A name that no other process has until the machine starts anew: `PID-STARTED`.
+    /// Returns `PID-STARTED`, which is unique until the next reboot.
     pub(crate) fn name(&self) -> String {
         format!("{}-{}", self.pid, self.started)
     }
 
-    /// Whether the process that has [`Self::name`] runs; nothing if it is no such name.
+    /// Returns whether the process with this [`Self::name`] is running, or `None` if the name is malformed.
     pub(crate) fn runs_by_name(name: &str) -> Option<bool> {
         let (pid, started) = name.split_once('-')?;
         let (pid, started) = (pid.parse().ok()?, started.parse::<u64>().ok()?);
         Some(Self::read(pid).is_ok_and(|now| now.started == started))
     }
 
-    /// Its one child, if it has one.
+    /// Returns the first child process.
     pub(crate) fn child(&self) -> io::Result<Option<Self>> {
         let path = format!("/proc/{0}/task/{0}/children", self.pid);
         let children = std::fs::read_to_string(path)?;
@@ -151,12 +144,12 @@ impl Identity {
         }
     }
 
-    /// It, and not another one that got its number.
+    /// Returns `false` if the process has exited, even if its PID was reused.
     pub(crate) fn is_running(&self) -> bool {
         Self::read(self.pid).is_ok_and(|now| now == *self)
     }
 
-    /// Tells it something, if it still runs.
+    /// Sends a signal if the process is still running.
     pub(crate) fn signal(&self, signal: Signal) -> io::Result<()> {
         let Some(pid) = Pid::from_raw(self.pid) else {
             return Ok(());
@@ -175,8 +168,7 @@ impl Identity {
         }
     }
 
-    /// Kills it, if it still runs, and waits for its end. Another process that has its number by
-    /// now is left alone.
+    /// Kills the process and waits for it to exit. A process that reused the PID is not affected.
     pub(crate) fn kill(&self, name: &str) -> Result<(), ProcessError> {
         let failed = |why: String| ProcessError::End {
             name: name.to_owned(),
@@ -187,7 +179,7 @@ impl Identity {
         let Some(pid) = Pid::from_raw(self.pid) else {
             return Ok(());
         };
-        // From here on it is this process and no other: a descriptor does not change hands.
+        // A pidfd keeps referring to the same process, so the check below cannot race with PID reuse.
         let process = match pidfd_open(pid, PidfdFlags::empty()) {
             Ok(process) => process,
             Err(Errno::SRCH) => return Ok(()),
@@ -205,7 +197,7 @@ impl Identity {
         let mut ended = [PollFd::new(&process, PollFlags::IN)];
         match poll(&mut ended, Some(&timeout)) {
             Ok(0) => Err(failed(format!(
-                "it goes on {KILLED_WITHIN:?} after it was killed"
+                "still running {KILLED_WITHIN:?} after SIGKILL"
             ))),
             Ok(_) => Ok(()),
             Err(errno) => Err(system(errno)),
@@ -213,8 +205,8 @@ impl Identity {
     }
 }
 
-/// The start time in `/proc/PID/stat` (proc(5): field 22); nothing if the process has ended and
-/// only waits for its parent. The name in parentheses may hold anything.
+/// Parses the start time from `/proc/PID/stat` (field 22 in proc(5)). Returns `None` for a zombie. The command name in
+/// parentheses can contain any character.
 fn running_since(stat: &str) -> Option<u64> {
     let (_, fields) = stat.rsplit_once(')')?;
     let mut fields = fields.split_whitespace();
@@ -256,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn another_process_that_has_the_number_is_left_alone() {
+    fn process_that_reused_the_pid_is_not_killed() {
         let mut child = sleeper();
         let now = Identity::of(&child).unwrap();
         for other in [
@@ -288,7 +280,7 @@ mod tests {
         assert_eq!(running_since("12"), None);
     }
 
-    /// A process on a leash that tells its number.
+    /// Starts a leashed process that prints its PID.
     fn leashed_sleeper() -> (tempfile::TempDir, Child, Identity) {
         let tools = super::super::tools::Tools::find().unwrap();
         let dir = tempfile::tempdir().unwrap();

@@ -3,7 +3,7 @@
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-/// Those that run a program.
+/// Returns the pod's processes that run the named binary.
 pub fn of_pod(uid: &str, program: &str) -> Vec<Pid> {
     let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     let found = processes.filter_map(|entry| {
@@ -19,18 +19,18 @@ pub fn of_pod(uid: &str, program: &str) -> Vec<Pid> {
     found.collect()
 }
 
-/// Whether its first argument is this one.
+/// Returns whether the process's first argument is `command`.
 pub fn runs(process: Pid, command: &str) -> bool {
     let line = std::fs::read(format!("/proc/{process}/cmdline")).unwrap_or_default();
     line.split(|it| *it == 0).nth(1) == Some(command.as_bytes())
 }
 
-/// Whether it has not ended, nor is about to: one that has, and was not waited for, has no line.
+/// Returns whether the process is alive. An exiting process or a zombie has an empty command line.
 pub fn is_there(process: Pid) -> bool {
     std::fs::read(format!("/proc/{process}/cmdline")).is_ok_and(|line| !line.is_empty())
 }
 
-/// It may have ended meanwhile.
+/// Sends a signal and ignores errors, because the process may have exited.
 pub fn signal(process: Pid, signal: Signal) {
     let _ = kill(process, signal);
 }

@@ -1,4 +1,4 @@
-//! What is remembered of a cluster that stays up.
+//! The persistent record of a named cluster's processes and network.
 
 use std::io;
 use std::path::PathBuf;
@@ -10,26 +10,20 @@ use super::layout::{Layout, write_private};
 use super::node::network::Network;
 use super::process::Identity;
 
-/// Why it is not known what was started.
 #[derive(Debug, Error)]
 pub(crate) enum RecordError {
-    /// The record could not be read or written.
-    #[error("{}: {source}; free some space, or see whose file it is", path.display())]
+    #[error("{}: {source}; check disk space and permissions", path.display())]
     File { path: PathBuf, source: io::Error },
-    /// It makes no sense.
     #[error(
-        "{} is not what was written there ({source}); end the processes that name its directory by \
-         hand (`ps -ef`), then remove it",
+        "{} is corrupt ({source}); kill the processes that use its directory (see `ps -ef`), then delete the file",
         path.display()
     )]
     Parse {
         path: PathBuf,
-        /// What is wrong with it.
         source: serde_json::Error,
     },
 }
 
-/// How much of a Kubernetes it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Kind {
@@ -39,19 +33,18 @@ pub(crate) enum Kind {
     Node,
 }
 
-/// What is remembered of a cluster: `cluster.json`, written after each start of a process.
+/// The content of `cluster.json`, rewritten after each process starts.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Record {
     pub(crate) kind: Kind,
-    /// Where its API server is, once that is known.
+    /// The API server's URL, once known.
     pub(crate) server: Option<String>,
-    /// That of its node.
+    /// The node's network.
     pub(crate) network: Option<Network>,
     /// In the order in which they were started.
     pub(crate) processes: Vec<Process>,
 }
 
-/// A process of a cluster.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Process {
     pub(crate) name: String,
@@ -69,7 +62,7 @@ impl Record {
         }
     }
 
-    /// The first process of its node.
+    /// Returns the node's init process.
     pub(crate) fn init(&self) -> Option<&Identity> {
         let mut processes = self.processes.iter();
         processes
@@ -77,21 +70,20 @@ impl Record {
             .map(|process| &process.identity)
     }
 
-    /// Writes it down.
     pub(super) fn write(&self, layout: &Layout) -> Result<(), RecordError> {
         let path = path(layout);
         let text = serde_json::to_string_pretty(self).map_err(|source| RecordError::Parse {
             path: path.clone(),
             source,
         })?;
-        // A record that is half written would forget processes.
+        // Write atomically, because a partial record would lose track of processes.
         let fresh = path.with_extension("json.new");
         write_private(&fresh, &text)
             .and_then(|()| std::fs::rename(&fresh, &path))
             .map_err(|source| RecordError::File { path, source })
     }
 
-    /// The first that has ended.
+    /// Returns the name of the first process that has exited.
     pub(crate) fn ended(&self) -> Option<&str> {
         self.processes
             .iter()
@@ -104,7 +96,7 @@ pub(super) fn path(layout: &Layout) -> PathBuf {
     layout.directory().join("cluster.json")
 }
 
-/// What is remembered; nothing if there is nothing.
+/// Reads the record, if it exists.
 pub(super) fn read(layout: &Layout) -> Result<Option<Record>, RecordError> {
     let path = path(layout);
     match std::fs::read_to_string(&path) {

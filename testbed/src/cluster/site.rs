@@ -6,20 +6,20 @@ use super::layout::Layout;
 use super::node::namespaces;
 use super::node::network::Network;
 
-/// Where the API server is, where it runs in a node.
+/// The API server's port inside a node.
 pub(super) const NODE_PORT: u16 = 6443;
 
-/// Where the components run, which says how they are reached and what they see.
+/// The location of the components, which determines their addresses and file paths.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Site {
     /// On the machine, on free ports of 127.0.0.1.
     Machine,
-    /// In a node, which has a root and addresses of its own.
+    /// Inside a node, which has its own root file system and network.
     Node(Network),
 }
 
 impl Site {
-    /// Where the API server is reached.
+    /// Returns the API server's address.
     pub(super) fn address(self) -> Ipv4Addr {
         match self {
             Self::Machine => Ipv4Addr::LOCALHOST,
@@ -27,7 +27,7 @@ impl Site {
         }
     }
 
-    /// Service addresses come from here.
+    /// Returns the Service CIDR.
     pub(super) fn services(self) -> String {
         match self {
             Self::Machine => "10.96.0.0/16".to_owned(),
@@ -35,7 +35,7 @@ impl Site {
         }
     }
 
-    /// The first of them is the API server's own.
+    /// Returns the cluster IP of the `kubernetes` Service.
     pub(super) fn service_of_the_api(self) -> Ipv4Addr {
         match self {
             Self::Machine => Ipv4Addr::new(10, 96, 0, 1),
@@ -43,7 +43,7 @@ impl Site {
         }
     }
 
-    /// The files of the cluster, as its components see them.
+    /// Returns the cluster's file layout as the components see it.
     pub(super) fn seen(self, layout: &Layout) -> Layout {
         match self {
             Self::Machine => layout.clone(),

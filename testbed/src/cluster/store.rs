@@ -1,14 +1,11 @@
-//! Servers that keep backups, as programs. Each is built if it is not there.
+//! Object store servers for tests. Each is built on first use.
 
 use std::process::Command;
 
 use super::tools::{ToolsError, store};
 use crate::go::Programs;
 
-/// `versitygw`, an S3 server that keeps its objects as files.
-///
-/// # Errors
-/// It is not there, and cannot be built.
+/// Returns a command for `versitygw`, an S3 server that stores objects as files.
 pub fn versitygw() -> Result<Command, ToolsError> {
     let programs = Programs {
         what: "an S3 server",
@@ -17,25 +14,19 @@ pub fn versitygw() -> Result<Command, ToolsError> {
     Ok(Command::new(store(programs)?.join("versitygw")))
 }
 
-/// `fake-gcs-server`, which speaks the JSON API of Google Cloud Storage.
-///
-/// # Errors
-/// It is not there, and cannot be built.
+/// Returns a command for `fake-gcs-server`, which implements the Google Cloud Storage JSON API.
 pub fn fake_gcs_server() -> Result<Command, ToolsError> {
     let programs = Programs {
-        what: "a server like Google's",
+        what: "a Google Cloud Storage emulator",
         packages: &["github.com/fsouza/fake-gcs-server"],
     };
     Ok(Command::new(store(programs)?.join("fake-gcs-server")))
 }
 
-/// The gateway of `druid/tests/stores/alibaba`.
-///
-/// # Errors
-/// It is not there, and cannot be built.
+/// Returns a command for the gateway in `druid/tests/stores/alibaba`.
 pub fn alibaba() -> Result<Command, ToolsError> {
     let programs = Programs {
-        what: "a gateway like Alibaba's",
+        what: "an Alibaba Cloud OSS emulator",
         packages: &["./alibaba"],
     };
     Ok(Command::new(store(programs)?.join("alibaba")))

@@ -1,4 +1,4 @@
-//! Which programs a cluster is made of, and what else tests run beside it.
+//! The binaries that test clusters and test backup stores require.
 
 use std::path::PathBuf;
 
@@ -7,10 +7,10 @@ use xtask::packages::{Package, PackageError, Packages};
 
 use crate::go::{self, GoError, Module, Programs};
 
-/// Set to a directory, its programs are used in place of the packages.
+/// The environment variable that names a directory of binaries to use instead of downloading them.
 const VARIABLE: &str = "DRUID_KUBERNETES";
 
-/// Kubernetes, its name server, and Helm.
+/// Kubernetes, its DNS server and Helm.
 const KUBERNETES: Packages = Packages {
     name: "kubernetes",
     packages: &[
@@ -49,93 +49,82 @@ const KUBERNETES: Packages = Packages {
             programs: &["helm"],
         },
     ],
-    otherwise: "name a directory with the programs of Kubernetes 1.34, coredns and helm in DRUID_KUBERNETES",
+    otherwise: "set DRUID_KUBERNETES to a directory with the binaries of Kubernetes 1.34, coredns and helm",
 };
 
-/// Small programs that hold processes, and open volumes.
+/// Helpers that supervise processes and make volumes writable.
 const PROCESSES: Module = Module {
     name: "processes",
     directory: "testbed/processes",
     tags: "",
 };
 
-/// The programs of that module.
-const HOLDERS: Programs = Programs {
-    what: "what holds the processes of a cluster",
+const HELPERS: Programs = Programs {
+    what: "the cluster helpers",
     packages: &["./leash", "./pause", "./volumes"],
 };
 
-/// Servers that keep backups.
+/// Object store servers.
 const STORES: Module = Module {
     name: "stores",
     directory: "druid/tests/stores",
-    // Google's client can do without the metrics of gRPC, and what they bring along.
+    // Google's client works without gRPC metrics and their dependencies.
     tags: "disable_grpc_modules,grpcnotrace",
 };
 
-/// Why there are no programs.
 #[derive(Debug, Error)]
 pub enum ToolsError {
-    /// They were not fetched.
     #[error(transparent)]
     Package(#[from] PackageError),
-    /// They were not built.
     #[error(transparent)]
     Go(#[from] GoError),
-    /// Not all are where somebody says.
     #[error("{VARIABLE}: there is no {name} in {}", directory.display())]
     Missing {
         name: &'static str,
-        /// Where it was looked for.
         directory: PathBuf,
     },
 }
 
-/// The components.
 #[derive(Clone, Debug)]
 pub(crate) struct Tools {
-    /// Where those of Kubernetes are.
+    /// The directory of the Kubernetes binaries.
     pub(crate) kubernetes: PathBuf,
-    /// Where those are that hold processes.
+    /// The directory of the helper binaries.
     pub(crate) processes: PathBuf,
 }
 
 impl Tools {
-    /// Finds them. What is not there is fetched or built, which takes a while the first time, and says so;
-    /// whoever else does that is waited for.
+    /// Locates the binaries, and downloads or builds the missing ones under the cache lock.
     pub(crate) fn find() -> Result<Self, ToolsError> {
         let kubernetes = match std::env::var_os(VARIABLE).filter(|it| !it.is_empty()) {
             Some(directory) => with_all(directory.into())?,
             None => KUBERNETES.directory()?,
         };
-        let processes = go::built(&PROCESSES, &[HOLDERS])?;
+        let processes = go::built(&PROCESSES, &[HELPERS])?;
         Ok(Self {
             kubernetes,
             processes,
         })
     }
 
-    /// The API server.
     pub(crate) fn kube_apiserver(&self) -> PathBuf {
         self.kubernetes.join("kube-apiserver")
     }
 
-    /// The client.
     pub(crate) fn kubectl(&self) -> PathBuf {
         self.kubernetes.join("kubectl")
     }
 
-    /// What installs charts.
     pub(crate) fn helm(&self) -> PathBuf {
         self.kubernetes.join("helm")
     }
 
-    /// What ends a process with the one that started it.
+    /// Returns the helper that kills a process when its parent exits.
     pub(crate) fn leash(&self) -> PathBuf {
         self.processes.join("leash")
     }
 
-    /// What holds the namespaces of a pod.
+    /// Returns the helper that keeps a pod's namespaces alive.
     pub(crate) fn pause(&self) -> PathBuf {
         self.processes.join("pause")
     }
@@ -149,7 +138,7 @@ fn with_all(directory: PathBuf) -> Result<PathBuf, ToolsError> {
     }
 }
 
-/// One of the servers that keep backups: the program of a package.
+/// Builds an object store server and returns the directory of its binary.
 pub(super) fn store(programs: Programs) -> Result<PathBuf, ToolsError> {
     Ok(go::built(&STORES, &[programs])?)
 }
@@ -159,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_that_somebody_names_has_to_have_all_programs() {
+    fn override_directory_must_contain_all_binaries() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().to_owned();
         let error = with_all(path.clone()).unwrap_err().to_string();

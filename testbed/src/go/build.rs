@@ -11,14 +11,13 @@ use super::error::GoError;
 use super::progress::Progress;
 use super::{Module, Programs};
 
-/// Tests wait longer for the compiler than for what it makes. So nothing is written for debuggers, and functions are
-/// not inlined.
+/// Compile time matters more than run time here, so debug information and inlining are disabled.
 const COMPILER_FLAGS: &str = "-gcflags=all=-dwarf=false -l";
 
-/// The compiler and the linker collect garbage less often, up to so much memory each.
+/// Trades memory for less garbage collection in the compiler and linker.
 const MEMORY: [(&str, &str); 2] = [("GOGC", "400"), ("GOMEMLIMIT", "2GiB")];
 
-/// From what and how the programs of a module are built.
+/// The sources and flags of a build.
 #[derive(Debug)]
 pub(super) struct Recipe {
     source: PathBuf,
@@ -40,7 +39,7 @@ impl Recipe {
         }
     }
 
-    /// Another one for any other source, flag or release of Go.
+    /// Returns a cache key that covers the sources, the flags and the Go version.
     pub(super) fn key(&self, go: &str) -> Result<String, GoError> {
         let mut hash = Sha256::new();
         let mut add = |bytes: &[u8]| {
@@ -69,14 +68,14 @@ impl Recipe {
             .env("CGO_ENABLED", "0")
             .env("GOWORK", "off")
             .envs(MEMORY)
-            // It is meant for the programs that tests run.
+            // The CPU limit is meant for the binaries under test, not for the compiler.
             .env_remove("GOMAXPROCS")
             .stdin(Stdio::null());
         go
     }
 }
 
-/// What Go reads of a module whose packages are one directory deep.
+/// Lists the source files of a module whose packages are one directory deep.
 fn sources(module: &Path) -> Result<Vec<PathBuf>, GoError> {
     let mut found = Vec::new();
     let mut directories = vec![module.to_owned()];
@@ -95,7 +94,7 @@ fn sources(module: &Path) -> Result<Vec<PathBuf>, GoError> {
     Ok(found)
 }
 
-/// Builds programs elsewhere and then moves them to their place: whatever is there is whole.
+/// Builds binaries in a staging directory and moves them into place, so that no partial binary is cached.
 pub(super) fn build(
     recipe: &Recipe,
     missing: &[&Programs],
@@ -104,7 +103,7 @@ pub(super) fn build(
 ) -> Result<(), GoError> {
     let what: Vec<_> = missing.iter().map(|it| it.what).collect();
     let what = what.join(", ");
-    eprintln!("building {what} from source, which takes some minutes the first time");
+    eprintln!("building {what} from source; the first build takes a few minutes");
     let packages = missing.iter().flat_map(|it| it.packages).copied();
     let packages: Vec<_> = packages.collect();
     let fresh = cache.unfinished()?;
@@ -122,7 +121,7 @@ pub(super) fn build(
 fn compile(recipe: &Recipe, packages: &[&str], to: &Path, what: &str) -> Result<(), GoError> {
     let mut progress = Progress::of(count(recipe, packages)?);
     let mut build = recipe.go(&["build", "-v"]);
-    // With a slash in the end it is a directory.
+    // The trailing slash makes Go treat the path as a directory.
     build.arg("-o").arg(to.join("")).args(packages);
     let mut build = build.stderr(Stdio::piped()).spawn().map_err(GoError::Run)?;
     if let Some(output) = build.stderr.take() {
@@ -139,7 +138,7 @@ fn compile(recipe: &Recipe, packages: &[&str], to: &Path, what: &str) -> Result<
     })
 }
 
-/// How many packages the programs are made of. Their modules are downloaded for that.
+/// Counts the packages to compile. This downloads their modules.
 fn count(recipe: &Recipe, packages: &[&str]) -> Result<usize, GoError> {
     let mut list = recipe.go(&["list", "-deps"]);
     let output = list.args(packages).stderr(Stdio::inherit()).output();
@@ -147,7 +146,7 @@ fn count(recipe: &Recipe, packages: &[&str]) -> Result<usize, GoError> {
     Ok(String::from_utf8_lossy(&output.stdout).lines().count())
 }
 
-/// What helps, by what Go said.
+/// Chooses a remedy from Go's output.
 fn remedy(output: &str) -> &'static str {
     const NETWORK: [&str; 5] = [
         "dial tcp",
@@ -157,11 +156,11 @@ fn remedy(output: &str) -> &'static str {
         "module lookup disabled",
     ];
     if output.contains("no space left on device") {
-        "free some GB where `go env GOCACHE GOMODCACHE` and TMPDIR are, or have them elsewhere"
+        "free a few GB in `go env GOCACHE GOMODCACHE` and TMPDIR, or move these directories"
     } else if NETWORK.iter().any(|it| output.contains(it)) {
-        "modules come from where `go env GOPROXY` says; see that it is reached"
+        "check network access to `go env GOPROXY`"
     } else {
-        "try again; what was compiled is not compiled anew"
+        "run the command again; compiled packages are cached"
     }
 }
 
@@ -177,7 +176,7 @@ mod tests {
         tags: "one",
     };
 
-    /// A module without requirements, whose program says a word.
+    /// Creates a module without dependencies whose `main` has the given body.
     fn module(word: &str) -> tempfile::TempDir {
         let directory = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| fs::write(directory.path().join(name), text).unwrap();
@@ -212,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_come_to_their_place_whole_or_not_at_all() {
+    fn failed_build_leaves_no_binaries() {
         let programs = Programs {
             what: "a test",
             packages: &["./say"],
@@ -235,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn what_helps_follows_from_what_go_said() {
+    fn remedy_depends_on_the_go_output() {
         assert!(remedy("write /x: no space left on device").contains("GOCACHE"));
         assert!(remedy("Get \"https://x\": dial tcp: refused").contains("GOPROXY"));
         assert!(remedy("a.go:1:1: undefined: x").contains("again"));

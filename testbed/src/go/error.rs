@@ -1,21 +1,19 @@
-//! Why there is no program.
+//! Errors from building Go binaries.
 
 use std::io;
 
 use thiserror::Error;
 use xtask::cache::CacheError;
 
-/// Why a program was not built.
 #[derive(Debug, Error)]
 pub enum GoError {
     #[error(
-        "{what} is built from source, once, and there is no `go` in the PATH: install Go 1.{minor} or \
-         newer (https://go.dev/dl, or the package golang of your distribution)"
+        "cannot build {what}: `go` is not in PATH; install Go 1.{minor} or newer (https://go.dev/dl, or your \
+         distribution's golang package)"
     )]
     NoGo { what: &'static str, minor: u32 },
     #[error(
-        "{what} is built from source, once, and {found} is too old for it: install Go 1.{minor} or \
-         newer (https://go.dev/dl)"
+        "cannot build {what}: {found} is too old; install Go 1.{minor} or newer (https://go.dev/dl)"
     )]
     OldGo {
         what: &'static str,
@@ -24,16 +22,14 @@ pub enum GoError {
     },
     #[error("cannot run go: {0}")]
     Run(io::Error),
-    /// Go did not build them.
-    #[error("go could not build {what}: {remedy}. What it said:\n{output}")]
+    #[error("cannot build {what}; {remedy}. Output of go:\n{output}")]
     Build {
-        /// What was to be built.
         what: String,
         remedy: &'static str,
-        /// The end of what it said.
+        /// The last lines of Go's output.
         output: String,
     },
-    /// The cache, or the module.
+    /// An I/O error in the cache or the module's sources.
     #[error(transparent)]
     File(#[from] CacheError),
 }

@@ -1,19 +1,17 @@
-//! What `go build -v` says, for people who wait: it names each package, and each module that it downloads.
+//! Reports build progress from the output of `go build -v`, which lists compiled packages and downloaded modules.
 
 use std::collections::VecDeque;
 use std::io::{self, BufRead as _, BufReader, Read};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
-/// How often people hear of it.
 const PRINT_INTERVAL: Duration = Duration::from_secs(10);
-/// How much is kept of what is no progress.
+/// The number of other output lines to keep for error messages.
 const LAST_LINES: usize = 30;
 
-/// How far a build is.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
-    /// How many packages there are; some may have been compiled before.
+    /// The total number of packages, including cached ones.
     all: usize,
     compiled: usize,
     downloaded: usize,
@@ -28,7 +26,7 @@ impl Progress {
         }
     }
 
-    /// Hears a build to its end, and says every few seconds how far it is.
+    /// Reads the build's output to the end and prints progress periodically.
     pub(super) fn follow(&mut self, output: impl Read + Send) {
         let (sender, lines) = channel();
         std::thread::scope(|scope| {
@@ -79,7 +77,7 @@ impl Progress {
         }
     }
 
-    /// What was neither a package nor a download.
+    /// Returns the last lines that were not progress.
     pub(super) fn other_output(self) -> String {
         Vec::from(self.others).join("\n")
     }

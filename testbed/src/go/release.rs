@@ -1,4 +1,4 @@
-//! Which Go there is, and which a module needs.
+//! Checks the installed Go version against a module's requirement.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,7 +10,7 @@ use xtask::cache::file;
 
 use super::error::GoError;
 
-/// The release of Go that builds a module, as it calls itself (`go1.26.8`). It is asked once.
+/// Returns the Go version that builds a module, such as `go1.26.8`. The result is cached.
 pub(super) fn of(module: &Path, what: &'static str) -> Result<String, GoError> {
     static KNOWN: Mutex<BTreeMap<PathBuf, String>> = Mutex::new(BTreeMap::new());
     let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
@@ -47,13 +47,13 @@ fn ask(module: &Path, what: &'static str) -> Result<String, GoError> {
     Ok(found)
 }
 
-/// The release 1.N of Go that a `go.mod` was written for.
+/// Returns the minor version of Go that a `go.mod` requires.
 fn needed(go_mod: &str) -> Option<u32> {
     let release = go_mod.lines().find_map(|line| line.strip_prefix("go 1."))?;
     release.split('.').next()?.parse().ok()
 }
 
-/// Of `go1.26.8`. One that does not say so plainly (`devel ...`) is tried.
+/// Compares a version such as `go1.26.8` with the minimum. Other formats, such as `devel ...`, are accepted.
 fn is_too_old(found: &str, least: u32) -> bool {
     found
         .strip_prefix("go1.")

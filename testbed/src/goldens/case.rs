@@ -1,4 +1,4 @@
-//! One case: an Etcd, or a copy task, with all that was made for it.
+//! One comparison case: an Etcd or a copy task, and the objects rendered for it.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::{Found, GoldensError, Report, listed, object};
 
-/// The folders with cases, and which release was rendered in them.
+/// The case directories, each with the image set that it was rendered with.
 pub(super) const FOLDERS: [(&str, Release); 4] = [
     ("gate-off", Release::Base),
     ("gate-on", Release::Next),
@@ -23,7 +23,7 @@ pub(super) const FOLDERS: [(&str, Release); 4] = [
     ("gate-on-copy", Release::Next),
 ];
 
-/// What stands for every uid, and for every address.
+/// The golden files' placeholders for UIDs and cluster IPs.
 const UID: &str = "UID";
 const ADDRESS: &str = "CLUSTERIP";
 
@@ -33,15 +33,15 @@ pub type Objects = BTreeMap<String, Value>;
 /// A case as it was rendered, by etcd-druid and by us.
 #[derive(Clone, Debug, Default)]
 pub struct Case {
-    /// Its directory.
+    /// The case's directory.
     pub name: String,
-    /// What etcd-druid rendered, as it was stored.
+    /// etcd-druid's objects, as the API server stored them.
     pub theirs: Objects,
-    /// What we render.
+    /// druid's objects.
     pub ours: Objects,
-    /// What we render on occasion: it is no difference if they have no such thing.
+    /// Objects of druid that may be absent from etcd-druid's output.
     pub occasional: Objects,
-    /// What we render if we misread the case as etcd-druid is known to, if it does.
+    /// The objects that druid renders when it reproduces etcd-druid's known misreadings of the spec.
     pub misread: Objects,
 }
 
@@ -61,7 +61,7 @@ pub(super) fn read(name: String, directory: &Path, release: Release) -> Result<C
             Some("Etcd") => etcd = Some(object),
             Some("EtcdCopyBackupsTask") => task = Some(object),
             Some(_) | None => {
-                case.theirs.insert(called(&object), object);
+                case.theirs.insert(object_key(&object), object);
             }
         }
     }
@@ -71,21 +71,20 @@ pub(super) fn read(name: String, directory: &Path, release: Release) -> Result<C
         (None, None) => {
             return Err(GoldensError::Case {
                 case: case.name,
-                why: "there is no Etcd and no EtcdCopyBackupsTask in it".to_owned(),
+                why: "the case contains no Etcd or EtcdCopyBackupsTask".to_owned(),
             });
         }
     }
     Ok(case)
 }
 
-fn called(object: &Value) -> String {
+fn object_key(object: &Value) -> String {
     let text = |it: &Value| it.as_str().unwrap_or("?").to_owned();
     let (kind, name) = (&object["kind"], &object["metadata"]["name"]);
     format!("{}/{}", text(kind), text(name))
 }
 
 impl Case {
-    /// Compares.
     pub(super) fn compare(mut self, report: &mut Report) {
         report.cases += 1;
         for (name, there) in std::mem::take(&mut self.theirs) {
@@ -114,8 +113,8 @@ impl Case {
         }
     }
 
-    /// Notes that etcd-druid has made objects of a kind for this case only since it was captured.
-    fn newer(&mut self, kind: &str) {
+    /// Marks a kind as optional, because only later etcd-druid versions create it for this case.
+    fn mark_optional(&mut self, kind: &str) {
         let ours = std::mem::take(&mut self.ours);
         let (newer, ours) = ours
             .into_iter()
@@ -124,7 +123,7 @@ impl Case {
         self.occasional.extend::<Objects>(newer);
     }
 
-    /// A difference is meant if it is in the list, value by value, or if etcd-druid misread the case.
+    /// Records a difference. It is intended if it matches a listed deviation or a known misreading by etcd-druid.
     fn judge(&self, name: &str, difference: Difference, report: &mut Report) {
         let kind = name.split('/').next().unwrap_or_default();
         let mut listed = deviations::FIELDS.iter();
@@ -161,8 +160,7 @@ fn images(case: &str, release: Release) -> Result<render::Images, GoldensError> 
     })
 }
 
-/// The Secrets that there were: one says where its buckets are, those whose names begin with
-/// `absent` were not there.
+/// Models the Secrets at capture time: `local-secret` sets a host path, and `absent*` Secrets did not exist.
 fn host_paths(secret: Option<&str>) -> HostPaths {
     let mut paths = HostPaths::default();
     match secret {
@@ -201,17 +199,17 @@ fn of_etcd(case: &mut Case, etcd: Value, release: Release) -> Result<(), Goldens
     }
     add(&mut case.occasional, render::compaction_job(&spec, &inputs));
     if store.is_some_and(is_by_identity) {
-        case.newer("StatefulSet/");
+        case.mark_optional("StatefulSet/");
     }
     Ok(())
 }
 
-/// Whether a store is reached without credentials of its own: v0.37.1 made no pods then.
+/// Returns whether a store uses workload identity. etcd-druid v0.37.1 created no pods in that case.
 fn is_by_identity(store: &render::Store) -> bool {
     matches!(store.provider, Provider::Cloud { secret: None, .. })
 }
 
-/// Everything of an Etcd but its Jobs, by kind and name.
+/// Renders all objects of an Etcd except its Jobs.
 pub fn rendered(spec: &Spec, inputs: &RenderInputs<'_>) -> Objects {
     let mut objects = Objects::new();
     let rendered = render::objects(spec, inputs);
@@ -235,7 +233,7 @@ pub fn rendered(spec: &Spec, inputs: &RenderInputs<'_>) -> Objects {
 
 fn of_task(case: &mut Case, task: Value, release: Release) -> Result<(), GoldensError> {
     let task: EtcdCopyBackupsTask = parsed(&case.name, task)?;
-    // Why it cannot be is what the task's status says: there is no Job.
+    // An invalid task has no Job.
     let Ok(spec) = CopySpec::parse(&task) else {
         return Ok(());
     };
@@ -249,12 +247,12 @@ fn of_task(case: &mut Case, task: Value, release: Release) -> Result<(), Goldens
         .into_iter()
         .any(|it| is_by_identity(&it.store))
     {
-        case.newer("Job/");
+        case.mark_optional("Job/");
     }
     Ok(())
 }
 
-/// Whatever cannot be rendered is not there.
+/// Adds an object if it was rendered successfully.
 fn add<T: Serialize>(objects: &mut Objects, object: Result<Option<T>, SpecErrors>) {
     if let Ok(Some(object)) = object {
         insert(objects, &object);
@@ -262,12 +260,12 @@ fn add<T: Serialize>(objects: &mut Objects, object: Result<Option<T>, SpecErrors
 }
 
 fn insert<T: Serialize>(objects: &mut Objects, object: &T) {
-    // Nothing in these types is without a form in JSON.
+    // These types always serialize to JSON.
     let object = serde_json::to_value(object).unwrap_or_default();
-    objects.insert(called(&object), object);
+    objects.insert(object_key(&object), object);
 }
 
-/// What is stored of an object that is rendered, as the goldens spell it.
+/// Converts a rendered object to the stored form that the golden files use.
 pub fn as_stored(rendered: &Value) -> Value {
     let mut object = rendered.clone();
     render::stored::fill(&mut object);
@@ -275,7 +273,7 @@ pub fn as_stored(rendered: &Value) -> Value {
     object
 }
 
-/// What the API server gives out, as the goldens spell it.
+/// Adds the fields that the API server assigns, with the golden files' placeholders.
 fn given_by_the_cluster(object: &mut Value) {
     let name = object["metadata"]["name"].clone();
     let kind = object["kind"].clone();

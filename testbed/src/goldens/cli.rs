@@ -1,21 +1,17 @@
-//! The command.
-#![expect(clippy::print_stdout, reason = "what a developer command says")]
+//! The command line of `cargo xtask goldens`.
+#![expect(clippy::print_stdout, reason = "command output")]
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// What to compare with.
 #[derive(Debug, clap::Args)]
 pub struct Goldens {
-    /// A directory with folders gate-off, gate-on, gate-off-copy and gate-on-copy; those of the
-    /// tests if left out
+    /// A directory that contains gate-off, gate-on, gate-off-copy and gate-on-copy [default:
+    /// core/tests/etcd-druid-output]
     directory: Option<PathBuf>,
 }
 
-/// Compares and says what differs.
-///
-/// # Errors
-/// If something cannot be read.
+/// Runs the comparison and prints the differences.
 pub fn run(options: &Goldens) -> Result<ExitCode, Box<dyn std::error::Error>> {
     let directory = options
         .directory
@@ -26,7 +22,7 @@ pub fn run(options: &Goldens) -> Result<ExitCode, Box<dyn std::error::Error>> {
         println!("{found}");
     }
     for (what, times) in &report.meant {
-        println!("meant, {times} times: {what}");
+        println!("intended, {times} times: {what}");
     }
     println!(
         "{} objects of {} cases compared: {} differences",

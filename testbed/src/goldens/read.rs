@@ -1,11 +1,10 @@
-//! Reads objects as Kubernetes reads them.
+//! Reads Kubernetes objects from YAML files.
 
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 use thiserror::Error;
 
-/// A file that is no object.
 #[derive(Debug, Error)]
 pub enum ReadError {
     #[error("cannot read {}: {source}", path.display())]
@@ -13,14 +12,11 @@ pub enum ReadError {
         path: PathBuf,
         source: std::io::Error,
     },
-    #[error("{} is no YAML: {why}", path.display())]
+    #[error("{} is not valid YAML: {why}", path.display())]
     Yaml { path: PathBuf, why: String },
 }
 
-/// One object. `y` and its like are texts, as they are to Kubernetes.
-///
-/// # Errors
-/// If it cannot be read, or is no YAML.
+/// Reads one object. Only `true` and `false` are booleans; values such as `y` remain strings.
 pub fn object(path: &Path) -> Result<Value, ReadError> {
     let text = std::fs::read_to_string(path).map_err(|source| ReadError::File {
         path: path.to_owned(),

@@ -15,19 +15,19 @@ fn goldens() -> PathBuf {
 }
 
 #[test]
-fn every_object_that_etcd_druid_rendered_is_rendered_so() {
+fn rendered_objects_match_etcd_druid() {
     let report = compare(&goldens()).unwrap();
     let differences: Vec<String> = report.differences.iter().map(ToString::to_string).collect();
     assert!(differences.is_empty(), "{}", differences.join("\n"));
     assert_eq!((report.cases, report.objects), (136, 1156));
-    // What is meant to differ does, and nothing else.
+    // Exactly the intended differences occur.
     let meant = deviations::FIELDS.iter();
     let meant: BTreeSet<_> = meant.map(|it| format!("{} {}", it.kind, it.path)).collect();
     assert!(report.meant.keys().eq(&meant), "{:#?}", report.meant);
     assert_eq!(report.meant["StatefulSet /spec/updateStrategy/type"], 96);
 }
 
-/// A directory with one case of the goldens, spoilt.
+/// Copies one golden case to a directory and modifies it.
 fn spoilt(mutate: impl FnOnce(&Path)) -> Vec<(String, String)> {
     let case = "gate-off/07-tls-all-s3";
     let directory = TempDir::new().unwrap();
@@ -85,7 +85,7 @@ fn no_difference_is_missed() {
         assert_eq!(paths, [path], "{file}");
     }
     for (from, to, path) in [
-        // Only the values that are meant are.
+        // A deviation covers only its listed values.
         (
             "initialDelaySeconds: 15",
             "initialDelaySeconds: 16",
@@ -112,7 +112,7 @@ fn no_difference_is_missed() {
     let whole = |name: &str| [(name.to_owned(), String::new())];
     let found = spoilt(|directory| fs::remove_file(stateful_set(directory)).unwrap());
     assert_eq!(found, whole("StatefulSet/tls-all-s3"));
-    // A Job is made on occasion.
+    // Jobs are optional.
     let found = spoilt(|directory| {
         fs::remove_file(directory.join("Job-tls-all-s3-compactor.yaml")).unwrap();
     });
@@ -151,7 +151,7 @@ fn additional_addresses_of_members_with_a_prefix_are_meant_to_differ() {
     });
     let left: Vec<&str> = found.iter().map(|(object, _)| object.as_str()).collect();
     assert!(!left.contains(&"ConfigMap/tls-all-s3-config"), "{found:?}");
-    // And whatever else is in the file is not.
+    // Other differences in the same file are still reported.
     let found = spoilt(spec);
     let changed = (
         "ConfigMap/tls-all-s3-config".to_owned(),
@@ -161,17 +161,17 @@ fn additional_addresses_of_members_with_a_prefix_are_meant_to_differ() {
 }
 
 #[test]
-fn what_is_no_directory_of_goldens_is_refused() {
+fn invalid_golden_directory_is_rejected() {
     let directory = TempDir::new().unwrap();
     let error = compare(directory.path()).unwrap_err().to_string();
-    assert!(error.contains("no folder gate-off"), "{error}");
+    assert!(error.contains("no directory gate-off"), "{error}");
     fs::create_dir_all(directory.path().join("gate-on/01-empty")).unwrap();
     let error = compare(directory.path()).unwrap_err().to_string();
-    assert!(error.contains("there is no Etcd"), "{error}");
+    assert!(error.contains("contains no Etcd"), "{error}");
     let file = directory.path().join("gate-on/01-empty/Etcd-a.yaml");
     fs::write(&file, "a: [").unwrap();
     let error = compare(directory.path()).unwrap_err().to_string();
-    assert!(error.contains("is no YAML"), "{error}");
+    assert!(error.contains("is not valid YAML"), "{error}");
     let odd = json!({ "kind": "Etcd", "metadata": { "name": "a.b" }, "spec": {} });
     fs::write(&file, odd.to_string()).unwrap();
     assert!(compare(directory.path()).is_err());

@@ -1,5 +1,5 @@
-//! Writes container images as an archive that containerd, podman and docker load: an OCI layout,
-//! with the older index of docker beside it. The same input gives the same bytes.
+//! Writes container images as an archive that containerd, Podman and Docker can load: an OCI layout plus Docker's
+//! legacy manifest. The output is reproducible.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -10,25 +10,23 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tar::{Builder, EntryType, Header};
 
-/// One entry of a layer.
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
-    /// Without a slash in front.
+    /// The path without a leading slash.
     pub(crate) path: String,
     pub(crate) mode: u32,
-    /// User and group.
+    /// The UID and GID.
     pub(crate) owner: u32,
     pub(crate) content: Content,
 }
 
-/// What an entry is.
 #[derive(Clone, Debug)]
 pub(crate) enum Content {
     Directory,
-    /// What is in this file.
+    /// A copy of this file.
     File(PathBuf),
     Text(String),
-    /// A symbolic link to this.
+    /// A symbolic link to this target.
     Link(&'static str),
 }
 
@@ -98,7 +96,7 @@ pub(crate) fn write(images: &[Image<'_>], path: &Path) -> io::Result<()> {
         "mediaType": "application/vnd.oci.image.index.v1+json",
         "manifests": index,
     });
-    // Whoever reads it meanwhile reads the old one.
+    // Replace the archive atomically, so that concurrent readers see a complete file.
     let fresh = scratch.path().join("archive");
     let mut tar = Builder::new(io::BufWriter::new(File::create(&fresh)?));
     text(
@@ -118,10 +116,7 @@ pub(crate) fn write(images: &[Image<'_>], path: &Path) -> io::Result<()> {
     std::fs::rename(fresh, path)
 }
 
-/// Writes the layers into a directory, as a container sees them.
-///
-/// # Errors
-/// A file could not be written, or its owner not be set, which only root can.
+/// Extracts the layers into a directory. Setting file ownership requires root.
 pub(crate) fn unpack(layers: &[&Layer], directory: &Path) -> io::Result<()> {
     std::fs::create_dir_all(directory)?;
     for layer in layers {
@@ -136,7 +131,7 @@ pub(crate) fn unpack(layers: &[&Layer], directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The kind of this machine, as images call it.
+/// Returns the OCI name of this machine's architecture.
 pub(super) fn architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
@@ -150,7 +145,7 @@ fn blob_path(descriptor: &Value) -> String {
     format!("blobs/{}", digest.replace(':', "/"))
 }
 
-/// The content of an image, each part by its digest.
+/// The blobs of an archive, by digest.
 struct Archive<'a> {
     blobs: BTreeMap<String, PathBuf>,
     scratch: &'a Path,

@@ -1,4 +1,4 @@
-//! What is in an image, and that the program in it runs.
+//! Tests the content of images and that their binaries run.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -10,22 +10,22 @@ use sha2::{Digest as _, Sha256};
 
 use super::*;
 
-/// Any program that needs the C library.
+/// A dynamically linked binary that stands in for druid.
 const PROGRAM: &str = "/bin/ls";
 
 #[test]
-fn libraries_are_read_from_what_ldd_says() {
+fn libraries_are_parsed_from_ldd_output() {
     let text =
         "\tlinux-vdso.so.1 (0x1)\n\tlibc.so.6 => /lib/x/libc.so.6 (0x2)\n\t/lib64/ld.so (0x3)\n";
     let expected = ["/lib/x/libc.so.6", "/lib64/ld.so"].map(PathBuf::from);
-    assert_eq!(loaded(text).unwrap(), BTreeSet::from(expected));
+    assert_eq!(parse_ldd(text).unwrap(), BTreeSet::from(expected));
     let missing = "\tliba.so => not found\n\t/lib64/ld.so (0x3)\n";
-    assert_eq!(loaded(missing).unwrap_err(), "liba.so => not found");
-    assert_eq!(loaded("nothing\n").unwrap_err(), "nothing");
+    assert_eq!(parse_ldd(missing).unwrap_err(), "liba.so => not found");
+    assert_eq!(parse_ldd("nothing\n").unwrap_err(), "nothing");
 }
 
 #[test]
-fn a_release_without_an_image_is_refused_with_those_that_have_one() {
+fn unknown_version_is_rejected_with_the_known_versions() {
     let dir = tempfile::tempdir().unwrap();
     let archive = dir.path().join("a.tar");
     let error = druid(Path::new(PROGRAM), &["3.3.0"], &archive).unwrap_err();
@@ -53,7 +53,7 @@ fn read(archive: &Path) -> BTreeMap<String, Vec<u8>> {
 }
 
 #[test]
-fn each_part_of_an_archive_has_the_digest_that_it_is_named_by() {
+fn archive_is_content_addressed_and_reproducible() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("deep/druid.tar");
     druid(Path::new(PROGRAM), &RELEASES, &path).unwrap();
@@ -72,7 +72,7 @@ fn each_part_of_an_archive_has_the_digest_that_it_is_named_by() {
             blobs += 1;
         }
     }
-    // Of each image its etcd, configuration and manifest; one layer is in both.
+    // Each image has an etcd layer, a configuration and a manifest. The base layer is shared.
     assert_eq!(blobs, 7);
     let index = json("index.json");
     let manifests = index["manifests"].as_array().unwrap();
@@ -116,7 +116,7 @@ fn the_containerfile_starts_containers_as_our_image_does() {
 }
 
 #[test]
-fn the_containerfile_begins_with_images_that_cannot_be_exchanged() {
+fn containerfile_pins_base_images_by_digest() {
     let text = std::fs::read_to_string(crate::root().join("Containerfile")).unwrap();
     let bases = text.lines().filter_map(|line| line.strip_prefix("FROM "));
     let bases: Vec<_> = bases.filter(|it| *it != "scratch").collect();
@@ -129,11 +129,11 @@ fn the_containerfile_begins_with_images_that_cannot_be_exchanged() {
     }
 }
 
-/// Only root can give files away, and change the root.
+/// `chown` and `chroot` require root.
 #[test]
-fn the_programs_of_an_image_run_with_nothing_but_its_files() {
+fn image_binaries_run_in_a_chroot() {
     if !rustix::process::geteuid().is_root() {
-        return;
+        return test_support::skip("chroot requires root");
     }
     let dir = tempfile::tempdir().unwrap();
     let root = dir.path().join("root");

@@ -1,4 +1,4 @@
-//! Against real processes.
+//! Tests named clusters with real processes.
 
 use std::process::Command;
 
@@ -10,7 +10,7 @@ fn clusters() -> (tempfile::TempDir, Clusters) {
     (dir, clusters)
 }
 
-/// Takes it down when the test fails, too.
+/// Stops the cluster even if the test fails.
 struct TakenDown<'a>(&'a Clusters, &'a ClusterName);
 
 impl Drop for TakenDown<'_> {
@@ -43,11 +43,11 @@ fn a_cluster_comes_up_once_and_leaves_nothing_behind() {
     };
     assert_eq!(pids(&clusters.find(&name).unwrap()), pids(&record));
 
-    // One that is broken is replaced as a whole.
+    // A broken cluster is recreated.
     record.processes[0].identity.kill("etcd").unwrap();
     let error = clusters.find(&name).unwrap_err().to_string();
     assert!(
-        error.starts_with("etcd of the cluster one has ended"),
+        error.starts_with("etcd of the cluster one has exited"),
         "{error}"
     );
     assert_eq!(clusters.up(&name, Kind::ControlPlane).unwrap(), Up::Now);
@@ -62,7 +62,7 @@ fn a_cluster_comes_up_once_and_leaves_nothing_behind() {
 }
 
 #[test]
-fn taking_a_cluster_down_spares_a_process_that_got_a_number_of_it() {
+fn down_spares_a_process_that_reused_a_pid() {
     let (_dir, clusters) = clusters();
     let name = ClusterName::default();
     let mut unknown_member = Command::new("sleep").arg("60").spawn().unwrap();
@@ -88,7 +88,7 @@ fn nothing_is_removed_when_the_record_cannot_be_read() {
     std::fs::write(record::path(&layout), "{").unwrap();
     let error = clusters.down(&name).unwrap_err().to_string();
     assert!(
-        error.contains("end the processes that name its directory"),
+        error.contains("kill the processes that use its directory"),
         "{error}"
     );
     assert!(record::path(&layout).exists());

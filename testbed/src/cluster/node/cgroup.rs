@@ -1,5 +1,5 @@
-//! The control groups of a node: one directory in each hierarchy, below which its kubelet makes
-//! those of pods. The kernel does not remove them with the processes.
+//! Manages a node's cgroups: one directory per hierarchy, under which the kubelet creates the cgroups of pods. The
+//! kernel does not remove cgroups when their processes exit.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,20 +10,19 @@ use thiserror::Error;
 use super::super::process::Identity;
 
 const MOUNTED: &str = "/sys/fs/cgroup";
-/// What names start with; the name of the node's first process follows.
+/// A cgroup's name is this prefix and the name of the node's init process.
 const PREFIX: &str = "druid-";
-/// A group counts its processes for a moment longer than they run.
+/// A cgroup stays busy briefly after its processes exit.
 const EMPTY_WITHIN: Duration = Duration::from_secs(10);
-/// The files with a group's share of the processors in the older and the newer kind of hierarchy, and their defaults.
+/// The CPU weight files of cgroup v1 and v2, with their defaults.
 const SHARES: [(&str, u32); 2] = [("cpu.shares", 1024), ("cpu.weight", 100)];
 /// The group of the node's own processes: the control plane, kubelet and containerd.
 const SYSTEM: &str = "system";
-/// What the kubelet wants to limit in the newer kind of hierarchy, where the root has to allow it.
+/// The controllers that the kubelet uses. In cgroup v2, the root must enable them.
 const CONTROLLERS: [&str; 6] = ["cpu", "cpuset", "hugetlb", "io", "memory", "pids"];
 
-/// Why there are no groups, or still.
 #[derive(Debug, Error)]
-#[error("control group {}: {source}; remove it with `rmdir` from the innermost on", path.display())]
+#[error("cgroup {}: {source}; remove it with `rmdir`, innermost directories first", path.display())]
 pub struct CgroupError {
     path: PathBuf,
     source: io::Error,
@@ -34,12 +33,11 @@ fn failed(path: &Path) -> impl FnOnce(io::Error) -> CgroupError + use<> {
     move |source| CgroupError { path, source }
 }
 
-/// The name of a node's groups.
 pub(crate) fn name(init: &Identity) -> String {
     format!("{PREFIX}{}", init.name())
 }
 
-/// One hierarchy, or one for each controller.
+/// Returns the unified hierarchy (v2), or one hierarchy per controller (v1).
 fn hierarchies() -> Result<Vec<PathBuf>, CgroupError> {
     let root = Path::new(MOUNTED);
     if is_unified() {
@@ -60,12 +58,11 @@ fn is_unified() -> bool {
     Path::new(MOUNTED).join("cgroup.controllers").exists()
 }
 
-/// Makes the groups of a node.
 pub(crate) fn create(init: &Identity) -> Result<(), CgroupError> {
     if is_unified() {
         let control = Path::new(MOUNTED).join("cgroup.subtree_control");
         for controller in CONTROLLERS {
-            // One that the kernel does not have is not missed before the kubelet says so.
+            // The kubelet reports any missing controller that it requires.
             let _ = std::fs::write(&control, format!("+{controller}"));
         }
     }
@@ -78,7 +75,7 @@ pub(crate) fn create(init: &Identity) -> Result<(), CgroupError> {
                 std::fs::create_dir(&system).map_err(failed(&system))?;
                 for (group, share) in [&path, &system].into_iter().zip(shares(default)) {
                     let file = group.join(file);
-                    // The newer kind has no such file where the controller is not handed down.
+                    // In cgroup v2, the file exists only if the parent enables the controller.
                     if file.exists() {
                         std::fs::write(&file, share.to_string()).map_err(failed(&file))?;
                     }
@@ -89,19 +86,19 @@ pub(crate) fn create(init: &Identity) -> Result<(), CgroupError> {
     Ok(())
 }
 
-/// That of the node, and that of its own processes beside its pods.
+/// Returns the CPU weights of the node, and of its system processes relative to its pods.
 fn shares(default: u32) -> [u32; 2] {
     if std::env::var_os(xtask::CROWDED).is_some() {
         // Members have deadlines, and when many pods start at once the API server would not answer for seconds.
         [10 * default, 10 * default]
     } else {
-        // Gaps in writes are measured. Clients and the control plane would have machines of their own, so the node
-        // does not keep its clients waiting, nor the control plane the members.
+        // Write gaps are measured. In production, clients and the control plane have separate machines, so the node
+        // must not starve the clients, nor the control plane the members.
         [default, default / 4]
     }
 }
 
-/// Where a process of the node writes its number to get processor time as one.
+/// Returns the `cgroup.procs` file that the node's system processes join.
 pub(crate) fn system(init: &Identity) -> Result<Option<PathBuf>, CgroupError> {
     let all = hierarchies()?.into_iter();
     let groups = all.map(|it| it.join(name(init)).join(SYSTEM));
@@ -109,7 +106,7 @@ pub(crate) fn system(init: &Identity) -> Result<Option<PathBuf>, CgroupError> {
     Ok(files.find(|it| it.exists()))
 }
 
-/// Removes the groups of a node that has ended.
+/// Removes the cgroups of a stopped node.
 pub(crate) fn remove(init: &Identity) -> Result<(), CgroupError> {
     for hierarchy in hierarchies()? {
         let path = hierarchy.join(name(init));
@@ -124,13 +121,13 @@ pub(crate) fn remove(init: &Identity) -> Result<(), CgroupError> {
     Ok(())
 }
 
-/// Where there are groups of this name.
+/// Returns the cgroups with this name in all hierarchies.
 pub(crate) fn everywhere(name: &str) -> Result<Vec<PathBuf>, CgroupError> {
     let all = hierarchies()?.into_iter().map(|it| it.join(name));
     Ok(all.filter(|it| it.exists()).collect())
 }
 
-/// Removes what is left of nodes that were killed. What cannot be removed is left to the next time.
+/// Removes the cgroups of killed nodes. Failures are retried by the next call.
 pub(crate) fn sweep() {
     for hierarchy in hierarchies().unwrap_or_default() {
         for entry in std::fs::read_dir(hierarchy).into_iter().flatten().flatten() {
@@ -143,7 +140,7 @@ pub(crate) fn sweep() {
     }
 }
 
-/// The files in it are the kernel's, and go with it.
+/// Removes only directories. The kernel removes their control files.
 fn remove_tree(path: &Path) -> io::Result<()> {
     let entries = match std::fs::read_dir(path) {
         Ok(entries) => entries,

@@ -1,13 +1,13 @@
-# The first process of a node, in namespaces of its own, before it becomes `pause`. It gives the node
-# a root of its own: the programs of this machine, and the cluster's directory for all that is
-# written. Nothing that is mounted here is seen from outside, or stays when the node has ended.
+# The init process of a node, in new namespaces. It builds a root file system from this machine's binaries and the
+# cluster's directory, which receives all writes, and then executes `pause`. The mounts are private and disappear with
+# the node.
 #
-# Arguments: the directory of the cluster, those of Kubernetes and of pause, the etcd binary, then what pause is told.
+# Arguments: the directories of the cluster, of Kubernetes and of pause, the etcd binary, then the arguments for pause.
 set -eu
 cluster=$1 components=$2 processes=$3 etcd=$4
 shift 4
 
-# Whoever started this closes the pipe if it ends before it has written down that it did.
+# Wait until the parent has recorded this process. If the parent exits first, the pipe closes and the script fails.
 read -r _
 
 root=$cluster/root
@@ -26,7 +26,7 @@ mkdir "$root/usr" "$root/etc" "$root/dev" "$root/proc" "$root/sys" "$root/run" "
 : >"$root/etcd"
 mount --rbind /usr "$root/usr"
 mount -o remount,bind,ro "$root/usr"
-# Stores are directories in /etc/gardener, if nobody says otherwise; those of the node are its own.
+# Local stores default to /etc/gardener, so the node gets its own directory there.
 mkdir "$root/etc-of-machine" "$root/etc/gardener"
 mount --rbind /etc "$root/etc-of-machine"
 mount -o remount,bind,ro "$root/etc-of-machine"
@@ -42,13 +42,13 @@ mount --rbind /dev "$root/dev"
 mount -t proc proc "$root/proc"
 mount -t sysfs sysfs "$root/sys"
 mount --rbind /sys/fs/cgroup "$root/sys/fs/cgroup"
-# crun takes either kind of hierarchy, but not the newer one beside the older ones.
+# crun supports cgroup v1 or v2, but not the hybrid mode.
 if mountpoint -q "$root/sys/fs/cgroup/unified"; then
     umount "$root/sys/fs/cgroup/unified"
 fi
 mount --bind "$cluster/var" "$root/var"
-# Volumes are in /tmp, and have the disk to themselves, as etcd asks: containerd syncs the whole file system of a
-# container that ends, and every member's fsync would wait for that.
+# Keep containers off the disk that holds the volumes (/tmp). containerd syncs a container's entire file system when the
+# container exits, which would delay every member's fsync.
 mount -t tmpfs -o mode=755 druid-images "$root/var/lib"
 mount --bind "$cluster/tmp" "$root/tmp"
 mount --bind "$cluster" "$root/node"
@@ -57,7 +57,7 @@ mount --bind "$processes" "$root/processes"
 mount --bind "$etcd" "$root/etcd"
 ln -s /run "$root/var/run"
 
-# The kubelet sets these for the whole machine. It sets copies.
+# The kubelet sets these machine-wide sysctls. Redirect its writes to copies.
 mkdir "$root/run/sysctl"
 for name in vm/overcommit_memory vm/panic_on_oom kernel/panic kernel/panic_on_oops \
     kernel/keys/root_maxkeys kernel/keys/root_maxbytes; do

@@ -1,4 +1,4 @@
-//! A node for a test.
+//! A single-node cluster owned by a test.
 
 use std::fs::File;
 use std::io;
@@ -18,8 +18,8 @@ use super::namespaces::Hold;
 use super::plan::file;
 use super::{NodeError, Started, Traces, load, machine, start};
 
-/// A Kubernetes of its own with one node that runs pods. It ends when it is dropped, and also when
-/// the program that started it ends in any other way; what it wrote is then removed by the next.
+/// A single-node cluster that stops when it is dropped or the test process exits. After an abnormal exit, the next node
+/// to start removes the files.
 #[derive(Debug)]
 pub struct Node {
     layout: Layout,
@@ -29,11 +29,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts one and waits until it runs pods: 15 s, and some minutes more the first time, when
-    /// it is built.
-    ///
-    /// # Errors
-    /// [`NodeError::NoContainerSupport`] if the machine cannot run containers, whatever one does here.
+    /// Starts a node and waits until it can run pods: about 15 s, plus a few minutes on first use. Returns
+    /// [`NodeError::NoContainerSupport`] if the machine cannot run containers.
     pub fn start() -> Result<Self, NodeError> {
         machine::prepare()?;
         let tools = Tools::find()?;
@@ -55,54 +52,51 @@ impl Node {
         })
     }
 
-    /// Where the API server is: `https://ADDRESS:PORT`.
+    /// Returns the API server's URL: `https://ADDRESS:PORT`.
     pub fn server(&self) -> &str {
         &self.server
     }
 
-    /// Its files: kubeconfig, certificates, logs.
+    /// Returns the paths of the kubeconfig, certificates and logs.
     pub fn layout(&self) -> &Layout {
         &self.layout
     }
 
-    /// kubectl as the administrator.
+    /// Returns a kubectl command with administrator access.
     pub fn kubectl(&self) -> Command {
         kubectl(&self.tools, &self.layout)
     }
 
-    /// Gives it the images of an archive that [`crate::image`] or `docker save` wrote.
+    /// Imports an image archive from [`crate::image`] or `docker save`.
     pub fn load(&self, archive: &Path) -> Result<(), NodeError> {
         load(&self.started.namespaces, archive)
     }
 
-    /// The node's own address: its name server answers there, on port 53.
+    /// Returns the node's address, where cluster DNS listens on port 53.
     pub fn address(&self) -> Ipv4Addr {
         self.started.network.node()
     }
 
-    /// This machine, as pods reach it: for servers of a test.
+    /// Returns the address at which pods reach test servers on this machine.
     pub fn machine(&self) -> Ipv4Addr {
         self.started.network.machine()
     }
 
-    /// Where volumes are: one directory each.
+    /// Returns the directory that has one subdirectory per volume.
     pub fn volumes(&self) -> PathBuf {
         self.layout.directory().join("tmp/hostpath_pv")
     }
 
-    /// A command that runs in it, as its root.
+    /// Returns a command that runs as root inside the node.
     pub fn command(&self, program: &str) -> Command {
         self.started.namespaces.command(program)
     }
 
-    /// Listens on a free port of the node's own 127.0.0.1, from where containerd pulls without TLS.
-    ///
-    /// # Errors
-    /// It has ended.
+    /// Listens on a free port of the node's 127.0.0.1, from which containerd pulls without TLS.
     pub fn listen(&self) -> io::Result<TcpListener> {
         let init = self.started.namespaces.init().pid();
         let network = File::open(format!("/proc/{init}/ns/net"))?;
-        // The thread stays in that network, and so does the socket that it hands back.
+        // `setns` affects only this thread. The socket stays in the node's network namespace.
         let thread = std::thread::spawn(move || {
             setns(network, CloneFlags::CLONE_NEWNET)?;
             TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
@@ -111,27 +105,18 @@ impl Node {
         thread.join().map_err(panicked)?
     }
 
-    /// Tells the process of a component something: `kube-apiserver`, for example.
-    ///
-    /// # Errors
-    /// The system refuses.
+    /// Sends a signal to a component, such as `kube-apiserver`.
     pub fn signal(&self, component: &str, signal: Signal) -> Result<(), NodeError> {
         let sent = self.started.signal(component, signal);
         sent.map_err(file(Path::new("/proc")))
     }
 
-    /// Starts a component again that has ended. Its log begins anew.
-    ///
-    /// # Errors
-    /// It does not start.
+    /// Restarts a component that has exited, and truncates its log.
     pub fn start_again(&mut self, component: &str) -> Result<(), NodeError> {
-        self.started.begin_again(component, &self.layout)
+        self.started.restart_component(component, &self.layout)
     }
 
-    /// What can be seen of it from outside.
-    ///
-    /// # Errors
-    /// It has ended.
+    /// Returns the running node's resources that are visible on the host.
     pub fn traces(&self) -> io::Result<Traces> {
         let device = self.started.network.device();
         let init = self.started.namespaces.init().pid();
@@ -144,14 +129,14 @@ impl Drop for Node {
         let ended = self.started.end();
         let removed = std::fs::remove_dir_all(self.layout.directory());
         if let Err(error) = ended {
-            eprintln!("a node was not removed: {error}");
+            eprintln!("node cleanup failed: {error}");
         } else if let Err(error) = removed {
             eprintln!("{}: {error}", self.layout.directory().display());
         }
     }
 }
 
-/// One that nobody has, named for this process. Those of processes that have ended are removed.
+/// Creates a unique directory named after this process, and removes the directories of exited processes.
 fn fresh_directory() -> Result<PathBuf, NodeError> {
     static COUNT: AtomicU32 = AtomicU32::new(0);
     let all = crate::root().join("target/cluster-tests");

@@ -1,4 +1,4 @@
-//! Can this machine run containers? What is missing is installed where that is possible.
+//! Checks that this machine can run containers, and installs missing packages where possible.
 
 use std::path::{Path, PathBuf};
 
@@ -6,7 +6,7 @@ use thiserror::Error;
 
 use crate::debian::{self, run};
 
-/// Programs that a node is made with, and the Debian packages that have them.
+/// The binaries that a node requires, with their Debian packages.
 const PROGRAMS: [(&str, &str); 8] = [
     ("unshare", "util-linux"),
     ("nsenter", "util-linux"),
@@ -18,36 +18,30 @@ const PROGRAMS: [(&str, &str); 8] = [
     ("crun", "crun"),
 ];
 
-/// Where distributions keep the plugins that connect containers, and the package.
+/// Locations of the CNI plugins in common distributions.
 const CNI_DIRECTORIES: [&str; 3] = ["/usr/lib/cni", "/opt/cni/bin", "/usr/libexec/cni"];
 const CNI_PLUGINS: [&str; 2] = ["ptp", "host-local"];
 pub(crate) const CNI_PACKAGE: &str = "containernetworking-plugins";
 
-/// What the kubelet limits pods by.
+/// The cgroup controllers that the kubelet requires.
 const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 
-/// Why this machine cannot run containers. Tests that need them are skipped for it.
+/// The reason why this machine cannot run containers. Node tests are skipped with this reason.
 #[derive(Debug, Error)]
 pub enum NoContainerSupport {
     #[error(
-        "only root can make the namespaces and devices of a node; run this as root, or use \
-         `--control-plane-only`"
+        "creating a node's namespaces and devices requires root; run this as root, or use `--control-plane-only`"
     )]
     NotRoot,
-    /// The kernel does not let even root do so.
-    #[error("the kernel makes no namespaces here ({0}); use a machine or a container that may")]
+    #[error("cannot create Linux namespaces ({0}); use a machine or container that permits them")]
     Namespaces(String),
-    /// No way to limit containers.
-    #[error("the control group controller `{0}` is not below /sys/fs/cgroup; mount it there")]
+    #[error("the cgroup controller `{0}` is missing; mount it under /sys/fs/cgroup")]
     Cgroup(&'static str),
-    /// No way to have their files.
     #[error("the kernel has no overlay file system; load its module (`modprobe overlay`)")]
     Overlay,
-    /// Programs are missing and no known program installs them.
     #[error("these packages are missing, and there is no apt-get to install them: {}", .0.join(", "))]
     Packages(Vec<&'static str>),
-    /// The one that is known did not.
-    #[error("`{line}` failed ({why}); install by hand: {}", packages.join(", "))]
+    #[error("`{line}` failed ({why}); install manually: {}", packages.join(", "))]
     Install {
         line: &'static str,
         why: String,
@@ -55,7 +49,7 @@ pub enum NoContainerSupport {
     },
 }
 
-/// Where the plugins that connect containers are.
+/// Returns the directory of the CNI plugins.
 pub(crate) fn cni_plugins() -> Option<PathBuf> {
     CNI_DIRECTORIES
         .iter()
@@ -63,7 +57,7 @@ pub(crate) fn cni_plugins() -> Option<PathBuf> {
         .find(|directory| CNI_PLUGINS.iter().all(|it| directory.join(it).is_file()))
 }
 
-/// Nothing if it can. Installs what is missing, and says so.
+/// Installs missing packages and checks that containers can run.
 pub(crate) fn prepare() -> Result<(), NoContainerSupport> {
     if !rustix::process::geteuid().is_root() {
         return Err(NoContainerSupport::NotRoot);
@@ -85,7 +79,7 @@ pub(crate) fn prepare() -> Result<(), NoContainerSupport> {
     if let Some(controller) = CONTROLLERS.into_iter().find(|it| !has_controller(it)) {
         return Err(NoContainerSupport::Cgroup(controller));
     }
-    // As a node is made, with what it then does first.
+    // Try the first steps of starting a node.
     let probe = "mount -t tmpfs none /tmp && mount -t proc proc /proc && ip link set lo up";
     let words = "--fork --pid --mount --net --uts --ipc --propagation=private sh -ec";
     let words: Vec<_> = words.split(' ').chain([probe]).collect();
@@ -101,7 +95,7 @@ fn has_controller(controller: &str) -> bool {
     )
 }
 
-/// Each package once.
+/// Returns the missing packages, without duplicates.
 fn missing() -> Vec<&'static str> {
     let mut packages: Vec<_> = PROGRAMS
         .into_iter()
@@ -140,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_machine_that_cannot_says_why_and_what_to_do() {
+    fn error_lists_the_missing_packages() {
         let refusal = NoContainerSupport::Packages(vec!["crun", "iptables"]).to_string();
         assert!(refusal.ends_with(": crun, iptables"), "{refusal}");
     }

@@ -1,6 +1,5 @@
-//! Where a node runs: namespaces of its own for processes, mounts, network, host name and
-//! messages. They end with their first process, and with them whatever was started, mounted or
-//! routed in them.
+//! Creates a node's PID, mount, network, UTS and IPC namespaces. When the init process exits, the kernel removes the
+//! namespaces with all their processes, mounts and routes.
 
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -14,71 +13,66 @@ use super::super::process::{Component, Identity, ProcessError, last_lines};
 use super::super::tools::Tools;
 use crate::debian::search_path;
 
-/// What prepares the namespaces and then waits in them.
+/// The init script, which sets up the namespaces and keeps them alive.
 const ENTER: &str = include_str!("enter.sh");
-/// It takes some hundredths of a second.
+/// Setup normally takes tens of milliseconds.
 const ENTERED_WITHIN: Duration = Duration::from_secs(20);
 const POLL_EVERY: Duration = Duration::from_millis(10);
 
-/// Where etcd is, as a node sees it.
+/// The path of etcd inside a node.
 pub(crate) const ETCD: &str = "/etcd";
 
-/// The files of the cluster, as a node sees them.
+/// Returns the cluster's file layout inside a node.
 pub(crate) fn seen() -> Layout {
     Layout::new(Path::new("/node"))
 }
 
-/// A component of Kubernetes, as a node sees it.
+/// Returns the path of a Kubernetes binary inside a node.
 pub(crate) fn component(name: &str) -> PathBuf {
     Path::new("/components").join(name)
 }
 
-/// A program that holds processes or opens volumes, as a node sees it.
+/// Returns the path of a helper binary inside a node.
 pub(crate) fn helper(name: &str) -> PathBuf {
     Path::new("/processes").join(name)
 }
 
-/// Why there are no namespaces.
 #[derive(Debug, Error)]
 pub enum NamespacesError {
-    /// The process that makes them did not start.
     #[error(transparent)]
     Process(#[from] ProcessError),
-    /// It could not be told what to do, or asked how it went.
-    #[error("the first process of the node: {0}; try again")]
+    /// An I/O error while controlling or inspecting the init process.
+    #[error("cannot start the node's init process: {0}; retry the command")]
     First(io::Error),
-    /// It did not get there.
-    #[error("the node has no root of its own; is there room for mounts? {} ends with:\n{last}", log.display())]
+    #[error("cannot set up the node's root file system; check that mounts can be created. Last lines of {}:\n{last}", log.display())]
     NotEntered { log: PathBuf, last: String },
 }
 
-/// For how long a node runs.
+/// The lifetime of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Hold {
-    /// Until whoever started it has ended, in whatever way.
+    /// Until the process that started the node exits.
     WhileWeRun,
-    /// Until it is taken down.
+    /// Until `cargo xtask cluster down`.
     UntilDown,
 }
 
-/// The namespaces of a node.
 #[derive(Debug)]
 pub(crate) struct Namespaces {
     init: Identity,
 }
 
-/// One that was made but does nothing yet. It ends by itself if it is dropped.
+/// Namespaces whose init process waits for [`Self::enter`]. The process exits if this value is dropped.
 #[derive(Debug)]
 pub(crate) struct Waiting {
-    /// What made the namespaces. They end with it.
+    /// The `unshare` process. The namespaces are removed when it exits.
     pub(crate) outer: Child,
-    /// The first process in them.
+    /// PID 1 of the namespaces.
     pub(crate) init: Identity,
     hold: Hold,
     layout: Layout,
 }
 
-/// Makes namespaces.
 pub(crate) fn create(
     layout: &Layout,
     tools: &Tools,
@@ -121,7 +115,7 @@ pub(crate) fn create(
             .collect(),
     };
     let mut outer = unshare.held(layout)?;
-    match first(&mut outer, layout) {
+    match await_init(&mut outer, layout) {
         Ok(init) => Ok(Waiting {
             outer,
             init,
@@ -137,7 +131,7 @@ pub(crate) fn create(
     }
 }
 
-fn first(outer: &mut Child, layout: &Layout) -> Result<Identity, NamespacesError> {
+fn await_init(outer: &mut Child, layout: &Layout) -> Result<Identity, NamespacesError> {
     let it = Identity::of(outer).map_err(NamespacesError::First)?;
     let start = Instant::now();
     loop {
@@ -162,13 +156,13 @@ fn not_entered(layout: &Layout) -> NamespacesError {
 }
 
 impl Waiting {
-    /// Lets it go on, after it was written down, and waits until it has a root of its own. The
-    /// child holds it as [`Hold`] says.
+    /// Resumes the init process, which the caller has recorded, and waits for its root file system. The returned child
+    /// keeps the node alive according to [`Hold`].
     pub(crate) fn enter(mut self) -> Result<(Child, Namespaces), NamespacesError> {
         let namespaces = Namespaces {
             init: self.init.clone(),
         };
-        match self.go_on(&namespaces) {
+        match self.resume(&namespaces) {
             Ok(()) => Ok((self.outer, namespaces)),
             Err(error) => {
                 let _ = self.outer.kill();
@@ -178,7 +172,7 @@ impl Waiting {
         }
     }
 
-    fn go_on(&mut self, namespaces: &Namespaces) -> Result<(), NamespacesError> {
+    fn resume(&mut self, namespaces: &Namespaces) -> Result<(), NamespacesError> {
         if let Some(stdin) = &mut self.outer.stdin {
             stdin.write_all(b"go\n").map_err(NamespacesError::First)?;
         }
@@ -186,7 +180,7 @@ impl Waiting {
             Hold::WhileWeRun => {}
             Hold::UntilDown => drop(self.outer.stdin.take()),
         }
-        // Its root, which is another one only when all is done.
+        // The script creates this file last, inside the new root.
         let ready = PathBuf::from(format!("/proc/{}/root/run/entered", namespaces.init.pid()));
         let start = Instant::now();
         while !ready.exists() {
@@ -200,17 +194,16 @@ impl Waiting {
 }
 
 impl Namespaces {
-    /// That of a node that was started before.
+    /// Returns the namespaces of an existing node.
     pub(crate) fn of(init: Identity) -> Self {
         Self { init }
     }
 
-    /// The first process.
     pub(crate) fn init(&self) -> &Identity {
         &self.init
     }
 
-    fn words(&self) -> Vec<String> {
+    fn nsenter_args(&self) -> Vec<String> {
         let target = format!("--target={}", self.init.pid());
         let rest = ["--pid", "--mount", "--net", "--uts", "--ipc", "--"];
         std::iter::once(target)
@@ -218,17 +211,17 @@ impl Namespaces {
             .collect()
     }
 
-    /// A command that runs in it.
+    /// Returns a command that runs inside the node.
     pub(crate) fn command(&self, program: &str) -> Command {
         let mut command = Command::new("nsenter");
         command
-            .args(self.words())
+            .args(self.nsenter_args())
             .arg(program)
             .env("PATH", search_path());
         command
     }
 
-    /// The component, so that it runs in it, and counts as a process of this control group.
+    /// Wraps a component so that it runs inside the node and in the given cgroup.
     pub(crate) fn inside(&self, component: Component, group: Option<&Path>) -> Component {
         let program = component.program.display().to_string();
         let group = group.unwrap_or(Path::new("/dev/null")).display();
@@ -242,7 +235,7 @@ impl Namespaces {
             program: "sh".into(),
             arguments: join
                 .into_iter()
-                .chain(self.words())
+                .chain(self.nsenter_args())
                 .chain([program])
                 .chain(component.arguments)
                 .collect(),

@@ -1,5 +1,5 @@
-//! The addresses of a node. It is reached from this machine alone, over one pair of devices that
-//! the kernel removes with the node.
+//! A node's network. The node is reachable only from this machine, over a veth pair that the kernel removes with the
+//! node.
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -12,28 +12,23 @@ use thiserror::Error;
 use super::namespaces::Namespaces;
 use crate::debian::search_path;
 
-/// So many nodes can be up at once.
-const MOST: u8 = 8;
+const MAX_NODES: u8 = 8;
 /// The kernel removes the devices of a namespace some time after its last process.
 const GONE_WITHIN: Duration = Duration::from_secs(10);
 
-/// Why a node has no network.
 #[derive(Debug, Error)]
 pub enum NetworkError {
-    /// `ip` could not be run.
     #[error("cannot run `ip`: {0}; install the package iproute2")]
     Run(std::io::Error),
-    /// `ip` refused.
-    #[error("`ip {arguments}`: {why}; does something else use addresses of 198.18.0.0/15?")]
+    #[error("`ip {arguments}` failed: {why}; check that nothing else uses 198.18.0.0/15")]
     Ip { arguments: String, why: String },
-    #[error("{MOST} clusters with a node are up on this machine; take one down")]
+    #[error("{MAX_NODES} clusters with a node are up on this machine; take one down")]
     Taken,
-    #[error("the network device {0} is still there; remove it with `ip link del {0}`")]
+    #[error("the network device {0} still exists; remove it with `ip link del {0}`")]
     Stays(String),
 }
 
-/// Which of the networks that nodes can have. All are parts of 198.18.0.0/15, which no network uses
-/// but for measurements (RFC 2544).
+/// A node's share of 198.18.0.0/15, which is reserved for benchmarks (RFC 2544).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Network {
     index: u8,
@@ -44,12 +39,12 @@ impl Network {
         self.index * 32
     }
 
-    /// The device on this machine.
+    /// Returns the name of the host's end of the veth pair.
     pub(crate) fn device(self) -> String {
         format!("druid{}", self.index)
     }
 
-    /// This machine, as the node and its pods reach it.
+    /// Returns the address at which the node and its pods reach this machine.
     pub(crate) fn machine(self) -> Ipv4Addr {
         Ipv4Addr::new(198, 18, self.base() + 16, 1)
     }
@@ -58,28 +53,28 @@ impl Network {
         Ipv4Addr::new(198, 18, self.base() + 16, 2)
     }
 
-    /// Where the addresses of pods come from.
+    /// Returns the pod CIDR.
     pub(crate) fn pods(self) -> String {
         format!("198.18.{}.0/20", self.base())
     }
 
-    /// Where the addresses of services come from.
+    /// Returns the Service CIDR.
     pub(crate) fn services(self) -> String {
         format!("198.19.{}.0/20", self.base())
     }
 
-    /// The first of them.
+    /// Returns the cluster IP of the `kubernetes` Service.
     pub(crate) fn service_of_the_api(self) -> Ipv4Addr {
         Ipv4Addr::new(198, 19, self.base(), 1)
     }
 
-    /// Connects a node to this machine: the first network that nobody has.
+    /// Connects a node to this machine, using the first free network.
     pub(crate) fn connect(namespaces: &Namespaces) -> Result<Self, NetworkError> {
         let node = namespaces.init().pid().to_string();
-        for index in 0..MOST {
+        for index in 0..MAX_NODES {
             let network = Self { index };
             let device = network.device();
-            if network.is_there() {
+            if network.device_exists() {
                 continue;
             }
             let created = ip(&[
@@ -87,8 +82,8 @@ impl Network {
             ]);
             match created {
                 Ok(()) => return network.set_up(namespaces).map(|()| network),
-                // Somebody else was faster.
-                Err(NetworkError::Ip { .. }) if network.is_there() => {}
+                // Another process took this network first.
+                Err(NetworkError::Ip { .. }) if network.device_exists() => {}
                 Err(error) => return Err(error),
             }
         }
@@ -109,22 +104,22 @@ impl Network {
         for addresses in [self.pods(), self.services()] {
             ip(&["route", "add", &addresses, "via", &node])?;
         }
-        // What runs on the node itself, such as the API server, asks for services, too. They are turned to
-        // pods only once there is a way for them.
+        // Processes on the node, such as the API server, also connect to Services. DNAT to a pod happens only if the
+        // Service address has a route.
         let mut inside = namespaces.command("ip");
         inside.args(["route", "add", &self.services(), "via", &machine]);
         run(inside)?;
         Ok(())
     }
 
-    fn is_there(self) -> bool {
+    fn device_exists(self) -> bool {
         PathBuf::from("/sys/class/net").join(self.device()).exists()
     }
 
-    /// Waits until the kernel has removed the device of a node that has ended.
+    /// Waits until the kernel has removed the device of a stopped node.
     pub(crate) fn await_gone(self) -> Result<(), NetworkError> {
         let start = Instant::now();
-        while self.is_there() {
+        while self.device_exists() {
             if start.elapsed() > GONE_WITHIN {
                 return Err(NetworkError::Stays(self.device()));
             }
@@ -161,7 +156,7 @@ mod tests {
 
     #[test]
     fn no_two_networks_share_an_address() {
-        let all: Vec<_> = (0..MOST).map(|index| Network { index }).collect();
+        let all: Vec<_> = (0..MAX_NODES).map(|index| Network { index }).collect();
         let blocks: std::collections::BTreeSet<_> = all.iter().map(|it| it.pods()).collect();
         assert_eq!(blocks.len(), all.len());
         let last = all[all.len() - 1];

@@ -13,13 +13,12 @@ use super::NodeError;
 use super::namespaces::{component, helper, seen};
 use super::network::Network;
 
-/// The name of the node.
 pub(crate) const NODE: &str = "node-0";
-/// What holds the namespaces of a pod. It is in no registry.
+/// The pod sandbox image. It is built locally.
 pub(crate) const PAUSE_IMAGE: &str = "druid.local/pause:1";
 const DOMAIN: &str = "cluster.local";
 
-/// The one class of volumes: directories of the node, made and removed with their claims.
+/// Returns the default storage class, which provisions a directory on the node for each PVC.
 pub(crate) fn storage_class() -> Value {
     json!({
         "apiVersion": "storage.k8s.io/v1",
@@ -32,20 +31,20 @@ pub(crate) fn storage_class() -> Value {
     })
 }
 
-/// What is to be started in a node beside the control plane.
+/// The configuration of a node's components other than the API server and etcd.
 #[derive(Debug)]
 pub(crate) struct Plan<'a> {
     pub(crate) layout: &'a Layout,
     pub(crate) network: Network,
     pub(crate) server: &'a str,
-    /// The control group of all pods.
+    /// The parent cgroup of all pods.
     pub(crate) cgroup: &'a str,
-    /// Where the plugins that connect pods are.
+    /// The directory of the CNI plugins.
     pub(crate) cni_plugins: &'a Path,
 }
 
 impl Plan<'_> {
-    /// Writes whatever the components read.
+    /// Writes the components' configuration files.
     pub(crate) fn write(&self) -> Result<(), NodeError> {
         for user in [
             pki::CONTROLLER_MANAGER,
@@ -66,7 +65,7 @@ impl Plan<'_> {
             ("cni/druid.conflist", cni),
             ("kubelet.json", kubelet),
             ("Corefile", self.corefile()),
-            // Names from outside are not for pods.
+            // Pods must not resolve external names.
             ("resolv.conf", String::new()),
         ] {
             let path = directory.join(name);
@@ -75,7 +74,7 @@ impl Plan<'_> {
         Ok(())
     }
 
-    /// What can be started at once.
+    /// Returns containerd, which depends on no other component.
     pub(crate) fn containerd() -> Component {
         Component {
             name: "containerd",
@@ -84,7 +83,7 @@ impl Plan<'_> {
         }
     }
 
-    /// What wants an API server, and containerd.
+    /// Returns the components that require the API server and containerd.
     pub(crate) fn components(&self) -> [Component; 6] {
         let kubeconfig = |of| format!("--kubeconfig={}", seen().kubeconfig_of(of).display());
         let named = |name, arguments| Component {
@@ -120,8 +119,8 @@ impl Plan<'_> {
                     kubeconfig(pki::SCHEDULER).replace("--", "--authentication-"),
                     kubeconfig(pki::SCHEDULER).replace("--", "--authorization-"),
                     "--leader-elect=false".to_owned(),
-                    // A pod whose claim is bound while it is found not to be is not heard of again for
-                    // five minutes else.
+                    // Otherwise a pod whose PVC is bound during a failed scheduling attempt is not retried for five
+                    // minutes.
                     "--pod-max-in-unschedulable-pods-duration=10s".to_owned(),
                     "--profiling=false".to_owned(),
                 ],
@@ -142,7 +141,7 @@ impl Plan<'_> {
                     host,
                     "--proxy-mode=iptables".to_owned(),
                     format!("--cluster-cidr={}", self.network.pods()),
-                    // Limits of the whole machine, which no node may change.
+                    // These settings are machine-wide, so a node must not change them.
                     "--conntrack-max-per-core=0".to_owned(),
                     "--conntrack-tcp-timeout-established=0s".to_owned(),
                     "--conntrack-tcp-timeout-close-wait=0s".to_owned(),
@@ -181,8 +180,8 @@ state = "/run/containerd"
         )
     }
 
-    /// Each pod has its own link to the node. On a bridge, answers that pods give one another would
-    /// pass by the rules for services, unless the kernel has a module for that.
+    /// Gives each pod a point-to-point link. On a bridge, replies between pods would bypass the Service rules unless
+    /// `br_netfilter` is loaded.
     fn cni(&self) -> Value {
         json!({
             "cniVersion": "0.4.0",
@@ -216,10 +215,10 @@ state = "/run/containerd"
             "clusterDNS": [self.network.node()],
             "clusterDomain": DOMAIN,
             "containerRuntimeEndpoint": format!("unix://{}", seen().containerd_socket().display()),
-            // After a few ends of a container it would stay away for minutes, in which nothing is put to the test.
+            // The default crash loop backoff would leave tests idle for minutes.
             "featureGates": { "KubeletCrashLoopBackOffMax": true },
             "crashLoopBackOff": { "maxContainerRestartPeriod": "10s" },
-            // A full disk or a busy machine is not what is tested.
+            // Disk or memory pressure on the test machine must not evict pods.
             "enforceNodeAllocatable": [],
             "evictionHard": {},
             "imageGCHighThresholdPercent": 100,
@@ -254,12 +253,12 @@ state = "/run/containerd"
     }
 }
 
-/// A file of the cluster, as its components see it.
+/// Returns the path of a cluster file inside the node.
 fn path(name: &str) -> String {
     seen().directory().join(name).display().to_string()
 }
 
-/// Makes an error of one that the system reported for a file.
+/// Returns a `map_err` adapter that adds the path.
 pub(crate) fn file(path: &Path) -> impl Fn(io::Error) -> NodeError + use<> {
     let path: PathBuf = path.to_owned();
     move |source| NodeError::File {

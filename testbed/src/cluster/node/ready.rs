@@ -1,4 +1,4 @@
-//! When a node is ready, and what it still lacks.
+//! Readiness checks for a node.
 
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
@@ -13,13 +13,13 @@ use super::super::process::last_lines;
 use super::plan::NODE;
 use super::{NodeError, Started, namespaces};
 
-/// From the start of the kubelet. It takes 5 s on two idle cores.
+/// The timeout, from the start of the kubelet. Startup takes 5 s on two idle cores.
 pub(super) const WITHIN: Duration = Duration::from_mins(3);
 
-/// Until images can be loaded.
+/// Waits until containerd accepts connections.
 pub(super) fn await_containerd(started: &mut Started, layout: &Layout) -> Result<(), NodeError> {
     let start = Instant::now();
-    // From outside its path may be too long for a socket.
+    // The host path may exceed the length limit of socket paths.
     let root = PathBuf::from(format!("/proc/{}/root", started.namespaces.init().pid()));
     let socket = namespaces::seen().containerd_socket();
     let socket = root.join(socket.strip_prefix("/").unwrap_or(&socket));
@@ -39,7 +39,7 @@ fn not_ready(missing: &'static str, layout: &Layout, component: &str) -> NodeErr
     NodeError::NotReady { missing, log, last }
 }
 
-/// Until a pod would run.
+/// Waits until the node can run pods.
 pub(super) fn await_node(started: &mut Started, layout: &Layout) -> Result<(), NodeError> {
     let start = Instant::now();
     loop {
@@ -54,11 +54,11 @@ pub(super) fn await_node(started: &mut Started, layout: &Layout) -> Result<(), N
     }
 }
 
-/// What a pod would wait for, and the component that should have seen to it.
+/// Returns the first unmet readiness condition and the responsible component.
 pub(crate) fn missing(layout: &Layout) -> Option<(&'static str, &'static str)> {
     let get = |path: &str| probe::get(layout, path);
     if get(&format!("/api/v1/nodes/{NODE}")).is_none_or(|node| !is_ready(&node)) {
-        return Some(("the node does not say that it is ready", "kubelet"));
+        return Some(("the node is not Ready", "kubelet"));
     }
     if get("/api/v1/namespaces/default/serviceaccounts/default").is_none() {
         let what = "the namespace `default` has no service account";
@@ -67,7 +67,7 @@ pub(crate) fn missing(layout: &Layout) -> Option<(&'static str, &'static str)> {
     None
 }
 
-/// Of a `Node` in JSON.
+/// Checks the `Ready` condition of a `Node` in JSON.
 fn is_ready(node: &str) -> bool {
     #[derive(Deserialize)]
     struct Node {

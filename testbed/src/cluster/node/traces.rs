@@ -1,4 +1,4 @@
-//! What can be seen of a node from outside, so that a test can say that nothing is left of it.
+//! Tracks a node's resources on the host, so that tests can detect leaks.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,26 +8,21 @@ use serde::{Deserialize, Serialize};
 use super::super::process::Identity;
 use super::cgroup;
 
-/// What there is of one node. It can be told to another process.
+/// The resources of one node. They can be serialized for another process.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Traces {
     directory: PathBuf,
     cgroup: String,
-    /// Those of processes, mounts and the network, as `/proc` names them. The kernel gives these
-    /// names again to namespaces that are made later.
+    /// The PID, mount and network namespaces, as named in `/proc`. The kernel reuses these names.
     namespaces: [String; 3],
-    /// When this was seen, in clock ticks after the machine was started.
+    /// The time of capture, in clock ticks since boot.
     seen: u64,
-    /// The number of the network device that leads to it. The kernel gives it once.
+    /// The interface index of the node's network device. The kernel does not reuse it.
     device: Option<u32>,
 }
 
 impl Traces {
-    /// Of a node that runs: `init` is its first process, `device` leads to it if it has a network
-    /// yet, and its files are in `directory`.
-    ///
-    /// # Errors
-    /// It does not run.
+    /// Captures the resources of a running node from its init PID, its network device, if any, and its directory.
     pub fn of(init: i32, device: Option<&str>, directory: &Path) -> io::Result<Self> {
         let device = device.map(number_of_device).transpose()?;
         Ok(Self {
@@ -39,10 +34,7 @@ impl Traces {
         })
     }
 
-    /// What is left of what was seen, in words.
-    ///
-    /// # Errors
-    /// `/proc` or `/sys` cannot be read.
+    /// Describes each captured resource that still exists.
     pub fn left(&self) -> io::Result<Vec<String>> {
         let mut left = Vec::new();
         let directory = self.directory.display().to_string();
@@ -60,7 +52,7 @@ impl Traces {
             let line = String::from_utf8_lossy(&line).replace('\0', " ");
             let pid = process.file_name().and_then(|it| it.to_str()?.parse().ok());
             let identity = pid.and_then(|pid| Identity::read(pid).ok());
-            // Later ones are others', which have the names of its namespaces.
+            // A process that started later belongs to other namespaces that reused the names.
             let inside = identity.is_some_and(|it| it.started() <= self.seen)
                 && namespaces(&process)
                     .is_ok_and(|its| its.iter().any(|it| self.namespaces.contains(it)));
@@ -89,7 +81,7 @@ fn namespaces(process: &Path) -> io::Result<[String; 3]> {
     Ok([name("pid")?, name("mnt")?, name("net")?])
 }
 
-/// `/proc/uptime` counts in hundredths of a second, as processes are told the time (proc(5)).
+/// Returns the clock ticks since boot. `/proc/uptime` and process start times both count in 1/100 s (proc(5)).
 fn ticks() -> io::Result<u64> {
     let text = std::fs::read_to_string("/proc/uptime")?;
     let uptime = text.split_whitespace().next().unwrap_or_default();
