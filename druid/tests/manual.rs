@@ -1,7 +1,9 @@
-//! The manual: every link leads somewhere, `druid` has every command and flag that is written, and the
-//! commands on files run as they stand. Those on a cluster are run by `operator_node`.
+//! Checks the documentation: links resolve, documented commands and flags exist, and examples run.
+//!
+//! `operator_node` runs the examples that need a Kubernetes cluster.
 
 mod images;
+mod secrets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -11,10 +13,10 @@ use std::process::Command;
 use test_support::docs::examples::{README, examples};
 use test_support::docs::{Block, blocks, example, repository, run_in};
 
-/// Where the small genuine store of the pages is.
+/// The sample backup store that the examples use.
 const STORE: &str = "druid/tests/data/store";
 
-/// All pages, with their text.
+/// Returns the text of every page, by path.
 fn pages() -> BTreeMap<PathBuf, String> {
     let directories = ["", "docs", "docs/reference"].map(|it| repository().join(it));
     let files = directories
@@ -27,7 +29,7 @@ fn pages() -> BTreeMap<PathBuf, String> {
         .collect()
 }
 
-/// The lines of a page, each with whether it is in a block.
+/// Returns the lines of a page, each with whether it is in a code block.
 fn lines(text: &str) -> impl Iterator<Item = (bool, &str)> {
     text.lines().scan(false, |inside, line| {
         let fence = line.starts_with("```");
@@ -36,7 +38,7 @@ fn lines(text: &str) -> impl Iterator<Item = (bool, &str)> {
     })
 }
 
-/// By what a heading is linked to.
+/// Returns the link anchor of a heading.
 fn anchor(heading: &str) -> String {
     let kept = heading
         .trim()
@@ -53,7 +55,7 @@ fn anchors(text: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// Why a link of a page leads nowhere.
+/// Returns the reason why a link is broken, if it is.
 fn broken(page: &Path, target: &str) -> Option<String> {
     let (file, heading) = target.split_once('#').unwrap_or((target, ""));
     let path = if file.is_empty() {
@@ -62,15 +64,15 @@ fn broken(page: &Path, target: &str) -> Option<String> {
         page.with_file_name(file)
     };
     if !path.exists() {
-        return Some(format!("{}: {target} is not there", page.display()));
+        return Some(format!("{}: {target} does not exist", page.display()));
     }
     let missing =
         !heading.is_empty() && !anchors(&fs::read_to_string(&path).unwrap()).contains(heading);
-    missing.then(|| format!("{}: {target} is no heading", page.display()))
+    missing.then(|| format!("{}: {target} matches no heading", page.display()))
 }
 
 #[test]
-fn every_link_leads_somewhere() {
+fn every_link_resolves() {
     let mut wrong = Vec::new();
     for (page, text) in pages() {
         let prose = lines(&text).filter(|(inside, _)| !inside);
@@ -83,7 +85,7 @@ fn every_link_leads_somewhere() {
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
-/// What each command says of itself, by its words, as the reference has it.
+/// Returns the help text of each command, from the generated reference.
 fn commands() -> BTreeMap<String, String> {
     let reference = repository().join("docs/reference/commands.md");
     let text = fs::read_to_string(reference).unwrap();
@@ -91,11 +93,11 @@ fn commands() -> BTreeMap<String, String> {
     let sections = sections.flat_map(|it| it.split("\n#### `")).skip(1);
     let named = sections.filter_map(|it| it.split_once('`'));
     named
-        .map(|(name, says)| (name.to_owned(), says.to_owned()))
+        .map(|(name, help)| (name.to_owned(), help.to_owned()))
         .collect()
 }
 
-/// All that is written as code: the lines of blocks, those that go on joined, and what is between backticks.
+/// Returns the inline code spans and the lines of code blocks, with continuation lines joined.
 fn code(text: &str) -> Vec<String> {
     let inside = lines(text).filter(|(inside, _)| *inside);
     let block: Vec<_> = inside.map(|(_, line)| line).collect();
@@ -108,7 +110,7 @@ fn code(text: &str) -> Vec<String> {
     lines.chain(spans.map(str::to_owned)).collect()
 }
 
-/// Why `druid` would not take this, if it is a command of its own.
+/// Returns an error if a `druid` command line has an unknown subcommand or flag.
 fn unknown(written: &str, commands: &BTreeMap<String, String>) -> Option<String> {
     let (written, _) = written.split_once(" #").unwrap_or((written, ""));
     let plugin = written.trim().strip_prefix("kubectl druid ");
@@ -126,22 +128,22 @@ fn unknown(written: &str, commands: &BTreeMap<String, String>) -> Option<String>
         name = longer;
         words.next();
     }
-    let says = &commands[&name];
-    // One with commands of its own does nothing by itself.
+    let help = &commands[&name];
+    // A command with subcommands takes no positional arguments.
     let verb = words.peek().filter(|it| !it.starts_with('-'));
-    if let Some(verb) = verb.filter(|_| says.contains("\nCommands:\n")) {
+    if let Some(verb) = verb.filter(|_| help.contains("\nCommands:\n")) {
         return Some(format!("{name} has no command {verb}: {written}"));
     }
     let flags = words.filter(|it| it.starts_with("--"));
     let flags = flags.map(|it| it.split_once('=').map_or(it, |(flag, _)| flag));
     let missing = flags.map(|it| it.trim_end_matches(['*', ']', '`']));
-    let mut missing = missing.filter(|it| !says.contains(it));
+    let mut missing = missing.filter(|it| !help.contains(it));
     let flag = missing.next()?;
     Some(format!("{name} has no {flag}: {written}"))
 }
 
 #[test]
-fn druid_has_every_command_and_flag_that_is_written() {
+fn documented_druid_commands_and_flags_exist() {
     let commands = commands();
     assert!(commands.len() > 30, "{:?}", commands.keys());
     let mut wrong = Vec::new();
@@ -176,8 +178,8 @@ fn every_alert_is_in_the_manual() {
     assert_eq!(rows, alerts);
 }
 
-#[test]
-fn the_commands_on_files_run_as_they_stand() {
+/// Creates a directory with a writable copy of the sample store.
+fn checkout_with_store() -> tempfile::TempDir {
     let checkout = tempfile::tempdir().unwrap();
     let store = checkout.path().join(STORE);
     fs::create_dir_all(store.join("v2")).unwrap();
@@ -185,8 +187,13 @@ fn the_commands_on_files_run_as_they_stand() {
         let file = file.unwrap();
         fs::copy(file.path(), store.join("v2").join(file.file_name())).unwrap();
     }
+    checkout
+}
+
+#[test]
+fn copy_example_runs() {
+    let checkout = checkout_with_store();
     for block in blocks("stores.md") {
-        // A part of an object, which is for nobody to run.
         let Block::Shell(commands, code) = block else {
             continue;
         };
@@ -195,23 +202,31 @@ fn the_commands_on_files_run_as_they_stand() {
 }
 
 #[test]
-fn a_backup_is_restored_by_hand_as_the_guide_says() {
-    let (dir, store) = (tempfile::tempdir().unwrap(), repository().join(STORE));
-    let store = [("s3://my-bucket/production", store.to_str().unwrap())];
+fn backup_tool_examples_run() {
+    let checkout = checkout_with_store();
+    let store = [("s3://my-bucket/production", STORE)];
     for command in [
-        example("recovery.md", "druid verify", &store),
-        example("recovery.md", "look.etcd", &store),
-        example("recovery.md", "m0.etcd", &store),
+        example("backup-restore.md", "druid inspect", &store),
+        example("backup-restore.md", "druid verify", &store),
+        example("backup-restore.md", "restored.etcd", &store),
+        example("backup-restore.md", "m0.etcd", &store),
+        example("backup-restore.md", "druid compact", &store),
     ] {
-        run_in(dir.path(), &command, 0);
+        run_in(checkout.path(), &command, 0);
     }
-    for restored in ["look.etcd", "m0.etcd"] {
-        assert!(dir.path().join(restored).join("member/snap/db").is_file());
+    for restored in ["restored.etcd", "m0.etcd"] {
+        assert!(
+            checkout
+                .path()
+                .join(restored)
+                .join("member/snap/db")
+                .is_file()
+        );
     }
 }
 
 #[test]
-fn two_links_make_the_plugin() {
+fn plugin_installation_example_runs() {
     let dir = tempfile::tempdir().unwrap();
     let here = [("/usr/local/bin", ".")];
     run_in(
@@ -228,7 +243,7 @@ fn two_links_make_the_plugin() {
     assert!(run_in(dir.path(), "./kubectl_complete-druid doc", 0).starts_with("doctor"));
 }
 
-/// The sources of the tests below a directory, without white space.
+/// Returns the Rust sources under a directory, without whitespace.
 fn sources(directory: &Path) -> String {
     let read = |path: PathBuf| match path.extension() {
         None if path.is_dir() => sources(&path),
@@ -251,7 +266,7 @@ fn every_example_is_run_by_a_test() {
     let pages = pages.map(|it| it.unwrap().file_name().into_string().unwrap());
     let pages = pages.filter(|it| Path::new(it).extension().is_some_and(|it| it == "md"));
     let mut not_run = Vec::new();
-    // Its commands are the check itself, and the runs that are too long for it.
+    // The commands in development.md are the test suite itself, or take too long for it.
     for page in pages
         .filter(|it| it != "development.md")
         .chain([README.to_owned()])
@@ -269,7 +284,7 @@ fn every_example_is_run_by_a_test() {
 }
 
 #[test]
-fn cargo_xtask_takes_every_command_that_is_written() {
+fn documented_xtask_commands_parse() {
     let takes = |written: &str| {
         let words = written.split(" -- ").next().unwrap_or_default();
         let words = words.split([')', '#', '&']).next().unwrap_or_default();
@@ -277,7 +292,7 @@ fn cargo_xtask_takes_every_command_that_is_written() {
         let is_own = own.iter().any(|it| words.starts_with(it));
         let program = if is_own { "xtask" } else { "testbed" };
         let program = Path::new(env!("CARGO_BIN_EXE_druid")).with_file_name(program);
-        // clap reads from the left, so it comes to `--help` only if it takes all before.
+        // clap parses from the left, so it reaches `--help` only if all earlier arguments are valid.
         let words = words
             .replace(['[', ']'], "")
             .replace("--seed N", "--seed 1");

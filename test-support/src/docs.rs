@@ -1,27 +1,26 @@
-//! The pages of the manual, and the commands in them that are run as they stand.
+//! Extracts and runs the code blocks of the documentation.
 
 pub mod examples;
 
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-#[allow(unused_imports, reason = "each test file uses its part")]
 pub use examples::{example, repository};
 
-/// A block of a page.
+/// A code block that tests use verbatim.
 pub enum Block {
-    /// Commands, and the code that they end with.
+    /// Shell commands and their expected exit code.
     Shell(String, i32),
-    /// An object, or a part of one.
+    /// A YAML manifest or fragment.
     Object(String),
 }
 
-/// The words of a command after the name of its program.
+/// Returns the arguments of a command line, without the binary's name.
 pub fn arguments(command: &str) -> Vec<String> {
     shlex::split(command).unwrap().split_off(1)
 }
 
-/// Runs commands in a directory, with this druid in the `PATH`.
+/// Runs commands in a directory, with the binary under test in the `PATH`. Asserts the exit code and returns stdout.
 pub fn run_in(directory: &Path, commands: &str, code: i32) -> String {
     let druid = crate::druid_binary().parent().unwrap();
     let path = std::env::var("PATH").unwrap_or_default();
@@ -36,7 +35,7 @@ pub fn run_in(directory: &Path, commands: &str, code: i32) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// The blocks of a page of `docs/` that run as they stand, in order.
+/// Returns the `sh` and `yaml` blocks of a page in `docs/`, in order.
 pub fn blocks(page: &str) -> Vec<Block> {
     let text = std::fs::read_to_string(repository().join("docs").join(page)).unwrap();
     let mut blocks = Vec::new();
@@ -49,7 +48,7 @@ pub fn blocks(page: &str) -> Vec<Block> {
             None if kind == "sh" => Block::Shell(body, 0),
             None if kind == "yaml" => Block::Object(body),
             None if ["console", "text"].contains(&kind) => continue,
-            Some(_) | None => panic!("{page}: nobody runs a block of {kind:?}"),
+            Some(_) | None => panic!("{page}: unsupported code block type {kind:?}"),
         });
     }
     assert!(!blocks.is_empty(), "{page}");
@@ -57,7 +56,7 @@ pub fn blocks(page: &str) -> Vec<Block> {
 }
 
 impl Block {
-    /// The same about an Etcd of another name than `main`.
+    /// Replaces the Etcd name `main` with `name`.
     pub fn about(self, name: &str) -> Self {
         let renamed = |text: String| {
             let ends = ["/main ", "=main,", " main "];

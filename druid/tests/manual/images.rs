@@ -1,7 +1,7 @@
-//! Images are built, pushed, described and signed as production.md says, with a registry on this machine.
+//! Runs the image build, push, SBOM and signing commands of production.md against a local registry.
 //!
-//! The first stage of the `Containerfile` needs an image from the internet and a release build, so its files are
-//! made here, of the druid under test.
+//! The first stage of the `Containerfile` needs internet access and a release build, so the test assembles that
+//! stage's files from the binary under test.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
@@ -39,7 +39,7 @@ const TOOLS: Packages = Packages {
     otherwise: "skip this test with `--skip images::`",
 };
 
-/// Keeps what is pushed in memory.
+/// An in-memory image registry.
 struct Registry {
     process: Child,
     address: String,
@@ -68,17 +68,17 @@ impl Drop for Registry {
     }
 }
 
-/// Where cosign, crane and syft are. Nothing, with the reason printed, where podman cannot build.
+/// Returns the directory of cosign, crane and syft, or skips the test if podman cannot build here.
 fn tools() -> Option<PathBuf> {
     if !rustix::process::geteuid().is_root() {
-        eprintln!("skipped: only root can give the files of an image to their owners");
+        test_support::skip("setting the file owners in an image requires root");
         return None;
     }
     for program in ["podman", "jq"] {
         match debian::need(&format!("command -v {program}"), program) {
             Ok(()) => {}
             Err(why @ NoProgram::NoPackages { .. }) => {
-                eprintln!("skipped: {why}");
+                test_support::skip(why);
                 return None;
             }
             Err(why) => panic!("{why}"),
@@ -87,7 +87,7 @@ fn tools() -> Option<PathBuf> {
     Some(TOOLS.directory().unwrap())
 }
 
-/// Lines of a shell that keep all programs to this directory and to this machine.
+/// Returns a shell command that confines the tools to `directory` and to this machine.
 fn environment(directory: &Path, tools: &Path) -> String {
     let here = directory.display();
     let storage =
@@ -112,7 +112,7 @@ fn environment(directory: &Path, tools: &Path) -> String {
 }
 
 #[test]
-fn images_are_built_pushed_and_signed_as_the_guide_says() {
+fn image_examples_build_push_and_sign() {
     let Some(tools) = tools() else { return };
     let directory = tempfile::tempdir().unwrap();
     let (here, registry) = (directory.path(), Registry::start(&tools));

@@ -1,4 +1,4 @@
-//! The commands of the guides, as they stand there.
+//! Runs the commands of the guides verbatim on a real node.
 
 use std::os::unix::fs::symlink;
 use std::process::Command;
@@ -7,12 +7,12 @@ use assert_cmd::cargo::cargo_bin;
 use tempfile::TempDir;
 
 use test_support::docs::{Block, blocks};
-use test_support::operator::etcd::Address;
+use test_support::operator::etcd::{self, Address, Tls};
 use test_support::operator::namespace::{Namespace, condition};
 use test_support::operator::writer::Writer;
-use test_support::operator::{NEW, OLD, Operator};
+use test_support::operator::{NEW, OLD, Operator, eventually};
 
-/// kubectl with its plugin, in the namespace of a test.
+/// A shell with kubectl and the plugin, set to the namespace of a test.
 pub(crate) struct Shell {
     dir: TempDir,
 }
@@ -71,7 +71,7 @@ impl Shell {
     }
 }
 
-/// A cluster that has been backed up once.
+/// Creates the Etcd `main`, waits for its first backup, and starts a writer.
 pub(crate) fn backed_up(ns: &Namespace) -> Writer {
     ns.ready("main", &ns.spec("main"));
     ns.until("main", "is backed up", |it| {
@@ -81,7 +81,7 @@ pub(crate) fn backed_up(ns: &Namespace) -> Writer {
 }
 
 #[test]
-fn the_guide_to_the_plugin_leaves_a_cluster_as_it_was_and_the_upgrade_guide_leads_up_and_back() {
+fn plugin_and_upgrade_guides_lose_no_write() {
     let Some(operator) = Operator::shared() else {
         return;
     };
@@ -96,9 +96,59 @@ fn the_guide_to_the_plugin_leaves_a_cluster_as_it_was_and_the_upgrade_guide_lead
     writer.finish();
 }
 
-/// Made, looked at, changed, put to sleep and woken, and taken away.
+/// Follows backup-restore.md, checks that the new Etcd has the data of `main`, and deletes the new Etcd.
+fn restore_into_a_new_etcd(ns: &Namespace, shell: &Shell) {
+    put_marker(&Address::plain(ns.client("main")));
+    shell.follow(blocks("backup-restore.md"));
+    assert_marker(&Address::plain(ns.client("restored")));
+    ns.await_ready("restored");
+    assert_eq!(ns.pods("restored").len(), 3);
+    ns.kubectl(&["delete", "etcd", "restored"]);
+    ns.kubectl(&["delete", "pvc", "-l", "app.kubernetes.io/part-of=restored"]);
+}
+
+fn put_marker(address: &Address) {
+    eventually("the marker is written", || {
+        etcd::block(async {
+            etcd::put(&address.channel(), "guide/marker", "1")
+                .await
+                .ok()
+        })
+    });
+}
+
+fn assert_marker(address: &Address) {
+    let found = eventually("the marker is read", || {
+        etcd::block(async { etcd::beginning(&address.channel(), "guide/").await.ok() })
+    });
+    assert_eq!(found, [("guide/marker".to_owned(), "1".to_owned())]);
+}
+
 #[test]
-fn the_guides_to_a_first_cluster_make_one_change_it_and_take_it_away() {
+fn tls_guide_creates_a_cluster_that_accepts_its_client_certificate() {
+    let Some(operator) = Operator::shared() else {
+        return;
+    };
+    let _shared = Operator::share();
+    let ns = Namespace::new(operator, "guide-tls");
+    let shell = Shell::new(&ns);
+    shell.follow(blocks("tls.md"));
+    let read = |file: &str| std::fs::read_to_string(shell.dir.path().join(file)).unwrap();
+    let address = Address {
+        ip: ns.client("secure"),
+        tls: Some(Tls {
+            ca: read("client-ca.crt"),
+            certificate: read("client-client.crt"),
+            key: read("client-client.key"),
+            name: format!("secure-client.{}.svc", ns.name),
+        }),
+    };
+    put_marker(&address);
+    assert_marker(&address);
+}
+
+#[test]
+fn first_cluster_is_created_restored_reconfigured_and_deleted() {
     let Some(operator) = Operator::shared() else {
         return;
     };
@@ -109,6 +159,8 @@ fn the_guides_to_a_first_cluster_make_one_change_it_and_take_it_away() {
     let end = first.pop();
     shell.follow(first);
     shell.follow(blocks("troubleshooting.md"));
+    restore_into_a_new_etcd(&ns, &shell);
+    shell.follow(blocks("security.md"));
     shell.follow(blocks("etcd.md"));
     shell.follow(end);
     assert!(ns.list("persistentvolumeclaims").is_empty());
