@@ -1,13 +1,12 @@
-//! The custom resources of `druid.gardener.cloud/v1alpha1`, as they are on the wire.
+//! The wire types of the custom resources in `druid.gardener.cloud/v1alpha1`.
 //!
-//! These types say what may be written, not what can be worked with: whatever the API server has
-//! stored must be readable, also by a release that does not know a word of it yet. So a word of a
-//! closed list is a text here, and only the schema has the list. What is decided is decided on the
-//! types that are parsed from these: [`crate::operator::render::Spec`] and its like.
+//! These types must deserialize every object that the API server has stored, including values that this version does
+//! not know. Enumerations are therefore strings here, and only the schema lists their values. Decisions use stricter
+//! types that are parsed from these, such as [`crate::operator::render::Spec`].
 //!
-//! The definitions ([`Kind::definition`]) are made from these types. They mean what those of etcd-druid
-//! v0.39.2 mean, and have some optional fields more: `spec.upgrade` and `status.upgrade` of an
-//! Etcd, the fields that etcd-druid has renamed since v0.37, more kinds of [`EtcdOpsTask`] and its
+//! The CRDs ([`Kind::definition`]) are generated from these types, and the doc comments become their descriptions. The
+//! CRDs are compatible with etcd-druid v0.39.2 and add optional fields, including `spec.upgrade` and `status.upgrade`
+//! of an Etcd, the fields that etcd-druid has renamed since v0.37, more operations of [`EtcdOpsTask`], and its
 //! `status.result`.
 
 mod common;

@@ -1,4 +1,4 @@
-//! What is stored is read, whoever wrote it, and nothing of it is lost.
+//! Tests that the wire types round-trip every stored object, and that the CRDs match etcd-druid's.
 #![allow(
     clippy::panic,
     clippy::unwrap_used,
@@ -147,9 +147,9 @@ fn an_etcd_has_every_field_that_etcd_druid_s_has_with_the_same_bounds() {
     assert!(more.is_empty(), "{more:#?}");
 }
 
-/// What is said otherwise.
+/// Intended differences from etcd-druid's CRD.
 const OTHERWISE: [&str; 5] = [
-    // How several managers share a list or a mapping, and what the API server fills into pods anyway.
+    // Merge strategies of lists and maps, and defaults that the API server applies to pods anyway.
     " x-kubernetes-list-",
     " x-kubernetes-map-type ",
     " default ",
@@ -159,7 +159,7 @@ const OTHERWISE: [&str; 5] = [
     ".podCertificate.userAnnotations",
 ];
 
-/// What is more.
+/// Intended additions to etcd-druid's CRD.
 const MORE: [&str; 11] = [
     "Etcd required ",
     "Etcd.spec.imagePullSecrets",

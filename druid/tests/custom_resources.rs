@@ -1,4 +1,5 @@
-//! The API server answers our custom resource definitions as it answers those of etcd-druid, v0.37.1 and v0.39.2.
+//! Tests that the API server validates objects under druid's CRDs as it does under those of etcd-druid v0.37.1 and
+//! v0.39.2.
 
 use std::process::Command;
 
@@ -10,7 +11,7 @@ use test_support::cluster::Cluster;
 use test_support::kube_api::{client, define, goldens, resources, yaml, yaml_files};
 
 #[test]
-fn definitions_are_printed_by_any_of_their_names() {
+fn crds_are_printed_by_any_of_their_names() {
     let crds = |names: &[&str]| {
         let mut druid = Command::new(cargo_bin("druid"));
         druid.arg("crds").args(names).output().unwrap()
@@ -38,7 +39,7 @@ fn definitions_are_printed_by_any_of_their_names() {
 }
 
 #[tokio::test]
-async fn what_etcd_druid_was_given_is_taken_and_kept() {
+async fn etcd_druid_objects_are_accepted_and_preserved() {
     let cluster = Cluster::shared();
     let client = client(&cluster).await;
     define(&client).await;
@@ -61,7 +62,7 @@ async fn what_etcd_druid_was_given_is_taken_and_kept() {
     assert_eq!(taken, 54 + 14 + 11);
 }
 
-/// What the definitions fill in.
+/// The defaults that the CRDs apply.
 fn defaulted(given: &Value) -> Value {
     let mut spec = given["spec"].clone();
     if given["kind"] == "EtcdOpsTask" {
@@ -80,7 +81,7 @@ fn fill(object: &mut Value, key: &str, value: i64) {
 }
 
 #[tokio::test]
-async fn every_answer_is_the_one_that_etcd_druid_s_definitions_get() {
+async fn validation_responses_match_etcd_druid() {
     let cluster = Cluster::shared();
     let client = client(&cluster).await;
     define(&client).await;
@@ -106,7 +107,7 @@ async fn every_answer_is_the_one_that_etcd_druid_s_definitions_get() {
     assert_eq!(cases.len(), 57 + 83);
 }
 
-/// Sends what the case says, and says what came back.
+/// Sends the request of a case, and returns the response.
 async fn answer(client: &Client, case: &Value) -> Value {
     let name = case["case"].as_str().unwrap();
     let (kind, called) = match name.split('-').next() {
@@ -139,7 +140,7 @@ async fn answer(client: &Client, case: &Value) -> Value {
         (200, answer.map(drop).map_err(|error| said(&error)))
     } else {
         let answer = create(client, "answers", &object(&case["spec"])).await;
-        // What is taken is kept.
+        // An accepted object is stored unchanged.
         if let Ok(stored) = &answer
             && kind == "Etcd"
         {
@@ -205,7 +206,7 @@ fn said(error: &Error) -> Value {
 
 /// Each with what the answer has to contain.
 #[tokio::test]
-async fn what_no_example_of_etcd_druid_shows_is_answered_as_its_rules_say() {
+async fn additional_validation_rules_are_enforced() {
     let cluster = Cluster::shared();
     let client = client(&cluster).await;
     define(&client).await;
@@ -243,7 +244,10 @@ async fn what_no_example_of_etcd_druid_shows_is_answered_as_its_rules_say() {
         );
         check(&client, &task, refused).await;
     }
-    for (replicas, refused) in [(9, None), (10, Some("etcd runs with 9 members at most"))] {
+    for (replicas, refused) in [
+        (9, None),
+        (10, Some("etcd.spec.replicas must be at most 9")),
+    ] {
         let mut etcd = minimal();
         etcd["spec"]["replicas"] = json!(replicas);
         check(&client, &etcd, refused).await;

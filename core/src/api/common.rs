@@ -1,4 +1,4 @@
-//! What several kinds have in common.
+//! Types shared by several custom resources.
 
 use k8s_openapi::api::core::v1::SecretReference as CoreSecretReference;
 use schemars::JsonSchema;
@@ -7,15 +7,15 @@ use serde::{Deserialize, Serialize};
 use super::schema::{CONTAINER, rule};
 use super::time::Time;
 
-/// A Secret by its name. Always one in the namespace of the object that refers to it.
+/// Reference to a Secret in the namespace of the referring object.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[schemars(extend("x-kubernetes-map-type" = "atomic"))]
 pub struct SecretReference {
-    /// Its name.
+    /// Name of the Secret.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Ignored.
+    /// Ignored. The Secret must be in the namespace of the referring object.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
 }
@@ -29,45 +29,45 @@ impl From<&SecretReference> for CoreSecretReference {
     }
 }
 
-/// Where backups are kept.
+/// Location and credentials of a backup store.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Store {
-    /// The bucket, or its like.
+    /// Name of the bucket or container.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 63), extend("pattern" = CONTAINER))]
     pub container: Option<String>,
-    /// The address of the object store, if it is not the provider's own.
+    /// URL of the object store. Default: the provider's endpoint.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-kubernetes-validations" =
         [rule("endpoint override must be a valid URL.", "isURL(self)")]))]
     pub endpoint_override: Option<String>,
-    /// What the names of all backups begin with.
+    /// Path prefix of the snapshots in the bucket.
     pub prefix: String,
-    /// S3, ABS, GCS, Swift, OSS, ECS, OCS or Local, or another name of one of them.
+    /// Storage provider: S3, ABS, GCS, Swift, OSS, ECS, OCS, Local, or an alias of one of these.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub provider: Option<String>,
-    /// The credentials.
+    /// Secret with the credentials of the store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret_ref: Option<SecretReference>,
 }
 
-/// One thing that is the case, is not, or is not known.
+/// One aspect of the current state of a resource.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Condition {
-    /// What it is about.
+    /// Type of the condition.
     #[serde(rename = "type")]
     pub kind: String,
-    /// `True`, `False` or `Unknown`.
+    /// Status of the condition: `True`, `False` or `Unknown`.
     pub status: String,
-    /// When the status last changed.
+    /// Last time the status of the condition changed.
     pub last_transition_time: Time,
-    /// When it was last looked at.
+    /// Last time the condition was updated.
     pub last_update_time: Time,
-    /// Why, as a word.
+    /// Machine-readable reason for the status.
     pub reason: String,
-    /// Why, as a sentence.
+    /// Human-readable details about the status.
     pub message: String,
 }
 
@@ -75,28 +75,28 @@ pub struct Condition {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LastError {
-    /// A stable name of it.
+    /// Stable, machine-readable error code.
     pub code: String,
-    /// What happened.
+    /// Human-readable description of the error.
     pub description: String,
-    /// When.
+    /// Time at which the error was observed.
     pub observed_at: Time,
 }
 
-/// What the operator last did for an Etcd, or is doing.
+/// The operator's current or most recent operation on an Etcd.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LastOperation {
-    /// `Create`, `Reconcile` or `Delete`.
+    /// Type of the operation: `Create`, `Reconcile` or `Delete`.
     #[serde(rename = "type")]
     pub kind: String,
-    /// `Processing`, `Succeeded`, `Error` or `Requeue`.
+    /// State of the operation: `Processing`, `Succeeded`, `Error` or `Requeue`.
     pub state: String,
-    /// What it is about.
+    /// Human-readable description of the operation.
     pub description: String,
-    /// Joins what was logged of it.
+    /// Identifier of the reconcile that performed the operation.
     #[serde(rename = "runID")]
     pub run_id: String,
-    /// When this was written.
+    /// Last time the operation was updated.
     pub last_update_time: Time,
 }

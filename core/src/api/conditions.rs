@@ -1,36 +1,27 @@
-//! Conditions: what is found, and how it is kept in the list of an Etcd.
+//! The condition types of an Etcd, and how new findings are merged into `status.conditions`.
 
 use jiff::Timestamp;
 
 use crate::api::{Condition, EtcdStatus, Time};
 use crate::lines::Line;
 
-/// What a condition of ours is about.
+/// A condition type. [`Kind::meaning`] describes each type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// Whether every member is ready.
     AllMembersReady,
-    /// Whether every pod is as it is wanted.
     AllMembersUpdated,
-    /// Whether snapshots are taken as planned.
     BackupReady,
-    /// Whether members belong to several clusters.
     ClusterIdMismatch,
-    /// Whether the members have joined the running cluster that they were to join. etcd-druid writes it.
     BootstrappedWithExistingCluster,
-    /// Whether there are warnings about volumes.
     DataVolumesReady,
-    /// Whether the last compaction of snapshots succeeded. Its controller writes it.
+    /// Written by the compaction controller.
     LastSnapshotCompactionSucceeded,
-    /// Whether there is a quorum.
     Ready,
-    /// Whether there are as many members as are asked for.
     ScaleOperationComplete,
-    /// Whether all members run the release that is asked for.
     UpgradeComplete,
 }
 
-/// Those that `status` makes.
+/// The conditions that `operator::status` computes.
 pub(crate) const BY_STATUS: [Kind; 6] = [
     Kind::AllMembersReady,
     Kind::AllMembersUpdated,
@@ -41,7 +32,6 @@ pub(crate) const BY_STATUS: [Kind; 6] = [
 ];
 
 impl Kind {
-    /// All of them.
     pub const ALL: [Self; 10] = [
         Self::AllMembersReady,
         Self::AllMembersUpdated,
@@ -55,7 +45,7 @@ impl Kind {
         Self::UpgradeComplete,
     ];
 
-    /// Its name in the list.
+    /// Returns the `type` of the condition.
     pub fn word(self) -> &'static str {
         match self {
             Self::AllMembersReady => "AllMembersReady",
@@ -73,36 +63,35 @@ impl Kind {
 }
 
 impl Kind {
-    /// What it says if it is `True`, for people.
+    /// Describes what the status `True` means.
     pub fn meaning(self) -> &'static str {
         match self {
-            Self::AllMembersReady => "every member serves",
-            Self::AllMembersUpdated => "every pod is made from what is asked for",
-            Self::BackupReady => "snapshots are taken as planned",
-            Self::BootstrappedWithExistingCluster => "the members have joined another cluster",
-            Self::ClusterIdMismatch => "members belong to different clusters: look at once",
-            Self::DataVolumesReady => "no warnings about the volumes",
-            Self::LastSnapshotCompactionSucceeded => "the last compaction of snapshots succeeded",
-            Self::Ready => "most members serve: there is a quorum",
-            Self::ScaleOperationComplete => "there are as many members as are asked for",
-            Self::UpgradeComplete => "all members run the release that is asked for",
+            Self::AllMembersReady => "all members are ready",
+            Self::AllMembersUpdated => "all pods match the desired template",
+            Self::BackupReady => "snapshots are taken on schedule",
+            Self::BootstrappedWithExistingCluster => "the members have joined the existing cluster",
+            Self::ClusterIdMismatch => {
+                "members belong to different clusters; investigate immediately"
+            }
+            Self::DataVolumesReady => "the data volumes have no warnings",
+            Self::LastSnapshotCompactionSucceeded => "the last snapshot compaction succeeded",
+            Self::Ready => "a majority of the members is ready, so the cluster has quorum",
+            Self::ScaleOperationComplete => "the cluster has the desired number of members",
+            Self::UpgradeComplete => "all members run the desired etcd version",
         }
     }
 }
 
-/// Whether it is the case.
+/// The status of a condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Truth {
-    /// It is.
     True,
-    /// It is not.
     False,
-    /// Nobody can tell.
     Unknown,
 }
 
 impl Truth {
-    /// As a condition has it.
+    /// Returns the `status` of the condition.
     pub fn word(self) -> &'static str {
         match self {
             Self::True => "True",
@@ -112,16 +101,13 @@ impl Truth {
     }
 }
 
-/// A condition as it is found now.
+/// A newly evaluated condition, without timestamps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// What it is about.
     pub kind: Kind,
-    /// `True`, `False` or `Unknown`; what an older one said, if it was not looked at.
+    /// `True`, `False` or `Unknown`, or the previous status if the condition was not evaluated.
     pub status: String,
-    /// Why, as a word.
     pub reason: String,
-    /// Why, as a sentence.
     pub message: String,
 }
 
@@ -136,8 +122,8 @@ impl Finding {
         }
     }
 
-    /// As it is written. One that says what it said before is the same to the second.
-    fn written(self, before: Option<&Condition>, now: Timestamp) -> Condition {
+    /// Adds the timestamps. An unchanged condition keeps both, so it causes no status write.
+    fn into_condition(self, before: Option<&Condition>, now: Timestamp) -> Condition {
         let now = Time::seconds(now);
         let same_status = before.filter(|before| before.status == self.status);
         let same = same_status
@@ -154,20 +140,20 @@ impl Finding {
     }
 }
 
-/// The condition of a kind, as it is.
+/// Returns the condition of the given type.
 pub fn find(status: &EtcdStatus, kind: Kind) -> Option<&Condition> {
     let all = status.conditions.as_deref().unwrap_or_default();
     all.iter().find(|condition| condition.kind == kind.word())
 }
 
-/// Puts findings into the list. Of the kinds that are `owned`, those without a finding go; all
-/// others stay, whoever has written them.
+/// Merges findings into the conditions. An `owned` condition without a finding is removed. Conditions of all other
+/// types are kept.
 pub(crate) fn put(status: &mut EtcdStatus, owned: &[Kind], found: Vec<Finding>, now: Timestamp) {
     let mut written: Vec<_> = found
         .into_iter()
         .map(|finding| {
             let before = find(status, finding.kind);
-            finding.written(before, now)
+            finding.into_condition(before, now)
         })
         .collect();
     let all = status.conditions.take().unwrap_or_default();
@@ -200,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn times_follow_what_is_said() {
+    fn timestamps_change_only_with_the_condition() {
         let mut status = EtcdStatus::default();
         let second = |second| Time::seconds(at(second)).0;
         put(&mut status, &BY_STATUS, ready(Truth::True, "A"), at(1));
@@ -214,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_have_written_stays_and_what_was_not_found_goes() {
+    fn foreign_conditions_are_kept_and_stale_ones_removed() {
         let other = |kind: &str| Condition {
             kind: kind.to_owned(),
             status: "False".to_owned(),

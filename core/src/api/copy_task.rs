@@ -10,7 +10,7 @@ use super::common::{Condition, Store};
 use super::number::Int32;
 use super::schema::DURATION_OR_ZERO;
 
-/// What is to be copied, and where to.
+/// Source, target and scope of the copy.
 #[derive(Clone, CustomResource, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[kube(
     group = "druid.gardener.cloud",
@@ -30,49 +30,50 @@ use super::schema::DURATION_OR_ZERO;
 )]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdCopyBackupsTaskSpec {
-    /// Labels of the pod that copies.
+    /// Additional labels of the copy Job's pod.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pod_labels: Option<BTreeMap<String, String>>,
-    /// From where.
+    /// Backup store to copy from.
     pub source_store: Store,
-    /// To where.
+    /// Backup store to copy to.
     pub target_store: Store,
-    /// Copy only backups that are at most so many days old.
+    /// Maximum age of the backups to copy, in days. Default: no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0))]
     pub max_backup_age: Option<Int32>,
-    /// Copy only so many of the newest full snapshots, with their deltas.
+    /// Maximum number of full snapshots to copy, counted from the newest. Their delta snapshots are included. Default:
+    /// no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0))]
     pub max_backups: Option<Int32>,
-    /// Whether to wait until the source has a final snapshot.
+    /// Delays the copy until the source store has a final snapshot.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wait_for_final_snapshot: Option<WaitForFinalSnapshot>,
 }
 
-/// Waiting for the final snapshot of a store.
+/// Settings for waiting until the source store has a final snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct WaitForFinalSnapshot {
-    /// Whether to.
+    /// Whether to wait for a final snapshot.
     pub enabled: bool,
-    /// How long at most; without it, or with 0, for ever.
+    /// Maximum time to wait. Default: 0, which means no timeout.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("pattern" = DURATION_OR_ZERO))]
     pub timeout: Option<String>,
 }
 
-/// How far it is.
+/// Observed state of the copy.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdCopyBackupsTaskStatus {
-    /// `Succeeded` and `Failed`.
+    /// Conditions of the task, of type `Succeeded` or `Failed`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub conditions: Option<Vec<Condition>>,
-    /// The generation of the task that this is about.
+    /// Generation of the task that this status describes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// What went wrong last.
+    /// Most recent error.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_error: Option<String>,
 }

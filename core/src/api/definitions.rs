@@ -1,4 +1,4 @@
-//! The custom resource definitions, made from the types.
+//! Generates the CRDs from the wire types.
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube_core::CustomResourceExt as _;
@@ -11,40 +11,35 @@ use super::{Etcd, EtcdCopyBackupsTask, EtcdOpsTask};
 /// A kind of custom resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// [`Etcd`].
     Etcd,
-    /// [`EtcdCopyBackupsTask`].
     EtcdCopyBackupsTask,
-    /// [`EtcdOpsTask`].
     EtcdOpsTask,
 }
 
 impl Kind {
-    /// All of them.
     pub const ALL: [Self; 3] = [Self::Etcd, Self::EtcdCopyBackupsTask, Self::EtcdOpsTask];
 
-    /// The `CustomResourceDefinition`, as it is to be applied.
+    /// Returns the CRD, ready to be applied.
     ///
     /// # Errors
-    /// Only if the types say something that is no schema.
+    /// Fails if the derived CRD cannot be serialized.
     pub fn definition(self) -> Result<Value, serde_json::Error> {
         match self {
-            Self::Etcd => finished(&Etcd::crd(), &ROOT_RULES),
-            Self::EtcdCopyBackupsTask => finished(&EtcdCopyBackupsTask::crd(), &[]),
-            Self::EtcdOpsTask => finished(&EtcdOpsTask::crd(), &[]),
+            Self::Etcd => finalize(&Etcd::crd(), &ROOT_RULES),
+            Self::EtcdCopyBackupsTask => finalize(&EtcdCopyBackupsTask::crd(), &[]),
+            Self::EtcdOpsTask => finalize(&EtcdOpsTask::crd(), &[]),
         }
     }
 }
 
-/// What the derivation leaves to be done: rules of the root, and what it says otherwise than the
-/// API machinery does.
-fn finished(
+/// Adds the root validation rules to a derived CRD, and adapts its schema to the Kubernetes conventions.
+fn finalize(
     definition: &CustomResourceDefinition,
     rules: &[Rule],
 ) -> Result<Value, serde_json::Error> {
     let mut definition = serde_json::to_value(definition)?;
     if let Some(root) = definition.pointer_mut("/spec/versions/0/schema/openAPIV3Schema") {
-        schema(root);
+        normalize_schema(root);
         if !rules.is_empty() {
             root["x-kubernetes-validations"] = json!(rules);
         }
@@ -55,8 +50,8 @@ fn finished(
     Ok(definition)
 }
 
-/// Fields with types of Kubernetes. How those are described is left to their own documentation.
-const FOREIGN: [&str; 9] = [
+/// Fields of Kubernetes types. Their nested descriptions are omitted, because Kubernetes documents them.
+const KUBERNETES_FIELDS: [&str; 9] = [
     "affinity",
     "env",
     "labelSelector",
@@ -68,10 +63,10 @@ const FOREIGN: [&str; 9] = [
     "volumes",
 ];
 
-/// Objects that are merged as a whole.
+/// Objects that server-side apply replaces atomically.
 const ATOMIC: [&str; 3] = ["labelSelector", "namespaceSelector", "selector"];
 
-/// References to objects in types of Kubernetes. A name that is left out is an empty one there.
+/// Object references inside Kubernetes types. Their `name` is optional and defaults to the empty string.
 const REFERENCES: [&str; 6] = [
     "configMap",
     "configMapKeyRef",
@@ -81,8 +76,7 @@ const REFERENCES: [&str; 6] = [
     "secretRef",
 ];
 
-/// Lets the name of a reference be left out, if it may not be.
-fn may_be_nameless(reference: &mut Value) {
+fn make_name_optional(reference: &mut Value) {
     let Some(Value::Array(required)) = reference.get_mut("required") else {
         return;
     };
@@ -99,21 +93,21 @@ fn may_be_nameless(reference: &mut Value) {
     reference["properties"]["name"]["default"] = json!("");
 }
 
-fn schema(value: &mut Value) {
+fn normalize_schema(value: &mut Value) {
     let Value::Object(object) = value else { return };
-    one(object);
+    normalize_node(object);
     if let Some(Value::Object(properties)) = object.get_mut("properties") {
         for (name, property) in properties {
-            schema(property);
-            if FOREIGN.contains(&name.as_str()) {
+            normalize_schema(property);
+            if KUBERNETES_FIELDS.contains(&name.as_str()) {
                 let own = property.get("description").cloned();
-                undescribed(property);
+                remove_descriptions(property);
                 if let Some(own) = own {
                     property["description"] = own;
                 }
             }
             if REFERENCES.contains(&name.as_str()) {
-                may_be_nameless(property);
+                make_name_optional(property);
             }
             if ATOMIC.contains(&name.as_str()) && property["type"] == "object" {
                 property["x-kubernetes-map-type"] = json!("atomic");
@@ -122,13 +116,13 @@ fn schema(value: &mut Value) {
     }
     for inner in ["items", "additionalProperties"] {
         if let Some(inner) = object.get_mut(inner) {
-            schema(inner);
+            normalize_schema(inner);
         }
     }
 }
 
-/// A field that may be left out may not be null for that. A quantity is checked.
-fn one(schema: &mut Map<String, Value>) {
+/// Removes `nullable`, because an optional field must not be null, and adds validation to quantities.
+fn normalize_node(schema: &mut Map<String, Value>) {
     schema.remove("nullable");
     schema.remove("title");
     if schema.get("x-kubernetes-int-or-string") == Some(&Value::Bool(true)) {
@@ -140,22 +134,22 @@ fn one(schema: &mut Map<String, Value>) {
     }
 }
 
-fn undescribed(value: &mut Value) {
+fn remove_descriptions(value: &mut Value) {
     match value {
         Value::Object(object) => {
             for (name, inner) in &mut *object {
-                // A field may be called so.
+                // A property may itself be named `description`.
                 if name == "properties" {
                     if let Value::Object(properties) = inner {
-                        properties.values_mut().for_each(undescribed);
+                        properties.values_mut().for_each(remove_descriptions);
                     }
                 } else {
-                    undescribed(inner);
+                    remove_descriptions(inner);
                 }
             }
             object.retain(|name, inner| name != "description" || !inner.is_string());
         }
-        Value::Array(all) => all.iter_mut().for_each(undescribed),
+        Value::Array(all) => all.iter_mut().for_each(remove_descriptions),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
     }
 }

@@ -43,7 +43,7 @@ pub use self::upgrade::{
 use super::number::Int32;
 use super::schema::{DNS_LABEL, immutable, rule};
 
-/// What is wanted of an etcd cluster.
+/// Desired state of the etcd cluster.
 #[derive(Clone, CustomResource, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[kube(
     group = "druid.gardener.cloud",
@@ -153,7 +153,7 @@ use super::schema::{DNS_LABEL, immutable, rule};
     ),
 ]))]
 pub struct EtcdSpec {
-    /// What the names of all members begin with, before the name of the pod.
+    /// Prefix of all member names, joined to the pod name with a dash. Immutable. Default: no prefix.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 63), extend(
         "pattern" = DNS_LABEL,
@@ -161,108 +161,109 @@ pub struct EtcdSpec {
             [immutable("etcd.spec.memberNamePrefix is an immutable field")],
     ))]
     pub member_name_prefix: Option<String>,
-    /// Ignored.
+    /// Ignored. Accepted for compatibility with etcd-druid.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub selector: Option<LabelSelector>,
-    /// Labels of the pods.
+    /// Additional labels of the pods.
     pub labels: BTreeMap<String, String>,
-    /// Annotations of the pods.
+    /// Additional annotations of the pods.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub annotations: Option<BTreeMap<String, String>>,
-    /// The members' etcd.
+    /// Configuration of etcd and its container.
     pub etcd: EtcdConfig,
-    /// The backups, and what stands beside each member for them.
+    /// Configuration of backups and the sidecar container.
     pub backup: Backup,
-    /// What etcd and its sidecar have to agree on.
+    /// Configuration shared by etcd and the sidecar.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shared_config: Option<SharedConfig>,
-    /// Where pods may run.
+    /// Scheduling constraints of the pods.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scheduling_constraints: Option<SchedulingConstraints>,
-    /// The number of members. 0 is hibernation.
+    /// Number of members, at most 9. Set to 0 to hibernate the cluster.
     #[schemars(extend("x-kubernetes-validations" = [
-        rule("etcd runs with 9 members at most.", "self <= 9"),
+        rule("etcd.spec.replicas must be at most 9.", "self <= 9"),
     ]))]
     pub replicas: Int32,
-    /// The priority of the pods.
+    /// Name of the priority class of the pods.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority_class_name: Option<String>,
     /// Secrets in the namespace of the Etcd with registry credentials for its members and Jobs, in addition to the
     /// operator's `imagePullSecrets`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image_pull_secrets: Option<Vec<LocalObjectReference>>,
-    /// The class of the volumes; without it, the default of the Kubernetes cluster.
+    /// Storage class of the PVCs. Immutable. Default: the default storage class of the Kubernetes cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-kubernetes-validations" =
         [immutable("etcd.spec.storageClass is an immutable field")]))]
     pub storage_class: Option<String>,
-    /// The size of the volumes; without it, 16Gi.
+    /// Requested size of each member's PVC. Default: 16Gi.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub storage_capacity: Option<Quantity>,
-    /// The name of the volumes; without it, that of the Etcd.
+    /// Name of the StatefulSet's volume claim template. Immutable. Default: the name of the Etcd.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-kubernetes-validations" =
         [immutable("etcd.spec.VolumeClaimTemplate is an immutable field")]))]
     pub volume_claim_template: Option<String>,
-    /// Whether the containers run as root; without it, as user 65532.
+    /// Whether the containers run as root instead of user 65532. Default: false.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub run_as_root: Option<bool>,
-    /// The addresses of members that somebody else runs. Not done yet: such an Etcd is left as it is.
+    /// IPv4 addresses or host names of externally managed members, one per replica. The operator creates their Leases,
+    /// their configuration and a StatefulSet with zero replicas as a template, but no pods or Services. The field
+    /// cannot be added or removed after creation.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-kubernetes-list-type" = "set"))]
     pub externally_managed_member_addresses: Option<Vec<String>>,
-    /// More volumes of the pods.
+    /// Additional volumes of the pods. Mount them with `spec.etcd.volumeMounts` or `spec.backup.volumeMounts`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 5), extend(
         "x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"],
     ))]
     pub volumes: Option<Vec<Volume>>,
-    /// What becomes of the volumes of members that leave for good, because `replicas` is lowered.
+    /// Retention policy for the PVCs of members that a scale-in removes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub persistent_volume_claim_retention_policy: Option<VolumeRetention>,
-    /// How this Etcd takes part in upgrades of etcd.
+    /// Settings for etcd version upgrades and rollbacks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upgrade: Option<Upgrade>,
 }
 
-/// What becomes of volumes that no member needs.
+/// Retention policy for the PVCs of removed members.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VolumeRetention {
-    /// After members have left for good: without it, `Retain`. Hibernation deletes none.
+    /// Whether to retain or delete the PVCs after a scale-in. Hibernation never deletes PVCs. Default: `Retain`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("enum" = ["Retain", "Delete"]))]
     pub when_scaled: Option<String>,
 }
 
-/// Each member sends every write to all others: etcd advises against more than 7.
+/// The maximum cluster size. Every write is replicated to all members, so etcd recommends at most 7.
 pub const MOST_MEMBERS: u16 = 9;
 
-/// What etcd and its sidecar have to agree on.
+/// Configuration shared by etcd and the sidecar.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SharedConfig {
-    /// Whether the history is compacted after a time or after so many revisions; without it, after
-    /// a time.
+    /// Whether etcd's automatic history compaction is based on time or on revisions. Default: `periodic`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("enum" = ["periodic", "revision"]))]
     pub auto_compaction_mode: Option<String>,
-    /// How much of the history is kept: a time or a number of revisions; without it, 30m.
+    /// History to retain: a duration in `periodic` mode, or a number of revisions in `revision` mode. Default: 30m.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub auto_compaction_retention: Option<String>,
 }
 
-/// Where pods may run.
+/// Scheduling constraints of the pods.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SchedulingConstraints {
-    /// As in a pod.
+    /// Affinity and anti-affinity rules of the pods.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub affinity: Option<Affinity>,
-    /// As in a pod.
+    /// Topology spread constraints of the pods.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub topology_spread_constraints: Option<Vec<TopologySpreadConstraint>>,
-    /// As in a pod.
+    /// Tolerations of the pods.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tolerations: Option<Vec<Toleration>>,
 }

@@ -1,74 +1,70 @@
-//! The names by which objects, and the people who own them, speak to the operator.
+//! Well-known annotations, labels and finalizers.
 
-/// The API group.
 pub const GROUP: &str = "druid.gardener.cloud";
-/// Its version.
 pub const VERSION: &str = "v1alpha1";
-/// Group and version, as objects have them.
 pub const API_VERSION: &str = "druid.gardener.cloud/v1alpha1";
 
-/// On an Etcd, an `EtcdCopyBackupsTask` or a Secret that an Etcd refers to.
+/// Finalizer of an Etcd, an `EtcdCopyBackupsTask`, or a Secret that an Etcd refers to.
 pub const FINALIZER: &str = "druid.gardener.cloud/etcd-druid";
-/// On an `EtcdOpsTask`.
+/// Finalizer of an `EtcdOpsTask`.
 pub const OPS_TASK_FINALIZER: &str = "druid.gardener.cloud/etcd-ops-task";
 
-/// Annotation: with the value [`OPERATION_RECONCILE`], asks for one reconciliation of the spec.
+/// Annotation: the value [`OPERATION_RECONCILE`] requests one reconcile of the spec.
 pub const OPERATION: &str = "druid.gardener.cloud/operation";
-/// The name that [`OPERATION`] had before; still honoured.
+/// The former name of [`OPERATION`], which is still accepted.
 pub const LEGACY_OPERATION: &str = "gardener.cloud/operation";
-/// The one value of [`OPERATION`].
+/// The only value of [`OPERATION`].
 pub const OPERATION_RECONCILE: &str = "reconcile";
-/// Annotation with any value: the spec is not reconciled; the status is.
+/// Annotation with any value: suspends reconciliation of the spec. The status is still updated.
 pub const SUSPEND_RECONCILE: &str = "druid.gardener.cloud/suspend-etcd-spec-reconcile";
-/// Annotation with any value: no snapshot is taken before an upgrade. That before hibernation is.
+/// Annotation with any value: skips the snapshot before an upgrade, but not the snapshot before hibernation.
 pub const SKIP_UPDATE_SNAPSHOT: &str = "druid.gardener.cloud/skip-spec-update-snapshot";
-/// Annotation with any value: the webhook lets everybody change the objects of this Etcd.
+/// Annotation with any value: the webhook allows all changes to the objects of this Etcd.
 pub const DISABLE_PROTECTION: &str = "druid.gardener.cloud/disable-etcd-component-protection";
-/// Annotation with any value: only the `ConfigMap` and a StatefulSet without replicas are made.
+/// Annotation with any value: only the `ConfigMap` and a StatefulSet with zero replicas are created.
 pub const DISABLE_RUNTIME_COMPONENTS: &str =
     "druid.gardener.cloud/disable-etcd-runtime-component-creation";
-/// Annotation with any value: pods that are not ready may be evicted whatever the budget says.
+/// Annotation with any value: pods that are not ready may be evicted regardless of the disruption budget.
 pub const ALLOW_UNHEALTHY_EVICTION: &str =
     "resources.druid.gardener.cloud/allow-unhealthy-pod-eviction";
 /// Annotation: clears the halt of the upgrade attempt whose number is its value.
 pub const ACKNOWLEDGE_HALT: &str = "druid.gardener.cloud/acknowledge-upgrade-halt";
-/// Annotation with any value: what refuses an upgrade is repaired, as far as the refusal says that it can be. The
-/// operator removes it when it begins.
+/// Annotation with any value: repairs the repairable causes of an upgrade refusal. The operator removes the annotation
+/// when the repair starts.
 pub const REPAIR: &str = "druid.gardener.cloud/repair";
 /// Annotation with any value: a rollout does not upgrade the Etcd, wait for it, or stop because of it.
 pub const EXCLUDE_FROM_ROLLOUT: &str = "druid.gardener.cloud/exclude-from-rollout";
-/// Annotation, by `kubectl druid move`: the uid of the Etcd whose cluster this one was made to take over.
+/// Annotation set by `kubectl druid move`: the UID of the source Etcd.
 pub const MOVED_FROM: &str = "druid.gardener.cloud/moved-from";
 
-/// Annotation of an `EtcdOpsTask`: with the value `true`, confirms that a cluster may be recovered from
-/// the loss of its quorum.
+/// Annotation of an `EtcdOpsTask`: the value `true` confirms a recovery from quorum loss.
 pub const CONFIRM_RECOVERY: &str = "druid.gardener.cloud/confirm-recovery";
 /// Annotation of an `EtcdOpsTask`: `spec.config` as JSON, for operations that etcd-druid's CRD does not accept.
 pub const TASK_CONFIG: &str = "druid.gardener.cloud/task-config";
 
-/// Annotation of an `EtcdCopyBackupsTask`: with the value `true`, it copies although the target has backups
-/// that the source never had, and may lose them.
+/// Annotation of an `EtcdCopyBackupsTask`: the value `true` allows the copy although the target has backups that the
+/// source never had, which may be lost.
 pub const ACCEPT_LOSS: &str = "druid.gardener.cloud/accept-loss";
 
-/// Annotation of the Secret with the certificate of the webhook: the operator made it and renews it.
+/// Annotation of the webhook's certificate Secret: the operator issued the certificate and renews it.
 pub const WEBHOOK_CERTIFICATE: &str = "druid.gardener.cloud/webhook-certificate";
 
-/// Annotation of the pod template: the digest of the `ConfigMap`, so that pods follow it.
+/// Annotation of the pod template: the digest of the `ConfigMap`, so that a configuration change updates the pods.
 pub const CONFIG_CHECKSUM: &str = "checksum/etcd-configmap";
-/// On a pod: the configuration that kubelet is to mount, and since when.
+/// Annotation of a pod: the configuration that kubelet should mount, and the time of the request.
 pub const CONFIG_REFRESH: &str = "druid.gardener.cloud/config-refresh";
-/// On a pod: what it was like when its images were last patched.
+/// Annotation of a pod: its state when its images were last patched.
 pub const PATCHED: &str = "druid.gardener.cloud/images-patched";
-/// The label of a pod that says of which revision of its StatefulSet it is.
+/// Label of a pod: its StatefulSet revision.
 pub const REVISION: &str = "controller-revision-hash";
-/// Annotation of a member lease, by the sidecar: whether its peers speak TLS to it.
+/// Annotation of a member Lease, set by the sidecar: whether the member uses peer TLS.
 pub const PEER_TLS_ENABLED: &str = "member.etcd.gardener.cloud/tls-enabled";
-/// Annotation that users put on pods; a compaction pod does not get it.
+/// Annotation that users set on pods. Compaction pods do not inherit it.
 pub const SAFE_TO_EVICT: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict";
 /// Annotation of a pod: the local volumes, separated by commas, that do not block the cluster autoscaler.
 pub const EVICTABLE_VOLUMES: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes";
 
-/// Label: who made the object.
+/// Label: the manager of the object.
 pub const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 /// The value of [`MANAGED_BY`].
 pub const MANAGER: &str = "etcd-druid";
@@ -76,5 +72,5 @@ pub const MANAGER: &str = "etcd-druid";
 pub const PART_OF: &str = "app.kubernetes.io/part-of";
 /// Label: the object's name.
 pub const NAME: &str = "app.kubernetes.io/name";
-/// Label: what the object is for.
+/// Label: the role of the object.
 pub const COMPONENT: &str = "app.kubernetes.io/component";

@@ -1,12 +1,12 @@
-//! A number, as an object has it.
+//! A lenient wire type for `int32` fields.
 
 use std::fmt;
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
-/// A number that the schema says to have 32 bits. The API server takes longer ones all the same
-/// (seen with Kubernetes 1.34), and such an object must be readable.
+/// An integer with the schema format `int32`. The API server also accepts larger values (observed with Kubernetes
+/// 1.34), and such objects must still deserialize.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Int32(pub i64);

@@ -1,4 +1,4 @@
-//! `EtcdOpsTask`: one operation on an etcd cluster, done once.
+//! `EtcdOpsTask`: a one-time operation on an etcd cluster.
 #![expect(
     clippy::duplicated_attributes,
     reason = "columns have the same type or priority"
@@ -17,7 +17,7 @@ use super::number::Int32;
 use super::schema::{DURATION, immutable, rule};
 use super::time::Time;
 
-/// What is to be done, and to whom.
+/// Operation to run and its target Etcd.
 #[derive(Clone, CustomResource, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[kube(
     group = "druid.gardener.cloud",
@@ -28,7 +28,7 @@ use super::time::Time;
     namespaced,
     status = "EtcdOpsTaskStatus",
     derive = "PartialEq",
-    doc = "One operation on an etcd cluster, done once.",
+    doc = "A one-time operation on an etcd cluster.",
     printcolumn(name = "State", type_ = "string", json_path = ".status.state"),
     printcolumn(name = "Etcd", type_ = "string", json_path = ".spec.etcdName"),
     printcolumn(
@@ -52,35 +52,36 @@ use super::time::Time;
 )]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdOpsTaskSpec {
-    /// The operation.
+    /// Operation to run. Exactly one field must be set. Immutable.
     #[schemars(extend("x-kubernetes-validations" = [immutable("config is immutable")]))]
     pub config: EtcdOpsTaskConfig,
-    /// How long the task is kept once it is over, in seconds.
+    /// Number of seconds after which a finished task is deleted. Immutable.
     #[serde(default = "an_hour")]
     #[schemars(range(min = 1), extend("x-kubernetes-validations" =
         [immutable("ttlSecondsAfterFinished is immutable")]))]
     pub ttl_seconds_after_finished: Int32,
-    /// The Etcd, in the namespace of the task.
+    /// Name of the target Etcd in the namespace of the task. A task without this field is rejected. Immutable.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-kubernetes-validations" = [immutable("etcdName is immutable")]))]
     pub etcd_name: Option<String>,
 }
 
-/// Exactly one of these.
+/// Operation to run. Exactly one field must be set.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[schemars(extend("minProperties" = 1, "maxProperties" = 1))]
 pub struct EtcdOpsTaskConfig {
-    /// Take a snapshot.
+    /// Takes a full or delta snapshot.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_demand_snapshot: Option<OnDemandSnapshot>,
-    /// Compact the history, defragment the members.
+    /// Compacts the key history, defragments the members, or both.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_demand_maintenance: Option<OnDemandMaintenance>,
-    /// Bring back a cluster that has lost its quorum for good.
+    /// Recovers a cluster from permanent quorum loss. Requires the annotation `druid.gardener.cloud/confirm-recovery:
+    /// "true"` on the task.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recover_from_quorum_loss: Option<RecoverFromQuorumLoss>,
-    /// Make one snapshot of the last full one and its deltas.
+    /// Merges the latest full snapshot and its delta snapshots into a new full snapshot.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_demand_snapshot_compaction: Option<OnDemandSnapshotCompaction>,
 }
@@ -93,18 +94,18 @@ pub struct EtcdOpsTaskConfig {
     "!(self.type == 'delta' && has(self.isFinal) && self.isFinal)",
 )]))]
 pub struct OnDemandSnapshot {
-    /// `full` or `delta`.
+    /// Type of the snapshot.
     #[serde(rename = "type")]
     #[schemars(extend("enum" = ["full", "delta"]))]
     pub kind: String,
-    /// Whether a full snapshot is marked as the last one of this cluster.
+    /// Whether to mark a full snapshot as the final snapshot of this cluster. Default: false.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub is_final: Option<bool>,
-    /// How long a delta snapshot may take, in seconds.
+    /// Timeout of a delta snapshot, in seconds.
     #[serde(default = "a_minute")]
     #[schemars(range(min = 10))]
     pub timeout_seconds_delta: Int32,
-    /// How long a full snapshot may take, in seconds.
+    /// Timeout of a full snapshot, in seconds.
     #[serde(default = "quarter_of_an_hour")]
     #[schemars(range(min = 120))]
     pub timeout_seconds_full: Int32,
@@ -120,67 +121,71 @@ pub struct OnDemandSnapshot {
          (has(self.etcdDefragmentation) && self.etcdDefragmentation)",
     ),
     rule(
-        "compactionRevision and compactionAge need etcdCompaction",
+        "compactionRevision and compactionAge require etcdCompaction",
         "(has(self.etcdCompaction) && self.etcdCompaction) || \
          !(has(self.compactionRevision) || has(self.compactionAge))",
     ),
     rule(
-        "compactionRevision and compactionAge exclude each other",
+        "compactionRevision and compactionAge are mutually exclusive",
         "!(has(self.compactionRevision) && has(self.compactionAge))",
     ),
 ]))]
 pub struct OnDemandMaintenance {
-    /// Forget the history: up to the newest revision that the backups cover, or without backups the
-    /// present one, if nothing else says how far.
+    /// Whether to compact the key history. Unless `compactionRevision` or `compactionAge` is set, the target is the
+    /// newest backed-up revision, or the current revision if backups are disabled. Default: false.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub etcd_compaction: Option<bool>,
-    /// How far to forget: up to this revision. The backups must cover it.
+    /// Revision up to which the history is compacted. If backups are enabled, they must cover it. Mutually exclusive
+    /// with `compactionAge`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub compaction_revision: Option<i64>,
-    /// How far to forget: up to the newest revision that was backed up at least this long ago.
+    /// Compacts the history up to the newest revision that was backed up at least this long ago. Requires a backup
+    /// store.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("pattern" = DURATION))]
     pub compaction_age: Option<String>,
-    /// Give back free space, one member after the other, the leader last and as a follower.
+    /// Whether to defragment the members, one at a time. The leader is last and transfers leadership first. Default:
+    /// false.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub etcd_defragmentation: Option<bool>,
-    /// How long all of it may take, in seconds.
+    /// Timeout of the entire maintenance, in seconds.
     #[serde(default = "quarter_of_an_hour")]
     #[schemars(range(min = 10))]
     pub timeout_seconds: Int32,
 }
 
-/// Starts the cluster again from one member, and lets the others join.
+/// Restarts the cluster from one seed member, which the other members then join.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RecoverFromQuorumLoss {
-    /// Go on even if what was written since the last backup may be lost.
+    /// Whether to proceed without a restorable backup, or without the data of members whose pods do not start. This can
+    /// lose more data than necessary. Default: false.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub allow_data_loss: Option<bool>,
-    /// Give new volumes to the members that join again. Otherwise they keep theirs, with what they had
-    /// moved aside there; a volume that is lost is replaced in any case.
+    /// Whether to replace the PVCs of the members that rejoin. If false, their old data is moved aside on the same
+    /// volume. A PVC in phase `Lost` is always replaced. Default: false.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remove_volumes: Option<bool>,
-    /// How long the members may take to stop.
+    /// Timeout for the members to stop.
     #[serde(default = "minute")]
     #[schemars(extend("pattern" = DURATION))]
     pub scale_down_timeout: String,
-    /// How long the pod of the first member may take to run.
+    /// Timeout for a pod to start. The seed member has twice this time to serve, because it may restore a backup.
     #[serde(default = "three_minutes")]
     #[schemars(extend("pattern" = DURATION))]
     pub pod_ready_timeout: String,
-    /// How long the cluster may take to be ready after that.
+    /// Timeout for all other members to rejoin after the seed member has started serving.
     #[serde(default = "five_minutes")]
     #[schemars(extend("pattern" = DURATION))]
     pub etcd_ready_timeout: String,
 }
 
-/// Makes one snapshot of the last full one and its deltas.
+/// Merges the latest full snapshot and its delta snapshots into a new full snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct OnDemandSnapshotCompaction {
-    /// How long it may take, in seconds.
+    /// Timeout of the snapshot compaction, in seconds.
     #[serde(default = "three_hours")]
     #[schemars(range(min = 60))]
     pub timeout_seconds: Int32,
@@ -214,88 +219,88 @@ fn five_minutes() -> String {
     "300s".to_owned()
 }
 
-/// How far it is, and what came of it.
+/// Progress and result of the task.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdOpsTaskStatus {
-    /// `Pending`, `InProgress`, `Succeeded`, `Failed` or `Rejected`.
+    /// State of the task. `Succeeded`, `Failed` and `Rejected` are final.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("enum" = ["Pending", "InProgress", "Succeeded", "Failed", "Rejected"]))]
     pub state: Option<String>,
-    /// When the state last changed.
+    /// Last time the state changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_transition_time: Option<Time>,
-    /// When it was first in progress.
+    /// Time at which the task entered the state `InProgress`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Time>,
-    /// How many attempts have failed that were worth another one.
+    /// Number of failed attempts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failed_attempts: Option<i64>,
-    /// The last three errors, the newest last.
+    /// The three most recent errors, oldest first.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 10))]
     pub last_errors: Option<Vec<LastError>>,
-    /// What was last done.
+    /// Current or most recent step of the task.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_operation: Option<TaskOperation>,
-    /// What came of it.
+    /// Result of the task. The operation determines which fields are set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub result: Option<TaskResult>,
 }
 
-/// What was last done for a task.
+/// The current or most recent step of a task.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TaskOperation {
-    /// `Admit`, `Execution` or `Cleanup`.
+    /// Phase of the task.
     #[serde(rename = "type")]
     #[schemars(extend("enum" = ["Admit", "Execution", "Cleanup"]))]
     pub kind: String,
-    /// `InProgress`, `Completed` or `Failed`.
+    /// State of the phase.
     #[schemars(extend("enum" = ["InProgress", "Completed", "Failed"]))]
     pub state: String,
-    /// What it is about.
+    /// Human-readable description of the step.
     pub description: String,
-    /// Joins what was logged of it.
+    /// UID of the task, optionally followed by a JSON copy of the fields that etcd-druid's CRD prunes.
     #[serde(rename = "runID")]
     pub run_id: String,
-    /// When this was written.
+    /// Last time the step was updated.
     pub last_update_time: Time,
 }
 
-/// What came of a task. A task fills in what it is about.
+/// Result of a task. The operation determines which fields are set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TaskResult {
-    /// The snapshot that was taken or made.
+    /// Snapshot that the task created.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<TaskSnapshot>,
-    /// The revision up to which the history was forgotten.
+    /// Revision up to which the history was compacted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compacted_revision: Option<i64>,
-    /// How many bytes all members' databases have shrunk by.
+    /// Total number of bytes that defragmentation reclaimed on all members.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reclaimed_bytes: Option<i64>,
-    /// The members that were defragmented, in the order in which they were.
+    /// Defragmented members, in the order of defragmentation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub members: Option<Vec<TaskMember>>,
-    /// The alarms that were cleared.
+    /// Alarms that the task cleared.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cleared_alarms: Option<Vec<String>>,
-    /// The member that the cluster was started again from.
+    /// Name of the seed member from which the cluster was recovered.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovered_from: Option<String>,
-    /// What that member was started with: `Member` for its own data, or `Backup`.
+    /// Source of the seed member's data: `Member` (its own data directory) or `Backup`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("enum" = ["Member", "Backup"]))]
     pub recovered_with: Option<String>,
-    /// The revision that the cluster began again at.
+    /// Revision at which the recovered cluster started.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovered_revision: Option<i64>,
-    /// The revision up to which the backup was found to be restorable before anything was changed.
+    /// Revision that the test restore of the backup reached before the recovery changed anything.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup_revision: Option<i64>,
-    /// What could have been lost, for people.
+    /// Human-readable description of the writes that may have been lost.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub possible_loss: Option<String>,
 }
@@ -304,29 +309,29 @@ pub struct TaskResult {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TaskMember {
-    /// Its name.
+    /// Name of the member.
     pub name: String,
-    /// The size of its database before, bytes.
+    /// Database size before defragmentation, in bytes.
     pub bytes_before: i64,
-    /// The size of its database after, bytes.
+    /// Database size after defragmentation, in bytes.
     pub bytes_after: i64,
 }
 
-/// A snapshot in the store.
+/// A snapshot in the backup store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TaskSnapshot {
-    /// Its name in the store.
+    /// Name of the snapshot in the backup store.
     pub name: String,
-    /// The last revision in it.
+    /// Last etcd revision in the snapshot.
     pub revision: i64,
-    /// Its size in the store, bytes.
+    /// Stored size of the snapshot, in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub size: Option<i64>,
-    /// The digest of what is in the store, in hexadecimal.
+    /// SHA-256 digest of the stored snapshot, in hexadecimal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sha256: Option<String>,
-    /// When it was found to be whole.
+    /// Time at which the snapshot was verified to be intact.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub verified_at: Option<Time>,
 }

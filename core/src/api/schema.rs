@@ -1,13 +1,13 @@
-//! What the schema says of texts and numbers, in the words of etcd-druid v0.37.1. The API server
-//! quotes these patterns when it refuses, so they are kept to the letter.
+//! Validation patterns and CEL rule helpers. The patterns are identical to those of etcd-druid v0.37.1, because the API
+//! server quotes them in its errors.
 
-/// A length of time in Go's syntax, without sign or days.
+/// A Go duration without a sign.
 pub(super) const DURATION: &str = r"^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$";
-/// The same, or `0`.
+/// A [`DURATION`] or `0`.
 pub(super) const DURATION_OR_ZERO: &str = r"^(0|([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+)$";
-/// What Kubernetes takes for a quantity.
+/// A Kubernetes quantity.
 pub(super) const QUANTITY: &str = r"^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$";
-/// Five fields of cron, each one value, one range, one step or all. Weekdays are 1 to 7.
+/// A five-field cron schedule. Each field is a value, a range, a step or `*`. Weekdays are 1 to 7.
 pub(super) const CRON: &str = concat!(
     r"^(\*|[1-5]?[0-9]|[1-5]?[0-9]-[1-5]?[0-9]|(?:[1-9]|[1-4][0-9]|5[0-9])\/(?:[1-9]|[1-4][0-9]|5[0-9]|60)|\*\/(?:[1-9]|[1-4][0-9]|5[0-9]|60))\s+",
     r"(\*|[0-9]|1[0-9]|2[0-3]|[0-9]-(?:[0-9]|1[0-9]|2[0-3])|1[0-9]-(?:1[0-9]|2[0-3])|2[0-3]-2[0-3]|(?:[1-9]|1[0-9]|2[0-3])\/(?:[1-9]|1[0-9]|2[0-4])|\*\/(?:[1-9]|1[0-9]|2[0-4]))\s+",
@@ -17,26 +17,23 @@ pub(super) const CRON: &str = concat!(
 );
 /// One label of a DNS name.
 pub(super) const DNS_LABEL: &str = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$";
-/// The name of a member: a name, a dash, a number.
+/// A member name: a DNS label, a dash and an ordinal.
 pub(super) const MEMBER: &str = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?-[0-9]+$";
-/// A bucket of an object store.
+/// A bucket name.
 pub(super) const CONTAINER: &str = r"^[a-zA-Z0-9][a-zA-Z0-9._-]{1,61}[a-zA-Z0-9]$";
 
-/// A rule in CEL and what is answered when it does not hold.
+/// A CEL validation rule and the message returned when it fails.
 #[derive(Clone, Copy, Debug, serde::Serialize)]
 pub(super) struct Rule {
-    /// What is answered.
     pub(super) message: &'static str,
-    /// What has to hold.
     pub(super) rule: &'static str,
 }
 
-/// `rule` has to hold.
 pub(super) const fn rule(message: &'static str, rule: &'static str) -> Rule {
     Rule { message, rule }
 }
 
-/// The field must keep its value.
+/// Returns a rule that forbids changes to the field.
 pub(super) const fn immutable(message: &'static str) -> Rule {
     rule(message, "self == oldSelf")
 }

@@ -1,4 +1,4 @@
-//! A moment, as an object has it.
+//! A lenient wire type for timestamps.
 
 use std::fmt;
 
@@ -6,24 +6,24 @@ use jiff::Timestamp;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
-/// A moment by RFC 3339. Kept as it was written, so that an odd one spoils nothing else.
+/// An RFC 3339 timestamp. It is kept as a string, so that a malformed value does not make the object unreadable.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Time(pub String);
 
 impl Time {
-    /// The moment; `None` if the text is no such thing.
+    /// Parses the timestamp. Returns `None` if it is malformed.
     pub fn at(&self) -> Option<Timestamp> {
         self.0.parse().ok()
     }
 
-    /// To the second, as Kubernetes writes moments.
+    /// Formats a timestamp with second precision, as Kubernetes does.
     pub fn seconds(at: Timestamp) -> Self {
         let second = Timestamp::from_second(at.as_second()).unwrap_or(at);
         Self(second.to_string())
     }
 
-    /// With all digits.
+    /// Formats a timestamp with full precision.
     pub fn exact(at: Timestamp) -> Self {
         Self(at.to_string())
     }
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_moment_is_written_to_the_second_or_in_full_and_an_odd_one_is_kept() {
+    fn formats_both_precisions_and_keeps_malformed_values() {
         let at: Timestamp = "2026-11-24T10:20:30.123456789Z".parse().unwrap();
         assert_eq!(Time::seconds(at).0, "2026-11-24T10:20:30Z");
         assert_eq!(Time::exact(at).at(), Some(at));

@@ -1,4 +1,4 @@
-//! `spec.backup`: the backups, and what stands beside each member for them.
+//! `spec.backup`: the configuration of backups and the sidecar container.
 
 use k8s_openapi::api::core::v1::{EnvVar, ResourceRequirements, VolumeMount};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -9,7 +9,7 @@ use super::tls::Tls;
 use crate::api::schema::{CRON, DURATION, rule};
 use crate::api::{Int32, Store};
 
-/// The backups, and what stands beside each member for them.
+/// Configuration of backups and the sidecar container.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[schemars(extend("x-kubernetes-validations" = [rule(
@@ -19,73 +19,77 @@ use crate::api::{Int32, Store};
      duration(self.garbageCollectionPeriod).getSeconds()",
 )]))]
 pub struct Backup {
-    /// The port of the sidecar; without it, 8080.
+    /// Port of the sidecar's HTTP API. Default: 8080.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub port: Option<Int32>,
-    /// Certificates between the sidecar and whoever calls it; without it, no TLS.
+    /// TLS configuration of the sidecar's HTTP API. Default: TLS is disabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<Tls>,
-    /// The image; without it, that of the image vector.
+    /// Image of the sidecar container. Default: the image from the operator's image vector.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
-    /// Where backups are kept; without it, there are none.
+    /// Backup store for the snapshots. Default: backups are disabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub store: Option<Store>,
-    /// What the container needs and may use.
+    /// Compute resources of the sidecar container. Default: requests of 50m CPU and 128Mi memory, no limits.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequirements>,
-    /// The making of one snapshot out of many.
+    /// Configuration of snapshot compaction, which merges the latest full snapshot and its delta snapshots into a new
+    /// full snapshot.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshot_compaction: Option<SnapshotCompaction>,
-    /// When full snapshots are taken.
+    /// Cron schedule of full snapshots, in UTC. Default: `0 */1 * * *` (hourly).
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("pattern" = CRON))]
     pub full_snapshot_schedule: Option<String>,
-    /// Which old snapshots are kept; without it, the newest ones.
+    /// Retention policy for snapshots. `LimitBased` keeps the newest `maxBackupsLimitBasedGC` full snapshots.
+    /// `Exponential` keeps hourly, daily and weekly full snapshots. Default: `LimitBased`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("enum" = ["Exponential", "LimitBased"]))]
     pub garbage_collection_policy: Option<String>,
-    /// How many full snapshots are kept if `LimitBased`; without it, 7.
+    /// Number of full snapshots that the `LimitBased` policy keeps. Default: 7.
     #[serde(
         rename = "maxBackupsLimitBasedGC",
         skip_serializing_if = "Option::is_none"
     )]
     pub max_backups_limit_based_gc: Option<Int32>,
-    /// How often old snapshots are looked for.
+    /// Interval between garbage collections of old snapshots. Must be greater than `deltaSnapshotPeriod`. A value of 1s
+    /// or less disables garbage collection. Default: 1m.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("pattern" = DURATION))]
     pub garbage_collection_period: Option<String>,
-    /// How often delta snapshots are taken.
+    /// Interval between delta snapshots. A value below 1s disables delta snapshots. Default: 20s.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("pattern" = DURATION))]
     pub delta_snapshot_period: Option<String>,
-    /// At which size a delta snapshot is taken before its time; without it, 100Mi.
+    /// Size of buffered events that triggers a delta snapshot before the interval ends. Default: 100Mi.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delta_snapshot_memory_limit: Option<Quantity>,
-    /// How long delta snapshots are kept after the next full one.
+    /// Retention period of delta snapshots that a newer full snapshot has superseded. Default: 0s.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("pattern" = DURATION))]
     pub delta_snapshot_retention_period: Option<String>,
-    /// How snapshots are packed.
+    /// Compression of snapshots.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compression: Option<Compression>,
-    /// Whether the sidecar serves profiles of itself.
+    /// Whether to enable the profiling endpoints of an etcd-backup-restore sidecar. druid's sidecar ignores this
+    /// setting. Default: false.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub enable_profiling: Option<bool>,
-    /// How long a full snapshot may take; without it, 15m.
+    /// Timeout of a full snapshot. Default: 15m.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("pattern" = DURATION))]
     pub etcd_snapshot_timeout: Option<String>,
-    /// How the sidecars find out who takes snapshots.
+    /// Configuration of leader detection. Only the sidecar of the etcd leader takes snapshots.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leader_election: Option<LeaderElection>,
-    /// More environment variables of the container.
+    /// Additional environment variables of the sidecar container.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 5), extend(
         "x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"],
     ))]
     pub env: Option<Vec<EnvVar>>,
-    /// Where the container sees volumes of spec.volumes.
+    /// Additional volume mounts of the sidecar container. Each must refer to a volume in `spec.volumes`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 5), extend(
         "x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["mountPath"],
@@ -93,44 +97,45 @@ pub struct Backup {
     pub volume_mounts: Option<Vec<VolumeMount>>,
 }
 
-/// The making of one snapshot out of many.
+/// Configuration of snapshot compaction.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SnapshotCompaction {
-    /// What the container needs. Limits are ignored.
+    /// Resource requests of the compaction Job. Limits are ignored. Default: 600m CPU and 3Gi memory.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequirements>,
-    /// After how many revisions; without it, as the operator is configured.
+    /// Number of revisions since the last full snapshot that starts a compaction Job. Default: the operator's
+    /// `controllers.compaction.eventsThreshold`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub events_threshold: Option<i64>,
-    /// After how many revisions a full snapshot is taken instead; without it, as the operator is
-    /// configured.
+    /// Number of revisions since the last full snapshot that triggers a full snapshot instead of a compaction Job.
+    /// Default: the operator's `controllers.compaction.triggerFullSnapshotThreshold`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trigger_full_snapshot_threshold: Option<i64>,
 }
 
-/// How snapshots are packed.
+/// Compression of snapshots.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Compression {
-    /// Whether; without it, yes.
+    /// Whether to compress snapshots. Default: true.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub enabled: Option<bool>,
-    /// How; without it, gzip.
+    /// Compression algorithm. Default: `gzip`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("enum" = ["gzip", "lzw", "zlib"]))]
     pub policy: Option<String>,
 }
 
-/// How the sidecars find out who takes snapshots.
+/// Configuration of leader detection in the sidecar.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LeaderElection {
-    /// How often they ask.
+    /// Interval at which each sidecar checks whether its member is the leader. Default: 5s.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("pattern" = DURATION))]
     pub reelection_period: Option<String>,
-    /// How long an etcd may take to answer.
+    /// Timeout of each leadership check. Default: 5s.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("pattern" = DURATION))]
     pub etcd_connection_timeout: Option<String>,

@@ -1,4 +1,4 @@
-//! Members and addresses beyond the Kubernetes cluster.
+//! Members and URLs outside the Kubernetes cluster.
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
@@ -6,26 +6,26 @@ use serde::{Deserialize, Serialize};
 use crate::api::Time;
 use crate::api::schema::{DNS_LABEL, MEMBER, Rule, rule};
 
-/// More URLs of members, for clients and peers elsewhere.
+/// Additional URLs that members advertise to external clients and peers.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AdvertisedUrls {
-    /// Where clients reach members.
+    /// Additional client URLs.
     #[serde(rename = "clientURLs", skip_serializing_if = "Option::is_none")]
     pub client_urls: Option<UrlsOfMembers>,
-    /// Where members reach each other.
+    /// Additional peer URLs.
     #[serde(rename = "peerURLs", skip_serializing_if = "Option::is_none")]
     pub peer_urls: Option<UrlsOfMembers>,
 }
 
-/// More URLs, by member.
+/// Additional URLs, by member.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UrlsOfMembers {
-    /// The members that have more URLs.
+    /// Members that advertise additional URLs.
     #[schemars(length(min = 1, max = 10), extend("x-kubernetes-list-type" = "atomic"))]
     pub members: Vec<MemberUrls>,
-    /// Whether these members have no other URLs: without it, that of their pod comes first.
+    /// Whether the listed members advertise only these URLs. If false, the URL of the pod is advertised first.
     #[serde(
         default,
         rename = "overrideDefaultURL",
@@ -35,38 +35,38 @@ pub struct UrlsOfMembers {
     pub override_default_url: Option<bool>,
 }
 
-/// More URLs of one member.
+/// Additional URLs of one member.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberUrls {
-    /// Its name.
+    /// Name of the member.
     #[schemars(length(max = 253), extend("pattern" = MEMBER))]
     pub name: String,
-    /// The URLs, each with a port.
+    /// URLs to advertise. Each must include a port.
     #[schemars(schema_with = "advertised")]
     pub urls: Vec<String>,
 }
 
-/// A running cluster that the members are to join.
+/// An existing etcd cluster that the members join.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ExistingCluster {
-    /// Where its clients reach it.
+    /// Client URLs of the existing cluster.
     #[schemars(schema_with = "client_endpoints")]
     pub client_endpoints: Vec<String>,
-    /// Its members.
+    /// Members of the existing cluster.
     #[schemars(length(min = 1, max = 10), extend("x-kubernetes-list-type" = "atomic"))]
     pub members: Vec<ExistingMember>,
 }
 
-/// A member of a running cluster.
+/// A member of the existing cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ExistingMember {
-    /// Its name.
+    /// Name of the member.
     #[schemars(length(min = 1, max = 253), extend("pattern" = DNS_LABEL))]
     pub name: String,
-    /// Where its peers reach it.
+    /// Peer URLs of the member.
     #[schemars(schema_with = "peer_urls")]
     pub peer_urls: Vec<String>,
 }
@@ -75,20 +75,20 @@ pub struct ExistingMember {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct JoinedCluster {
-    /// When all had joined.
+    /// Time at which all members had joined.
     pub joined_at: Time,
-    /// The members that were there before.
+    /// Original members of the joined cluster.
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub members: Vec<JoinedMember>,
 }
 
-/// A member that was there before.
+/// An original member of the joined cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct JoinedMember {
-    /// Its name.
+    /// Name of the member.
     pub name: String,
-    /// Where its peers reached it.
+    /// Peer URLs of the member.
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub peer_urls: Vec<String>,
 }
@@ -111,11 +111,11 @@ fn client_endpoints(_: &mut SchemaGenerator) -> Schema {
     urls(10, rule(message, URL))
 }
 
-fn urls(most: u8, rule: Rule) -> Schema {
+fn urls(max_items: u8, rule: Rule) -> Schema {
     json_schema!({
         "type": "array",
         "minItems": 1,
-        "maxItems": most,
+        "maxItems": max_items,
         "x-kubernetes-list-type": "set",
         "items": {
             "type": "string",

@@ -1,4 +1,4 @@
-//! `spec.etcd`: the members' etcd.
+//! `spec.etcd`: the configuration of etcd and its container.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use super::tls::{PeerTls, Tls};
 use crate::api::schema::{CRON, DURATION, MEMBER, rule};
 use crate::api::{Int32, SecretReference};
 
-/// The members' etcd.
+/// Configuration of etcd and its container.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[schemars(extend("x-kubernetes-validations" = [
@@ -82,86 +82,88 @@ use crate::api::{Int32, SecretReference};
     ),
 ]))]
 pub struct EtcdConfig {
-    /// The largest size of the database; without it, 8Gi.
+    /// Maximum size of the database (etcd's `quota-backend-bytes`). Default: 8Gi.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quota: Option<Quantity>,
-    /// After how many entries raft takes a snapshot; without it, 10000.
+    /// Number of applied raft entries that triggers a raft snapshot. Default: 10000.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshot_count: Option<i64>,
-    /// Whether etcd answers JSON too.
+    /// Whether to enable etcd's gRPC gateway, which serves the API as JSON over HTTP. Default: false.
     #[serde(rename = "enableGRPCGateway", skip_serializing_if = "Option::is_none")]
     pub enable_grpc_gateway: Option<bool>,
-    /// When members are defragmented; without it, never.
+    /// Cron schedule of defragmentation, in the local time of the pod. Default: `0 0 */3 * *` (midnight of every third
+    /// day).
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("pattern" = CRON))]
     pub defragmentation_schedule: Option<String>,
-    /// The port for peers; without it, 2380.
+    /// Port for peer traffic. Default: 2380.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub server_port: Option<Int32>,
-    /// The port for clients; without it, 2379.
+    /// Port for client traffic. Default: 2379.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_port: Option<Int32>,
-    /// The port of the container's own interface; without it, 9095.
+    /// Port of the HTTP API of the wrapper process that starts etcd. Default: 9095.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wrapper_port: Option<Int32>,
-    /// The image; without it, that of the image vector.
+    /// Image of the etcd container. Default: the image from the operator's image vector.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
-    /// Ignored.
+    /// Ignored. Accepted for compatibility with etcd-druid.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub auth_secret_ref: Option<SecretReference>,
-    /// How much etcd measures; without it, basic.
+    /// Level of detail of etcd's metrics. Default: `basic`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("enum" = ["basic", "extensive"]))]
     pub metrics: Option<String>,
-    /// What the container needs and may use.
+    /// Compute resources of the etcd container. Default: requests of 50m CPU and 128Mi memory, no limits.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequirements>,
-    /// Certificates between clients and members; without it, no TLS.
+    /// TLS configuration for client traffic. Default: TLS is disabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_url_tls: Option<Tls>,
-    /// Certificates between members; without it, no TLS.
+    /// TLS configuration for peer traffic. Default: TLS is disabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub peer_url_tls: Option<PeerTls>,
-    /// How long a defragmentation may take; without it, 15m.
+    /// Timeout of a defragmentation. Default: 15m.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("pattern" = DURATION))]
     pub etcd_defrag_timeout: Option<String>,
-    /// How often each member renews its lease; without it, 10s.
+    /// Interval at which each sidecar renews its member's Lease. Default: 10s.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("pattern" = DURATION))]
     pub heartbeat_duration: Option<String>,
-    /// The Service for clients.
+    /// Configuration of the client Service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_service: Option<ClientService>,
-    /// More URLs of members, for clients and peers elsewhere.
+    /// Additional URLs that members advertise to external clients and peers.
     #[serde(
         rename = "additionalAdvertisedURLs",
         skip_serializing_if = "Option::is_none"
     )]
     pub additional_advertised_urls: Option<AdvertisedUrls>,
-    /// More URLs of members for peers elsewhere, as etcd-druid had them before v0.39. Those of
-    /// additionalAdvertisedURLs come after them.
+    /// Additional peer URLs, in the format of etcd-druid before v0.39. They are advertised before the URLs in
+    /// `additionalAdvertisedURLs`.
     #[serde(
         rename = "additionalAdvertisePeerURLs",
         skip_serializing_if = "Option::is_none"
     )]
     #[schemars(length(max = 10))]
     pub additional_advertise_peer_urls: Option<Vec<AdditionalPeerUrls>>,
-    /// How the database keeps its list of free pages; without it, as an array.
+    /// Freelist type of the bbolt database. Default: `array`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("enum" = ["array", "map"]))]
     pub backend_bbolt_freelist_type: Option<String>,
-    /// A running cluster that the members are to join. Not done yet: such an Etcd is left as it is.
+    /// Existing etcd cluster that the members join instead of bootstrapping a new cluster. Use it to move a running
+    /// cluster into this Etcd. The field cannot be added after creation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bootstrap_with_existing_cluster: Option<ExistingCluster>,
-    /// More environment variables of the container.
+    /// Additional environment variables of the etcd container.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 5), extend(
         "x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"],
     ))]
     pub env: Option<Vec<EnvVar>>,
-    /// Where the container sees volumes of spec.volumes.
+    /// Additional volume mounts of the etcd container. Each must refer to a volume in `spec.volumes`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 5), extend(
         "x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["mountPath"],
@@ -169,29 +171,29 @@ pub struct EtcdConfig {
     pub volume_mounts: Option<Vec<VolumeMount>>,
 }
 
-/// More addresses of one member.
+/// Additional peer URLs of one member.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AdditionalPeerUrls {
-    /// Its name.
+    /// Name of the member.
     #[schemars(length(max = 253), extend("pattern" = MEMBER))]
     pub member_name: String,
-    /// The addresses.
+    /// Peer URLs to advertise.
     #[schemars(length(min = 1, max = 5), extend("x-kubernetes-list-type" = "atomic"))]
     pub urls: Vec<String>,
 }
 
-/// The Service for clients.
+/// Configuration of the client Service.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClientService {
-    /// Its annotations.
+    /// Annotations of the Service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub annotations: Option<BTreeMap<String, String>>,
-    /// More labels of it.
+    /// Additional labels of the Service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub labels: Option<BTreeMap<String, String>>,
-    /// Which members clients are led to first.
+    /// Routing preference of the Service (its `spec.trafficDistribution`). Default: no preference.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("enum" = ["PreferSameZone", "PreferSameNode", "PreferClose"]))]
     pub traffic_distribution: Option<String>,

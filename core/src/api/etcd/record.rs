@@ -1,53 +1,53 @@
-//! `status.upgrade.record`: [`crate::upgrade::Record`], as it is kept in an Etcd. See
-//! `crate::upgrade::stored` for the way there and back.
+//! `status.upgrade.record`: the wire format of [`crate::upgrade::Record`]. `crate::upgrade::stored` converts in both
+//! directions.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::api::Time;
 
-/// What the operator goes on from. It is not for people, and not theirs to change.
+/// Internal state from which the operator resumes an upgrade. Do not edit.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UpgradeRecord {
-    /// The number of the attempt.
+    /// Sequence number of the attempt.
     pub attempt: i64,
-    /// The release that it set out from.
+    /// etcd version at the start of the attempt.
     pub from: String,
-    /// The fingerprint of the rest of the template that it set out from.
+    /// Fingerprint of the initial pod template, excluding the etcd version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from_template: Option<String>,
-    /// The release that it goes to.
+    /// Target etcd version.
     pub to: String,
-    /// The fingerprint of the rest of the template that it goes to.
+    /// Fingerprint of the target pod template, excluding the etcd version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to_template: Option<String>,
-    /// How far it is.
+    /// Phase of the attempt.
     pub phase: String,
-    /// When it began.
+    /// Start time of the attempt.
     pub started: Time,
-    /// The two releases that an unfinished one may have left members on.
+    /// The two etcd versions that members may run after an unfinished attempt.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mixed: Vec<String>,
-    /// When the preflight last passed.
+    /// Last time the preflight checks passed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cleared: Option<Time>,
-    /// The snapshot.
+    /// State of the pre-upgrade snapshot.
     pub snapshot: SnapshotRecord,
-    /// Whether it has restarted a member.
+    /// Whether the attempt has restarted a member.
     pub touched: bool,
     /// The number of restarts since a member last reached the target.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restarts: Option<i64>,
-    /// The member that is being replaced.
+    /// Member that is being updated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub current: Option<ReplacementRecord>,
-    /// How far members are.
+    /// Progress of each member.
     pub members: Vec<MemberRecord>,
-    /// What is waited for.
+    /// Condition that the attempt is waiting for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting: Option<WaitRecord>,
-    /// Why a person has to look.
+    /// Reason why the attempt has halted and needs manual intervention.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub halt: Option<HaltRecord>,
 }
@@ -56,111 +56,111 @@ pub struct UpgradeRecord {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SnapshotRecord {
-    /// How many were asked for.
+    /// Number of snapshots requested.
     pub tries: i64,
-    /// How many of them failed.
+    /// Number of snapshots that failed.
     pub failures: i64,
-    /// `Missing`, `Asked` or `Verified`.
+    /// State of the snapshot: `Missing`, `Asked` (requested) or `Verified`.
     pub state: String,
-    /// If asked for: the revision that it must have at least. If verified: the one that it has.
+    /// Minimum revision of a requested snapshot, or actual revision of a verified snapshot.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<i64>,
-    /// If verified: its digest.
+    /// SHA-256 digest of the verified snapshot.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sha256: Option<String>,
-    /// Since when it is so.
+    /// Time at which the snapshot entered this state.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub at: Option<Time>,
 }
 
-/// The member that is being replaced.
+/// The member that is being updated.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReplacementRecord {
-    /// Which.
+    /// Name of the member.
     pub member: String,
-    /// The release that it ran.
+    /// Previous etcd version of the member.
     pub from: String,
-    /// The fingerprint of the rest of its template.
+    /// Fingerprint of the previous pod template, excluding the etcd version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from_template: Option<String>,
-    /// The release that it is to run.
+    /// Target etcd version of the member.
     pub to: String,
-    /// The fingerprint of the rest of the template that it is to have.
+    /// Fingerprint of the target pod template, excluding the etcd version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to_template: Option<String>,
-    /// When it was last asked to restart.
+    /// Time of the last restart request.
     pub since: Time,
-    /// Why it is to be put back.
+    /// Failure for which the member is being reverted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failed: Option<ProblemRecord>,
 }
 
-/// How far a member is.
+/// Progress of one member.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberRecord {
-    /// Its name.
+    /// Name of the member.
     pub name: String,
-    /// `Replacing`, `Replaced` or `PutBack`.
+    /// Phase of the member: `Replacing`, `Replaced` or `PutBack` (reverted).
     pub phase: String,
 }
 
-/// What is waited for.
+/// A condition that an attempt is waiting for.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct WaitRecord {
-    /// What, as a word.
+    /// Machine-readable reason for the wait.
     pub code: String,
-    /// Since when.
+    /// Start time of the wait.
     pub since: Time,
 }
 
-/// What is wrong with a member. Which fields there are depends on the code.
+/// A member's failure. The code determines which other fields are set.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ProblemRecord {
-    /// What, as a word.
+    /// Machine-readable type of the failure.
     pub code: String,
-    /// What was said.
+    /// Error message.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub text: Option<String>,
-    /// How often it ended.
+    /// Number of times the etcd process exited.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exits: Option<i64>,
-    /// How far it is behind, raft entries.
+    /// Replication lag of the member, in raft entries.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub behind: Option<i64>,
-    /// What it runs.
+    /// etcd version that the member runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
 }
 
-/// Why a person has to look. Which fields there are depends on the code.
+/// The reason for a halt. The code determines which other fields are set.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct HaltRecord {
-    /// Why, as a word.
+    /// Machine-readable reason for the halt.
     pub code: String,
     /// The number of failed snapshots or restarts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failures: Option<i64>,
-    /// The last reason, or the hashes.
+    /// Last error message, or the hashes that differ.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub text: Option<String>,
-    /// Which member.
+    /// Name of the affected member.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub member: Option<String>,
-    /// What it failed on.
+    /// etcd version on which the member failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// What it runs now.
+    /// etcd version to which the member was reverted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub back: Option<String>,
-    /// How it failed.
+    /// Failure of the member.
     #[serde(rename = "trouble", skip_serializing_if = "Option::is_none")]
     pub problem: Option<ProblemRecord>,
-    /// Where the data was compared.
+    /// Revision at which the members' hashes were compared.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<i64>,
 }

@@ -1,38 +1,38 @@
-//! What has to hold of an Etcd as a whole.
+//! CEL validation rules at the root of an Etcd, where they can read its metadata and status.
 
 use crate::api::schema::{Rule, rule};
 
-/// What the names of its members begin with.
-macro_rules! own {
+/// The common prefix of the Etcd's member names.
+macro_rules! member_prefix {
     () => {
         "(has(self.spec.memberNamePrefix) ? self.spec.memberNamePrefix + '-' : '') + \
          self.metadata.name + '-'"
     };
 }
 
-/// Of the entries in `$list`, if `$there`: their `$name`s are those of members.
-macro_rules! named {
-    ($there:literal, $list:literal, $name:literal) => {
+/// If `$is_set`, the field `$name` of every entry in `$list` starts with the member prefix.
+macro_rules! names_have_prefix {
+    ($is_set:literal, $list:literal, $name:literal) => {
         concat!(
             "!(",
-            $there,
+            $is_set,
             ") || ",
             $list,
             ".all(m, m.",
             $name,
             ".startsWith(",
-            own!(),
+            member_prefix!(),
             "))"
         )
     };
 }
 
-/// The same: there are to be as many members.
-macro_rules! numbered {
-    ($there:literal, $list:literal, $name:literal) => {
+/// If `$is_set`, the field `$name` of every entry in `$list` ends with an ordinal below `spec.replicas`.
+macro_rules! ordinals_in_range {
+    ($is_set:literal, $list:literal, $name:literal) => {
         concat!(
             "!(",
-            $there,
+            $is_set,
             ") || ",
             $list,
             ".all(m, int(m.",
@@ -44,7 +44,7 @@ macro_rules! numbered {
     };
 }
 
-/// No operation on the members is under way for one of these reasons.
+/// No scale operation with one of these reasons is in progress.
 macro_rules! no_scaling {
     ($reasons:literal) => {
         concat!(
@@ -57,8 +57,8 @@ macro_rules! no_scaling {
     };
 }
 
-/// The members have joined the cluster that they were to join, or `$field` of it stays as it is.
-macro_rules! joined {
+/// `$field` of `bootstrapWithExistingCluster` does not change while the members are joining.
+macro_rules! immutable_while_joining {
     ($field:literal) => {
         concat!(
             "!has(self.spec.etcd.bootstrapWithExistingCluster) || \
@@ -77,7 +77,7 @@ macro_rules! joined {
 pub(in crate::api) const ROOT_RULES: [Rule; 15] = [
     rule(
         "additionalAdvertisePeerURLs member names must start with the Etcd resource name followed by a dash",
-        named!(
+        names_have_prefix!(
             "has(self.spec.etcd.additionalAdvertisePeerURLs)",
             "self.spec.etcd.additionalAdvertisePeerURLs",
             "memberName"
@@ -85,7 +85,7 @@ pub(in crate::api) const ROOT_RULES: [Rule; 15] = [
     ),
     rule(
         "additionalAdvertisePeerURLs member name index must be less than replicas",
-        numbered!(
+        ordinals_in_range!(
             "has(self.spec.etcd.additionalAdvertisePeerURLs)",
             "self.spec.etcd.additionalAdvertisePeerURLs",
             "memberName"
@@ -93,7 +93,7 @@ pub(in crate::api) const ROOT_RULES: [Rule; 15] = [
     ),
     rule(
         "additionalAdvertisedURLs.peerURLs member names must start with the Etcd resource name followed by a dash",
-        named!(
+        names_have_prefix!(
             "has(self.spec.etcd.additionalAdvertisedURLs) && \
              has(self.spec.etcd.additionalAdvertisedURLs.peerURLs)",
             "self.spec.etcd.additionalAdvertisedURLs.peerURLs.members",
@@ -102,7 +102,7 @@ pub(in crate::api) const ROOT_RULES: [Rule; 15] = [
     ),
     rule(
         "additionalAdvertisedURLs.peerURLs member name index must be less than replicas",
-        numbered!(
+        ordinals_in_range!(
             "has(self.spec.etcd.additionalAdvertisedURLs) && \
              has(self.spec.etcd.additionalAdvertisedURLs.peerURLs)",
             "self.spec.etcd.additionalAdvertisedURLs.peerURLs.members",
@@ -111,7 +111,7 @@ pub(in crate::api) const ROOT_RULES: [Rule; 15] = [
     ),
     rule(
         "additionalAdvertisedURLs.clientURLs member names must start with the Etcd resource name followed by a dash",
-        named!(
+        names_have_prefix!(
             "has(self.spec.etcd.additionalAdvertisedURLs) && \
              has(self.spec.etcd.additionalAdvertisedURLs.clientURLs)",
             "self.spec.etcd.additionalAdvertisedURLs.clientURLs.members",
@@ -120,7 +120,7 @@ pub(in crate::api) const ROOT_RULES: [Rule; 15] = [
     ),
     rule(
         "additionalAdvertisedURLs.clientURLs member name index must be less than replicas",
-        numbered!(
+        ordinals_in_range!(
             "has(self.spec.etcd.additionalAdvertisedURLs) && \
              has(self.spec.etcd.additionalAdvertisedURLs.clientURLs)",
             "self.spec.etcd.additionalAdvertisedURLs.clientURLs.members",
@@ -129,11 +129,11 @@ pub(in crate::api) const ROOT_RULES: [Rule; 15] = [
     ),
     rule(
         "etcd.spec.etcd.bootstrapWithExistingCluster.members cannot be modified while the bootstrap is in progress",
-        joined!("members"),
+        immutable_while_joining!("members"),
     ),
     rule(
         "etcd.spec.etcd.bootstrapWithExistingCluster.clientEndpoints cannot be modified while the bootstrap is in progress",
-        joined!("clientEndpoints"),
+        immutable_while_joining!("clientEndpoints"),
     ),
     rule(
         "bootstrapWithExistingCluster.members[*].name must be unique",
@@ -147,7 +147,7 @@ pub(in crate::api) const ROOT_RULES: [Rule; 15] = [
         concat!(
             "!has(self.spec.etcd.bootstrapWithExistingCluster) || \
              !self.spec.etcd.bootstrapWithExistingCluster.members.exists(m, m.name.startsWith(",
-            own!(),
+            member_prefix!(),
             "))"
         ),
     ),

@@ -1,4 +1,4 @@
-//! `status`: what is.
+//! `status`: the observed state of an Etcd.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -8,62 +8,62 @@ use super::upgrade::UpgradeStatus;
 use crate::api::{Condition, Int32, LastError, LastOperation, Time};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
-/// What is.
+/// Observed state of the etcd cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdStatus {
-    /// The generation of the Etcd that this is about.
+    /// Generation of the Etcd that this status describes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// The spec of that generation: it holds until a newer one can be followed.
+    /// Spec of the observed generation. It stays in effect until a newer spec can be applied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "any_object")]
     pub observed_spec: Option<serde_json::Value>,
-    /// The StatefulSet.
+    /// Reference to the StatefulSet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub etcd: Option<CrossVersionObjectReference>,
-    /// What is the case.
+    /// Current conditions of the cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub conditions: Option<Vec<Condition>>,
-    /// What went wrong in the last operation.
+    /// Errors of the last operation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_errors: Option<Vec<LastError>>,
-    /// What the operator last did, or is doing.
+    /// The operator's current or most recent operation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_operation: Option<LastOperation>,
-    /// How many pods are of the StatefulSet's current revision.
+    /// Number of pods at the StatefulSet's current revision.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub current_replicas: Option<Int32>,
-    /// The same.
+    /// Total number of pods of the StatefulSet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replicas: Option<Int32>,
-    /// How many pods are ready.
+    /// Number of ready pods.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ready_replicas: Option<Int32>,
-    /// Whether all pods are ready and as they are wanted.
+    /// Whether all pods are ready and up to date.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ready: Option<bool>,
-    /// Not set any more.
+    /// Deprecated and no longer set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub label_selector: Option<LabelSelector>,
-    /// The members that have registered.
+    /// Status of each member that has registered in its Lease.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub members: Option<Vec<EtcdMember>>,
-    /// Not set any more.
+    /// Deprecated and no longer set.
     #[serde(rename = "peerUrlTLSEnabled", skip_serializing_if = "Option::is_none")]
     pub peer_url_tls_enabled: Option<bool>,
-    /// The labels of the pods, for the scale subresource.
+    /// Label selector of the pods, for the scale subresource.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub selector: Option<String>,
-    /// The cluster that the members have joined, as long as members of it are left.
+    /// Existing cluster that the members have joined. Set until all of its original members are removed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bootstrap_with_existing_cluster: Option<JoinedCluster>,
-    /// The upgrade of etcd, or the way back, that is under way or was the last.
+    /// Status of the current or most recent upgrade, rollback or rolling update.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upgrade: Option<UpgradeStatus>,
 }
 
-/// Whatever a spec was when it was stored: its own schema has changed since, maybe.
+/// Accepts any object, because the schema of the spec may have changed since the value was stored.
 fn any_object(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
     schemars::json_schema!({
         "type": "object",
@@ -71,35 +71,35 @@ fn any_object(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
     })
 }
 
-/// An object by its kind and name.
+/// Reference to an object by kind and name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CrossVersionObjectReference {
-    /// Its kind.
+    /// Kind of the object.
     pub kind: String,
-    /// Its name.
+    /// Name of the object.
     pub name: String,
-    /// Group and version of the kind.
+    /// API group and version of the object.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub api_version: Option<String>,
 }
 
-/// A member, as its lease tells of it.
+/// Status of a member, derived from its Lease.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdMember {
-    /// Its name.
+    /// Name of the member.
     pub name: String,
-    /// Its number, in hexadecimal.
+    /// etcd member ID, in hexadecimal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
-    /// `Leader` or `Member`.
+    /// Role of the member: `Leader` or `Member`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub role: Option<String>,
-    /// `Ready`, `NotReady` or `Unknown`.
+    /// Status of the member: `Ready`, `NotReady` or `Unknown`.
     pub status: String,
-    /// Why.
+    /// Machine-readable reason for the status.
     pub reason: String,
-    /// When the status last changed.
+    /// Last time the status of the member changed.
     pub last_transition_time: Time,
 }

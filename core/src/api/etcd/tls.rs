@@ -1,39 +1,40 @@
-//! Certificates, by the Secrets that they are in.
+//! TLS configuration: references to the Secrets that contain certificates.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::api::SecretReference;
 
-/// The certificates of one connection.
+/// TLS configuration of a server and its clients.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Tls {
-    /// Who signed them.
+    /// Secret with the CA certificate.
     #[serde(rename = "tlsCASecretRef")]
     pub ca: CaReference,
-    /// The server's own.
+    /// Secret with the server certificate and key (`tls.crt` and `tls.key`).
     #[serde(rename = "serverTLSSecretRef")]
     pub server: SecretReference,
-    /// The client's own.
+    /// Secret with the client certificate and key (`tls.crt` and `tls.key`).
     #[serde(rename = "clientTLSSecretRef", skip_serializing_if = "Option::is_none")]
     pub client: Option<SecretReference>,
 }
 
-/// The certificates between members.
+/// TLS configuration for peer traffic.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PeerTls {
-    /// Who signed them.
+    /// Secret with the peer CA certificate.
     #[serde(rename = "tlsCASecretRef")]
     pub ca: CaReference,
-    /// Each member's own.
+    /// Secret with the peer certificate and key (`tls.crt` and `tls.key`).
     #[serde(rename = "serverTLSSecretRef")]
     pub server: SecretReference,
-    /// Not used: members show each other the server's.
+    /// Unused. Members authenticate to each other with the certificate in `serverTLSSecretRef`.
     #[serde(rename = "clientTLSSecretRef", skip_serializing_if = "Option::is_none")]
     pub client: Option<SecretReference>,
-    /// Whether a member takes another's certificate whatever address it is for.
+    /// Whether a member accepts a peer's client certificate without checking its subject alternative names against the
+    /// peer's address. Default: false.
     #[serde(
         rename = "skipClientSANVerification",
         skip_serializing_if = "Option::is_none"
@@ -41,18 +42,18 @@ pub struct PeerTls {
     pub skip_client_san_verification: Option<bool>,
 }
 
-/// The certificate of an authority, by the Secret that it is in.
+/// Reference to a CA certificate in a Secret.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[schemars(extend("x-kubernetes-map-type" = "atomic"))]
 pub struct CaReference {
-    /// The Secret's name.
+    /// Name of the Secret.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Ignored.
+    /// Ignored. The Secret must be in the namespace of the Etcd.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
-    /// The key in the Secret; without it, ca.crt.
+    /// Key of the CA certificate in the Secret. Default: `ca.crt`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data_key: Option<String>,
 }

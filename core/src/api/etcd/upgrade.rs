@@ -1,4 +1,4 @@
-//! `spec.upgrade` and `status.upgrade`: taking part in upgrades of etcd, and how far one is.
+//! `spec.upgrade` and `status.upgrade`: the settings and progress of etcd version upgrades.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -7,27 +7,28 @@ use super::record::UpgradeRecord;
 use crate::api::Time;
 use crate::api::schema::{DURATION, rule};
 
-/// How this Etcd takes part in upgrades of etcd.
+/// Settings for etcd version upgrades and rollbacks.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Upgrade {
-    /// `true`: on the next release, whatever the operator's feature gate says. `false`: on the old
-    /// one. Without it, as the gate says; if nobody names that either, it keeps the one that it runs.
+    /// Overrides the operator's upgrade feature gate for this Etcd: `true` selects the newer etcd version, and `false`
+    /// selects the older version, with a rollback if necessary. Default: the value of the feature gate. If neither is
+    /// set, the cluster keeps its current version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub enabled: Option<bool>,
-    /// The series of etcd to run, such as `"3.6"`: the latest release of it in the operator's image vector, reached
-    /// one series at a time, up or down. It goes before `enabled` and before what the operator says.
+    /// etcd minor version to run, such as `"3.6"`. The operator upgrades or rolls back, one minor version at a time, to
+    /// the latest patch version in its image vector. Takes precedence over `enabled` and the operator's configuration.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("pattern" = r"^3\.[0-9]{1,2}$"))]
     pub version: Option<String>,
-    /// Touch no further member.
+    /// Whether to pause before the next member is restarted. Default: false.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub paused: Option<bool>,
-    /// Leave the last member on the old release: until it goes, the way back is free. The way back
-    /// itself holds nobody.
+    /// Whether to keep the last member on the old version. The cluster version then does not rise, so a rollback only
+    /// exchanges binaries. Ignored during a rollback. Default: false.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hold_last: Option<bool>,
-    /// Give each member a new pod for another release, even where its images could be changed in place.
+    /// Whether a version change recreates each pod, even if its images could be updated in place. Default: false.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replace_pods: Option<bool>,
     /// How long a restarted member may take to become healthy before the operator reverts it or halts the update.
@@ -38,54 +39,55 @@ pub struct Upgrade {
     pub member_start_timeout: Option<String>,
 }
 
-/// The upgrade of etcd, or the way back, that is under way or was the last.
+/// Status of the current or most recent upgrade, rollback or rolling update.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UpgradeStatus {
-    /// The release that it set out from.
+    /// etcd version at the start of the attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
-    /// The release that it goes to.
+    /// Target etcd version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
-    /// `Upgrade`, `Rollback`, or `Roll` if the release stays.
+    /// Type of the change: `Upgrade`, `Rollback`, or `Roll` (a rolling update on the same version).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub direction: Option<String>,
-    /// `Preflight`, `Snapshot`, `Rolling`, `Finalizing`, `Succeeded`, `PuttingBack`, `RolledBack`,
-    /// `Blocked`, `Refused`, `Waiting` or `Paused`.
+    /// Current phase: `Preflight`, `Snapshot`, `Rolling`, `Finalizing`, `Succeeded`, `PuttingBack` (reverting a
+    /// member), `RolledBack`, `Blocked`, `Refused`, `Waiting` or `Paused`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub phase: Option<String>,
-    /// Why it is not further, as a word.
+    /// Machine-readable reason why the attempt is not progressing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// Why it is not further, and what can be done about it.
+    /// Human-readable explanation of `reason`, with the remedy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
-    /// Since when it waits, if it does.
+    /// Start time of the current wait.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting_since: Option<Time>,
-    /// Until when that is no wonder; nothing if only a person ends it.
+    /// Time by which the current wait is expected to end. Investigate if it lasts longer. Unset if only manual
+    /// intervention ends the wait.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting_until: Option<Time>,
-    /// The snapshot that makes it safe.
+    /// Full snapshot taken before the upgrade.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<UpgradeSnapshot>,
-    /// How many snapshots of this attempt have failed.
+    /// Number of failed snapshots in this attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attempts: Option<i64>,
-    /// All members.
+    /// Version and progress of each member.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub members: Option<Vec<UpgradeMember>>,
-    /// When it began.
+    /// Start time of the attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Time>,
-    /// When it was done.
+    /// Completion time of the attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub finished_at: Option<Time>,
-    /// When the phase last changed.
+    /// Last time the phase changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_transition_time: Option<Time>,
-    /// The release that it goes to when its turn in the operator's `rollout` comes.
+    /// etcd version to which the cluster will be upgraded when the operator's `rollout` admits it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pending_version: Option<String>,
     /// The earlier waves of the `rollout` that have selected an Etcd while the upgrade of this Etcd has been outstanding.
@@ -94,13 +96,14 @@ pub struct UpgradeStatus {
     /// The last upgrade and rollback. Rolling updates on the same version do not overwrite them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub history: Option<UpgradeHistory>,
-    /// The longest time in which the cluster committed nothing, in the last upgrade under `rollout.stop.writeGap`.
+    /// Longest period without a committed write, measured during the last upgrade for which `rollout.stop.writeGap` was
+    /// set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub longest_write_gap_milliseconds: Option<i64>,
-    /// What the operator goes on from.
+    /// Internal state from which the operator resumes the attempt. Do not edit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub record: Option<UpgradeRecord>,
-    /// What pods of each revision of the StatefulSet are made from, as long as there are any.
+    /// etcd version and template fingerprint of each StatefulSet revision that is still in use.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revisions: Option<Vec<RevisionRecord>>,
 }
@@ -126,52 +129,52 @@ pub struct UpgradeHistory {
     pub rolled_back_from: Option<String>,
 }
 
-/// The snapshot that makes an upgrade safe.
+/// The full snapshot taken before an upgrade.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UpgradeSnapshot {
-    /// Its name in the store.
+    /// Name of the snapshot in the backup store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// The `EtcdOpsTask` that took it.
+    /// Name of the `EtcdOpsTask` that took the snapshot.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub task_name: Option<String>,
-    /// The last revision in it.
+    /// Last etcd revision in the snapshot.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<i64>,
-    /// Its size in the store, bytes.
+    /// Stored size of the snapshot, in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub size: Option<i64>,
-    /// Its digest, in hexadecimal.
+    /// SHA-256 digest of the snapshot, in hexadecimal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sha256: Option<String>,
-    /// When it was found to be whole and new enough.
+    /// Time at which the snapshot was verified to be intact and recent enough.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub verified_at: Option<Time>,
 }
 
-/// A member in an upgrade.
+/// Version and progress of one member.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UpgradeMember {
-    /// Its name.
+    /// Name of the member.
     pub name: String,
-    /// The release that it runs.
+    /// etcd version that the member runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// `Pending`, `Replacing`, `Replaced` or `PutBack`.
+    /// Phase of the member: `Pending`, `Replacing`, `Replaced` or `PutBack` (reverted).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub phase: Option<String>,
 }
 
-/// What the pods of one revision of the StatefulSet are made from.
+/// etcd version and template fingerprint of one StatefulSet revision.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RevisionRecord {
-    /// The revision: the label `controller-revision-hash` of the pods.
+    /// Name of the revision, as in the pods' `controller-revision-hash` label.
     pub name: String,
-    /// The release of etcd.
+    /// etcd version of the revision.
     pub version: String,
-    /// The fingerprint of what else was asked for; empty if it is not known.
+    /// Fingerprint of the pod template, excluding the etcd version. Empty if unknown.
     pub template: String,
 }

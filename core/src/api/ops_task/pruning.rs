@@ -49,7 +49,7 @@ pub enum InvalidConfigAnnotation {
 }
 
 impl EtcdOpsTask {
-    /// This task with the fields that its CRD may have pruned. A task with an invalid annotation keeps its placeholder.
+    /// Restores the fields that the CRD may have pruned. A task with an invalid annotation keeps its placeholder.
     #[must_use]
     pub fn restored(mut self) -> Self {
         let preserved = self.preserved().unwrap_or_default();
@@ -91,7 +91,7 @@ impl EtcdOpsTask {
 
     /// `status` as it must be written to this task, so that [`Self::restored`] can undo any pruning.
     pub fn status_to_store(&self, mut status: EtcdOpsTaskStatus) -> EtcdOpsTaskStatus {
-        // A task with an invalid annotation gets an empty config, so that nobody takes it for its placeholder.
+        // A task with an invalid annotation gets an empty config, so that its placeholder is never run.
         let config = self.effective_config().unwrap_or_default();
         let preserved = Preserved {
             config: Some(config).filter(|it| it.on_demand_snapshot.is_none()),
@@ -273,7 +273,7 @@ mod tests {
         for (config, text, message) in [
             (placeholder(), "{", "EOF while parsing"),
             (placeholder(), "[]", "expected a map"),
-            (placeholder(), "{}", "names no operation"),
+            (placeholder(), "{}", "specifies no operation"),
             (placeholder(), r#"{"x":{}}"#, r#"unknown field "x""#),
             (placeholder(), misspelled, "onDemandMaintenance.revision"),
             (placeholder(), &full.to_string(), "belongs in spec.config"),
