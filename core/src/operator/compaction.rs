@@ -1,20 +1,18 @@
-//! The compaction of snapshots: when an Etcd has many events since its last full snapshot, a Job makes
-//! one full snapshot of that and its deltas; when it has too many for a Job, the leading sidecar is
-//! asked for a full snapshot instead. [`decide`] says what is to be done next.
+//! Automatic snapshot compaction. When enough events have accumulated since an Etcd's last full snapshot, a Job merges
+//! that snapshot and its delta snapshots into a new full snapshot. Above a second threshold, the leader's sidecar takes
+//! a full snapshot instead. [`decide`] returns the next step.
 //!
-//! Reasons and messages of the condition, and names of numbers, are those of etcd-druid v0.37.1.
+//! The condition's reasons and messages, and the metric names, match etcd-druid v0.37.1.
 //!
-//! # Where it differs from etcd-druid, and why
+//! # Differences from etcd-druid
 //!
-//! - A Job that failed, or a full snapshot that was not taken, is tried again later and later, up to
-//!   half an hour. (It makes the next Job after 10 s, for ever.)
-//! - Nothing begins while an upgrade restarts members or a task of the Etcd is under way, nor before
-//!   the leases have had time to tell of what was done last.
-//! - A Job of somebody else under that name is left alone; that of a task makes room when it is over.
-//! - A Job runs the sidecar that the cluster runs (U19).
-//! - A full snapshot is asked of the sidecar beside the leader, at its address (B21).
-//! - A Job that cannot be made is told of in the condition, with the reason `JobNotMade`.
-//! - A threshold of an Etcd that is not positive is none.
+//! - A failed Job or full snapshot is retried with a backoff of up to 30 minutes. etcd-druid retries every 10 s.
+//! - Nothing starts during a rolling update or a task, or before the Leases can reflect the last compaction.
+//! - A foreign Job with the same name is not touched. A task's finished Job is deleted to free the name.
+//! - The Job uses the sidecar image that the cluster runs.
+//! - A full snapshot is requested directly from the leader's pod.
+//! - A Job that cannot be created is reported in the condition, with the reason `JobNotMade`.
+//! - A threshold in an Etcd that is not positive is ignored.
 
 mod inputs;
 mod job;
@@ -36,14 +34,14 @@ use crate::backoff::Backoff;
 use crate::operator::ops_task::{TaskFailure, TaskOutput};
 use outcome::LastCompaction;
 
-/// How patient it is.
+/// The delays between compaction attempts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// How long to wait after a failure: as long as it has been failing, within these.
+    /// The bounds of the retry delay, which equals the time for which compaction has been failing.
     pub backoff: Backoff,
-    /// How long the leases may take to tell of what has succeeded.
+    /// The time that the snapshot Leases may take to reflect a successful compaction.
     pub settle: SignedDuration,
-    /// When to reconcile again at what others are doing to the Etcd.
+    /// The requeue interval during a rolling update or a task.
     pub busy: SignedDuration,
 }
 
@@ -60,70 +58,52 @@ impl Default for Limits {
     }
 }
 
-/// What this process does for an Etcd outside of reconciles.
+/// The state of this process's background request for a full snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Work {
-    /// Nothing.
     #[default]
     None,
-    /// A sidecar was asked for a full snapshot.
-    Asked,
-    /// This came of it.
-    Answered(Result<TaskOutput, TaskFailure>),
+    Running,
+    Completed(Result<TaskOutput, TaskFailure>),
 }
 
-/// Everything that the decision depends on, at one moment.
+/// The observed state that the decision depends on.
 #[derive(Clone, Debug)]
 pub struct CompactionInputs<'a> {
-    /// The Etcd.
     pub etcd: &'a Subject,
-    /// What its leases say.
+    /// The revisions in the snapshot Leases.
     pub backlog: &'a Backlog,
-    /// Its Job.
     pub job: &'a JobState,
-    /// The task of it that is under way.
+    /// The name of the Etcd's running task.
     pub task: Option<&'a str>,
-    /// What this process does.
     pub work: &'a Work,
 }
 
-/// What is to be done.
+/// An action for the controller to execute.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Act {
-    /// Tell what came of a full snapshot.
+    /// Report the result of a full snapshot.
     Conclude(Conclusion),
-    /// Tell what came of the Job with this uid, then delete it. A Job that is not deleted after all is
-    /// told of once more: the clocks of others say nothing about what was told already.
-    ConcludeJob {
-        /// What.
-        conclusion: Conclusion,
-        /// The uid.
-        uid: String,
-    },
-    /// Delete the Job with this uid: it is not wanted any more.
-    DeleteJob {
-        /// The uid.
-        uid: String,
-    },
-    /// Make the Job.
+    /// Report the result of the Job, and then delete it. If the deletion fails, the result is reported again, because
+    /// timestamps from other clocks cannot prove that it was already reported.
+    ConcludeJob { conclusion: Conclusion, uid: String },
+    /// Delete a Job that is no longer needed.
+    DeleteJob { uid: String },
     CreateJob {
-        /// How many events it is about.
+        /// The number of events since the last full snapshot.
         events: u64,
     },
-    /// Ask the leading sidecar for a full snapshot, outside of reconciles.
+    /// Request a full snapshot from the leader's sidecar, in the background.
     TakeFullSnapshot,
 }
 
-/// What comes of a reconcile.
+/// The result of [`decide`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum Decision {
-    /// This is to be done.
     Act(Act),
-    /// Nothing, until a watch reports a change or until then.
+    /// Do nothing until a watch event arrives or `until` is reached.
     Wait {
-        /// Why.
         why: SkipReason,
-        /// When to reconcile again, whatever watches report.
         until: Option<Timestamp>,
     },
 }
@@ -141,46 +121,46 @@ impl Decision {
     }
 }
 
-/// Says what is to be done next. The order of the rules is the argument: what was done is told first,
-/// one thing is done at a time, and it begins only when nobody else works on the Etcd.
-pub fn decide(seen: &CompactionInputs<'_>, limits: &Limits, now: Timestamp) -> Decision {
-    let backed = match seen.etcd {
-        Subject::Leaves => return unwanted(seen.job, SkipReason::Leaves),
-        Subject::NoBackups => return unwanted(seen.job, SkipReason::NoBackups),
+/// Returns the next step. Finished work is reported first, only one compaction runs at a time, and a new one starts
+/// only while no other operation is using the Etcd.
+pub fn decide(inputs: &CompactionInputs<'_>, limits: &Limits, now: Timestamp) -> Decision {
+    let backed = match inputs.etcd {
+        Subject::Deleting => return delete_unneeded_job(inputs.job, SkipReason::Deleting),
+        Subject::NoBackups => return delete_unneeded_job(inputs.job, SkipReason::NoBackups),
         Subject::Unusable(why) => return Decision::wait(SkipReason::Unusable(why.clone())),
         Subject::Backed(backed) => backed,
     };
-    answered(seen.work)
-        .or_else(|| ended(seen.job))
-        .or_else(|| occupied(seen))
-        .unwrap_or_else(|| due(seen, backed, limits, now))
+    report_full_snapshot(inputs.work)
+        .or_else(|| report_finished_job(inputs.job))
+        .or_else(|| wait_while_busy(inputs))
+        .unwrap_or_else(|| start_if_due(inputs, backed, limits, now))
 }
 
-/// Nobody needs the Job of an Etcd that goes, or that has no backups any more.
-fn unwanted(job: &JobState, why: SkipReason) -> Decision {
+/// Deletes the Job of an Etcd that is being deleted or no longer has backups.
+fn delete_unneeded_job(job: &JobState, why: SkipReason) -> Decision {
     match job {
-        JobState::Runs { uid } | JobState::Ended { uid, .. } => {
+        JobState::Running { uid } | JobState::Ended { uid, .. } => {
             Decision::Act(Act::DeleteJob { uid: uid.clone() })
         }
         JobState::None
         | JobState::Foreign
         | JobState::OfTask
         | JobState::LeftByTask { .. }
-        | JobState::Leaves => Decision::wait(why),
+        | JobState::Deleting => Decision::wait(why),
     }
 }
 
-fn answered(work: &Work) -> Option<Decision> {
+fn report_full_snapshot(work: &Work) -> Option<Decision> {
     match work {
-        Work::Answered(result) => Some(Decision::Act(Act::Conclude(Conclusion::FullSnapshot(
+        Work::Completed(result) => Some(Decision::Act(Act::Conclude(Conclusion::FullSnapshot(
             result.clone(),
         )))),
-        Work::None | Work::Asked => None,
+        Work::None | Work::Running => None,
     }
 }
 
-/// What a Job has come to is told before the Job goes.
-fn ended(job: &JobState) -> Option<Decision> {
+/// Reports a finished Job before it is deleted.
+fn report_finished_job(job: &JobState) -> Option<Decision> {
     match job {
         JobState::Ended { uid, outcome } => Some(Decision::Act(Act::ConcludeJob {
             conclusion: Conclusion::Job(outcome.clone()),
@@ -190,33 +170,35 @@ fn ended(job: &JobState) -> Option<Decision> {
         | JobState::Foreign
         | JobState::OfTask
         | JobState::LeftByTask { .. }
-        | JobState::Leaves
-        | JobState::Runs { .. } => None,
+        | JobState::Deleting
+        | JobState::Running { .. } => None,
     }
 }
 
-/// One thing at a time.
-fn occupied(seen: &CompactionInputs<'_>) -> Option<Decision> {
-    let why = match seen.job {
+/// Waits while a Job or a full snapshot is in progress, or while the Job's name is taken.
+fn wait_while_busy(inputs: &CompactionInputs<'_>) -> Option<Decision> {
+    let why = match inputs.job {
         JobState::Foreign => SkipReason::JobTaken,
         JobState::OfTask => SkipReason::JobOfTask,
-        JobState::Leaves => SkipReason::JobLeaves,
-        JobState::Runs { .. } => SkipReason::JobRuns,
-        JobState::None | JobState::LeftByTask { .. } | JobState::Ended { .. } => match seen.work {
-            Work::Asked => SkipReason::SnapshotRuns,
-            Work::None | Work::Answered(_) => return None,
-        },
+        JobState::Deleting => SkipReason::JobDeleting,
+        JobState::Running { .. } => SkipReason::JobRunning,
+        JobState::None | JobState::LeftByTask { .. } | JobState::Ended { .. } => {
+            match inputs.work {
+                Work::Running => SkipReason::SnapshotRunning,
+                Work::None | Work::Completed(_) => return None,
+            }
+        }
     };
     Some(Decision::wait(why))
 }
 
-fn due(
-    seen: &CompactionInputs<'_>,
+fn start_if_due(
+    inputs: &CompactionInputs<'_>,
     backed: &BackedUpEtcd,
     limits: &Limits,
     now: Timestamp,
 ) -> Decision {
-    let events = match seen.backlog.events() {
+    let events = match inputs.backlog.events() {
         Ok(events) => events,
         Err(why) => return Decision::wait(why),
     };
@@ -239,12 +221,12 @@ fn due(
     if backed.rolling {
         return Decision::wait_until(SkipReason::Rolling, busy());
     }
-    if let Some(task) = seen.task {
+    if let Some(task) = inputs.task {
         return Decision::wait_until(SkipReason::Task(task.to_owned()), busy());
     }
-    match last.and_then(|it| it.rests(&act, limits, now)) {
+    match last.and_then(|it| it.cooldown(&act, limits, now)) {
         Some((why, until)) => Decision::wait_until(why, until),
-        None => match (act, seen.job) {
+        None => match (act, inputs.job) {
             (Act::CreateJob { .. }, JobState::LeftByTask { uid }) => {
                 Decision::Act(Act::DeleteJob { uid: uid.clone() })
             }

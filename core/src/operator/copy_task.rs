@@ -1,16 +1,15 @@
-//! An `EtcdCopyBackupsTask`, from its finalizer to its end: a Job copies, and its status says how that
-//! went. [`decide`] says what is to be written and done next.
+//! The lifecycle of an `EtcdCopyBackupsTask`: a Job copies the backups, and the task's status mirrors the Job's.
+//! [`decide`] returns the next status and action.
 //!
-//! # Where it differs from etcd-druid v0.37.1, and why
+//! # Differences from etcd-druid v0.37.1
 //!
-//! - A missing Secret of any provider is told of, and no Job is made until it is there. (It notices that
-//!   of a Local store only.)
-//! - A copy from or to ECS has its credentials; one between two that need different ones is not begun, and
-//!   says so. (It makes a Job without credentials, which fails.)
-//! - A task that has succeeded is over: its Job can go, and is not made again.
-//! - A task that accepts a loss after its copy was refused has its Job made anew.
-//! - A Job of somebody else under the name of the task's is told of and left alone.
-//! - What the Job says is written when it changes.
+//! - A missing Secret is reported for every provider, and the Job waits for it. etcd-druid checks only Local stores.
+//! - A copy from or to ECS gets its credentials. Two ECS stores with different credentials are reported as an error.
+//!   etcd-druid creates a Job without credentials, which fails.
+//! - The Job of a succeeded task is not recreated after its deletion.
+//! - The Job of a refused copy is recreated once the task accepts data loss.
+//! - A foreign Job with the same name is reported and not touched.
+//! - The status is updated whenever the Job's state changes.
 
 mod status;
 #[cfg(test)]
@@ -30,17 +29,18 @@ use crate::operator::render::{CopySpec, SpecError, SpecErrors, copy_accepts_loss
 use crate::problem::Diagnostic;
 use status::{mirrored, succeeded};
 
-/// Why a task is not begun. What it displays is `lastError`.
+/// The reason why a task cannot start. `Display` produces `status.lastError`.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum CopyBlocker {
-    /// Nothing can be made from it, or Secrets are missing.
-    #[error("the Job cannot be made: {}", problems_text(.0))]
+    /// The spec is invalid, or Secrets are missing.
+    #[error("cannot create the copy Job: {}", problems_text(.0))]
     SpecErrors(SpecErrors),
-    /// Another Job has its name.
-    #[error("Job {0} is there, and is none of this task; delete it, or give the task another name")]
+    #[error(
+        "Job {0} already exists and does not belong to this task; delete the Job, or use another task name"
+    )]
     JobTaken(String),
-    /// The API server does not take the Job.
-    #[error("the Job cannot be made: {0}")]
+    /// The Job could not be rendered, or the API server rejected it.
+    #[error("cannot create the copy Job: {0}")]
     Refused(String),
 }
 
@@ -50,90 +50,76 @@ fn problems_text(problems: &SpecErrors) -> String {
     all.join("; ")
 }
 
-/// The Job of a task.
+/// The state of a task's Job.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum JobState {
-    /// There is none.
     #[default]
     None,
-    /// There is one that does not belong to the task.
+    /// A Job with the same name has another owner.
     Foreign,
-    /// It is being deleted.
-    Leaves,
-    /// It is refused what its task accepts by now.
+    Deleting,
+    /// The Job was created before the task accepted data loss, and must be recreated.
     Refused {
-        /// Its uid.
         uid: String,
     },
-    /// It has not ended.
-    Runs {
-        /// Its uid.
+    Running {
         uid: String,
     },
-    /// It has ended.
     Ended {
-        /// Its uid.
         uid: String,
-        /// How.
         how: JobOutcome,
     },
 }
 
 impl JobState {
-    /// What is seen of it. `task`: the uid of the task. `accepts_loss`: whether that says so.
+    /// Classifies a Job. `task` is the UID of the task, and `accepts_loss` reflects its annotation.
     pub fn of(job: &Job, task: &str, accepts_loss: bool) -> Self {
         let uid = job.metadata.uid.clone().unwrap_or_default();
         if !jobs::is_of(job, task) {
             return Self::Foreign;
         }
         if job.metadata.deletion_timestamp.is_some() {
-            return Self::Leaves;
+            return Self::Deleting;
         }
         match jobs::ended(job) {
             Some(how) if how.complete => Self::Ended { uid, how },
             Some(_) | None if accepts_loss && !copy_accepts_loss(job) => Self::Refused { uid },
             Some(how) => Self::Ended { uid, how },
-            None => Self::Runs { uid },
+            None => Self::Running { uid },
         }
     }
 }
 
-/// Everything that the decision depends on, at one moment.
+/// The observed state that the decision depends on.
 #[derive(Clone, Copy, Debug)]
 pub struct CopyTaskInputs<'a> {
-    /// The task.
     pub task: &'a EtcdCopyBackupsTask,
-    /// What it asks for.
+    /// The parsed spec.
     pub wanted: &'a Result<CopySpec, SpecErrors>,
-    /// Which Secrets of those that it names are there.
+    /// The names of the referenced Secrets that exist.
     pub secrets: &'a BTreeSet<String>,
-    /// Its Job.
     pub job: &'a JobState,
 }
 
-/// What is to be done.
+/// An action for the controller to execute.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Act<'a> {
-    /// Put our finalizer on the task.
     AddFinalizer,
-    /// Take it off.
     RemoveFinalizer,
-    /// Delete the Job with this uid.
+    /// Delete the Job with this UID.
     DeleteJob(&'a str),
-    /// Make the Job.
     CreateJob(&'a CopySpec),
-    /// Reconcile again later: no watch reports what is missing.
+    /// Retry with backoff, because no watch reports when the blocker is resolved.
     Retry,
 }
 
-/// What to write, and then to do.
+/// A status write, followed by an action.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Decision<'a> {
     /// The status, if it changes.
     pub status: Option<EtcdCopyBackupsTaskStatus>,
-    /// What people are told once it is written.
+    /// The Event to emit after the status write.
     pub notice: Option<Notice>,
-    /// What to do.
     pub act: Option<Act<'a>>,
 }
 
@@ -146,52 +132,57 @@ impl<'a> Decision<'a> {
     }
 }
 
-/// Says what is to be written and done next.
-pub fn decide<'a>(seen: &CopyTaskInputs<'a>, now: Timestamp) -> Decision<'a> {
-    let task = seen.task;
+/// Returns the next status and action.
+pub fn decide<'a>(inputs: &CopyTaskInputs<'a>, now: Timestamp) -> Decision<'a> {
+    let task = inputs.task;
     let finalizers = task.metadata.finalizers.as_deref().unwrap_or_default();
-    let marked = finalizers.iter().any(|it| it == names::FINALIZER);
+    let has_finalizer = finalizers.iter().any(|it| it == names::FINALIZER);
     if task.metadata.deletion_timestamp.is_some() {
-        return Decision::of(leaving(seen.job).filter(|_| marked));
+        return Decision::of(finalize(inputs.job).filter(|_| has_finalizer));
     }
-    if !marked {
+    if !has_finalizer {
         return Decision::of(Some(Act::AddFinalizer));
     }
-    let (act, problem) = next(seen);
-    decision(task, seen.job, problem.as_ref(), act, now)
+    let (act, problem) = next_action(inputs);
+    decision(task, inputs.job, problem.as_ref(), act, now)
 }
 
-/// The finalizer stays until the Job is gone.
-fn leaving(job: &JobState) -> Option<Act<'_>> {
+/// Deletes the Job of a deleted task, and removes the finalizer once the Job is gone.
+fn finalize(job: &JobState) -> Option<Act<'_>> {
     match job {
         JobState::None | JobState::Foreign => Some(Act::RemoveFinalizer),
-        JobState::Leaves => None,
-        JobState::Refused { uid } | JobState::Runs { uid } | JobState::Ended { uid, .. } => {
+        JobState::Deleting => None,
+        JobState::Refused { uid } | JobState::Running { uid } | JobState::Ended { uid, .. } => {
             Some(Act::DeleteJob(uid))
         }
     }
 }
 
-fn next<'a>(seen: &CopyTaskInputs<'a>) -> (Option<Act<'a>>, Option<CopyBlocker>) {
-    match seen.job {
-        JobState::Runs { .. } | JobState::Ended { .. } | JobState::Leaves => return (None, None),
+fn next_action<'a>(inputs: &CopyTaskInputs<'a>) -> (Option<Act<'a>>, Option<CopyBlocker>) {
+    match inputs.job {
+        JobState::Running { .. } | JobState::Ended { .. } | JobState::Deleting => {
+            return (None, None);
+        }
         JobState::Refused { uid } => return (Some(Act::DeleteJob(uid)), None),
-        JobState::None | JobState::Foreign if succeeded(seen.task) => return (None, None),
+        JobState::None | JobState::Foreign if succeeded(inputs.task) => return (None, None),
         JobState::Foreign => {
-            let name = copy_job_name(seen.task.metadata.name.as_deref().unwrap_or_default());
+            let name = copy_job_name(inputs.task.metadata.name.as_deref().unwrap_or_default());
             return (Some(Act::Retry), Some(CopyBlocker::JobTaken(name)));
         }
         JobState::None => {}
     }
-    let spec = match seen.wanted {
-        // A watch reports another spec.
+    let spec = match inputs.wanted {
+        // No retry is needed, because a spec change triggers a reconcile.
         Err(problems) => return (None, Some(CopyBlocker::SpecErrors(problems.clone()))),
         Ok(spec) => spec,
     };
-    if let Err(two) = spec.ecs_secret() {
-        return (None, Some(CopyBlocker::SpecErrors(SpecErrors(vec![two]))));
+    if let Err(conflict) = spec.ecs_secret() {
+        return (
+            None,
+            Some(CopyBlocker::SpecErrors(SpecErrors(vec![conflict]))),
+        );
     }
-    let missing = missing(spec, seen.secrets);
+    let missing = missing(spec, inputs.secrets);
     if missing.is_empty() {
         (Some(Act::CreateJob(spec)), None)
     } else {
@@ -200,9 +191,9 @@ fn next<'a>(seen: &CopyTaskInputs<'a>) -> (Option<Act<'a>>, Option<CopyBlocker>)
     }
 }
 
-fn missing(spec: &CopySpec, there: &BTreeSet<String>) -> Vec<SpecError> {
+fn missing(spec: &CopySpec, existing: &BTreeSet<String>) -> Vec<SpecError> {
     let all = spec.secrets().into_iter();
-    all.filter(|it| !there.contains(&it.name))
+    all.filter(|it| !existing.contains(&it.name))
         .map(|it| SpecError::SecretMissing {
             field: it.field,
             name: it.name,
@@ -210,7 +201,7 @@ fn missing(spec: &CopySpec, there: &BTreeSet<String>) -> Vec<SpecError> {
         .collect()
 }
 
-/// The status after the API server has said no to a Job.
+/// Returns the decision after the Job could not be created.
 pub fn refused(task: &EtcdCopyBackupsTask, why: String, now: Timestamp) -> Decision<'static> {
     let problem = CopyBlocker::Refused(why);
     decision(task, &JobState::None, Some(&problem), Some(Act::Retry), now)

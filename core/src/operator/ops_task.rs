@@ -1,11 +1,14 @@
-//! An `EtcdOpsTask`, from admission to its end: [`decide`] looks at the task, its Etcd, the other
-//! tasks of that Etcd and the work under way, and says what is to be done next. `Round::RULES` is the
-//! whole decision; `core/tests/ops_task/search.rs` searches what can happen to it.
+//! The lifecycle of an `EtcdOpsTask`, from admission to deletion.
 //!
-//! What differs from etcd-druid v0.37.1: tasks of one Etcd run one after the other, first come first
-//! served, and none is rejected because there is another. What may succeed when tried again is tried
-//! a bounded number of times before one deadline. A task that cannot be read, or of an unknown kind,
-//! can be deleted. What came of it is in `status.result`.
+//! [`decide`] returns the next step from the task, its Etcd, the other tasks of that Etcd and the running attempt.
+//! `Round::RULES` lists the rules in priority order. `core/tests/ops_task/search.rs` searches their state space.
+//!
+//! Differences from etcd-druid v0.37.1:
+//!
+//! - Tasks of one Etcd are queued in creation order instead of being rejected as duplicates.
+//! - Transient failures are retried a bounded number of times, within one deadline for the entire task.
+//! - A task that is unreadable or has an unknown operation can still be deleted.
+//! - The result is reported in `status.result`.
 
 mod answer;
 mod failure;
@@ -40,8 +43,8 @@ pub use maintenance::{Backups, CompactionTarget, Maintenance, Next};
 pub use metrics::{Labels, PresentTasks, TaskMetrics};
 pub use progress::Progress;
 pub use recovery::{
-    Backup, ClaimRemoval, Deletion, MemberResources, Next as Recover, Phase, Recovery,
-    RecoveryCluster, RecoveryInputs as Recovering, RemovableObject, TRIAL, WindUp, wind_up,
+    Backup, ClaimRemoval, Deletion, MemberResources, Phase, Recovery, RecoveryCluster,
+    RecoveryInputs, RecoveryStep, RemovableObject, TEST_RESTORE_TIMEOUT, WindUp, wind_up,
 };
 pub use recovery_blocker::RecoveryBlocker;
 pub use status::TaskEvent;
@@ -53,22 +56,21 @@ use crate::backoff::Backoff;
 use crate::duration::later;
 use status::Change;
 
-/// When a queued task is reconciled again although no watch has reported the one before it.
-const QUEUED: SignedDuration = SignedDuration::from_secs(30);
-/// How long one look for a snapshot may take that was taken while nobody waited for it.
+/// The interval at which a queued or running task is reconciled if no watch event arrives.
+const REQUEUE_INTERVAL: SignedDuration = SignedDuration::from_secs(30);
+/// The timeout for checking, after the task's deadline, whether an interrupted attempt took its snapshot.
 const LOOKUP_TIMEOUT: SignedDuration = SignedDuration::from_secs(15);
 
-/// How often and how patiently a task is tried.
+/// The retry policy of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// How often at most.
+    /// The maximum number of attempts.
     pub attempts: u32,
-    /// How long to wait between.
     pub backoff: Backoff,
 }
 
 impl Default for Limits {
-    /// Five attempts within 30 s if each fails at once: a sidecar that restarts is waited for.
+    /// Allows five attempts within 30 s if each fails immediately, which outlasts a sidecar restart.
     fn default() -> Self {
         Self {
             attempts: 5,
@@ -78,304 +80,303 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// How long to wait after so many attempts in a row have failed; `None` if that is enough.
-    /// `chance` is from 0 to 999.
-    pub fn again(&self, failed: u32, chance: u16) -> Option<SignedDuration> {
-        (failed < self.attempts).then(|| self.backoff.wait(failed, chance))
+    /// Returns the retry delay after `failed` consecutive failures, or `None` if no attempt is left. `jitter` ranges
+    /// from 0 to 999.
+    pub fn again(&self, failed: u32, jitter: u16) -> Option<SignedDuration> {
+        (failed < self.attempts).then(|| self.backoff.wait(failed, jitter))
     }
 }
 
-/// Everything that the decision depends on, at one moment.
+/// The observed state that the decision depends on.
 #[derive(Clone, Copy, Debug)]
 pub struct TaskInputs<'a> {
-    /// The task.
     pub task: &'a Task,
-    /// Its Etcd; `None` until it was asked for ([`Act::AskEtcd`]).
+    /// The task's Etcd, or `None` until [`Act::FetchEtcd`] has fetched it.
     pub etcd: Option<&'a EtcdLookup>,
     /// The other tasks of that Etcd.
     pub others: &'a [Queued],
-    /// What this process does for the task.
+    /// The state of the task in this process.
     pub work: &'a Work,
-    /// How far it is with it.
+    /// The progress of the current attempt.
     pub progress: &'a Progress,
-    /// Whether nothing that it has told members is left: only a recovery tells them anything.
+    /// Whether the task's instructions in member Leases are cleaned up. Only a recovery writes any.
     pub wound_up: bool,
 }
 
-/// What this process does for a task. It is lost with the process.
+/// The in-memory state of a task. It is lost when the operator restarts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Work {
-    /// Nothing.
+    /// This process has no state for the task.
     None,
-    /// It is the turn of the task, and no more.
+    /// The task holds its Etcd's execution slot, but no attempt has started.
     Held,
-    /// An attempt is under way.
+    /// An attempt is running.
     Running,
-    /// An attempt is over.
-    Answered {
+    /// An attempt has returned.
+    Completed {
         /// [`Attempt::number`].
         attempt: u32,
-        /// What came of it.
         result: Result<TaskOutput, TaskFailure>,
     },
-    /// An attempt has failed, and the status tells of it.
+    /// An attempt has failed, and the status records the failure.
     Failed {
         /// [`Attempt::number`].
         attempt: u32,
-        /// When it was written there; the status itself has whole seconds.
+        /// The exact time of the status write. The status itself has only second precision.
         at: Timestamp,
     },
 }
 
-/// One try.
+/// The parameters of one attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attempt {
-    /// 1 for the first one.
+    /// Starts at 1.
     pub number: u32,
-    /// For which task.
     pub owner: Owner,
-    /// What is wanted.
     pub operation: Operation,
-    /// How the sidecars are reached.
     pub sidecar: Sidecar,
-    /// Whether there are backups.
+    /// Whether the Etcd has a backup store.
     pub store: bool,
-    /// What has come of earlier attempts.
+    /// The partial result of earlier attempts.
     pub result: TaskResult,
-    /// First look for a full snapshot that is newer than this: an earlier attempt may have taken it
-    /// and its answer was lost.
+    /// If set, the attempt first checks for a full snapshot newer than this time. An earlier attempt may have taken the
+    /// snapshot although its response was lost.
     pub newer_than: Option<Timestamp>,
-    /// Whether to do it if none was found.
+    /// Whether to run the operation if no such snapshot exists. False after the task's deadline.
     pub take: bool,
-    /// When it has to be over.
-    pub by: Timestamp,
-    /// How long the whole task may take, for the message.
+    /// The deadline of the attempt.
+    pub deadline: Timestamp,
+    /// The timeout of the entire task, for the error message.
     pub limit: SignedDuration,
 }
 
-/// What is to be done.
+/// An action for the controller to execute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Act {
-    /// Look at the Etcd and decide again.
-    AskEtcd,
-    /// Put our finalizer on the task.
+    /// Fetch the Etcd and decide again.
+    FetchEtcd,
     AddFinalizer,
-    /// Take it off.
     RemoveFinalizer,
-    /// Delete the task: it was kept long enough.
+    /// Delete the task, because its TTL has expired.
     Delete,
-    /// Begin an attempt, beside everything else.
+    /// Start an attempt in the background.
     Start(Box<Attempt>),
-    /// The status tells of the failed attempt now.
-    Note,
-    /// The turn of this task is over: what is under way for it is given up.
-    Forget,
-    /// Take back what it has told members, as far as that is due, and decide again: see [`wind_up`].
+    /// Remember that the status now records the failed attempt ([`Work::Failed`]).
+    MarkRecorded,
+    /// Release the execution slot and cancel any running attempt.
+    Release,
+    /// Clean up the task's instructions in member Leases and decide again. See [`wind_up`].
     WindUp,
 }
 
-/// What to write, and then to do.
+/// A status write, followed by an action.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Decision {
-    /// The new status, if it is not the one that the task has. Written before `act` is carried out,
-    /// which is left undone if that fails.
+    /// The new status, if it has changed. If writing it fails, `act` must not be executed.
     pub status: Option<EtcdOpsTaskStatus>,
-    /// What to do after.
+    /// The action to execute after the status write.
     pub act: Option<Act>,
-    /// When to decide again if no watch reports a change before.
-    pub again: Option<Timestamp>,
-    /// What to tell people, once the status is written.
+    /// The time of the next reconcile, unless a watch event arrives earlier.
+    pub requeue_at: Option<Timestamp>,
+    /// The Event to emit after the status write.
     pub event: Option<TaskEvent>,
 }
 
-/// Decides. The same values always give the same decision.
-pub fn decide(seen: &TaskInputs<'_>, limits: &Limits, now: Timestamp) -> Decision {
-    let round = Round { seen, limits, now };
+/// Returns the next step for a task. The decision is deterministic.
+pub fn decide(inputs: &TaskInputs<'_>, limits: &Limits, now: Timestamp) -> Decision {
+    let round = Round {
+        inputs,
+        limits,
+        now,
+    };
     Round::RULES
         .iter()
         .find_map(|rule| rule(&round))
         .unwrap_or_default()
 }
 
-/// One decision in the making.
+/// The inputs of one decision, shared by all rules.
 struct Round<'a> {
-    seen: &'a TaskInputs<'a>,
+    inputs: &'a TaskInputs<'a>,
     limits: &'a Limits,
     now: Timestamp,
 }
 
 impl Round<'_> {
-    /// Every rule, in order. Each says what to do, or nothing, which leaves it to the next one.
+    /// The rules in priority order. The first rule that returns a decision wins.
     const RULES: [fn(&Self) -> Option<Decision>; 9] = [
-        Self::unreadable,
-        Self::leaving,
-        Self::over,
-        Self::marked,
-        Self::supported,
-        Self::running,
-        Self::answered,
-        Self::queued,
-        Self::begun,
+        Self::ignore_unreadable,
+        Self::finalize_deleted,
+        Self::expire_finished,
+        Self::ensure_finalizer,
+        Self::reject_unsupported,
+        Self::report_progress,
+        Self::record_result,
+        Self::wait_in_queue,
+        Self::start_attempt,
     ];
 
-    /// Of a task that cannot be read only the deletion is understood.
-    fn unreadable(&self) -> Option<Decision> {
-        let task = self.seen.task;
+    /// Ignores a task that cannot be deserialized, unless it is being deleted.
+    fn ignore_unreadable(&self) -> Option<Decision> {
+        let task = self.inputs.task;
         (task.stage == Stage::Unreadable && !task.deleting).then(Decision::default)
     }
 
-    /// It is being deleted: what is under way is ended, and nothing holds it any longer.
-    fn leaving(&self) -> Option<Decision> {
-        let task = self.seen.task;
+    /// Cancels the attempt of a deleted task, cleans up its instructions, and then removes the finalizer.
+    fn finalize_deleted(&self) -> Option<Decision> {
+        let task = self.inputs.task;
         if !task.deleting {
             return None;
         }
-        Some(match self.seen.work {
+        Some(match self.inputs.work {
             Work::Running => Decision {
-                act: Some(Act::Forget),
+                act: Some(Act::Release),
                 ..self.write(&Change::cleanup())
             },
-            Work::None if task.finalizer && !self.seen.wound_up => act(Act::WindUp),
+            Work::None if task.finalizer && !self.inputs.wound_up => act(Act::WindUp),
             Work::None if task.finalizer => act(Act::RemoveFinalizer),
             Work::None => Decision::default(),
-            Work::Held | Work::Answered { .. } | Work::Failed { .. } => act(Act::Forget),
+            Work::Held | Work::Completed { .. } | Work::Failed { .. } => act(Act::Release),
         })
     }
 
-    /// It is over, and is kept for a while.
-    fn over(&self) -> Option<Decision> {
-        let Stage::Over { since, .. } = self.seen.task.stage else {
+    /// Releases the slot of a finished task, cleans up its instructions, and deletes the task after its TTL.
+    fn expire_finished(&self) -> Option<Decision> {
+        let Stage::Finished { since, .. } = self.inputs.task.stage else {
             return None;
         };
-        let until = later(since, self.seen.task.keep);
-        Some(match self.seen.work {
-            Work::Held | Work::Running | Work::Answered { .. } | Work::Failed { .. } => {
-                act(Act::Forget)
+        let expires_at = later(since, self.inputs.task.ttl);
+        Some(match self.inputs.work {
+            Work::Held | Work::Running | Work::Completed { .. } | Work::Failed { .. } => {
+                act(Act::Release)
             }
-            Work::None if !self.seen.wound_up => act(Act::WindUp),
-            Work::None if self.now >= until => act(Act::Delete),
-            Work::None => again(until),
+            Work::None if !self.inputs.wound_up => act(Act::WindUp),
+            Work::None if self.now >= expires_at => act(Act::Delete),
+            Work::None => requeue_at(expires_at),
         })
     }
 
-    /// Our finalizer is on it before anything is done for it.
-    fn marked(&self) -> Option<Decision> {
-        (!self.seen.task.finalizer).then(|| act(Act::AddFinalizer))
+    /// Adds the finalizer before any work starts, so that a deletion cannot skip the cleanup.
+    fn ensure_finalizer(&self) -> Option<Decision> {
+        (!self.inputs.task.finalizer).then(|| act(Act::AddFinalizer))
     }
 
-    /// It asks for something that this release knows.
-    fn supported(&self) -> Option<Decision> {
-        let Err(unsupported) = &self.seen.task.wanted else {
+    /// Ends a task whose config is invalid or unknown to this version.
+    fn reject_unsupported(&self) -> Option<Decision> {
+        let Err(unsupported) = &self.inputs.task.wanted else {
             return None;
         };
-        Some(self.refuse(&TaskFailure::Unsupported(unsupported.clone())))
+        Some(self.reject_or_fail(&TaskFailure::Unsupported(unsupported.clone())))
     }
 
-    /// An attempt is under way. It has a deadline of its own; this is for one that breaks its word.
-    fn running(&self) -> Option<Decision> {
-        if *self.seen.work != Work::Running {
+    /// Reports the current step of a running attempt. The attempt enforces its own deadline, so the periodic reconcile
+    /// is only a safety net.
+    fn report_progress(&self) -> Option<Decision> {
+        if *self.inputs.work != Work::Running {
             return None;
         }
-        let progress = self.seen.progress;
-        let event = if progress.step.is_empty() {
+        let progress = self.inputs.progress;
+        let report = if progress.step.is_empty() {
             Decision::default()
         } else {
             self.write(&Change::step(progress))
         };
         Some(Decision {
-            again: Some(later(self.now, QUEUED)),
-            ..event
+            requeue_at: Some(later(self.now, REQUEUE_INTERVAL)),
+            ..report
         })
     }
 
-    /// An attempt is over that the status does not tell of yet.
-    fn answered(&self) -> Option<Decision> {
+    /// Records the result of an attempt. A transient failure is retried if attempts and time remain.
+    fn record_result(&self) -> Option<Decision> {
         let Stage::InProgress {
             started, failed, ..
-        } = self.seen.task.stage
+        } = self.inputs.task.stage
         else {
             return None;
         };
-        let Work::Answered { attempt, result } = self.seen.work else {
+        let Work::Completed { attempt, result } = self.inputs.work else {
             return None;
         };
-        let operation = self.seen.task.wanted.as_ref().ok()?;
+        let operation = self.inputs.task.wanted.as_ref().ok()?;
         match result {
-            Ok(done) => Some(self.end(&Change::succeeded(done))),
-            // It does already, and only the answer to writing it was lost.
-            Err(_) if *attempt <= failed => Some(act(Act::Note)),
-            Err(problem) => {
-                let next = later(self.now, self.pause(*attempt));
-                if *attempt == 1 && problem.rejects() {
-                    return Some(self.end(&Change::rejected(problem)));
+            Ok(output) => Some(self.end(&Change::succeeded(output))),
+            // The status already records this failure. Only the response to that write was lost.
+            Err(_) if *attempt <= failed => Some(act(Act::MarkRecorded)),
+            Err(failure) => {
+                let next = later(self.now, self.retry_delay(*attempt));
+                if *attempt == 1 && failure.rejects() {
+                    return Some(self.end(&Change::rejected(failure)));
                 }
-                let worth_it = problem.may_pass()
+                let should_retry = failure.may_pass()
                     && *attempt < self.limits.attempts
                     && next < later(started, operation.limit);
-                Some(if worth_it {
-                    let change = Change::again(problem, *attempt);
+                Some(if should_retry {
+                    let change = Change::retrying(failure, *attempt);
                     Decision {
-                        act: Some(Act::Note),
-                        again: Some(next),
+                        act: Some(Act::MarkRecorded),
+                        requeue_at: Some(next),
                         ..self.write(&change)
                     }
                 } else {
-                    self.end(&Change::failed(problem, *attempt))
+                    self.end(&Change::failed(failure, *attempt))
                 })
             }
         }
     }
 
-    /// It is not its turn: one of its Etcd is before it.
-    fn queued(&self) -> Option<Decision> {
-        if !self.seen.task.waits() {
+    /// Keeps the task pending while another task of its Etcd runs or is ahead in the queue.
+    fn wait_in_queue(&self) -> Option<Decision> {
+        if !self.inputs.task.waits() {
             return None;
         }
-        let before = inputs::predecessor(self.seen.task, self.seen.others)?;
+        let predecessor = inputs::predecessor(self.inputs.task, self.inputs.others)?;
         Some(Decision {
-            again: Some(later(self.now, QUEUED)),
-            ..self.write(&Change::queued(before))
+            requeue_at: Some(later(self.now, REQUEUE_INTERVAL)),
+            ..self.write(&Change::queued(predecessor))
         })
     }
 
-    /// It is its turn, if the Etcd is fit for it.
-    fn begun(&self) -> Option<Decision> {
-        let operation = self.seen.task.wanted.as_ref().ok()?;
-        let (started, failed) = match self.seen.task.stage {
+    /// Starts the next attempt once the retry delay has passed, if the Etcd meets the operation's preconditions. A new
+    /// task other than a recovery also waits for a rolling update or scale-in to finish.
+    fn start_attempt(&self) -> Option<Decision> {
+        let operation = self.inputs.task.wanted.as_ref().ok()?;
+        let (started, failed) = match self.inputs.task.stage {
             Stage::Waiting => (None, 0),
             Stage::InProgress {
                 started,
                 failed,
                 last_failure,
             } => {
-                let (noted, noted_at) = self.noted();
-                let (failed, last_failure) = (failed.max(noted), noted_at.or(last_failure));
-                let next = last_failure.map_or(started, |it| later(it, self.pause(failed)));
+                let (known, known_at) = self.known_failures();
+                let (failed, last_failure) = (failed.max(known), known_at.or(last_failure));
+                let next = last_failure.map_or(started, |it| later(it, self.retry_delay(failed)));
                 if failed > 0 && self.now < next {
-                    return Some(again(next));
+                    return Some(requeue_at(next));
                 }
                 (Some(started), failed)
             }
-            Stage::Over { .. } | Stage::Unreadable => return None,
+            Stage::Finished { .. } | Stage::Unreadable => return None,
         };
-        let Some(etcd) = self.seen.etcd else {
-            return Some(act(Act::AskEtcd));
+        let Some(etcd) = self.inputs.etcd else {
+            return Some(act(Act::FetchEtcd));
         };
-        let cluster = match etcd.fit_for(operation) {
+        let cluster = match etcd.check_preconditions(operation) {
             Ok(cluster) => cluster,
-            Err(problem) => return Some(self.refuse(&problem)),
+            Err(failure) => return Some(self.reject_or_fail(&failure)),
         };
-        if started.is_none() && cluster.rolling && !operation.is_for_the_broken() {
+        if started.is_none() && cluster.rolling && !operation.bypasses_rolling_update() {
             return Some(Decision {
-                again: Some(later(self.now, QUEUED)),
-                ..self.write(&Change::behind_a_roll())
+                requeue_at: Some(later(self.now, REQUEUE_INTERVAL)),
+                ..self.write(&Change::awaiting_rolling_update())
             });
         }
-        Some(self.start(operation.clone(), cluster, started, failed))
+        Some(self.next_attempt(operation.clone(), cluster, started, failed))
     }
 
-    /// Begins the next attempt. One of which nothing is known may have done its work.
-    fn start(
+    /// Builds the next attempt. An interrupted attempt may have taken its full snapshot, so the task checks for that
+    /// snapshot even after the deadline.
+    fn next_attempt(
         &self,
         operation: Operation,
         cluster: &Cluster,
@@ -383,26 +384,29 @@ impl Round<'_> {
         failed: u32,
     ) -> Decision {
         let limit = operation.limit;
-        let by = later(started.unwrap_or_else(|| whole(self.now)), limit);
-        let newer_than = started.filter(|_| operation.leaves_a_trace());
-        let take = self.now < by;
+        let deadline = later(
+            started.unwrap_or_else(|| truncate_to_seconds(self.now)),
+            limit,
+        );
+        let newer_than = started.filter(|_| operation.is_discoverable());
+        let take = self.now < deadline;
         if !take && newer_than.is_none() {
-            return self.end(&Change::failed(&TaskFailure::TooLate(limit), failed));
+            return self.end(&Change::failed(&TaskFailure::TimedOut(limit), failed));
         }
         let attempt = Attempt {
             number: failed + 1,
             owner: Owner {
-                name: self.seen.task.name.clone(),
-                uid: self.seen.task.uid.clone(),
+                name: self.inputs.task.name.clone(),
+                uid: self.inputs.task.uid.clone(),
             },
             operation,
             sidecar: cluster.sidecar.clone(),
             store: cluster.store,
-            result: self.seen.task.result(),
+            result: self.inputs.task.result(),
             newer_than,
             take,
-            by: if take {
-                by
+            deadline: if take {
+                deadline
             } else {
                 later(self.now, LOOKUP_TIMEOUT)
             },
@@ -410,43 +414,44 @@ impl Round<'_> {
         };
         Decision {
             act: Some(Act::Start(Box::new(attempt))),
-            ..self.write(&Change::begun(failed))
+            ..self.write(&Change::started(failed))
         }
     }
 
-    /// How many attempts have failed as far as this process knows, and when the last did. The status
-    /// says how many, too, but not where the definition in the API server is older than this release
-    /// and drops the field.
-    fn noted(&self) -> (u32, Option<Timestamp>) {
-        match self.seen.work {
+    /// Returns the number of failed attempts and the time of the last failure, as known to this process. The status
+    /// also has the number, unless an older CRD prunes the field.
+    fn known_failures(&self) -> (u32, Option<Timestamp>) {
+        match self.inputs.work {
             Work::Failed { attempt, at } => (*attempt, Some(*at)),
-            Work::None | Work::Held | Work::Running | Work::Answered { .. } => (0, None),
+            Work::None | Work::Held | Work::Running | Work::Completed { .. } => (0, None),
         }
     }
 
-    /// The wait after so many failed attempts. Tasks that failed together do not all come again
-    /// together.
-    fn pause(&self, failed: u32) -> SignedDuration {
-        self.limits.backoff.wait(failed, self.seen.task.chance())
+    /// Returns the delay after `failed` attempts. Jitter spreads the retries of tasks that failed together.
+    fn retry_delay(&self, failed: u32) -> SignedDuration {
+        self.limits.backoff.wait(failed, self.inputs.task.jitter())
     }
 
-    /// Ends a task that cannot be done as things are: rejected if it has not begun.
-    fn refuse(&self, problem: &TaskFailure) -> Decision {
-        self.end(&match self.seen.task.stage {
-            Stage::InProgress { failed, .. } => Change::failed(problem, failed),
-            Stage::Waiting | Stage::Over { .. } | Stage::Unreadable => Change::rejected(problem),
+    /// Ends a task that cannot run: as `Failed` if it has started, and as `Rejected` otherwise.
+    fn reject_or_fail(&self, failure: &TaskFailure) -> Decision {
+        self.end(&match self.inputs.task.stage {
+            Stage::InProgress { failed, .. } => Change::failed(failure, failed),
+            Stage::Waiting | Stage::Finished { .. } | Stage::Unreadable => {
+                Change::rejected(failure)
+            }
         })
     }
 
     fn end(&self, change: &Change) -> Decision {
         Decision {
-            act: Some(Act::Forget),
+            act: Some(Act::Release),
             ..self.write(change)
         }
     }
 
     fn write(&self, change: &Change) -> Decision {
-        let (status, event) = status::write(self.seen.task, change, self.seen.progress, self.now);
+        let (status, event) =
+            status::write(self.inputs.task, change, self.inputs.progress, self.now);
         Decision {
             status,
             event,
@@ -462,14 +467,14 @@ fn act(act: Act) -> Decision {
     }
 }
 
-fn again(at: Timestamp) -> Decision {
+fn requeue_at(at: Timestamp) -> Decision {
     Decision {
-        again: Some(at),
+        requeue_at: Some(at),
         ..Decision::default()
     }
 }
 
-/// As an object has it.
-fn whole(time: Timestamp) -> Timestamp {
+/// Truncates a timestamp to the precision that the status stores.
+fn truncate_to_seconds(time: Timestamp) -> Timestamp {
     Timestamp::from_second(time.as_second()).unwrap_or(time)
 }

@@ -1,5 +1,5 @@
-//! The statuses that etcd-druid v0.37.1 wrote are the ones that are written here: every field, with
-//! its words, but for the cause in an error, which names a remedy here.
+//! Compares task statuses with those that etcd-druid v0.37.1 wrote. All fields must match, except the cause of an
+//! error, which includes a remedy here.
 
 use std::path::{Path, PathBuf};
 
@@ -23,14 +23,14 @@ fn yaml(path: &Path) -> Value {
     serde_saphyr::from_str(&text).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// What an attempt meets.
+/// The outcome of an attempt.
 #[derive(Clone)]
 enum AttemptCase {
     Says(u16, &'static str),
     Nobody,
-    /// Nobody, and the Etcd is not ready any more.
+    /// The sidecar is unreachable, and the Etcd is no longer ready.
     Outage,
-    /// Still under way when it is looked at.
+    /// The attempt is still running.
     Silence,
 }
 
@@ -48,7 +48,7 @@ fn etcd(name: &str, ready: &str, store: bool) -> EtcdLookup {
         object["spec"]["backup"]["store"] = json!({ "prefix": "p", "provider": "Local" });
     }
     let object: Etcd = serde_json::from_value(object).unwrap();
-    EtcdLookup::There(Cluster::of(&object))
+    EtcdLookup::Found(Cluster::of(&object))
 }
 
 fn problem() -> TaskFailure {
@@ -62,7 +62,7 @@ fn answered(attempt: &Attempt, status: u16, body: &str) -> Result<TaskOutput, Ta
     taken(take, status, body.as_bytes())
 }
 
-/// Decides until the task is over, or waits for something that does not come.
+/// Runs the decision until the task finishes or waits indefinitely.
 fn play(object: &mut Value, mut cluster: EtcdLookup, others: &[Queued], meets: &[AttemptCase]) {
     let mut now: Timestamp = "2026-11-24T10:20:30.5Z".parse().unwrap();
     let mut meets = meets.iter();
@@ -90,7 +90,7 @@ fn play(object: &mut Value, mut cluster: EtcdLookup, others: &[Queued], meets: &
         let acted = act.is_some();
         match act {
             Some(Act::WindUp) => panic!("there is nothing to take back"),
-            Some(Act::AskEtcd) => asked = true,
+            Some(Act::FetchEtcd) => asked = true,
             Some(Act::AddFinalizer) => {
                 object["metadata"]["finalizers"] = json!(["druid.gardener.cloud/etcd-ops-task"]);
             }
@@ -104,18 +104,18 @@ fn play(object: &mut Value, mut cluster: EtcdLookup, others: &[Queued], meets: &
                     }
                     AttemptCase::Silence => return,
                 };
-                work = Work::Answered {
+                work = Work::Completed {
                     attempt: attempt.number,
                     result,
                 };
             }
-            Some(Act::Note) => {
-                let Work::Answered { attempt, .. } = work else {
+            Some(Act::MarkRecorded) => {
+                let Work::Completed { attempt, .. } = work else {
                     panic!("nothing was answered");
                 };
                 work = Work::Failed { attempt, at: now };
             }
-            Some(Act::Forget) => work = Work::None,
+            Some(Act::Release) => work = Work::None,
             Some(act @ (Act::RemoveFinalizer | Act::Delete)) => panic!("{act:?}"),
             None if task
                 .state()
@@ -136,7 +136,7 @@ fn play(object: &mut Value, mut cluster: EtcdLookup, others: &[Queued], meets: &
     panic!("it does not end: {object}");
 }
 
-/// Without what is different each time, and without the causes of errors, which must be there.
+/// Removes volatile fields and error causes, after checking that the causes are present.
 fn masked(mut status: Value) -> Value {
     for field in ["lastTransitionTime", "startedAt"] {
         if status[field].is_string() {
@@ -161,15 +161,15 @@ fn missing() -> EtcdLookup {
     }
 }
 
-/// Plays the task of a file under `specs-ops`, and compares it with one that was stored.
+/// Runs the task of a file under `specs-ops`, and compares it with the recorded object.
 fn is_as(spec: &str, stored: &str, cluster: EtcdLookup, meets: &[AttemptCase]) {
     let mut object = yaml(&goldens().join("specs-ops").join(spec));
-    // The definition fills these in.
+    // The CRD sets these defaults.
     object["spec"]["ttlSecondsAfterFinished"] = json!(3600);
     play(&mut object, cluster, &[], meets);
     let golden = yaml(&goldens().join(stored));
     let mut status = masked(object["status"].clone());
-    // These two are not in etcd-druid's.
+    // etcd-druid does not have these two fields.
     let more = status.as_object_mut().unwrap();
     let succeeded =
         golden["status"]["lastOperation"]["description"] == "Snapshot created successfully";
@@ -194,7 +194,7 @@ fn is_as(spec: &str, stored: &str, cluster: EtcdLookup, meets: &[AttemptCase]) {
 }
 
 #[test]
-fn every_status_is_the_one_of_etcd_druid() {
+fn every_status_matches_etcd_druid() {
     let absent = missing();
     let (unready, bare) = (etcd("a", "False", true), etcd("a", "True", false));
     let ready = || etcd("a", "True", true);
@@ -257,7 +257,7 @@ fn a_task_whose_etcd_is_busy_waits_where_etcd_druid_rejects_it() {
     let before = Queued {
         created: "2026-11-24T10:19:00Z".parse().unwrap(),
         name: "ops-slow-running".to_owned(),
-        queue: Queue::Runs,
+        queue: Queue::Running,
     };
     play(&mut object, etcd("ops-slow", "True", true), &[before], &[]);
     let golden = goldens().join("gate-on-ops/10-ops-duplicate/EtcdOpsTask-ops-duplicate.yaml");
@@ -265,14 +265,14 @@ fn a_task_whose_etcd_is_busy_waits_where_etcd_druid_rejects_it() {
     assert_eq!(object["status"]["state"], "Pending");
     assert_eq!(
         object["status"]["lastOperation"]["description"],
-        "Waits behind EtcdOpsTask ops-slow-running, which is in progress"
+        "Waiting for EtcdOpsTask ops-slow-running, which is in progress"
     );
     assert_eq!(object["status"].get("lastErrors"), None);
 }
 
-/// Tasks that etcd-druid left behind are taken up where they are.
+/// Tasks that etcd-druid left behind are resumed from their current state.
 #[test]
-fn what_etcd_druid_began_is_taken_up() {
+fn tasks_started_by_etcd_druid_are_resumed() {
     let path = "gate-on-ops/09-ops-slow-running/EtcdOpsTask-ops-slow-running.in-progress.yaml";
     let mut object = yaml(&goldens().join(path));
     let began: Timestamp = "2026-11-24T10:20:00Z".parse().unwrap();
@@ -295,7 +295,7 @@ fn what_etcd_druid_began_is_taken_up() {
     };
     assert_eq!((attempt.number, attempt.take), (1, true));
     assert_eq!(attempt.newer_than, Some(began));
-    assert_eq!(attempt.by, began + SignedDuration::from_secs(900));
+    assert_eq!(attempt.deadline, began + SignedDuration::from_secs(900));
 
     let over = "gate-on-ops/05-ops-full-ok/EtcdOpsTask-ops-full-ok.yaml";
     let mut object = yaml(&goldens().join(over));
@@ -312,7 +312,7 @@ fn what_etcd_druid_began_is_taken_up() {
     };
     assert_eq!(at(3599).act, None);
     assert_eq!(
-        at(3599).again,
+        at(3599).requeue_at,
         Some(began + SignedDuration::from_secs(3600))
     );
     assert_eq!(at(3600).act, Some(Act::Delete));

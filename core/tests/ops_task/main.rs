@@ -1,4 +1,4 @@
-//! Tasks from outside: as etcd-druid v0.37.1 left them, and everything that can happen to them.
+//! Black-box tests of tasks: compatibility with etcd-druid v0.37.1, golden messages and a state-space search.
 #![allow(
     clippy::panic,
     clippy::unwrap_used,

@@ -1,5 +1,5 @@
-//! The world around the decision: an API server, a process that may die, a sidecar that may do its
-//! work without anybody hearing of it, and a clock.
+//! A model of the task decision's environment: an API server, an operator that can crash, a sidecar whose responses can
+//! be lost, and a clock.
 
 use std::sync::LazyLock;
 
@@ -16,9 +16,9 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time as MetaTime;
 use serde_json::json;
 
-/// When it begins, Unix seconds.
+/// The start time, in Unix seconds.
 const START: i64 = 1_795_000_000;
-/// How long each task may take, seconds.
+/// The timeout of each task, in seconds.
 pub(crate) const LIMIT: i64 = 20;
 
 pub(crate) fn limits() -> Limits {
@@ -47,7 +47,7 @@ fn cluster(ready: bool) -> &'static EtcdLookup {
                     "lastTransitionTime": "", "lastUpdateTime": "",
                 }] },
             });
-            EtcdLookup::There(Cluster::of(
+            EtcdLookup::Found(Cluster::of(
                 &serde_json::from_value::<Etcd>(object).unwrap(),
             ))
         })
@@ -55,7 +55,7 @@ fn cluster(ready: bool) -> &'static EtcdLookup {
     &BOTH[usize::from(ready)]
 }
 
-/// Everything.
+/// The complete state of the model.
 #[derive(Clone, Debug)]
 pub(crate) struct ModelState {
     /// Milliseconds since the start.
@@ -63,15 +63,15 @@ pub(crate) struct ModelState {
     pub(crate) objects: Vec<Object>,
     pub(crate) works: Vec<Activity>,
     pub(crate) ready: bool,
-    /// Full snapshots in the store: when each was made.
+    /// The creation time of each full snapshot in the backup store.
     pub(crate) snapshots: Vec<i64>,
-    /// How often something may still go wrong.
+    /// The number of faults that may still occur.
     pub(crate) faults: u32,
-    /// How often time may go by that nobody waits for.
+    /// The number of spontaneous clock advances that may still occur.
     pub(crate) waits: u32,
-    /// Whether the definition is etcd-druid's, and drops the fields that are ours.
+    /// Whether etcd-druid's CRD is installed, which prunes druid's additional fields.
     pub(crate) prunes: bool,
-    /// Snapshots that nobody knows of, made within the second in which their task began.
+    /// Unreported snapshots that were created in the second in which their task started.
     pub(crate) too_early_to_tell: u32,
 }
 
@@ -84,7 +84,7 @@ pub(crate) struct Object {
     pub(crate) status: Option<EtcdOpsTaskStatus>,
 }
 
-/// What the process does for it.
+/// The operator's in-memory state of a task.
 #[derive(Clone, Debug)]
 pub(crate) enum Activity {
     Nothing,
@@ -94,16 +94,18 @@ pub(crate) enum Activity {
 }
 
 impl Activity {
-    /// When it must be over, milliseconds.
+    /// The deadline, in milliseconds.
     pub(crate) fn deadline(&self) -> Option<i64> {
         match self {
-            Self::Tries(attempt) => Some(attempt.by.as_millisecond() - at(0).as_millisecond()),
+            Self::Tries(attempt) => {
+                Some(attempt.deadline.as_millisecond() - at(0).as_millisecond())
+            }
             Self::Nothing | Self::Has(..) | Self::HasFailed(..) => None,
         }
     }
 }
 
-/// How a reconciliation goes.
+/// The point at which a reconcile is interrupted, if any.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReconcileFault {
     Well,
@@ -113,16 +115,16 @@ pub(crate) enum ReconcileFault {
     DiesActed,
 }
 
-/// What an attempt meets.
+/// The outcome of an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AttemptFault {
-    /// It does it and says so.
+    /// The sidecar takes the snapshot and responds.
     Does,
-    /// It does it, and the answer is lost.
+    /// The sidecar takes the snapshot, but the response is lost.
     DoesUnheard,
-    /// It is not reached.
+    /// The sidecar is unreachable.
     Nobody,
-    /// It answers 500.
+    /// The sidecar returns status 500.
     SaysNo,
 }
 
@@ -193,7 +195,7 @@ impl ModelState {
                 attempt: *attempt,
                 at: at(*when),
             },
-            Activity::Has(attempt, result) => Work::Answered {
+            Activity::Has(attempt, result) => Work::Completed {
                 attempt: *attempt,
                 result: result.clone(),
             },
@@ -210,14 +212,14 @@ impl ModelState {
             .collect()
     }
 
-    /// What the future depends on if nothing more goes wrong.
+    /// Returns the state that determines a run without further faults.
     pub(crate) fn without_allowances(&self) -> String {
         let mut model = self.clone();
         (model.faults, model.waits) = (0, 0);
         format!("{model:?}")
     }
 
-    /// What is decided now.
+    /// Returns the current decision.
     pub(crate) fn decided(&self, index: usize) -> Decision {
         let (task, others, work) = (self.task(index), self.others(index), self.work(index));
         let mut seen = TaskInputs {
@@ -226,11 +228,11 @@ impl ModelState {
             others: &others,
             work: &work,
             progress: &Progress::default(),
-            // Snapshots tell members nothing.
+            // Snapshot tasks write no member instructions.
             wound_up: true,
         };
         let first = decide(&seen, &limits(), at(self.now));
-        if first.act != Some(Act::AskEtcd) {
+        if first.act != Some(Act::FetchEtcd) {
             return first;
         }
         assert_eq!(first.status, None);
@@ -238,12 +240,12 @@ impl ModelState {
         decide(&seen, &limits(), at(self.now))
     }
 
-    /// Decides, writes, acts. Returns when to come back.
+    /// Reconciles a task, and returns its requeue time.
     pub(crate) fn reconcile(&mut self, index: usize, how: ReconcileFault) -> Option<Timestamp> {
         self.carry_out(index, self.decided(index), how)
     }
 
-    /// The same with what was decided.
+    /// Executes a given decision.
     pub(crate) fn carry_out(
         &mut self,
         index: usize,
@@ -258,7 +260,10 @@ impl ModelState {
             self.objects[index].status = Some(status);
             let settled = self.decided(index).status;
             // Time passes in no decision but the next one.
-            if !matches!(decision.act, Some(Act::Start(_) | Act::Note | Act::Forget)) {
+            if !matches!(
+                decision.act,
+                Some(Act::Start(_) | Act::MarkRecorded | Act::Release)
+            ) {
                 assert_eq!(settled, None, "it writes twice: {self:?}");
             }
         }
@@ -269,7 +274,7 @@ impl ModelState {
         let object = &mut self.objects[index];
         match decision.act {
             None => {}
-            Some(Act::AskEtcd) => panic!("it was there"),
+            Some(Act::FetchEtcd) => panic!("it was there"),
             Some(Act::WindUp) => panic!("there is nothing to take back"),
             Some(Act::AddFinalizer) => object.finalizer = true,
             Some(Act::RemoveFinalizer) => {
@@ -279,18 +284,18 @@ impl ModelState {
             Some(Act::Delete) => self.delete(index),
             Some(Act::Start(attempt)) => {
                 let others = self.others(index);
-                let busy = others.iter().find(|it| it.queue == Queue::Runs);
+                let busy = others.iter().find(|it| it.queue == Queue::Running);
                 assert_eq!(busy, None, "two at once: {self:?}");
                 self.works[index] = Activity::Tries(attempt);
             }
-            Some(Act::Note) => {
+            Some(Act::MarkRecorded) => {
                 let Activity::Has(attempt, Err(_)) = self.works[index] else {
                     panic!("nothing has failed: {self:?}");
                 };
-                // Whole seconds, as in the status: more would be more states, and nothing new.
+                // Second precision, as in the status. More precision would only add equivalent states.
                 self.works[index] = Activity::HasFailed(attempt, self.now / 1000 * 1000);
             }
-            Some(Act::Forget) => self.works[index] = Activity::Nothing,
+            Some(Act::Release) => self.works[index] = Activity::Nothing,
         }
         if how == ReconcileFault::DiesActed {
             self.die(false);
@@ -304,12 +309,12 @@ impl ModelState {
         object.deleting = true;
         if !object.finalizer {
             object.there = false;
-            // The watch tells.
+            // The watch reports the deletion.
             self.works[index] = Activity::Nothing;
         }
     }
 
-    /// The process dies. `served`: whether the sidecar does what it was asked for all the same.
+    /// Crashes the operator. `served` is whether the sidecar still completes the pending request.
     pub(crate) fn die(&mut self, served: bool) {
         for index in 0..self.works.len() {
             let work = std::mem::replace(&mut self.works[index], Activity::Nothing);
@@ -320,7 +325,7 @@ impl ModelState {
                     self.serve();
                     self.unheard(index);
                 }
-                // Heard, and forgotten.
+                // The response arrived, but is lost with the process.
                 Activity::Has(_, Ok(TaskOutput::Taken(_))) => self.unheard(index),
                 Activity::Nothing
                 | Activity::Tries(_)
@@ -365,7 +370,7 @@ impl ModelState {
         } else if let Some(found) = self.found(&attempt) {
             Ok(TaskOutput::Taken(found))
         } else if !attempt.take {
-            Err(TaskFailure::TooLate(attempt.limit))
+            Err(TaskFailure::TimedOut(attempt.limit))
         } else {
             match meets {
                 AttemptFault::Does => Ok(TaskOutput::Taken(self.serve())),
@@ -384,7 +389,7 @@ impl ModelState {
         self.works[index] = Activity::Has(attempt.number, result);
     }
 
-    /// What the sidecar says of its newest snapshot.
+    /// Returns the sidecar's report of its latest snapshot.
     fn found(&self, attempt: &Attempt) -> Option<Snapshot> {
         let since = attempt.newer_than?;
         let (result, newest) = (self.snapshots.last()?, self.newest()?);

@@ -1,5 +1,5 @@
-//! Every order of events, and a crash at every point: each task ends, one at a time and in order,
-//! with one snapshot for each success.
+//! Searches every order of events, with a crash at every point. Tasks must finish one at a time and in order, with one
+//! snapshot per success.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use druid_core::operator::ops_task::State;
 
 use super::model::{Activity, AttemptFault, LIMIT, ModelState, ReconcileFault, at};
 
-/// When nothing is left to happen, milliseconds.
+/// The time by which everything must have finished, in milliseconds.
 const HORIZON: i64 = 4 * LIMIT * 1000;
 
 #[derive(Clone, Debug)]
@@ -71,10 +71,10 @@ fn events(model: &ModelState) -> Vec<Event> {
     events
 }
 
-/// When the process wants to look again, before the time of a task that is over is up.
+/// Returns the next requeue time, excluding the TTL of finished tasks.
 fn wakeups(model: &ModelState) -> Vec<i64> {
     let there = (0..model.objects.len()).filter(|it| !model.is_over(*it));
-    let again = there.filter_map(|it| model.decided(it).again);
+    let again = there.filter_map(|it| model.decided(it).requeue_at);
     let since = again.map(|it| it.as_millisecond() - at(0).as_millisecond());
     since.filter(|it| *it > model.now).collect()
 }
@@ -180,8 +180,8 @@ fn ends(model: &ModelState) -> ModelState {
     panic!("it does not end: {model:?}");
 }
 
-/// If every task succeeds there is one snapshot for each, and one more only for each that cannot be
-/// told from an older one.
+/// If all tasks succeed, each has one snapshot. A duplicate is allowed only if the first snapshot cannot be
+/// distinguished from an older one.
 fn well_ended(model: &ModelState) {
     let tasks = model.objects.len();
     let end = ends(model);
@@ -214,7 +214,7 @@ fn search(start: ModelState) -> usize {
 }
 
 #[test]
-fn one_task_ends_whatever_happens() {
+fn one_task_always_finishes() {
     for (faults, waits, least) in [(2, 1, 20_000), (3, 0, 15_000)] {
         let states = search(ModelState::new(1, faults, waits));
         assert!(states > least, "{states}");
@@ -222,13 +222,13 @@ fn one_task_ends_whatever_happens() {
 }
 
 #[test]
-fn two_tasks_end_one_after_the_other_whatever_happens() {
+fn two_tasks_always_finish_in_order() {
     let states = search(ModelState::new(2, 1, 0));
     assert!(states > 25_000, "{states}");
 }
 
 #[test]
-fn a_task_ends_under_an_older_definition_too() {
+fn task_finishes_under_an_older_crd() {
     let states = search(ModelState {
         prunes: true,
         ..ModelState::new(1, 3, 0)

@@ -1,5 +1,5 @@
-//! Everything that is said of a task, word for word: people search for these sentences, and programs
-//! for the codes. `UPDATE_GOLDEN=1` rewrites the file.
+//! Golden test of every task error, because users search for the messages and programs match the codes.
+//! `UPDATE_GOLDEN=1` rewrites the file.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -9,7 +9,7 @@ use druid_core::operator::ops_task::{RecoveryBlocker, TaskFailure, Unsupported};
 use druid_core::operator::render::SpecError;
 use jiff::SignedDuration;
 
-/// What is wrong with the task, its Etcd, or the way to its sidecars.
+/// Returns failures of the task's spec, its Etcd, and the connection to its sidecars.
 fn before() -> Vec<TaskFailure> {
     let text = str::to_owned;
     vec![
@@ -18,7 +18,7 @@ fn before() -> Vec<TaskFailure> {
             name: text("main"),
         },
         TaskFailure::EtcdUnreadable(text("missing field")),
-        TaskFailure::EtcdLeaving(text("main")),
+        TaskFailure::EtcdDeleting(text("main")),
         TaskFailure::Forbidden {
             what: text("Etcds"),
             why: text("403"),
@@ -33,7 +33,7 @@ fn before() -> Vec<TaskFailure> {
         TaskFailure::Unsupported(Unsupported::Unreadable(text("missing field"))),
         TaskFailure::Unsupported(Unsupported::Unknown),
         TaskFailure::Unsupported(Unsupported::Unconfirmed),
-        TaskFailure::Unsupported(Unsupported::Patience {
+        TaskFailure::Unsupported(Unsupported::InvalidTimeout {
             field: "podReadyTimeout",
             text: text("soon"),
         }),
@@ -45,7 +45,7 @@ fn before() -> Vec<TaskFailure> {
         TaskFailure::Unsupported(Unsupported::Target {
             field: "compactionAge",
             text: text("0s"),
-            remedy: "make a task with a duration such as 30m or 1h30m",
+            remedy: "create a task with a duration such as 30m or 1h30m",
         }),
         TaskFailure::Unsupported(Unsupported::Several),
         TaskFailure::Unsupported(Unsupported::SnapshotType(text("half"))),
@@ -55,7 +55,7 @@ fn before() -> Vec<TaskFailure> {
             name: text("main"),
             port: 70_000,
         },
-        TaskFailure::CaUnnamed(text("there is no StatefulSet ns/main")),
+        TaskFailure::CaUnnamed(text("StatefulSet ns/main does not exist")),
         TaskFailure::CaUnknown(text("get the Secret: refused")),
         TaskFailure::CaSecret {
             secret: text("ns/ca"),
@@ -67,12 +67,12 @@ fn before() -> Vec<TaskFailure> {
         },
         TaskFailure::CaCertificate {
             secret: text("ns/ca"),
-            why: text("there is no certificate in it"),
+            why: text("no certificate found"),
         },
     ]
 }
 
-/// What stands against maintenance and compaction.
+/// Returns failures of maintenance and snapshot compaction.
 fn meanwhile() -> Vec<TaskFailure> {
     let text = str::to_owned;
     vec![
@@ -95,9 +95,9 @@ fn meanwhile() -> Vec<TaskFailure> {
             wanted: 101,
             present: 100,
         },
-        TaskFailure::Undated,
+        TaskFailure::AgeWithoutBackups,
         TaskFailure::NothingThatOld(SignedDuration::from_mins(90)),
-        TaskFailure::JobUnmade(text("Secret bucket is missing")),
+        TaskFailure::JobNotCreated(text("Secret bucket is missing")),
         TaskFailure::JobTaken(text("main-compactor")),
         TaskFailure::JobUnknown {
             job: text("main-compactor"),
@@ -112,45 +112,45 @@ fn meanwhile() -> Vec<TaskFailure> {
             newest: text("Full-00000000-00000100-1795355041"),
             began: "2026-11-24T10:00:00Z".parse().unwrap(),
         },
-        TaskFailure::Unwell(text("main-1: it has no pod")),
+        TaskFailure::Unhealthy(text("main-1: it has no pod")),
         TaskFailure::Corrupt,
         TaskFailure::Members(text("Secret ns/client is missing: create it")),
         TaskFailure::Rolling,
         TaskFailure::Step {
-            step: text("Defragments member main-1"),
-            why: text("no answer within 60s"),
+            step: text("Defragmenting member main-1"),
+            why: text("no response within 60s"),
         },
     ]
 }
 
-/// What stands against the recovery of a cluster.
+/// Returns the blockers of a recovery.
 fn without_quorum() -> Vec<TaskFailure> {
     let text = str::to_owned;
     let member = |name: &str| druid_core::etcd::member::MemberName(name.to_owned());
     let obstacles = [
-        RecoveryBlocker::QuorumThere(member("main-1")),
+        RecoveryBlocker::QuorumNotLost(member("main-1")),
         RecoveryBlocker::Unreached(text("main-0, main-1")),
         RecoveryBlocker::NoBackup,
         RecoveryBlocker::Unverified(text(
             "main-0: status 500: none of the 3 full snapshots can be used",
         )),
         RecoveryBlocker::NotStopped(text("main-1, main-2")),
-        RecoveryBlocker::Unheard(text("main-2")),
+        RecoveryBlocker::NoDataReport(text("main-2")),
         RecoveryBlocker::TwoClusters(member("main-0"), member("main-2")),
-        RecoveryBlocker::NothingLeft,
-        RecoveryBlocker::NoSeed(text("main-0 to serve")),
-        RecoveryBlocker::NotWhole(text("main-2 to join and to vote")),
-        RecoveryBlocker::Differ(81),
+        RecoveryBlocker::NoData,
+        RecoveryBlocker::SeedTimeout(text("main-0 to serve")),
+        RecoveryBlocker::JoinTimeout(text("main-2 to join as a voting member")),
+        RecoveryBlocker::HashMismatch(81),
     ];
     let mut all: Vec<_> = obstacles.into_iter().map(TaskFailure::Recovery).collect();
     all.push(TaskFailure::Object {
-        what: text("changing Lease main-0"),
+        what: text("patching Lease main-0"),
         why: text("refused"),
     });
     all
 }
 
-/// What comes of a request.
+/// Returns failures of sidecar requests.
 fn after() -> Vec<TaskFailure> {
     let text = str::to_owned;
     vec![
@@ -158,7 +158,7 @@ fn after() -> Vec<TaskFailure> {
         TaskFailure::Unreached(text(
             "http://main-client.ns:8080/snapshot/full: Connection refused",
         )),
-        TaskFailure::TooLate(SignedDuration::from_secs(900)),
+        TaskFailure::TimedOut(SignedDuration::from_secs(900)),
         TaskFailure::NotTaken {
             status: 500,
             text: text("no space left"),
@@ -167,7 +167,7 @@ fn after() -> Vec<TaskFailure> {
             status: 405,
             text: String::new(),
         },
-        TaskFailure::NotNamed {
+        TaskFailure::UnexpectedResponse {
             wanted: "full",
             text: text("<html>"),
         },
@@ -175,7 +175,7 @@ fn after() -> Vec<TaskFailure> {
 }
 
 #[test]
-fn every_code_has_its_words() {
+fn every_failure_matches_its_golden_message() {
     let mut text = String::new();
     for problem in [before(), meanwhile(), without_quorum(), after()].concat() {
         let again = if problem.may_pass() { "again" } else { "final" };

@@ -1,8 +1,8 @@
-//! The controller of snapshot compaction: watches the Leases of snapshots and its Jobs, lets
-//! `druid_core::operator::compaction` decide, and does that one thing. See `reconcile.rs`.
+//! The snapshot compaction controller. It watches snapshot Leases and compaction Jobs, and executes the decisions of
+//! `druid_core::operator::compaction`.
 //!
-//! What a watch reports costs no request but one for the Etcd. Before anything is done, all of it is asked for
-//! again. An Etcd without a new snapshot is not reconciled.
+//! A reconcile first decides on cached state, which costs only the request for the Etcd. Before it acts, it decides
+//! again on live state. An Etcd without a new snapshot is not reconciled.
 
 mod reconcile;
 mod snapshot_requests;
@@ -25,28 +25,24 @@ use super::workqueue;
 use snapshot_requests::{AbortGuard, SnapshotRequests};
 use watches::Watches;
 
-/// Who reports, as etcd-druid names itself.
+/// The reporting controller in Events, identical to etcd-druid's.
 const CONTROLLER: &str = "compaction-controller";
 
-/// How the controller runs.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
-    /// As the operator is configured.
     pub(crate) config: Compaction,
-    /// How patient it is.
     pub(crate) limits: Limits,
-    /// Where Etcds are worked on.
+    /// The namespaces to watch.
     pub(crate) namespaces: Namespaces,
-    /// Where on nodes Local stores may be.
+    /// The host paths that Local stores may use.
     pub(crate) host_paths: HostPaths,
-    /// Who reports, in Events: the name of the pod.
+    /// The reporting instance in Events: the name of the operator's pod.
     pub(crate) instance: Option<String>,
     pub(crate) sidecars: Sidecars,
-    /// Counts for `/metrics`.
     pub(crate) metrics: Counts,
 }
 
-/// Numbers that are counted here and shown elsewhere. Cheap to clone.
+/// A shared handle to the controller's metrics.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Counts(Arc<Mutex<CompactionMetrics>>);
 
@@ -62,16 +58,16 @@ impl fmt::Display for Counts {
     }
 }
 
-/// What every reconcile has in common.
+/// The state shared by all reconciles.
 struct Context {
     apis: Apis,
     settings: Settings,
     watches: Watches,
     snapshot_requests: Arc<SnapshotRequests>,
-    _ending: AbortGuard,
+    _abort_guard: AbortGuard,
 }
 
-/// Runs until `shutdown` is. A Job that runs then is followed by whoever runs next.
+/// Runs the controller until `shutdown` completes. The next leader picks up running Jobs.
 pub(crate) async fn run(
     client: Client,
     settings: Settings,
@@ -79,12 +75,12 @@ pub(crate) async fn run(
 ) {
     let (queue, changes) = workqueue::channel();
     let snapshot_requests = Arc::new(SnapshotRequests::new(queue.clone()));
-    let most = usize::try_from(settings.config.workers.get()).unwrap_or(usize::MAX);
+    let workers = usize::try_from(settings.config.workers.get()).unwrap_or(usize::MAX);
     let context = Arc::new(Context {
         watches: Watches::listen(&client, &settings.namespaces, &queue),
         apis: Apis::new(client, CONTROLLER, settings.instance.clone()),
         settings,
-        _ending: AbortGuard(Arc::clone(&snapshot_requests)),
+        _abort_guard: AbortGuard(Arc::clone(&snapshot_requests)),
         snapshot_requests,
     });
     let reconcile = |key, _| {
@@ -92,7 +88,7 @@ pub(crate) async fn run(
         async move { Box::pin(reconcile::reconcile(&context, &key)).await }
     };
     tokio::select! {
-        () = workqueue::run(changes, most, |_| workqueue::Urgency::Routine, reconcile) => {}
+        () = workqueue::run(changes, workers, |_| workqueue::Urgency::Routine, reconcile) => {}
         () = shutdown => {}
     }
 }

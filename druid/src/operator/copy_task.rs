@@ -1,5 +1,5 @@
-//! The controller of `EtcdCopyBackupsTask`s: watches tasks and their Jobs, lets
-//! `druid_core::operator::copy_task` decide, and does that. See `reconcile.rs`.
+//! The `EtcdCopyBackupsTask` controller. It watches tasks and their Jobs, and executes the decisions of
+//! `druid_core::operator::copy_task`.
 
 mod reconcile;
 #[cfg(test)]
@@ -19,30 +19,29 @@ use super::events::EventRecorder;
 use super::store::Namespaces;
 use super::workqueue;
 
-/// Who reports, as etcd-druid names itself.
+/// The reporting controller in Events, identical to etcd-druid's.
 const CONTROLLER: &str = "etcdcopybackupstask-controller";
 
-/// A task, or what cannot be read as one: it must not hide the others.
+/// The guard keeps one malformed task from failing the entire list or watch.
 type Object = DeserializeGuard<EtcdCopyBackupsTask>;
 
-/// How the controller runs.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     /// How many tasks are reconciled at once: `controllers.etcdCopyBackupsTask.concurrentSyncs`.
     pub(crate) workers: NonZeroU32,
-    /// What Jobs run.
+    /// The images of the copy Jobs.
     pub(crate) images: Images,
     /// Registry credentials for all pods.
     pub(crate) image_pull_secrets: Vec<LocalObjectReference>,
-    /// Where tasks are worked on.
+    /// The namespaces to watch.
     pub(crate) namespaces: Namespaces,
-    /// Where on nodes Local stores may be.
+    /// The host paths that Local stores may use.
     pub(crate) host_paths: HostPaths,
-    /// Who reports, in Events: the name of the pod.
+    /// The reporting instance in Events: the name of the operator's pod.
     pub(crate) instance: Option<String>,
 }
 
-/// What every reconcile has in common.
+/// The state shared by all reconciles.
 struct Context {
     client: Client,
     reports: EventRecorder,
@@ -51,7 +50,7 @@ struct Context {
     host_paths: HostPaths,
 }
 
-/// Runs until `shutdown` is. A Job that runs then is followed by whoever runs next.
+/// Runs the controller until `shutdown` completes. The next leader picks up running Jobs.
 pub(crate) async fn run(
     client: Client,
     settings: Settings,
@@ -59,7 +58,7 @@ pub(crate) async fn run(
 ) {
     let (queue, changes) = workqueue::channel();
     watches::start_watches(&client, &settings.namespaces, &queue);
-    let most = usize::try_from(settings.workers.get()).unwrap_or(usize::MAX);
+    let workers = usize::try_from(settings.workers.get()).unwrap_or(usize::MAX);
     let context = Arc::new(Context {
         reports: EventRecorder::new(client.clone(), CONTROLLER, settings.instance),
         images: settings.images,
@@ -71,9 +70,9 @@ pub(crate) async fn run(
         let context = Arc::clone(&context);
         async move { Box::pin(reconcile::reconcile(&context, &key)).await }
     };
-    // Whoever tells may be gone only at the end.
+    // The sender must stay alive until shutdown to keep the queue open.
     tokio::select! {
-        () = workqueue::run(changes, most, |_| workqueue::Urgency::Routine, reconcile) => {}
+        () = workqueue::run(changes, workers, |_| workqueue::Urgency::Routine, reconcile) => {}
         () = shutdown => {}
     }
     drop(queue);

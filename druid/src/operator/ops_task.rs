@@ -1,8 +1,8 @@
-//! The controller of `EtcdOpsTask`s: sees, lets `druid_core::operator::ops_task` decide, writes, acts.
+//! The `EtcdOpsTask` controller. It executes the decisions of `druid_core::operator::ops_task`.
 //!
-//! A watch keeps a copy of all tasks; an Etcd is read when a task needs it. Work goes on in tasks of
-//! its own, so that a snapshot of a quarter of an hour holds up nobody. All of it can be lost at any
-//! moment: what has to be known later is in the status before anything is done.
+//! A watch caches all tasks, and an Etcd is fetched on demand. Attempts run in the background, so a long snapshot does
+//! not block a worker. In-memory state can be lost at any time, so everything needed to resume a task is written to its
+//! status before the controller acts.
 
 mod api;
 mod attempt;
@@ -35,38 +35,36 @@ use api::Apis;
 use reconcile::{Context, reconcile};
 use running_tasks::RunningTasks;
 
-/// A task, or what cannot be read as one: it must not hide the others.
+/// The guard keeps one malformed task from failing the entire list or watch.
 type Object = DeserializeGuard<EtcdOpsTask>;
 
-/// How the controller runs.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     /// How many tasks are reconciled at once: `controllers.etcdOpsTask.concurrentSyncs`.
     pub(crate) concurrent_syncs: NonZeroU16,
-    /// How often and how patiently a task is tried.
+    /// The retry policy.
     pub(crate) limits: Limits,
-    /// Only tasks of this namespace; `None` for all.
+    /// The namespace to watch, or `None` for all namespaces.
     pub(crate) namespace: Option<String>,
-    /// Who reports, in Events: the name of the pod.
+    /// The reporting instance in Events: the name of the operator's pod.
     pub(crate) instance: Option<String>,
-    /// How long Jobs that compact snapshots wait for their numbers to be read:
+    /// How long a compaction Job waits for its metrics to be scraped:
     /// `controllers.compaction.metricsScrapeWaitDuration`.
     pub(crate) metrics_wait: GoDuration,
-    /// Where on nodes Local stores may be.
+    /// The host paths that Local stores may use.
     pub(crate) host_paths: HostPaths,
     pub(crate) sidecars: Sidecars,
-    /// Counts for `/metrics`.
     pub(crate) metrics: Counts,
 }
 
-/// Numbers that are counted here and shown elsewhere. Cheap to clone.
+/// A shared handle to the controller's metrics.
 #[derive(Clone, Default)]
 pub(crate) struct Counts(Arc<Mutex<TaskCounters>>);
 
 #[derive(Default)]
 struct TaskCounters {
     metrics: TaskMetrics,
-    /// The tasks that there are, by the namespace whose controller looks after them here.
+    /// The task cache of each watched namespace.
     tasks: BTreeMap<Option<String>, Store<Object>>,
 }
 
@@ -95,14 +93,18 @@ impl fmt::Display for Counts {
     }
 }
 
-/// Runs until `shutdown` is. What is under way then is taken up by whoever runs next.
+/// Runs the controller until `shutdown` completes. The next leader resumes unfinished tasks.
 pub(crate) async fn run(client: Client, settings: Settings, shutdown: impl Future<Output = ()>) {
     let (store, writer) = reflector::store();
     let (wake, changes) = workqueue::channel();
     let running_tasks = Arc::new(RunningTasks::new(wake));
     let workers = usize::from(settings.concurrent_syncs.get());
-    let of = settings.namespace.clone();
-    settings.metrics.lock().tasks.insert(of, store.clone());
+    let namespace = settings.namespace.clone();
+    settings
+        .metrics
+        .lock()
+        .tasks
+        .insert(namespace, store.clone());
     let tasks = super::store::api(&client, settings.namespace.as_deref());
     let apis = Apis::new(client, &settings);
     let context = Arc::new(Context::new(

@@ -1,4 +1,4 @@
-//! What is known of an Etcd, its snapshot leases and its Job.
+//! The inputs of the compaction decision: an Etcd, its snapshot Leases and its Job.
 
 use jiff::SignedDuration;
 use k8s_openapi::api::batch::v1::Job;
@@ -13,34 +13,30 @@ use crate::operator::jobs::{self, JobPurpose};
 use crate::operator::ops_task::{Cluster, Sidecar};
 use crate::operator::render::{Identity, Spec};
 
-/// etcd-druid's own, for an Etcd that says none.
-const SNAPSHOT: SignedDuration = SignedDuration::from_mins(15);
+/// Matches etcd-druid's default.
+const DEFAULT_SNAPSHOT_TIMEOUT: SignedDuration = SignedDuration::from_mins(15);
 
-/// An Etcd, as far as it concerns the compaction of its snapshots.
+/// An Etcd, classified for snapshot compaction.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Subject {
-    /// It is being deleted.
-    Leaves,
-    /// It has no backups, or no leases that tell of them.
+    Deleting,
+    /// The Etcd has no backup store or no snapshot Leases.
     NoBackups,
-    /// Nothing can be made from it; why.
+    /// The spec is invalid. Contains the errors.
     Unusable(String),
-    /// It has backups.
     Backed(Box<BackedUpEtcd>),
 }
 
 /// An Etcd with backups.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BackedUpEtcd {
-    /// Who it is.
     pub identity: Identity,
-    /// How its sidecars are reached.
     pub sidecar: Sidecar,
-    /// How long a full snapshot may take.
+    /// The timeout of a full snapshot.
     pub snapshot_limit: SignedDuration,
-    /// From how many events on a Job is made.
+    /// The number of events that starts a Job.
     pub(super) events: u64,
-    /// From how many on a full snapshot is taken instead.
+    /// The number of events that triggers a full snapshot instead.
     pub(super) full_events: u64,
     pub(super) rolling: bool,
     pub(super) hibernated: bool,
@@ -48,10 +44,10 @@ pub struct BackedUpEtcd {
 }
 
 impl Subject {
-    /// Parses one. `config`: what holds where it says nothing.
+    /// Classifies an Etcd. `config` provides the default thresholds.
     pub fn of(etcd: &Etcd, config: &Compaction) -> Self {
         if etcd.metadata.deletion_timestamp.is_some() {
-            return Self::Leaves;
+            return Self::Deleting;
         }
         let spec = match Spec::parse(etcd) {
             Ok(spec) => spec,
@@ -77,7 +73,7 @@ impl Subject {
             rolling: cluster.rolling,
             hibernated: spec.replicas == 0,
             last: etcd.status.as_ref().and_then(LastCompaction::of),
-            snapshot_limit: limit.map_or(SNAPSHOT, |it| {
+            snapshot_limit: limit.map_or(DEFAULT_SNAPSHOT_TIMEOUT, |it| {
                 SignedDuration::try_from(it.0).unwrap_or(SignedDuration::MAX)
             }),
             sidecar: cluster.sidecar,
@@ -86,20 +82,18 @@ impl Subject {
     }
 }
 
-/// What a snapshot lease says: its holder is the revision of the newest snapshot.
+/// The revision of the latest snapshot, which a snapshot Lease stores as its holder identity.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Revision {
-    /// There is no such lease, or nobody has held it yet.
+    /// The Lease does not exist or has no holder yet.
     #[default]
     None,
-    /// Something that is no revision.
-    Odd(String),
-    /// The revision.
+    /// The holder is not a number.
+    Invalid(String),
     At(u64),
 }
 
 impl Revision {
-    /// Parses it.
     pub fn of(lease: &Lease) -> Self {
         let holder = lease
             .spec
@@ -109,36 +103,36 @@ impl Revision {
             None => Self::None,
             Some(text) => text
                 .parse()
-                .map_or_else(|_| Self::Odd(text.clone()), Self::At),
+                .map_or_else(|_| Self::Invalid(text.clone()), Self::At),
         }
     }
 }
 
-/// How far full and delta snapshots have come.
+/// The revisions of the latest full and delta snapshots.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Backlog {
     /// The name of the Etcd.
     pub etcd: String,
     /// The last revision in the newest full snapshot.
     pub full: Revision,
-    /// That in the newest delta snapshot.
+    /// The last revision in the newest delta snapshot.
     pub delta: Revision,
 }
 
 impl Backlog {
-    /// How many events there are since the last full snapshot.
+    /// Returns the number of events since the last full snapshot.
     ///
     /// # Errors
-    /// If the leases do not say so.
+    /// Fails if a Lease is invalid or no full snapshot exists.
     pub fn events(&self) -> Result<u64, SkipReason> {
         let lease = |kind: &str| format!("{}-{kind}-snap", self.etcd);
-        let odd = |kind: &str, holder: &str| SkipReason::Odd {
+        let invalid = |kind: &str, holder: &str| SkipReason::Invalid {
             lease: lease(kind),
             holder: holder.to_owned(),
         };
         match (&self.full, &self.delta) {
-            (Revision::Odd(holder), _) => Err(odd("full", holder)),
-            (_, Revision::Odd(holder)) => Err(odd("delta", holder)),
+            (Revision::Invalid(holder), _) => Err(invalid("full", holder)),
+            (_, Revision::Invalid(holder)) => Err(invalid("delta", holder)),
             (Revision::None, Revision::None | Revision::At(_)) => {
                 Err(SkipReason::NoFullSnapshot(lease("full")))
             }
@@ -148,45 +142,36 @@ impl Backlog {
     }
 }
 
-/// The Job of an Etcd.
+/// The state of an Etcd's compaction Job.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub enum JobState {
-    /// There is none.
     #[default]
     None,
-    /// There is one that does not belong to the Etcd: somebody's, or that of an Etcd before it.
+    /// The Job has another owner, such as an earlier Etcd of the same name.
     Foreign,
-    /// There is a task's, which has not ended.
+    /// A task's Job is running.
     OfTask,
-    /// There is a task's, which has: it is in the way of the next one, and else a record for people.
+    /// A task's Job has finished. It is kept for inspection until its name is needed.
     LeftByTask {
-        /// Its uid.
         uid: String,
     },
-    /// It is being deleted.
-    Leaves,
-    /// It has not ended.
-    Runs {
-        /// Its uid.
+    Deleting,
+    Running {
         uid: String,
     },
-    /// It has ended.
     Ended {
-        /// Its uid.
         uid: String,
-        /// How.
         outcome: Outcome,
     },
 }
 
 impl JobState {
-    /// What is seen of it. `etcd`: the uid of the Etcd. `pods`: those that are there; why a pod failed is
-    /// known of them alone.
+    /// Classifies a Job. `etcd` is the UID of the Etcd. Only `pods` can show why the Job failed.
     pub fn of(job: &Job, etcd: &str, pods: &[Pod]) -> Self {
         let metadata = &job.metadata;
         let uid = metadata.uid.clone().unwrap_or_default();
         if metadata.deletion_timestamp.is_some() {
-            return Self::Leaves;
+            return Self::Deleting;
         }
         if !jobs::is_of(job, etcd) {
             return match (jobs::purpose(job), jobs::ended(job)) {
@@ -196,13 +181,13 @@ impl JobState {
             };
         }
         let Some(ended) = jobs::ended(job) else {
-            return Self::Runs { uid };
+            return Self::Running { uid };
         };
-        let of_it = |pod: &&Pod| {
+        let is_owned = |pod: &&Pod| {
             let owners = pod.metadata.owner_references.as_deref();
             owners.unwrap_or_default().iter().any(|it| it.uid == uid)
         };
-        let outcome = Outcome::of(job, &ended, pods.iter().filter(of_it));
+        let outcome = Outcome::of(job, &ended, pods.iter().filter(is_owned));
         Self::Ended { uid, outcome }
     }
 }

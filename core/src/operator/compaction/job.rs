@@ -8,10 +8,10 @@ use crate::operator::render::{
     HostPaths, Images, Release, RenderInputs, Settings, Spec, compaction_job,
 };
 
-/// Renders it, with the sidecar image and the pull secrets of the StatefulSet.
+/// Renders the Job with the sidecar image and the pull secrets of the StatefulSet.
 ///
 /// # Errors
-/// If there is no store, or it cannot be reached as it is configured.
+/// Fails if the backup store is missing or misconfigured.
 pub fn job(
     spec: &Spec,
     set: &StatefulSet,
@@ -38,7 +38,7 @@ pub fn job(
         host_paths,
     };
     let rendered = compaction_job(spec, &inputs);
-    let rendered = rendered.map_err(|problems| TaskFailure::JobUnmade(problems.to_string()))?;
+    let rendered = rendered.map_err(|problems| TaskFailure::JobNotCreated(problems.to_string()))?;
     rendered.ok_or_else(|| TaskFailure::NoStore(spec.identity.name.clone()))
 }
 
@@ -85,7 +85,7 @@ mod tests {
         json!({ "store": { "provider": "Local", "container": "c", "prefix": "p" } })
     }
 
-    fn made(backup: &Value) -> Result<Value, TaskFailure> {
+    fn rendered_job(backup: &Value) -> Result<Value, TaskFailure> {
         let settings = Settings {
             compaction_deadline: GoDuration::seconds(60),
             metrics_scrape_wait: GoDuration::seconds(5),
@@ -96,8 +96,8 @@ mod tests {
     }
 
     #[test]
-    fn it_is_of_the_etcd_and_runs_what_the_cluster_runs_for_as_long_as_it_may() {
-        let job = made(&store()).unwrap();
+    fn job_has_the_owner_image_and_deadline() {
+        let job = rendered_job(&store()).unwrap();
         assert_eq!(job["metadata"]["name"], "main-compactor");
         let owners = &job["metadata"]["ownerReferences"];
         assert_eq!(owners.as_array().unwrap().len(), 1);
@@ -116,17 +116,17 @@ mod tests {
     }
 
     #[test]
-    fn without_a_store_that_can_be_reached_there_is_none() {
+    fn job_requires_a_usable_store() {
         assert_eq!(
-            made(&json!({})),
+            rendered_job(&json!({})),
             Err(TaskFailure::NoStore("main".to_owned()))
         );
         let secret = json!({ "store": {
             "provider": "Local", "container": "c", "prefix": "p", "secretRef": { "name": "gone" },
         } });
-        let problem = made(&secret).unwrap_err();
+        let problem = rendered_job(&secret).unwrap_err();
         assert!(
-            matches!(&problem, TaskFailure::JobUnmade(why) if why.contains("gone")),
+            matches!(&problem, TaskFailure::JobNotCreated(why) if why.contains("gone")),
             "{problem}"
         );
     }

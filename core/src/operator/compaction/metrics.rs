@@ -1,6 +1,5 @@
-//! The metrics of snapshot compaction, under etcd-druid's names and with its labels. It tells the
-//! Etcds of a namespace not apart, so that one hides another; here each has the label `etcd`
-//! besides.
+//! Snapshot compaction metrics, with etcd-druid's names and labels. The additional label `etcd` distinguishes the Etcds
+//! of a namespace, which overwrite each other's series in etcd-druid.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,7 +12,7 @@ const FULL: &str = "etcddruid_compaction_full_snapshot_triggered_total";
 const CURRENT: &str = "etcddruid_compaction_jobs_current";
 const DURATION: &str = "etcddruid_compaction_job_duration_seconds";
 const EVENTS: &str = "etcddruid_compaction_num_delta_events";
-/// Seconds.
+/// The histogram bounds, in seconds.
 const BUCKETS: [f64; 6] = [60.0, 300.0, 600.0, 900.0, 1200.0, 1800.0];
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,7 +22,7 @@ struct JobSeries {
     of: EtcdLabels,
 }
 
-/// An Etcd: its namespace and its name. Prints as labels.
+/// The namespace and name of an Etcd, displayed as metric labels.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct EtcdLabels(String, String);
 
@@ -56,49 +55,48 @@ struct EtcdSeries {
     events: Option<u64>,
 }
 
-/// All of them.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct CompactionMetrics {
     jobs: BTreeMap<JobSeries, u64>,
     took: BTreeMap<JobSeries, Histogram>,
-    /// By success.
+    /// The number of full snapshots, by success and Etcd.
     full: BTreeMap<(bool, EtcdLabels), u64>,
     etcds: BTreeMap<EtcdLabels, EtcdSeries>,
 }
 
 impl CompactionMetrics {
-    /// This is so of an Etcd now. `events`: nothing if they are not known.
+    /// Sets the gauges of an Etcd. `events` is `None` if the number is unknown.
     pub fn set_etcd(&mut self, namespace: &str, etcd: &str, runs: bool, events: Option<u64>) {
-        let named = EtcdLabels::new(namespace, etcd);
-        self.etcds.insert(named, EtcdSeries { runs, events });
+        let labels = EtcdLabels::new(namespace, etcd);
+        self.etcds.insert(labels, EtcdSeries { runs, events });
     }
 
-    /// There is no such Etcd any more, or it has no backups.
+    /// Removes the series of an Etcd that was deleted or no longer has backups.
     pub fn forget(&mut self, namespace: &str, etcd: &str) {
-        let named = EtcdLabels::new(namespace, etcd);
-        self.jobs.retain(|it, _| it.of != named);
-        self.took.retain(|it, _| it.of != named);
-        self.full.retain(|(_, it), _| *it != named);
-        self.etcds.remove(&named);
+        let labels = EtcdLabels::new(namespace, etcd);
+        self.jobs.retain(|it, _| it.of != labels);
+        self.took.retain(|it, _| it.of != labels);
+        self.full.retain(|(_, it), _| *it != labels);
+        self.etcds.remove(&labels);
     }
 
-    /// This came of it.
+    /// Counts a finished Job or full snapshot.
     pub fn concluded(&mut self, namespace: &str, etcd: &str, conclusion: &Conclusion) {
-        let named = EtcdLabels::new(namespace, etcd);
+        let labels = EtcdLabels::new(namespace, etcd);
         match conclusion {
-            Conclusion::Job(outcome) => self.ended(named, outcome),
-            Conclusion::NotMade(_) => {}
+            Conclusion::Job(outcome) => self.ended(labels, outcome),
+            Conclusion::JobNotCreated(_) => {}
             Conclusion::FullSnapshot(result) => {
-                *self.full.entry((result.is_ok(), named)).or_default() += 1;
+                *self.full.entry((result.is_ok(), labels)).or_default() += 1;
             }
         }
     }
 
-    fn ended(&mut self, named: EtcdLabels, outcome: &Outcome) {
+    fn ended(&mut self, labels: EtcdLabels, outcome: &Outcome) {
         let of = JobSeries {
             succeeded: outcome.failure.is_none(),
             failure: outcome.failure.map_or("none", Failure::label),
-            of: named,
+            of: labels,
         };
         if let Some(took) = outcome.took {
             let fresh = || Histogram::over(&BUCKETS);
@@ -111,36 +109,36 @@ impl CompactionMetrics {
     }
 }
 
-/// The text that Prometheus reads.
+/// Renders the Prometheus text format.
 impl fmt::Display for CompactionMetrics {
     fn fmt(&self, text: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut last = "";
         for (of, count) in &self.jobs {
-            let help = "Compaction Jobs that have ended.";
+            let help = "Total number of finished compaction Jobs.";
             head(text, &mut last, JOBS, help, "counter")?;
             writeln!(text, "{JOBS}{{{of}}} {count}")?;
         }
-        for ((succeeded, named), count) in &self.full {
-            let help = "Full snapshots that were asked for instead of a compaction.";
+        for ((succeeded, labels), count) in &self.full {
+            let help = "Total number of full snapshots triggered instead of a compaction.";
             head(text, &mut last, FULL, help, "counter")?;
-            writeln!(text, "{FULL}{{succeeded=\"{succeeded}\",{named}}} {count}")?;
+            writeln!(text, "{FULL}{{succeeded=\"{succeeded}\",{labels}}} {count}")?;
         }
-        for (named, etcd) in &self.etcds {
-            let help = "Compaction Jobs that run.";
+        for (labels, etcd) in &self.etcds {
+            let help = "Number of running compaction Jobs.";
             head(text, &mut last, CURRENT, help, "gauge")?;
             let runs = u8::from(etcd.runs);
-            writeln!(text, "{CURRENT}{{{named}}} {runs}")?;
+            writeln!(text, "{CURRENT}{{{labels}}} {runs}")?;
         }
         for (of, histogram) in &self.took {
-            let help = "Time from the start of a compaction Job to its end.";
+            let help = "Duration of a compaction Job, in seconds.";
             head(text, &mut last, DURATION, help, "histogram")?;
             histogram.write(text, DURATION, &of.to_string())?;
         }
-        for (named, of) in &self.etcds {
-            let help = "Events of an Etcd since its last full snapshot.";
+        for (labels, of) in &self.etcds {
+            let help = "Number of etcd events since the last full snapshot.";
             let Some(events) = of.events else { continue };
             head(text, &mut last, EVENTS, help, "gauge")?;
-            writeln!(text, "{EVENTS}{{{named}}} {events}")?;
+            writeln!(text, "{EVENTS}{{{labels}}} {events}")?;
         }
         Ok(())
     }

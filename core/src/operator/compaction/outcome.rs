@@ -1,4 +1,4 @@
-//! What came of a compaction, and how people are told.
+//! The result of a snapshot compaction, and the condition and Event that report it.
 
 use std::time::Duration;
 
@@ -15,29 +15,26 @@ use crate::operator::ops_task::{TaskFailure, TaskOutput};
 use crate::operator::render::Identity;
 
 /// The reason of the condition when the sidecar did not take a full snapshot.
-const NOT_TAKEN: &str = "ErrorTriggeringFullSnapshot";
+const FULL_SNAPSHOT_FAILED: &str = "ErrorTriggeringFullSnapshot";
 
-/// Why a Job failed. Its word is the reason of the condition.
+/// The cause of a Job's failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Failure {
-    /// It took too long.
     DeadlineExceeded,
-    /// The scheduler wanted the room for another pod.
     PreemptionByScheduler,
-    /// The node was to be left.
+    /// The node has a taint that the pod does not tolerate.
     DeletionByTaintManager,
-    /// Somebody evicted the pod.
+    /// The pod was evicted, for example by a node drain.
     EvictionByEvictionApi,
-    /// The node had no room.
+    /// kubelet terminated the pod, for example under node pressure.
     TerminationByKubelet,
-    /// The program ended with an error.
+    /// The container exited with a nonzero code.
     ProcessFailure,
-    /// Nobody can tell.
     Unknown,
 }
 
 impl Failure {
-    /// The reason of the condition.
+    /// Returns the reason of the condition.
     pub fn word(self) -> &'static str {
         match self {
             Self::DeadlineExceeded => "DeadlineExceeded",
@@ -50,7 +47,7 @@ impl Failure {
         }
     }
 
-    /// The label of the numbers, which has fewer values.
+    /// Returns the value of the metric label `failureReason`, which is coarser than the condition's reason.
     pub(super) fn label(self) -> &'static str {
         match self {
             Self::DeadlineExceeded => "deadlineExceeded",
@@ -63,7 +60,7 @@ impl Failure {
         }
     }
 
-    /// Why a pod failed. Source: the reasons of the pod condition `DisruptionTarget`, Kubernetes v1.34.
+    /// Determines why a pod failed, using the reasons of the pod condition `DisruptionTarget` in Kubernetes v1.34.
     fn of(pod: &Pod) -> Self {
         let status = pod.status.as_ref();
         let conditions = status.and_then(|it| it.conditions.as_deref());
@@ -91,14 +88,13 @@ impl Failure {
     }
 }
 
-/// How a Job has ended.
+/// The result of a finished Job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
-    /// What Kubernetes says, as a word.
+    /// The reason of the Job's terminal condition.
     pub state: String,
-    /// Why it failed, if it did.
+    /// `None` if the Job succeeded.
     pub failure: Option<Failure>,
-    /// How long it took.
     pub took: Option<Duration>,
 }
 
@@ -126,38 +122,32 @@ impl Outcome {
     }
 }
 
-/// What is to be told.
+/// A result to report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Conclusion {
-    /// What came of a Job.
     Job(Outcome),
-    /// There could be none.
-    NotMade(TaskFailure),
-    /// What came of asking for a full snapshot.
+    /// The Job could not be created.
+    JobNotCreated(TaskFailure),
     FullSnapshot(Result<TaskOutput, TaskFailure>),
 }
 
-/// What people are told by an Event.
+/// The content of an Event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notice {
-    /// Whether it is a warning.
     pub warning: bool,
-    /// What happened, as a word.
     pub reason: &'static str,
-    /// What happened, as a sentence.
     pub note: String,
 }
 
 impl Notice {
-    /// A Job was made, about so many events.
+    /// Returns the Event for a new Job.
     pub fn job_created(of: &Identity, events: u64) -> Self {
         let (namespace, job) = (&of.namespace, of.compaction_job());
         Self {
             warning: false,
             reason: "SnapshotCompactionStarted",
             note: format!(
-                "Compaction job {namespace}/{job} was made: {events} events since the last full \
-                 snapshot"
+                "Compaction job {namespace}/{job} was created: {events} events since the last full snapshot"
             ),
         }
     }
@@ -167,7 +157,7 @@ impl Conclusion {
     fn succeeded(&self) -> bool {
         match self {
             Self::Job(outcome) => outcome.failure.is_none(),
-            Self::NotMade(_) => false,
+            Self::JobNotCreated(_) => false,
             Self::FullSnapshot(result) => result.is_ok(),
         }
     }
@@ -175,13 +165,13 @@ impl Conclusion {
     fn reason(&self) -> &'static str {
         match self {
             Self::Job(outcome) => outcome.failure.map_or("None", Failure::word),
-            Self::NotMade(_) => "JobNotMade",
+            Self::JobNotCreated(_) => "JobNotMade",
             Self::FullSnapshot(Ok(_)) => "FullSnapshotTakenSuccessfully",
-            Self::FullSnapshot(Err(_)) => NOT_TAKEN,
+            Self::FullSnapshot(Err(_)) => FULL_SNAPSHOT_FAILED,
         }
     }
 
-    /// As etcd-druid says it.
+    /// Returns the condition's message, with etcd-druid's wording and punctuation.
     fn message(&self, of: &Identity) -> String {
         let (namespace, name) = (&of.namespace, &of.name);
         let job = of.compaction_job();
@@ -190,8 +180,8 @@ impl Conclusion {
                 let retried = failure.map_or("", |_| ", Compaction will be retried");
                 format!("Compaction job {namespace}/{job} completed with state {state}{retried}")
             }
-            Self::NotMade(why) => format!(
-                "Compaction job {namespace}/{job} was not made: {why}, Compaction will be retried"
+            Self::JobNotCreated(why) => format!(
+                "Compaction job {namespace}/{job} could not be created: {why}, Compaction will be retried"
             ),
             Self::FullSnapshot(Ok(_)) => {
                 format!("Full snapshot taken successfully for etcd {namespace}/{name}")
@@ -203,13 +193,13 @@ impl Conclusion {
         }
     }
 
-    /// What people are told.
+    /// Returns the Event for this result.
     pub fn notice(&self, of: &Identity) -> Notice {
         Notice {
             warning: !self.succeeded(),
             reason: match self {
                 Self::Job(outcome) if outcome.failure.is_none() => "SnapshotCompactionSucceeded",
-                Self::Job(_) | Self::NotMade(_) => "SnapshotCompactionFailed",
+                Self::Job(_) | Self::JobNotCreated(_) => "SnapshotCompactionFailed",
                 Self::FullSnapshot(Ok(_)) => "FullSnapshotTaken",
                 Self::FullSnapshot(Err(_)) => "FullSnapshotFailed",
             },
@@ -218,7 +208,8 @@ impl Conclusion {
     }
 }
 
-/// Puts it into the conditions of an Etcd. Another attempt is told of even if it came to the same.
+/// Sets the condition `LastSnapshotCompactionSucceeded`. Every attempt updates `lastUpdateTime`, even if its result is
+/// unchanged.
 pub fn put(status: &mut EtcdStatus, conclusion: &Conclusion, of: &Identity, at: Timestamp) {
     let kind = Kind::LastSnapshotCompactionSucceeded;
     let truth = if conclusion.succeeded() {
@@ -243,14 +234,14 @@ pub fn put(status: &mut EtcdStatus, conclusion: &Conclusion, of: &Identity, at: 
     status.conditions = Some(all);
 }
 
-/// What came of the last compaction, as the condition tells it.
+/// The result of the last compaction, read from the condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LastCompaction {
     succeeded: bool,
     reason: String,
-    /// Since when it succeeds, or fails.
+    /// The start of the current streak of successes or failures.
     since: Timestamp,
-    /// When it was told.
+    /// The time at which the last attempt was reported.
     updated: Timestamp,
 }
 
@@ -266,23 +257,24 @@ impl LastCompaction {
         })
     }
 
-    /// A Job takes too long, or this has been tried already.
+    /// Returns whether to fall back to a full snapshot: the Job exceeded its deadline, or the last fallback failed.
     pub(super) fn wants_full_snapshot(&self) -> bool {
         !self.succeeded
-            && (self.reason == Failure::DeadlineExceeded.word() || self.reason == NOT_TAKEN)
+            && (self.reason == Failure::DeadlineExceeded.word()
+                || self.reason == FULL_SNAPSHOT_FAILED)
     }
 
-    /// Whether the next attempt has to wait, and until when. A full snapshot is another remedy than the
-    /// Job that took too long, and is tried at once.
-    pub(super) fn rests(
+    /// Returns why and until when the next attempt must wait. A full snapshot after a failed Job starts immediately,
+    /// because it does not repeat what failed.
+    pub(super) fn cooldown(
         &self,
         act: &Act,
         limits: &Limits,
         now: Timestamp,
     ) -> Option<(SkipReason, Timestamp)> {
-        let other_remedy = *act == Act::TakeFullSnapshot && self.reason != NOT_TAKEN;
-        let (why, wait) = match (self.succeeded, other_remedy) {
-            (true, _) => (SkipReason::Settles, limits.settle),
+        let is_fallback = *act == Act::TakeFullSnapshot && self.reason != FULL_SNAPSHOT_FAILED;
+        let (why, wait) = match (self.succeeded, is_fallback) {
+            (true, _) => (SkipReason::AwaitingLeases, limits.settle),
             (false, true) => return None,
             (false, false) => {
                 let failing = self.updated.duration_since(self.since);
@@ -292,8 +284,9 @@ impl LastCompaction {
         };
         let until = self.updated.saturating_add(wait).ok()?;
         let left = until.duration_since(now);
-        // A moment in the future is that of a clock that was wrong.
-        let rests = left.is_positive() && left <= wait.saturating_add(SignedDuration::from_mins(1));
-        rests.then_some((why, until))
+        // A timestamp in the future comes from a wrong clock and must not block compaction.
+        let must_wait =
+            left.is_positive() && left <= wait.saturating_add(SignedDuration::from_mins(1));
+        must_wait.then_some((why, until))
     }
 }

@@ -1,58 +1,39 @@
-//! Every reason not to compact now.
+//! The reasons for skipping snapshot compaction in a reconcile.
 
 use thiserror::Error;
 
-/// Why snapshots are not compacted now.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum SkipReason {
     #[error("the Etcd is being deleted")]
-    Leaves,
-    #[error("the Etcd has no backups that leases tell of")]
+    Deleting,
+    #[error("the Etcd has no backup store or no snapshot Leases")]
     NoBackups,
-    /// Nothing can be made from it.
-    #[error("the Etcd cannot be used: {0}")]
+    #[error("the Etcd is invalid: {0}")]
     Unusable(String),
-    /// There is no full snapshot to begin with.
-    #[error("lease {0} tells of no full snapshot yet")]
+    #[error("Lease {0} reports no full snapshot yet")]
     NoFullSnapshot(String),
-    /// A lease that says something else.
-    #[error("lease {lease} is held by {holder:?}, which is no revision")]
-    Odd { lease: String, holder: String },
-    /// There is little to be gained.
-    #[error("{events} events since the last full snapshot, {threshold} make a compaction")]
-    FewEvents {
-        /// Since the last full snapshot.
-        events: u64,
-        threshold: u64,
-    },
-    /// It is being done.
-    #[error("the Job runs")]
-    JobRuns,
-    /// It is being done for a task.
-    #[error("the Job of a task runs")]
+    #[error("the holder {holder:?} of Lease {lease} is not a revision")]
+    Invalid { lease: String, holder: String },
+    #[error("{events} events since the last full snapshot, below the threshold of {threshold}")]
+    FewEvents { events: u64, threshold: u64 },
+    #[error("the compaction Job is running")]
+    JobRunning,
+    #[error("a task's compaction Job is running")]
     JobOfTask,
-    /// The last one is not gone yet.
     #[error("the Job is being deleted")]
-    JobLeaves,
-    /// Somebody else does it.
-    #[error("the Job under that name is somebody else's")]
+    JobDeleting,
+    #[error("a Job with the same name has another owner")]
     JobTaken,
-    /// A full snapshot is being taken.
-    #[error("the leading sidecar was asked for a full snapshot")]
-    SnapshotRuns,
-    /// Nobody is there to be asked.
-    #[error("a full snapshot is due, and the Etcd has no members at present")]
+    #[error("a full snapshot is in progress")]
+    SnapshotRunning,
+    #[error("a full snapshot is due, but the Etcd is hibernated")]
     Hibernated,
-    /// An upgrade goes on.
-    #[error("an upgrade restarts members")]
+    #[error("a rolling update or scale-in is in progress")]
     Rolling,
-    /// A task goes on.
-    #[error("task {0} is under way")]
+    #[error("task {0} is in progress")]
     Task(String),
-    /// It has failed not long ago.
-    #[error("the last attempt failed, and is repeated later")]
+    #[error("the last attempt failed and will be retried after a backoff")]
     Failed,
-    /// It has succeeded not long ago.
-    #[error("the leases have not told yet of what was done last")]
-    Settles,
+    #[error("the snapshot Leases do not reflect the last compaction yet")]
+    AwaitingLeases,
 }

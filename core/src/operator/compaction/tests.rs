@@ -1,4 +1,4 @@
-//! What is decided, by tables and by chance; what is told.
+//! Fixtures for the table-driven and property tests of the compaction decision.
 
 mod metrics;
 mod outcome;
@@ -43,7 +43,7 @@ fn subject(object: &Value) -> Subject {
     Subject::of(&etcd, &config())
 }
 
-/// With a condition of this status and reason, so since then, told then.
+/// Returns an Etcd whose condition has this status, reason, transition time and update time.
 fn after(status: &str, reason: &str, since: i64, updated: i64) -> Value {
     let mut object = etcd();
     object["status"] = json!({ "conditions": [{
@@ -124,7 +124,7 @@ impl Case {
 }
 
 fn runs() -> JobState {
-    JobState::Runs {
+    JobState::Running {
         uid: "j".to_owned(),
     }
 }

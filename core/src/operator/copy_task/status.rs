@@ -1,4 +1,4 @@
-//! What is written into the status of a task, and told of it.
+//! The status and Events of a copy task.
 
 use jiff::Timestamp;
 
@@ -9,7 +9,7 @@ use crate::operator::jobs::JobOutcome;
 const SUCCEEDED: &str = "Succeeded";
 const FAILED: &str = "Failed";
 
-/// Whether it is over, and all is copied.
+/// Returns whether the current generation of the task has succeeded.
 pub(super) fn succeeded(task: &EtcdCopyBackupsTask) -> bool {
     let Some(status) = &task.status else {
         return false;
@@ -19,7 +19,7 @@ pub(super) fn succeeded(task: &EtcdCopyBackupsTask) -> bool {
         && all.any(|it| it.kind == SUCCEEDED && it.status == "True")
 }
 
-/// The status of now. What a Job that is gone has said stays; one that runs has said nothing.
+/// Mirrors the Job in the status. The conditions outlive a deleted Job, and are cleared while a Job runs.
 pub(super) fn mirrored(
     task: &EtcdCopyBackupsTask,
     job: &JobState,
@@ -28,8 +28,8 @@ pub(super) fn mirrored(
 ) -> EtcdCopyBackupsTaskStatus {
     let before = task.status.clone().unwrap_or_default();
     let conditions = match job {
-        JobState::None | JobState::Foreign | JobState::Leaves => before.conditions,
-        JobState::Refused { .. } | JobState::Runs { .. } => None,
+        JobState::None | JobState::Foreign | JobState::Deleting => before.conditions,
+        JobState::Refused { .. } | JobState::Running { .. } => None,
         JobState::Ended { how, .. } => {
             Some(vec![condition(how, before.conditions.as_deref(), now)])
         }
@@ -55,36 +55,36 @@ fn condition(ended: &JobOutcome, before: Option<&[Condition]>, now: Timestamp) -
         reason: ended.reason.clone(),
         message: ended.message.clone(),
     };
-    let says = |it: &&Condition| {
+    let is_unchanged = |it: &&Condition| {
         (&it.kind, &it.status, &it.reason, &it.message)
             == (&fresh.kind, &fresh.status, &fresh.reason, &fresh.message)
     };
-    let same = before.unwrap_or_default().iter().find(says).cloned();
+    let same = before
+        .unwrap_or_default()
+        .iter()
+        .find(is_unchanged)
+        .cloned();
     same.unwrap_or(fresh)
 }
 
-/// What people are told by an Event.
+/// The content of an Event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notice {
-    /// Whether it is a warning.
     pub warning: bool,
-    /// What happened, as a word.
     pub reason: &'static str,
-    /// What happened, as a sentence.
     pub note: String,
 }
 
 impl Notice {
-    /// A Job was made.
     pub fn job_created(job: &str) -> Self {
         Self {
             warning: false,
             reason: "Started",
-            note: format!("Job {job} copies the backups"),
+            note: format!("Job {job} is copying the backups"),
         }
     }
 
-    /// What is new.
+    /// Returns the Event for a blocker or result that the previous status does not show.
     pub(super) fn of(
         before: &EtcdCopyBackupsTaskStatus,
         job: &JobState,

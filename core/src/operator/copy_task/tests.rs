@@ -1,3 +1,5 @@
+//! Tests of the copy task decision.
+
 use k8s_openapi::api::core::v1::EnvVar;
 use serde_json::{Value, json};
 
@@ -42,7 +44,7 @@ fn local(status: &Value) -> EtcdCopyBackupsTask {
     task(&store, &store, status)
 }
 
-/// What is decided: the status, the reason that people are told, and what is done.
+/// Returns the decided status, Event reason and action.
 fn decided(
     task: &EtcdCopyBackupsTask,
     secrets: &[&str],
@@ -68,7 +70,7 @@ fn decided(
 }
 
 fn runs() -> JobState {
-    JobState::Runs {
+    JobState::Running {
         uid: "j".to_owned(),
     }
 }
@@ -96,7 +98,7 @@ fn seen() -> Value {
 }
 
 #[test]
-fn it_is_marked_then_its_job_is_made_and_what_that_says_is_mirrored() {
+fn adds_finalizer_creates_job_and_mirrors_its_status() {
     let mut fresh = local(&Value::Null);
     fresh.metadata.finalizers = Some(vec!["other".to_owned()]);
     let marked = (Value::Null, None, "AddFinalizer".to_owned());
@@ -109,17 +111,17 @@ fn it_is_marked_then_its_job_is_made_and_what_that_says_is_mirrored() {
         let status = json!({ "observedGeneration": 3, "conditions": [condition(kind, 0)] });
         let ended = decided(&local(&seen()), &[], &over(complete));
         assert_eq!(ended, (status, Some(kind), String::new()));
-        // Told once, and the times stay.
+        // The result is reported once, and its timestamps do not change.
         let reported = json!({ "observedGeneration": 3, "conditions": [condition(kind, -9)] });
         assert_eq!(decided(&local(&reported), &[], &over(complete)), nothing);
     }
 }
 
 #[test]
-fn one_that_has_succeeded_is_over_and_one_that_failed_is_tried_again_once_its_job_is_gone() {
+fn only_a_failed_task_recreates_its_deleted_job() {
     let done = json!({ "observedGeneration": 3, "conditions": [condition("Succeeded", -9)] });
     let nothing = (Value::Null, None, String::new());
-    for job in [JobState::None, JobState::Foreign, JobState::Leaves] {
+    for job in [JobState::None, JobState::Foreign, JobState::Deleting] {
         assert_eq!(decided(&local(&done), &[], &job), nothing);
     }
     // Another spec.
@@ -134,7 +136,7 @@ fn one_that_has_succeeded_is_over_and_one_that_failed_is_tried_again_once_its_jo
 }
 
 #[test]
-fn a_copy_that_was_refused_is_made_anew_once_its_task_accepts_the_loss() {
+fn job_is_recreated_once_data_loss_is_accepted() {
     let mut task = local(&seen());
     let job = |task: &EtcdCopyBackupsTask, ended: Option<&str>| {
         let wanted = CopySpec::parse(task).unwrap();
@@ -168,14 +170,14 @@ fn a_copy_that_was_refused_is_made_anew_once_its_task_accepts_the_loss() {
 }
 
 #[test]
-fn a_missing_secret_of_any_provider_is_named_until_it_is_there() {
+fn missing_secret_is_reported_until_it_exists() {
     for provider in ["S3", "ABS", "GCS", "Swift", "OSS", "OCS", "Local"] {
         let (source, target) = (store(provider, Some("from")), store(provider, Some("to")));
         let both = |status: &Value| task(&source, &target, status);
         let (status, reported, act) = decided(&both(&Value::Null), &["from"], &JobState::None);
         assert_eq!((reported, act.as_str()), (Some("NotStarted"), "Retry"));
         let error = status["lastError"].as_str().unwrap();
-        let named = "Secret `to`, which spec.targetStore.secretRef.name names, is not there";
+        let named = "Secret `to`, referenced by spec.targetStore.secretRef.name, does not exist";
         assert!(error.contains(named), "{provider}: {error}");
         assert!(!error.contains("`from`"), "{error}");
         let again = (Value::Null, None, "Retry".to_owned());
@@ -186,18 +188,15 @@ fn a_missing_secret_of_any_provider_is_named_until_it_is_there() {
 }
 
 #[test]
-fn what_cannot_be_copied_is_told_and_waits_for_another_spec() {
+fn invalid_spec_is_reported_without_retry() {
     let good = store("Local", None);
     let mut bare = good.clone();
     bare.as_object_mut().unwrap().remove("container");
     for (source, part) in [
-        (
-            store("Sieve", None),
-            "`Sieve`, which is no storage provider",
-        ),
+        (store("Sieve", None), r#"unknown storage provider "Sieve""#),
         (
             store("Swift", None),
-            "spec.sourceStore.secretRef.name names no Secret",
+            "spec.sourceStore.secretRef.name is not set",
         ),
         (bare, "spec.sourceStore.container is missing"),
     ] {
@@ -210,7 +209,7 @@ fn what_cannot_be_copied_is_told_and_waits_for_another_spec() {
 }
 
 #[test]
-fn a_copy_has_the_credentials_of_ecs_of_one_secret() {
+fn ecs_stores_must_share_one_secret() {
     let names = ["ECS_ENDPOINT", "ECS_ACCESS_KEY_ID", "ECS_SECRET_ACCESS_KEY"];
     let credentials = |source: &Value, target: &Value| {
         let wanted = CopySpec::parse(&task(source, target, &Value::Null)).unwrap();
@@ -232,30 +231,33 @@ fn a_copy_has_the_credentials_of_ecs_of_one_secret() {
     let (status, reported, act) = decided(&two, &["e", "f"], &JobState::None);
     assert_eq!((reported, act.as_str()), (Some("NotStarted"), ""));
     let error = status["lastError"].as_str().unwrap();
-    assert!(error.contains("name different Secrets"), "{error}");
+    assert!(error.contains("reference different Secrets"), "{error}");
 }
 
 #[test]
-fn the_job_of_somebody_else_is_told_of_and_left_alone() {
+fn foreign_job_is_reported_and_kept() {
     let (status, reported, act) = decided(&local(&Value::Null), &[], &JobState::Foreign);
     assert_eq!((reported, act.as_str()), (Some("NotStarted"), "Retry"));
     let error = status["lastError"].as_str().unwrap();
-    assert!(error.starts_with("Job copy-worker is there"), "{error}");
+    assert!(
+        error.starts_with("Job copy-worker already exists"),
+        "{error}"
+    );
     let task = local(&Value::Null);
     let no = refused(&task, "no room (403)".to_owned(), at(0));
     assert_eq!(no.act, Some(Act::Retry));
     let error = no.status.unwrap().last_error.unwrap();
-    assert_eq!(error, "the Job cannot be made: no room (403)");
+    assert_eq!(error, "cannot create the copy Job: no room (403)");
 }
 
 #[test]
-fn one_that_is_deleted_goes_when_its_job_is_gone() {
+fn finalizer_is_removed_after_the_job() {
     let mut gone = local(&seen());
     gone.metadata.deletion_timestamp = serde_json::from_value(json!("2026-11-24T10:00:00Z")).ok();
     for (job, act) in [
         (runs(), "DeleteJob(\"j\")"),
         (over(true), "DeleteJob(\"j\")"),
-        (JobState::Leaves, ""),
+        (JobState::Deleting, ""),
         (JobState::None, "RemoveFinalizer"),
         (JobState::Foreign, "RemoveFinalizer"),
     ] {
@@ -270,7 +272,7 @@ fn one_that_is_deleted_goes_when_its_job_is_gone() {
 }
 
 #[test]
-fn a_job_is_its_own_runs_leaves_or_has_ended() {
+fn job_is_classified_by_owner_and_status() {
     let job = |owner: &str, status: Value| -> Job {
         let owner =
             json!({ "apiVersion": "v", "kind": "EtcdCopyBackupsTask", "name": "t", "uid": owner });
@@ -299,5 +301,5 @@ fn a_job_is_its_own_runs_leaves_or_has_ended() {
     );
     let mut leaves = job("t", json!({}));
     leaves.metadata.deletion_timestamp = serde_json::from_value(json!("2026-11-24T10:00:00Z")).ok();
-    assert_eq!(JobState::of(&leaves, "t", false), JobState::Leaves);
+    assert_eq!(JobState::of(&leaves, "t", false), JobState::Deleting);
 }

@@ -1,5 +1,5 @@
-//! What a sidecar answers: a snapshot as etcd-backup-restore tells it, with two fields more if it is
-//! ours.
+//! Parses the sidecar's snapshot responses. They use etcd-backup-restore's format, to which druid's sidecar adds the
+//! size and the digest.
 
 use jiff::Timestamp;
 use serde::Deserialize;
@@ -10,34 +10,31 @@ use crate::api::TaskResult;
 use crate::backup::Hole;
 use crate::lines::excerpt;
 
-/// How much of an answer is quoted, characters.
-const QUOTED: usize = 200;
+/// The maximum length of a response excerpt in an error.
+const MAX_EXCERPT_CHARS: usize = 200;
 
-/// What came of a task.
+/// The output of a successful task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TaskOutput {
-    /// A snapshot is in the store.
+    /// A snapshot was stored.
     Taken(Snapshot),
-    /// There is nothing since the last one.
+    /// No delta snapshot was needed, because nothing has changed since the last snapshot.
     Skipped,
-    /// The members are as they were to be.
     Maintained(Box<TaskResult>),
-    /// The snapshots are one full one now.
+    /// Snapshot compaction produced this full snapshot.
     Compacted(Snapshot),
-    /// The cluster is whole again.
     Recovered(Box<TaskResult>),
 }
 
-/// A snapshot that is in the store.
+/// A snapshot in the backup store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Snapshot {
-    /// Its name.
     pub name: String,
-    /// The last revision in it.
+    /// The last revision in the snapshot.
     pub revision: i64,
-    /// Its size in the store, bytes. Only our sidecar tells.
+    /// The stored size in bytes. Only druid's sidecar reports it.
     pub size: Option<i64>,
-    /// The digest of what was stored, in hexadecimal. Only our sidecar tells.
+    /// The hexadecimal digest of the stored object. Only druid's sidecar reports it.
     pub sha256: Option<String>,
 }
 
@@ -61,41 +58,38 @@ struct Answer {
     delta_snapshots: Option<Vec<SnapshotAnswer>>,
 }
 
-/// A revision that the newest chain of backups reaches, and since when.
+/// A revision that the latest snapshot chain covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Covered {
-    /// The revision.
     pub revision: i64,
-    /// When the snapshot was made that reaches it.
+    /// The creation time of the snapshot that ends at this revision.
     pub at: Timestamp,
 }
 
-/// An object of the newest chain.
+/// A snapshot in the latest chain.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Link {
-    /// Its name.
     pub name: String,
-    /// The first revision in it; 0 for a full snapshot.
+    /// The first revision, or 0 for a full snapshot.
     pub first: i64,
-    /// The last revision in it.
+    /// The last revision.
     pub last: i64,
-    /// When it was made.
+    /// The creation time.
     pub at: Timestamp,
-    /// Its size in the store, bytes. Only our sidecar tells.
+    /// The stored size in bytes. Only druid's sidecar reports it.
     pub size: Option<u64>,
 }
 
-/// The newest full snapshot, and the deltas after it.
+/// The latest full snapshot and its delta snapshots.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Latest {
-    /// The full snapshot; `None` if there is none.
     pub full: Option<Link>,
-    /// The deltas, in their order.
+    /// In revision order.
     pub deltas: Vec<Link>,
 }
 
 impl Latest {
-    /// The deltas that a restore can use: those up to the first revision that no object has.
+    /// Returns the delta snapshots that a restore can use, and the revision gap that follows them, if any.
     pub fn unbroken(&self) -> (&[Link], Option<Hole>) {
         let mut reached = self.full.as_ref().map_or(0, |it| it.last);
         for (count, delta) in self.deltas.iter().enumerate() {
@@ -113,10 +107,10 @@ impl Latest {
     }
 }
 
-/// The answer of `/snapshot/latest`, whole.
+/// Parses the response of `/snapshot/latest`.
 ///
 /// # Errors
-/// If it is no such answer.
+/// Fails if the status is not 200 or the body is malformed.
 pub fn chain(status: u16, body: &[u8]) -> Result<Latest, TaskFailure> {
     let unknown = || TaskFailure::BackupsUnknown(format!("status {status}: {}", quoted(body)));
     if status != 200 {
@@ -131,17 +125,16 @@ pub fn chain(status: u16, body: &[u8]) -> Result<Latest, TaskFailure> {
     })
 }
 
-/// The answer of `/snapshot/latest`: the newest full snapshot, as the result of a Job that has compacted the
-/// snapshots since it `began`. One that was there before counts if no delta has followed it: there was
-/// nothing to compact.
+/// Returns the full snapshot of a compaction Job that started at `began`, from the response of `/snapshot/latest`. An
+/// older full snapshot counts if no delta snapshot follows it, because there was nothing to compact.
 ///
 /// # Errors
-/// If it is no such answer, or there is none, or the Job has left the deltas as they were.
+/// Fails if the response is invalid, has no full snapshot, or shows that the Job compacted nothing.
 pub fn newest(began: Timestamp, status: u16, body: &[u8]) -> Result<Snapshot, TaskFailure> {
     let unknown = || TaskFailure::BackupsUnknown(format!("status {status}: {}", quoted(body)));
     let Latest { full, deltas } = chain(status, body)?;
     let full = full.ok_or_else(unknown)?;
-    // Names have whole seconds.
+    // Snapshot names have second precision.
     if full.at.as_second() < began.as_second() && !deltas.is_empty() {
         return Err(TaskFailure::NotCompacted {
             newest: full.name,
@@ -154,10 +147,10 @@ pub fn newest(began: Timestamp, status: u16, body: &[u8]) -> Result<Snapshot, Ta
         .ok_or_else(unknown)
 }
 
-/// The answer of `/snapshot/latest`: what the newest chain covers, snapshot by snapshot.
+/// Returns the revision that each snapshot covers, from the response of `/snapshot/latest`.
 ///
 /// # Errors
-/// If it is no such answer, or the chain lacks revisions: nothing but the cluster has them.
+/// Fails if the response is invalid or the chain has a gap. Only the cluster still has the revisions in a gap.
 pub fn covered(status: u16, body: &[u8]) -> Result<Vec<Covered>, TaskFailure> {
     let latest = chain(status, body)?;
     if let (_, Some(hole)) = latest.unbroken() {
@@ -171,24 +164,24 @@ pub fn covered(status: u16, body: &[u8]) -> Result<Vec<Covered>, TaskFailure> {
     Ok(all.map(covered).collect())
 }
 
-/// Why a restore on trial came to nothing.
+/// The reason why a test restore did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum NotRestorable {
-    /// The sidecar does that for somebody else just now.
+    /// The sidecar is already running a test restore.
     #[error("{0}")]
     Busy(String),
-    /// The store was read, and what is there cannot be restored.
+    /// The backup store is readable, but its backup cannot be restored.
     #[error("{0}")]
-    Damaged(String),
-    /// It is not known.
+    Corrupt(String),
+    /// The test restore was inconclusive.
     #[error("{0}")]
     Unknown(String),
 }
 
-/// The answer of `/backup/restorable`: how far a restore on trial has come.
+/// Returns the revision that a test restore reached, from the response of `/backup/restorable`.
 ///
 /// # Errors
-/// Why it is not known, or there is nothing to restore.
+/// Fails if the backup is not restorable or the result is unknown.
 pub fn restorable(status: u16, body: &[u8]) -> Result<Covered, NotRestorable> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
@@ -200,11 +193,11 @@ pub fn restorable(status: u16, body: &[u8]) -> Result<Covered, NotRestorable> {
         200 => {}
         404 => {
             return Err(NotRestorable::Unknown(
-                "the sidecar is not druid's and cannot try a restore; set spec.backup.image to the image of druid"
+                "the sidecar does not support test restores; set spec.backup.image to a druid image"
                     .to_owned(),
             ));
         }
-        422 => return Err(NotRestorable::Damaged(quoted(body))),
+        422 => return Err(NotRestorable::Corrupt(quoted(body))),
         503 => return Err(NotRestorable::Busy(quoted(body))),
         other => {
             let why = format!("status {other}: {}", quoted(body));
@@ -219,8 +212,12 @@ pub fn restorable(status: u16, body: &[u8]) -> Result<Covered, NotRestorable> {
     })
 }
 
-/// The answer to [`SnapshotRequest::path`].
-pub fn taken(take: SnapshotRequest, status: u16, body: &[u8]) -> Result<TaskOutput, TaskFailure> {
+/// Parses the response to a request for [`SnapshotRequest::path`].
+pub fn taken(
+    request: SnapshotRequest,
+    status: u16,
+    body: &[u8],
+) -> Result<TaskOutput, TaskFailure> {
     if status != 200 {
         return Err(TaskFailure::NotTaken {
             status,
@@ -228,20 +225,22 @@ pub fn taken(take: SnapshotRequest, status: u16, body: &[u8]) -> Result<TaskOutp
         });
     }
     let parsed: Option<Option<SnapshotAnswer>> = serde_json::from_slice(body).ok();
-    match (take, parsed) {
+    match (request, parsed) {
         (SnapshotRequest::Delta, Some(None)) => Ok(TaskOutput::Skipped),
-        (_, Some(Some(parsed))) if parsed.is_for(take) => parsed
+        (_, Some(Some(parsed))) if parsed.is_for(request) => parsed
             .snapshot()
             .map(TaskOutput::Taken)
-            .ok_or_else(|| not_named(take, body)),
-        (SnapshotRequest::Full { .. } | SnapshotRequest::Delta, _) => Err(not_named(take, body)),
+            .ok_or_else(|| unexpected_response(request, body)),
+        (SnapshotRequest::Full { .. } | SnapshotRequest::Delta, _) => {
+            Err(unexpected_response(request, body))
+        }
     }
 }
 
-/// The answer of `/snapshot/latest`: the newest full snapshot, if it is the one that is wanted and was
-/// made after `since`, in a later second: names have no more.
+/// Returns the full snapshot in the response of `/snapshot/latest`, if it matches the request and was created in a
+/// later second than `since`. Snapshot names have second precision.
 pub fn latest(
-    take: SnapshotRequest,
+    request: SnapshotRequest,
     since: Timestamp,
     status: u16,
     body: &[u8],
@@ -250,15 +249,15 @@ pub fn latest(
         return None;
     }
     let latest: Answer = serde_json::from_slice(body).ok()?;
-    let parsed = latest.full_snapshot.filter(|it| it.is_for(take))?;
+    let parsed = latest.full_snapshot.filter(|it| it.is_for(request))?;
     let created: Timestamp = parsed.created_on.as_ref()?.parse().ok()?;
     (created.as_second() > since.as_second()).then(|| parsed.snapshot())?
 }
 
 impl SnapshotAnswer {
-    fn is_for(&self, take: SnapshotRequest) -> bool {
+    fn is_for(&self, request: SnapshotRequest) -> bool {
         let kind = self.kind.as_deref();
-        match take {
+        match request {
             SnapshotRequest::Full { is_final } => {
                 kind == Some("Full") && (!is_final || self.is_final == Some(true))
             }
@@ -286,9 +285,9 @@ impl SnapshotAnswer {
     }
 }
 
-fn not_named(take: SnapshotRequest, body: &[u8]) -> TaskFailure {
-    TaskFailure::NotNamed {
-        wanted: match take {
+fn unexpected_response(request: SnapshotRequest, body: &[u8]) -> TaskFailure {
+    TaskFailure::UnexpectedResponse {
+        wanted: match request {
             SnapshotRequest::Full { is_final: true } => "final full",
             SnapshotRequest::Full { is_final: false } => "full",
             SnapshotRequest::Delta => "delta",
@@ -299,23 +298,21 @@ fn not_named(take: SnapshotRequest, body: &[u8]) -> TaskFailure {
 
 fn quoted(body: &[u8]) -> String {
     let text = String::from_utf8_lossy(body);
-    excerpt(text.trim(), QUOTED)
+    excerpt(text.trim(), MAX_EXCERPT_CHARS)
 }
 
-/// Which snapshot is taken.
+/// The type of snapshot to take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotRequest {
-    /// A full one.
     Full {
-        /// Whether it is marked as the last one of its cluster.
+        /// Whether to mark the snapshot as the final snapshot of its cluster.
         is_final: bool,
     },
-    /// What is new since the last one.
     Delta,
 }
 
 impl SnapshotRequest {
-    /// The path that the sidecar takes it under.
+    /// Returns the sidecar route that takes this snapshot.
     pub fn path(self) -> &'static str {
         match self {
             Self::Full { is_final: true } => "/snapshot/full?final=true",

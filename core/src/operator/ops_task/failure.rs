@@ -1,5 +1,4 @@
-//! Every reason why a task is not done: a stable code, etcd-druid's where it has one, what is known,
-//! and what can be done about it.
+//! Task failures. Each has a stable code (etcd-druid's, where one exists), a cause and a remedy.
 
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
@@ -10,222 +9,187 @@ use crate::backup::Hole;
 use crate::operator::render::SpecError;
 use crate::problem::Diagnostic as _;
 
-/// Why a task was not done. What it displays is the `cause` in the status.
+/// The reason why a task failed or was rejected. `Display` produces the `cause` in `status.lastErrors`.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum TaskFailure {
-    /// There is no such Etcd.
-    #[error("there is no Etcd {namespace}/{name}; make a task that names one of its namespace")]
+    #[error(
+        "Etcd {namespace}/{name} does not exist; create a task for an Etcd in the task's namespace"
+    )]
     EtcdMissing { namespace: String, name: String },
-    /// The object is not one of ours.
-    #[error("the Etcd cannot be read ({0}); repair it, or run the release of druid that wrote it")]
+    #[error("cannot parse the Etcd ({0}); fix the object, or run the druid version that wrote it")]
     EtcdUnreadable(String),
-    /// It is going away.
     #[error("Etcd {0} is being deleted; delete the task, too")]
-    EtcdLeaving(String),
-    /// The operator may not look.
-    #[error("the operator may not read {what}: {why}; give its service account the right")]
+    EtcdDeleting(String),
+    #[error(
+        "the operator is not allowed to read {what}: {why}; grant the RBAC permission to its service account"
+    )]
     Forbidden {
-        /// What it wanted to read.
+        /// The resource that the operator tried to read.
         what: String,
-        /// What the API server said.
+        /// The API server's error.
         why: String,
     },
-    /// The Etcd has no backups.
-    #[error("Etcd {0} has no spec.backup.store; set one to have backups")]
+    #[error("Etcd {0} has no backup store; set spec.backup.store to enable backups")]
     NoStore(String),
-    /// The Etcd is not ready.
-    #[error("condition Ready of Etcd {name} is {status}{why}; make a new task when it is True")]
+    #[error("condition Ready of Etcd {name} is {status}{why}; create a new task when it is True")]
     NotReady {
         name: String,
-        /// `False`, `Unknown`, or `not there yet`.
+        /// `False`, `Unknown`, or `not set yet`.
         status: String,
-        /// What the condition says, in brackets; empty if nothing.
+        /// The condition's reason and message in parentheses, or an empty string.
         why: String,
     },
-    /// The Etcd has no members at present.
-    #[error("Etcd {0} has spec.replicas 0; make a new task when it has members again")]
+    #[error("Etcd {0} is hibernated (spec.replicas is 0); resume it and create a new task")]
     Hibernated(String),
-    /// What is asked for is not there.
     #[error(transparent)]
     Unsupported(#[from] Unsupported),
-    /// The cluster cannot be recovered.
     #[error(transparent)]
     Recovery(#[from] RecoveryBlocker),
-    /// It is not for such an Etcd.
+    /// The Etcd's spec rules out the operation.
     #[error("{0}; {remedy}", remedy = .0.remedy())]
     Spec(SpecError),
-    /// It needs no recovery.
     #[error(
-        "Etcd {0} has one member, which keeps its data or restores its backup by itself as it starts"
+        "Etcd {0} has one member and needs no quorum recovery: on startup, the member keeps its data or restores its \
+         backup automatically"
     )]
     OneMember(String),
-    /// An object of the API server.
-    #[error("{what}: {why}; see whether the API server is well, and what the operator may do")]
+    #[error("{what}: {why}; check the API server's health and the operator's RBAC permissions")]
     Object {
-        /// What was to be done with it.
+        /// The API request that failed.
         what: String,
         why: String,
     },
-    /// The port of the sidecar is none.
-    #[error("spec.backup.port {port} of Etcd {name} is no port; set one from 1 to 65535")]
+    #[error("Etcd {name} has an invalid spec.backup.port {port}; use a port from 1 to 65535")]
     Port { name: String, port: i64 },
-    /// The live StatefulSet does not say who signs the sidecar's certificate.
-    #[error("{0}; wait until the Etcd is reconciled, or repair spec.backup.tls")]
+    /// The live StatefulSet does not reference the sidecar's CA.
+    #[error("{0}; wait until the Etcd is reconciled, or fix spec.backup.tls")]
     CaUnnamed(String),
-    /// The API server did not say.
-    #[error("the CA of the sidecar was not found out: {0}; see whether the API server is well")]
+    /// An API request for the sidecar's CA failed.
+    #[error("cannot look up the sidecar's CA: {0}; check the API server's health")]
     CaUnknown(String),
-    /// That Secret cannot be read.
-    #[error("Secret {secret} with the CA of the sidecar: {why}; restore it")]
+    #[error("cannot read the sidecar's CA from Secret {secret}: {why}; restore the Secret")]
     CaSecret { secret: String, why: String },
-    /// It has no certificate.
     #[error(
-        "Secret {secret} has no key {keys}; put the CA of the sidecar there, or name its key in \
+        "Secret {secret} has no key {keys}; add the sidecar's CA certificate, or specify its key in \
          spec.backup.tls.tlsCASecretRef.dataKey"
     )]
     CaKey { secret: String, keys: String },
-    /// What is there is no certificate.
-    #[error("Secret {secret}: {why}; it must be a CA certificate in PEM")]
+    #[error("Secret {secret}: {why}; provide a PEM-encoded CA certificate")]
     CaCertificate { secret: String, why: String },
-    /// The newest backups are not known.
-    #[error("what the backups cover is not known ({0}); see whether the sidecar reaches the store")]
-    BackupsUnknown(String),
-    /// There is no backup.
-    #[error("there is no snapshot in the store yet; take a full one first")]
-    NothingCovered,
-    /// The next delta snapshot needs what was to be compacted.
     #[error(
-        "the backups cover revision {covered}, and the next delta snapshot is made of what follows \
-         it: {wanted} is too far; take a delta snapshot first, or choose a lower compactionRevision"
+        "cannot determine the latest snapshots ({0}); check that the sidecar can reach the backup store"
+    )]
+    BackupsUnknown(String),
+    #[error("the backup store has no snapshot yet; take a full snapshot first")]
+    NothingCovered,
+    #[error(
+        "cannot compact to revision {wanted}: the backups end at revision {covered}, and the next delta snapshot \
+         needs the later revisions; take a delta snapshot first, or choose a lower compactionRevision"
     )]
     Uncovered {
         wanted: i64,
         /// The newest revision in the backups.
         covered: i64,
     },
-    /// Revisions are in no snapshot.
     #[error(
-        "revisions {} to {} are in no snapshot, and in the history of the cluster alone ({} begins after \
-         them); take a full snapshot first", .0.from, .0.to, .0.next
+        "revisions {} to {} are missing from the backups and exist only in the cluster ({} starts after the gap); \
+         take a full snapshot first", .0.from, .0.to, .0.next
     )]
     Hole(Hole),
-    /// The backups are not those of this cluster as it is.
     #[error(
-        "the backups reach revision {covered}, and the cluster is at {present}: they are of another \
-         history, and cover nothing of this one; see what spec.backup.store names, and take a full \
-         snapshot first"
+        "the backups end at revision {covered}, but the cluster is at revision {present}, so they belong to a \
+         different history; check spec.backup.store, and take a full snapshot first"
     )]
     OtherHistory {
         /// The newest revision in the backups.
         covered: i64,
-        /// What the cluster is at.
+        /// The cluster's current revision.
         present: i64,
     },
-    /// That revision is yet to come.
     #[error(
-        "the cluster is at revision {present}, {wanted} is yet to come; choose a lower compactionRevision"
+        "revision {wanted} does not exist yet: the cluster is at revision {present}; choose a lower \
+         compactionRevision"
     )]
     Ahead { wanted: i64, present: i64 },
-    /// No backup tells how old a revision is.
     #[error(
-        "only backups tell how old a revision is, and the Etcd has no spec.backup.store; set a \
-         compactionRevision instead"
+        "compactionAge requires snapshot timestamps, but the Etcd has no spec.backup.store; set compactionRevision \
+         instead"
     )]
-    Undated,
-    /// Nothing in the newest chain of backups is so old.
+    AgeWithoutBackups,
     #[error(
-        "how old revisions are is known by the snapshots since the last full one, and none of them is {0:#} \
-         old yet; make a task later or with a shorter compactionAge, or set a compactionRevision"
+        "neither the latest full snapshot nor its delta snapshots are {0:#} old yet, so no revision is known to be \
+         that old; retry later, shorten compactionAge, or set compactionRevision"
     )]
     NothingThatOld(SignedDuration),
-    /// Not all members are well.
     #[error(
-        "not all members are well ({0}); see the conditions of the Etcd, and make a new task then"
+        "not all members are healthy ({0}); check the Etcd's conditions, and create a new task when all members are \
+         healthy"
     )]
-    Unwell(String),
-    /// Their data is not the same.
+    Unhealthy(String),
     #[error(
-        "alarm CORRUPT is raised: the members' data differs; find out which of them is right before \
-         anything else is done"
+        "alarm CORRUPT is active: the members' data differs; determine which member has the correct data before any \
+         other action"
     )]
     Corrupt,
-    /// An upgrade restarts members.
-    #[error("an upgrade restarts members; make a new task when it is done")]
+    #[error("a rolling update or scale-in is in progress; create a new task when it has finished")]
     Rolling,
-    /// A step of maintenance failed.
-    #[error("{step}: {why}; see the log of etcd, and make a new task")]
-    Step {
-        /// What was to be done.
-        step: String,
-        why: String,
-    },
-    /// The Job that compacts snapshots cannot be made of the Etcd.
-    #[error("the Job cannot be made: {0}")]
-    JobUnmade(String),
-    /// Another Job has its name.
-    #[error("Job {0} is there, and is none of this task; wait until it is over, or delete it")]
-    JobTaken(String),
-    /// What became of it is not known.
-    #[error("Job {job}: {why}; see whether the API server is well")]
-    JobUnknown { job: String, why: String },
-    /// It has failed.
+    /// A maintenance step failed.
+    #[error("{step}: {why}; check the etcd log, and create a new task")]
+    Step { step: String, why: String },
+    #[error("cannot create the compaction Job: {0}")]
+    JobNotCreated(String),
     #[error(
-        "Job {job} has failed ({why}); see its pod's log: kubectl logs job/{job} -n {namespace}"
+        "Job {0} already exists and does not belong to this task; wait until it finishes, or delete it"
     )]
+    JobTaken(String),
+    /// An API request for the Job failed.
+    #[error("Job {job}: {why}; check the API server's health")]
+    JobUnknown { job: String, why: String },
+    #[error("Job {job} failed ({why}); check its log: kubectl logs job/{job} -n {namespace}")]
     JobFailed {
         job: String,
         namespace: String,
         why: String,
     },
-    /// It has ended well, and made nothing.
     #[error(
-        "the Job that began at {began} has ended well and made no snapshot: {newest} was there before, and \
-         deltas follow it; see whether the Job and the sidecars use the same store"
+        "the Job that started at {began} succeeded but created no snapshot: the latest full snapshot is still \
+         {newest}, and delta snapshots follow it; check that the Job and the sidecars use the same backup store"
     )]
     NotCompacted { newest: String, began: Timestamp },
-    /// The members cannot be asked.
-    #[error("the members cannot be asked: {0}; see the conditions of the Etcd")]
+    #[error("cannot query the members: {0}; check the Etcd's conditions")]
     Members(String),
-    /// The request cannot be made.
-    #[error("the request cannot be made: {0}")]
+    #[error("cannot create the request: {0}")]
     Request(String),
-    /// The pods are not known.
-    #[error("{0}; wait until the Etcd is reconciled, and see whether the API server is well")]
+    #[error("{0}; wait until the Etcd is reconciled, and check the API server's health")]
     PodsUnknown(String),
-    /// Whom to ask is not known.
     #[error(
-        "it is not known which sidecar leads ({0}); see whether etcd has a leader, and whether the \
-         container backup-restore of every pod runs"
+        "cannot determine the leader's sidecar ({0}); check that etcd has a leader and that the backup-restore \
+         container is running in every pod"
     )]
     LeaderUnknown(String),
-    /// The sidecar was not reached.
-    #[error("{0}; see whether the container backup-restore of the leading member runs")]
+    #[error("{0}; check that the leader's backup-restore container is running")]
     Unreached(String),
-    /// It was not done in time, and nobody waits for it any more.
     #[error(
-        "it was not done within {} s; raise the timeout of the task, or see why the sidecar, etcd or \
-         the store are slow", .0.as_secs()
+        "timed out after {} s; increase the task's timeout, or check why the sidecar, etcd or the backup store is \
+         slow", .0.as_secs()
     )]
-    TooLate(SignedDuration),
-    /// The sidecar says no.
+    TimedOut(SignedDuration),
     #[error(
-        "failed to create snapshot, status code: {status}{}; see the log of the container \
-         backup-restore of the leading member", describe(.text)
+        "failed to create snapshot, status code: {status}{}; check the log of the leader's backup-restore container", parenthesized(.text)
     )]
     NotTaken { status: u16, text: String },
-    /// The sidecar says yes and does not name what was wanted.
     #[error(
-        "the sidecar answered 200 with something that is no {wanted} snapshot: {text:?}; see whether \
-         spec.backup.port leads to the container backup-restore"
+        "the sidecar returned status 200, but the response is not a {wanted} snapshot: {text:?}; check that \
+         spec.backup.port is the port of the backup-restore container"
     )]
-    NotNamed { wanted: &'static str, text: String },
+    UnexpectedResponse { wanted: &'static str, text: String },
 }
 
 impl TaskFailure {
-    /// The code in `status.lastErrors`.
+    /// Returns the code for `status.lastErrors`.
     pub fn code(&self) -> &'static str {
         match self {
-            Self::EtcdMissing { .. } | Self::EtcdUnreadable(_) | Self::EtcdLeaving(_) => {
+            Self::EtcdMissing { .. } | Self::EtcdUnreadable(_) | Self::EtcdDeleting(_) => {
                 "ERR_GET_ETCD"
             }
             Self::Forbidden { .. } => "ERR_INSUFFICIENT_PERMISSIONS",
@@ -241,18 +205,18 @@ impl TaskFailure {
             Self::PodsUnknown(_)
             | Self::LeaderUnknown(_)
             | Self::Unreached(_)
-            | Self::TooLate(_) => "ERR_EXECUTE_HTTP_REQUEST",
-            Self::NotTaken { .. } | Self::NotNamed { .. } => "ERR_CREATE_SNAPSHOT",
+            | Self::TimedOut(_) => "ERR_EXECUTE_HTTP_REQUEST",
+            Self::NotTaken { .. } | Self::UnexpectedResponse { .. } => "ERR_CREATE_SNAPSHOT",
             Self::BackupsUnknown(_)
             | Self::NothingCovered
             | Self::Uncovered { .. }
             | Self::Hole(_)
             | Self::OtherHistory { .. }
             | Self::Ahead { .. }
-            | Self::Undated
+            | Self::AgeWithoutBackups
             | Self::NothingThatOld(_) => "ERR_COMPACTION_REVISION",
-            Self::Unwell(_) | Self::Corrupt | Self::Members(_) => "ERR_MEMBERS_UNHEALTHY",
-            Self::JobUnmade(_)
+            Self::Unhealthy(_) | Self::Corrupt | Self::Members(_) => "ERR_MEMBERS_UNHEALTHY",
+            Self::JobNotCreated(_)
             | Self::JobTaken(_)
             | Self::JobUnknown { .. }
             | Self::JobFailed { .. }
@@ -262,12 +226,12 @@ impl TaskFailure {
         }
     }
 
-    /// What it is, in a few words: etcd-druid's where it has some.
+    /// Returns a short summary, identical to etcd-druid's where that has the same error.
     pub fn message(&self) -> &'static str {
         match self {
             Self::EtcdMissing { .. } => "etcd object not found",
             Self::EtcdUnreadable(_) => "etcd object cannot be read",
-            Self::EtcdLeaving(_) => "etcd object is being deleted",
+            Self::EtcdDeleting(_) => "etcd object is being deleted",
             Self::Forbidden { .. } => "insufficient permissions",
             Self::NoStore(_) => "backup is not enabled for etcd",
             Self::NotReady { .. } | Self::Hibernated(_) => "etcd is not ready",
@@ -275,7 +239,7 @@ impl TaskFailure {
                 "operation is not supported"
             }
             Self::Recovery(blocker) => blocker.message(),
-            Self::Object { .. } => "the API server failed",
+            Self::Object { .. } => "API request failed",
             Self::CaUnnamed(_) | Self::CaUnknown(_) | Self::CaSecret { .. } => {
                 "failed to get CA secret"
             }
@@ -285,18 +249,18 @@ impl TaskFailure {
             Self::PodsUnknown(_) | Self::LeaderUnknown(_) | Self::Unreached(_) => {
                 "failed to execute HTTP request"
             }
-            Self::TooLate(_) => "task was not done in time",
-            Self::NotTaken { .. } | Self::NotNamed { .. } => "failed to create snapshot",
+            Self::TimedOut(_) => "task timed out",
+            Self::NotTaken { .. } | Self::UnexpectedResponse { .. } => "failed to create snapshot",
             Self::BackupsUnknown(_)
             | Self::NothingCovered
             | Self::Uncovered { .. }
             | Self::Hole(_)
             | Self::OtherHistory { .. }
             | Self::Ahead { .. }
-            | Self::Undated
-            | Self::NothingThatOld(_) => "history cannot be compacted so far",
-            Self::Unwell(_) | Self::Corrupt | Self::Members(_) => "members are not healthy",
-            Self::JobUnmade(_)
+            | Self::AgeWithoutBackups
+            | Self::NothingThatOld(_) => "cannot compact to the requested revision",
+            Self::Unhealthy(_) | Self::Corrupt | Self::Members(_) => "members are not healthy",
+            Self::JobNotCreated(_)
             | Self::JobTaken(_)
             | Self::JobUnknown { .. }
             | Self::JobFailed { .. }
@@ -306,12 +270,12 @@ impl TaskFailure {
         }
     }
 
-    /// Whether an attempt found out that the task is not to be begun as things are.
+    /// Returns whether this failure of a first attempt rejects the task instead of failing it.
     pub fn rejects(&self) -> bool {
         matches!(self, Self::Recovery(blocker) if blocker.rejects())
     }
 
-    /// Whether it may pass by itself within seconds.
+    /// Returns whether the failure is transient, so that a retry within seconds may succeed.
     pub fn may_pass(&self) -> bool {
         match self {
             Self::Unreached(_)
@@ -322,7 +286,7 @@ impl TaskFailure {
             | Self::BackupsUnknown(_)
             | Self::JobTaken(_)
             | Self::JobUnknown { .. }
-            | Self::Unwell(_)
+            | Self::Unhealthy(_)
             | Self::Members(_)
             | Self::Rolling
             | Self::Object { .. }
@@ -330,7 +294,7 @@ impl TaskFailure {
             Self::NotTaken { status, .. } => no_may_pass(*status),
             Self::EtcdMissing { .. }
             | Self::EtcdUnreadable(_)
-            | Self::EtcdLeaving(_)
+            | Self::EtcdDeleting(_)
             | Self::Forbidden { .. }
             | Self::NoStore(_)
             | Self::NotReady { .. }
@@ -344,30 +308,30 @@ impl TaskFailure {
             | Self::CaKey { .. }
             | Self::CaCertificate { .. }
             | Self::Request(_)
-            | Self::TooLate(_)
+            | Self::TimedOut(_)
             | Self::NothingCovered
             | Self::Uncovered { .. }
             | Self::Hole(_)
             | Self::OtherHistory { .. }
             | Self::Ahead { .. }
-            | Self::Undated
+            | Self::AgeWithoutBackups
             | Self::NothingThatOld(_)
-            | Self::JobUnmade(_)
+            | Self::JobNotCreated(_)
             | Self::JobFailed { .. }
             | Self::NotCompacted { .. }
             | Self::Corrupt
-            | Self::NotNamed { .. } => false,
+            | Self::UnexpectedResponse { .. } => false,
         }
     }
 }
 
-/// Whether another answer may come within seconds. A sidecar answers 405 while it does not lead, and
-/// what stands before one 502, 503 or 504 while it restarts.
+/// Returns whether an HTTP error status is transient. A sidecar returns 405 while its member is not the leader, and a
+/// proxy returns 502, 503 or 504 while the sidecar restarts.
 pub fn no_may_pass(status: u16) -> bool {
     matches!(status, 405 | 502 | 503 | 504)
 }
 
-fn describe(text: &str) -> String {
+fn parenthesized(text: &str) -> String {
     if text.is_empty() {
         String::new()
     } else {
@@ -375,7 +339,7 @@ fn describe(text: &str) -> String {
     }
 }
 
-pub(super) fn capitalised(text: &str) -> String {
+pub(super) fn capitalized(text: &str) -> String {
     let mut letters = text.chars();
     let first = letters.next().map(|it| it.to_ascii_uppercase());
     first.into_iter().chain(letters).collect()

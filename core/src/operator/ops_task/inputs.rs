@@ -1,4 +1,4 @@
-//! What a task depends on: its Etcd, the tasks before it, and how the sidecar is reached.
+//! The inputs of the task decision: the Etcd, its task queue, and the connection settings of its sidecars.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Secret;
@@ -9,124 +9,114 @@ use crate::api::conditions::{self, find};
 use crate::api::{Condition, Etcd, EtcdStatus, UpgradeStatus};
 use crate::operator::render::{Source, SpecError};
 
-/// The volume of the StatefulSet that has the CA of the sidecars' certificates.
+/// The StatefulSet volume that contains the sidecars' CA.
 pub const CA_VOLUME: &str = "backup-restore-ca";
-/// The port of a sidecar whose Etcd says none.
-const PORT: u16 = 8080;
+const DEFAULT_SIDECAR_PORT: u16 = 8080;
 /// Phases of an upgrade in which members are restarted.
-const ROLLING: [&str; 2] = ["Rolling", "PuttingBack"];
-/// The phase of one that goes on by itself as soon as it can.
-const WAITING: &str = "Waiting";
+const ROLLING_PHASES: [&str; 2] = ["Rolling", "PuttingBack"];
+/// The phase of an upgrade that resumes automatically.
+const WAITING_PHASE: &str = "Waiting";
 
-/// An Etcd, as far as it could be seen.
+/// The result of fetching a task's Etcd.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EtcdLookup {
-    /// There is none.
     Missing {
-        /// The namespace.
         namespace: String,
-        /// The name.
         name: String,
     },
-    /// The operator may not look; what the API server said.
+    /// The operator lacks the RBAC permission. Contains the API server's error.
     Forbidden(String),
-    /// The object is not one of ours; why.
+    /// The object cannot be deserialized. Contains the error.
     Unreadable(String),
-    /// It is there.
-    There(Cluster),
+    Found(Cluster),
 }
 
-/// What a task needs to know of an Etcd.
+/// The properties of an Etcd that tasks depend on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cluster {
     name: String,
-    life: Lifecycle,
+    lifecycle: Lifecycle,
     replicas: i64,
-    /// Whether its cluster has members of another Etcd.
+    /// Whether the etcd cluster also has members of another Etcd.
     shared: bool,
-    /// Whether it has backups.
+    /// Whether the Etcd has a backup store.
     pub store: bool,
-    /// What the condition says if it is not `True`.
+    /// The status and details of the condition `Ready`, unless it is `True`.
     not_ready: Option<(String, String)>,
     port: Result<(), i64>,
-    /// Whether members are being restarted for an upgrade, or leave for good.
+    /// Whether a rolling update or a scale-in is in progress.
     pub rolling: bool,
-    /// How its sidecars are reached.
     pub sidecar: Sidecar,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Lifecycle {
-    Runs,
-    Hibernates,
-    Leaves,
+    Running,
+    Hibernated,
+    Deleting,
 }
 
-/// The sidecars of an Etcd, one in each of its pods.
+/// The connection settings of an Etcd's sidecars.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sidecar {
-    /// The namespace.
     pub namespace: String,
-    /// The Etcd.
+    /// The name of the Etcd.
     pub etcd: String,
-    /// The port.
     pub port: u16,
-    /// If they speak TLS: under which keys of a Secret their CA may be, the first one first.
+    /// The Secret keys that may contain the CA, in order of preference. `None` if TLS is disabled.
     pub ca_keys: Option<Vec<String>>,
-    /// Where they are, if somebody else runs them.
+    /// The addresses of externally managed members.
     pub addresses: Vec<String>,
 }
 
 /// Another task of the same Etcd.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Queued {
-    /// When it was made.
     pub created: jiff::Timestamp,
-    /// Its name.
     pub name: String,
-    /// Where it stands.
     pub queue: Queue,
 }
 
-/// Where a task stands in the queue of its Etcd.
+/// The state of a task in its Etcd's queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Queue {
-    /// It waits for its turn.
-    Waits,
-    /// It is its turn.
-    Runs,
-    /// It had its turn, or needs none.
+    /// The task is waiting for the execution slot.
+    Waiting,
+    /// The task holds the execution slot.
+    Running,
+    /// The task has finished or will never run.
     Out,
 }
 
 impl Cluster {
-    /// Parses one.
     pub fn of(object: &Etcd) -> Self {
         let metadata = &object.metadata;
         let name = metadata.name.clone().unwrap_or_default();
         let backup = &object.spec.backup;
-        let port = backup.port.map_or(i64::from(PORT), |port| port.0);
+        let port = backup
+            .port
+            .map_or(i64::from(DEFAULT_SIDECAR_PORT), |port| port.0);
         let number = u16::try_from(port).ok().filter(|it| *it > 0);
         let status = object.status.as_ref();
         let upgrade = status.and_then(|it| it.upgrade.as_ref());
         let conditions = status.and_then(|it| it.conditions.as_deref());
-        // A snapshot may be taken before it goes to sleep.
+        // An Etcd that is about to hibernate can still take a snapshot.
         let serves = status.is_some_and(|it| it.ready_replicas.is_some_and(|it| it.0 > 0));
-        let life = if metadata.deletion_timestamp.is_some() {
-            Lifecycle::Leaves
+        let lifecycle = if metadata.deletion_timestamp.is_some() {
+            Lifecycle::Deleting
         } else if object.spec.replicas.0 == 0 && !serves {
-            Lifecycle::Hibernates
+            Lifecycle::Hibernated
         } else {
-            Lifecycle::Runs
+            Lifecycle::Running
         };
         Self {
-            life,
+            lifecycle,
             replicas: object.spec.replicas.0,
             shared: !Source::of(object).is_empty(),
             store: backup.store.is_some(),
             not_ready: not_ready(conditions.unwrap_or_default()),
             port: number.map(drop).ok_or(port),
-            rolling: upgrade.is_some_and(rolling) || status.is_some_and(leaving),
+            rolling: upgrade.is_some_and(rolling) || status.is_some_and(is_scaling_in),
             sidecar: Sidecar {
                 namespace: metadata.namespace.clone().unwrap_or_default(),
                 etcd: name.clone(),
@@ -135,7 +125,7 @@ impl Cluster {
                     .externally_managed_member_addresses
                     .clone()
                     .unwrap_or_default(),
-                port: number.unwrap_or(PORT),
+                port: number.unwrap_or(DEFAULT_SIDECAR_PORT),
                 ca_keys: backup
                     .tls
                     .as_ref()
@@ -146,17 +136,17 @@ impl Cluster {
     }
 }
 
-/// Whether the next thing that happens to a member may be a restart. One that waits in the midst of it for
-/// a member to be well again goes on at the same moment as a task would that waits for the same.
+/// Returns whether a member may be restarted at any moment. This includes a started update that is waiting for a member
+/// to become healthy: it would resume at the same moment as a task that waits for the same member.
 fn rolling(upgrade: &UpgradeStatus) -> bool {
     let phase = upgrade.phase.as_deref().unwrap_or_default();
     let record = upgrade.record.as_ref();
-    let begun = record.is_some_and(|it| it.touched || it.current.is_some());
-    ROLLING.contains(&phase) || phase == WAITING && begun
+    let started = record.is_some_and(|it| it.touched || it.current.is_some());
+    ROLLING_PHASES.contains(&phase) || phase == WAITING_PHASE && started
 }
 
-/// Whether members are leaving for good.
-fn leaving(status: &EtcdStatus) -> bool {
+/// Returns whether members are being removed permanently.
+fn is_scaling_in(status: &EtcdStatus) -> bool {
     let scaling = find(status, conditions::Kind::ScaleOperationComplete);
     scaling.is_some_and(|it| {
         it.status == "False"
@@ -166,7 +156,7 @@ fn leaving(status: &EtcdStatus) -> bool {
 
 fn not_ready(conditions: &[Condition]) -> Option<(String, String)> {
     let Some(ready) = conditions.iter().find(|it| it.kind == "Ready") else {
-        return Some(("not there yet".to_owned(), String::new()));
+        return Some(("not set yet".to_owned(), String::new()));
     };
     (ready.status != "True").then(|| {
         let why = format!(" ({}: {})", ready.reason, ready.message);
@@ -181,15 +171,18 @@ fn ca_keys(data_key: Option<&str>) -> Vec<String> {
     }
 }
 
-/// Where a CA may be if nobody says under which key. etcd-druid looks for `bundle.crt`, and renders `ca.crt`
-/// everywhere else.
+/// Returns the Secret keys to try if `dataKey` is not set. etcd-druid reads `bundle.crt` for tasks, but renders
+/// `ca.crt` everywhere else.
 pub fn any_ca_keys() -> Vec<String> {
     vec!["bundle.crt".to_owned(), "ca.crt".to_owned()]
 }
 
 impl EtcdLookup {
-    /// The Etcd, if the operation can be done to it now.
-    pub(super) fn fit_for(&self, operation: &Operation) -> Result<&Cluster, TaskFailure> {
+    /// Returns the cluster if it meets the preconditions of the operation.
+    pub(super) fn check_preconditions(
+        &self,
+        operation: &Operation,
+    ) -> Result<&Cluster, TaskFailure> {
         let cluster = match self {
             Self::Missing { namespace, name } => {
                 return Err(TaskFailure::EtcdMissing {
@@ -204,18 +197,18 @@ impl EtcdLookup {
                 });
             }
             Self::Unreadable(why) => return Err(TaskFailure::EtcdUnreadable(why.clone())),
-            Self::There(cluster) => cluster,
+            Self::Found(cluster) => cluster,
         };
         let name = cluster.name.clone();
-        // Maintenance asks the members themselves whether they are fit for it, and needs no backups.
-        // A compaction of snapshots needs nothing but the store, and a sidecar to tell of it.
-        let (store, ready) = match operation.kind {
+        // Maintenance checks member health itself and needs no backups. Snapshot compaction needs only the backup store
+        // and a sidecar that reports the result.
+        let (needs_store, needs_ready) = match operation.kind {
             Kind::Snapshot(_) => (true, true),
             Kind::SnapshotCompaction => (true, false),
             Kind::Maintenance(_) | Kind::Recovery(_) => (false, false),
         };
         let recovers = matches!(operation.kind, Kind::Recovery(_));
-        if !store && !cluster.sidecar.addresses.is_empty() {
+        if !needs_store && !cluster.sidecar.addresses.is_empty() {
             return Err(TaskFailure::Spec(SpecError::ExternalMembers));
         }
         if recovers && cluster.shared {
@@ -224,15 +217,15 @@ impl EtcdLookup {
         if recovers && cluster.replicas == 1 {
             return Err(TaskFailure::OneMember(name));
         }
-        match cluster.life {
-            Lifecycle::Leaves => return Err(TaskFailure::EtcdLeaving(name)),
-            Lifecycle::Runs | Lifecycle::Hibernates if store && !cluster.store => {
+        match cluster.lifecycle {
+            Lifecycle::Deleting => return Err(TaskFailure::EtcdDeleting(name)),
+            Lifecycle::Running | Lifecycle::Hibernated if needs_store && !cluster.store => {
                 return Err(TaskFailure::NoStore(name));
             }
-            Lifecycle::Hibernates => return Err(TaskFailure::Hibernated(name)),
-            Lifecycle::Runs => {}
+            Lifecycle::Hibernated => return Err(TaskFailure::Hibernated(name)),
+            Lifecycle::Running => {}
         }
-        if let Some((status, why)) = cluster.not_ready.clone().filter(|_| ready) {
+        if let Some((status, why)) = cluster.not_ready.clone().filter(|_| needs_ready) {
             return Err(TaskFailure::NotReady { name, status, why });
         }
         if let Err(port) = cluster.port {
@@ -243,16 +236,17 @@ impl EtcdLookup {
 }
 
 impl Task {
-    /// How the others of its Etcd see it. `held`: this process has given it the turn, whatever the
-    /// object says yet.
+    /// Returns the task's queue entry. `held` means that this process has given the task the execution slot, which the
+    /// status may not show yet.
     pub fn queued(&self, held: bool) -> Queued {
         let queue = match self.stage {
-            Stage::Over { .. } | Stage::Unreadable if !held => Queue::Out,
+            Stage::Finished { .. } | Stage::Unreadable if !held => Queue::Out,
             Stage::Waiting if !held && (self.deleting || self.wanted.is_err()) => Queue::Out,
-            Stage::Waiting if !held => Queue::Waits,
-            Stage::Waiting | Stage::InProgress { .. } | Stage::Over { .. } | Stage::Unreadable => {
-                Queue::Runs
-            }
+            Stage::Waiting if !held => Queue::Waiting,
+            Stage::Waiting
+            | Stage::InProgress { .. }
+            | Stage::Finished { .. }
+            | Stage::Unreadable => Queue::Running,
         };
         Queued {
             created: self.created,
@@ -262,7 +256,7 @@ impl Task {
     }
 }
 
-/// The task that works on the members of an Etcd now, if there is one: meanwhile nobody else does.
+/// Returns the Etcd's running maintenance or recovery task, which has exclusive access to the members.
 pub fn at_work<'a>(etcd: &str, tasks: impl IntoIterator<Item = &'a Task>) -> Option<&'a str> {
     let works = |task: &&Task| {
         let on_members = task.wanted.as_ref().is_ok_and(|it| match it.kind {
@@ -277,45 +271,43 @@ pub fn at_work<'a>(etcd: &str, tasks: impl IntoIterator<Item = &'a Task>) -> Opt
     all.next().map(|it| it.name.as_str())
 }
 
-/// The task that recovers an Etcd from the loss of its quorum now, if there is one: it holds all members, and
-/// nobody else touches any.
+/// Returns the Etcd's running recovery task. No other controller may touch a member during a recovery.
 pub fn recovering<'a>(etcd: &str, tasks: impl IntoIterator<Item = &'a Task>) -> Option<&'a str> {
     let works = |task: &&Task| {
-        let begun = matches!(task.stage, Stage::InProgress { .. });
-        task.etcd.as_deref() == Some(etcd) && task.recovers && begun
+        let started = matches!(task.stage, Stage::InProgress { .. });
+        task.etcd.as_deref() == Some(etcd) && task.recovers && started
     };
     let mut all = tasks.into_iter().filter(works);
     all.next().map(|it| it.name.as_str())
 }
 
-/// The task of an Etcd whose turn it is, if there is one.
+/// Returns the task that holds the Etcd's execution slot.
 pub fn under_way<'a>(etcd: &str, tasks: impl IntoIterator<Item = &'a Task>) -> Option<&'a str> {
     let runs = |task: &&Task| {
-        task.etcd.as_deref() == Some(etcd) && task.queued(false).queue == Queue::Runs
+        task.etcd.as_deref() == Some(etcd) && task.queued(false).queue == Queue::Running
     };
     let mut all = tasks.into_iter().filter(runs);
     all.next().map(|it| it.name.as_str())
 }
 
-/// The one that a task waits for: the last that waits before it, else the one whose turn it is.
+/// Returns the task that `task` waits for: the closest waiting task ahead of it, or else the running task.
 pub(super) fn predecessor<'a>(task: &Task, others: &'a [Queued]) -> Option<&'a Queued> {
     let position = |it: &Queued| (it.created, it.name.clone());
     let (created, name) = task.position();
     let own = (created, name.to_owned());
     let of = |queue: Queue| others.iter().filter(move |it| it.queue == queue);
-    of(Queue::Waits)
+    of(Queue::Waiting)
         .filter(|it| position(it) < own)
         .max_by_key(|it| position(it))
-        .or_else(|| of(Queue::Runs).max_by_key(|it| position(it)))
+        .or_else(|| of(Queue::Running).max_by_key(|it| position(it)))
 }
 
-/// Whom it concerns that a task has had its turn: the first that waits, and the first that waits after
-/// it.
+/// Returns the tasks to reconcile when `task` leaves the queue: the head of the queue and the successor of `task`.
 pub fn next_in_line<'a>(task: &Task, others: &'a [Queued]) -> Vec<&'a Queued> {
     let position = |it: &Queued| (it.created, it.name.clone());
     let (created, name) = task.position();
     let own = (created, name.to_owned());
-    let waiting = || others.iter().filter(|it| it.queue == Queue::Waits);
+    let waiting = || others.iter().filter(|it| it.queue == Queue::Waiting);
     let first = waiting().min_by_key(|it| position(it));
     let after = waiting()
         .filter(|it| position(it) > own)
@@ -324,8 +316,8 @@ pub fn next_in_line<'a>(task: &Task, others: &'a [Queued]) -> Vec<&'a Queued> {
     first.into_iter().chain(after.filter(|_| !same)).collect()
 }
 
-/// The Secret with the CA of the sidecars that run: that of the live StatefulSet, as the spec may be
-/// ahead of it.
+/// Returns the name of the Secret with the sidecars' CA. It is read from the live StatefulSet, because the spec may not
+/// be applied yet.
 pub fn ca_secret(stateful_set: &StatefulSet) -> Result<String, TaskFailure> {
     let template = stateful_set.spec.as_ref().map(|it| &it.template);
     let pod = template.and_then(|it| it.spec.as_ref());
@@ -339,12 +331,12 @@ pub fn ca_secret(stateful_set: &StatefulSet) -> Result<String, TaskFailure> {
         .ok_or_else(|| {
             let name = stateful_set.metadata.name.as_deref().unwrap_or_default();
             TaskFailure::CaUnnamed(format!(
-                "StatefulSet {name} has no volume {CA_VOLUME} of a Secret"
+                "StatefulSet {name} has no Secret volume {CA_VOLUME}"
             ))
         })
 }
 
-/// The certificates in it.
+/// Returns the CA bundle under the first of `keys` that the Secret has.
 pub fn ca_certificates(secret: &Secret, keys: &[String]) -> Result<Vec<u8>, TaskFailure> {
     let data = secret.data.as_ref();
     let found = keys.iter().find_map(|key| data?.get(key));

@@ -1,4 +1,4 @@
-//! The Job that compacts the snapshots of an Etcd for a task.
+//! The snapshot compaction Job of a task.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::Job;
@@ -8,37 +8,31 @@ use super::task::Owner;
 use crate::api::names;
 use crate::operator::jobs::{self, JobPurpose};
 
-/// How long the end of a Job of the Etcd itself is left to be told of. Its controller needs a moment, and may
-/// have been switched off since it made the Job.
+/// How long a finished Job of the Etcd is kept so that the compaction controller can report it. The wait is bounded,
+/// because that controller may have been disabled since it created the Job.
 const REPORT_TIMEOUT: SignedDuration = SignedDuration::from_mins(1);
 
-/// How far a Job is.
+/// The state of the compaction Job, from the perspective of one task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JobState {
-    /// It is none of ours, and stays.
+    /// druid did not create the Job and must not delete it.
     Foreign,
-    /// It is being deleted.
-    Leaves,
-    /// It compacts the same snapshots, for the Etcd or for a task before this one, and goes when it is over.
-    Before,
-    /// The same, and it is over: in the way of the next one.
-    Over {
-        /// Its uid.
+    Deleting,
+    /// The Job belongs to the Etcd or an earlier task, and has not finished or is not reported yet.
+    Predecessor,
+    /// The Job belongs to the Etcd or an earlier task, has finished, and must be deleted to free its name.
+    Obsolete {
         uid: String,
     },
-    /// It has not ended.
-    Runs,
-    /// It has done its work.
+    Running,
     Complete {
-        /// When it began.
         began: Timestamp,
     },
-    /// It has not; why.
+    /// The Job failed for this reason.
     Failed(String),
 }
 
-/// Gives the Job that compacts the snapshots of an Etcd to a task: it goes when the task goes, when
-/// that is deleted, and when it was kept long enough.
+/// Makes the task the only owner of the Job, so that the Job is garbage-collected with the task.
 pub fn job_of_task(mut job: Job, owner: &Owner) -> Job {
     job.metadata.owner_references = Some(vec![OwnerReference {
         api_version: names::API_VERSION.to_owned(),
@@ -52,17 +46,16 @@ pub fn job_of_task(mut job: Job, owner: &Owner) -> Job {
 }
 
 impl JobState {
-    /// What a Job says to a task. At one time one task of an Etcd is under way, so that of a Job that another
-    /// was made for and that is over all is told.
+    /// Classifies a Job. The tasks of an Etcd run one at a time, so a finished Job of another task is already reported.
     pub fn of(job: &Job, owner: &Owner, now: Timestamp) -> Self {
         if job.metadata.deletion_timestamp.is_some() {
-            return Self::Leaves;
+            return Self::Deleting;
         }
         if !jobs::is_of(job, &owner.uid) {
             return Self::of_another(job, now);
         }
         match jobs::ended(job) {
-            None => Self::Runs,
+            None => Self::Running,
             Some(ended) if ended.complete => Self::Complete {
                 began: jobs::began(job).unwrap_or(now),
             },
@@ -81,15 +74,15 @@ impl JobState {
         }
         let uid = job.metadata.uid.clone().unwrap_or_default();
         match jobs::ended(job) {
-            None => Self::Before,
+            None => Self::Predecessor,
             Some(ended) => {
-                let long = ended
+                let report_timed_out = ended
                     .at
                     .is_none_or(|at| now.duration_since(at) >= REPORT_TIMEOUT);
-                if purpose == JobPurpose::Task || long {
-                    Self::Over { uid }
+                if purpose == JobPurpose::Task || report_timed_out {
+                    Self::Obsolete { uid }
                 } else {
-                    Self::Before
+                    Self::Predecessor
                 }
             }
         }
@@ -111,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_of_the_task_alone() {
+    fn task_is_the_only_owner() {
         let of_an_etcd = json!({
             "metadata": { "name": "main-compactor", "ownerReferences": [
                 { "apiVersion": "v", "kind": "Etcd", "name": "main", "uid": "e" },
@@ -137,7 +130,7 @@ mod tests {
         .unwrap()
     }
 
-    /// Said at second 100.
+    /// Returns a condition that was set at second 100.
     fn condition(kind: &str, status: &str) -> Value {
         let at = Timestamp::from_second(100).unwrap().to_string();
         json!([{
@@ -155,12 +148,12 @@ mod tests {
     }
 
     #[test]
-    fn what_it_says_counts_only_if_it_is_of_the_task() {
+    fn job_result_counts_only_for_its_owner() {
         let mine = |conditions: Value| job("EtcdOpsTask", "u", &conditions);
         for (job, expected) in [
             (Job::default(), JobState::Foreign),
-            (mine(json!([])), JobState::Runs),
-            (mine(condition("Complete", "False")), JobState::Runs),
+            (mine(json!([])), JobState::Running),
+            (mine(condition("Complete", "False")), JobState::Running),
             (mine(condition("Complete", "True")), complete(100)),
             (
                 mine(condition("Failed", "True")),
@@ -177,22 +170,22 @@ mod tests {
         assert_eq!(seen(&dated, 100), complete(50));
         let mut leaves = mine(condition("Complete", "True"));
         leaves.metadata.deletion_timestamp = Some(Time(Timestamp::UNIX_EPOCH));
-        assert_eq!(seen(&leaves, 100), JobState::Leaves);
+        assert_eq!(seen(&leaves, 100), JobState::Deleting);
     }
 
     #[test]
-    fn a_job_of_ours_before_it_goes_when_it_is_over_and_told_of() {
-        let over = || JobState::Over {
+    fn earlier_job_is_obsolete_once_finished_and_reported() {
+        let over = || JobState::Obsolete {
             uid: "j".to_owned(),
         };
         let running = json!([]);
         for end in ["Complete", "Failed"] {
             let ended = condition(end, "True");
             for (kind, conditions, second, expected) in [
-                ("EtcdOpsTask", &running, 900, JobState::Before),
+                ("EtcdOpsTask", &running, 900, JobState::Predecessor),
                 ("EtcdOpsTask", &ended, 100, over()),
-                ("Etcd", &running, 900, JobState::Before),
-                ("Etcd", &ended, 159, JobState::Before),
+                ("Etcd", &running, 900, JobState::Predecessor),
+                ("Etcd", &ended, 159, JobState::Predecessor),
                 ("Etcd", &ended, 160, over()),
                 ("CronJob", &ended, 900, JobState::Foreign),
             ] {

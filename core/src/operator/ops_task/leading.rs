@@ -1,5 +1,5 @@
-//! Which sidecar is asked: the one beside the leading member, and no other. Those of the other members
-//! would have to ask it themselves, and may not trust it: their CA is that of etcd.
+//! Selects the leader's sidecar, which receives all snapshot requests. Any other sidecar would have to forward the
+//! request, and may not trust the leader's certificate because it verifies with etcd's CA.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -11,30 +11,27 @@ use serde_json::Value;
 use super::failure::TaskFailure;
 use super::inputs::Sidecar;
 
-/// What the sidecar of a pod says of itself, or why nothing was heard.
+/// The role that a sidecar reports for its member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SidecarRole {
-    /// Its member leads.
     Leads,
-    /// Its member does not lead.
     Follows,
-    /// Something else, or nothing.
+    /// The sidecar did not respond as expected. Contains the error.
     Unknown(String),
 }
 
 impl SidecarRole {
-    /// From the status of `/healthz`: 200 beside the leader, 503 elsewhere; etcd-backup-restore's are
-    /// the same.
+    /// Maps the status of `/healthz`: 200 on the leader and 503 on other members, as in etcd-backup-restore.
     pub fn of(status: u16) -> Self {
         match status {
             200 => Self::Leads,
             503 => Self::Follows,
-            other => Self::Unknown(format!("/healthz says {other}")),
+            other => Self::Unknown(format!("/healthz returned status {other}")),
         }
     }
 
-    /// The same through the API server, which answers 503 itself if it does not reach the pod: only a sidecar
-    /// says `health`.
+    /// Maps a `/healthz` response that the API server has proxied. The API server itself returns 503 if it cannot reach
+    /// the pod, so only a body with the field `health` counts as the sidecar's.
     pub fn through(status: u16, body: &[u8]) -> Self {
         let json = serde_json::from_slice::<Value>(body).unwrap_or_default();
         if json["health"].is_boolean() {
@@ -47,15 +44,14 @@ impl SidecarRole {
 }
 
 impl Sidecar {
-    /// The name that a sidecar's certificate is for. It is that of the client Service, whichever pod
-    /// is asked: this is what etcd-druid asks.
+    /// Returns the TLS server name of every sidecar: the name of the client Service, which etcd-druid connects to.
     pub fn server_name(&self) -> String {
         format!("{}-client.{}", self.etcd, self.namespace)
     }
 }
 
-/// The pods of a StatefulSet, and where they are; `None` as long as a pod has no address. A pod that
-/// only looks like one of them is none.
+/// Returns the IP address of each pod that the StatefulSet owns, or `None` for a pod that has no address yet. Matching
+/// labels alone are not enough.
 pub fn pod_addresses(set: &StatefulSet, pods: &[Pod]) -> BTreeMap<String, Option<IpAddr>> {
     let uid = set.metadata.uid.as_deref().unwrap_or_default();
     let owned = |pod: &&Pod| {
@@ -71,39 +67,39 @@ pub fn pod_addresses(set: &StatefulSet, pods: &[Pod]) -> BTreeMap<String, Option
     pods.iter().filter(owned).filter_map(place).collect()
 }
 
-/// The pod whose sidecar leads. `message`: by pod.
+/// Returns the name of the leader's pod, given the role of each pod.
 ///
 /// # Errors
-/// If none says that it leads, or more than one: who leads has just changed, or is not heard.
-pub fn leading(message: &BTreeMap<String, SidecarRole>) -> Result<&str, TaskFailure> {
-    let mut leaders = message.iter().filter(|(_, it)| **it == SidecarRole::Leads);
+/// Fails unless exactly one sidecar reports leadership. The leader may have just changed, or may be unreachable.
+pub fn leading(roles: &BTreeMap<String, SidecarRole>) -> Result<&str, TaskFailure> {
+    let mut leaders = roles.iter().filter(|(_, it)| **it == SidecarRole::Leads);
     match (leaders.next(), leaders.next()) {
         (Some((pod, _)), None) => Ok(pod),
-        (None, _) | (Some(_), Some(_)) => Err(TaskFailure::LeaderUnknown(words(message))),
+        (None, _) | (Some(_), Some(_)) => Err(TaskFailure::LeaderUnknown(describe_roles(roles))),
     }
 }
 
-/// The pods whose sidecars answer, whether they lead or not: one of them can restore a backup on trial.
-pub fn answering(message: &BTreeMap<String, SidecarRole>) -> Vec<&str> {
-    let answers = |says: &SidecarRole| match says {
+/// Returns the pods whose sidecars respond. Any of them can run a test restore.
+pub fn answering(roles: &BTreeMap<String, SidecarRole>) -> Vec<&str> {
+    let answers = |role: &SidecarRole| match role {
         SidecarRole::Leads | SidecarRole::Follows => true,
         SidecarRole::Unknown(_) => false,
     };
-    let answering = message.iter().filter(|(_, says)| answers(says));
+    let answering = roles.iter().filter(|(_, role)| answers(role));
     answering.map(|(pod, _)| pod.as_str()).collect()
 }
 
-fn words(message: &BTreeMap<String, SidecarRole>) -> String {
-    let word = |(pod, says): (&String, &SidecarRole)| match says {
-        SidecarRole::Leads => format!("{pod} says that it leads"),
-        SidecarRole::Follows => format!("{pod} says that it does not lead"),
+fn describe_roles(roles: &BTreeMap<String, SidecarRole>) -> String {
+    let describe = |(pod, role): (&String, &SidecarRole)| match role {
+        SidecarRole::Leads => format!("{pod} reports that it is the leader"),
+        SidecarRole::Follows => format!("{pod} is not the leader"),
         SidecarRole::Unknown(why) => format!("{pod}: {why}"),
     };
-    let words: Vec<_> = message.iter().map(word).collect();
-    if words.is_empty() {
-        "there is no pod".to_owned()
+    let parts: Vec<_> = roles.iter().map(describe).collect();
+    if parts.is_empty() {
+        "no pod exists".to_owned()
     } else {
-        words.join(", ")
+        parts.join(", ")
     }
 }
 
@@ -119,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn the_one_that_leads_is_asked_whatever_the_others_say() {
+    fn the_only_leader_is_selected() {
         let silent = || SidecarRole::Unknown("refused".to_owned());
         for (all, leader) in [
             (
@@ -146,14 +142,14 @@ mod tests {
     }
 
     #[test]
-    fn whoever_answers_can_try_a_restore() {
+    fn any_responding_sidecar_can_run_a_test_restore() {
         let silent = SidecarRole::Unknown("refused".to_owned());
         let all = roles(&[SidecarRole::Follows, silent, SidecarRole::Leads]);
         assert_eq!(answering(&all), ["main-0", "main-2"]);
     }
 
     #[test]
-    fn through_the_api_server_only_a_sidecar_says_who_leads() {
+    fn proxy_errors_are_not_mistaken_for_roles() {
         let leads = SidecarRole::through(200, b"{\"health\":true}");
         assert_eq!(leads, SidecarRole::Leads);
         assert_eq!(
@@ -175,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn that_nobody_leads_is_told_in_full_and_may_pass() {
+    fn missing_leader_is_transient_and_lists_all_pods() {
         let all = roles(&[
             SidecarRole::Follows,
             SidecarRole::Unknown("refused".to_owned()),
@@ -183,14 +179,14 @@ mod tests {
         let problem = leading(&all).unwrap_err();
         assert!(problem.may_pass());
         let text = problem.to_string();
-        assert!(text.contains("main-0 says that it does not lead"), "{text}");
+        assert!(text.contains("main-0 is not the leader"), "{text}");
         assert!(text.contains("main-1: refused"), "{text}");
         let none = leading(&roles(&[])).unwrap_err().to_string();
-        assert!(none.contains("there is no pod"), "{none}");
+        assert!(none.contains("no pod exists"), "{none}");
     }
 
     #[test]
-    fn a_pod_that_is_not_of_the_stateful_set_is_no_place_to_ask() {
+    fn pods_of_other_owners_are_ignored() {
         let set = serde_json::from_value(json!({ "metadata": { "uid": "u" } })).unwrap();
         let pod = |name: &str, uid: &str, ip: Option<&str>| -> Pod {
             let owner = json!({

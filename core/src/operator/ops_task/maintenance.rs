@@ -1,12 +1,12 @@
-//! Maintenance of a cluster that serves: its history is compacted, then its members give their free
-//! pages back, one at a time. Each step begins only while all members are well.
+//! On-demand maintenance of a running cluster: compacts the key history, then defragments the members one at a time,
+//! and finally clears NOSPACE alarms. Every step requires all members to be healthy.
 
 use std::fmt;
 
 use jiff::{SignedDuration, Timestamp};
 
 use super::answer::Covered;
-use super::failure::{TaskFailure, capitalised};
+use super::failure::{TaskFailure, capitalized};
 use super::unsupported::Unsupported;
 use crate::api::{OnDemandMaintenance, TaskMember, TaskResult};
 use crate::duration::GoDuration;
@@ -14,60 +14,54 @@ use crate::etcd::cluster::{AlarmKind, Answered, ClusterState};
 use crate::etcd::member::{MemberId, MemberName};
 use crate::sidecar::defragment::{self, DefragmentBlocker, DefragmentScope, Round};
 
-/// What is to be done.
+/// A validated `onDemandMaintenance` config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Maintenance {
-    /// How far to compact, if at all.
+    /// `None` skips the compaction.
     pub compact: Option<CompactionTarget>,
-    /// Whether to defragment.
     pub defragment: bool,
 }
 
-/// How far to compact.
+/// The revision up to which the history is compacted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CompactionTarget {
-    /// As far as the backups cover; to the present without backups.
+    /// The newest backed-up revision, or the current revision if backups are disabled.
     Covered,
-    /// To this revision.
     Revision(i64),
-    /// To the newest revision that was backed up at least so long ago.
+    /// The newest revision that was backed up at least this long ago.
     Age(SignedDuration),
 }
 
-/// What the backups of a cluster cover.
+/// The revisions that a cluster's backups cover.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Backups {
-    /// It has none.
+    /// The Etcd has no backup store.
     None,
-    /// So much, snapshot by snapshot.
-    Reach(Vec<Covered>),
+    /// The last revision of each snapshot in the latest chain.
+    Covering(Vec<Covered>),
 }
 
-/// The next step.
+/// The next maintenance step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Next {
     /// Compact up to this revision.
     Compact(i64),
-    /// Hand the leadership over.
+    /// Transfer leadership, so that the leader is defragmented as a follower.
     HandOver {
-        /// Who leads.
         from: MemberName,
-        /// Who is to lead.
         to: MemberName,
     },
-    /// Defragment this member.
     Defragment(MemberName),
-    /// There is room again: clear the alarm of these members.
+    /// Clear the NOSPACE alarm of these members, because enough space is free again.
     ClearNoSpace(Vec<MemberId>),
-    /// All is done.
     Finished,
 }
 
 impl Maintenance {
-    pub(super) fn of(asked: &OnDemandMaintenance) -> Result<Self, Unsupported> {
-        let compact = asked.etcd_compaction.unwrap_or(false);
-        let defragment = asked.etcd_defragmentation.unwrap_or(false);
-        let reach = match (asked.compaction_revision, &asked.compaction_age) {
+    pub(super) fn of(config: &OnDemandMaintenance) -> Result<Self, Unsupported> {
+        let compact = config.etcd_compaction.unwrap_or(false);
+        let defragment = config.etcd_defragmentation.unwrap_or(false);
+        let target = match (config.compaction_revision, &config.compaction_age) {
             (None, None) => CompactionTarget::Covered,
             (Some(_), Some(_)) => return Err(Unsupported::TwoTargets),
             (Some(_), None) if !compact => {
@@ -79,94 +73,96 @@ impl Maintenance {
                 return Err(Unsupported::Target {
                     field: "compactionRevision",
                     text: revision.to_string(),
-                    remedy: "make a task with a revision from 1 on",
+                    remedy: "create a task with a revision of at least 1",
                 });
             }
-            (None, Some(age)) => CompactionTarget::Age(length(age)?),
+            (None, Some(age)) => CompactionTarget::Age(parse_age(age)?),
         };
         if !compact && !defragment {
             return Err(Unsupported::NoMaintenance);
         }
         Ok(Self {
-            compact: compact.then_some(reach),
+            compact: compact.then_some(target),
             defragment,
         })
     }
 
-    /// Decides what is next. `result`: what has come of it so far.
+    /// Returns the next step. `result` records the completed steps, so a restarted operator does not repeat them.
     ///
     /// # Errors
-    /// Why nothing can be done now; [`TaskFailure::may_pass`] says whether that may change.
+    /// Fails if a member is unhealthy or the compaction target is not allowed. [`TaskFailure::may_pass`] returns
+    /// whether a retry can help.
     pub fn next(
         &self,
         result: &TaskResult,
-        seen: &ClusterState,
+        cluster: &ClusterState,
         backups: &Backups,
         now: Timestamp,
     ) -> Result<Next, TaskFailure> {
-        defragment::well(seen)?;
-        if let Some(reach) = self.compact
+        defragment::well(cluster)?;
+        if let Some(target) = self.compact
             && result.compacted_revision.is_none()
         {
-            return target(reach, seen.revision(), backups, now).map(Next::Compact);
+            return compaction_revision(target, cluster.revision(), backups, now)
+                .map(Next::Compact);
         }
         if !self.defragment {
             return Ok(Next::Finished);
         }
-        let whom = match self.compact {
+        let scope = match self.compact {
             Some(_) => DefragmentScope::All,
             None => DefragmentScope::Worthwhile,
         };
-        let mut round = Round::new(whom);
+        let mut round = Round::new(scope);
         let done = result.members.as_deref().unwrap_or_default();
-        for (name, status) in seen.answers() {
+        for (name, status) in cluster.answers() {
             if done.iter().any(|it| it.name == name.0) {
                 round.done(status.id);
             }
         }
-        let answered: Vec<_> = seen.answers().map(|(_, it)| it.into()).collect();
-        let named = |id: MemberId| {
-            let mut all = seen.answers();
+        let statuses: Vec<_> = cluster.answers().map(|(_, it)| it.into()).collect();
+        let name_of = |id: MemberId| {
+            let mut all = cluster.answers();
             let found = all.find(|(_, status)| status.id == id);
             found.map_or_else(|| MemberName(id.to_string()), |(name, _)| name.clone())
         };
-        Ok(match round.next(&answered) {
+        Ok(match round.next(&statuses) {
             defragment::Next::HandOver { from, to } => Next::HandOver {
-                from: named(from),
-                to: named(to),
+                from: name_of(from),
+                to: name_of(to),
             },
-            defragment::Next::Defragment(id) => Next::Defragment(named(id)),
-            defragment::Next::Finished => match out_of_space(seen) {
-                full if full.is_empty() || !has_room(seen) => Next::Finished,
+            defragment::Next::Defragment(id) => Next::Defragment(name_of(id)),
+            defragment::Next::Finished => match members_with_nospace_alarm(cluster) {
+                full if full.is_empty() || !has_quota_headroom(cluster) => Next::Finished,
                 full => Next::ClearNoSpace(full),
             },
         })
     }
 }
 
-fn length(age: &str) -> Result<SignedDuration, Unsupported> {
-    let parsed = age.parse().ok().and_then(|GoDuration(length)| {
-        let length = SignedDuration::try_from(length).ok()?;
-        length.is_positive().then_some(length)
+fn parse_age(age: &str) -> Result<SignedDuration, Unsupported> {
+    let parsed = age.parse().ok().and_then(|GoDuration(duration)| {
+        let duration = SignedDuration::try_from(duration).ok()?;
+        duration.is_positive().then_some(duration)
     });
     parsed.ok_or_else(|| Unsupported::Target {
         field: "compactionAge",
         text: age.to_owned(),
-        remedy: "make a task with a duration such as 30m or 1h30m",
+        remedy: "create a task with a duration such as 30m or 1h30m",
     })
 }
 
-/// Up to which revision to compact. What the backups do not cover is still needed: the next delta
-/// snapshot is made of it.
-fn target(
-    reach: CompactionTarget,
+/// Resolves the target to a revision. Revisions that the backups do not cover are never compacted, because the next
+/// delta snapshot needs them.
+fn compaction_revision(
+    target: CompactionTarget,
     present: i64,
     backups: &Backups,
     now: Timestamp,
 ) -> Result<i64, TaskFailure> {
     let covered = match backups {
         Backups::None => None,
-        Backups::Reach(all) => Some(all.as_slice()),
+        Backups::Covering(all) => Some(all.as_slice()),
     };
     let newest = covered.map(|all| all.iter().map(|it| it.revision).max());
     if let Some(Some(covered)) = newest
@@ -174,7 +170,7 @@ fn target(
     {
         return Err(TaskFailure::OtherHistory { covered, present });
     }
-    match (reach, newest) {
+    match (target, newest) {
         (CompactionTarget::Revision(wanted), _) if wanted > present => {
             Err(TaskFailure::Ahead { wanted, present })
         }
@@ -187,11 +183,11 @@ fn target(
             Err(TaskFailure::Uncovered { wanted, covered })
         }
         (CompactionTarget::Revision(wanted), _) => Ok(wanted),
-        (CompactionTarget::Age(_), None) => Err(TaskFailure::Undated),
+        (CompactionTarget::Age(_), None) => Err(TaskFailure::AgeWithoutBackups),
         (CompactionTarget::Age(age), Some(_)) => {
-            let latest = now.saturating_sub(age).unwrap_or(Timestamp::MIN);
+            let cutoff = now.saturating_sub(age).unwrap_or(Timestamp::MIN);
             let old = covered.unwrap_or_default().iter();
-            old.filter(|it| it.at <= latest)
+            old.filter(|it| it.at <= cutoff)
                 .map(|it| it.revision)
                 .max()
                 .ok_or(TaskFailure::NothingThatOld(age))
@@ -199,8 +195,8 @@ fn target(
     }
 }
 
-fn out_of_space(seen: &ClusterState) -> Vec<MemberId> {
-    let alarms = match &seen.alarms {
+fn members_with_nospace_alarm(cluster: &ClusterState) -> Vec<MemberId> {
+    let alarms = match &cluster.alarms {
         Answered::Known(alarms) => alarms.as_slice(),
         Answered::Unknown(_) => &[],
     };
@@ -208,21 +204,21 @@ fn out_of_space(seen: &ClusterState) -> Vec<MemberId> {
     full.map(|it| it.member).collect()
 }
 
-/// Whether a fifth of each member's quota is free: less would soon be used up again.
-fn has_room(seen: &ClusterState) -> bool {
-    seen.answers().all(|(_, status)| {
+/// Returns whether at least 20% of each member's quota is free. With less, the alarm would soon return.
+fn has_quota_headroom(cluster: &ClusterState) -> bool {
+    cluster.answers().all(|(_, status)| {
         let quota = status.quota.unwrap_or_default();
         status.db_size <= quota - quota / 5
     })
 }
 
 impl TaskResult {
-    /// The history was compacted up to this revision.
+    /// Records a compaction up to `revision`.
     pub fn compacted(&mut self, revision: i64) {
         self.compacted_revision = Some(revision);
     }
 
-    /// A member was defragmented; the sizes of its database in bytes.
+    /// Records a member's defragmentation, with its database sizes in bytes.
     pub fn defragmented(&mut self, name: &MemberName, before: u64, after: u64) {
         let number = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
         let member = TaskMember {
@@ -232,18 +228,18 @@ impl TaskResult {
         };
         let members = self.members.get_or_insert_default();
         members.push(member);
-        let gained = members.iter().map(|it| it.bytes_before - it.bytes_after);
-        self.reclaimed_bytes = Some(gained.sum());
+        let reclaimed = members.iter().map(|it| it.bytes_before - it.bytes_after);
+        self.reclaimed_bytes = Some(reclaimed.sum());
     }
 
-    /// The alarm NOSPACE of so many members was cleared.
+    /// Records that the NOSPACE alarm was cleared on this number of members.
     pub fn cleared(&mut self, members: usize) {
         let alarm = AlarmKind::NoSpace.to_string();
         self.cleared_alarms = Some(vec![alarm; members]);
     }
 
-    /// What has come of maintenance, in one sentence.
-    pub(super) fn maintained(&self) -> String {
+    /// Summarizes a maintenance result in one sentence.
+    pub(super) fn maintenance_summary(&self) -> String {
         let mut parts = Vec::new();
         if let Some(revision) = self.compacted_revision {
             parts.push(format!("compacted up to revision {revision}"));
@@ -260,17 +256,17 @@ impl TaskResult {
             parts.push("alarm NOSPACE cleared".to_owned());
         }
         if parts.is_empty() {
-            return "No member has free pages that are worth it".to_owned();
+            return "No member has enough free pages to need defragmentation".to_owned();
         }
-        capitalised(&parts.join(", "))
+        capitalized(&parts.join(", "))
     }
 }
 
 impl From<DefragmentBlocker> for TaskFailure {
-    fn from(unwell: DefragmentBlocker) -> Self {
-        match unwell {
+    fn from(blocker: DefragmentBlocker) -> Self {
+        match blocker {
             DefragmentBlocker::Corrupt => Self::Corrupt,
-            DefragmentBlocker::Because(why) => Self::Unwell(why),
+            DefragmentBlocker::Because(why) => Self::Unhealthy(why),
         }
     }
 }
@@ -278,13 +274,15 @@ impl From<DefragmentBlocker> for TaskFailure {
 impl fmt::Display for Next {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Compact(revision) => write!(f, "Compacts the history up to revision {revision}"),
-            Self::HandOver { from, to } => {
-                write!(f, "Hands the leadership over from {from} to {to}")
+            Self::Compact(revision) => {
+                write!(f, "Compacting the history up to revision {revision}")
             }
-            Self::Defragment(member) => write!(f, "Defragments member {member}"),
-            Self::ClearNoSpace(_) => f.write_str("Clears the alarm NOSPACE"),
-            Self::Finished => f.write_str("Is done"),
+            Self::HandOver { from, to } => {
+                write!(f, "Transferring leadership from {from} to {to}")
+            }
+            Self::Defragment(member) => write!(f, "Defragmenting member {member}"),
+            Self::ClearNoSpace(_) => f.write_str("Clearing the NOSPACE alarm"),
+            Self::Finished => f.write_str("Finished"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The metrics of tasks, under the names that etcd-druid's proposal 05 gives them.
+//! Task metrics, named as in etcd-druid's proposal 05.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,28 +10,26 @@ use super::task::{Stage, State, Task};
 use crate::exposition::{Histogram, escaped, head};
 
 const TOTAL: &str = "etcddruid_operator_tasks_total";
-/// Of so many Etcds tasks are counted apart; anybody can make one that names any.
-const APART: usize = 10_000;
+/// Bounds the cardinality, because a task can name any Etcd. Further series omit the Etcd and its namespace.
+const MAX_SERIES: usize = 10_000;
 const DURATION: &str = "etcddruid_operator_task_duration_seconds";
 const PRESENT: &str = "etcddruid_operator_tasks";
 const WAITING: &str = "etcddruid_operator_task_waiting_since_timestamp_seconds";
-/// How a task ends that is deleted before it is done.
+/// The `state` label of a task that was deleted before it finished.
 const CANCELLED: &str = "Cancelled";
 
-/// What is counted apart.
+/// The labels of a task metric.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Labels {
-    /// The member of `spec.config` that is set.
+    /// The field of `spec.config` that is set.
     pub kind: &'static str,
-    /// The state that it is in, or `Cancelled`.
+    /// The state of the task, or `Cancelled`.
     pub state: &'static str,
-    /// The Etcd.
     pub etcd: String,
-    /// Its namespace.
     pub namespace: String,
 }
 
-/// All of them.
+/// The count and duration of finished tasks.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TaskMetrics {
     ended: BTreeMap<Labels, u64>,
@@ -39,19 +37,19 @@ pub struct TaskMetrics {
 }
 
 impl TaskMetrics {
-    /// A task has ended. One that was begun has taken a time.
+    /// Counts a finished task, and records its duration if it had started.
     pub fn ended(&mut self, task: &Task, state: State, now: Timestamp) {
         self.count(task, state.word(), now);
     }
 
-    /// A task was deleted before it was done.
+    /// Counts a task that was deleted before it finished.
     pub fn cancelled(&mut self, task: &Task, now: Timestamp) {
         self.count(task, CANCELLED, now);
     }
 
     fn count(&mut self, task: &Task, state: &'static str, now: Timestamp) {
         let mut labels = Labels::of(task, state);
-        if self.ended.len() >= APART && !self.ended.contains_key(&labels) {
+        if self.ended.len() >= MAX_SERIES && !self.ended.contains_key(&labels) {
             (labels.etcd, labels.namespace) = Default::default();
         }
         if let Some(started) = task.started() {
@@ -62,17 +60,17 @@ impl TaskMetrics {
     }
 }
 
-/// The text that Prometheus reads.
+/// Renders the Prometheus text format.
 impl fmt::Display for TaskMetrics {
     fn fmt(&self, text: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut last = "";
         for (labels, count) in &self.ended {
-            let help = "Tasks that have ended.";
+            let help = "Total number of finished tasks.";
             head(text, &mut last, TOTAL, help, "counter")?;
             writeln!(text, "{TOTAL}{{{labels}}} {count}")?;
         }
         for (labels, histogram) in &self.took {
-            let help = "Time from the beginning of a task to its end.";
+            let help = "Duration of a task from start to finish, in seconds.";
             head(text, &mut last, DURATION, help, "histogram")?;
             histogram.write(text, DURATION, &labels.to_string())?;
         }
@@ -80,8 +78,8 @@ impl fmt::Display for TaskMetrics {
     }
 }
 
-/// How many tasks there are, and since when there is one that is not over: one that waits was made then,
-/// one that is being done has begun then.
+/// The number of existing tasks, with the timestamp of the oldest unfinished task: its creation time if it is pending,
+/// and its start time if it is in progress.
 #[derive(Debug)]
 pub struct PresentTasks(BTreeMap<Labels, (u64, Option<Timestamp>)>);
 
@@ -92,11 +90,11 @@ impl FromIterator<Task> for PresentTasks {
             let (state, since) = match task.stage {
                 Stage::Waiting => (State::Pending, Some(task.created)),
                 Stage::InProgress { started, .. } => (State::InProgress, Some(started)),
-                Stage::Over { state, .. } => (state, None),
+                Stage::Finished { state, .. } => (state, None),
                 Stage::Unreadable => continue,
             };
             let mut labels = Labels::of(&task, state.word());
-            if present.len() >= APART && !present.contains_key(&labels) {
+            if present.len() >= MAX_SERIES && !present.contains_key(&labels) {
                 (labels.etcd, labels.namespace) = Default::default();
             }
             let (count, oldest) = present.entry(labels).or_default();
@@ -107,18 +105,18 @@ impl FromIterator<Task> for PresentTasks {
     }
 }
 
-/// The text that Prometheus reads.
+/// Renders the Prometheus text format.
 impl fmt::Display for PresentTasks {
     fn fmt(&self, text: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut last = "";
         for (labels, (count, _)) in &self.0 {
-            let help = "Tasks that there are, by the state that they are in.";
+            let help = "Number of existing tasks, by state.";
             head(text, &mut last, PRESENT, help, "gauge")?;
             writeln!(text, "{PRESENT}{{{labels}}} {count}")?;
         }
         for (labels, (_, since)) in &self.0 {
             let Some(since) = since else { continue };
-            let help = "Since when there is a task that is not over: made, or begun.";
+            let help = "Unix time at which the oldest unfinished task was created (Pending) or started (InProgress).";
             head(text, &mut last, WAITING, help, "gauge")?;
             writeln!(text, "{WAITING}{{{labels}}} {}", since.as_second())?;
         }

@@ -1,12 +1,12 @@
-//! How far an attempt of several steps is.
+//! The progress of a multi-step attempt.
 
 use crate::api::TaskResult;
 
-/// How far an attempt is. One of a single step tells nothing before its end.
+/// The progress of an attempt. A single-step attempt reports none.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Progress {
-    /// The step under way, for people; empty if none is.
+    /// A description of the current step, or an empty string.
     pub step: String,
-    /// What has come of the steps before it.
+    /// The result of the completed steps.
     pub result: TaskResult,
 }

@@ -1,21 +1,20 @@
-//! Recovery from the loss of quorum: [`Recovery::next`] looks at the objects of all members and says what
-//! is to be done next.
+//! Recovery from quorum loss. [`Recovery::next`] returns the next step from the members' pods, PVCs and Leases.
 //!
-//! Every step is an instruction in the lease of a member (`sidecar::recovery`), so the next reconcile, in
-//! this process or another, sees how far it is and goes on from there. The order:
+//! Progress is stored in the task's status and as instructions in the member Leases (`sidecar::recovery`), so any
+//! operator process can resume a recovery. The steps are:
 //!
-//! 1. Is quorum lost, and how far does the backup restore? Nothing is changed before both are known. A pod
-//!    that its kubelet calls ready is not lost, whether it answers us or not.
-//! 2. All members are told to hold, and pods whose etcd may run are replaced. From here on no etcd runs,
-//!    and every member says what it holds.
-//! 3. The one whose log is the most up to date goes on alone, if it is not behind the backup; else one
-//!    restores the backup. That one is the seed.
-//! 4. Once the seed serves, and the status says what it was started with, the others get new volumes if
-//!    that is wanted, and join it as learners.
-//! 5. Once all vote and hold the same data, it is done.
+//! 1. Confirm that quorum is lost, and test-restore the backup. Nothing is changed before both checks pass. A ready pod
+//!    is evidence of quorum, even if the operator cannot reach its member.
+//! 2. Instruct all members to hold, and replace every pod whose etcd may be running. From then on no etcd runs, and
+//!    each sidecar reports the state of its data.
+//! 3. Select the seed. The member with the most up-to-date raft log starts as a single-member cluster, unless it is
+//!    behind the backup. In that case, one member restores the backup.
+//! 4. When the seed serves and the status records its source, the other members join as learners. Members that need a
+//!    new volume get it first.
+//! 5. Finish when all members vote and their hashes match.
 //!
-//! What is left of the instructions then, or whenever it ends before, [`wind_up`] takes away. Each part
-//! ([`Phase`]) has its own timeout, which begins anew in an operator that takes over.
+//! [`wind_up`] cleans up the remaining instructions, however the recovery ends. Each [`Phase`] has its own timeout,
+//! which restarts when another operator process takes over.
 
 mod member_resources;
 mod source;
@@ -37,28 +36,28 @@ use crate::etcd::cluster::{Answer, Answered, ClusterState, Hashes};
 use crate::etcd::member::MemberName;
 use crate::sidecar::recovery::{Instruction, Order, OrderProgress};
 use member_resources::uid;
-use source::source;
+use source::select_seed;
 
-/// For the largest backup to be restored on trial.
-pub const TRIAL: SignedDuration = SignedDuration::from_mins(30);
-/// How often at least it is tried to have the backup restored on trial.
-const TRIALS: u32 = 2;
+/// The timeout of a test restore, sized for the largest backup.
+pub const TEST_RESTORE_TIMEOUT: SignedDuration = SignedDuration::from_mins(30);
+/// The minimum number of test restore attempts while no sidecar is available.
+const MIN_TEST_RESTORES: u32 = 2;
 
-/// What may be done, and how patiently.
+/// A validated `recoverFromQuorumLoss` config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovery {
-    /// Whether to go on although something may be lost that a backup or a member could have had.
+    /// Whether to proceed although the backup or an unavailable member may have newer data.
     pub allow_data_loss: bool,
-    /// Whether members that join again get new volumes.
+    /// Whether rejoining members get new volumes.
     pub remove_volumes: bool,
     /// Who deletes the PVC of a member that gets a new volume.
     pub claim_removal: ClaimRemoval,
-    /// For pods to stop.
-    pub stop: SignedDuration,
-    /// For a pod to come up.
-    pub pod: SignedDuration,
-    /// For the cluster to be whole.
-    pub whole: SignedDuration,
+    /// The timeout for pods to stop (`scaleDownTimeout`).
+    pub stop_timeout: SignedDuration,
+    /// The timeout for a pod to start (`podReadyTimeout`).
+    pub pod_timeout: SignedDuration,
+    /// The timeout for all members to rejoin (`etcdReadyTimeout`).
+    pub join_timeout: SignedDuration,
 }
 
 /// Who deletes PVCs.
@@ -66,171 +65,167 @@ pub struct Recovery {
 pub enum ClaimRemoval {
     /// The operator.
     Automatic,
-    /// A person, because RBAC does not allow the operator to. Gardener's role is such a case.
+    /// An administrator, because the operator lacks the RBAC permission, as it does with Gardener's role.
     Manual,
 }
 
-/// The backup.
+/// The verification state of the backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Backup {
-    /// Nobody was asked yet.
-    NotAsked,
-    /// There is none.
+    /// No test restore has been requested yet.
+    NotChecked,
+    /// The Etcd has no backup store.
     None,
-    /// Nobody could say, so often; why. It is asked again.
-    Later {
-        /// How often.
-        tries: u32,
-        /// Why.
-        why: String,
-    },
-    /// It could not be read; why. It may be later.
+    /// No sidecar was available for the test restore, which will be retried.
+    Deferred { tries: u32, why: String },
+    /// The backup could not be read. The error may be transient.
     Unverified(String),
-    /// It was read, and what is there cannot be restored; why.
-    Damaged(String),
-    /// It was restored on trial up to this revision.
+    /// The backup was read, but cannot be restored.
+    Corrupt(String),
+    /// A test restore reached `revision`.
     Restorable {
-        /// The revision.
         revision: i64,
-        /// When the newest part of it was written, if that is still known.
+        /// The creation time of the newest snapshot. Unknown after an operator restart.
         written: Option<Timestamp>,
     },
 }
 
-/// What there is of a cluster at one moment.
+/// One observation of the cluster under recovery.
 #[derive(Clone, Copy, Debug)]
 pub struct RecoveryCluster<'a> {
-    /// The uid of the task.
+    /// The UID of the task.
     pub task: &'a str,
-    /// What its status says of the result so far.
+    /// The partial result in the task's status.
     pub result: &'a TaskResult,
-    /// The objects of all members.
+    /// The pod, PVC and Lease of each member.
     pub resources: &'a BTreeMap<MemberName, MemberResources>,
-    /// What the members answer.
+    /// The state that the etcd members report.
     pub etcd: &'a ClusterState,
-    /// Who answers a linearizable read, and so has a quorum behind it; and the revision that it told.
+    /// The members that served a linearizable read, which proves quorum, and the revision of each read.
     pub serving: &'a BTreeMap<MemberName, i64>,
 }
 
-/// What is known at one moment.
+/// The inputs of one recovery decision.
 #[derive(Clone, Copy, Debug)]
 pub struct RecoveryInputs<'a> {
-    /// What there is.
-    pub there: RecoveryCluster<'a>,
-    /// Since when this process has found it in its phase.
+    pub cluster: RecoveryCluster<'a>,
+    /// The time at which this process first observed the current phase.
     pub since: Timestamp,
-    /// The present.
     pub now: Timestamp,
-    /// The backup.
     pub backup: &'a Backup,
-    /// The members' data, if it was compared.
+    /// The result of the HashKV comparison, once it has run.
     pub hashes: Option<&'a Hashes>,
 }
 
-/// How far it is.
+/// The phase of a recovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// Nothing was changed.
+    /// The preconditions are being checked. Nothing has been changed.
     Admission,
-    /// Members are told to hold.
+    /// The members are stopping and reporting their data.
     Holding,
-    /// One is told what to begin with.
-    Founding,
-    /// It has begun, and the status says so.
+    /// The seed is starting a single-member cluster.
+    Seeding,
+    /// The status records that the seed serves, and the other members are joining.
     Joining,
 }
 
-/// What comes next.
+/// The next recovery step.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Next {
-    /// Let a sidecar restore the backup on trial.
+pub enum RecoveryStep {
+    /// Run a test restore in a sidecar.
     VerifyBackup,
-    /// Write these into the leases; `None` takes away what is there.
+    /// Write these instructions to the member Leases. `None` removes an instruction.
     Instruct(BTreeMap<MemberName, Option<Instruction>>),
-    /// Delete a pod or a claim of each of these members. Without a quorum each look at the cluster takes seconds, and
-    /// one member a look would use up the time that pods have to stop.
+    /// Delete these pods and PVCs in one batch. Without quorum, each observation takes seconds, so one deletion per
+    /// observation would exhaust the stop timeout.
     Delete(Vec<Deletion>),
-    /// Let the status say this before anything else is done.
+    /// Write this result to the status before any further step.
     Record(Box<TaskResult>),
-    /// Compare the members' data.
+    /// Compare the members' hashes.
     Compare,
-    /// Reconcile again soon; what it waits for.
+    /// Observe again shortly. The text completes the phrase "waiting for".
     Wait(String),
-    /// All is done.
     Finished,
 }
 
-/// What of a member has to go.
+/// An object of a member that must be deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Deletion {
-    /// The pod with this uid.
+    /// The pod with this UID.
     Pod(MemberName, String),
-    /// The claim with this uid.
+    /// The PVC with this UID.
     Claim(MemberName, String),
 }
 
 impl Recovery {
-    pub(super) fn of(asked: &RecoverFromQuorumLoss) -> Result<Self, Unsupported> {
+    pub(super) fn of(config: &RecoverFromQuorumLoss) -> Result<Self, Unsupported> {
         Ok(Self {
-            allow_data_loss: asked.allow_data_loss.unwrap_or(false),
-            remove_volumes: asked.remove_volumes.unwrap_or(false),
+            allow_data_loss: config.allow_data_loss.unwrap_or(false),
+            remove_volumes: config.remove_volumes.unwrap_or(false),
             claim_removal: ClaimRemoval::Automatic,
-            stop: length("scaleDownTimeout", &asked.scale_down_timeout)?,
-            pod: length("podReadyTimeout", &asked.pod_ready_timeout)?,
-            whole: length("etcdReadyTimeout", &asked.etcd_ready_timeout)?,
+            stop_timeout: parse_timeout("scaleDownTimeout", &config.scale_down_timeout)?,
+            pod_timeout: parse_timeout("podReadyTimeout", &config.pod_ready_timeout)?,
+            join_timeout: parse_timeout("etcdReadyTimeout", &config.etcd_ready_timeout)?,
         })
     }
 
-    /// How long all of it may take. What is late is told by a more exact reason before.
+    /// Returns the timeout of the entire task. The margin lets a phase time out first, with a more specific error.
     pub(super) fn limit(&self) -> SignedDuration {
         let margin = SignedDuration::from_mins(1);
         let parts = [
-            later(TRIAL, self.pod),
-            self.saying(),
-            self.founding(),
-            self.whole,
+            saturating_add(TEST_RESTORE_TIMEOUT, self.pod_timeout),
+            self.report_timeout(),
+            self.seed_timeout(),
+            self.join_timeout,
             margin,
         ];
-        parts.into_iter().fold(SignedDuration::ZERO, later)
+        parts.into_iter().fold(SignedDuration::ZERO, saturating_add)
     }
 
-    /// Decides what is next.
+    /// Returns the next step. Pending deletions come first in every phase.
     ///
     /// # Errors
-    /// Why it cannot go on.
-    pub fn next(&self, seen: &RecoveryInputs<'_>) -> Result<Next, RecoveryBlocker> {
-        let deletions: Vec<_> = deletions(&seen.there, self.claim_removal).collect();
+    /// Returns the blocker that ends the recovery.
+    pub fn next(&self, inputs: &RecoveryInputs<'_>) -> Result<RecoveryStep, RecoveryBlocker> {
+        let deletions: Vec<_> = deletions(&inputs.cluster, self.claim_removal).collect();
         if !deletions.is_empty() {
-            return Ok(Next::Delete(deletions));
+            return Ok(RecoveryStep::Delete(deletions));
         }
-        match (seen.there.phase(), seen.there.seed()) {
-            (Phase::Joining, _) => self.join(seen),
-            (Phase::Founding, Some((seed, objects))) => self.found(seen, seed, objects),
-            (Phase::Founding | Phase::Holding, _) => self.hold(seen),
-            (Phase::Admission, _) => self.admit(seen),
+        match (inputs.cluster.phase(), inputs.cluster.seed()) {
+            (Phase::Joining, _) => self.join_members(inputs),
+            (Phase::Seeding, Some((seed, resources))) => self.record_seed(inputs, seed, resources),
+            (Phase::Seeding | Phase::Holding, _) => self.hold_members(inputs),
+            (Phase::Admission, _) => self.admit(inputs),
         }
     }
 
-    /// Nothing was changed, and nothing is before all is known.
-    fn admit(&self, seen: &RecoveryInputs<'_>) -> Result<Next, RecoveryBlocker> {
-        if let Some((member, _)) = seen.there.serving.first_key_value() {
-            return Err(RecoveryBlocker::QuorumThere(member.clone()));
+    /// Confirms the quorum loss and verifies the backup before anything is changed.
+    fn admit(&self, inputs: &RecoveryInputs<'_>) -> Result<RecoveryStep, RecoveryBlocker> {
+        if let Some((member, _)) = inputs.cluster.serving.first_key_value() {
+            return Err(RecoveryBlocker::QuorumNotLost(member.clone()));
         }
-        if let Some(next) = self.verified(seen)? {
+        if let Some(next) = self.verify_backup(inputs)? {
             return Ok(next);
         }
-        // That nobody answers may be the fault of what is between us and them.
-        let ready = seen.named(|objects| objects.pod.as_ref().is_some_and(|it| it.ready));
+        // Ready pods suggest that the cluster has quorum and the operator merely cannot reach it.
+        let ready =
+            inputs.names_where(|resources| resources.pod.as_ref().is_some_and(|it| it.ready));
         if !ready.is_empty() {
-            let waits =
-                format!("the pods of {ready}, which are ready, to answer or to be ready no more");
-            return seen.wait(self.stop, waits, || RecoveryBlocker::Unreached(ready));
+            let awaited = format!("the ready pods of {ready} to respond or become unready");
+            return inputs.wait(self.stop_timeout, awaited, || {
+                RecoveryBlocker::Unreached(ready)
+            });
         }
-        Ok(Next::Instruct(self.holds(seen)))
+        Ok(RecoveryStep::Instruct(self.hold_instructions(inputs)))
     }
 
-    /// Whether the backup is good, as far as it has to be. Whoever takes over has what the status says of it.
-    fn verified(&self, seen: &RecoveryInputs<'_>) -> Result<Option<Next>, RecoveryBlocker> {
+    /// Returns the next step of the backup verification, or `None` if the recovery may proceed. The verified revision
+    /// is recorded in the status for an operator that takes over.
+    fn verify_backup(
+        &self,
+        inputs: &RecoveryInputs<'_>,
+    ) -> Result<Option<RecoveryStep>, RecoveryBlocker> {
         let unverified = |why: &str| {
             if self.allow_data_loss {
                 Ok(None)
@@ -238,91 +233,107 @@ impl Recovery {
                 Err(RecoveryBlocker::Unverified(why.to_owned()))
             }
         };
-        match seen.backup {
-            Backup::NotAsked => Ok(Some(Next::VerifyBackup)),
-            Backup::Later { tries, why } => {
-                if *tries < TRIALS || seen.within(self.pod) {
-                    return Ok(Some(Next::VerifyBackup));
+        match inputs.backup {
+            Backup::NotChecked => Ok(Some(RecoveryStep::VerifyBackup)),
+            Backup::Deferred { tries, why } => {
+                if *tries < MIN_TEST_RESTORES || inputs.within(self.pod_timeout) {
+                    return Ok(Some(RecoveryStep::VerifyBackup));
                 }
                 unverified(why)
             }
             Backup::None if !self.allow_data_loss => Err(RecoveryBlocker::NoBackup),
-            // Without it what a member has would be gone on with, however far behind it is.
-            Backup::Unverified(_) if self.allow_data_loss && seen.within(self.pod) => {
-                Ok(Some(Next::VerifyBackup))
+            // Retry despite `allowDataLoss`: without the backup, the seed's data is used however far behind it is.
+            Backup::Unverified(_) if self.allow_data_loss && inputs.within(self.pod_timeout) => {
+                Ok(Some(RecoveryStep::VerifyBackup))
             }
-            Backup::Unverified(why) | Backup::Damaged(why) => unverified(why),
+            Backup::Unverified(why) | Backup::Corrupt(why) => unverified(why),
             Backup::None => Ok(None),
             Backup::Restorable { revision, .. } => {
-                let known = seen.there.result.backup_revision == Some(*revision);
+                let known = inputs.cluster.result.backup_revision == Some(*revision);
                 Ok((!known).then(|| {
-                    Next::Record(Box::new(TaskResult {
+                    RecoveryStep::Record(Box::new(TaskResult {
                         backup_revision: Some(*revision),
-                        ..seen.there.result.clone()
+                        ..inputs.cluster.result.clone()
                     }))
                 }))
             }
         }
     }
 
-    /// All members are to wait, and to say what they hold; then one is told what to begin with.
-    fn hold(&self, seen: &RecoveryInputs<'_>) -> Result<Next, RecoveryBlocker> {
-        let there = &seen.there;
-        if let Some((member, _)) = there.serving.first_key_value() {
-            return Err(RecoveryBlocker::QuorumBack(member.clone()));
+    /// Stops all members, waits for their data reports, and then selects the seed.
+    fn hold_members(&self, inputs: &RecoveryInputs<'_>) -> Result<RecoveryStep, RecoveryBlocker> {
+        let cluster = &inputs.cluster;
+        if let Some((member, _)) = cluster.serving.first_key_value() {
+            return Err(RecoveryBlocker::QuorumRegained(member.clone()));
         }
-        let holds = self.holds(seen);
+        let holds = self.hold_instructions(inputs);
         if !holds.is_empty() {
-            return Ok(Next::Instruct(holds));
+            return Ok(RecoveryStep::Instruct(holds));
         }
-        let stopping = seen.named(|objects| objects.is_stopping(there.task));
+        let stopping = inputs.names_where(|resources| resources.is_stopping(cluster.task));
         if !stopping.is_empty() {
-            return seen.wait(self.stop, format!("the pods of {stopping} to stop"), || {
-                RecoveryBlocker::NotStopped(stopping)
-            });
+            return inputs.wait(
+                self.stop_timeout,
+                format!("the pods of {stopping} to stop"),
+                || RecoveryBlocker::NotStopped(stopping),
+            );
         }
-        let silent = |objects: &MemberResources| objects.holding(there.task).is_none();
-        let unheard = seen.named(|it| silent(it) && (it.lost.is_none() || it.runs()));
-        if !unheard.is_empty() {
-            let waits = format!("{unheard} to say what they hold");
-            let waited = seen.wait(self.saying(), waits, || RecoveryBlocker::Unheard(unheard));
-            // One whose etcd may run is never counted as lost.
-            let running = there.resources.values().any(|it| silent(it) && it.runs());
+        let has_no_report =
+            |resources: &MemberResources| resources.reported_data(cluster.task).is_none();
+        let unreported =
+            inputs.names_where(|it| has_no_report(it) && (it.lost.is_none() || it.may_run_etcd()));
+        if !unreported.is_empty() {
+            let awaited = format!("{unreported} to report their data");
+            let waited = inputs.wait(self.report_timeout(), awaited, || {
+                RecoveryBlocker::NoDataReport(unreported)
+            });
+            // Even `allowDataLoss` never skips a member whose etcd may be running: that could cause a split brain.
+            let running = cluster
+                .resources
+                .values()
+                .any(|it| has_no_report(it) && it.may_run_etcd());
             if waited.is_ok() || !self.allow_data_loss || running {
                 return waited;
             }
         }
-        if let (Backup::NotAsked | Backup::Later { .. } | Backup::Unverified(_), Some(next)) =
-            (seen.backup, self.verified(seen)?)
+        if let (Backup::NotChecked | Backup::Deferred { .. } | Backup::Unverified(_), Some(next)) =
+            (inputs.backup, self.verify_backup(inputs)?)
         {
             return Ok(next);
         }
-        let (seed, order) = source(there.task, there.resources, seen.backup)?;
-        let instruction = Instruction::new(there.task, order);
-        Ok(Next::Instruct(BTreeMap::from([(seed, Some(instruction))])))
+        let (seed, order) = select_seed(cluster.task, cluster.resources, inputs.backup)?;
+        let instruction = Instruction::new(cluster.task, order);
+        Ok(RecoveryStep::Instruct(BTreeMap::from([(
+            seed,
+            Some(instruction),
+        )])))
     }
 
-    /// Whom to tell to hold: everybody, and once more, with its pod, one that may have started before it
-    /// was told.
-    fn holds(&self, seen: &RecoveryInputs<'_>) -> BTreeMap<MemberName, Option<Instruction>> {
-        let task = seen.there.task;
-        let late = !seen.within(self.stop);
-        let to_tell = |objects: &MemberResources| match objects.instruction_of(task) {
+    /// Returns the hold instructions that are due. Every member gets one. A member whose pod may have started before it
+    /// saw the instruction gets a second one, which replaces that pod.
+    fn hold_instructions(
+        &self,
+        inputs: &RecoveryInputs<'_>,
+    ) -> BTreeMap<MemberName, Option<Instruction>> {
+        let task = inputs.cluster.task;
+        let overdue = !inputs.within(self.stop_timeout);
+        let needs_instruction = |resources: &MemberResources| match resources.instruction_of(task) {
             None => true,
             Some(instruction) => {
-                late && instruction.pod.is_none()
-                    && objects.runs()
-                    && objects.holding(task).is_none()
+                overdue
+                    && instruction.pod.is_none()
+                    && resources.may_run_etcd()
+                    && resources.reported_data(task).is_none()
             }
         };
-        let all = seen.there.resources.iter();
-        let all = all.filter(|(_, objects)| to_tell(objects));
-        let hold = |(name, objects): (&MemberName, &MemberResources)| {
-            // One that leaves goes by itself, and the next one may have come since this was seen.
-            let stays =
-                |it: &&RemovableObject| !it.leaves || objects.instruction_of(task).is_some();
+        let all = inputs.cluster.resources.iter();
+        let all = all.filter(|(_, resources)| needs_instruction(resources));
+        let hold = |(name, resources): (&MemberName, &MemberResources)| {
+            // A terminating pod needs no deletion, and its successor may have started since the observation.
+            let needs_deletion =
+                |it: &&RemovableObject| !it.deleting || resources.instruction_of(task).is_some();
             let instruction = Instruction {
-                pod: uid(objects.pod.as_ref().filter(stays)),
+                pod: uid(resources.pod.as_ref().filter(needs_deletion)),
                 ..Instruction::new(task, Order::Hold)
             };
             (name.clone(), Some(instruction))
@@ -330,98 +341,108 @@ impl Recovery {
         all.map(hold).collect()
     }
 
-    /// One is told what to begin with.
-    fn found(
+    /// Waits until the seed serves, and then records the source of its data and the possible loss.
+    fn record_seed(
         &self,
-        seen: &RecoveryInputs<'_>,
+        inputs: &RecoveryInputs<'_>,
         seed: &MemberName,
-        objects: &MemberResources,
-    ) -> Result<Next, RecoveryBlocker> {
-        match seeded(&seen.there, seed, objects) {
+        resources: &MemberResources,
+    ) -> Result<RecoveryStep, RecoveryBlocker> {
+        match serving_seed_revision(&inputs.cluster, seed, resources) {
             Some(revision) => {
-                let written = seen.backup.restorable().and_then(|(_, written)| written);
-                let result = result(&seen.there, seed, objects, revision, written);
-                Ok(Next::Record(Box::new(result)))
+                let written = inputs.backup.restorable().and_then(|(_, written)| written);
+                let result = seed_result(&inputs.cluster, seed, resources, revision, written);
+                Ok(RecoveryStep::Record(Box::new(result)))
             }
-            None => self.await_seed(seen, seed, objects),
+            None => self.await_seed(inputs, seed, resources),
         }
     }
 
-    /// The seed serves, and the status says so.
-    fn join(&self, seen: &RecoveryInputs<'_>) -> Result<Next, RecoveryBlocker> {
-        // What it was told is done, and a volume that it gets later is not to do it again.
-        if let Some((seed, _)) = seen.there.seed() {
-            return Ok(Next::Instruct(BTreeMap::from([(seed.clone(), None)])));
+    /// Joins the other members to the seed, and verifies that all members have the same data.
+    fn join_members(&self, inputs: &RecoveryInputs<'_>) -> Result<RecoveryStep, RecoveryBlocker> {
+        // Remove the seed's instruction first, so that the seed cannot repeat it on a later, empty volume.
+        if let Some((seed, _)) = inputs.cluster.seed() {
+            return Ok(RecoveryStep::Instruct(BTreeMap::from([(
+                seed.clone(),
+                None,
+            )])));
         }
-        let joins = self.joins(seen);
+        let joins = self.join_instructions(inputs);
         if !joins.is_empty() {
-            return Ok(Next::Instruct(joins));
+            return Ok(RecoveryStep::Instruct(joins));
         }
-        let late = |lacks: String| {
-            seen.wait(self.whole, lacks.clone(), || {
-                RecoveryBlocker::NotWhole(lacks)
+        let wait_for = |awaited: String| {
+            inputs.wait(self.join_timeout, awaited.clone(), || {
+                RecoveryBlocker::JoinTimeout(awaited)
             })
         };
-        if let Some(replacement) = awaited_replacement(&seen.there, self.claim_removal) {
-            return late(replacement);
+        if let Some(replacement) = awaited_replacement(&inputs.cluster, self.claim_removal) {
+            return wait_for(replacement);
         }
-        if let Err(lacks) = whole(seen) {
-            return late(lacks);
+        if let Err(awaited) = require_all_serving(inputs) {
+            return wait_for(awaited);
         }
-        match seen.hashes {
-            None => Ok(Next::Compare),
-            Some(Hashes::Equal { .. }) => Ok(Next::Finished),
-            Some(Hashes::Different { revision, .. }) => Err(RecoveryBlocker::Differ(*revision)),
-            Some(Hashes::Unknown(why)) => late(format!("the members' data to be compared ({why})")),
+        match inputs.hashes {
+            None => Ok(RecoveryStep::Compare),
+            Some(Hashes::Equal { .. }) => Ok(RecoveryStep::Finished),
+            Some(Hashes::Different { revision, .. }) => {
+                Err(RecoveryBlocker::HashMismatch(*revision))
+            }
+            Some(Hashes::Unknown(why)) => {
+                wait_for(format!("the comparison of the members' hashes ({why})"))
+            }
         }
     }
 
     fn await_seed(
         &self,
-        seen: &RecoveryInputs<'_>,
+        inputs: &RecoveryInputs<'_>,
         seed: &MemberName,
-        objects: &MemberResources,
-    ) -> Result<Next, RecoveryBlocker> {
-        let waits = match objects.answer(seen.there.task) {
+        resources: &MemberResources,
+    ) -> Result<RecoveryStep, RecoveryBlocker> {
+        let awaited = match resources.progress(inputs.cluster.task) {
             Some(OrderProgress::Failed { why }) => format!("{seed}, which cannot start yet: {why}"),
             Some(OrderProgress::Holds { .. } | OrderProgress::Done) | None => {
                 format!("{seed} to serve")
             }
         };
-        let late = RecoveryBlocker::NoSeed(waits.clone());
-        seen.wait(self.founding(), waits, || late)
+        let on_timeout = RecoveryBlocker::SeedTimeout(awaited.clone());
+        inputs.wait(self.seed_timeout(), awaited, || on_timeout)
     }
 
-    /// Until all have to have said what they hold.
-    fn saying(&self) -> SignedDuration {
-        later(self.stop, self.pod)
+    /// Returns the timeout for all members to stop, restart and report their data.
+    fn report_timeout(&self) -> SignedDuration {
+        saturating_add(self.stop_timeout, self.pod_timeout)
     }
 
-    /// Until the seed has to serve: it may have a backup to restore before.
-    fn founding(&self) -> SignedDuration {
-        later(self.pod, self.pod)
+    /// Returns the timeout for the seed to serve, which includes time to restore a backup.
+    fn seed_timeout(&self) -> SignedDuration {
+        saturating_add(self.pod_timeout, self.pod_timeout)
     }
 
-    /// Whom to tell to join. One that gets a new volume has it before it is told: what has joined votes
-    /// soon, and a vote that is lost with its volume would cost the quorum again.
-    fn joins(&self, seen: &RecoveryInputs<'_>) -> BTreeMap<MemberName, Option<Instruction>> {
-        let (task, seed) = (seen.there.task, &seen.there.result.recovered_from);
+    /// Returns the join instructions that are due. A volume is replaced before its member joins: a joined member soon
+    /// votes, and deleting a voter's volume could lose quorum again.
+    fn join_instructions(
+        &self,
+        inputs: &RecoveryInputs<'_>,
+    ) -> BTreeMap<MemberName, Option<Instruction>> {
+        let (task, seed) = (inputs.cluster.task, &inputs.cluster.result.recovered_from);
         let mut joins = BTreeMap::new();
-        let others = seen.there.resources.iter();
-        for (name, objects) in others.filter(|(name, _)| Some(&name.0) != seed.as_ref()) {
-            let instruction = objects.instruction_of(task);
+        let others = inputs.cluster.resources.iter();
+        for (name, resources) in others.filter(|(name, _)| Some(&name.0) != seed.as_ref()) {
+            let instruction = resources.instruction_of(task);
             if instruction.is_some_and(|it| it.order == Order::Join) {
                 continue;
             }
             let replaced = instruction.is_some_and(|it| it.volume.is_some());
-            let anew = self.remove_volumes || objects.lost.is_some();
-            if replaced && objects.is_being_replaced(task) {
+            let needs_new_volume = self.remove_volumes || resources.lost.is_some();
+            if replaced && resources.is_being_replaced(task) {
                 continue;
             }
-            let next = if anew && !replaced && objects.claim.is_some() {
+            let next = if needs_new_volume && !replaced && resources.claim.is_some() {
                 Instruction {
-                    pod: uid(objects.pod.as_ref()),
-                    volume: uid(objects.claim.as_ref()),
+                    pod: uid(resources.pod.as_ref()),
+                    volume: uid(resources.claim.as_ref()),
                     ..Instruction::new(task, Order::Hold)
                 }
             } else {
@@ -434,46 +455,46 @@ impl Recovery {
 }
 
 impl Backup {
-    /// What is known of it before anybody was asked. `store`: whether there is one. Once members are told
-    /// anything, what was found before that holds.
-    pub fn at_first(store: bool, there: &RecoveryCluster<'_>) -> Self {
-        let before = there.result.backup_revision;
-        match (store, there.phase(), before) {
+    /// Returns the state at the start of an attempt. After admission, the revision in the status is trusted without
+    /// another test restore.
+    pub fn initial(has_store: bool, cluster: &RecoveryCluster<'_>) -> Self {
+        let before = cluster.result.backup_revision;
+        match (has_store, cluster.phase(), before) {
             (false, _, _) => Self::None,
-            (true, Phase::Holding | Phase::Founding | Phase::Joining, Some(revision)) => {
+            (true, Phase::Holding | Phase::Seeding | Phase::Joining, Some(revision)) => {
                 Self::Restorable {
                     revision,
                     written: None,
                 }
             }
-            (true, _, _) => Self::NotAsked,
+            (true, _, _) => Self::NotChecked,
         }
     }
 
-    /// Up to which revision it can be restored, and when the newest part of it was written, if that is known.
+    /// Returns the restorable revision and, if known, the creation time of the newest snapshot.
     fn restorable(&self) -> Option<(i64, Option<Timestamp>)> {
         match self {
             Self::Restorable { revision, written } => Some((*revision, *written)),
-            Self::NotAsked
+            Self::NotChecked
             | Self::None
-            | Self::Later { .. }
+            | Self::Deferred { .. }
             | Self::Unverified(_)
-            | Self::Damaged(_) => None,
+            | Self::Corrupt(_) => None,
         }
     }
 
-    /// Nobody could say this time.
+    /// Returns the state after another attempt for which no sidecar was available.
     #[must_use]
-    pub fn later(&self, why: String) -> Self {
+    pub fn deferred(&self, why: String) -> Self {
         let before = match self {
-            Self::Later { tries, .. } => *tries,
-            Self::NotAsked
+            Self::Deferred { tries, .. } => *tries,
+            Self::NotChecked
             | Self::None
             | Self::Unverified(_)
-            | Self::Damaged(_)
+            | Self::Corrupt(_)
             | Self::Restorable { .. } => 0,
         };
-        Self::Later {
+        Self::Deferred {
             tries: before.saturating_add(1),
             why,
         }
@@ -481,77 +502,80 @@ impl Backup {
 }
 
 impl RecoveryCluster<'_> {
-    /// How far it is.
+    /// Derives the phase from the task's status and the member Leases.
     pub fn phase(&self) -> Phase {
-        let instruction = self
+        let is_instructed = self
             .resources
             .values()
             .any(|it| it.instruction_of(self.task).is_some());
         if self.result.recovered_from.is_some() {
             Phase::Joining
         } else if self.seed().is_some() {
-            Phase::Founding
-        } else if instruction {
+            Phase::Seeding
+        } else if is_instructed {
             Phase::Holding
         } else {
             Phase::Admission
         }
     }
 
-    /// Who was told what to begin with.
+    /// Returns the member that was instructed to start the new cluster.
     fn seed(&self) -> Option<(&MemberName, &MemberResources)> {
         let mut all = self.resources.iter();
-        all.find(|(_, objects)| objects.founds(self.task).is_some())
+        all.find(|(_, resources)| resources.seed_order(self.task).is_some())
     }
 }
 
 impl RecoveryInputs<'_> {
-    fn within(&self, limit: SignedDuration) -> bool {
-        self.now.duration_since(self.since) < limit
+    fn within(&self, timeout: SignedDuration) -> bool {
+        self.now.duration_since(self.since) < timeout
     }
 
-    /// As long as it is within the limit, else why not.
+    /// Waits until the current phase has lasted for `timeout`, and then fails.
     fn wait(
         &self,
-        limit: SignedDuration,
-        waits: String,
-        late: impl FnOnce() -> RecoveryBlocker,
-    ) -> Result<Next, RecoveryBlocker> {
-        if self.within(limit) {
-            Ok(Next::Wait(waits))
+        timeout: SignedDuration,
+        awaited: String,
+        on_timeout: impl FnOnce() -> RecoveryBlocker,
+    ) -> Result<RecoveryStep, RecoveryBlocker> {
+        if self.within(timeout) {
+            Ok(RecoveryStep::Wait(awaited))
         } else {
-            Err(late())
+            Err(on_timeout())
         }
     }
 
-    fn named(&self, which: impl Fn(&MemberResources) -> bool) -> String {
+    fn names_where(&self, predicate: impl Fn(&MemberResources) -> bool) -> String {
         let all = self
-            .there
+            .cluster
             .resources
             .iter()
-            .filter(|(_, objects)| which(objects));
+            .filter(|(_, resources)| predicate(resources));
         let names: Vec<&str> = all.map(|(name, _)| name.0.as_str()).collect();
         names.join(", ")
     }
 }
 
-/// The next [`deletion`] of each member that has one. A member whose PVC needs manual deletion keeps its pod until
+/// Returns the next [`deletion`] of each member that has one. A member whose PVC needs manual deletion keeps its pod until
 /// then: a new pod would use the old PVC and block its deletion.
-fn deletions(there: &RecoveryCluster<'_>, removal: ClaimRemoval) -> impl Iterator<Item = Deletion> {
-    let members = there.resources.iter();
-    let all = members.filter_map(|(name, objects)| deletion(there.task, name, objects));
+fn deletions(
+    cluster: &RecoveryCluster<'_>,
+    removal: ClaimRemoval,
+) -> impl Iterator<Item = Deletion> {
+    let members = cluster.resources.iter();
+    let all = members.filter_map(|(name, resources)| deletion(cluster.task, name, resources));
     all.filter(move |it| removal == ClaimRemoval::Automatic || matches!(it, Deletion::Pod(..)))
 }
 
 /// Describes the volume replacements that are not complete, with the remedy if they need manual intervention.
-fn awaited_replacement(there: &RecoveryCluster<'_>, removal: ClaimRemoval) -> Option<String> {
+fn awaited_replacement(cluster: &RecoveryCluster<'_>, removal: ClaimRemoval) -> Option<String> {
     let (mut members, mut claims) = (Vec::new(), Vec::new());
-    for (name, objects) in there.resources {
-        if objects.is_being_replaced(there.task) {
+    for (name, resources) in cluster.resources {
+        if resources.is_being_replaced(cluster.task) {
             members.push(name.0.as_str());
         }
-        if let Some(Deletion::Claim(..)) = deletion(there.task, name, objects) {
-            claims.extend(objects.claim.as_ref().map(|it| it.name.as_str()));
+        if let Some(Deletion::Claim(..)) = deletion(cluster.task, name, resources) {
+            claims.extend(resources.claim.as_ref().map(|it| it.name.as_str()));
         }
     }
     if members.is_empty() {
@@ -562,70 +586,70 @@ fn awaited_replacement(there: &RecoveryCluster<'_>, removal: ClaimRemoval) -> Op
         return Some(awaited);
     }
     Some(format!(
-        "{awaited} (the operator lacks the RBAC permission to delete persistentvolumeclaims; lift the \
+        "{awaited} (the operator lacks the RBAC permission to delete persistentvolumeclaims; disable the \
          protection with `kubectl druid component-protection remove`, then run `kubectl delete pvc {}` in this \
          namespace)",
         claims.join(" ")
     ))
 }
 
-/// What of a member has to go and does not go yet. Its claim first: that goes with the last pod that uses it.
-fn deletion(task: &str, name: &MemberName, objects: &MemberResources) -> Option<Deletion> {
-    let instruction = objects.instruction_of(task)?;
-    let goes = |held: &Option<RemovableObject>, uid: &Option<String>| {
-        let held = held.as_ref().filter(|it| !it.leaves)?;
-        (Some(&held.uid) == uid.as_ref()).then(|| held.uid.clone())
+/// Returns the next object that a member's instruction requires to be deleted. The PVC comes first, because Kubernetes
+/// removes a deleted PVC only when no pod uses it, and a replacement pod would use it again.
+fn deletion(task: &str, name: &MemberName, resources: &MemberResources) -> Option<Deletion> {
+    let instruction = resources.instruction_of(task)?;
+    let pending_uid = |object: &Option<RemovableObject>, uid: &Option<String>| {
+        let object = object.as_ref().filter(|it| !it.deleting)?;
+        (Some(&object.uid) == uid.as_ref()).then(|| object.uid.clone())
     };
-    if let Some(uid) = goes(&objects.claim, &instruction.volume) {
+    if let Some(uid) = pending_uid(&resources.claim, &instruction.volume) {
         return Some(Deletion::Claim(name.clone(), uid));
     }
-    goes(&objects.pod, &instruction.pod).map(|uid| Deletion::Pod(name.clone(), uid))
+    pending_uid(&resources.pod, &instruction.pod).map(|uid| Deletion::Pod(name.clone(), uid))
 }
 
-/// The revision of the seed, once it has done as it was told and serves alone.
-fn seeded(
-    there: &RecoveryCluster<'_>,
+/// Returns the seed's revision once it has executed its instruction and serves as the only member.
+fn serving_seed_revision(
+    cluster: &RecoveryCluster<'_>,
     seed: &MemberName,
-    objects: &MemberResources,
+    resources: &MemberResources,
 ) -> Option<i64> {
-    let done = objects.answer(there.task) == Some(&OrderProgress::Done);
-    let alone = match &there.etcd.membership {
+    let done = resources.progress(cluster.task) == Some(&OrderProgress::Done);
+    let alone = match &cluster.etcd.membership {
         Answered::Known(listed) => listed.iter().all(|it| it.name == *seed),
         Answered::Unknown(_) => false,
     };
-    there.serving.get(seed).copied().filter(|_| done && alone)
+    cluster.serving.get(seed).copied().filter(|_| done && alone)
 }
 
-/// What the status says of the seed.
-fn result(
-    there: &RecoveryCluster<'_>,
+/// Builds the task result: the seed, the source of its data, and the writes that may be lost.
+fn seed_result(
+    cluster: &RecoveryCluster<'_>,
     seed: &MemberName,
-    objects: &MemberResources,
+    resources: &MemberResources,
     revision: i64,
     written: Option<Timestamp>,
 ) -> TaskResult {
-    let with_backup = objects.founds(there.task) == Some(Order::Restore);
-    let backup = there.result.backup_revision;
+    let with_backup = resources.seed_order(cluster.task) == Some(Order::Restore);
+    let backup = cluster.result.backup_revision;
     let beyond = backup.filter(|it| *it > revision);
     let loss = match (with_backup, beyond, written) {
         (true, Some(backup), _) => format!(
-            "what was written after revision {revision}: on trial the backup was restored up to {backup}, \
-             and when {seed} restored it no farther than that; see what the store has lost since"
+            "writes after revision {revision}: the test restore reached revision {backup}, but the restore on {seed} \
+             did not; check whether the backup store has lost snapshots since"
         ),
-        (true, None, Some(written)) => format!(
-            "what was written after revision {revision}, which the backup reaches that was written at \
-             {written}"
-        ),
+        (true, None, Some(written)) => {
+            format!("writes after revision {revision}, the end of the backup taken at {written}")
+        }
         (true, None, None) => {
-            format!("what was written after revision {revision} of the backup")
+            format!("writes after revision {revision}, the end of the backup")
         }
         (false, Some(backup), _) => format!(
-            "revisions {} to {backup}: the backup has them, and {seed} turned out to begin at \
-             {revision}; and what the lost members alone had",
+            "revisions {} to {backup}, which are in the backup although {seed} started at revision {revision}, and \
+             writes that only the lost members had",
             revision + 1
         ),
         (false, None, _) => format!(
-            "what the lost members alone had acknowledged after the last entry that reached {seed}"
+            "writes that only the lost members acknowledged, after the last entry that reached {seed}"
         ),
     };
     TaskResult {
@@ -633,66 +657,66 @@ fn result(
         recovered_with: Some(if with_backup { "Backup" } else { "Member" }.to_owned()),
         recovered_revision: Some(revision),
         possible_loss: Some(loss),
-        ..there.result.clone()
+        ..cluster.result.clone()
     }
 }
 
-/// Whether all members vote and serve; if not, what is lacking.
-fn whole(seen: &RecoveryInputs<'_>) -> Result<(), String> {
-    let listed = match &seen.there.etcd.membership {
+/// Checks that all members vote and serve. The error completes the phrase "waiting for".
+fn require_all_serving(inputs: &RecoveryInputs<'_>) -> Result<(), String> {
+    let listed = match &inputs.cluster.etcd.membership {
         Answered::Known(listed) => listed,
         Answered::Unknown(why) => return Err(format!("the member list ({why})")),
     };
     let votes = |name: &&MemberName| listed.iter().any(|it| it.name == **name && !it.learner);
-    let lacking: Vec<_> = seen
-        .there
+    let non_voting: Vec<_> = inputs
+        .cluster
         .resources
         .keys()
         .filter(|name| !votes(name))
         .collect();
-    if let Some(first) = lacking.first() {
-        let objects = seen.there.resources.get(*first);
-        let why = match objects.and_then(|it| it.answer(seen.there.task)) {
+    if let Some(first) = non_voting.first() {
+        let resources = inputs.cluster.resources.get(*first);
+        let why = match resources.and_then(|it| it.progress(inputs.cluster.task)) {
             Some(OrderProgress::Failed { why }) => format!(" ({why})"),
             Some(OrderProgress::Holds { .. } | OrderProgress::Done) | None => String::new(),
         };
-        return Err(format!("{first} to join and to vote{why}"));
+        return Err(format!("{first} to join as a voting member{why}"));
     }
-    if listed.len() != seen.there.resources.len() {
-        return Err("the member list to be that of the Etcd".to_owned());
+    if listed.len() != inputs.cluster.resources.len() {
+        return Err("the member list to match the Etcd".to_owned());
     }
-    for name in seen.there.resources.keys() {
-        match seen.there.etcd.members.get(name) {
+    for name in inputs.cluster.resources.keys() {
+        match inputs.cluster.etcd.members.get(name) {
             Some(Answer::Status(status)) => {
                 if let Err(why) = &status.ready {
                     return Err(format!("{name} to serve ({why})"));
                 }
             }
-            Some(Answer::Silent(why)) => return Err(format!("{name} to answer ({why})")),
-            None => return Err(format!("{name} to answer")),
+            Some(Answer::Silent(why)) => return Err(format!("{name} to respond ({why})")),
+            None => return Err(format!("{name} to respond")),
         }
     }
     Ok(())
 }
 
-fn later(a: SignedDuration, b: SignedDuration) -> SignedDuration {
+fn saturating_add(a: SignedDuration, b: SignedDuration) -> SignedDuration {
     a.checked_add(b).unwrap_or(SignedDuration::MAX)
 }
 
-fn length(field: &'static str, text: &str) -> Result<SignedDuration, Unsupported> {
-    let length = text.parse::<GoDuration>().ok();
-    let length = length.and_then(|it| SignedDuration::try_from(it.0).ok());
-    length
+fn parse_timeout(field: &'static str, text: &str) -> Result<SignedDuration, Unsupported> {
+    let duration = text.parse::<GoDuration>().ok();
+    let duration = duration.and_then(|it| SignedDuration::try_from(it.0).ok());
+    duration
         .filter(SignedDuration::is_positive)
-        .ok_or_else(|| Unsupported::Patience {
+        .ok_or_else(|| Unsupported::InvalidTimeout {
             field,
             text: text.to_owned(),
         })
 }
 
 impl TaskResult {
-    /// What has come of a recovery, in one sentence.
-    pub(super) fn recovered(&self) -> String {
+    /// Summarizes a recovery result in one sentence.
+    pub(super) fn recovery_summary(&self) -> String {
         let with = match self.recovered_with.as_deref() {
             Some("Backup") => "the backup",
             Some(_) | None => "its own data",
@@ -706,19 +730,19 @@ impl TaskResult {
     }
 }
 
-impl fmt::Display for Next {
+impl fmt::Display for RecoveryStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::VerifyBackup => f.write_str("Restores the backup on trial"),
+            Self::VerifyBackup => f.write_str("Running a test restore of the backup"),
             Self::Instruct(all) => fmt_instructions(f, all),
             Self::Delete(all) => {
                 let all: Vec<_> = all.iter().map(Deletion::object).collect();
-                write!(f, "Replaces {}", all.join(", "))
+                write!(f, "Replacing {}", all.join(", "))
             }
-            Self::Record(result) => records(f, result),
-            Self::Compare => f.write_str("Compares the members' data"),
-            Self::Wait(what) => write!(f, "Waits for {what}"),
-            Self::Finished => f.write_str("Is done"),
+            Self::Record(result) => fmt_result(f, result),
+            Self::Compare => f.write_str("Comparing the members' hashes"),
+            Self::Wait(what) => write!(f, "Waiting for {what}"),
+            Self::Finished => f.write_str("Finished"),
         }
     }
 }
@@ -734,7 +758,7 @@ impl Deletion {
 
 impl fmt::Display for Deletion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Replaces {}", self.object())
+        write!(f, "Replacing {}", self.object())
     }
 }
 
@@ -744,15 +768,15 @@ fn fmt_instructions(
 ) -> fmt::Result {
     let order = |(name, instruction): (&MemberName, &Option<Instruction>)| match instruction {
         Some(instruction) => format!("{name} to {}", instruction.order),
-        None => format!("{name} that it is free"),
+        None => format!("{name} to resume normal operation"),
     };
     let orders: Vec<String> = all.iter().map(order).collect();
-    write!(f, "Tells {}", orders.join(", "))
+    write!(f, "Instructing {}", orders.join(", "))
 }
 
-fn records(f: &mut fmt::Formatter<'_>, result: &TaskResult) -> fmt::Result {
+fn fmt_result(f: &mut fmt::Formatter<'_>, result: &TaskResult) -> fmt::Result {
     match (&result.recovered_from, result.recovered_revision) {
-        (Some(from), Some(revision)) => write!(f, "Goes on from {from} at revision {revision}"),
+        (Some(from), Some(revision)) => write!(f, "Recovering from {from} at revision {revision}"),
         (Some(_) | None, _) => write!(
             f,
             "The backup can be restored up to revision {}",

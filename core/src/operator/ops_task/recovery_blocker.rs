@@ -1,126 +1,116 @@
-//! Every reason why a cluster is not recovered from the loss of its quorum.
+//! The blockers that end a recovery from quorum loss.
 
 use thiserror::Error;
 
 use crate::etcd::member::MemberName;
 
-/// Why a recovery does not go on, and what can be done.
+/// The reason why a recovery cannot continue. `Display` includes the remedy.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum RecoveryBlocker {
-    /// There is nothing to recover from.
     #[error(
-        "{0} answers with a quorum behind it: nothing was changed; a member that is down comes back or \
-         joins again by itself"
+        "member {0} responds and has quorum, so nothing was changed; a member that is down restarts or rejoins \
+         automatically"
     )]
-    QuorumThere(MemberName),
-    /// It is there again.
+    QuorumNotLost(MemberName),
     #[error(
-        "{0} answers with a quorum behind it again: the members start as they were; a member that is down \
-         comes back or joins again by itself"
+        "member {0} has regained quorum, so the members restart with their existing data; a member that is down \
+         restarts or rejoins automatically"
     )]
-    QuorumBack(MemberName),
-    /// By their kubelets there is a quorum, and nobody answers the operator.
+    QuorumRegained(MemberName),
+    /// Pod readiness indicates quorum, but no member responds to the operator.
     #[error(
-        "the pods of {0} are ready, so there is a quorum, but no member answers the operator: nothing was \
-         changed; see what is between the operator and them (NetworkPolicies, certificates)"
+        "the pods of {0} are ready, so the cluster has quorum, but no member responds to the operator; nothing was \
+         changed; check the operator's connection to the members (NetworkPolicies, certificates)"
     )]
     Unreached(String),
-    /// No backup to fall back on.
     #[error(
-        "there is no spec.backup.store, so nothing is there beside what the members still have; make a \
-         task with allowDataLoss: true to go on with that"
+        "the Etcd has no spec.backup.store, so only the members' remaining data is available; to recover from that \
+         data, create a task with allowDataLoss: true"
     )]
     NoBackup,
-    /// The backup is not known to be good.
     #[error(
-        "the backup was not found to be restorable ({0}); repair it, or make a task with \
-         allowDataLoss: true to go on with what the members still have"
+        "the test restore of the backup did not succeed ({0}); repair the backup, or create a task with \
+         allowDataLoss: true to recover from the members' remaining data"
     )]
     Unverified(String),
-    /// Their etcd may still run.
     #[error(
-        "the pods of {0} do not stop: their etcd may still run, and two clusters would come of it; see \
-         their nodes, and if one is down for good, delete its Node or give it the taint \
-         node.kubernetes.io/out-of-service, then make a new task"
+        "the pods of {0} did not stop, so their etcd may still be running and could cause a split brain; check their \
+         nodes; if a node is permanently down, delete its Node or add the taint node.kubernetes.io/out-of-service, \
+         then create a new task"
     )]
     NotStopped(String),
-    /// What they hold is not known.
     #[error(
-        "{0} did not say what they hold: their pods may not start, or their container backup-restore \
-         is not that of druid; mend that, or make a task with allowDataLoss: true to go on without \
-         those that have no running pod"
+        "{0} did not report their data; check that their pods start and that their backup-restore container runs a \
+         druid image, or create a task with allowDataLoss: true to skip members that have no running pod"
     )]
-    Unheard(String),
-    /// They are not of one history.
+    NoDataReport(String),
     #[error(
-        "{0} and {1} hold data of two clusters; move the data directory aside whose data is out of \
-         date, then make a new task"
+        "{0} and {1} have data of different clusters; move the outdated data directory aside, then create a new task"
     )]
     TwoClusters(MemberName, MemberName),
-    /// Neither a member nor a backup.
-    #[error("no member holds data, and there is no backup: there is nothing to recover from")]
-    NothingLeft,
-    /// The first member does not come up.
+    #[error("no member has data and no backup is restorable, so there is nothing to recover from")]
+    NoData,
     #[error(
-        "it waited too long for {0}; see the logs and the events of its pod: if it serves after all, the \
-         others join it by themselves, and if it has not begun, all start as they were; a new task is for \
-         when its pod cannot come up"
+        "timed out waiting for {0}; check the logs and Events of its pod; if this member serves later, the others \
+         join it automatically; if it has not started the new cluster, all members restart with their existing data; \
+         create a new task only if the pod cannot start"
     )]
-    NoSeed(String),
-    /// The others do not come up. They were told, and join as soon as they can.
+    SeedTimeout(String),
+    /// The join instructions stay in place after this timeout.
     #[error(
-        "the cluster serves, and is not whole yet: it waited too long for {0}; what is missing still \
-         joins by itself as soon as it can"
+        "the cluster is serving but not complete yet: timed out waiting for {0}; the missing members join \
+         automatically as soon as they can"
     )]
-    NotWhole(String),
-    /// That must not be.
+    JoinTimeout(String),
     #[error(
-        "the members' data differs at revision {0}; do not write to the cluster, and find out which of \
-         them is right"
+        "the members' data differs at revision {0}; stop writing to the cluster, and determine which member has the \
+         correct data"
     )]
-    Differ(i64),
+    HashMismatch(i64),
 }
 
 impl RecoveryBlocker {
-    /// The code in `status.lastErrors`.
+    /// Returns the code for `status.lastErrors`.
     pub fn code(&self) -> &'static str {
         match self {
-            Self::QuorumThere(_) | Self::QuorumBack(_) | Self::Unreached(_) => {
+            Self::QuorumNotLost(_) | Self::QuorumRegained(_) | Self::Unreached(_) => {
                 "ERR_QUORUM_NOT_LOST"
             }
             Self::NoBackup | Self::Unverified(_) => "ERR_BACKUP_NOT_VERIFIED",
-            Self::NotStopped(_) | Self::Unheard(_) => "ERR_MEMBERS_NOT_HELD",
-            Self::TwoClusters(_, _) | Self::NothingLeft => "ERR_NOTHING_TO_RECOVER_FROM",
-            Self::NoSeed(_) | Self::NotWhole(_) | Self::Differ(_) => "ERR_RECOVERY",
+            Self::NotStopped(_) | Self::NoDataReport(_) => "ERR_MEMBERS_NOT_HELD",
+            Self::TwoClusters(_, _) | Self::NoData => "ERR_NOTHING_TO_RECOVER_FROM",
+            Self::SeedTimeout(_) | Self::JoinTimeout(_) | Self::HashMismatch(_) => "ERR_RECOVERY",
         }
     }
 
-    /// Whether the task was not fit to be begun: nothing was changed.
+    /// Returns whether the blocker rejects the task at admission, before anything is changed.
     pub fn rejects(&self) -> bool {
         match self {
-            Self::QuorumThere(_) | Self::Unreached(_) | Self::NoBackup | Self::Unverified(_) => {
+            Self::QuorumNotLost(_) | Self::Unreached(_) | Self::NoBackup | Self::Unverified(_) => {
                 true
             }
-            Self::QuorumBack(_)
+            Self::QuorumRegained(_)
             | Self::NotStopped(_)
-            | Self::Unheard(_)
+            | Self::NoDataReport(_)
             | Self::TwoClusters(_, _)
-            | Self::NothingLeft
-            | Self::NoSeed(_)
-            | Self::NotWhole(_)
-            | Self::Differ(_) => false,
+            | Self::NoData
+            | Self::SeedTimeout(_)
+            | Self::JoinTimeout(_)
+            | Self::HashMismatch(_) => false,
         }
     }
 
-    /// What it is, in a few words.
+    /// Returns a short summary.
     pub fn message(&self) -> &'static str {
         match self {
-            Self::QuorumThere(_) | Self::QuorumBack(_) | Self::Unreached(_) => "quorum is not lost",
+            Self::QuorumNotLost(_) | Self::QuorumRegained(_) | Self::Unreached(_) => {
+                "quorum is not lost"
+            }
             Self::NoBackup | Self::Unverified(_) => "backup is not verified",
-            Self::NotStopped(_) | Self::Unheard(_) => "members cannot be held",
-            Self::TwoClusters(_, _) | Self::NothingLeft => "nothing to recover from",
-            Self::NoSeed(_) | Self::NotWhole(_) => "cluster did not come up in time",
-            Self::Differ(_) => "members' data differs",
+            Self::NotStopped(_) | Self::NoDataReport(_) => "failed to put members on hold",
+            Self::TwoClusters(_, _) | Self::NoData => "nothing to recover from",
+            Self::SeedTimeout(_) | Self::JoinTimeout(_) => "cluster did not become ready in time",
+            Self::HashMismatch(_) => "members' data differs",
         }
     }
 }

@@ -1,18 +1,18 @@
-//! The status of a task, with the words and sentences of etcd-druid.
+//! Builds the status and Events of a task. Texts that etcd-druid also writes are identical to etcd-druid's.
 
 use jiff::Timestamp;
 
 use super::answer::{Snapshot, TaskOutput};
-use super::failure::{TaskFailure, capitalised};
+use super::failure::{TaskFailure, capitalized};
 use super::inputs::{Queue, Queued};
 use super::progress::Progress;
 use super::task::{State, Task};
 use crate::api::{EtcdOpsTaskStatus, LastError, TaskOperation, TaskResult, TaskSnapshot, Time};
 
-/// How many errors are kept.
-const ERRORS: usize = 3;
+/// The maximum length of `status.lastErrors`.
+const MAX_ERRORS: usize = 3;
 
-/// In what part of its life a task is.
+/// The value of `status.lastOperation.type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     Admit,
@@ -20,7 +20,7 @@ pub(super) enum Phase {
     Cleanup,
 }
 
-/// How that part goes.
+/// The value of `status.lastOperation.state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OperationProgress {
     InProgress,
@@ -28,16 +28,16 @@ pub(super) enum OperationProgress {
     Failed,
 }
 
-/// What is to be in the status.
+/// An update of the status.
 #[derive(Clone, Debug)]
 pub(super) struct Change {
-    /// `None` leaves it.
+    /// `None` keeps the current state.
     state: Option<State>,
     phase: Phase,
-    course: OperationProgress,
+    phase_state: OperationProgress,
     description: String,
-    problem: Option<TaskFailure>,
-    /// `None` leaves it.
+    failure: Option<TaskFailure>,
+    /// The number of failed attempts. `None` keeps the current number.
     failed: Option<u32>,
     result: Option<TaskResult>,
 }
@@ -45,22 +45,27 @@ pub(super) struct Change {
 /// A change of state, as an Event reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskEvent {
-    /// What the task is now; `None` if it was ended by its deletion.
+    /// The new state, or `None` if the task was cancelled by its deletion.
     pub state: Option<State>,
     /// `Admit`, `Execution` or `Cleanup`.
     pub phase: &'static str,
-    /// Why, or what came of it.
+    /// The message of the Event.
     pub note: String,
 }
 
 impl Change {
-    fn new(state: State, phase: Phase, course: OperationProgress, description: String) -> Self {
+    fn new(
+        state: State,
+        phase: Phase,
+        phase_state: OperationProgress,
+        description: String,
+    ) -> Self {
         Self {
             state: Some(state),
             phase,
-            course,
+            phase_state,
             description,
-            problem: None,
+            failure: None,
             failed: None,
             result: None,
         }
@@ -68,10 +73,10 @@ impl Change {
 
     pub(super) fn queued(before: &Queued) -> Self {
         let how = match before.queue {
-            Queue::Runs => "which is in progress",
-            Queue::Waits | Queue::Out => "which was made before it",
+            Queue::Running => "which is in progress",
+            Queue::Waiting | Queue::Out => "which was created earlier",
         };
-        let description = format!("Waits behind EtcdOpsTask {}, {how}", before.name);
+        let description = format!("Waiting for EtcdOpsTask {}, {how}", before.name);
         Self::new(
             State::Pending,
             Phase::Admit,
@@ -80,8 +85,8 @@ impl Change {
         )
     }
 
-    pub(super) fn behind_a_roll() -> Self {
-        let description = "Waits until the upgrade restarts no more members".to_owned();
+    pub(super) fn awaiting_rolling_update() -> Self {
+        let description = "Waiting for the rolling update or scale-in to finish".to_owned();
         Self::new(
             State::Pending,
             Phase::Admit,
@@ -90,8 +95,8 @@ impl Change {
         )
     }
 
-    /// An attempt begins. What failed before stays to be read.
-    pub(super) fn begun(failed: u32) -> Self {
+    /// Reports the start of an attempt. Earlier errors stay in the status.
+    pub(super) fn started(failed: u32) -> Self {
         let description = match failed {
             0 => "Task Execution phase is in Progress".to_owned(),
             failed => format!("Task Execution phase is in Progress, {failed} attempts failed"),
@@ -104,7 +109,7 @@ impl Change {
         )
     }
 
-    /// A step of an attempt begins.
+    /// Reports the current step of an attempt.
     pub(super) fn step(progress: &Progress) -> Self {
         Self::new(
             State::InProgress,
@@ -114,11 +119,11 @@ impl Change {
         )
     }
 
-    pub(super) fn again(problem: &TaskFailure, attempt: u32) -> Self {
+    pub(super) fn retrying(failure: &TaskFailure, attempt: u32) -> Self {
         Self {
-            problem: Some(problem.clone()),
+            failure: Some(failure.clone()),
             failed: Some(attempt),
-            ..Self::begun(attempt)
+            ..Self::started(attempt)
         }
     }
 
@@ -136,8 +141,12 @@ impl Change {
                 "Snapshots compacted into one full snapshot".to_owned(),
                 Some(result(snapshot)),
             ),
-            TaskOutput::Maintained(result) => (result.maintained(), Some(result.as_ref().clone())),
-            TaskOutput::Recovered(result) => (result.recovered(), Some(result.as_ref().clone())),
+            TaskOutput::Maintained(result) => {
+                (result.maintenance_summary(), Some(result.as_ref().clone()))
+            }
+            TaskOutput::Recovered(result) => {
+                (result.recovery_summary(), Some(result.as_ref().clone()))
+            }
         };
         Self {
             result: result.filter(|it| *it != TaskResult::default()),
@@ -150,33 +159,33 @@ impl Change {
         }
     }
 
-    pub(super) fn failed(problem: &TaskFailure, failed: u32) -> Self {
+    pub(super) fn failed(failure: &TaskFailure, failed: u32) -> Self {
         Self {
-            problem: Some(problem.clone()),
+            failure: Some(failure.clone()),
             failed: (failed > 0).then_some(failed),
             ..Self::new(
                 State::Failed,
                 Phase::Execution,
                 OperationProgress::Failed,
-                capitalised(problem.message()),
+                capitalized(failure.message()),
             )
         }
     }
 
-    pub(super) fn rejected(problem: &TaskFailure) -> Self {
+    pub(super) fn rejected(failure: &TaskFailure) -> Self {
         Self {
-            problem: Some(problem.clone()),
+            failure: Some(failure.clone()),
             ..Self::new(
                 State::Rejected,
                 Phase::Admit,
                 OperationProgress::Failed,
-                capitalised(problem.message()),
+                capitalized(failure.message()),
             )
         }
     }
 
     pub(super) fn cleanup() -> Self {
-        let description = "Task is deleted: what is under way for it is given up".to_owned();
+        let description = "Task was deleted; cancelling the running attempt".to_owned();
         Self {
             state: None,
             ..Self::new(
@@ -190,7 +199,7 @@ impl Change {
 }
 
 impl Task {
-    /// The status of a recovery that is over once its result is this.
+    /// Returns the status with a result that became known after the recovery had ended.
     pub fn recorded(&self, result: TaskResult) -> EtcdOpsTaskStatus {
         EtcdOpsTaskStatus {
             result: Some(result),
@@ -198,31 +207,31 @@ impl Task {
         }
     }
 
-    /// The status of a recovery that is over, while what it has told members is taken back: what that
-    /// waits for, or nothing any more. `None` if the status says so, or has never said anything of it.
-    pub fn winding_up(&self, waits: Option<&str>, now: Timestamp) -> Option<EtcdOpsTaskStatus> {
+    /// Returns the status during the cleanup of a recovery. `awaited` is `None` once the cleanup is complete. Returns
+    /// `None` if the status is unchanged, or if the cleanup never had to wait.
+    pub fn winding_up(&self, awaited: Option<&str>, now: Timestamp) -> Option<EtcdOpsTaskStatus> {
         let last = self.status.last_operation.as_ref();
         let was_cleaning_up = last.is_some_and(|it| it.kind == Phase::Cleanup.word());
-        let (course, description) = match waits {
+        let (phase_state, description) = match awaited {
             Some(what) => (
                 OperationProgress::InProgress,
-                format!("What members were told is taken back: waits for {what}"),
+                format!("Cleaning up recovery instructions: waiting for {what}"),
             ),
             None if was_cleaning_up => (
                 OperationProgress::Completed,
-                "What members were told is taken back".to_owned(),
+                "Recovery instructions cleaned up".to_owned(),
             ),
             None => return None,
         };
         let change = Change {
             state: None,
-            ..Change::new(State::Failed, Phase::Cleanup, course, description)
+            ..Change::new(State::Failed, Phase::Cleanup, phase_state, description)
         };
         write(self, &change, &Progress::default(), now).0
     }
 }
 
-/// The status after a change, and what to tell of it; nothing if it is so already.
+/// Applies a change. Returns the new status and its Event, or neither if the status is unchanged.
 pub(super) fn write(
     task: &Task,
     change: &Change,
@@ -235,8 +244,8 @@ pub(super) fn write(
         status.result = Some(progress.result.clone());
     }
     let state = change.state.map(|it| it.word().to_owned());
-    let moved = state.is_some() && state != status.state;
-    if moved {
+    let state_changed = state.is_some() && state != status.state;
+    if state_changed {
         status.state = state;
         status.last_transition_time = Some(Time::seconds(now));
     }
@@ -246,10 +255,10 @@ pub(super) fn write(
     if let Some(failed) = change.failed {
         status.failed_attempts = Some(failed.into());
     }
-    if let Some(problem) = &change.problem {
+    if let Some(failure) = &change.failure {
         let mut errors = status.last_errors.take().unwrap_or_default();
-        errors.push(error(problem, change.phase, now));
-        errors.drain(..errors.len().saturating_sub(ERRORS));
+        errors.push(error(failure, change.phase, now));
+        errors.drain(..errors.len().saturating_sub(MAX_ERRORS));
         status.last_errors = Some(errors);
     }
     if change.result.is_some() {
@@ -258,7 +267,7 @@ pub(super) fn write(
     let last = before.last_operation.as_ref();
     let mut operation = TaskOperation {
         kind: change.phase.word().to_owned(),
-        state: change.course.word().to_owned(),
+        state: change.phase_state.word().to_owned(),
         description: change.description.clone(),
         run_id: task.uid.clone(),
         last_update_time: last.map_or(Time::seconds(now), |it| it.last_update_time.clone()),
@@ -270,7 +279,7 @@ pub(super) fn write(
     if status == *before {
         return (None, None);
     }
-    let event = (moved || change.phase == Phase::Cleanup).then(|| TaskEvent {
+    let event = (state_changed || change.phase == Phase::Cleanup).then(|| TaskEvent {
         state: change.state,
         phase: change.phase.word(),
         note: note(change),
@@ -279,26 +288,26 @@ pub(super) fn write(
 }
 
 fn note(change: &Change) -> String {
-    let about = match (&change.problem, &change.result) {
-        (Some(problem), _) => Some(problem.to_string()),
+    let details = match (&change.failure, &change.result) {
+        (Some(failure), _) => Some(failure.to_string()),
         (None, Some(result)) => result
             .snapshot
             .as_ref()
             .map(|it| format!("{}, revision {}", it.name, it.revision)),
         (None, None) => None,
     };
-    match about {
-        Some(about) => format!("{}: {about}", change.description),
+    match details {
+        Some(details) => format!("{}: {details}", change.description),
         None => change.description.clone(),
     }
 }
 
-fn error(problem: &TaskFailure, phase: Phase, now: Timestamp) -> LastError {
-    let (code, message) = (problem.code(), problem.message());
+fn error(failure: &TaskFailure, phase: Phase, now: Timestamp) -> LastError {
+    let (code, message) = (failure.code(), failure.message());
     LastError {
         code: code.to_owned(),
         description: format!(
-            "[Operation: {}, Code: {code}] message: {message}, cause: {problem}",
+            "[Operation: {}, Code: {code}] message: {message}, cause: {failure}",
             phase.word()
         ),
         observed_at: Time::seconds(now),

@@ -1,4 +1,4 @@
-//! A task as it can be worked with, made once of what the API server has.
+//! [`Task`], the validated form of an `EtcdOpsTask`.
 
 use std::fmt;
 
@@ -14,105 +14,87 @@ use crate::api::{
     names,
 };
 
-/// How long a task is kept that does not say.
-const KEPT: i64 = 3600;
+const DEFAULT_TTL_SECONDS: i64 = 3600;
 
-/// A task.
+/// A parsed `EtcdOpsTask`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Task {
-    /// Its namespace, which is that of the Etcd.
+    /// The namespace of both the task and its Etcd.
     pub namespace: String,
-    /// Its name.
     pub name: String,
-    /// What it never shares with another of the same name.
     pub uid: String,
-    /// When it was made, to the second.
+    /// The creation time, with second precision.
     pub created: Timestamp,
     /// The name of the Etcd.
     pub etcd: Option<String>,
-    /// What is wanted.
+    /// The requested operation, or the reason why it is invalid.
     pub wanted: Result<Operation, Unsupported>,
-    /// Whether it asks for a recovery from the loss of quorum, confirmed or not.
+    /// Whether the task requests a recovery from quorum loss, confirmed or not.
     pub recovers: bool,
-    /// How long it is kept once it is over.
-    pub keep: SignedDuration,
-    /// Whether it is being deleted.
+    /// How long the task is kept after it has finished.
+    pub ttl: SignedDuration,
     pub deleting: bool,
-    /// Whether our finalizer is on it.
+    /// Whether the task has the operator's finalizer.
     pub finalizer: bool,
-    /// How far it is.
     pub stage: Stage,
     pub(super) status: EtcdOpsTaskStatus,
 }
 
-/// What can be done.
+/// A validated `spec.config`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
-    /// What.
     pub kind: Kind,
-    /// How long it may take in all.
+    /// The timeout across all attempts.
     pub limit: SignedDuration,
 }
 
 /// The kinds of operations.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A snapshot of the cluster into its store.
+    /// Takes a full or delta snapshot.
     Snapshot(SnapshotRequest),
-    /// Compaction, defragmentation, or one after the other.
+    /// Compacts the key history, defragments the members, or both.
     Maintenance(Maintenance),
-    /// One snapshot of the last full one and its deltas, made in the store.
+    /// Merges the latest full snapshot and its delta snapshots.
     SnapshotCompaction,
-    /// A cluster again after its quorum was lost.
+    /// Recovers from quorum loss.
     Recovery(Recovery),
 }
 
-/// The task, as what belongs to it names it.
+/// Identifies a task in owner references and recovery instructions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Owner {
-    /// Its name.
     pub name: String,
-    /// What it never shares with another of the same name.
     pub uid: String,
 }
 
-/// The state of a task, as its status has it.
+/// The value of `status.state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum State {
-    /// It waits for its turn.
     Pending,
-    /// It is being done.
     InProgress,
-    /// It is done.
     Succeeded,
-    /// It could not be done.
     Failed,
-    /// It was not begun.
+    /// The task did not pass admission and changed nothing.
     Rejected,
 }
 
-/// How far a task is.
+/// The lifecycle stage of a task, with the status fields that the decision needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// It has not begun.
     Waiting,
-    /// It is being done.
     InProgress {
-        /// Since when.
         started: Timestamp,
-        /// How many attempts have failed.
+        /// The number of failed attempts.
         failed: u32,
-        /// When the last of them did.
         last_failure: Option<Timestamp>,
     },
-    /// It is over.
-    Over {
-        /// How it ended: one of the last three states.
+    Finished {
+        /// `Succeeded`, `Failed` or `Rejected`.
         state: State,
-        /// When.
         since: Timestamp,
     },
-    /// The object cannot be read, so this is not known.
+    /// The object cannot be deserialized.
     Unreadable,
 }
 
@@ -126,30 +108,32 @@ impl Task {
         let etcd = object.spec.etcd_name.clone().filter(|it| !it.is_empty());
         let stage = stage(&status, created);
         let wanted = match (&etcd, config) {
-            (Some(_), Ok(config)) => wanted(&config, is_confirmed(&object.metadata, &stage)),
+            (Some(_), Ok(config)) => {
+                parse_operation(&config, is_confirmed(&object.metadata, &stage))
+            }
             (Some(_), Err(invalid)) => Err(invalid.into()),
             (None, _) => Err(Unsupported::NoEtcd),
         };
         Self {
             etcd,
             wanted,
-            keep: seconds(object.spec.ttl_seconds_after_finished, KEPT),
+            ttl: seconds(object.spec.ttl_seconds_after_finished, DEFAULT_TTL_SECONDS),
             recovers: object.spec.config.recover_from_quorum_loss.is_some(),
             stage,
             status,
-            ..Self::bare(&object.metadata)
+            ..Self::from_metadata(&object.metadata)
         }
     }
 
-    /// Of an object that is not what its kind says.
+    /// Builds a task from the metadata of an object that cannot be deserialized.
     pub fn unreadable(metadata: &ObjectMeta, why: &str) -> Self {
         Self {
             wanted: Err(Unsupported::Unreadable(why.to_owned())),
-            ..Self::bare(metadata)
+            ..Self::from_metadata(metadata)
         }
     }
 
-    fn bare(metadata: &ObjectMeta) -> Self {
+    fn from_metadata(metadata: &ObjectMeta) -> Self {
         let finalizers = metadata.finalizers.as_deref().unwrap_or_default();
         Self {
             namespace: metadata.namespace.clone().unwrap_or_default(),
@@ -159,7 +143,7 @@ impl Task {
             etcd: None,
             wanted: Err(Unsupported::Unknown),
             recovers: false,
-            keep: SignedDuration::from_secs(KEPT),
+            ttl: SignedDuration::from_secs(DEFAULT_TTL_SECONDS),
             deleting: metadata.deletion_timestamp.is_some(),
             finalizer: finalizers.iter().any(|it| it == names::OPS_TASK_FINALIZER),
             stage: Stage::Unreadable,
@@ -167,32 +151,30 @@ impl Task {
         }
     }
 
-    /// What tasks of one Etcd are ordered by.
+    /// Returns the sort key of the task in its Etcd's queue.
     pub fn position(&self) -> (Timestamp, &str) {
         (self.created, &self.name)
     }
 
-    /// Whether it waits for its turn.
+    /// Returns whether the task has yet to start.
     pub fn waits(&self) -> bool {
         self.stage == Stage::Waiting
     }
 
-    /// The state that its status has.
     pub fn state(&self) -> Option<State> {
         State::parse(self.status.state.as_deref()?)
     }
 
-    /// What has come of it so far.
+    /// Returns the result in the status, which may be partial.
     pub fn result(&self) -> TaskResult {
         self.status.result.clone().unwrap_or_default()
     }
 
-    /// When it was begun, if it was.
     pub fn started(&self) -> Option<Timestamp> {
         self.status.started_at.as_ref()?.at()
     }
 
-    /// The member of the one-of, as metrics name it.
+    /// Returns the name of the `spec.config` field, for the metric label `type`.
     pub fn kind(&self) -> &'static str {
         match &self.wanted {
             Ok(Operation {
@@ -218,7 +200,7 @@ impl Task {
                 kind: Kind::Recovery(_),
                 ..
             })
-            | Err(Unsupported::Patience { .. } | Unsupported::Unconfirmed) => {
+            | Err(Unsupported::InvalidTimeout { .. } | Unsupported::Unconfirmed) => {
                 "recoverFromQuorumLoss"
             }
             Err(
@@ -231,8 +213,8 @@ impl Task {
         }
     }
 
-    /// From 0 to 999, and different for most tasks.
-    pub(super) fn chance(&self) -> u16 {
+    /// Returns a jitter value from 0 to 999, derived from the UID.
+    pub(super) fn jitter(&self) -> u16 {
         let sum = self.uid.bytes().fold(0_u32, |sum, byte| {
             sum.wrapping_mul(31).wrapping_add(byte.into())
         });
@@ -241,18 +223,18 @@ impl Task {
 }
 
 impl Operation {
-    /// Whether it is what a cluster needs that cannot go on: an upgrade that waits for its members is no
-    /// reason to wait for the upgrade.
-    pub fn is_for_the_broken(&self) -> bool {
+    /// Returns whether the operation may start during a rolling update. A recovery must, because the update is itself
+    /// waiting for the lost members.
+    pub fn bypasses_rolling_update(&self) -> bool {
         match self.kind {
             Kind::Recovery(_) => true,
             Kind::Snapshot(_) | Kind::Maintenance(_) | Kind::SnapshotCompaction => false,
         }
     }
 
-    /// Whether it can be seen afterwards that it was done. A delta need not be looked for: asked for
-    /// again, it has what is new since. Maintenance tells of each step when it is done.
-    pub(super) fn leaves_a_trace(&self) -> bool {
+    /// Returns whether a retry should check the backup store for the result of an interrupted attempt. A repeated delta
+    /// snapshot is harmless, and the other operations track their own progress.
+    pub(super) fn is_discoverable(&self) -> bool {
         match &self.kind {
             Kind::Snapshot(SnapshotRequest::Full { .. }) => true,
             Kind::Snapshot(SnapshotRequest::Delta)
@@ -272,12 +254,11 @@ impl State {
         Self::Rejected,
     ];
 
-    /// The state with this name.
     pub fn parse(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|it| it.word() == word)
     }
 
-    /// As the status has it.
+    /// Returns the value for `status.state`.
     pub fn word(self) -> &'static str {
         match self {
             Self::Pending => "Pending",
@@ -288,7 +269,7 @@ impl State {
         }
     }
 
-    /// Whether nothing follows.
+    /// Returns whether the state is final.
     pub fn is_end(self) -> bool {
         match self {
             Self::Pending | Self::InProgress => false,
@@ -308,40 +289,40 @@ fn created(metadata: &ObjectMeta) -> Timestamp {
     created.map_or(Timestamp::UNIX_EPOCH, |it| it.0)
 }
 
-/// The API server takes odd numbers too.
-fn seconds(number: Int32, otherwise: i64) -> SignedDuration {
-    SignedDuration::from_secs(if number.0 > 0 { number.0 } else { otherwise })
+/// Converts seconds to a duration. A stored value that is not positive selects the default.
+fn seconds(number: Int32, default: i64) -> SignedDuration {
+    SignedDuration::from_secs(if number.0 > 0 { number.0 } else { default })
 }
 
-/// One that was begun was confirmed.
+/// Returns whether a recovery is confirmed. Removing the annotation does not affect a task that has started.
 fn is_confirmed(metadata: &ObjectMeta, stage: &Stage) -> bool {
     let annotations = metadata.annotations.as_ref();
     let confirmed = annotations.and_then(|it| it.get(names::CONFIRM_RECOVERY));
     *stage != Stage::Waiting || confirmed.is_some_and(|it| it == "true")
 }
 
-fn wanted(config: &EtcdOpsTaskConfig, confirmed: bool) -> Result<Operation, Unsupported> {
+fn parse_operation(config: &EtcdOpsTaskConfig, confirmed: bool) -> Result<Operation, Unsupported> {
     let EtcdOpsTaskConfig {
         on_demand_snapshot,
         on_demand_maintenance,
         recover_from_quorum_loss,
         on_demand_snapshot_compaction,
     } = config;
-    let snapshot = on_demand_snapshot.as_ref().map(of_snapshot);
-    let maintenance = on_demand_maintenance.as_ref().map(|asked| {
+    let snapshot = on_demand_snapshot.as_ref().map(parse_snapshot);
+    let maintenance = on_demand_maintenance.as_ref().map(|config| {
         Ok(Operation {
-            kind: Kind::Maintenance(Maintenance::of(asked)?),
-            limit: seconds(asked.timeout_seconds, 900),
+            kind: Kind::Maintenance(Maintenance::of(config)?),
+            limit: seconds(config.timeout_seconds, 900),
         })
     });
-    let compaction = on_demand_snapshot_compaction.as_ref().map(|asked| {
+    let compaction = on_demand_snapshot_compaction.as_ref().map(|config| {
         Ok(Operation {
             kind: Kind::SnapshotCompaction,
-            limit: seconds(asked.timeout_seconds, 10_800),
+            limit: seconds(config.timeout_seconds, 10_800),
         })
     });
-    let recovery = recover_from_quorum_loss.as_ref().map(|asked| {
-        let recovery = Recovery::of(asked)?;
+    let recovery = recover_from_quorum_loss.as_ref().map(|config| {
+        let recovery = Recovery::of(config)?;
         if !confirmed {
             return Err(Unsupported::Unconfirmed);
         }
@@ -350,17 +331,17 @@ fn wanted(config: &EtcdOpsTaskConfig, confirmed: bool) -> Result<Operation, Unsu
         Ok(Operation { kind, limit })
     });
     let all = [snapshot, maintenance, compaction, recovery];
-    let mut named = all.into_iter().flatten();
-    match (named.next(), named.next()) {
+    let mut operations = all.into_iter().flatten();
+    match (operations.next(), operations.next()) {
         (Some(one), None) => one,
         (None, _) => Err(Unsupported::Unknown),
         (Some(_), Some(_)) => Err(Unsupported::Several),
     }
 }
 
-fn of_snapshot(snapshot: &OnDemandSnapshot) -> Result<Operation, Unsupported> {
+fn parse_snapshot(snapshot: &OnDemandSnapshot) -> Result<Operation, Unsupported> {
     let is_final = snapshot.is_final.unwrap_or(false);
-    let (take, limit) = match snapshot.kind.as_str() {
+    let (request, limit) = match snapshot.kind.as_str() {
         "full" => (
             SnapshotRequest::Full { is_final },
             seconds(snapshot.timeout_seconds_full, 900),
@@ -373,12 +354,12 @@ fn of_snapshot(snapshot: &OnDemandSnapshot) -> Result<Operation, Unsupported> {
         other => return Err(Unsupported::SnapshotType(other.to_owned())),
     };
     Ok(Operation {
-        kind: Kind::Snapshot(take),
+        kind: Kind::Snapshot(request),
         limit,
     })
 }
 
-/// A state that this release does not know is taken for one that has not begun.
+/// Derives the stage from the status. An unknown state counts as not started.
 fn stage(status: &EtcdOpsTaskStatus, created: Timestamp) -> Stage {
     let at = |time: Option<&Time>| time.and_then(Time::at);
     let since = at(status.last_transition_time.as_ref());
@@ -388,7 +369,7 @@ fn stage(status: &EtcdOpsTaskStatus, created: Timestamp) -> Stage {
         Some(State::InProgress) => {
             let started = at(status.started_at.as_ref()).or(since);
             let errors = status.last_errors.as_deref().unwrap_or_default();
-            // An older definition drops the number, and keeps the last errors.
+            // An older CRD prunes `failedAttempts`, but keeps `lastErrors`.
             let failed = status.failed_attempts.unwrap_or_default();
             let failed = u32::try_from(failed.max(0)).unwrap_or(u32::MAX);
             let recorded = u32::try_from(errors.len()).unwrap_or(u32::MAX);
@@ -398,7 +379,7 @@ fn stage(status: &EtcdOpsTaskStatus, created: Timestamp) -> Stage {
                 last_failure: at(errors.last().map(|it| &it.observed_at)),
             }
         }
-        Some(state @ (State::Succeeded | State::Failed | State::Rejected)) => Stage::Over {
+        Some(state @ (State::Succeeded | State::Failed | State::Rejected)) => Stage::Finished {
             state,
             since: since.unwrap_or(created),
         },

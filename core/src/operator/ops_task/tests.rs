@@ -1,3 +1,5 @@
+//! Tests of task parsing, the task decision, sidecar responses and task metrics.
+
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::{Value, json};
@@ -54,7 +56,7 @@ fn etcd(change: impl FnOnce(&mut Value)) -> EtcdLookup {
         }] },
     });
     change(&mut object);
-    EtcdLookup::There(Cluster::of(
+    EtcdLookup::Found(Cluster::of(
         &serde_json::from_value::<Etcd>(object).unwrap(),
     ))
 }
@@ -72,7 +74,7 @@ fn decided(task: &Task, etcd: Option<&EtcdLookup>, others: &[Queued], work: &Wor
 }
 
 fn failed(number: u32, problem: TaskFailure) -> Work {
-    Work::Answered {
+    Work::Completed {
         attempt: number,
         result: Err(problem),
     }
@@ -88,7 +90,7 @@ fn in_progress(started: &str, failures: &[&str]) -> Task {
 }
 
 #[test]
-fn every_configuration_is_an_operation_or_says_why_not() {
+fn config_is_parsed_or_rejected() {
     let minutes = SignedDuration::from_mins;
     let snapshot = |inner: Value| json!({ "onDemandSnapshot": inner });
     let taking = |take, limit| {
@@ -152,7 +154,7 @@ fn every_configuration_is_an_operation_or_says_why_not() {
 }
 
 #[test]
-fn maintenance_is_compaction_defragmentation_or_both_or_says_why_not() {
+fn maintenance_config_is_parsed_or_rejected() {
     let minutes = SignedDuration::from_mins;
     let maintenance = |inner: Value| json!({ "onDemandMaintenance": inner });
     let maintaining = |compact, defragment, limit| {
@@ -203,7 +205,7 @@ fn maintenance_is_compaction_defragmentation_or_both_or_says_why_not() {
             Err(Unsupported::Target {
                 field: "compactionRevision",
                 text: "0".to_owned(),
-                remedy: "make a task with a revision from 1 on",
+                remedy: "create a task with a revision of at least 1",
             }),
         ),
         (
@@ -211,7 +213,7 @@ fn maintenance_is_compaction_defragmentation_or_both_or_says_why_not() {
             Err(Unsupported::Target {
                 field: "compactionAge",
                 text: "0s".to_owned(),
-                remedy: "make a task with a duration such as 30m or 1h30m",
+                remedy: "create a task with a duration such as 30m or 1h30m",
             }),
         ),
     ] {
@@ -220,14 +222,14 @@ fn maintenance_is_compaction_defragmentation_or_both_or_says_why_not() {
 }
 
 #[test]
-fn a_task_that_cannot_be_done_here_is_rejected_and_can_be_deleted() {
+fn unsupported_task_is_rejected_and_can_be_deleted() {
     let mut odd = object(&json!({ "levitation": {} }));
     let decision = decided(&parsed(&odd), None, &[], &Work::None);
     let status = decision.status.unwrap();
     assert_eq!(status.state.as_deref(), Some("Rejected"));
     let error = &status.last_errors.unwrap()[0];
     assert_eq!(error.code, "ERR_UNSUPPORTED_CONFIG");
-    assert!(error.description.contains("update druid"), "{error:?}");
+    assert!(error.description.contains("upgrade druid"), "{error:?}");
     assert_eq!(decision.event.unwrap().state, Some(State::Rejected));
 
     odd["metadata"]["deletionTimestamp"] = json!("2026-11-24T10:20:30Z");
@@ -246,7 +248,7 @@ fn a_task_that_cannot_be_done_here_is_rejected_and_can_be_deleted() {
 }
 
 #[test]
-fn each_thing_that_is_wrong_with_the_etcd_has_its_code_and_names_it() {
+fn each_failed_precondition_has_a_code_and_cause() {
     let missing = EtcdLookup::Missing {
         namespace: "n".to_owned(),
         name: "e".to_owned(),
@@ -255,7 +257,7 @@ fn each_thing_that_is_wrong_with_the_etcd_has_its_code_and_names_it() {
         etcd["status"]["conditions"][0]["status"] = json!(status);
     };
     for (seen, code, named) in [
-        (missing, "ERR_GET_ETCD", "no Etcd n/e"),
+        (missing, "ERR_GET_ETCD", "Etcd n/e does not exist"),
         (
             EtcdLookup::Forbidden("no".to_owned()),
             "ERR_INSUFFICIENT_PERMISSIONS",
@@ -264,7 +266,7 @@ fn each_thing_that_is_wrong_with_the_etcd_has_its_code_and_names_it() {
         (
             EtcdLookup::Unreadable("odd".to_owned()),
             "ERR_GET_ETCD",
-            "cannot be read (odd)",
+            "cannot parse the Etcd (odd)",
         ),
         (
             etcd(|it| it["metadata"]["deletionTimestamp"] = json!("2026-11-24T10:20:30Z")),
@@ -284,12 +286,12 @@ fn each_thing_that_is_wrong_with_the_etcd_has_its_code_and_names_it() {
         (
             etcd(|it| it["status"] = json!({})),
             "ERR_ETCD_NOT_READY",
-            "is not there yet",
+            "is not set yet",
         ),
         (
             etcd(|it| it["spec"]["replicas"] = json!(0)),
             "ERR_ETCD_NOT_READY",
-            "spec.replicas 0",
+            "spec.replicas is 0",
         ),
         (
             etcd(|it| it["spec"]["backup"]["port"] = json!(70000)),
@@ -299,7 +301,7 @@ fn each_thing_that_is_wrong_with_the_etcd_has_its_code_and_names_it() {
     ] {
         let task = parsed(&full());
         let asked = decided(&task, None, &[], &Work::None);
-        assert_eq!(asked.act, Some(Act::AskEtcd));
+        assert_eq!(asked.act, Some(Act::FetchEtcd));
         let decision = decided(&task, Some(&seen), &[], &Work::None);
         let status = decision.status.unwrap();
         assert_eq!(status.state.as_deref(), Some("Rejected"), "{code}");
@@ -307,13 +309,13 @@ fn each_thing_that_is_wrong_with_the_etcd_has_its_code_and_names_it() {
         let error = &status.last_errors.unwrap()[0];
         assert_eq!(error.code, code);
         assert!(error.description.contains(named), "{}", error.description);
-        assert_eq!(decision.act, Some(Act::Forget));
+        assert_eq!(decision.act, Some(Act::Release));
     }
 }
 
 #[test]
-fn the_first_that_came_goes_first_and_each_waits_behind_its_neighbour() {
-    use Queue::{Out, Runs, Waits};
+fn tasks_wait_in_creation_order() {
+    use Queue::{Out, Running, Waiting};
 
     let other = |name: &str, created: &str, queue| Queued {
         created: at(created),
@@ -328,16 +330,16 @@ fn the_first_that_came_goes_first_and_each_waits_behind_its_neighbour() {
     for (others, behind) in [
         (vec![], None),
         (vec![other("a", before, Out)], None),
-        (vec![other("a", after, Waits)], None),
-        (vec![other("z", same, Waits)], None),
-        (vec![other("a", same, Waits)], Some("a")),
-        (vec![other("a", after, Runs)], Some("a")),
+        (vec![other("a", after, Waiting)], None),
+        (vec![other("z", same, Waiting)], None),
+        (vec![other("a", same, Waiting)], Some("a")),
+        (vec![other("a", after, Running)], Some("a")),
         (
-            vec![other("a", before, Runs), other("b", before, Waits)],
+            vec![other("a", before, Running), other("b", before, Waiting)],
             Some("b"),
         ),
         (
-            vec![other("c", before, Waits), other("b", before, Waits)],
+            vec![other("c", before, Waiting), other("b", before, Waiting)],
             Some("c"),
         ),
     ] {
@@ -350,7 +352,7 @@ fn the_first_that_came_goes_first_and_each_waits_behind_its_neighbour() {
                 assert_eq!(status.state.as_deref(), Some("Pending"));
                 let text = status.last_operation.unwrap().description;
                 assert!(
-                    text.starts_with(&format!("Waits behind EtcdOpsTask {name},")),
+                    text.starts_with(&format!("Waiting for EtcdOpsTask {name},")),
                     "{text}"
                 );
                 assert_eq!(decision.act, None);
@@ -364,7 +366,7 @@ fn the_first_that_came_goes_first_and_each_waits_behind_its_neighbour() {
 }
 
 #[test]
-fn those_concerned_are_the_first_in_the_queue_and_the_next_one() {
+fn queue_head_and_successor_are_requeued() {
     let other = |name: &str, queue| Queued {
         created: at("2026-11-24T10:20:00Z"),
         name: name.to_owned(),
@@ -373,22 +375,22 @@ fn those_concerned_are_the_first_in_the_queue_and_the_next_one() {
     for (others, concerned) in [
         (vec![], vec![]),
         (
-            vec![other("a", Queue::Runs), other("b", Queue::Out)],
+            vec![other("a", Queue::Running), other("b", Queue::Out)],
             vec![],
         ),
         (
-            vec![other("b", Queue::Waits), other("a", Queue::Waits)],
+            vec![other("b", Queue::Waiting), other("a", Queue::Waiting)],
             vec!["a"],
         ),
         (
-            vec![other("z", Queue::Waits), other("u", Queue::Waits)],
+            vec![other("z", Queue::Waiting), other("u", Queue::Waiting)],
             vec!["u"],
         ),
         (
             vec![
-                other("z", Queue::Waits),
-                other("u", Queue::Waits),
-                other("a", Queue::Waits),
+                other("z", Queue::Waiting),
+                other("u", Queue::Waiting),
+                other("a", Queue::Waiting),
             ],
             vec!["a", "u"],
         ),
@@ -402,33 +404,37 @@ fn those_concerned_are_the_first_in_the_queue_and_the_next_one() {
 }
 
 #[test]
-fn who_is_in_the_queue_follows_from_the_object_and_from_what_this_process_does() {
+fn queue_state_follows_status_and_execution_slot() {
     let deleted = |mut object: Value| {
         object["metadata"]["deletionTimestamp"] = json!("2026-11-24T10:20:30Z");
         parsed(&object)
     };
     let over = with_status(json!({ "state": "Failed" }));
     for (task, held, queue) in [
-        (parsed(&full()), false, Queue::Waits),
-        (parsed(&full()), true, Queue::Runs),
+        (parsed(&full()), false, Queue::Waiting),
+        (parsed(&full()), true, Queue::Running),
         (
             with_status(json!({ "state": "Pending" })),
             false,
-            Queue::Waits,
+            Queue::Waiting,
         ),
         (deleted(full()), false, Queue::Out),
-        (deleted(full()), true, Queue::Runs),
+        (deleted(full()), true, Queue::Running),
         (parsed(&object(&json!({}))), false, Queue::Out),
-        (in_progress("2026-11-24T10:20:00Z", &[]), false, Queue::Runs),
+        (
+            in_progress("2026-11-24T10:20:00Z", &[]),
+            false,
+            Queue::Running,
+        ),
         (over.clone(), false, Queue::Out),
-        (over, true, Queue::Runs),
+        (over, true, Queue::Running),
     ] {
         assert_eq!(task.queued(held).queue, queue, "{task:?} {held}");
     }
 }
 
 #[test]
-fn what_may_pass_is_tried_again_until_attempts_or_time_are_used_up() {
+fn transient_failure_is_retried_until_attempts_or_time_run_out() {
     let unreached = TaskFailure::Unreached("refused".to_owned());
     let busy = |status| TaskFailure::NotTaken {
         status,
@@ -458,21 +464,21 @@ fn what_may_pass_is_tried_again_until_attempts_or_time_are_used_up() {
             assert_eq!(status.state.as_deref(), Some("InProgress"), "{text}");
             assert_eq!(
                 (decision.act, decision.event),
-                (Some(Act::Note), None),
+                (Some(Act::MarkRecorded), None),
                 "{text}"
             );
-            let wait = decision.again.unwrap().duration_since(now());
+            let wait = decision.requeue_at.unwrap().duration_since(now());
             let longest = SignedDuration::from_secs(2 << (number - 1));
             assert!(wait <= longest && wait * 2 >= longest, "{text}: {wait}");
         } else {
             assert_eq!(status.state.as_deref(), Some("Failed"), "{text}");
-            assert_eq!(decision.act, Some(Act::Forget), "{text}");
+            assert_eq!(decision.act, Some(Act::Release), "{text}");
         }
     }
 }
 
 #[test]
-fn a_failure_that_was_written_down_is_waited_out_and_then_tried_again_after_a_look() {
+fn recorded_failure_is_retried_after_its_delay() {
     let seen = etcd(|_| {});
     let answered = failed(1, TaskFailure::Unreached("refused".to_owned()));
     let work = Work::Failed {
@@ -481,10 +487,13 @@ fn a_failure_that_was_written_down_is_waited_out_and_then_tried_again_after_a_lo
     };
     let early = in_progress("2026-11-24T10:20:00Z", &["2026-11-24T10:20:30Z"]);
     let decision = decided(&early, Some(&seen), &[], &answered);
-    assert_eq!((decision.status, decision.act), (None, Some(Act::Note)));
+    assert_eq!(
+        (decision.status, decision.act),
+        (None, Some(Act::MarkRecorded))
+    );
     let decision = decided(&early, Some(&seen), &[], &Work::None);
     assert_eq!((decision.status, decision.act.as_ref()), (None, None));
-    assert!(decision.again.unwrap() > now());
+    assert!(decision.requeue_at.unwrap() > now());
 
     let late = in_progress("2026-11-24T10:20:00Z", &["2026-11-24T10:20:20Z"]);
     let decision = decided(&late, Some(&seen), &[], &work);
@@ -495,14 +504,14 @@ fn a_failure_that_was_written_down_is_waited_out_and_then_tried_again_after_a_lo
     assert_eq!(attempt.newer_than, Some(at("2026-11-24T10:20:00Z")));
     assert_eq!(attempt.sidecar.port, 9090);
 
-    // The status has whole seconds, the process knows better.
+    // The process has a more precise time than the status.
     let sooner = Work::Failed {
         attempt: 1,
         at: at("2026-11-24T10:20:30.4Z"),
     };
     assert_eq!(decided(&late, Some(&seen), &[], &sooner).act, None);
 
-    // The API server did not keep the number.
+    // The CRD has pruned `failedAttempts`.
     let mut pruned = late.clone();
     pruned.stage = Stage::InProgress {
         started: at("2026-11-24T10:20:00Z"),
@@ -519,7 +528,7 @@ fn a_failure_that_was_written_down_is_waited_out_and_then_tried_again_after_a_lo
     };
     assert_eq!(attempt.number, 5);
 
-    // It lost its way meanwhile.
+    // A precondition no longer holds.
     let unready = etcd(|it| it["spec"]["replicas"] = json!(0));
     let decision = decided(&late, Some(&unready), &[], &work);
     let status = decision.status.unwrap();
@@ -534,7 +543,7 @@ fn a_failure_that_was_written_down_is_waited_out_and_then_tried_again_after_a_lo
 }
 
 #[test]
-fn work_that_nobody_remembers_is_looked_for_once_even_when_its_time_is_up() {
+fn interrupted_snapshot_is_looked_up_even_after_the_deadline() {
     let seen = etcd(|_| {});
     let task = in_progress("2026-11-24T09:20:00Z", &[]);
     let decision = decided(&task, Some(&seen), &[], &Work::None);
@@ -543,22 +552,22 @@ fn work_that_nobody_remembers_is_looked_for_once_even_when_its_time_is_up() {
     };
     assert!(!attempt.take);
     assert_eq!(attempt.newer_than, task.started());
-    assert_eq!(attempt.by, now() + SignedDuration::from_secs(15));
-    let late = failed(1, TaskFailure::TooLate(attempt.limit));
+    assert_eq!(attempt.deadline, now() + SignedDuration::from_secs(15));
+    let late = failed(1, TaskFailure::TimedOut(attempt.limit));
     let status = decided(&task, None, &[], &late).status.unwrap();
     assert_eq!(status.state.as_deref(), Some("Failed"));
 
-    // A delta is not looked for: the next one has what it had.
+    // A delta snapshot is simply repeated.
     let mut delta = object(&json!({ "onDemandSnapshot": { "type": "delta" } }));
     delta["status"] = json!({ "state": "InProgress", "startedAt": "2026-11-24T09:20:00Z" });
     let decision = decided(&parsed(&delta), Some(&seen), &[], &Work::None);
     let status = decision.status.unwrap();
     assert_eq!(status.state.as_deref(), Some("Failed"));
-    assert_eq!(decision.act, Some(Act::Forget));
+    assert_eq!(decision.act, Some(Act::Release));
 }
 
 #[test]
-fn a_task_waits_while_an_upgrade_restarts_members_and_one_that_has_begun_does_not() {
+fn only_new_tasks_wait_for_a_rolling_update() {
     let rolling = etcd(|it| it["status"]["upgrade"] = json!({ "phase": "Rolling" }));
     let task = parsed(&full());
     let decision = decided(&task, Some(&rolling), &[], &Work::None);
@@ -573,7 +582,7 @@ fn a_task_waits_while_an_upgrade_restarts_members_and_one_that_has_begun_does_no
 }
 
 #[test]
-fn a_roll_that_waits_in_its_midst_is_one() {
+fn waiting_rolling_update_blocks_tasks_once_started() {
     let task = parsed(&full());
     let waiting = |phase: &str, change: fn(&mut Value)| {
         let seen = etcd(|it| {
@@ -590,9 +599,9 @@ fn a_roll_that_waits_in_its_midst_is_one() {
     };
     let touched = |it: &mut Value| it["touched"] = json!(true);
     assert!(waiting("Waiting", touched));
-    // It waits for its first member.
+    // The update is waiting before its first restart.
     assert!(!waiting("Waiting", |_| ()));
-    // It goes on when a person says so, and then a task that has begun comes first.
+    // The update resumes only manually, and a started task then has priority.
     assert!(!waiting("Paused", touched));
     assert!(!waiting("Blocked", touched));
 }
@@ -605,7 +614,7 @@ fn maintenance(status: Value) -> Task {
 }
 
 #[test]
-fn maintenance_needs_neither_backups_nor_the_condition_but_members() {
+fn maintenance_requires_members_but_no_backups_or_readiness() {
     for seen in [
         etcd(|it| it["spec"]["backup"] = json!({})),
         etcd(|it| it["status"]["conditions"][0]["status"] = json!("False")),
@@ -615,8 +624,8 @@ fn maintenance_needs_neither_backups_nor_the_condition_but_members() {
             panic!("{decision:?}");
         };
         assert_eq!(attempt.newer_than, None);
-        let EtcdLookup::There(cluster) = seen else {
-            panic!("it is there");
+        let EtcdLookup::Found(cluster) = seen else {
+            panic!("expected an existing Etcd");
         };
         assert_eq!(attempt.store, cluster.store);
     }
@@ -629,11 +638,11 @@ fn maintenance_needs_neither_backups_nor_the_condition_but_members() {
 }
 
 #[test]
-fn what_has_come_of_steps_is_told_at_once_and_known_to_the_next_attempt() {
+fn step_results_are_reported_and_passed_to_the_next_attempt() {
     let started = json!({ "state": "InProgress", "startedAt": "2026-11-24T10:20:00Z" });
     let task = maintenance(started);
     let mut progress = Progress {
-        step: "Defragments member e-1".to_owned(),
+        step: "Defragmenting member e-1".to_owned(),
         ..Progress::default()
     };
     progress.result.compacted(7);
@@ -653,20 +662,20 @@ fn what_has_come_of_steps_is_told_at_once_and_known_to_the_next_attempt() {
     let status = event.status.unwrap();
     assert_eq!((event.act, event.event), (None, None));
     let operation = status.last_operation.as_ref().unwrap();
-    assert_eq!(operation.description, "Defragments member e-1");
+    assert_eq!(operation.description, "Defragmenting member e-1");
     assert_eq!(status.result.as_ref(), Some(&progress.result));
     assert_eq!(status.result.as_ref().unwrap().reclaimed_bytes, Some(20));
 
-    // Nothing new, nothing written.
+    // Unchanged progress causes no write.
     let mut task = task;
     task.status = status;
     assert_eq!(decided(&task, &Work::Running, None, &progress).status, None);
     let silent = decided(&task, &Work::Running, None, &Progress::default());
     assert_eq!(silent.status, None);
 
-    // It fails after one more step, and is tried again from there.
+    // The attempt fails after one more step, and the retry resumes from there.
     progress.result.defragmented(&"e-1".into(), 30, 20);
-    let unwell = failed(1, TaskFailure::Unwell("e-2: it has no pod".to_owned()));
+    let unwell = failed(1, TaskFailure::Unhealthy("e-2: it has no pod".to_owned()));
     let status = decided(&task, &unwell, None, &progress).status.unwrap();
     assert_eq!(status.result.as_ref(), Some(&progress.result));
     task.status = status;
@@ -680,10 +689,10 @@ fn what_has_come_of_steps_is_told_at_once_and_known_to_the_next_attempt() {
 }
 
 #[test]
-fn what_has_come_of_maintenance_is_said_in_the_end() {
+fn maintenance_result_is_summarized() {
     let task = maintenance(json!({ "state": "InProgress", "startedAt": "2026-11-24T10:20:00Z" }));
     let ended = |result: &TaskResult| {
-        let work = Work::Answered {
+        let work = Work::Completed {
             attempt: 1,
             result: Ok(TaskOutput::Maintained(Box::new(result.clone()))),
         };
@@ -692,7 +701,7 @@ fn what_has_come_of_maintenance_is_said_in_the_end() {
         (status.last_operation.unwrap().description, status.result)
     };
     let mut result = TaskResult::default();
-    let nothing = "No member has free pages that are worth it".to_owned();
+    let nothing = "No member has enough free pages to need defragmentation".to_owned();
     assert_eq!(ended(&result), (nothing, None));
     result.defragmented(&"e-0".into(), 30, 10);
     let text = "1 member defragmented, 20 bytes reclaimed".to_owned();
@@ -706,7 +715,7 @@ fn what_has_come_of_maintenance_is_said_in_the_end() {
 }
 
 #[test]
-fn whoever_works_on_members_is_known_by_its_task() {
+fn finds_the_task_that_operates_on_members() {
     let begun = || maintenance(json!({ "state": "InProgress" }));
     assert_eq!(at_work("e", &[begun()]), Some("t"));
     assert_eq!(at_work("other", &[begun()]), None);
@@ -719,7 +728,7 @@ fn whoever_works_on_members_is_known_by_its_task() {
 }
 
 #[test]
-fn what_backups_cover_is_read_from_the_newest_chain() {
+fn coverage_is_read_from_the_latest_chain() {
     let link = |name: &str, (first, last): (i64, i64), at: &str| json!({ "snapName": name, "startRevision": first, "lastRevision": last, "createdOn": at });
     let event = |name: &str, last: i64, at: &str| link(name, (0, last), at);
     let covers = |status, body: &Value| covered(status, body.to_string().as_bytes());
@@ -763,12 +772,12 @@ fn what_backups_cover_is_read_from_the_newest_chain() {
 }
 
 #[test]
-fn a_task_that_is_deleted_gives_up_its_work_before_it_goes() {
+fn deleted_task_cancels_its_attempt_first() {
     let mut object = full();
     object["metadata"]["deletionTimestamp"] = json!("2026-11-24T10:20:30Z");
     object["status"] = json!({ "state": "InProgress", "startedAt": "2026-11-24T10:20:00Z" });
     let decision = decided(&parsed(&object), None, &[], &Work::Running);
-    assert_eq!(decision.act, Some(Act::Forget));
+    assert_eq!(decision.act, Some(Act::Release));
     let operation = decision.status.clone().unwrap().last_operation.unwrap();
     assert_eq!(operation.kind, "Cleanup");
     assert_eq!(decision.event.unwrap().state, None);
@@ -784,7 +793,7 @@ fn a_task_that_is_deleted_gives_up_its_work_before_it_goes() {
 }
 
 #[test]
-fn an_answer_is_what_was_asked_for_or_an_error() {
+fn snapshot_response_must_match_the_request() {
     let full = |is_final| SnapshotRequest::Full { is_final };
     let of = |take: SnapshotRequest, status, body: &Value| {
         taken(take, status, body.to_string().as_bytes())
@@ -822,7 +831,7 @@ fn an_answer_is_what_was_asked_for_or_an_error() {
 }
 
 #[test]
-fn a_snapshot_made_earlier_is_recognised_if_it_is_newer_and_of_the_kind() {
+fn existing_snapshot_counts_if_newer_and_of_the_requested_type() {
     let full = |is_final| SnapshotRequest::Full { is_final };
     let finds = |take: SnapshotRequest, since: &str, full: &Value, status| {
         let body = json!({ "fullSnapshot": full, "deltaSnapshots": null }).to_string();
@@ -879,7 +888,7 @@ fn a_snapshot_made_earlier_is_recognised_if_it_is_newer_and_of_the_kind() {
 }
 
 #[test]
-fn the_ca_is_the_one_that_the_live_pods_have() {
+fn ca_is_read_from_the_live_stateful_set() {
     let volumes = |volumes: Value| -> StatefulSet {
         let object = json!({
             "metadata": { "name": "e" },
@@ -905,7 +914,7 @@ fn the_ca_is_the_one_that_the_live_pods_have() {
     }))
     .unwrap();
     let keys = |data_key: Option<&str>| {
-        let EtcdLookup::There(cluster) = etcd(|it| {
+        let EtcdLookup::Found(cluster) = etcd(|it| {
             let mut ca = json!({ "name": "br-ca" });
             if let Some(key) = data_key {
                 ca["dataKey"] = json!(key);
@@ -913,7 +922,7 @@ fn the_ca_is_the_one_that_the_live_pods_have() {
             it["spec"]["backup"]["tls"] =
                 json!({ "tlsCASecretRef": ca, "serverTLSSecretRef": { "name": "s" } });
         }) else {
-            panic!("it is there");
+            panic!("expected an existing Etcd");
         };
         cluster.sidecar.ca_keys.unwrap()
     };
@@ -935,7 +944,7 @@ fn the_ca_is_the_one_that_the_live_pods_have() {
 }
 
 #[test]
-fn what_has_ended_is_counted_under_the_names_of_the_proposal() {
+fn finished_tasks_are_counted() {
     let mut metrics = TaskMetrics::default();
     let task = in_progress("2026-11-24T10:20:00Z", &[]);
     metrics.ended(&task, State::Succeeded, now());
@@ -969,9 +978,9 @@ fn what_has_ended_is_counted_under_the_names_of_the_proposal() {
     assert!(text.contains("state=\"Rejected\",etcd=\"\",etcd_namespace=\"\"} 102"));
 }
 
-/// What a recovery has told members is taken back before the task may go, however it goes.
+/// A recovery's instructions are cleaned up before its task is removed, however that happens.
 #[test]
-fn a_recovery_is_wound_up_before_it_is_deleted_or_let_go() {
+fn recovery_is_cleaned_up_before_deletion() {
     let of = |status: Value, deleting: bool| {
         let mut object = json!({
             "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "EtcdOpsTask",
@@ -1012,9 +1021,9 @@ fn a_recovery_is_wound_up_before_it_is_deleted_or_let_go() {
 }
 
 #[test]
-fn what_winding_up_waits_for_is_told_as_long_as_it_does() {
+fn cleanup_waits_are_reported() {
     let mut task = in_progress("2026-11-24T10:20:00Z", &[]);
-    assert_eq!(task.winding_up(None, now()), None, "nothing was told of it");
+    assert_eq!(task.winding_up(None, now()), None, "no wait was reported");
     let status = task.winding_up(Some("m-0 to serve"), now()).unwrap();
     let last = status.last_operation.clone().unwrap();
     assert_eq!(
@@ -1023,7 +1032,7 @@ fn what_winding_up_waits_for_is_told_as_long_as_it_does() {
     );
     assert_eq!(
         last.description,
-        "What members were told is taken back: waits for m-0 to serve"
+        "Cleaning up recovery instructions: waiting for m-0 to serve"
     );
     assert_eq!(
         status.state.as_deref(),
@@ -1037,7 +1046,7 @@ fn what_winding_up_waits_for_is_told_as_long_as_it_does() {
 }
 
 #[test]
-fn a_recovery_in_progress_is_known_to_whoever_restarts_members() {
+fn finds_the_running_recovery() {
     let of = |config: Value, state: &str| {
         let object = json!({
             "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "EtcdOpsTask",
@@ -1061,11 +1070,11 @@ fn a_recovery_in_progress_is_known_to_whoever_restarts_members() {
 }
 
 #[test]
-fn what_a_sidecar_says_of_a_restore_on_trial_is_told_apart() {
+fn test_restore_responses_are_classified() {
     let why = restorable(404, b"404 page not found\n").unwrap_err();
     assert!(why.to_string().contains("spec.backup.image"), "{why}");
     let of = |status| restorable(status, b"why\n").unwrap_err();
-    assert_eq!(of(422), NotRestorable::Damaged("why".to_owned()));
+    assert_eq!(of(422), NotRestorable::Corrupt("why".to_owned()));
     assert_eq!(of(503), NotRestorable::Busy("why".to_owned()));
     assert_eq!(
         of(500),
@@ -1075,7 +1084,7 @@ fn what_a_sidecar_says_of_a_restore_on_trial_is_told_apart() {
 }
 
 #[test]
-fn what_a_compaction_has_made_is_newer_than_its_beginning_or_all_there_is() {
+fn compacted_snapshot_must_be_new_unless_no_deltas_exist() {
     let snapshot = |kind: &str, name: &str, second: i64| {
         json!({
             "kind": kind, "snapName": name, "startRevision": 0, "lastRevision": 7, "sizeBytes": 12,
@@ -1103,7 +1112,7 @@ fn what_a_compaction_has_made_is_newer_than_its_beginning_or_all_there_is() {
 }
 
 #[test]
-fn tasks_that_there_are_and_what_was_cancelled_are_told() {
+fn existing_and_cancelled_tasks_are_counted() {
     let mut metrics = TaskMetrics::default();
     let begun = in_progress("2026-11-24T10:20:00Z", &[]);
     metrics.cancelled(&begun, now());
@@ -1112,7 +1121,7 @@ fn tasks_that_there_are_and_what_was_cancelled_are_told() {
         *started = at("2026-11-24T10:25:00Z");
     }
     let mut over = begun.clone();
-    over.stage = Stage::Over {
+    over.stage = Stage::Finished {
         state: State::Failed,
         since: now(),
     };

@@ -1,80 +1,63 @@
-//! Why a task cannot be carried out as it is written.
+//! Validation errors in the spec of a task.
 
 use thiserror::Error;
 
 use crate::api::{InvalidConfigAnnotation, names};
 
-/// Why a task cannot be done, whatever its Etcd.
+/// The reason why a task is invalid, regardless of the state of its Etcd.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Unsupported {
-    /// The object is not one of ours.
-    #[error(
-        "the object cannot be read ({0}); delete it, or run the release of druid that wrote it"
-    )]
+    #[error("cannot parse the task ({0}); delete it, or run the druid version that wrote it")]
     Unreadable(String),
-    /// No member of the one-of that this release knows.
     #[error(
-        "spec.config names no operation that this release of druid knows; update druid, or delete \
-         the task"
+        "spec.config specifies no operation that this druid version supports; upgrade druid, or delete the task"
     )]
     Unknown,
-    /// The annotation that holds the config is invalid.
     #[error(
         "annotation {name} is invalid: {0}; create a new task with a corrected annotation",
         name = names::TASK_CONFIG
     )]
     Annotation(#[from] InvalidConfigAnnotation),
-    /// Several members of the one-of.
-    #[error("spec.config names several operations; make one task for each")]
+    #[error("spec.config specifies several operations; create one task for each")]
     Several,
-    /// Neither `full` nor `delta`.
-    #[error("spec.config.onDemandSnapshot.type is {0:?}; make a task with full or delta")]
+    #[error("spec.config.onDemandSnapshot.type is {0:?}; create a task with type full or delta")]
     SnapshotType(String),
-    /// Neither compaction nor defragmentation.
     #[error(
-        "spec.config.onDemandMaintenance asks for nothing; make a task with etcdCompaction or \
+        "spec.config.onDemandMaintenance enables no operation; create a task with etcdCompaction or \
          etcdDefragmentation set to true"
     )]
     NoMaintenance,
-    /// How far to compact, without a compaction.
     #[error(
-        "spec.config.onDemandMaintenance.{0} is set without etcdCompaction; make a task that sets \
-         etcdCompaction to true, or leaves it out"
+        "spec.config.onDemandMaintenance.{0} requires etcdCompaction; create a task that sets etcdCompaction to true \
+         or omits {0}"
     )]
     NoCompaction(&'static str),
-    /// Two answers to how far to compact.
     #[error(
-        "spec.config.onDemandMaintenance has a compactionRevision and a compactionAge; make a task \
-         with one of them"
+        "spec.config.onDemandMaintenance sets both compactionRevision and compactionAge; create a task with only one \
+         of them"
     )]
     TwoTargets,
-    /// How far to compact makes no sense.
-    #[error("spec.config.onDemandMaintenance.{field} is {text:?}; {remedy}")]
+    #[error("spec.config.onDemandMaintenance.{field}: invalid value {text:?}; {remedy}")]
     Target {
         field: &'static str,
         text: String,
-        /// What it has to be.
         remedy: &'static str,
     },
-    /// How long to wait makes no sense.
     #[error(
-        "spec.config.recoverFromQuorumLoss.{field} is {text:?}; make a task with a time such as 90s or \
-         5m"
+        "spec.config.recoverFromQuorumLoss.{field}: invalid duration {text:?}; create a task with a value such as 90s \
+         or 5m"
     )]
-    Patience { field: &'static str, text: String },
-    /// Nobody has confirmed that it is to be done.
+    InvalidTimeout { field: &'static str, text: String },
     #[error(
-        "the task has no annotation {}: \"true\": whoever wants the cluster to go on without what may \
-         be lost makes a task with it",
+        "the recovery is not confirmed; to accept that recent writes may be lost, create a task with the annotation \
+         {}: \"true\"",
         names::CONFIRM_RECOVERY
     )]
     Unconfirmed,
-    /// A delta that is to be final.
     #[error(
-        "spec.config.onDemandSnapshot.isFinal is set for a delta; only a full snapshot is final"
+        "spec.config.onDemandSnapshot.isFinal is set for a delta snapshot; only a full snapshot can be final"
     )]
     FinalDelta,
-    /// No Etcd.
-    #[error("spec.etcdName is not set; make a task that names an Etcd of its namespace")]
+    #[error("spec.etcdName is not set; create a task that names an Etcd in the same namespace")]
     NoEtcd,
 }

@@ -1,4 +1,4 @@
-//! One reconcile of the snapshots of one Etcd: observe, decide, act, report.
+//! Reconciles the snapshot compaction of one Etcd: observe, decide, act, report.
 
 use std::time::Duration;
 
@@ -24,12 +24,12 @@ use crate::operator::object_key::ObjectKey;
 use crate::operator::request::{ApiError, within};
 use crate::operator::workqueue::Next;
 
-/// What people are told is about this.
+/// The `action` of the controller's Events.
 const ACTION: &str = "Compaction";
-/// When to look at a Job that somebody else was quicker to make.
+/// The requeue delay after a concurrent creation of the Job.
 const RECHECK_AFTER: Duration = Duration::from_secs(1);
 
-/// What the decision needs besides the Etcd itself.
+/// The inputs of the decision, apart from the Etcd.
 struct CompactionState {
     backlog: Backlog,
     job: JobState,
@@ -37,18 +37,17 @@ struct CompactionState {
     work: Work,
 }
 
-/// Reconciles once.
 pub(super) async fn reconcile(context: &Context, key: &ObjectKey) -> Next {
     Next::of(
         Box::pin(try_reconcile(context, key)).await,
         key,
-        "a look at its snapshots failed",
+        "snapshot compaction reconcile failed",
     )
 }
 
 async fn try_reconcile(context: &Context, key: &ObjectKey) -> Result<Next, ApiError> {
     let found = context.apis.etcd(key).await?;
-    // The controller of Etcds says why one cannot be read.
+    // The Etcd controller reports unreadable Etcds.
     let Some(etcd) = found.and_then(|it| it.0.ok()) else {
         context.forget(key);
         return Ok(Next::Gone);
@@ -62,21 +61,21 @@ async fn try_reconcile(context: &Context, key: &ObjectKey) -> Result<Next, ApiEr
     let mut inputs = context.cached_state(key, &of);
     let mut decision = context.decide(&subject, &inputs);
     if matches!(decision, Decision::Act(_)) {
-        inputs = Box::pin(context.live(key, &of)).await?;
+        inputs = Box::pin(context.live_state(key, &of)).await?;
         decision = context.decide(&subject, &inputs);
     }
-    context.count(key, &subject, &inputs);
+    context.update_metrics(key, &subject, &inputs);
     match decision {
         Decision::Wait { why, until } => {
             let (namespace, name) = (&of.namespace, &of.name);
-            tracing::debug!(namespace, name, %why, "its snapshots are left as they are");
-            Ok(until.map_or(Next::AwaitChange, |at| Next::RequeueAfter(left(at))))
+            tracing::debug!(namespace, name, %why, "snapshot compaction skipped");
+            Ok(until.map_or(Next::AwaitChange, |at| Next::RequeueAfter(time_until(at))))
         }
         Decision::Act(act) => context.act(key, &etcd, &of, &subject, act).await,
     }
 }
 
-fn left(until: Timestamp) -> Duration {
+fn time_until(until: Timestamp) -> Duration {
     let left = until.duration_since(now()).max(SignedDuration::ZERO);
     left.unsigned_abs() + Duration::from_millis(1)
 }
@@ -99,20 +98,20 @@ impl Context {
         decide(&seen, &self.settings.limits, now())
     }
 
-    fn count(&self, key: &ObjectKey, subject: &Subject, inputs: &CompactionState) {
+    fn update_metrics(&self, key: &ObjectKey, subject: &Subject, inputs: &CompactionState) {
         let (namespace, name) = (&key.namespace, &key.name);
         match subject {
             Subject::Backed(_) | Subject::Unusable(_) => {
-                let runs = matches!(inputs.job, JobState::Runs { .. });
+                let runs = matches!(inputs.job, JobState::Running { .. });
                 let events = inputs.backlog.events().ok();
                 let metrics = &self.settings.metrics;
                 metrics.with(|it| it.set_etcd(namespace, name, runs, events));
             }
-            Subject::Leaves | Subject::NoBackups => self.forget(key),
+            Subject::Deleting | Subject::NoBackups => self.forget(key),
         }
     }
 
-    /// As the watch last reported it.
+    /// Reads the state from the watch caches.
     fn cached_state(&self, key: &ObjectKey, of: &Identity) -> CompactionState {
         CompactionState {
             backlog: self.watches.backlog(of),
@@ -122,8 +121,12 @@ impl Context {
         }
     }
 
-    /// As it is now.
-    async fn live(&self, key: &ObjectKey, of: &Identity) -> Result<CompactionState, ApiError> {
+    /// Reads the state from the API server.
+    async fn live_state(
+        &self,
+        key: &ObjectKey,
+        of: &Identity,
+    ) -> Result<CompactionState, ApiError> {
         let leases: Api<Lease> = Api::namespaced(self.apis.client.clone(), &of.namespace);
         let (full, delta) = (of.full_snapshot_lease(), of.delta_snapshot_lease());
         let (full, delta, job, tasks) = tokio::try_join!(
@@ -145,7 +148,7 @@ impl Context {
         })
     }
 
-    /// Its Job, and why that failed: its pods say so.
+    /// Fetches the Job. For a finished Job, also fetches the pods, which show the cause of a failure.
     async fn job(&self, key: &ObjectKey, of: &Identity) -> Result<JobState, ApiError> {
         let found = within("get the Job", self.jobs(of).get_opt(&of.compaction_job())).await?;
         let Some(job) = found else {
@@ -189,19 +192,19 @@ impl Context {
                 tracing::info!(
                     namespace = of.namespace,
                     name = of.name,
-                    "a full snapshot is asked for"
+                    "requesting a full snapshot"
                 );
                 let (client, sidecars) = (self.apis.client.clone(), self.settings.sidecars.clone());
-                let asked = full_snapshot(client, sidecars, backed.as_ref().clone());
-                self.snapshot_requests.begin(key, &of.uid, asked);
+                let request = full_snapshot(client, sidecars, backed.as_ref().clone());
+                self.snapshot_requests.begin(key, &of.uid, request);
                 Ok(Next::AwaitChange)
             }
-            // Only what has backups is compacted.
+            // The decision returns these actions only for an Etcd with backups.
             (Act::CreateJob { .. } | Act::TakeFullSnapshot, _) => Ok(Next::AwaitChange),
         }
     }
 
-    /// Tells what came of it. The status is first: what is not written is told again.
+    /// Reports a result. The status is written first, so that a failed write leaves the result to be reported again.
     async fn conclude(
         &self,
         key: &ObjectKey,
@@ -250,7 +253,7 @@ impl Context {
             Ok(job) => job,
             Err(why) if why.may_pass() => {
                 let (namespace, name) = (&of.namespace, &of.name);
-                tracing::warn!(namespace, name, %why, "the Job is made later");
+                tracing::warn!(namespace, name, %why, "cannot create the compaction Job; retrying");
                 return Ok(Next::Failed);
             }
             Err(why) => return self.job_not_created(key, etcd, of, why).await,
@@ -265,7 +268,7 @@ impl Context {
             }
             Err(error) if error.status() == Some(409) => Ok(Next::RequeueAfter(RECHECK_AFTER)),
             Err(error) if error.status().is_some_and(|it| it < 500 && it != 429) => {
-                let why = TaskFailure::JobUnmade(error.to_string());
+                let why = TaskFailure::JobNotCreated(error.to_string());
                 self.job_not_created(key, etcd, of, why).await
             }
             Err(error) => Err(error),
@@ -279,7 +282,7 @@ impl Context {
         of: &Identity,
         why: TaskFailure,
     ) -> Result<Next, ApiError> {
-        let conclusion = Conclusion::NotMade(why);
+        let conclusion = Conclusion::JobNotCreated(why);
         self.conclude(key, etcd, of, &conclusion).await
     }
 }

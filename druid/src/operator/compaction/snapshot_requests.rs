@@ -1,5 +1,5 @@
-//! Full snapshots that sidecars were asked for, in the background. They are lost with the process:
-//! the next one sees by the Leases whether a snapshot was taken.
+//! Background requests for full snapshots. They are lost on a restart, after which the snapshot Leases show whether a
+//! snapshot was taken.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,12 +9,13 @@ use druid_core::operator::compaction::{BackedUpEtcd, Work};
 use druid_core::operator::ops_task::{SnapshotRequest, TaskFailure, TaskOutput};
 use kube::Client;
 use tokio::task::AbortHandle;
+use tracing::Instrument as _;
 
 use crate::operator::leading::{self, MARGIN, Sidecars};
 use crate::operator::object_key::ObjectKey;
 use crate::operator::workqueue;
 
-/// One request an Etcd at most.
+/// Tracks at most one request per Etcd.
 #[derive(Debug)]
 pub(super) struct SnapshotRequests {
     entries: Mutex<HashMap<ObjectKey, Entry>>,
@@ -23,7 +24,7 @@ pub(super) struct SnapshotRequests {
 
 #[derive(Debug)]
 struct Entry {
-    /// Of the Etcd: another of the same name has not asked.
+    /// The UID of the Etcd, so that a recreated Etcd does not inherit the request.
     uid: String,
     state: State,
 }
@@ -31,11 +32,11 @@ struct Entry {
 #[derive(Debug)]
 enum State {
     Running(AbortHandle),
-    Answered(Result<TaskOutput, TaskFailure>),
+    Completed(Result<TaskOutput, TaskFailure>),
 }
 
 impl SnapshotRequests {
-    /// `queue`: gets the Etcd to reconcile when there is an answer.
+    /// Creates the registry. An Etcd is sent to `queue` when its request completes.
     pub(super) fn new(queue: workqueue::Sender) -> Self {
         Self {
             entries: Mutex::default(),
@@ -47,20 +48,20 @@ impl SnapshotRequests {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What is done for an Etcd. Asking that died without a word is none.
+    /// Returns the state of an Etcd's request. A request that ended without a result counts as absent.
     pub(super) fn of(&self, key: &ObjectKey, uid: &str) -> Work {
         let entries = self.lock();
         match entries.get(key).filter(|it| it.uid == uid) {
             None => Work::None,
             Some(entry) => match &entry.state {
                 State::Running(handle) if handle.is_finished() => Work::None,
-                State::Running(_) => Work::Asked,
-                State::Answered(result) => Work::Answered(result.clone()),
+                State::Running(_) => Work::Running,
+                State::Completed(result) => Work::Completed(result.clone()),
             },
         }
     }
 
-    /// Asks.
+    /// Starts a request in the background, and cancels any previous request for the Etcd.
     pub(super) fn begin(
         self: &Arc<Self>,
         key: &ObjectKey,
@@ -69,11 +70,12 @@ impl SnapshotRequests {
     ) {
         let (snapshot_requests, at, of) = (Arc::clone(self), key.clone(), uid.to_owned());
         let mut entries = self.lock();
-        // It cannot say anything before this lock is given back.
-        let running = tokio::spawn(async move {
+        // The lock keeps the request from storing its result before the entry exists.
+        let request = async move {
             let answer = work.await;
             snapshot_requests.answer(&at, &of, answer);
-        });
+        };
+        let running = tokio::spawn(request.in_current_span());
         let entry = Entry {
             uid: uid.to_owned(),
             state: State::Running(running.abort_handle()),
@@ -86,13 +88,13 @@ impl SnapshotRequests {
     fn answer(&self, key: &ObjectKey, uid: &str, answer: Result<TaskOutput, TaskFailure>) {
         let mut entries = self.lock();
         if let Some(entry) = entries.get_mut(key).filter(|it| it.uid == uid) {
-            entry.state = State::Answered(answer);
+            entry.state = State::Completed(answer);
         }
         drop(entries);
         self.queue.changed(key.clone());
     }
 
-    /// The answer is told, or nobody wants it.
+    /// Cancels the request, or discards its result.
     pub(super) fn forget(&self, key: &ObjectKey) {
         let before = self.lock().remove(key);
         before.iter().for_each(Entry::abort);
@@ -107,7 +109,7 @@ impl Entry {
     }
 }
 
-/// The controller has ended: what is under way would tell nobody.
+/// Cancels all requests when the controller stops, because their results could no longer be reported.
 pub(super) struct AbortGuard(pub(super) Arc<SnapshotRequests>);
 
 impl Drop for AbortGuard {
@@ -117,18 +119,18 @@ impl Drop for AbortGuard {
     }
 }
 
-/// Asks the sidecar beside the leader, within the time that a full snapshot may take.
+/// Requests a full snapshot from the leader's sidecar, within the Etcd's snapshot timeout.
 pub(super) async fn full_snapshot(
     client: Client,
     sidecars: Sidecars,
     backed: BackedUpEtcd,
 ) -> Result<TaskOutput, TaskFailure> {
     let limit = Duration::try_from(backed.snapshot_limit).unwrap_or_default();
-    let asked = async {
+    let request = async {
         let leading = leading::find(&client, &sidecars, &backed.sidecar).await?;
         let take = SnapshotRequest::Full { is_final: false };
         leading.take(take, limit + MARGIN).await
     };
-    let answer = tokio::time::timeout(limit, asked).await;
-    answer.unwrap_or(Err(TaskFailure::TooLate(backed.snapshot_limit)))
+    let answer = tokio::time::timeout(limit, request).await;
+    answer.unwrap_or(Err(TaskFailure::TimedOut(backed.snapshot_limit)))
 }

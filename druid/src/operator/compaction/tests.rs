@@ -1,5 +1,5 @@
-//! The controller against a genuine API server. Nobody runs Jobs there: tests say how they end, as the
-//! controller of Jobs does. The node tests run one.
+//! Tests of the compaction controller against a real API server. The tests set the status of Jobs in place of the Job
+//! controller. The node tests run a real Job.
 
 mod jobs;
 pub(in crate::operator) mod namespace;

@@ -1,4 +1,4 @@
-//! The watches of snapshot Leases and of compaction Jobs.
+//! Watches snapshot Leases and compaction Jobs.
 
 use druid_core::api::names;
 use druid_core::operator::compaction::{Backlog, JobState, Revision};
@@ -13,31 +13,31 @@ use crate::operator::store::{CachedObject, Namespaces, Store, listen, part_of};
 use crate::operator::watch::watch_config;
 use crate::operator::workqueue;
 
-/// The caches of both.
+/// The watch caches.
 pub(super) struct Watches {
     leases: Store<WatchedLease>,
     jobs: Store<WatchedJob>,
 }
 
 impl Watches {
-    /// Starts them. `queue`: is sent the Etcds that have changed.
+    /// Starts the watches, which send each affected Etcd to `queue`.
     pub(super) fn listen(
         client: &Client,
         namespaces: &Namespaces,
         queue: &workqueue::Sender,
     ) -> Self {
-        let leases = labelled("etcd-snapshot-lease");
-        let jobs = labelled("etcd-snapshot-compaction-job");
+        let leases = component_watch("etcd-snapshot-lease");
+        let jobs = component_watch("etcd-snapshot-compaction-job");
         Self {
             leases: listen(namespaces.watch(client, &leases), queue),
             jobs: listen(namespaces.watch(client, &jobs), queue),
         }
     }
 
-    /// What the leases of an Etcd said last.
+    /// Returns the cached revisions of an Etcd's snapshot Leases.
     pub(super) fn backlog(&self, of: &Identity) -> Backlog {
         let revision = |name: String| {
-            let lease = self.leases.get(&at(of, name));
+            let lease = self.leases.get(&object_key(of, name));
             lease.map_or(Revision::None, |it| it.revision)
         };
         Backlog {
@@ -47,9 +47,9 @@ impl Watches {
         }
     }
 
-    /// Its Job, as the watch last reported it.
+    /// Returns the cached state of an Etcd's Job.
     pub(super) fn job(&self, of: &Identity) -> JobState {
-        match self.jobs.get(&at(of, of.compaction_job())) {
+        match self.jobs.get(&object_key(of, of.compaction_job())) {
             None => JobState::None,
             Some(job) if *job.owner == *of.uid => job.own,
             Some(job) => job.other,
@@ -57,20 +57,20 @@ impl Watches {
     }
 }
 
-fn at(of: &Identity, name: String) -> ObjectKey {
+fn object_key(of: &Identity, name: String) -> ObjectKey {
     ObjectKey {
         namespace: of.namespace.clone(),
         name,
     }
 }
 
-fn labelled(component: &str) -> watcher::Config {
+fn component_watch(component: &str) -> watcher::Config {
     let ours = format!("{}={}", names::MANAGED_BY, names::MANAGER);
     let labels = format!("{ours},{}={component}", names::COMPONENT);
     watch_config().labels(&labels)
 }
 
-/// Of a snapshot lease: the revision of the newest snapshot.
+/// The cached part of a snapshot Lease.
 #[derive(Clone, Debug, PartialEq)]
 struct WatchedLease {
     etcd: Box<str>,
@@ -97,14 +97,14 @@ impl CachedObject for WatchedLease {
     }
 }
 
-/// Of a Job: how far it is, as far as that is seen without its pods.
+/// The cached state of a Job, without the failure details in its pods.
 #[derive(Clone, Debug, PartialEq)]
 struct WatchedJob {
     etcd: Box<str>,
     owner: Box<str>,
-    /// What it is to its owner.
+    /// The state from the perspective of the Job's owner.
     own: JobState,
-    /// What it is to any other.
+    /// The state from the perspective of an Etcd that does not own the Job.
     other: JobState,
 }
 

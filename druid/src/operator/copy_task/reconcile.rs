@@ -1,4 +1,4 @@
-//! One reconcile of one task: observe, decide, write, act, report.
+//! Reconciles one copy task: observe, decide, write the status, act, report.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,15 +24,14 @@ use crate::operator::object_key::ObjectKey;
 use crate::operator::request::{ApiError, gone_is_fine, within};
 use crate::operator::workqueue::Next;
 
-/// When to look at a Job that somebody else was quicker to make.
+/// The requeue delay after a concurrent creation of the Job.
 const RECHECK_AFTER: Duration = Duration::from_secs(1);
 
-/// Reconciles once.
 pub(super) async fn reconcile(context: &Context, key: &ObjectKey) -> Next {
     Next::of(
         Box::pin(try_reconcile(context, key)).await,
         key,
-        "a look at a task failed",
+        "copy task reconcile failed",
     )
 }
 
@@ -41,15 +40,15 @@ async fn try_reconcile(context: &Context, key: &ObjectKey) -> Result<Next, ApiEr
     let task = match found {
         None => return Ok(Next::Gone),
         Some(DeserializeGuard(Ok(task))) => task,
-        // Its Job goes with it.
+        // The garbage collector deletes the Job with the task.
         Some(DeserializeGuard(Err(invalid))) if invalid.metadata.deletion_timestamp.is_some() => {
-            return context.finalizer(key, &invalid.metadata, false).await;
+            return context.set_finalizer(key, &invalid.metadata, false).await;
         }
         Some(DeserializeGuard(Err(invalid))) => {
             tracing::warn!(
                 name = key.name,
                 why = invalid.error,
-                "no task can be read from it"
+                "cannot parse the copy task"
             );
             return Ok(Next::AwaitChange);
         }
@@ -64,22 +63,22 @@ async fn try_reconcile(context: &Context, key: &ObjectKey) -> Result<Next, ApiEr
     let wanted = CopySpec::parse(&task);
     let (secrets, paths) = match (&wanted, &job) {
         (Ok(spec), JobState::None) => context.secrets(key, spec).await?,
-        // A Job that is there has what it needs.
+        // Secrets are needed only to create the Job.
         _ => <_>::default(),
     };
-    let seen = CopyTaskInputs {
+    let inputs = CopyTaskInputs {
         task: &task,
         wanted: &wanted,
         secrets: &secrets,
         job: &job,
     };
-    let decision = decide(&seen, now());
-    let task = context.written(key, task.clone(), &decision).await?;
+    let decision = decide(&inputs, now());
+    let task = context.report(key, task.clone(), &decision).await?;
     match decision.act {
         None => Ok(Next::AwaitChange),
         Some(Act::Retry) => Ok(Next::Failed),
-        Some(Act::AddFinalizer) => context.finalizer(key, &task.metadata, true).await,
-        Some(Act::RemoveFinalizer) => context.finalizer(key, &task.metadata, false).await,
+        Some(Act::AddFinalizer) => context.set_finalizer(key, &task.metadata, true).await,
+        Some(Act::RemoveFinalizer) => context.set_finalizer(key, &task.metadata, false).await,
         Some(Act::DeleteJob(uid)) => {
             jobs::delete(&jobs, &name, uid).await?;
             Ok(Next::AwaitChange)
@@ -93,26 +92,26 @@ impl Context {
         Api::namespaced(self.client.clone(), &key.namespace)
     }
 
-    /// Which Secrets there are, and what those of Local stores say.
+    /// Returns the referenced Secrets that exist, and the host paths that they configure for Local stores.
     async fn secrets(
         &self,
         key: &ObjectKey,
         spec: &CopySpec,
     ) -> Result<(BTreeSet<String>, HostPaths), ApiError> {
         let api: Api<Secret> = Api::namespaced(self.client.clone(), &key.namespace);
-        let (mut there, mut paths) = (BTreeSet::new(), self.host_paths.clone());
+        let (mut present, mut paths) = (BTreeSet::new(), self.host_paths.clone());
         for reference in spec.secrets() {
             let found = within("get a Secret", api.get_opt(&reference.name)).await?;
             if let Some(secret) = found {
                 paths.add(&reference.name, &secret);
-                there.insert(reference.name);
+                present.insert(reference.name);
             }
         }
-        Ok((there, paths))
+        Ok((present, paths))
     }
 
-    /// Writes the status that was decided on, then tells. Returns the task as it is then.
-    async fn written(
+    /// Writes the decided status, emits its Event, and returns the updated task.
+    async fn report(
         &self,
         key: &ObjectKey,
         task: EtcdCopyBackupsTask,
@@ -128,7 +127,7 @@ impl Context {
         Ok(task)
     }
 
-    /// If the task is as it was seen.
+    /// Patches the status, unless the task has changed since it was read.
     async fn write_status(
         &self,
         key: &ObjectKey,
@@ -147,18 +146,18 @@ impl Context {
         within("write the status", written).await
     }
 
-    async fn finalizer(
+    async fn set_finalizer(
         &self,
         key: &ObjectKey,
         metadata: &ObjectMeta,
-        there: bool,
+        present: bool,
     ) -> Result<Next, ApiError> {
         let mut finalizers = metadata.finalizers.clone().unwrap_or_default();
-        if !there && !finalizers.iter().any(|it| it == names::FINALIZER) {
+        if !present && !finalizers.iter().any(|it| it == names::FINALIZER) {
             return Ok(Next::AwaitChange);
         }
         finalizers.retain(|it| it != names::FINALIZER);
-        if there {
+        if present {
             finalizers.push(names::FINALIZER.to_owned());
         }
         let patch = json!({ "metadata": {
@@ -205,7 +204,7 @@ impl Context {
         why: String,
     ) -> Result<Next, ApiError> {
         let decision = refused(task, why, now());
-        self.written(key, task.clone(), &decision).await?;
+        self.report(key, task.clone(), &decision).await?;
         Ok(Next::Failed)
     }
 

@@ -1,4 +1,4 @@
-//! The controller against a genuine API server. Nobody runs Jobs there; the node tests run one.
+//! Tests of the copy task controller against a real API server. Only the node tests run a real Job.
 
 use druid_core::api::EtcdCopyBackupsTask;
 use druid_core::operator::render::Images;
@@ -12,7 +12,7 @@ use super::{Settings, run};
 use crate::operator::compaction::tests::namespace::{TestNamespace, a_while};
 use crate::operator::store::Namespaces;
 
-/// Ends with its process when dropped, as far as a task can.
+/// Dropping this aborts the controller, which simulates an operator crash.
 struct Operator(JoinHandle<()>);
 
 impl Drop for Operator {
@@ -71,7 +71,7 @@ fn says(task: &Value, kind: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_task_is_one_job_and_goes_when_that_is_gone() {
+async fn task_creates_one_job_and_is_deleted_after_it() {
     let ns = TestNamespace::new("copies").await;
     let _operator = operator(&ns);
     let task = create(&ns, "copy", "Local", None).await;
@@ -107,7 +107,7 @@ async fn a_task_is_one_job_and_goes_when_that_is_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_job_that_fails_is_told_of_and_made_again_once_somebody_deletes_it() {
+async fn failed_job_is_reported_and_recreated_after_deletion() {
     let ns = TestNamespace::new("copies-again").await;
     create(&ns, "copy", "Local", None).await;
     let _operator = operator(&ns);
@@ -126,7 +126,7 @@ async fn a_job_that_fails_is_told_of_and_made_again_once_somebody_deletes_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_job_that_the_api_server_refuses_is_told_of() {
+async fn rejected_job_is_reported() {
     let ns = TestNamespace::new("copies-refused").await;
     let store = json!({ "container": "same", "prefix": "p", "provider": "Local" });
     ns.create::<EtcdCopyBackupsTask>(json!({
@@ -143,7 +143,7 @@ async fn a_job_that_the_api_server_refuses_is_told_of() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_secret_that_is_missing_is_named_and_waited_for() {
+async fn missing_secret_is_reported_and_awaited() {
     let ns = TestNamespace::new("copies-secret").await;
     create(&ns, "copy", "S3", Some("keys")).await;
     create(&ns, "odd", "Sieve", None).await;
@@ -158,7 +158,7 @@ async fn a_secret_that_is_missing_is_named_and_waited_for() {
         .await;
     worker(&ns, "copy").await;
     when(&ns, "copy", |it| error(it).is_none()).await;
-    // Nothing was made for this one, so it goes at once.
+    // This task has no Job, so it is deleted immediately.
     let api = ns.fixture.api::<EtcdCopyBackupsTask>();
     api.delete("odd", &DeleteParams::default()).await.unwrap();
     when(&ns, "odd", Value::is_null).await;

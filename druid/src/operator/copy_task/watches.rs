@@ -1,4 +1,4 @@
-//! The watches of tasks and of the Jobs that copy.
+//! Watches copy tasks and their Jobs.
 
 use druid_core::api::names;
 use druid_core::operator::copy_task::JobState;
@@ -12,7 +12,7 @@ use crate::operator::store::{CachedObject, Namespaces, listen, part_of};
 use crate::operator::watch::watch_config;
 use crate::operator::workqueue;
 
-/// Starts them. `queue`: is sent the tasks that have changed.
+/// Starts the watches, which send each affected task to `queue`.
 pub(super) fn start_watches(client: &Client, namespaces: &Namespaces, queue: &workqueue::Sender) {
     let tasks = namespaces.watch(client, &watch_config());
     drop(listen::<WatchedTask, _>(tasks, queue));
@@ -26,7 +26,7 @@ pub(super) fn start_watches(client: &Client, namespaces: &Namespaces, queue: &wo
     drop(listen::<WatchedJob, _>(jobs, queue));
 }
 
-/// Of a task: what a person writes.
+/// The fields of a task that trigger a reconcile. Status changes do not.
 #[derive(Clone, Debug, PartialEq)]
 struct WatchedTask {
     uid: Box<str>,
@@ -60,12 +60,12 @@ impl CachedObject for WatchedTask {
     }
 }
 
-/// Of a Job: how far it is.
+/// The fields of a Job that trigger a reconcile.
 #[derive(Clone, Debug, PartialEq)]
 struct WatchedJob {
     task: Box<str>,
     owner: Box<str>,
-    seen: JobState,
+    state: JobState,
 }
 
 impl CachedObject for WatchedJob {
@@ -77,7 +77,7 @@ impl CachedObject for WatchedJob {
         let owner = owner.map(|it| it.uid.clone()).unwrap_or_default();
         let watched = Self {
             task: part_of(&job.metadata)?,
-            seen: JobState::of(&job, &owner, false),
+            state: JobState::of(&job, &owner, false),
             owner: owner.into(),
         };
         Some((ObjectKey::of(&job.metadata), watched))

@@ -1,4 +1,4 @@
-//! The API server, as far as tasks need it. Each request has a deadline.
+//! The task controller's requests to the API server. Each request has a timeout.
 
 use druid_core::api::{Etcd, EtcdOpsTaskStatus, names};
 use druid_core::duration::GoDuration;
@@ -21,16 +21,16 @@ use crate::operator::permissions;
 use crate::operator::request::{ApiError, gone_is_fine, within};
 use crate::operator::store::api;
 
-/// Who reports, as etcd-druid names itself.
+/// The reporting controller in Events, identical to etcd-druid's.
 const CONTROLLER: &str = "etcdopstask-controller";
 
 /// Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Apis {
     pub(super) client: Client,
-    /// How long Jobs that compact snapshots wait for their numbers to be read.
+    /// How long a compaction Job waits for its metrics to be scraped.
     pub(super) metrics_wait: GoDuration,
-    /// Where on nodes Local stores may be.
+    /// The host paths that Local stores may use.
     pub(super) host_paths: HostPaths,
     metrics: Counts,
     reports: EventRecorder,
@@ -57,7 +57,7 @@ impl Apis {
         (self.tasks(metadata.namespace.as_deref()), name)
     }
 
-    /// The Etcd as it is now: no copy of it is old.
+    /// Fetches the Etcd and its state from the API server, bypassing all caches.
     pub(super) async fn etcd(&self, namespace: &str, name: &str) -> Result<EtcdLookup, ApiError> {
         let api: Api<DeserializeGuard<Etcd>> = Api::namespaced(self.client.clone(), namespace);
         match within("get the Etcd", api.get(name)).await {
@@ -66,7 +66,7 @@ impl Apis {
                 let name = state::config_map_name(name);
                 let stored = within("get the state ConfigMap", config_maps.get_opt(&name)).await?;
                 state::restore(&mut etcd, stored.as_ref());
-                Ok(EtcdLookup::There(Cluster::of(&etcd)))
+                Ok(EtcdLookup::Found(Cluster::of(&etcd)))
             }
             Ok(DeserializeGuard(Err(invalid))) => Ok(EtcdLookup::Unreadable(invalid.error)),
             Err(error) => match error.status() {
@@ -80,7 +80,8 @@ impl Apis {
         }
     }
 
-    /// Who deletes PVCs in this namespace. Without an answer the operator tries, and reports a failure.
+    /// Determines who deletes PVCs in this namespace. If the access review fails, the operator attempts the deletion
+    /// and reports any error.
     pub(super) async fn claim_removal(&self, namespace: &str) -> ClaimRemoval {
         match permissions::review(&self.client, Some(namespace), DELETE_PVCS).await {
             Ok(Some(_denied)) => ClaimRemoval::Manual,
@@ -88,9 +89,8 @@ impl Apis {
         }
     }
 
-    /// Writes the status that was decided on. It is a merge patch with the version that was seen,
-    /// and not an apply: what was decided on an object that has changed meanwhile must not be written,
-    /// above all not by a leader that is none any more. Fields that this release does not know stay.
+    /// Writes the status as a merge patch with the observed resource version. Unlike an unconditional apply, this
+    /// rejects a decision that is based on a stale object, such as that of a former leader. Unknown fields are kept.
     pub(super) async fn write_status(
         &self,
         object: &Object,
@@ -111,14 +111,12 @@ impl Apis {
         within("write the status", written).await.map(drop)
     }
 
-    /// Puts our finalizer on it.
     pub(super) async fn add_finalizer(&self, object: &Object) -> Result<(), ApiError> {
         let mut finalizers = object.meta().finalizers.clone().unwrap_or_default();
         finalizers.push(names::OPS_TASK_FINALIZER.to_owned());
         self.finalizers(object, &json!(finalizers)).await
     }
 
-    /// Takes it off.
     pub(super) async fn remove_finalizer(&self, object: &Object) -> Result<(), ApiError> {
         let mut finalizers = object.meta().finalizers.clone().unwrap_or_default();
         finalizers.retain(|it| it != names::OPS_TASK_FINALIZER);
@@ -138,7 +136,7 @@ impl Apis {
             .map(drop)
     }
 
-    /// Deletes it, and no other of its name, if it is as it was seen.
+    /// Deletes the task, unless its UID or resource version has changed.
     pub(super) async fn delete(&self, object: &Object) -> Result<(), ApiError> {
         let (api, name) = self.of(object);
         let as_seen = Preconditions {
@@ -150,7 +148,7 @@ impl Apis {
         gone_is_fine(deleted.map(drop))
     }
 
-    /// Publishes an Event. A failure changes nothing.
+    /// Publishes an Event on a best-effort basis.
     pub(super) async fn publish_event(&self, object: &Object, reported: &TaskEvent) {
         let (type_, reason) = match reported.state {
             Some(state @ (State::Failed | State::Rejected)) => (EventType::Warning, state.word()),

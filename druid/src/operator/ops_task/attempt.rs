@@ -1,5 +1,4 @@
-//! One attempt. A snapshot is asked for at the sidecar beside the leader; the answer, and whether it is
-//! worth another attempt, is judged elsewhere.
+//! Runs one attempt of a task. `druid_core::operator::ops_task` evaluates the result and decides whether to retry.
 
 use std::time::Duration;
 
@@ -14,21 +13,21 @@ use super::{compaction, maintain, recover};
 use crate::clock::now;
 use crate::operator::leading::{self, LISTING, MARGIN, Sidecars};
 
-/// Tries, within the time that it has.
+/// Runs the operation until it finishes or the attempt's deadline passes.
 pub(super) async fn attempt(
     apis: Apis,
     sidecars: Sidecars,
     attempt: Attempt,
     reporter: ProgressReporter,
 ) -> Result<TaskOutput, TaskFailure> {
-    let left = attempt.by.duration_since(now());
-    let left = Duration::try_from(left).unwrap_or_default();
-    let tried = async {
+    let remaining = attempt.deadline.duration_since(now());
+    let remaining = Duration::try_from(remaining).unwrap_or_default();
+    let operation = async {
         match &attempt.operation.kind {
-            Kind::Snapshot(take) => snapshot(&apis, &sidecars, &attempt, *take, left).await,
+            Kind::Snapshot(take) => snapshot(&apis, &sidecars, &attempt, *take, remaining).await,
             Kind::Maintenance(wanted) => {
-                let by = Instant::now() + left;
-                maintain::attempt(&apis, &sidecars, &attempt, wanted, by, &reporter).await
+                let deadline = Instant::now() + remaining;
+                maintain::attempt(&apis, &sidecars, &attempt, wanted, deadline, &reporter).await
             }
             Kind::Recovery(wanted) => {
                 Box::pin(recover::attempt(
@@ -41,9 +40,9 @@ pub(super) async fn attempt(
             }
         }
     };
-    match tokio::time::timeout(left, tried).await {
+    match tokio::time::timeout(remaining, operation).await {
         Ok(result) => result,
-        Err(_) => Err(TaskFailure::TooLate(attempt.limit)),
+        Err(_) => Err(TaskFailure::TimedOut(attempt.limit)),
     }
 }
 
@@ -52,18 +51,18 @@ async fn snapshot(
     sidecars: &Sidecars,
     attempt: &Attempt,
     take: SnapshotRequest,
-    left: Duration,
+    remaining: Duration,
 ) -> Result<TaskOutput, TaskFailure> {
     let leading = leading::find(&apis.client, sidecars, &attempt.sidecar).await?;
     if let Some(since) = attempt.newer_than {
-        let answer = leading.latest(LISTING.min(left + MARGIN)).await?;
+        let answer = leading.latest(LISTING.min(remaining + MARGIN)).await?;
         let status = answer.status.as_u16();
         if let Some(snapshot) = latest(take, since, status, &answer.body) {
             return Ok(TaskOutput::Taken(snapshot));
         }
     }
     if !attempt.take {
-        return Err(TaskFailure::TooLate(attempt.limit));
+        return Err(TaskFailure::TimedOut(attempt.limit));
     }
-    leading.take(take, left + MARGIN).await
+    leading.take(take, remaining + MARGIN).await
 }

@@ -1,4 +1,4 @@
-//! The compaction of snapshots: a Job that belongs to the task, followed to its end.
+//! On-demand snapshot compaction: creates a Job that the task owns, and polls it until it finishes.
 
 use std::time::Duration;
 
@@ -21,11 +21,9 @@ use crate::operator::jobs;
 use crate::operator::leading::{self, LISTING, Sidecars};
 use crate::operator::request::{ApiError, within};
 
-/// How often the Job is looked at.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// One attempt. A Job of the task that is there already is followed: an operator before this one has
-/// made it.
+/// Runs one attempt. If the task's Job already exists, for example after an operator restart, it is reused.
 pub(super) async fn attempt(
     apis: &Apis,
     sidecars: &Sidecars,
@@ -49,17 +47,17 @@ pub(super) async fn attempt(
     };
     loop {
         let found = within("get the Job", api.get_opt(&name)).await;
-        let seen = found
+        let state = found
             .map_err(unknown)?
             .map(|it| JobState::of(&it, &attempt.owner, now()));
-        let mut step = format!("Job {name} compacts the snapshots");
-        match seen {
+        let mut step = format!("Job {name} is compacting the snapshots");
+        match state {
             None => {
                 let params = PostParams::default();
                 let created = within("create the Job", api.create(&params, &job)).await;
                 match created {
                     Ok(_) => {}
-                    // Somebody was quicker: it is reconciled next.
+                    // The Job was created concurrently. The next iteration checks its owner.
                     Err(error) if error.status() == Some(409) => {}
                     Err(error) => return Err(unknown(error)),
                 }
@@ -76,17 +74,17 @@ pub(super) async fn attempt(
                 let compacted = compacted_snapshot(apis, sidecars, attempt, began).await;
                 return compacted.map(TaskOutput::Compacted);
             }
-            Some(JobState::Over { uid }) => {
+            Some(JobState::Obsolete { uid }) => {
                 jobs::delete(&api, &name, &uid).await.map_err(unknown)?;
-                step = format!("Job {name}, which is over, makes room");
+                step = format!("Deleting the finished Job {name}");
             }
-            Some(JobState::Before) => {
-                step = format!("waits for Job {name}, which compacts the snapshots already");
+            Some(JobState::Predecessor) => {
+                step = format!("Waiting for Job {name}, which is already compacting the snapshots");
             }
-            Some(JobState::Leaves) => {
-                step = format!("waits for Job {name}, which is being deleted");
+            Some(JobState::Deleting) => {
+                step = format!("Waiting for Job {name}, which is being deleted");
             }
-            Some(JobState::Runs) => {}
+            Some(JobState::Running) => {}
         }
         reporter.progress(Progress {
             step,
@@ -96,8 +94,8 @@ pub(super) async fn attempt(
     }
 }
 
-/// What the Job has made, as the first sidecar knows it that can look. None has to lead: a Job needs no
-/// etcd.
+/// Returns the Job's snapshot from the first sidecar that can list the backup store. No leader is required, because the
+/// Job does not use etcd.
 async fn compacted_snapshot(
     apis: &Apis,
     sidecars: &Sidecars,

@@ -1,5 +1,5 @@
-//! Maintenance of the members: asks them all, lets `druid_core::operator::ops_task` decide on one step, does it,
-//! and asks again.
+//! Executes maintenance in a loop: observe all members, get the next step from `druid_core::operator::ops_task`, and
+//! execute it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,18 +22,17 @@ use crate::operator::etcds::Cluster;
 use crate::operator::leading::{self, LISTING, Sidecars};
 use crate::operator::relay::MemberClient;
 
-/// For an answer that costs nothing.
-const ANSWER: Duration = Duration::from_secs(5);
-/// Between two checks of members that are not well.
-const PAUSE: Duration = Duration::from_millis(500);
-/// For so long members that are not well are waited for in one attempt.
-const TIMEOUT: Duration = Duration::from_mins(1);
-/// For so long the members may take to free what was compacted.
-const FREEING: Duration = Duration::from_mins(5);
+/// The timeout of inexpensive etcd requests.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long one attempt waits for unhealthy members before each step.
+const HEALTH_TIMEOUT: Duration = Duration::from_mins(1);
+/// How long the members may take to free the compacted revisions.
+const COMPACTION_TIMEOUT: Duration = Duration::from_mins(5);
 
-/// Where the members come from: asked before every step.
+/// Observes the members before every step.
 pub(super) trait MemberSource {
-    /// The members as they are now, and what they answer.
+    /// Returns a client for each member, and the current cluster state.
     async fn observe(
         &mut self,
     ) -> Result<(Vec<(MemberName, MemberClient)>, ClusterState), TaskFailure>;
@@ -47,18 +46,18 @@ impl MemberSource for Cluster {
     }
 }
 
-/// One attempt. `by`: when it has to be over.
+/// Runs one attempt.
 pub(super) async fn attempt(
     apis: &Apis,
     sidecars: &Sidecars,
     attempt: &Attempt,
     wanted: &Maintenance,
-    by: Instant,
+    deadline: Instant,
     reporter: &ProgressReporter,
 ) -> Result<TaskOutput, TaskFailure> {
     let compacts = wanted.compact.is_some() && attempt.result.compacted_revision.is_none();
     let backups = if attempt.store && compacts {
-        Backups::Reach(backups(apis, sidecars, attempt).await?)
+        Backups::Covering(backups(apis, sidecars, attempt).await?)
     } else {
         Backups::None
     };
@@ -67,8 +66,8 @@ pub(super) async fn attempt(
         wanted,
         backups,
         result: attempt.result.clone(),
-        by,
-        timeout: TIMEOUT,
+        deadline,
+        timeout: HEALTH_TIMEOUT,
         reporter: |progress| reporter.progress(progress),
     };
     work.run().await?;
@@ -85,32 +84,31 @@ async fn backups(
     covered(answer.status.as_u16(), &answer.body)
 }
 
-/// The steps, one after the other.
+/// The state of a maintenance attempt.
 pub(super) struct Work<'a, P, T> {
     pub(super) cluster: P,
     pub(super) wanted: &'a Maintenance,
     pub(super) backups: Backups,
-    /// What has come of it so far.
+    /// The result of the completed steps.
     pub(super) result: TaskResult,
-    /// When it has to be over.
-    pub(super) by: Instant,
-    /// For so long members that are not well are waited for.
+    pub(super) deadline: Instant,
+    /// How long to wait for unhealthy members.
     pub(super) timeout: Duration,
-    /// Told before and after each step.
+    /// Called before and after each step.
     pub(super) reporter: T,
 }
 
 impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
-    /// Until all is done or something fails.
+    /// Executes steps until the maintenance finishes or a step fails.
     pub(super) async fn run(&mut self) -> Result<(), TaskFailure> {
         let mut since = Instant::now();
         loop {
-            let (members, seen) = self.cluster.observe().await?;
-            let next = self.wanted.next(&self.result, &seen, &self.backups, now());
+            let (members, state) = self.cluster.observe().await?;
+            let next = self.wanted.next(&self.result, &state, &self.backups, now());
             let next = match next {
                 Ok(next) => next,
-                Err(TaskFailure::Unwell(_)) if since.elapsed() < self.timeout => {
-                    sleep(PAUSE).await;
+                Err(TaskFailure::Unhealthy(_)) if since.elapsed() < self.timeout => {
+                    sleep(POLL_INTERVAL).await;
                     continue;
                 }
                 Err(problem) => return Err(problem),
@@ -120,7 +118,7 @@ impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
             }
             tracing::info!("{next}");
             self.report(&next);
-            let done = self.step(&next, &members, &seen).await;
+            let done = self.step(&next, &members, &state).await;
             done.map_err(|error| TaskFailure::Step {
                 step: next.to_string(),
                 why: error.to_string(),
@@ -141,37 +139,43 @@ impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
         &mut self,
         next: &Next,
         members: &[(MemberName, MemberClient)],
-        seen: &ClusterState,
+        state: &ClusterState,
     ) -> Result<(), etcd::Error> {
-        let of = |wanted: &MemberName| {
+        let lookup = |wanted: &MemberName| {
             let client = members.iter().find(|(name, _)| name == wanted);
-            let status = seen.members.get(wanted).and_then(|it| it.status());
+            let status = state.members.get(wanted).and_then(|it| it.status());
             Some((&client?.1, status?))
         };
-        let leader = seen.leader().and_then(of);
+        let leader = state.leader().and_then(lookup);
         match next {
             Next::Compact(revision) => {
                 let Some((client, _)) = leader else {
                     return Ok(());
                 };
                 let before = compactions(members).await;
-                match call(client, Call::Compact(*revision), self.left().min(FREEING)).await {
-                    Ok(()) => self.freed(members, &before).await,
-                    // Somebody has, as far or farther.
+                match call(
+                    client,
+                    Call::Compact(*revision),
+                    self.remaining().min(COMPACTION_TIMEOUT),
+                )
+                .await
+                {
+                    Ok(()) => self.await_compaction(members, &before).await,
+                    // The history is already compacted to this revision or beyond.
                     Err(error) if matches!(error.kind, Kind::Compacted(_)) => {}
                     Err(error) => return Err(error),
                 }
                 self.result.compacted(*revision);
             }
             Next::HandOver { from, to } => {
-                if let (Some((client, _)), Some((_, heir))) = (of(from), of(to)) {
-                    call::<()>(client, Call::MoveLeader(heir.id), ANSWER).await?;
+                if let (Some((client, _)), Some((_, successor))) = (lookup(from), lookup(to)) {
+                    call::<()>(client, Call::MoveLeader(successor.id), REQUEST_TIMEOUT).await?;
                 }
             }
             Next::Defragment(name) => {
-                if let Some((client, status)) = of(name) {
-                    call::<()>(client, Call::Defragment, self.left()).await?;
-                    let after = match call(client, Call::Status, ANSWER).await? {
+                if let Some((client, status)) = lookup(name) {
+                    call::<()>(client, Call::Defragment, self.remaining()).await?;
+                    let after = match call(client, Call::Status, REQUEST_TIMEOUT).await? {
                         Answer::Status(after) => after,
                         Answer::Silent(why) => {
                             return Err(client.direct.error("Status", Kind::Unavailable(why)));
@@ -186,7 +190,7 @@ impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
                     return Ok(());
                 };
                 for member in full {
-                    call::<()>(client, Call::Disarm(*member), ANSWER).await?;
+                    call::<()>(client, Call::Disarm(*member), REQUEST_TIMEOUT).await?;
                 }
                 self.result.cleared(full.len());
             }
@@ -195,9 +199,13 @@ impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
         Ok(())
     }
 
-    /// Waits until every member has freed what was compacted: they do that each for itself, and what is
-    /// freed after a defragmentation is not given back.
-    async fn freed(&self, members: &[(MemberName, MemberClient)], before: &CompactionCounts) {
+    /// Waits until every member has freed the compacted revisions. Each member does so asynchronously, and a
+    /// defragmentation reclaims only the pages that are already free.
+    async fn await_compaction(
+        &self,
+        members: &[(MemberName, MemberClient)],
+        before: &CompactionCounts,
+    ) {
         let began = Instant::now();
         loop {
             let now = compactions(members).await;
@@ -208,25 +216,25 @@ impl<P: MemberSource, T: Fn(Progress)> Work<'_, P, T> {
             let Some((name, _)) = busy else {
                 return;
             };
-            if began.elapsed() > FREEING.min(self.left() / 2) {
-                tracing::warn!(member = %name, "it has not freed what was compacted in time");
+            if began.elapsed() > COMPACTION_TIMEOUT.min(self.remaining() / 2) {
+                tracing::warn!(member = %name, "timed out waiting for the member to finish the compaction");
                 return;
             }
-            sleep(PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
-    fn left(&self) -> Duration {
-        self.by.saturating_duration_since(Instant::now())
+    fn remaining(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
     }
 }
 
-/// The compactions of each member that tells of them.
+/// The compaction counters of each member that reports them.
 type CompactionCounts = BTreeMap<MemberName, Compactions>;
 
 async fn compactions(members: &[(MemberName, MemberClient)]) -> CompactionCounts {
     let ask = async |(name, client): &(MemberName, MemberClient)| {
-        let count = call::<Option<Compactions>>(client, Call::Compactions, ANSWER).await;
+        let count = call::<Option<Compactions>>(client, Call::Compactions, REQUEST_TIMEOUT).await;
         let count = count.ok().flatten();
         count.map(|count| (name.clone(), count))
     };

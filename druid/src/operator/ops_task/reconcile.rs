@@ -1,4 +1,4 @@
-//! Observe, decide, write, act, tell: one reconcile of one task.
+//! Reconciles one task: observe, decide, write the status, act, report.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,27 +12,26 @@ use kube::runtime::reflector::{ObjectRef, Store};
 use super::api::Apis;
 use super::attempt::attempt;
 use super::running_tasks::{AbortGuard, RunningTasks, key};
-use super::watches::{heirs, others, parse};
+use super::watches::{others, parse, successors};
 use super::{Object, Settings, wind_up};
 use crate::clock::now;
 use crate::operator::object_key::ObjectKey;
 use crate::operator::request::ApiError;
 use crate::operator::workqueue::Next;
 
-/// When to reconcile again if another task has just got the turn.
-const TAKEN: Duration = Duration::from_secs(1);
-/// Between two steps of winding a recovery up.
-const STEP: Duration = Duration::from_secs(1);
-/// The same after one that failed.
-const AGAIN: Duration = Duration::from_secs(5);
+/// The requeue delay after another task has taken the execution slot.
+const SLOT_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The interval between the cleanup steps of a recovery.
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
+const CLEANUP_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// What every reconcile has in common.
+/// The state shared by all reconciles.
 pub(super) struct Context {
     apis: Apis,
     settings: Settings,
     tasks: Store<Object>,
     running_tasks: Arc<RunningTasks>,
-    _ending: AbortGuard,
+    _abort_guard: AbortGuard,
 }
 
 impl Context {
@@ -46,7 +45,7 @@ impl Context {
             apis,
             settings,
             tasks,
-            _ending: AbortGuard(Arc::clone(&running_tasks)),
+            _abort_guard: AbortGuard(Arc::clone(&running_tasks)),
             running_tasks,
         }
     }
@@ -56,7 +55,7 @@ impl Context {
             .iter()
             .map(|it| it.queued(self.running_tasks.holds(&it.uid)))
             .collect();
-        let seen = TaskInputs {
+        let inputs = TaskInputs {
             task,
             etcd,
             others: &others,
@@ -64,11 +63,11 @@ impl Context {
             progress: &self.running_tasks.progress(&task.uid),
             wound_up: !task.recovers || self.running_tasks.is_wound_up(task),
         };
-        decide(&seen, &self.settings.limits, now)
+        decide(&inputs, &self.settings.limits, now)
     }
 }
 
-/// Reconciles a task once, as the watch has last reported it.
+/// Reconciles the cached version of a task.
 pub(super) async fn reconcile(context: &Context, key: &ObjectKey) -> Next {
     let Some(object) = context
         .tasks
@@ -77,70 +76,70 @@ pub(super) async fn reconcile(context: &Context, key: &ObjectKey) -> Next {
         return Next::Gone;
     };
     match try_reconcile(&object, context).await {
-        // Another try at once would be made with the same old copy. The watch tells of the new one.
+        // An immediate retry would use the same stale object. The watch delivers the new version.
         Err(error) if error.status() == Some(409) => Next::Failed,
-        result => Next::of(result, key, "the API server failed"),
+        result => Next::of(result, key, "task reconcile failed"),
     }
 }
 
 async fn try_reconcile(object: &Object, context: &Context) -> Result<Next, ApiError> {
     let task = parse(object);
     let mut decision = context.decide(&task, None, now());
-    if decision.act == Some(Act::AskEtcd) {
+    if decision.act == Some(Act::FetchEtcd) {
         let name = task.etcd.as_deref().unwrap_or_default();
         let etcd = context.apis.etcd(&task.namespace, name).await?;
         decision = context.decide(&task, Some(&etcd), now());
     }
-    Box::pin(carry_out(object, &task, decision, context)).await
+    Box::pin(execute(object, &task, decision, context)).await
 }
 
-async fn carry_out(
+async fn execute(
     object: &Object,
     task: &Task,
     decision: Decision,
     context: &Context,
 ) -> Result<Next, ApiError> {
     if matches!(decision.act, Some(Act::Start(_))) && !context.running_tasks.hold(task) {
-        return Ok(Next::RequeueAfter(TAKEN));
+        return Ok(Next::RequeueAfter(SLOT_RETRY_DELAY));
     }
     if let Some(status) = &decision.status {
         context.apis.write_status(object, status).await?;
     }
     match decision.act {
         None => {}
-        Some(Act::AskEtcd) => return Ok(Next::RequeueAfter(TAKEN)),
+        Some(Act::FetchEtcd) => return Ok(Next::RequeueAfter(SLOT_RETRY_DELAY)),
         Some(Act::AddFinalizer) => context.apis.add_finalizer(object).await?,
         Some(Act::RemoveFinalizer) => context.apis.remove_finalizer(object).await?,
         Some(Act::WindUp) => return Ok(Box::pin(wind_up(object, task, context)).await),
         Some(Act::Delete) => context.apis.delete(object).await?,
-        Some(Act::Start(mut what)) => {
-            if let Kind::Recovery(recovery) = &mut what.operation.kind {
+        Some(Act::Start(mut parameters)) => {
+            if let Kind::Recovery(recovery) = &mut parameters.operation.kind {
                 recovery.claim_removal = context.apis.claim_removal(&task.namespace).await;
             }
             let (apis, sidecars) = (context.apis.clone(), context.settings.sidecars.clone());
-            let number = what.number;
-            let work = |sender| attempt(apis, sidecars, *what, sender);
+            let number = parameters.number;
+            let work = |sender| attempt(apis, sidecars, *parameters, sender);
             context.running_tasks.start(task, number, work);
         }
-        Some(Act::Note) => {
-            context.running_tasks.note(&task.uid, now());
-            if decision.again.is_none() {
-                // It was written before, and nothing changes in the task any more.
+        Some(Act::MarkRecorded) => {
+            context.running_tasks.mark_recorded(&task.uid, now());
+            if decision.requeue_at.is_none() {
+                // The status was already written, so no watch event will trigger the next reconcile.
                 context.running_tasks.wake([key(task)]);
             }
         }
-        Some(Act::Forget) => {
+        Some(Act::Release) => {
             context.running_tasks.forget(&task.uid);
-            // What it waits for may be here already: nothing changes in the task any more.
+            // The task's last watch event may have been handled already, so requeue it explicitly.
             context.running_tasks.wake([key(task)]);
-            context.running_tasks.wake(heirs(task, &context.tasks));
+            context.running_tasks.wake(successors(task, &context.tasks));
         }
     }
     if let Some(event) = &decision.event {
         publish_event(object, task, event, context).await;
     }
-    Ok(match decision.again {
-        Some(at) => Next::RequeueAfter(until(at)),
+    Ok(match decision.requeue_at {
+        Some(at) => Next::RequeueAfter(time_until(at)),
         None => Next::AwaitChange,
     })
 }
@@ -152,11 +151,11 @@ async fn wind_up(object: &Object, task: &Task, context: &Context) -> Next {
             context.running_tasks.wake([key(task)]);
             Next::AwaitChange
         }
-        Ok(false) => Next::RequeueAfter(STEP),
+        Ok(false) => Next::RequeueAfter(CLEANUP_INTERVAL),
         Err(problem) => {
             let name = &task.name;
-            tracing::warn!(name, trouble = %problem, "what members were told is yet to be taken back");
-            Next::RequeueAfter(AGAIN)
+            tracing::warn!(name, trouble = %problem, "cleanup of recovery instructions failed; retrying");
+            Next::RequeueAfter(CLEANUP_RETRY_DELAY)
         }
     }
 }
@@ -180,8 +179,8 @@ async fn publish_event(object: &Object, task: &Task, event: &TaskEvent, context:
     context.apis.publish_event(object, event).await;
 }
 
-fn until(at: Timestamp) -> Duration {
-    // Not a moment too early: time is compared again then.
+fn time_until(at: Timestamp) -> Duration {
+    // Round up, so that the next reconcile finds the time reached.
     let wait = at.duration_since(now()).max(SignedDuration::ZERO);
     wait.unsigned_abs() + Duration::from_millis(1)
 }

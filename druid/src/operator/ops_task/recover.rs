@@ -1,5 +1,5 @@
-//! Recovery from the loss of quorum: looks at all members, lets `druid_core::operator::ops_task` decide on one step,
-//! does it, and looks again.
+//! Executes a recovery from quorum loss in a loop: observe all members, get the next step from
+//! `druid_core::operator::ops_task`, and execute it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,8 +8,8 @@ use druid_core::etcd::call::Call;
 use druid_core::etcd::cluster::Hashes;
 use druid_core::etcd::member::MemberName;
 use druid_core::operator::ops_task::{
-    Attempt, Backup, NotRestorable, Phase, Progress, Recover, Recovering, Recovery,
-    RecoveryCluster, TRIAL, TaskFailure, TaskOutput, restorable,
+    Attempt, Backup, NotRestorable, Phase, Progress, Recovery, RecoveryCluster, RecoveryInputs,
+    RecoveryStep, TEST_RESTORE_TIMEOUT, TaskFailure, TaskOutput, restorable,
 };
 use druid_core::sidecar::relay::SidecarRequest;
 use futures_util::future::join_all;
@@ -25,36 +25,33 @@ use crate::etcd::{Error, Kind};
 use crate::operator::etcds::{Cluster, Survivors};
 use crate::operator::leading::{self, Sidecars};
 
-/// For a read that needs a quorum, the first time: etcd gives up on one after 7 s, and a leader may just
-/// be elected.
-const QUORUM: Duration = Duration::from_secs(8);
-/// For the same, later on.
-const ANSWER: Duration = Duration::from_secs(2);
-/// Between two looks.
-const PAUSE: Duration = Duration::from_millis(500);
-/// So many looks in a row may fail.
-const FAILURES: u32 = 20;
-/// For the data of one member to be hashed.
-const HASH: Duration = Duration::from_secs(30);
+/// The timeout of the first linearizable read. An election may be in progress, so it exceeds etcd's own 7 s timeout.
+const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(8);
+/// The timeout of later linearizable reads.
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const MAX_CONSECUTIVE_FAILURES: u32 = 20;
+/// The timeout of HashKV on one member.
+const HASH_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// One attempt. It goes on from where the leases of the members say that it is.
+/// Runs one attempt, resuming from the state in the member Leases.
 pub(super) async fn attempt(
     apis: &Apis,
     sidecars: &Sidecars,
     attempt: &Attempt,
-    wanted: &Recovery,
+    recovery: &Recovery,
     reporter: &ProgressReporter,
 ) -> Result<TaskOutput, TaskFailure> {
     let mut work = Work {
         apis,
         sidecars,
         attempt,
-        wanted,
+        recovery,
         reporter,
         cluster: Cluster::new(apis.client.clone(), &attempt.sidecar),
         backup: None,
         phase: None,
-        timeout: QUORUM,
+        timeout: FIRST_READ_TIMEOUT,
         hashes: None,
     };
     let mut failures = 0;
@@ -62,10 +59,10 @@ pub(super) async fn attempt(
         match Box::pin(work.step()).await {
             Ok(Some(done)) => return Ok(done),
             Ok(None) => failures = 0,
-            Err(problem) if problem.may_pass() && failures < FAILURES => {
-                tracing::warn!(trouble = %problem, "the recovery is looked at again");
+            Err(problem) if problem.may_pass() && failures < MAX_CONSECUTIVE_FAILURES => {
+                tracing::warn!(trouble = %problem, "recovery step failed; retrying");
                 failures += 1;
-                sleep(PAUSE).await;
+                sleep(POLL_INTERVAL).await;
             }
             Err(problem) => return Err(problem),
         }
@@ -76,7 +73,7 @@ struct Work<'a> {
     apis: &'a Apis,
     sidecars: &'a Sidecars,
     attempt: &'a Attempt,
-    wanted: &'a Recovery,
+    recovery: &'a Recovery,
     reporter: &'a ProgressReporter,
     cluster: Cluster,
     backup: Option<Backup>,
@@ -86,13 +83,13 @@ struct Work<'a> {
 }
 
 impl Work<'_> {
-    /// Observes, decides, acts.
+    /// Observes, decides and acts once. Returns the output when the recovery has finished.
     async fn step(&mut self) -> Result<Option<TaskOutput>, TaskFailure> {
         let owner = &self.attempt.owner;
         let result = self.cluster.result(owner).await?;
         let result = result.ok_or_else(|| TaskFailure::Object {
             what: format!("reading EtcdOpsTask {}", owner.name),
-            why: "it is gone".to_owned(),
+            why: "the task no longer exists".to_owned(),
         })?;
         let mut found = Box::pin(self.cluster.survivors()).await?;
         let reads = quorum_reads(&found.members, self.timeout).await;
@@ -106,8 +103,8 @@ impl Work<'_> {
             }
         }
         let serving = successful(reads);
-        self.timeout = ANSWER;
-        let there = RecoveryCluster {
+        self.timeout = READ_TIMEOUT;
+        let cluster = RecoveryCluster {
             task: &owner.uid,
             result: &result,
             resources: &found.resources,
@@ -115,11 +112,11 @@ impl Work<'_> {
             serving: &serving,
         };
         let backup = self.backup.take();
-        let backup = backup.unwrap_or_else(|| Backup::at_first(self.attempt.store, &there));
+        let backup = backup.unwrap_or_else(|| Backup::initial(self.attempt.store, &cluster));
         let hashes = self.hashes.take();
-        let next = self.wanted.next(&Recovering {
-            there,
-            since: self.since(there.phase()),
+        let next = self.recovery.next(&RecoveryInputs {
+            cluster,
+            since: self.since(cluster.phase()),
             now: now(),
             backup: &backup,
             hashes: hashes.as_ref(),
@@ -129,21 +126,21 @@ impl Work<'_> {
             step: next.to_string(),
             result: result.clone(),
         };
-        if let Recover::Record(result) = &next {
+        if let RecoveryStep::Record(result) = &next {
             progress.result = result.as_ref().clone();
         }
         self.reporter.progress(progress);
-        if next == Recover::Finished {
+        if next == RecoveryStep::Finished {
             return Ok(Some(TaskOutput::Recovered(Box::new(result))));
         }
-        if !matches!(next, Recover::Wait(_)) {
+        if !matches!(next, RecoveryStep::Wait(_)) {
             tracing::info!(etcd = self.attempt.sidecar.etcd, "{next}");
         }
         self.act(next, &found).await?;
         Ok(None)
     }
 
-    /// Since when it is in this phase, as far as this process knows.
+    /// Returns the time at which this process first observed `phase`.
     fn since(&mut self, phase: Phase) -> Timestamp {
         match self.phase {
             Some((before, since)) if before == phase => since,
@@ -155,47 +152,50 @@ impl Work<'_> {
         }
     }
 
-    async fn act(&mut self, next: Recover, found: &Survivors) -> Result<(), TaskFailure> {
+    async fn act(&mut self, next: RecoveryStep, found: &Survivors) -> Result<(), TaskFailure> {
         match next {
-            Recover::VerifyBackup => {
-                let before = self.backup.take().unwrap_or(Backup::NotAsked);
-                if matches!(before, Backup::Later { .. } | Backup::Unverified(_)) {
-                    sleep(PAUSE).await;
+            RecoveryStep::VerifyBackup => {
+                let before = self.backup.take().unwrap_or(Backup::NotChecked);
+                if matches!(before, Backup::Deferred { .. } | Backup::Unverified(_)) {
+                    sleep(POLL_INTERVAL).await;
                 }
-                self.backup = Some(self.verified(&before).await);
+                self.backup = Some(self.test_restore(&before).await);
             }
-            Recover::Instruct(all) => self.cluster.instruct(found, &all).await?,
-            Recover::Delete(all) => {
+            RecoveryStep::Instruct(all) => self.cluster.instruct(found, &all).await?,
+            RecoveryStep::Delete(all) => {
                 for what in &all {
                     self.cluster.delete(what).await?;
                 }
             }
-            Recover::Compare => {
-                let hashes = observe::hashes(&found.members, &found.etcd, HASH).await;
+            RecoveryStep::Compare => {
+                let hashes = observe::hashes(&found.members, &found.etcd, HASH_TIMEOUT).await;
                 self.hashes = Some(hashes);
             }
-            // It is done once the status says so.
-            Recover::Record(_) | Recover::Wait(_) => sleep(PAUSE).await,
-            Recover::Finished => {}
+            // The reconcile loop writes the reported result to the status, where a later step reads it.
+            RecoveryStep::Record(_) | RecoveryStep::Wait(_) => sleep(POLL_INTERVAL).await,
+            RecoveryStep::Finished => {}
         }
         Ok(())
     }
 
-    /// Lets the first sidecar that answers restore the backup on trial.
-    async fn verified(&self, before: &Backup) -> Backup {
+    /// Requests a test restore from each sidecar in turn, until one succeeds.
+    async fn test_restore(&self, before: &Backup) -> Backup {
         let all = leading::all(&self.apis.client, self.sidecars, &self.attempt.sidecar).await;
         let all = match all {
             Ok(all) => all,
-            Err(problem) => return before.later(problem.to_string()),
+            Err(problem) => return before.deferred(problem.to_string()),
         };
-        let mut later = "no container backup-restore runs that could be asked".to_owned();
-        let (mut refused, mut damaged) = (None, None);
+        let mut unavailable = "no backup-restore container is running".to_owned();
+        let (mut inconclusive, mut damaged) = (None, None);
         for (pod, sidecar) in all.into_iter().filter_map(|(pod, it)| Some((pod, it?))) {
-            let answer = sidecar.request(SidecarRequest::Restorable, TRIAL.unsigned_abs());
+            let answer = sidecar.request(
+                SidecarRequest::Restorable,
+                TEST_RESTORE_TIMEOUT.unsigned_abs(),
+            );
             let answer = match answer.await {
                 Ok(answer) => answer,
                 Err(error) => {
-                    later = format!("{pod}: {error}");
+                    unavailable = format!("{pod}: {error}");
                     continue;
                 }
             };
@@ -206,20 +206,20 @@ impl Work<'_> {
                         written: Some(covered.at),
                     };
                 }
-                Err(NotRestorable::Busy(why)) => later = format!("{pod}: {why}"),
-                Err(NotRestorable::Damaged(why)) => damaged = Some(format!("{pod}: {why}")),
-                Err(NotRestorable::Unknown(why)) => refused = Some(format!("{pod}: {why}")),
+                Err(NotRestorable::Busy(why)) => unavailable = format!("{pod}: {why}"),
+                Err(NotRestorable::Corrupt(why)) => damaged = Some(format!("{pod}: {why}")),
+                Err(NotRestorable::Unknown(why)) => inconclusive = Some(format!("{pod}: {why}")),
             }
         }
-        match (damaged, refused) {
-            (Some(why), _) => Backup::Damaged(why),
+        match (damaged, inconclusive) {
+            (Some(why), _) => Backup::Corrupt(why),
             (None, Some(why)) => Backup::Unverified(why),
-            (None, None) => before.later(later),
+            (None, None) => before.deferred(unavailable),
         }
     }
 }
 
-/// Who answers a read that needs a quorum, and at which revision.
+/// Returns the members that serve a linearizable read, with the revision of each read.
 pub(super) async fn serving(
     members: &Members<impl Transport>,
     deadline: Duration,

@@ -1,5 +1,5 @@
-//! The tasks that this process works on in the background, and their results. Lost with the
-//! process.
+//! The in-memory state of tasks: the execution slot of each Etcd, and the background attempts with their results. It is
+//! lost when the operator restarts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use druid_core::operator::ops_task::{Progress, Task, TaskFailure, TaskOutput, Work};
 use jiff::Timestamp;
 use tokio::task::AbortHandle;
+use tracing::Instrument as _;
 
 use crate::operator::object_key::ObjectKey;
 use crate::operator::workqueue;
@@ -18,7 +19,7 @@ pub(super) fn key(task: &Task) -> ObjectKey {
     }
 }
 
-/// They, by the uid of the task.
+/// The tasks that hold an execution slot.
 #[derive(Debug)]
 pub(super) struct RunningTasks {
     entries: Mutex<Entries>,
@@ -28,10 +29,10 @@ pub(super) struct RunningTasks {
 #[derive(Debug, Default)]
 struct Entries {
     by_uid: BTreeMap<String, Entry>,
-    /// What is under way has a number: what an older one says does not count.
-    numbers: u64,
-    /// Those of which nothing is left with members, and whether they were being deleted then: whoever
-    /// deletes one has it reconciled once more.
+    /// Numbers the background runs, so that reports from a superseded run are ignored.
+    last_run: u64,
+    /// The UIDs of cleaned-up recoveries, and whether each task was being deleted at the time. Deleting a task
+    /// therefore triggers one more cleanup.
     wound_up: BTreeSet<(String, bool)>,
 }
 
@@ -47,10 +48,10 @@ struct Entry {
 enum State {
     Held,
     Running {
-        number: u64,
+        run: u64,
         handle: AbortHandle,
     },
-    Answered {
+    Completed {
         attempt: u32,
         result: Result<TaskOutput, TaskFailure>,
     },
@@ -61,7 +62,7 @@ enum State {
 }
 
 impl RunningTasks {
-    /// `wake`: gets the task to reconcile.
+    /// Creates the registry. A task is sent to `wake` when it needs a reconcile.
     pub(super) fn new(wake: workqueue::Sender) -> Self {
         Self {
             entries: Mutex::default(),
@@ -73,7 +74,7 @@ impl RunningTasks {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What is done for a task. Work that died without a word is no longer done.
+    /// Returns the state of a task. An attempt that ended without a result counts as not started.
     pub(super) fn of(&self, uid: &str) -> Work {
         let entries = self.lock();
         match entries.by_uid.get(uid).map(|it| &it.state) {
@@ -81,7 +82,7 @@ impl RunningTasks {
             Some(State::Held) => Work::Held,
             Some(State::Running { handle, .. }) if handle.is_finished() => Work::Held,
             Some(State::Running { .. }) => Work::Running,
-            Some(State::Answered { attempt, result }) => Work::Answered {
+            Some(State::Completed { attempt, result }) => Work::Completed {
                 attempt: *attempt,
                 result: result.clone(),
             },
@@ -92,12 +93,12 @@ impl RunningTasks {
         }
     }
 
-    /// Whether it is the turn of this task.
+    /// Returns whether the task holds its Etcd's execution slot.
     pub(super) fn holds(&self, uid: &str) -> bool {
         self.lock().by_uid.contains_key(uid)
     }
 
-    /// Gives the turn of its Etcd to a task, if no other has it.
+    /// Acquires the Etcd's execution slot. Returns `false` if another task holds it.
     pub(super) fn hold(&self, task: &Task) -> bool {
         let mut entries = self.lock();
         let etcd = task.etcd.clone().unwrap_or_default();
@@ -119,7 +120,7 @@ impl RunningTasks {
         !busy
     }
 
-    /// Begins an attempt for a task that has its turn.
+    /// Starts an attempt in the background, if the task holds the execution slot.
     pub(super) fn start<F>(
         self: &Arc<Self>,
         task: &Task,
@@ -129,8 +130,8 @@ impl RunningTasks {
         F: Future<Output = Result<TaskOutput, TaskFailure>> + Send + 'static,
     {
         let mut entries = self.lock();
-        entries.numbers += 1;
-        let number = entries.numbers;
+        entries.last_run += 1;
+        let run = entries.last_run;
         let Some(entry) = entries.by_uid.get_mut(&task.uid) else {
             return;
         };
@@ -139,71 +140,71 @@ impl RunningTasks {
         let work = work(ProgressReporter {
             running_tasks: Arc::clone(self),
             uid: uid.clone(),
-            number,
+            run,
             object: object.clone(),
         });
         entry.progress = Progress::default();
-        // It cannot say anything before this lock is given back.
-        let running = tokio::spawn(async move {
+        // The lock keeps the attempt from reporting before its entry is `Running`.
+        let background = async move {
             let result = work.await;
-            running_tasks.answer(&uid, number, State::Answered { attempt, result });
+            running_tasks.complete(&uid, run, State::Completed { attempt, result });
             running_tasks.wake([object]);
-        });
+        };
+        let running = tokio::spawn(background.in_current_span());
         let handle = running.abort_handle();
-        let before = std::mem::replace(&mut entry.state, State::Running { number, handle });
+        let before = std::mem::replace(&mut entry.state, State::Running { run, handle });
         before.abort();
     }
 
-    fn answer(&self, uid: &str, of: u64, answered: State) {
+    fn complete(&self, uid: &str, of: u64, answered: State) {
         if let Some(entry) = self.lock().by_uid.get_mut(uid)
-            && matches!(entry.state, State::Running { number, .. } if number == of)
+            && matches!(entry.state, State::Running { run, .. } if run == of)
         {
             entry.state = answered;
         }
     }
 
-    /// How far this process is with a task.
+    /// Returns the progress of the task's current attempt.
     pub(super) fn progress(&self, uid: &str) -> Progress {
         let entries = self.lock();
         let entry = entries.by_uid.get(uid);
         entry.map(|it| it.progress.clone()).unwrap_or_default()
     }
 
-    /// The status tells of the attempt that has failed.
-    pub(super) fn note(&self, uid: &str, at: Timestamp) {
+    /// Marks the failed attempt as recorded in the status.
+    pub(super) fn mark_recorded(&self, uid: &str, at: Timestamp) {
         if let Some(entry) = self.lock().by_uid.get_mut(uid)
-            && let State::Answered { attempt, .. } = entry.state
+            && let State::Completed { attempt, .. } = entry.state
         {
             entry.state = State::Failed { attempt, at };
         }
     }
 
-    /// Nothing that it has told members is left.
+    /// Marks the task's recovery instructions as cleaned up.
     pub(super) fn wound_up(&self, task: &Task) {
         let entry = (task.uid.clone(), task.deleting);
         self.lock().wound_up.insert(entry);
     }
 
-    /// Whether that is known.
     pub(super) fn is_wound_up(&self, task: &Task) -> bool {
         let entry = (task.uid.clone(), task.deleting);
         self.lock().wound_up.contains(&entry)
     }
 
-    /// The task is gone.
+    /// Removes all state of a deleted task.
     pub(super) fn gone(&self, uid: &str) {
         self.lock().wound_up.retain(|(it, _)| it != uid);
         self.forget(uid);
     }
 
-    /// The turn of a task is over.
+    /// Releases the task's execution slot and cancels its attempt.
     pub(super) fn forget(&self, uid: &str) {
         if let Some(entry) = self.lock().by_uid.remove(uid) {
             entry.state.abort();
         }
     }
 
-    /// Every task but these is gone.
+    /// Removes the state of all tasks except `uids`.
     pub(super) fn retain(&self, uids: &BTreeSet<String>) {
         let mut entries = self.lock();
         entries.wound_up.retain(|(uid, _)| uids.contains(uid));
@@ -228,24 +229,24 @@ impl State {
     fn abort(&self) {
         match self {
             Self::Running { handle, .. } => handle.abort(),
-            Self::Held | Self::Answered { .. } | Self::Failed { .. } => {}
+            Self::Held | Self::Completed { .. } | Self::Failed { .. } => {}
         }
     }
 }
 
-/// Reports how far an attempt is.
+/// Reports the progress of one attempt.
 pub(super) struct ProgressReporter {
     running_tasks: Arc<RunningTasks>,
     uid: String,
-    number: u64,
+    run: u64,
     object: ObjectKey,
 }
 
 impl ProgressReporter {
-    /// It is so far now.
+    /// Stores the progress and queues a reconcile, which writes it to the status.
     pub(super) fn progress(&self, progress: Progress) {
         if let Some(entry) = self.running_tasks.lock().by_uid.get_mut(&self.uid)
-            && matches!(entry.state, State::Running { number, .. } if number == self.number)
+            && matches!(entry.state, State::Running { run, .. } if run == self.run)
         {
             entry.progress = progress;
         }
@@ -253,7 +254,7 @@ impl ProgressReporter {
     }
 }
 
-/// The controller has ended: what is under way would tell nobody.
+/// Cancels all attempts when the controller stops, because their results could no longer be reported.
 pub(super) struct AbortGuard(pub(super) Arc<RunningTasks>);
 
 impl Drop for AbortGuard {

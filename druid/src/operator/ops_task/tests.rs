@@ -1,5 +1,5 @@
-//! The controller against a genuine API server, and sidecars on loopback: `druid server` beside
-//! genuine etcd, and scripts of what a sidecar may do.
+//! Tests of the task controller against a real API server, with sidecars on loopback: either `druid server` with a real
+//! etcd, or a scripted mock.
 
 mod compaction;
 mod failures;

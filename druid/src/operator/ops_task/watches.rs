@@ -1,5 +1,4 @@
-//! Which tasks are reconciled: those that have changed, those of which work says something, and those
-//! whose turn may have come.
+//! Watches tasks. A change queues a reconcile of the task, and of the tasks that were waiting for it.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +14,7 @@ use super::running_tasks::{RunningTasks, key};
 use crate::operator::object_key::ObjectKey;
 use crate::operator::watch::{self, Trimmed, watch_config};
 
-/// Parses what a watch gives.
+/// Parses a watched object, which may be malformed.
 pub(super) fn parse(object: &Object) -> Task {
     match &object.0 {
         Ok(task) => Task::of(task),
@@ -23,7 +22,7 @@ pub(super) fn parse(object: &Object) -> Task {
     }
 }
 
-/// Keeps the copy up to date, and wakes the tasks that a change concerns, for ever.
+/// Keeps the cache up to date, and queues the tasks that each event affects.
 pub(super) async fn watch(
     api: Api<Trimmed<Object>>,
     writer: reflector::store::Writer<Object>,
@@ -34,13 +33,13 @@ pub(super) async fn watch(
     let mut events = std::pin::pin!(reflector::reflector(writer, watched));
     while let Some(event) = events.next().await {
         match event {
-            Ok(event) => running_tasks.wake(touched(&event, store, running_tasks)),
-            Err(error) => tracing::warn!(%error, "the watch of EtcdOpsTasks is begun again"),
+            Ok(event) => running_tasks.wake(affected_tasks(&event, store, running_tasks)),
+            Err(error) => tracing::warn!(%error, "watch of EtcdOpsTasks failed; retrying"),
         }
     }
 }
 
-fn touched(
+fn affected_tasks(
     event: &Event<Object>,
     store: &Store<Object>,
     running_tasks: &RunningTasks,
@@ -50,17 +49,17 @@ fn touched(
             let task = parse(object);
             let mut keys = vec![ObjectKey::of(object.meta())];
             if task.queued(false).queue == Queue::Out {
-                keys.extend(heirs(&task, store));
+                keys.extend(successors(&task, store));
             }
             keys
         }
         Event::Delete(object) => {
             running_tasks.gone(object.meta().uid.as_deref().unwrap_or_default());
             let task = parse(object);
-            [vec![key(&task)], heirs(&task, store)].concat()
+            [vec![key(&task)], successors(&task, store)].concat()
         }
         Event::Init | Event::InitApply(_) => Vec::new(),
-        // The copy is whole now, and what was missed is not in it.
+        // The relist is complete. Tasks that it lacks were deleted while the watch was down.
         Event::InitDone => {
             let all = store.state();
             running_tasks.retain(
@@ -73,17 +72,17 @@ fn touched(
     }
 }
 
-/// Whose turn may have come, or who waits behind another now, because of this one.
-pub(super) fn heirs(task: &Task, store: &Store<Object>) -> Vec<ObjectKey> {
+/// Returns the tasks that may start, or get a new predecessor, when `task` leaves the queue.
+pub(super) fn successors(task: &Task, store: &Store<Object>) -> Vec<ObjectKey> {
     let others = others(task, store);
     let queued: Vec<_> = others.iter().map(|it| it.queued(false)).collect();
-    let heirs = next_in_line(task, &queued).into_iter();
-    heirs.map(|it| key(task).sibling(&it.name)).collect()
+    let successors = next_in_line(task, &queued).into_iter();
+    successors.map(|it| key(task).sibling(&it.name)).collect()
 }
 
-/// The other tasks of the same Etcd.
+/// Returns the other tasks of the same Etcd.
 pub(super) fn others(task: &Task, store: &Store<Object>) -> Vec<Task> {
-    let of_same = |object: &Object| {
+    let has_same_etcd = |object: &Object| {
         let etcd = object
             .0
             .as_ref()
@@ -94,6 +93,6 @@ pub(super) fn others(task: &Task, store: &Store<Object>) -> Vec<Task> {
             && object.meta().namespace.as_deref() == Some(&task.namespace)
             && object.meta().uid.as_deref() != Some(&task.uid)
     };
-    let found = store.state_filter(of_same);
+    let found = store.state_filter(has_same_etcd);
     found.iter().map(|it| parse(it)).collect()
 }

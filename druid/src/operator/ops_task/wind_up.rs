@@ -1,5 +1,4 @@
-//! Takes back what a recovery that is over has told members: looks, lets `druid_core::operator::ops_task` decide on one
-//! step, and does it.
+//! Cleans up the instructions that a finished or deleted recovery has left in member Leases, one step per reconcile.
 
 use std::time::Duration;
 
@@ -18,19 +17,19 @@ use crate::clock::now;
 use crate::operator::etcds::Cluster;
 use crate::operator::request::{ApiError, within};
 
-/// For a read that needs a quorum.
-const ANSWER: Duration = Duration::from_secs(2);
+/// The timeout of a linearizable read.
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// One step. Whether nothing is left.
+/// Executes one cleanup step. Returns whether the cleanup is complete.
 ///
 /// # Errors
-/// If the API server or the members do not let it. It is tried again.
+/// Fails if a request to the API server or the members fails. The caller retries.
 pub(super) async fn step(apis: &Apis, object: &Object, task: &Task) -> Result<bool, TaskFailure> {
     let etcd = task.etcd.as_deref().unwrap_or_default();
     let mut cluster = Cluster::named(apis.client.clone(), &task.namespace, etcd);
     let found = match Box::pin(cluster.survivors()).await {
         Ok(found) => found,
-        Err(TaskFailure::EtcdMissing { .. }) => return rest(apis, object, task).await,
+        Err(TaskFailure::EtcdMissing { .. }) => return finish_cleanup(apis, object, task).await,
         Err(problem) => return Err(problem),
     };
     if found
@@ -38,18 +37,18 @@ pub(super) async fn step(apis: &Apis, object: &Object, task: &Task) -> Result<bo
         .values()
         .all(|it| it.instruction_of(&task.uid).is_none())
     {
-        return rest(apis, object, task).await;
+        return finish_cleanup(apis, object, task).await;
     }
     let result = task.result();
-    let there = RecoveryCluster {
+    let observed = RecoveryCluster {
         task: &task.uid,
         result: &result,
         resources: &found.resources,
         etcd: &found.etcd,
-        serving: &serving(&found.members, ANSWER).await,
+        serving: &serving(&found.members, READ_TIMEOUT).await,
     };
-    let next = wind_up(&there, apis.claim_removal(&task.namespace).await);
-    tracing::info!(name = task.name, etcd, "winding up: {next}");
+    let next = wind_up(&observed, apis.claim_removal(&task.namespace).await);
+    tracing::info!(name = task.name, etcd, "recovery cleanup: {next}");
     match next {
         WindUp::Instruct(all) => cluster.instruct(&found, &all).await?,
         WindUp::Delete(what) => cluster.delete(&what).await?,
@@ -59,19 +58,19 @@ pub(super) async fn step(apis: &Apis, object: &Object, task: &Task) -> Result<bo
                 .await
                 .map_err(|error| failed(&error))?;
         }
-        WindUp::Wait(what) => say(apis, object, task, Some(&what)).await?,
-        WindUp::Done => return rest(apis, object, task).await,
+        WindUp::Wait(what) => report_cleanup(apis, object, task, Some(&what)).await?,
+        WindUp::Done => return finish_cleanup(apis, object, task).await,
     }
     Ok(false)
 }
 
-async fn say(
+async fn report_cleanup(
     apis: &Apis,
     object: &Object,
     task: &Task,
-    waits: Option<&str>,
+    awaited: Option<&str>,
 ) -> Result<(), TaskFailure> {
-    match task.winding_up(waits, now()) {
+    match task.winding_up(awaited, now()) {
         Some(status) => apis
             .write_status(object, &status)
             .await
@@ -80,22 +79,23 @@ async fn say(
     }
 }
 
-/// Orders in Leases of members that the Etcd has no more: they would wait for it when it has them again.
-async fn rest(apis: &Apis, object: &Object, task: &Task) -> Result<bool, TaskFailure> {
+/// Removes hold and seed instructions from the Leases of former members. They would otherwise take effect after a later
+/// scale-out.
+async fn finish_cleanup(apis: &Apis, object: &Object, task: &Task) -> Result<bool, TaskFailure> {
     let api: Api<Lease> = Api::namespaced(apis.client.clone(), &task.namespace);
     let leases = within("list the Leases", api.list(&ListParams::default())).await;
     for lease in leases.map_err(|error| failed(&error))?.items {
         let objects = MemberResources::of(None, None, Some(&lease));
         let instruction = objects.instruction_of(&task.uid).map(|it| it.order);
         if instruction.is_some_and(|it| it == Order::Hold || it.founds()) {
-            let nothing = Instruction::patch(None, objects.version.as_deref());
-            let (params, patch) = (PatchParams::default(), Patch::Merge(&nothing));
+            let removal = Instruction::patch(None, objects.version.as_deref());
+            let (params, patch) = (PatchParams::default(), Patch::Merge(&removal));
             let name = lease.name_any();
             let patched = within("change a Lease", api.patch(&name, &params, &patch));
             patched.await.map_err(|error| failed(&error))?;
         }
     }
-    say(apis, object, task, None).await?;
+    report_cleanup(apis, object, task, None).await?;
     Ok(true)
 }
 

@@ -1,7 +1,9 @@
+//! Tests of the compaction metrics.
+
 use super::*;
 
 #[test]
-fn the_numbers_have_etcd_druids_names() {
+fn metrics_have_etcd_druids_names() {
     let mut metrics = CompactionMetrics::default();
     assert_eq!(metrics.to_string(), "");
     let took = |seconds, failure| {
@@ -13,7 +15,7 @@ fn the_numbers_have_etcd_druids_names() {
     metrics.concluded("n", "a", &took(30, None));
     metrics.concluded("n", "a", &took(400, Some(Failure::EvictionByEvictionApi)));
     metrics.concluded("n", "a", &took(400, Some(Failure::TerminationByKubelet)));
-    metrics.concluded("n", "a", &Conclusion::NotMade(TaskFailure::Rolling));
+    metrics.concluded("n", "a", &Conclusion::JobNotCreated(TaskFailure::Rolling));
     metrics.concluded("n", "a", &Conclusion::FullSnapshot(Ok(snapshot())));
     metrics.concluded(
         "n",

@@ -1,10 +1,12 @@
+//! Tests of Job results and the condition that reports them.
+
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::*;
 use crate::api::EtcdStatus;
 
-/// What the condition says of conclusions that come second by second.
+/// Returns the condition after each conclusion, applied one second apart.
 fn reported(conclusions: &[Conclusion]) -> Vec<(String, String, String, i64)> {
     let mut status = EtcdStatus::default();
     let reported = conclusions.iter().zip(1..).map(|(conclusion, second)| {
@@ -25,7 +27,7 @@ fn reported(conclusions: &[Conclusion]) -> Vec<(String, String, String, i64)> {
 }
 
 #[test]
-fn the_condition_says_what_etcd_druid_says() {
+fn condition_matches_etcd_druid() {
     let unreached = TaskFailure::Unreached("no route".to_owned());
     let of = |state: &str, failure| {
         Conclusion::Job(Outcome {
@@ -38,7 +40,7 @@ fn the_condition_says_what_etcd_druid_says() {
         Conclusion::FullSnapshot(Ok(snapshot())),
         of("BackoffLimitExceeded", Some(Failure::ProcessFailure)),
         Conclusion::FullSnapshot(Err(unreached.clone())),
-        Conclusion::NotMade(TaskFailure::JobUnmade("no Secret".to_owned())),
+        Conclusion::JobNotCreated(TaskFailure::JobNotCreated("no Secret".to_owned())),
     ]);
     let job = "Compaction job n/main-compactor";
     let expected = [
@@ -73,7 +75,7 @@ fn the_condition_says_what_etcd_druid_says() {
             "False",
             "JobNotMade",
             format!(
-                "{job} was not made: the Job cannot be made: no Secret, Compaction will be retried"
+                "{job} could not be created: cannot create the compaction Job: no Secret, Compaction will be retried"
             ),
             3,
         ),
@@ -134,7 +136,7 @@ fn pod(owner: &str, status: &Value) -> Pod {
 }
 
 #[test]
-fn why_a_job_failed_is_found_in_its_pod() {
+fn failure_cause_is_read_from_the_pod() {
     let disrupted = |reason: &str| json!({ "conditions": [{ "type": "DisruptionTarget", "status": "True", "reason": reason }] });
     let exited = |code: i32| {
         json!({ "containerStatuses": [{ "name": "c", "image": "i", "imageID": "i", "ready": false,
@@ -183,7 +185,7 @@ fn why_a_job_failed_is_found_in_its_pod() {
 }
 
 #[test]
-fn a_job_is_its_own_runs_leaves_or_is_done() {
+fn job_is_classified_by_owner_and_status() {
     let complete = json!({ "conditions": [{ "type": "Complete", "status": "True", "reason": "R",
         "lastTransitionTime": at(5).to_string() }] });
     assert_eq!(
@@ -209,5 +211,5 @@ fn a_job_is_its_own_runs_leaves_or_is_done() {
     );
     let mut leaves = job("e", &complete);
     leaves.metadata.deletion_timestamp = leaves.metadata.creation_timestamp.clone();
-    assert_eq!(JobState::of(&leaves, "e", &[]), JobState::Leaves);
+    assert_eq!(JobState::of(&leaves, "e", &[]), JobState::Deleting);
 }

@@ -1,3 +1,5 @@
+//! Property test of the compaction decision.
+
 use jiff::SignedDuration;
 use proptest::prelude::*;
 
@@ -12,7 +14,7 @@ fn any_job() -> impl Strategy<Value = JobState> {
     prop_oneof![
         3 => Just(JobState::None),
         1 => Just(JobState::Foreign),
-        1 => Just(JobState::Leaves),
+        1 => Just(JobState::Deleting),
         1 => Just(JobState::OfTask),
         2 => Just(left()),
         1 => Just(runs()),
@@ -21,10 +23,10 @@ fn any_job() -> impl Strategy<Value = JobState> {
 }
 
 proptest! {
-    /// Whatever is seen: there is never a second Job, nothing begins while others work, and a look that
-    /// is repeated by time alone is in the future.
+    /// For any input, no second Job is created, nothing starts during another operation, and requeue times are in the
+    /// future.
     #[test]
-    fn what_begins_is_alone(
+    fn compaction_never_overlaps_other_work(
         events in 0_u64..400,
         job in any_job(),
         task in proptest::option::of(Just("t")),
@@ -46,7 +48,7 @@ proptest! {
         let case = Case {
             job: job.clone(),
             task,
-            work: if asked { Work::Asked } else { Work::None },
+            work: if asked { Work::Running } else { Work::None },
             ..Case::of(object, events)
         };
         match case.decide() {

@@ -1,22 +1,24 @@
+//! Tests of each rule of the compaction decision.
+
 use k8s_openapi::api::coordination::v1::Lease;
 
 use super::*;
 
 #[test]
-fn few_events_are_left_alone_many_are_compacted_and_too_many_are_snapshotted() {
+fn thresholds_select_no_action_a_job_or_a_full_snapshot() {
     let (why, until) = Case::new(99).why();
     assert_eq!(
         why,
-        "99 events since the last full snapshot, 100 make a compaction"
+        "99 events since the last full snapshot, below the threshold of 100"
     );
-    assert_eq!(until, None, "an idle Etcd is looked at again by time alone");
+    assert_eq!(until, None, "an idle Etcd must not be requeued");
     assert_eq!(Case::new(100).act(), Act::CreateJob { events: 100 });
     assert_eq!(Case::new(299).act(), Act::CreateJob { events: 299 });
     assert_eq!(Case::new(300).act(), Act::TakeFullSnapshot);
 }
 
 #[test]
-fn the_thresholds_of_an_etcd_go_before_those_of_the_operator() {
+fn etcd_thresholds_override_operator_thresholds() {
     let own = json!({ "eventsThreshold": 10, "triggerFullSnapshotThreshold": 20 });
     let own = with(&etcd(), "/spec/backup/snapshotCompaction", own);
     assert!(Case::of(own.clone(), 9).why().0.contains("10 make"));
@@ -34,7 +36,7 @@ fn the_thresholds_of_an_etcd_go_before_those_of_the_operator() {
 }
 
 #[test]
-fn a_backlog_that_leases_do_not_tell_is_waited_for() {
+fn waits_while_leases_show_no_backlog() {
     let says = |full: Revision, delta: Revision| {
         let mut case = Case::new(0);
         (case.backlog.full, case.backlog.delta) = (full, delta);
@@ -44,28 +46,28 @@ fn a_backlog_that_leases_do_not_tell_is_waited_for() {
         (
             Revision::None,
             Revision::At(500),
-            "lease main-full-snap tells of no full snapshot yet",
+            "Lease main-full-snap reports no full snapshot yet",
         ),
         (
-            Revision::Odd("x".to_owned()),
+            Revision::Invalid("x".to_owned()),
             Revision::At(500),
-            "lease main-full-snap is held by \"x\", which is no revision",
+            "the holder \"x\" of Lease main-full-snap is not a revision",
         ),
         (
             Revision::At(1),
-            Revision::Odd("-4".to_owned()),
-            "lease main-delta-snap is held by \"-4\", which is no revision",
+            Revision::Invalid("-4".to_owned()),
+            "the holder \"-4\" of Lease main-delta-snap is not a revision",
         ),
         (
             Revision::At(500),
             Revision::None,
-            "0 events since the last full snapshot, 100 make a compaction",
+            "0 events since the last full snapshot, below the threshold of 100",
         ),
         // The full one is newer.
         (
             Revision::At(500),
             Revision::At(100),
-            "0 events since the last full snapshot, 100 make a compaction",
+            "0 events since the last full snapshot, below the threshold of 100",
         ),
     ] {
         assert_eq!(says(full, delta), (why.to_owned(), None));
@@ -76,7 +78,7 @@ fn a_backlog_that_leases_do_not_tell_is_waited_for() {
         (json!({ "holderIdentity": "42" }), Revision::At(42)),
         (
             json!({ "holderIdentity": "4.2" }),
-            Revision::Odd("4.2".to_owned()),
+            Revision::Invalid("4.2".to_owned()),
         ),
     ] {
         assert_eq!(Revision::of(&lease(spec)), revision);
@@ -84,26 +86,32 @@ fn a_backlog_that_leases_do_not_tell_is_waited_for() {
 }
 
 #[test]
-fn one_thing_is_done_at_a_time() {
+fn only_one_compaction_runs_at_a_time() {
     let job = |job: JobState| Case {
         job,
         ..Case::new(1000)
     };
-    assert_eq!(job(runs()).why(), ("the Job runs".to_owned(), None));
-    assert_eq!(job(JobState::Leaves).why().0, "the Job is being deleted");
-    let foreign = "the Job under that name is somebody else's";
+    assert_eq!(
+        job(runs()).why(),
+        ("the compaction Job is running".to_owned(), None)
+    );
+    assert_eq!(job(JobState::Deleting).why().0, "the Job is being deleted");
+    let foreign = "a Job with the same name has another owner";
     assert_eq!(job(JobState::Foreign).why().0, foreign);
-    assert_eq!(job(JobState::OfTask).why().0, "the Job of a task runs");
+    assert_eq!(
+        job(JobState::OfTask).why().0,
+        "a task's compaction Job is running"
+    );
     let asked = Case {
-        work: Work::Asked,
+        work: Work::Running,
         ..Case::new(1000)
     };
-    let why = "the leading sidecar was asked for a full snapshot";
+    let why = "a full snapshot is in progress";
     assert_eq!(asked.why(), (why.to_owned(), None));
 }
 
 #[test]
-fn the_job_of_a_task_that_is_over_makes_room_when_there_is_need() {
+fn finished_task_job_is_deleted_when_its_name_is_needed() {
     let left = |events| Case {
         job: left(),
         ..Case::new(events)
@@ -115,41 +123,50 @@ fn the_job_of_a_task_that_is_over_makes_room_when_there_is_need() {
         task: Some("t"),
         ..left(100)
     };
-    assert_eq!(busy.why().0, "task t is under way");
+    assert_eq!(busy.why().0, "task t is in progress");
 }
 
 #[test]
-fn nothing_begins_while_others_work_on_the_etcd() {
+fn waits_for_rolling_updates_and_tasks() {
     let soon = Some(at(30));
     for phase in ["Rolling", "PuttingBack"] {
         let rolling = with(&etcd(), "/status", json!({ "upgrade": { "phase": phase } }));
         let why = Case::of(rolling, 100).why();
-        assert_eq!(why, ("an upgrade restarts members".to_owned(), soon));
+        assert_eq!(
+            why,
+            (
+                "a rolling update or scale-in is in progress".to_owned(),
+                soon
+            )
+        );
     }
     let task = |events| Case {
         task: Some("t"),
         ..Case::new(events)
     };
     for events in [100, 300] {
-        assert_eq!(task(events).why(), ("task t is under way".to_owned(), soon));
+        assert_eq!(
+            task(events).why(),
+            ("task t is in progress".to_owned(), soon)
+        );
     }
     assert_eq!(task(99).why().1, None, "nothing is due");
 }
 
 #[test]
-fn a_hibernated_etcd_is_compacted_and_not_asked_for_a_snapshot() {
+fn hibernated_etcd_gets_a_job_but_no_full_snapshot() {
     let none = with(&etcd(), "/spec/replicas", json!(0));
     assert_eq!(
         Case::of(none.clone(), 100).act(),
         Act::CreateJob { events: 100 }
     );
     let (why, until) = Case::of(none, 300).why();
-    assert!(why.contains("no members"), "{why}");
+    assert!(why.contains("is hibernated"), "{why}");
     assert_eq!(until, None);
 }
 
 #[test]
-fn the_job_of_an_etcd_that_goes_or_has_no_backups_is_deleted() {
+fn job_is_deleted_with_its_etcd_or_backup_store() {
     let gone = with(
         &etcd(),
         "/metadata/deletionTimestamp",
@@ -166,7 +183,7 @@ fn the_job_of_an_etcd_that_goes_or_has_no_backups_is_deleted() {
             (JobState::Foreign, false),
             (JobState::OfTask, false),
             (left(), false),
-            (JobState::Leaves, false),
+            (JobState::Deleting, false),
         ] {
             let case = Case {
                 job,
@@ -188,7 +205,7 @@ fn the_job_of_an_etcd_that_goes_or_has_no_backups_is_deleted() {
 }
 
 #[test]
-fn what_a_job_has_come_to_is_told_and_then_it_is_deleted() {
+fn finished_job_is_reported_then_deleted() {
     let failure = Some(Failure::ProcessFailure);
     let before = after("False", "ProcessFailure", 0, 0);
     for etcd in [etcd(), before] {
@@ -206,7 +223,7 @@ fn what_a_job_has_come_to_is_told_and_then_it_is_deleted() {
 }
 
 #[test]
-fn a_failure_is_repeated_later_and_later() {
+fn failures_are_retried_with_backoff() {
     let failed = |since, updated, now: i64| Case {
         now: at(now),
         ..Case::of(after("False", "ProcessFailure", since, updated), 100)
@@ -219,16 +236,16 @@ fn a_failure_is_repeated_later_and_later() {
         (0, 100_000, 30 * 60),
     ] {
         let (why, until) = failed(since, updated, updated).why();
-        assert!(why.contains("repeated later"), "{why}");
+        assert!(why.contains("retried after a backoff"), "{why}");
         assert_eq!(until, Some(at(updated + wait)));
         assert_eq!(failed(since, updated, updated + wait).act(), again);
     }
-    // Told by a clock that was wrong.
+    // The timestamp comes from a wrong clock.
     assert_eq!(failed(0, 100_000, 0).act(), again);
 }
 
 #[test]
-fn after_a_deadline_a_full_snapshot_is_taken_at_once_and_again_until_there_is_one() {
+fn exceeded_deadline_falls_back_to_full_snapshots() {
     let failed = |reason: &str, events, now: i64| Case {
         now: at(now),
         ..Case::of(after("False", reason, 0, 0), events)
@@ -242,7 +259,7 @@ fn after_a_deadline_a_full_snapshot_is_taken_at_once_and_again_until_there_is_on
         assert_eq!(repeated(0).why().1, Some(at(10)));
         assert_eq!(repeated(10).act(), Act::TakeFullSnapshot);
     }
-    // Too many for a Job since that failed.
+    // The backlog has passed the full snapshot threshold since the Job failed.
     assert_eq!(
         failed("ProcessFailure", 300, 0).act(),
         Act::TakeFullSnapshot
@@ -251,23 +268,26 @@ fn after_a_deadline_a_full_snapshot_is_taken_at_once_and_again_until_there_is_on
 }
 
 #[test]
-fn leases_have_time_to_tell_of_a_success() {
+fn waits_for_leases_after_a_success() {
     let done = |reason: &str, now: i64| Case {
         now: at(now),
         ..Case::of(after("True", reason, -9000, 0), 300)
     };
     for reason in ["None", "FullSnapshotTakenSuccessfully"] {
         let (why, until) = done(reason, 0).why();
-        assert!(why.contains("not told yet"), "{why}");
+        assert!(
+            why.contains("do not reflect the last compaction yet"),
+            "{why}"
+        );
         assert_eq!(until, Some(at(300)));
         assert_eq!(done(reason, 300).act(), Act::TakeFullSnapshot);
     }
 }
 
 #[test]
-fn the_answer_of_a_sidecar_is_told() {
+fn full_snapshot_result_is_reported() {
     let case = Case {
-        work: Work::Answered(Ok(snapshot())),
+        work: Work::Completed(Ok(snapshot())),
         ..Case::new(1000)
     };
     let reported = Act::Conclude(Conclusion::FullSnapshot(Ok(snapshot())));

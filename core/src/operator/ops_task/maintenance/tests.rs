@@ -1,3 +1,5 @@
+//! Tests of the maintenance decision.
+
 use std::collections::BTreeMap;
 
 use super::*;
@@ -10,7 +12,7 @@ fn at(text: &str) -> Timestamp {
     text.parse().unwrap()
 }
 
-/// Three members, of which the first leads, at revision 100.
+/// Returns three members at revision 100. The first is the leader.
 fn seen(change: impl FnOnce(&mut [Status; 3])) -> ClusterState {
     let mut all = [1, 2, 3].map(|id| Status {
         id: MemberId(id),
@@ -80,7 +82,7 @@ fn of(name: &str) -> MemberName {
 }
 
 #[test]
-fn the_history_goes_first_then_followers_then_the_leader_as_one() {
+fn compacts_then_defragments_followers_then_the_leader() {
     let both = Maintenance {
         compact: Some(CompactionTarget::Covered),
         defragment: true,
@@ -105,7 +107,7 @@ fn the_history_goes_first_then_followers_then_the_leader_as_one() {
 }
 
 #[test]
-fn after_a_compaction_all_are_defragmented_otherwise_those_that_gain() {
+fn defragments_all_after_compaction_otherwise_only_fragmented_members() {
     let full = seen(use_all);
     let mut result = TaskResult::default();
     assert_eq!(next(&DEFRAGMENT, &result, &full), Ok(Next::Finished));
@@ -120,7 +122,7 @@ fn after_a_compaction_all_are_defragmented_otherwise_those_that_gain() {
 }
 
 #[test]
-fn nothing_is_done_unless_all_members_are_well() {
+fn requires_all_members_to_be_healthy() {
     type Change = fn(&mut [Status; 3]);
     let unwell: [(Change, &str); 7] = [
         (
@@ -135,7 +137,7 @@ fn nothing_is_done_unless_all_members_are_well() {
         ),
         (
             |all| all.iter_mut().for_each(|it| it.leader = MemberId::NOBODY),
-            "there is no leader that most members agree on",
+            "there is no leader that a majority agrees on",
         ),
         (
             |all| all[0].raft_index = 901 + MAX_RAFT_LAG,
@@ -150,7 +152,7 @@ fn nothing_is_done_unless_all_members_are_well() {
         let seen = seen(change);
         for wanted in [&DEFRAGMENT, &COMPACT] {
             let problem = next(wanted, &TaskResult::default(), &seen).unwrap_err();
-            assert_eq!(problem, TaskFailure::Unwell(why.to_owned()));
+            assert_eq!(problem, TaskFailure::Unhealthy(why.to_owned()));
         }
     }
     let enough = seen(|all| all[2].raft_applied_index = 900 - MAX_RAFT_LAG);
@@ -165,11 +167,11 @@ fn nothing_is_done_unless_all_members_are_well() {
     nobody.members = BTreeMap::new();
     for (seen, why) in [
         (silent, "e-1: no answer"),
-        (unknown, "the alarms are not known: no answer"),
-        (nobody, "nobody was asked"),
+        (unknown, "cannot list alarms: no answer"),
+        (nobody, "no member was queried"),
     ] {
         let problem = next(&DEFRAGMENT, &TaskResult::default(), &seen).unwrap_err();
-        assert_eq!(problem, TaskFailure::Unwell(why.to_owned()));
+        assert_eq!(problem, TaskFailure::Unhealthy(why.to_owned()));
         assert!(problem.may_pass());
     }
     let corrupt = alarmed(AlarmKind::Corrupt, |_| {});
@@ -187,7 +189,7 @@ fn alarmed(kind: AlarmKind, change: impl FnOnce(&mut [Status; 3])) -> ClusterSta
 }
 
 #[test]
-fn the_alarm_for_space_is_cleared_once_all_have_given_back_and_have_room() {
+fn clears_nospace_after_defragmentation_if_quota_has_headroom() {
     let mut result = TaskResult::default();
     let full = |size: u64| {
         alarmed(AlarmKind::NoSpace, |all| {
@@ -208,7 +210,7 @@ fn the_alarm_for_space_is_cleared_once_all_have_given_back_and_have_room() {
         all[0].quota = None;
     });
     assert_eq!(next(&DEFRAGMENT, &result, &no_quota), Ok(Next::Finished));
-    // Compaction alone gives nothing back.
+    // Compaction alone reclaims no space.
     result.compacted(100);
     assert_eq!(next(&COMPACT, &result, &full(1)), Ok(Next::Finished));
 }
@@ -219,7 +221,7 @@ fn chain() -> Backups {
         revision,
         at: at(time),
     };
-    Backups::Reach(vec![
+    Backups::Covering(vec![
         created(40, "2026-11-24T09:00:00Z"),
         created(60, "2026-11-24T09:30:00Z"),
         created(80, "2026-11-24T09:45:00Z"),
@@ -227,9 +229,9 @@ fn chain() -> Backups {
 }
 
 #[test]
-fn no_history_is_forgotten_that_the_next_backup_is_made_of() {
+fn never_compacts_revisions_that_are_not_backed_up() {
     let minutes = SignedDuration::from_mins;
-    let empty = || Backups::Reach(Vec::new());
+    let empty = || Backups::Covering(Vec::new());
     for (reach, backups, wanted) in [
         (CompactionTarget::Covered, Backups::None, Ok(100)),
         (CompactionTarget::Covered, chain(), Ok(80)),
@@ -278,7 +280,7 @@ fn no_history_is_forgotten_that_the_next_backup_is_made_of() {
         (
             CompactionTarget::Age(minutes(1)),
             Backups::None,
-            Err(TaskFailure::Undated),
+            Err(TaskFailure::AgeWithoutBackups),
         ),
     ] {
         let asked = Maintenance {
@@ -291,8 +293,8 @@ fn no_history_is_forgotten_that_the_next_backup_is_made_of() {
 }
 
 #[test]
-fn backups_that_are_ahead_of_the_cluster_cover_nothing_of_it() {
-    let ahead = Backups::Reach(vec![
+fn rejects_backups_that_are_ahead_of_the_cluster() {
+    let ahead = Backups::Covering(vec![
         Covered {
             revision: 40,
             at: at("2026-11-24T08:00:00Z"),
@@ -321,27 +323,27 @@ fn backups_that_are_ahead_of_the_cluster_cover_nothing_of_it() {
 }
 
 #[test]
-fn each_step_is_said_in_words() {
+fn every_step_has_a_description() {
     let (from, to) = (of("e-0"), of("e-1"));
     for (step, words) in [
-        (Next::Compact(7), "Compacts the history up to revision 7"),
+        (Next::Compact(7), "Compacting the history up to revision 7"),
         (
             Next::HandOver { from, to },
-            "Hands the leadership over from e-0 to e-1",
+            "Transferring leadership from e-0 to e-1",
         ),
-        (Next::Defragment(of("e-0")), "Defragments member e-0"),
+        (Next::Defragment(of("e-0")), "Defragmenting member e-0"),
         (
             Next::ClearNoSpace(vec![MemberId(3)]),
-            "Clears the alarm NOSPACE",
+            "Clearing the NOSPACE alarm",
         ),
-        (Next::Finished, "Is done"),
+        (Next::Finished, "Finished"),
     ] {
         assert_eq!(step.to_string(), words);
     }
 }
 
 #[test]
-fn a_sidecar_defragments_nobody_while_an_upgrade_is_under_way() {
+fn sidecar_skips_defragmentation_during_an_upgrade() {
     use crate::sidecar::defragment::same_release;
 
     assert!(same_release(&well_seen()).is_ok());

@@ -1,5 +1,5 @@
-//! What exists of a member: its pod, its volume, and its Lease, through which it and the operator
-//! exchange orders and reports.
+//! The Kubernetes resources of a member during a recovery: its pod, its PVC, and its Lease, which carries the
+//! operator's instructions and the sidecar's reports.
 
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
@@ -8,40 +8,35 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use crate::operator::pods::ready;
 use crate::sidecar::recovery::{Instruction, MemberData, Order, OrderProgress, Report};
 
-/// The pod, the volume and the Lease of a member.
+/// The pod, PVC and Lease of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberResources {
-    /// Its pod, if there is one.
     pub pod: Option<RemovableObject>,
-    /// Its claim of a volume, if there is one.
     pub claim: Option<RemovableObject>,
-    /// Why its volume cannot be had, if that is known: its data is lost.
+    /// The reason why the member's volume is known to be lost.
     pub lost: Option<String>,
-    /// What it is told.
+    /// The operator's instruction in the Lease.
     pub instruction: Option<Instruction>,
-    /// What it reports.
-    pub says: Option<Report>,
-    /// The resource version of the lease that says so.
+    /// The sidecar's report in the Lease.
+    pub report: Option<Report>,
+    /// The resource version of the Lease.
     pub version: Option<String>,
 }
 
-/// An object that may have to go.
+/// A pod or PVC that a recovery may delete.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemovableObject {
-    /// Its name.
     pub name: String,
-    /// What it never shares with another of the same name.
     pub uid: String,
-    /// Whether it is being deleted.
-    pub leaves: bool,
-    /// Whether it is a pod of which a container has ever started: its etcd may run.
+    pub deleting: bool,
+    /// Whether a container of the pod has ever started, so that its etcd may be running.
     pub ran: bool,
-    /// Whether it is a pod that its kubelet calls ready: its etcd has had a quorum behind it just now.
+    /// Whether the pod is ready, which means that its etcd recently had quorum.
     pub ready: bool,
 }
 
 impl MemberResources {
-    /// Of the objects that a place is made of. A lease that cannot be read tells nothing.
+    /// Summarizes a member's objects. Unparsable Lease annotations count as absent.
     pub fn of(
         pod: Option<&Pod>,
         claim: Option<&PersistentVolumeClaim>,
@@ -58,20 +53,21 @@ impl MemberResources {
                 ..RemovableObject::of(&it.metadata)
             }),
             claim: claim.map(|it| RemovableObject::of(&it.metadata)),
-            lost: (phase == Some("Lost")).then(|| "its claim has lost its volume".to_owned()),
+            lost: (phase == Some("the PVC has lost its volume"))
+                .then(|| "its claim has lost its volume".to_owned()),
             instruction: Instruction::of(&lease).ok().flatten(),
-            says: Report::of(&lease),
+            report: Report::of(&lease),
             version,
         }
     }
 
-    /// What it is told for this task.
+    /// Returns the member's instruction if it belongs to `task`.
     pub fn instruction_of(&self, task: &str) -> Option<&Instruction> {
         self.instruction.as_ref().filter(|it| it.task == task)
     }
 
-    /// With what it was told to make a cluster of its own, also if that is being taken back.
-    pub fn founds(&self, task: &str) -> Option<Order> {
+    /// Returns the order that made this member the seed, even if the order is being revoked.
+    pub fn seed_order(&self, task: &str) -> Option<Order> {
         let instruction = self.instruction_of(task)?;
         instruction
             .revokes
@@ -79,33 +75,33 @@ impl MemberResources {
             .filter(|it| it.founds())
     }
 
-    /// What it answers to what it is told for this task.
-    pub fn answer(&self, task: &str) -> Option<&OrderProgress> {
-        let (instruction, says) = (self.instruction_of(task)?, self.says.as_ref()?);
-        says.answers(instruction).then_some(&says.course)
+    /// Returns the progress that the sidecar reports for the current instruction of `task`.
+    pub fn progress(&self, task: &str) -> Option<&OrderProgress> {
+        let (instruction, report) = (self.instruction_of(task)?, self.report.as_ref()?);
+        report.answers(instruction).then_some(&report.course)
     }
 
-    /// What it has said that it holds, while it waits for this task.
-    pub fn holding(&self, task: &str) -> Option<&MemberData> {
-        let says = self.says.as_ref().filter(|it| it.task == task)?;
-        match &says.course {
+    /// Returns the data that the sidecar reports while it holds for `task`.
+    pub fn reported_data(&self, task: &str) -> Option<&MemberData> {
+        let report = self.report.as_ref().filter(|it| it.task == task)?;
+        match &report.course {
             OrderProgress::Holds { data } => Some(data),
             OrderProgress::Done | OrderProgress::Failed { .. } => None,
         }
     }
 
-    pub(super) fn runs(&self) -> bool {
+    pub(super) fn may_run_etcd(&self) -> bool {
         self.pod.as_ref().is_some_and(|it| it.ran)
     }
 
-    /// Whether the volume or the pod that has to go is still there.
+    /// Returns whether the PVC or pod that the instruction replaces still exists.
     pub(super) fn is_being_replaced(&self, task: &str) -> bool {
         let instruction = self.instruction_of(task).and_then(|it| it.volume.as_ref());
         let claim = uid(self.claim.as_ref());
         self.is_stopping(task) || (instruction.is_some() && claim.as_ref() == instruction)
     }
 
-    /// Whether the pod that has to go is still there.
+    /// Returns whether the pod that the instruction replaces still exists.
     pub(super) fn is_stopping(&self, task: &str) -> bool {
         let instruction = self.instruction_of(task).and_then(|it| it.pod.as_ref());
         instruction.is_some() && uid(self.pod.as_ref()).as_ref() == instruction
@@ -117,7 +113,7 @@ impl RemovableObject {
         Self {
             name: metadata.name.clone().unwrap_or_default(),
             uid: metadata.uid.clone().unwrap_or_default(),
-            leaves: metadata.deletion_timestamp.is_some(),
+            deleting: metadata.deletion_timestamp.is_some(),
             ran: false,
             ready: false,
         }
@@ -136,6 +132,6 @@ fn has_run(pod: &Pod) -> bool {
     })
 }
 
-pub(super) fn uid(held: Option<&RemovableObject>) -> Option<String> {
-    held.map(|it| it.uid.clone())
+pub(super) fn uid(object: Option<&RemovableObject>) -> Option<String> {
+    object.map(|it| it.uid.clone())
 }

@@ -1,4 +1,4 @@
-//! From whose data, or from what backup, a cluster begins again.
+//! Selects the seed of a recovery and the source of its data: its own data directory or the backup.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,38 +12,38 @@ use crate::sidecar::recovery::{MemberData, Memory, Order};
 struct Survivor<'a> {
     name: &'a MemberName,
     cluster: &'a str,
-    /// Raft's own order: whoever is first in it has every entry that was ever committed, as far as any of
-    /// them has it.
+    /// The term and index of the last log entry, which is how raft compares logs. The survivor with the highest
+    /// position has every committed entry that any survivor has.
     log_position: (u64, u64),
     revision: i64,
     recovered_by: Option<&'a Memory>,
 }
 
-/// Who becomes the seed, and with what.
-pub(super) fn source(
+/// Returns the seed and its order. The most up-to-date survivor is preferred, unless the backup is ahead of it.
+pub(super) fn select_seed(
     task: &str,
     resources: &BTreeMap<MemberName, MemberResources>,
     backup: &Backup,
 ) -> Result<(MemberName, Order), RecoveryBlocker> {
-    let answered: Vec<_> = resources
+    let candidates: Vec<_> = resources
         .iter()
-        .filter_map(|(name, objects)| survivor(name, objects.holding(task)?))
+        .filter_map(|(name, member)| survivor(name, member.reported_data(task)?))
         .collect();
-    let answered = of_one_history(&answered)?;
-    // Of equals the first.
-    let best = answered.iter().rev().max_by_key(|it| it.log_position);
+    let candidates = in_current_cluster(&candidates)?;
+    // `max_by_key` returns the last maximum, so reversing breaks ties in favor of the first member.
+    let best = candidates.iter().rev().max_by_key(|it| it.log_position);
     match (best, backup.restorable()) {
         (Some(best), Some((revision, _))) if best.revision < revision => {
-            Ok((restorer(task, resources)?, Order::Restore))
+            Ok((select_restorer(task, resources)?, Order::Restore))
         }
         (Some(best), _) => Ok((best.name.clone(), Order::Alone)),
-        (None, Some(_)) => Ok((restorer(task, resources)?, Order::Restore)),
-        (None, None) => Err(RecoveryBlocker::NothingLeft),
+        (None, Some(_)) => Ok((select_restorer(task, resources)?, Order::Restore)),
+        (None, None) => Err(RecoveryBlocker::NoData),
     }
 }
 
-fn survivor<'a>(name: &'a MemberName, holding: &'a MemberData) -> Option<Survivor<'a>> {
-    match holding {
+fn survivor<'a>(name: &'a MemberName, data: &'a MemberData) -> Option<Survivor<'a>> {
+    match data {
         MemberData::Data {
             cluster,
             term,
@@ -61,27 +61,35 @@ fn survivor<'a>(name: &'a MemberName, holding: &'a MemberData) -> Option<Survivo
     }
 }
 
-/// Those that belong together. What an earlier recovery restored has replaced what was before it, and may
-/// have been written to since; what it had only begun to restore was never started.
-fn of_one_history<'a>(answered: &[Survivor<'a>]) -> Result<Vec<Survivor<'a>>, RecoveryBlocker> {
-    let of = |which: &dyn Fn(&Survivor<'a>) -> bool| -> Vec<Survivor<'a>> {
-        answered.iter().copied().filter(|it| which(it)).collect()
+/// Returns the survivors that belong to the current cluster, or fails if that is ambiguous.
+///
+/// A completed restore of an earlier recovery supersedes older data, because it may have accepted writes since. An
+/// incomplete restore does not, because etcd never started on it.
+fn in_current_cluster<'a>(
+    candidates: &[Survivor<'a>],
+) -> Result<Vec<Survivor<'a>>, RecoveryBlocker> {
+    let matching = |predicate: &dyn Fn(&Survivor<'a>) -> bool| -> Vec<Survivor<'a>> {
+        candidates
+            .iter()
+            .copied()
+            .filter(|it| predicate(it))
+            .collect()
     };
-    let replaced: BTreeSet<_> = of(&Survivor::was_restored)
+    let restored_clusters: BTreeSet<_> = matching(&Survivor::was_restored)
         .iter()
         .map(|it| it.cluster)
         .collect();
-    let newer = of(&|it| replaced.contains(it.cluster));
-    let started = of(&|it| it.restored().is_none());
-    let counts = if !newer.is_empty() {
+    let newer = matching(&|it| restored_clusters.contains(it.cluster));
+    let started = matching(&|it| it.restore_marker().is_none());
+    let eligible = if !newer.is_empty() {
         newer
-    } else if are_one(answered) || started.is_empty() {
-        answered.to_vec()
+    } else if share_cluster_id(candidates) || started.is_empty() {
+        candidates.to_vec()
     } else {
         started
     };
-    let first = counts.first();
-    let other = counts
+    let first = eligible.first();
+    let other = eligible
         .iter()
         .find(|it| first.is_some_and(|first| first.cluster != it.cluster));
     match (first, other) {
@@ -89,43 +97,43 @@ fn of_one_history<'a>(answered: &[Survivor<'a>]) -> Result<Vec<Survivor<'a>>, Re
             first.name.clone(),
             other.name.clone(),
         )),
-        (Some(_) | None, _) => Ok(counts),
+        (Some(_) | None, _) => Ok(eligible),
     }
 }
 
-fn are_one(answered: &[Survivor<'_>]) -> bool {
-    let clusters: BTreeSet<_> = answered.iter().map(|it| it.cluster).collect();
+fn share_cluster_id(candidates: &[Survivor<'_>]) -> bool {
+    let clusters: BTreeSet<_> = candidates.iter().map(|it| it.cluster).collect();
     clusters.len() <= 1
 }
 
 impl<'a> Survivor<'a> {
-    /// What an earlier recovery restored here, or began to.
-    fn restored(&self) -> Option<&'a Memory> {
+    /// Returns the marker of an earlier recovery's restore on this volume, whether complete or not.
+    fn restore_marker(&self) -> Option<&'a Memory> {
         self.recovered_by
             .filter(|recovered_by| recovered_by.order == Order::Restore)
     }
 
     fn was_restored(&self) -> bool {
-        self.restored()
+        self.restore_marker()
             .is_some_and(|recovered_by| !recovered_by.begun)
     }
 }
 
-/// Who restores: one that has nothing to put aside, if there is one.
-fn restorer(
+/// Selects the member that restores the backup, preferring a member that has no data to move aside.
+fn select_restorer(
     task: &str,
     resources: &BTreeMap<MemberName, MemberResources>,
 ) -> Result<MemberName, RecoveryBlocker> {
-    let answered: Vec<_> = resources
+    let candidates: Vec<_> = resources
         .iter()
-        .filter_map(|(name, objects)| Some((name, objects.holding(task)?)))
+        .filter_map(|(name, member)| Some((name, member.reported_data(task)?)))
         .collect();
-    let empty = answered
+    let empty = candidates
         .iter()
-        .find(|(_, held)| **held == MemberData::Nothing);
-    if let Some((name, _)) = empty.or(answered.first()) {
+        .find(|(_, data)| **data == MemberData::Nothing);
+    if let Some((name, _)) = empty.or(candidates.first()) {
         return Ok((*name).clone());
     }
     let all: Vec<_> = resources.keys().map(|it| it.0.as_str()).collect();
-    Err(RecoveryBlocker::Unheard(all.join(", ")))
+    Err(RecoveryBlocker::NoDataReport(all.join(", ")))
 }

@@ -1,4 +1,4 @@
-//! The decision against a small model of members that do as they are told, and each reason not to go on.
+//! Tests of the recovery decision and each of its blockers, against a model of the members.
 
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
@@ -11,7 +11,7 @@ use crate::etcd::version::{Minor, Version};
 use crate::sidecar::recovery::{MemberData, Memory};
 
 const TASK: &str = "task";
-/// When the phase began that it is in.
+/// The start time of the current phase.
 const BEGAN: Timestamp = Timestamp::UNIX_EPOCH;
 
 fn wanted(allow_data_loss: bool, remove_volumes: bool) -> Recovery {
@@ -19,9 +19,9 @@ fn wanted(allow_data_loss: bool, remove_volumes: bool) -> Recovery {
         allow_data_loss,
         remove_volumes,
         claim_removal: ClaimRemoval::Automatic,
-        stop: SignedDuration::from_secs(60),
-        pod: SignedDuration::from_secs(180),
-        whole: SignedDuration::from_secs(300),
+        stop_timeout: SignedDuration::from_secs(60),
+        pod_timeout: SignedDuration::from_secs(180),
+        join_timeout: SignedDuration::from_secs(300),
     }
 }
 
@@ -42,7 +42,7 @@ fn data(term: u64, index: u64, revision: i64) -> MemberData {
     }
 }
 
-/// Members that do as they are told, a step after they were.
+/// Members that execute each instruction one step after receiving it.
 #[derive(Clone, Debug)]
 struct ModelState {
     resources: BTreeMap<MemberName, MemberResources>,
@@ -64,7 +64,7 @@ impl ModelState {
             claim: Some(held(&format!("claim-{at}"), false)),
             lost: None,
             instruction: None,
-            says: None,
+            report: None,
             version: None,
         };
         Self {
@@ -76,11 +76,11 @@ impl ModelState {
             result: TaskResult {
                 backup_revision: match &backup {
                     Backup::Restorable { revision, .. } => Some(*revision),
-                    Backup::NotAsked
+                    Backup::NotChecked
                     | Backup::None
-                    | Backup::Later { .. }
+                    | Backup::Deferred { .. }
                     | Backup::Unverified(_)
-                    | Backup::Damaged(_) => None,
+                    | Backup::Corrupt(_) => None,
                 },
                 ..TaskResult::default()
             },
@@ -142,23 +142,23 @@ impl ModelState {
         }
     }
 
-    /// `asked`: whether this process has had the backup restored on trial.
-    fn next(&self, wanted: &Recovery, asked: bool) -> Result<Next, RecoveryBlocker> {
+    /// `asked` is whether this process has run the test restore.
+    fn next(&self, wanted: &Recovery, asked: bool) -> Result<RecoveryStep, RecoveryBlocker> {
         let serving = self.cluster.iter().map(|it| (it.clone(), self.revision));
         let (etcd, serving) = (self.etcd(), serving.collect());
-        let there = RecoveryCluster {
+        let cluster = RecoveryCluster {
             task: TASK,
             result: &self.result,
             resources: &self.resources,
             etcd: &etcd,
             serving: &serving,
         };
-        let at_first = Backup::at_first(self.backup != Backup::None, &there);
+        let initial = Backup::initial(self.backup != Backup::None, &cluster);
         wanted.next(&RecoveryInputs {
-            there,
+            cluster,
             since: BEGAN,
             now: BEGAN + SignedDuration::from_secs(self.seconds),
-            backup: if asked { &self.backup } else { &at_first },
+            backup: if asked { &self.backup } else { &initial },
             hashes: self.hashes.as_ref(),
         })
     }
@@ -198,7 +198,7 @@ impl ModelState {
                 assert_eq!(objects.pod.as_ref().map(|it| &it.uid), Some(uid));
                 self.counter += 1;
                 objects.pod = Some(held(&format!("new-pod-{}", self.counter), true));
-                if objects.claim.as_ref().is_some_and(|it| it.leaves) {
+                if objects.claim.as_ref().is_some_and(|it| it.deleting) {
                     objects.claim = Some(held(&format!("new-claim-{}", self.counter), false));
                     self.holds.insert(name.clone(), MemberData::Nothing);
                 }
@@ -212,25 +212,25 @@ impl ModelState {
                     .as_mut()
                     .unwrap();
                 assert_eq!(claim.uid, *uid);
-                claim.leaves = true;
+                claim.deleting = true;
             }
         }
     }
 
-    fn act(&mut self, next: &Next) {
+    fn act(&mut self, next: &RecoveryStep) {
         match next {
-            Next::Instruct(all) => self.instruct(all),
-            Next::Delete(all) => all.iter().for_each(|it| self.delete(it)),
-            Next::Record(result) => self.result = result.as_ref().clone(),
-            Next::Compare => {
+            RecoveryStep::Instruct(all) => self.instruct(all),
+            RecoveryStep::Delete(all) => all.iter().for_each(|it| self.delete(it)),
+            RecoveryStep::Record(result) => self.result = result.as_ref().clone(),
+            RecoveryStep::Compare => {
                 let (revision, hash) = (self.revision, 1);
                 self.hashes = Some(Hashes::Equal { revision, hash });
             }
-            Next::VerifyBackup | Next::Wait(_) | Next::Finished => {}
+            RecoveryStep::VerifyBackup | RecoveryStep::Wait(_) | RecoveryStep::Finished => {}
         }
     }
 
-    /// One member does what it is told, if it can.
+    /// Lets one member execute its instruction, if it can.
     fn obey(&mut self) {
         self.seconds += 1;
         for (name, objects) in &mut self.resources {
@@ -266,15 +266,15 @@ impl ModelState {
             if report.course == OrderProgress::Done && !self.cluster.contains(name) {
                 self.cluster.push(name.clone());
             }
-            if objects.says.as_ref() != Some(&report) {
-                objects.says = Some(report);
+            if objects.report.as_ref() != Some(&report) {
+                objects.report = Some(report);
                 return;
             }
         }
     }
 
-    /// Until the end; the process that decides is a new one before every `crash`th decision.
-    fn run(&mut self, wanted: &Recovery, crash: usize) -> Vec<Next> {
+    /// Runs the recovery to its end. The operator restarts before every `crash`th decision.
+    fn run(&mut self, wanted: &Recovery, crash: usize) -> Vec<RecoveryStep> {
         let mut steps = Vec::new();
         let mut asked = false;
         for round in 0..200 {
@@ -282,30 +282,30 @@ impl ModelState {
                 (asked, self.hashes) = (false, None);
             }
             let mut next = self.next(wanted, asked).unwrap();
-            if next == Next::Finished {
+            if next == RecoveryStep::Finished {
                 self.ends();
                 return steps;
             }
             let dies = crash > 0 && (round + 1) % crash == 0;
-            if let (Next::Delete(all), true) = (&mut next, dies) {
+            if let (RecoveryStep::Delete(all), true) = (&mut next, dies) {
                 all.truncate(1);
             }
             self.act(&next);
-            if next == Next::VerifyBackup {
+            if next == RecoveryStep::VerifyBackup {
                 asked = true;
                 self.seconds += 60;
             }
-            if matches!(next, Next::Wait(_) | Next::Record(_)) {
+            if matches!(next, RecoveryStep::Wait(_) | RecoveryStep::Record(_)) {
                 self.obey();
             }
-            if !matches!(next, Next::Wait(_)) {
+            if !matches!(next, RecoveryStep::Wait(_)) {
                 steps.push(next);
             }
         }
         panic!("it does not end: {self:#?} {steps:#?}");
     }
 
-    /// What is left is taken away.
+    /// Cleans up the remaining instructions.
     fn ends(&mut self) {
         for _ in 0..5 {
             match self.wind_up() {
@@ -323,24 +323,24 @@ fn held(uid: &str, ran: bool) -> RemovableObject {
     RemovableObject {
         name: format!("name-of-{uid}"),
         uid: uid.to_owned(),
-        leaves: false,
+        deleting: false,
         ran,
         ready: false,
     }
 }
 
-fn deleted(step: &Next) -> &[Deletion] {
-    if let Next::Delete(all) = step {
+fn deleted(step: &RecoveryStep) -> &[Deletion] {
+    if let RecoveryStep::Delete(all) = step {
         all
     } else {
         &[]
     }
 }
 
-fn orders(steps: &[Next]) -> Vec<(String, Order)> {
+fn orders(steps: &[RecoveryStep]) -> Vec<(String, Order)> {
     let mut orders = Vec::new();
     for step in steps {
-        if let Next::Instruct(all) = step {
+        if let RecoveryStep::Instruct(all) = step {
             let given = all
                 .iter()
                 .filter_map(|(name, it)| Some((name, it.as_ref()?)));
@@ -350,18 +350,18 @@ fn orders(steps: &[Next]) -> Vec<(String, Order)> {
     orders
 }
 
-fn seeds(steps: &[Next]) -> Vec<(String, Order)> {
+fn seeds(steps: &[RecoveryStep]) -> Vec<(String, Order)> {
     let mut all = orders(steps);
     all.retain(|(_, order)| matches!(order, Order::Alone | Order::Restore));
     all
 }
 
 #[test]
-fn whoever_is_ahead_of_the_backup_is_the_seed_and_the_others_join_it() {
+fn member_ahead_of_the_backup_becomes_the_seed() {
     let holds = [data(2, 9, 90), data(2, 11, 110), MemberData::Nothing];
     for crash in 0..6 {
         let mut model = ModelState::of(&holds, restorable_to(100));
-        // One that crashes at each decision never has the answer of a trial that it asked for.
+        // An operator that restarts before every decision never sees the result of its test restore.
         if crash == 1 {
             continue;
         }
@@ -384,7 +384,7 @@ fn whoever_is_ahead_of_the_backup_is_the_seed_and_the_others_join_it() {
         assert_eq!(result.recovered_with.as_deref(), Some("Member"));
         assert_eq!(result.recovered_revision, Some(110));
         assert!(model.resources.values().all(|it| it.instruction.is_none()));
-        // Each pod once, and no volume.
+        // Each pod is replaced once, and no volume is replaced.
         let all: Vec<_> = steps.iter().flat_map(deleted).collect();
         assert!(matches!(
             all[..],
@@ -398,26 +398,26 @@ fn the_backup_is_restored_if_no_member_reaches_it() {
     let holds = [data(2, 9, 90), MemberData::Nothing, MemberData::Nothing];
     let mut model = ModelState::of(&holds, restorable_to(100));
     let steps = model.run(&wanted(false, false), 0);
-    // By one that has nothing to put aside.
+    // The member without data restores the backup.
     assert_eq!(seeds(&steps), [("m-1".to_owned(), Order::Restore)]);
     let result = &model.result;
     assert_eq!(result.recovered_with.as_deref(), Some("Backup"));
     assert_eq!(result.recovered_revision, Some(100));
     assert_eq!(result.backup_revision, Some(100));
-    let message = result.recovered();
+    let message = result.recovery_summary();
     assert!(
         message.starts_with("Recovered from m-1 with the backup, at revision 100"),
         "{message}"
     );
     assert!(message.contains("after revision 100"), "{message}");
-    // As new as the backup is enough.
+    // A member at the backup's revision is recent enough.
     let mut model = ModelState::of(&[data(2, 9, 100), MemberData::Nothing], restorable_to(100));
     let steps = model.run(&wanted(false, false), 0);
     assert_eq!(seeds(&steps), [("m-0".to_owned(), Order::Alone)]);
 }
 
 #[test]
-fn the_log_and_not_the_revision_says_who_is_up_to_date() {
+fn seed_is_selected_by_log_position_not_revision() {
     for (holds, seed) in [
         ([data(3, 5, 50), data(2, 9, 90)], "m-0"),
         ([data(2, 8, 90), data(2, 9, 80)], "m-1"),
@@ -430,7 +430,7 @@ fn the_log_and_not_the_revision_says_who_is_up_to_date() {
 }
 
 #[test]
-fn volumes_are_replaced_if_asked_for_and_never_that_of_the_seed() {
+fn remove_volumes_replaces_all_volumes_except_the_seeds() {
     let holds = [data(2, 9, 90), data(2, 11, 110), MemberData::Nothing];
     let mut model = ModelState::of(&holds, restorable_to(100));
     let steps = model.run(&wanted(false, true), 0);
@@ -445,9 +445,9 @@ fn volumes_are_replaced_if_asked_for_and_never_that_of_the_seed() {
         })
         .collect();
     assert_eq!(claims, [("m-0", "claim-0"), ("m-2", "claim-2")]);
-    let recorded = steps
-        .iter()
-        .position(|it| matches!(it, Next::Record(result) if result.recovered_from.is_some()));
+    let recorded = steps.iter().position(
+        |it| matches!(it, RecoveryStep::Record(result) if result.recovered_from.is_some()),
+    );
     let claim = Deletion::Claim(MemberName("m-0".to_owned()), "claim-0".to_owned());
     let gone = steps.iter().position(|it| deleted(it).contains(&claim));
     assert!(
@@ -458,13 +458,13 @@ fn volumes_are_replaced_if_asked_for_and_never_that_of_the_seed() {
 }
 
 #[test]
-fn nothing_is_changed_while_quorum_is_there_or_the_backup_is_not_good() {
+fn admission_requires_quorum_loss_and_a_restorable_backup() {
     let mut model = ModelState::of(&[data(1, 1, 1), data(1, 1, 1)], restorable_to(1));
     model.cluster = vec![MemberName("m-1".to_owned())];
     let blocker = model.next(&wanted(true, false), true).unwrap_err();
     assert_eq!(
         blocker,
-        RecoveryBlocker::QuorumThere(MemberName("m-1".to_owned()))
+        RecoveryBlocker::QuorumNotLost(MemberName("m-1".to_owned()))
     );
     assert!(blocker.rejects());
     let of = |backup| ModelState::of(&[data(1, 1, 1), MemberData::Nothing], backup);
@@ -474,11 +474,11 @@ fn nothing_is_changed_while_quorum_is_there_or_the_backup_is_not_good() {
     let refused = bad.next(&wanted(false, false), true);
     assert_eq!(refused, Err(RecoveryBlocker::Unverified("x".to_owned())));
     assert!(refused.unwrap_err().rejects());
-    // Somebody accepts that.
+    // `allowDataLoss` accepts the risk.
     for backup in [
         Backup::None,
         Backup::Unverified("x".to_owned()),
-        Backup::Damaged("x".to_owned()),
+        Backup::Corrupt("x".to_owned()),
     ] {
         let mut model = of(backup);
         let steps = model.run(&wanted(true, false), 0);
@@ -487,7 +487,7 @@ fn nothing_is_changed_while_quorum_is_there_or_the_backup_is_not_good() {
 }
 
 #[test]
-fn a_quorum_that_comes_back_ends_it_as_long_as_there_is_no_seed() {
+fn regained_quorum_ends_the_recovery_before_seed_selection() {
     let mut model = ModelState::of(
         &[data(1, 1, 1), data(1, 1, 1), data(1, 1, 1)],
         restorable_to(1),
@@ -503,24 +503,24 @@ fn a_quorum_that_comes_back_ends_it_as_long_as_there_is_no_seed() {
     for at in 0..3 {
         model.resources_of(at).pod = Some(held(&format!("new-{at}"), true));
     }
-    let there = model.next(&wanted(false, false), true).unwrap_err();
+    let cluster = model.next(&wanted(false, false), true).unwrap_err();
     assert_eq!(
-        there,
-        RecoveryBlocker::QuorumBack(MemberName("m-1".to_owned()))
+        cluster,
+        RecoveryBlocker::QuorumRegained(MemberName("m-1".to_owned()))
     );
-    assert!(!there.rejects(), "pods were replaced");
+    assert!(!cluster.rejects(), "pods were replaced");
 }
 
-/// The operator may be what is cut off.
+/// The operator itself may be partitioned from the members.
 #[test]
-fn nothing_is_changed_while_a_kubelet_calls_a_pod_ready() {
+fn ready_pod_blocks_admission() {
     for allow in [false, true] {
         let mut model = ModelState::of(&[data(1, 1, 1), data(1, 1, 1)], restorable_to(1));
         model.resources_of(1).pod.as_mut().unwrap().ready = true;
         model.seconds = 59;
         let waits = model.next(&wanted(allow, false), true).unwrap().to_string();
         assert!(
-            waits.starts_with("Waits for the pods of m-1, which are ready"),
+            waits.starts_with("Waiting for the ready pods of m-1"),
             "{waits}"
         );
         model.seconds = 60;
@@ -533,19 +533,22 @@ fn nothing_is_changed_while_a_kubelet_calls_a_pod_ready() {
     }
 }
 
-/// A pod that cannot be stopped may run an etcd: two clusters would come of it.
+/// A pod that cannot be stopped may still run etcd, which would cause a split brain.
 #[test]
-fn a_pod_that_does_not_stop_is_waited_for_whatever_may_be_lost() {
+fn pod_that_does_not_stop_blocks_even_with_allow_data_loss() {
     for allow in [false, true] {
         let mut model = ModelState::of(&[data(1, 1, 1), MemberData::Nothing], restorable_to(1));
         let next = model.next(&wanted(allow, false), true).unwrap();
         model.act(&next);
         for at in 0..2 {
-            model.resources_of(at).pod.as_mut().unwrap().leaves = true;
+            model.resources_of(at).pod.as_mut().unwrap().deleting = true;
         }
         model.seconds = 59;
         let waits = model.next(&wanted(allow, false), true).unwrap();
-        assert_eq!(waits, Next::Wait("the pods of m-0, m-1 to stop".to_owned()));
+        assert_eq!(
+            waits,
+            RecoveryStep::Wait("the pods of m-0, m-1 to stop".to_owned())
+        );
         model.seconds = 60;
         let late = model.next(&wanted(allow, false), true).unwrap_err();
         assert_eq!(late, RecoveryBlocker::NotStopped("m-0, m-1".to_owned()));
@@ -553,7 +556,7 @@ fn a_pod_that_does_not_stop_is_waited_for_whatever_may_be_lost() {
     }
 }
 
-/// All but `m-1` say what they hold.
+/// All members except `m-1` report their data.
 fn one_is_silent(allow: bool) -> ModelState {
     let mut model = ModelState::of(
         &[data(1, 5, 5), data(1, 6, 6), MemberData::Nothing],
@@ -569,37 +572,40 @@ fn one_is_silent(allow: bool) -> ModelState {
         let name = MemberName(format!("m-{at}"));
         let holds = model.holds[&name].clone();
         let instruction = model.resources_of(at).instruction.clone().unwrap();
-        model.resources_of(at).says =
+        model.resources_of(at).report =
             Some(instruction.report(OrderProgress::Holds { data: holds }));
     }
     model
 }
 
 #[test]
-fn who_does_not_say_what_it_holds_counts_as_lost_only_if_that_is_allowed_and_it_cannot_run() {
+fn unreported_member_is_skipped_only_if_allowed_and_not_running() {
     for allow in [false, true] {
         let mut model = one_is_silent(allow);
         model.seconds = 239;
         let waits = model.next(&wanted(allow, false), true).unwrap();
-        assert_eq!(waits, Next::Wait("m-1 to say what they hold".to_owned()));
+        assert_eq!(
+            waits,
+            RecoveryStep::Wait("m-1 to report their data".to_owned())
+        );
         model.seconds = 240;
         let late = model.next(&wanted(allow, false), true);
         if allow {
             let instruction = Instruction::new(TASK, Order::Alone);
             let expected = BTreeMap::from([(MemberName("m-0".to_owned()), Some(instruction))]);
-            assert_eq!(late, Ok(Next::Instruct(expected)));
+            assert_eq!(late, Ok(RecoveryStep::Instruct(expected)));
         } else {
-            assert_eq!(late, Err(RecoveryBlocker::Unheard("m-1".to_owned())));
+            assert_eq!(late, Err(RecoveryBlocker::NoDataReport("m-1".to_owned())));
         }
         // Its etcd may run.
         model.resources_of(1).pod = Some(held("new-1", true));
         let late = model.next(&wanted(allow, false), true);
-        assert_eq!(late, Err(RecoveryBlocker::Unheard("m-1".to_owned())));
+        assert_eq!(late, Err(RecoveryBlocker::NoDataReport("m-1".to_owned())));
     }
 }
 
 #[test]
-fn a_member_whose_volume_is_lost_is_not_waited_for_and_gets_a_new_one() {
+fn lost_volume_is_replaced_without_waiting_for_a_report() {
     let mut model = one_is_silent(false);
     model.resources_of(1).lost = Some("lost".to_owned());
     let next = model.next(&wanted(false, false), true).unwrap();
@@ -607,8 +613,8 @@ fn a_member_whose_volume_is_lost_is_not_waited_for_and_gets_a_new_one() {
     let objects = model.resources_of(1).clone();
     model.result.recovered_from = Some("m-0".to_owned());
     let next = model.next(&wanted(false, false), true).unwrap();
-    let Next::Instruct(joins) = &next else {
-        panic!("they are told to join: {next:?}");
+    let RecoveryStep::Instruct(joins) = &next else {
+        panic!("expected join instructions: {next:?}");
     };
     let instruction = joins[&MemberName("m-1".to_owned())].as_ref().unwrap();
     assert_eq!(instruction.order, Order::Hold, "the new volume comes first");
@@ -625,25 +631,28 @@ fn a_member_whose_volume_is_lost_is_not_waited_for_and_gets_a_new_one() {
     model.act(&claim);
     let pod = model.next(&wanted(false, false), true).unwrap();
     assert!(matches!(deleted(&pod), [Deletion::Pod(..)]), "{pod:?}");
-    // It does not go yet.
-    model.resources_of(1).pod.as_mut().unwrap().leaves = true;
+    // The deletion is still pending.
+    model.resources_of(1).pod.as_mut().unwrap().deleting = true;
     let waits = model.next(&wanted(false, false), true).unwrap().to_string();
-    assert_eq!(waits, "Waits for the volumes of m-1 to be replaced");
+    assert_eq!(waits, "Waiting for the volumes of m-1 to be replaced");
     model.act(&pod);
     model.resources_of(1).lost = None;
     let joins = model.next(&wanted(false, false), true).unwrap();
     let name = MemberName("m-1".to_owned());
-    assert_eq!(joins, Next::Instruct(BTreeMap::from([(name, Some(other))])));
+    assert_eq!(
+        joins,
+        RecoveryStep::Instruct(BTreeMap::from([(name, Some(other))]))
+    );
 }
 
-/// It may have read its lease before it was told.
+/// The pod may have read its Lease before the instruction was written.
 #[test]
-fn a_pod_that_came_while_it_was_told_is_replaced_once() {
-    let leaves = RemovableObject {
-        leaves: true,
+fn pod_that_raced_the_hold_instruction_is_replaced_once() {
+    let deleting = RemovableObject {
+        deleting: true,
         ..held("leaves", true)
     };
-    for before in [None, Some(leaves)] {
+    for before in [None, Some(deleting)] {
         let mut model = ModelState::of(&[data(1, 1, 1), MemberData::Nothing], restorable_to(1));
         model.resources_of(1).pod.clone_from(&before);
         let next = model.next(&wanted(false, false), true).unwrap();
@@ -653,34 +662,34 @@ fn a_pod_that_came_while_it_was_told_is_replaced_once() {
         model.seconds = 59;
         assert!(matches!(
             model.next(&wanted(false, false), true),
-            Ok(Next::Wait(_))
+            Ok(RecoveryStep::Wait(_))
         ));
         model.seconds = 60;
         let again = model.next(&wanted(false, false), true).unwrap();
-        // m-0 had one before: it is not told again.
+        // The instruction of m-0 already names a pod, so it is not repeated.
         let instruction = Instruction {
             pod: Some("early".to_owned()),
             ..Instruction::new(TASK, Order::Hold)
         };
         let expected = BTreeMap::from([(MemberName("m-1".to_owned()), Some(instruction))]);
-        assert_eq!(again, Next::Instruct(expected), "{before:?}");
+        assert_eq!(again, RecoveryStep::Instruct(expected), "{before:?}");
         model.act(&again);
         let name = MemberName("m-1".to_owned());
         let next = model.next(&wanted(false, false), true);
         let early = Deletion::Pod(name, "early".to_owned());
-        assert_eq!(next, Ok(Next::Delete(vec![early])));
+        assert_eq!(next, Ok(RecoveryStep::Delete(vec![early])));
     }
 }
 
-/// Its etcd may run: it is waited for as one that does not stop.
+/// The pod's etcd may still be running.
 #[test]
-fn a_pod_that_leaves_and_never_goes_is_one_that_does_not_stop() {
+fn stuck_terminating_pod_counts_as_not_stopped() {
     for allow in [false, true] {
         let mut model = one_is_silent(allow);
         let name = MemberName("m-1".to_owned());
         model.resources_of(1).instruction = None;
         let pod = RemovableObject {
-            leaves: true,
+            deleting: true,
             ..held("leaves", true)
         };
         model.resources_of(1).pod = Some(pod);
@@ -688,12 +697,15 @@ fn a_pod_that_leaves_and_never_goes_is_one_that_does_not_stop() {
         let instruction = Instruction::new(TASK, Order::Hold);
         assert_eq!(
             next,
-            Next::Instruct([(name.clone(), Some(instruction))].into())
+            RecoveryStep::Instruct([(name.clone(), Some(instruction))].into())
         );
         model.act(&next);
         model.seconds = 59;
         let waits = model.next(&wanted(allow, false), true).unwrap();
-        assert_eq!(waits, Next::Wait("m-1 to say what they hold".to_owned()));
+        assert_eq!(
+            waits,
+            RecoveryStep::Wait("m-1 to report their data".to_owned())
+        );
         model.seconds = 60;
         let again = model.next(&wanted(allow, false), true).unwrap();
         model.act(&again);
@@ -703,12 +715,12 @@ fn a_pod_that_leaves_and_never_goes_is_one_that_does_not_stop() {
 }
 
 #[test]
-fn what_cannot_be_recovered_from_is_told() {
+fn unrecoverable_data_is_reported() {
     let held = |holds: &[MemberData], backup: Backup| {
         let mut model = ModelState::of(holds, backup);
         for (at, hold) in holds.iter().enumerate() {
             let instruction = Instruction::new(TASK, Order::Hold);
-            model.resources_of(at).says =
+            model.resources_of(at).report =
                 Some(instruction.report(OrderProgress::Holds { data: hold.clone() }));
             model.resources_of(at).instruction = Some(instruction);
         }
@@ -718,7 +730,7 @@ fn what_cannot_be_recovered_from_is_told() {
         why: "x".to_owned(),
     };
     let nothing = held(&[MemberData::Nothing, broken.clone()], Backup::None);
-    assert_eq!(nothing, Err(RecoveryBlocker::NothingLeft));
+    assert_eq!(nothing, Err(RecoveryBlocker::NoData));
     let other = MemberData::Data {
         cluster: "d".to_owned(),
         term: 9,
@@ -732,30 +744,30 @@ fn what_cannot_be_recovered_from_is_told() {
     );
     let names = |at: usize| MemberName(format!("m-{at}"));
     assert_eq!(two, Err(RecoveryBlocker::TwoClusters(names(0), names(2))));
-    // Broken data is put aside.
+    // Corrupt data is moved aside.
     let instruction = Instruction::new(TASK, Order::Restore);
     let restore = held(&[broken.clone(), broken], restorable_to(1));
     assert_eq!(
         restore,
-        Ok(Next::Instruct(BTreeMap::from([(
+        Ok(RecoveryStep::Instruct(BTreeMap::from([(
             names(0),
             Some(instruction)
         )])))
     );
 }
 
-/// A seed that serves, and others that were told.
+/// Returns a model in which the seed serves and the other members have their instructions.
 fn joining() -> ModelState {
     let mut model = ModelState::of(&[data(1, 5, 5), MemberData::Nothing], restorable_to(1));
     let alone = Instruction::new(TASK, Order::Alone);
-    model.resources_of(0).says = Some(alone.report(OrderProgress::Done));
+    model.resources_of(0).report = Some(alone.report(OrderProgress::Done));
     model.resources_of(1).instruction = Some(Instruction::new(TASK, Order::Join));
     model.result.recovered_from = Some("m-0".to_owned());
     model.cluster = vec![MemberName("m-0".to_owned())];
     model
 }
 
-/// One that was told to begin alone and has.
+/// Returns a model in which the seed has started a single-member cluster.
 fn founded() -> ModelState {
     let mut model = joining();
     model.result.recovered_from = None;
@@ -765,18 +777,18 @@ fn founded() -> ModelState {
 }
 
 #[test]
-fn the_seed_counts_once_it_has_done_as_it_was_told_and_serves_alone() {
+fn seed_is_recorded_once_it_serves_alone() {
     let fresh = founded;
     let is_recorded = |model: &ModelState| {
         let next = model.next(&wanted(false, false), true).unwrap();
-        matches!(next, Next::Record(_))
+        matches!(next, RecoveryStep::Record(_))
     };
     assert!(is_recorded(&fresh()));
     let mut model = fresh();
-    model.resources_of(0).says = None;
+    model.resources_of(0).report = None;
     assert!(!is_recorded(&model));
     let before = Instruction::new("before", Order::Alone);
-    model.resources_of(0).says = Some(before.report(OrderProgress::Done));
+    model.resources_of(0).report = Some(before.report(OrderProgress::Done));
     assert!(!is_recorded(&model), "a report of another task");
     let mut model = fresh();
     model.cluster.push(MemberName("m-1".to_owned()));
@@ -787,41 +799,41 @@ fn the_seed_counts_once_it_has_done_as_it_was_told_and_serves_alone() {
     let why = OrderProgress::Failed {
         why: "no space".to_owned(),
     };
-    model.resources_of(0).says = Some(Instruction::new(TASK, Order::Alone).report(why));
+    model.resources_of(0).report = Some(Instruction::new(TASK, Order::Alone).report(why));
     let waits = model.next(&wanted(false, false), true).unwrap();
     assert!(waits.to_string().contains("no space"), "{waits}");
     model.seconds = 360;
     let late = model.next(&wanted(false, false), true).unwrap_err();
     assert!(
-        matches!(&late, RecoveryBlocker::NoSeed(why) if why.contains("no space")),
+        matches!(&late, RecoveryBlocker::SeedTimeout(why) if why.contains("no space")),
         "{late}"
     );
 }
 
 #[test]
-fn it_is_done_once_all_vote_serve_and_hold_the_same() {
+fn finishes_when_all_members_vote_serve_and_match() {
     let mut model = joining();
     let next = |model: &ModelState| model.next(&wanted(false, false), true);
     let waits = next(&model).unwrap().to_string();
-    assert_eq!(waits, "Waits for m-1 to join and to vote");
+    assert_eq!(waits, "Waiting for m-1 to join as a voting member");
     model.seconds = 300;
-    assert!(matches!(next(&model), Err(RecoveryBlocker::NotWhole(_))));
+    assert!(matches!(next(&model), Err(RecoveryBlocker::JoinTimeout(_))));
     model.cluster.push(MemberName("m-1".to_owned()));
-    assert_eq!(next(&model), Ok(Next::Compare));
+    assert_eq!(next(&model), Ok(RecoveryStep::Compare));
     for (hashes, expected) in [
         (
             Hashes::Equal {
                 revision: 5,
                 hash: 1,
             },
-            Ok(Next::Finished),
+            Ok(RecoveryStep::Finished),
         ),
         (
             Hashes::Different {
                 revision: 5,
                 hashes: BTreeMap::new(),
             },
-            Err(RecoveryBlocker::Differ(5)),
+            Err(RecoveryBlocker::HashMismatch(5)),
         ),
     ] {
         model.hashes = Some(hashes);
@@ -829,13 +841,16 @@ fn it_is_done_once_all_vote_serve_and_hold_the_same() {
     }
     model.hashes = Some(Hashes::Unknown("busy".to_owned()));
     model.seconds = 299;
-    assert!(matches!(next(&model), Ok(Next::Wait(_))));
+    assert!(matches!(next(&model), Ok(RecoveryStep::Wait(_))));
     model.cluster.push(MemberName("x".to_owned()));
-    assert!(matches!(next(&model), Ok(Next::Wait(_))), "one too many");
+    assert!(
+        matches!(next(&model), Ok(RecoveryStep::Wait(_))),
+        "one too many"
+    );
 }
 
 #[test]
-fn what_was_begun_is_not_begun_again_whoever_lost_its_order() {
+fn lost_instructions_do_not_restart_the_recovery() {
     let mut model = joining();
     // Leases are deleted, volumes are new.
     model.resources_of(1).instruction = None;
@@ -851,7 +866,7 @@ fn what_was_begun_is_not_begun_again_whoever_lost_its_order() {
     model.cluster.push(MemberName("m-1".to_owned()));
     let next = model.next(&wanted(false, false), true).unwrap();
     assert_eq!(orders(&[next]), [("m-1".to_owned(), Order::Join)]);
-    // Instructions of another task are none of ours.
+    // Instructions of another task are ignored.
     let mut model = founded();
     for at in 0..2 {
         let instruction = model.resources_of(at).instruction.as_mut().unwrap();
@@ -862,29 +877,32 @@ fn what_was_begun_is_not_begun_again_whoever_lost_its_order() {
     assert_eq!(orders(&[next]).len(), 2);
 }
 
-/// A volume that it gets later would follow it.
+/// The seed would otherwise repeat its order on a later volume.
 #[test]
-fn the_order_of_the_seed_goes_before_anybody_joins() {
+fn seed_order_is_removed_before_members_join() {
     let mut model = founded();
-    let Next::Record(result) = model.next(&wanted(false, false), true).unwrap() else {
+    let RecoveryStep::Record(result) = model.next(&wanted(false, false), true).unwrap() else {
         panic!("it serves");
     };
     model.result = *result;
     let next = model.next(&wanted(false, false), true).unwrap();
     let seed = MemberName("m-0".to_owned());
-    assert_eq!(next, Next::Instruct(BTreeMap::from([(seed, None)])));
-    assert_eq!(next.to_string(), "Tells m-0 that it is free");
+    assert_eq!(next, RecoveryStep::Instruct(BTreeMap::from([(seed, None)])));
+    assert_eq!(
+        next.to_string(),
+        "Instructing m-0 to resume normal operation"
+    );
     model.act(&next);
     let next = model.next(&wanted(false, false), true).unwrap();
     assert_eq!(orders(&[next]), [("m-1".to_owned(), Order::Join)]);
 }
 
 #[test]
-fn the_backup_is_asked_for_again_while_nobody_can_say() {
+fn inconclusive_test_restore_is_retried() {
     let model = ModelState::of(&[data(1, 1, 1), MemberData::Nothing], restorable_to(1));
     let next = |tries, seconds, allow| {
         let mut model = model.clone();
-        model.backup = Backup::Later {
+        model.backup = Backup::Deferred {
             tries,
             why: "x".to_owned(),
         };
@@ -892,45 +910,48 @@ fn the_backup_is_asked_for_again_while_nobody_can_say() {
         model.next(&wanted(allow, false), true)
     };
     for (tries, seconds) in [(1, 0), (9, 179), (1, 2000)] {
-        assert_eq!(next(tries, seconds, true), Ok(Next::VerifyBackup));
+        assert_eq!(next(tries, seconds, true), Ok(RecoveryStep::VerifyBackup));
     }
     assert_eq!(
         next(2, 180, false),
         Err(RecoveryBlocker::Unverified("x".to_owned()))
     );
     assert_eq!(orders(&[next(2, 180, true).unwrap()]).len(), 2);
-    // One that cannot be restored is tried once, unless the members' data would do for it.
+    // A failed test restore is retried only if the recovery would otherwise fall back to the members' data.
     let mut bad = model.clone();
     bad.backup = Backup::Unverified("x".to_owned());
     let refused = Err(RecoveryBlocker::Unverified("x".to_owned()));
     assert_eq!(bad.next(&wanted(false, false), true), refused);
     bad.seconds = 179;
-    assert_eq!(bad.next(&wanted(true, false), true), Ok(Next::VerifyBackup));
+    assert_eq!(
+        bad.next(&wanted(true, false), true),
+        Ok(RecoveryStep::VerifyBackup)
+    );
     bad.seconds = 180;
     assert_eq!(
         orders(&[bad.next(&wanted(true, false), true).unwrap()]).len(),
         2
     );
-    // What is damaged does not mend itself.
-    bad.backup = Backup::Damaged("x".to_owned());
+    // A corrupt backup is not retried.
+    bad.backup = Backup::Corrupt("x".to_owned());
     bad.seconds = 0;
     assert_eq!(bad.next(&wanted(false, false), true), refused);
     assert_eq!(
         orders(&[bad.next(&wanted(true, false), true).unwrap()]).len(),
         2
     );
-    let later = Backup::NotAsked.later("a".to_owned());
-    let twice = later.later("b".to_owned());
-    let expected = Backup::Later {
+    let later = Backup::NotChecked.deferred("a".to_owned());
+    let twice = later.deferred("b".to_owned());
+    let expected = Backup::Deferred {
         tries: 2,
         why: "b".to_owned(),
     };
     assert_eq!(twice, expected);
 }
 
-/// Whoever takes over need not restore it on trial again, and tells where it was begun from all the same.
+/// An operator that takes over can report the source without repeating the test restore.
 #[test]
-fn what_the_backup_reaches_is_written_down_before_anybody_is_told_anything() {
+fn backup_revision_is_recorded_before_any_instruction() {
     let mut model = ModelState::of(&[data(1, 1, 1), MemberData::Nothing], restorable_to(7));
     model.result = TaskResult::default();
     let next = model.next(&wanted(false, false), true).unwrap();
@@ -941,7 +962,7 @@ fn what_the_backup_reaches_is_written_down_before_anybody_is_told_anything() {
     model.act(&next);
     assert_eq!(
         model.next(&wanted(false, false), false),
-        Ok(Next::VerifyBackup)
+        Ok(RecoveryStep::VerifyBackup)
     );
     let next = model.next(&wanted(false, false), true).unwrap();
     assert_eq!(orders(std::slice::from_ref(&next)).len(), 2);
@@ -962,7 +983,7 @@ fn what_the_backup_reaches_is_written_down_before_anybody_is_told_anything() {
 }
 
 #[test]
-fn what_an_earlier_recovery_restored_counts_and_what_it_only_began_to_does_not() {
+fn only_a_completed_earlier_restore_supersedes_other_data() {
     let recovered_by = |order, begun| {
         Some(Memory {
             task: "before".to_owned(),
@@ -981,7 +1002,7 @@ fn what_an_earlier_recovery_restored_counts_and_what_it_only_began_to_does_not()
         let mut model = ModelState::of(holds, Backup::None);
         for (at, hold) in holds.iter().enumerate() {
             let instruction = Instruction::new(TASK, Order::Hold);
-            model.resources_of(at).says =
+            model.resources_of(at).report =
                 Some(instruction.report(OrderProgress::Holds { data: hold.clone() }));
             model.resources_of(at).instruction = Some(instruction);
         }
@@ -990,12 +1011,15 @@ fn what_an_earlier_recovery_restored_counts_and_what_it_only_began_to_does_not()
     let seed = |at: usize| {
         let instruction = Instruction::new(TASK, Order::Alone);
         let name = MemberName(format!("m-{at}"));
-        Ok(Next::Instruct(BTreeMap::from([(name, Some(instruction))])))
+        Ok(RecoveryStep::Instruct(BTreeMap::from([(
+            name,
+            Some(instruction),
+        )])))
     };
     let old = of("c", 9, None);
     let restored = of("d", 8, recovered_by(Order::Restore, false));
     assert_eq!(source(&[old.clone(), restored.clone()]), seed(1));
-    // Whoever has joined it since is of its history.
+    // A member that joined since belongs to the restored cluster.
     let joined = MemberData::Data {
         cluster: "d".to_owned(),
         term: 2,
@@ -1007,7 +1031,7 @@ fn what_an_earlier_recovery_restored_counts_and_what_it_only_began_to_does_not()
     let begun = of("d", 8, recovered_by(Order::Restore, true));
     assert_eq!(source(&[begun.clone(), old.clone()]), seed(1));
     assert_eq!(source(&[MemberData::Nothing, begun]), seed(1));
-    // Alone it is of the same history as before.
+    // A seed that used its own data keeps the previous history.
     let alone = of("d", 8, recovered_by(Order::Alone, false));
     let names = |at: usize| MemberName(format!("m-{at}"));
     let two = Err(RecoveryBlocker::TwoClusters(names(0), names(1)));
@@ -1017,12 +1041,12 @@ fn what_an_earlier_recovery_restored_counts_and_what_it_only_began_to_does_not()
 }
 
 #[test]
-fn a_seed_that_turns_out_to_be_behind_the_backup_is_told_of() {
+fn seed_behind_the_backup_is_reported_as_loss() {
     for (order, expected) in [
-        (Order::Alone, "revisions 6 to 8: the backup has them"),
+        (Order::Alone, "revisions 6 to 8, which are in the backup"),
         (
             Order::Restore,
-            "what was written after revision 5: on trial the backup was restored up to 8",
+            "writes after revision 5: the test restore reached revision 8",
         ),
     ] {
         let mut model = founded();
@@ -1030,9 +1054,9 @@ fn a_seed_that_turns_out_to_be_behind_the_backup_is_told_of() {
         model.result.backup_revision = Some(8);
         model.revision = 5;
         let instruction = Instruction::new(TASK, order);
-        model.resources_of(0).says = Some(instruction.report(OrderProgress::Done));
+        model.resources_of(0).report = Some(instruction.report(OrderProgress::Done));
         model.resources_of(0).instruction = Some(instruction);
-        let Next::Record(result) = model.next(&wanted(false, false), true).unwrap() else {
+        let RecoveryStep::Record(result) = model.next(&wanted(false, false), true).unwrap() else {
             panic!("it is recorded");
         };
         let loss = result.possible_loss.unwrap();
@@ -1041,7 +1065,7 @@ fn a_seed_that_turns_out_to_be_behind_the_backup_is_told_of() {
 }
 
 #[test]
-fn a_place_is_read_from_its_objects() {
+fn member_resources_are_parsed_from_objects() {
     let pod = |state: serde_json::Value| -> Pod {
         serde_json::from_value(json!({
             "metadata": { "uid": "p", "deletionTimestamp": "2026-01-01T00:00:00Z" },
@@ -1055,7 +1079,7 @@ fn a_place_is_read_from_its_objects() {
     let expected = RemovableObject {
         name: String::new(),
         uid: "p".to_owned(),
-        leaves: true,
+        deleting: true,
         ran: false,
         ready: false,
     };
@@ -1064,7 +1088,7 @@ fn a_place_is_read_from_its_objects() {
         (
             objects.claim,
             objects.instruction,
-            objects.says,
+            objects.report,
             objects.lost
         ),
         (None, None, None, None)
@@ -1073,7 +1097,7 @@ fn a_place_is_read_from_its_objects() {
         json!({ "running": {} }),
         json!({ "terminated": { "exitCode": 1 } }),
     ] {
-        assert!(MemberResources::of(Some(&pod(state)), None, None).runs());
+        assert!(MemberResources::of(Some(&pod(state)), None, None).may_run_etcd());
     }
     let claim = |phase: &str| -> PersistentVolumeClaim {
         serde_json::from_value(json!({ "metadata": { "uid": "c" }, "status": { "phase": phase } }))
@@ -1098,13 +1122,13 @@ fn a_place_is_read_from_its_objects() {
     let lease: Lease = serde_json::from_value(lease).unwrap();
     let objects = MemberResources::of(None, None, Some(&lease));
     assert_eq!(
-        (objects.instruction, objects.says),
+        (objects.instruction, objects.report),
         (Some(instruction), Some(report))
     );
 }
 
 #[test]
-fn how_long_it_may_take_is_read_with_the_field_that_is_wrong() {
+fn invalid_timeout_names_its_field() {
     let asked = |stop: &str| RecoverFromQuorumLoss {
         scale_down_timeout: stop.to_owned(),
         pod_ready_timeout: "3m".to_owned(),
@@ -1112,7 +1136,7 @@ fn how_long_it_may_take_is_read_with_the_field_that_is_wrong() {
         ..RecoverFromQuorumLoss::default()
     };
     assert_eq!(Recovery::of(&asked("60s")).unwrap(), wanted(false, false));
-    // The trial and its repetition, to hold, to begin, to be whole, and some more.
+    // The sum of the test restore with its retry, the three later phases, and the margin.
     let limit = 30 * 60 + 180 + 240 + 360 + 300 + 60;
     assert_eq!(
         wanted(false, false).limit(),
@@ -1128,13 +1152,15 @@ fn how_long_it_may_take_is_read_with_the_field_that_is_wrong() {
 }
 
 #[test]
-fn all_pods_are_replaced_after_one_look_so_that_the_last_has_as_long_to_stop_as_the_first() {
+fn all_pods_are_deleted_in_one_step() {
     let holds = vec![data(2, 9, 90); 5];
     let steps = ModelState::of(&holds, restorable_to(1)).run(&wanted(false, false), 0);
     let deleting = steps.iter().filter(|it| !deleted(it).is_empty());
     assert_eq!(
-        deleting.map(Next::to_string).collect::<Vec<_>>(),
-        ["Replaces the pod of m-0, the pod of m-1, the pod of m-2, the pod of m-3, the pod of m-4"]
+        deleting.map(RecoveryStep::to_string).collect::<Vec<_>>(),
+        [
+            "Replacing the pod of m-0, the pod of m-1, the pod of m-2, the pod of m-3, the pod of m-4"
+        ]
     );
 }
 
@@ -1148,8 +1174,8 @@ fn without_permission_to_delete_pvcs_only_a_lost_volume_needs_manual_interventio
     let mut model = ModelState::of(&holds, restorable_to(7));
     model.clone().run(&wanted, 0);
 
-    model.resources_of(2).lost = Some("its claim has lost its volume".to_owned());
-    let mut next = Next::Compare;
+    model.resources_of(2).lost = Some("the PVC has lost its volume".to_owned());
+    let mut next = RecoveryStep::Compare;
     for _ in 0..40 {
         next = model.next(&wanted, true).unwrap();
         let is_claim = |it: &Deletion| matches!(it, Deletion::Claim(..));

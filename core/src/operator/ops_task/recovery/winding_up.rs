@@ -1,9 +1,10 @@
-//! What is left of a recovery that is over, however it ended, or whose task goes: no member waits for it any
-//! longer, and no order is left that a later volume would follow.
+//! Cleanup after a recovery has finished, failed or been deleted. Afterwards, no member is on hold, and no seed order
+//! remains that a later volume could execute.
 //!
-//! As long as no member was told what to begin with, all start as they were. Once the seed serves, the
-//! others join it. In between it is not known whether the seed has begun, and if it has, the others must
-//! not start beside it: the order is taken back, and its pod replaced, and the next one says.
+//! - If no seed was selected, all members restart with their existing data.
+//! - If the seed serves, the other members join it.
+//! - In between, the seed may or may not have started a new cluster, and the others must not start next to such a
+//!   cluster. The order is revoked and the seed's pod is replaced. The new pod reports which case applies.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,112 +12,120 @@ use std::fmt;
 use super::member_resources::uid;
 use super::{
     ClaimRemoval, Deletion, MemberResources, RecoveryCluster, awaited_replacement, deletion,
-    deletions, result, seeded,
+    deletions, seed_result, serving_seed_revision,
 };
 use crate::api::TaskResult;
 use crate::etcd::member::MemberName;
 use crate::sidecar::recovery::{Instruction, Order, OrderProgress};
 
-/// What comes next.
+/// The next cleanup step.
 #[derive(Clone, Debug, PartialEq)]
 pub enum WindUp {
-    /// Write these into the leases; `None` takes away what is there.
+    /// Write these instructions to the member Leases. `None` removes an instruction.
     Instruct(BTreeMap<MemberName, Option<Instruction>>),
-    /// Delete a pod or a claim.
     Delete(Deletion),
-    /// Let the status say this before anything else is done.
+    /// Write this result to the status before any further step.
     Record(Box<TaskResult>),
-    /// Reconcile again soon; what it waits for.
+    /// Observe again shortly. The text completes the phrase "waiting for".
     Wait(String),
-    /// Nothing is left.
     Done,
 }
 
-/// Decides what is next.
-pub fn wind_up(there: &RecoveryCluster<'_>, removal: ClaimRemoval) -> WindUp {
-    if there.result.recovered_from.is_some() {
-        return joining(there, removal);
+/// Returns the next cleanup step.
+pub fn wind_up(cluster: &RecoveryCluster<'_>, removal: ClaimRemoval) -> WindUp {
+    if cluster.result.recovered_from.is_some() {
+        return complete_joins(cluster, removal);
     }
-    match there.seed() {
-        Some((name, objects)) => founding(there, name, objects),
-        None => release(there),
+    match cluster.seed() {
+        Some((name, resources)) => resolve_seed(cluster, name, resources),
+        None => release_members(cluster),
     }
 }
 
-/// The seed has served: whoever is not told yet joins it all the same. An order to join that is not
-/// carried out stays: its member needs it whenever it comes up, and nothing is lost by it.
-fn joining(there: &RecoveryCluster<'_>, removal: ClaimRemoval) -> WindUp {
-    if let Some(deletion) = deletions(there, removal).next() {
+/// Instructs the remaining members to join the seed. A pending join instruction is kept: it is harmless, and its member
+/// needs it whenever it starts.
+fn complete_joins(cluster: &RecoveryCluster<'_>, removal: ClaimRemoval) -> WindUp {
+    if let Some(deletion) = deletions(cluster, removal).next() {
         return WindUp::Delete(deletion);
     }
     let mut instructions = BTreeMap::new();
     let mut is_replacing = false;
-    for (name, objects) in there.resources {
-        let Some(instruction) = objects.instruction_of(there.task) else {
+    for (name, resources) in cluster.resources {
+        let Some(instruction) = resources.instruction_of(cluster.task) else {
             continue;
         };
-        let done = objects.answer(there.task) == Some(&OrderProgress::Done);
-        if objects.founds(there.task).is_some() || (instruction.order == Order::Join && done) {
+        let done = resources.progress(cluster.task) == Some(&OrderProgress::Done);
+        if resources.seed_order(cluster.task).is_some()
+            || (instruction.order == Order::Join && done)
+        {
             instructions.insert(name.clone(), None);
-        } else if instruction.order == Order::Hold && objects.is_being_replaced(there.task) {
+        } else if instruction.order == Order::Hold && resources.is_being_replaced(cluster.task) {
             is_replacing = true;
         } else if instruction.order == Order::Hold {
-            let join = Instruction::new(there.task, Order::Join);
+            let join = Instruction::new(cluster.task, Order::Join);
             instructions.insert(name.clone(), Some(join));
         }
     }
     if !instructions.is_empty() {
         return WindUp::Instruct(instructions);
     }
-    let awaited = awaited_replacement(there, removal).filter(|_| is_replacing);
+    let awaited = awaited_replacement(cluster, removal).filter(|_| is_replacing);
     awaited.map_or(WindUp::Done, WindUp::Wait)
 }
 
-fn founding(there: &RecoveryCluster<'_>, seed: &MemberName, objects: &MemberResources) -> WindUp {
-    if let Some(revision) = seeded(there, seed, objects) {
-        return WindUp::Record(Box::new(result(there, seed, objects, revision, None)));
+/// Determines whether the seed has started a new cluster, and revokes its order if it has not reported so.
+fn resolve_seed(
+    cluster: &RecoveryCluster<'_>,
+    seed: &MemberName,
+    resources: &MemberResources,
+) -> WindUp {
+    if let Some(revision) = serving_seed_revision(cluster, seed, resources) {
+        return WindUp::Record(Box::new(seed_result(
+            cluster, seed, resources, revision, None,
+        )));
     }
-    let answer = objects.answer(there.task);
-    if answer == Some(&OrderProgress::Done) {
+    let progress = resources.progress(cluster.task);
+    if progress == Some(&OrderProgress::Done) {
         return WindUp::Wait(format!("{seed} to serve"));
     }
-    let Some(instruction) = objects.instruction_of(there.task) else {
-        return release(there);
+    let Some(instruction) = resources.instruction_of(cluster.task) else {
+        return release_members(cluster);
     };
     if instruction.revokes.is_none() {
         let revoking =
-            Instruction::revoking(there.task, instruction.order, uid(objects.pod.as_ref()));
+            Instruction::revoking(cluster.task, instruction.order, uid(resources.pod.as_ref()));
         return WindUp::Instruct(BTreeMap::from([(seed.clone(), Some(revoking))]));
     }
-    if let Some(deletion) = deletion(there.task, seed, objects) {
+    if let Some(deletion) = deletion(cluster.task, seed, resources) {
         return WindUp::Delete(deletion);
     }
-    if objects.is_stopping(there.task) {
+    if resources.is_stopping(cluster.task) {
         return WindUp::Wait(format!("the pod of {seed} to stop"));
     }
-    match answer {
-        Some(OrderProgress::Holds { .. }) => release(there),
+    match progress {
+        Some(OrderProgress::Holds { .. }) => release_members(cluster),
         Some(OrderProgress::Failed { why }) => {
             WindUp::Wait(format!("{seed}, which cannot start: {why}"))
         }
         Some(OrderProgress::Done) | None => WindUp::Wait(format!(
-            "{seed} to say whether it has begun the cluster anew"
+            "{seed} to report whether it has started the new cluster"
         )),
     }
 }
 
-/// All start as they were.
-fn release(there: &RecoveryCluster<'_>) -> WindUp {
-    let instruction = |objects: &MemberResources| objects.instruction_of(there.task).is_some();
-    let all = there
+/// Removes all instructions of the task, so that the members restart with their existing data.
+fn release_members(cluster: &RecoveryCluster<'_>) -> WindUp {
+    let is_instructed =
+        |resources: &MemberResources| resources.instruction_of(cluster.task).is_some();
+    let all = cluster
         .resources
         .iter()
-        .filter(|(_, objects)| instruction(objects));
-    let nothing: BTreeMap<_, _> = all.map(|(name, _)| (name.clone(), None)).collect();
-    if nothing.is_empty() {
+        .filter(|(_, resources)| is_instructed(resources));
+    let removals: BTreeMap<_, _> = all.map(|(name, _)| (name.clone(), None)).collect();
+    if removals.is_empty() {
         WindUp::Done
     } else {
-        WindUp::Instruct(nothing)
+        WindUp::Instruct(removals)
     }
 }
 
@@ -125,9 +134,9 @@ impl fmt::Display for WindUp {
         match self {
             Self::Instruct(all) => super::fmt_instructions(f, all),
             Self::Delete(deletion) => fmt::Display::fmt(deletion, f),
-            Self::Record(result) => super::records(f, result),
-            Self::Wait(what) => write!(f, "Waits for {what}"),
-            Self::Done => f.write_str("Nothing is left of it"),
+            Self::Record(result) => super::fmt_result(f, result),
+            Self::Wait(what) => write!(f, "Waiting for {what}"),
+            Self::Done => f.write_str("Cleanup finished"),
         }
     }
 }

@@ -1,3 +1,5 @@
+//! Tests of the lifecycle of compaction Jobs.
+
 use druid_core::api::{Etcd, EtcdOpsTask};
 use k8s_openapi::api::batch::v1::Job;
 use serde_json::{Value, json};
@@ -5,7 +7,7 @@ use serde_json::{Value, json};
 use super::namespace::{TestNamespace, a_while, condition};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn many_events_make_a_job_and_what_becomes_of_it_is_told() {
+async fn backlog_starts_a_job_and_its_result_is_reported() {
     let ns = TestNamespace::new("jobs").await;
     let etcd = ns.etcd("main", 1, 99).await;
     let _operator = ns.operator();
@@ -31,12 +33,12 @@ async fn many_events_make_a_job_and_what_becomes_of_it_is_told() {
                    Compaction will be retried";
     assert_eq!(concluded["message"], message);
     ns.gone(&first).await;
-    // It is tried again.
+    // The Job is retried.
     let second = ns.job("main", &first).await;
     ns.end(&second, true, "CompletionsReached").await;
     let concluded = ns.await_condition("main", "None").await;
     assert_eq!(concluded["status"], "True");
-    // What others say of the Etcd is still there.
+    // The other conditions are preserved.
     let all = ns.read::<Etcd>("main").await["status"]["conditions"].clone();
     assert_eq!(all[1]["type"], "Ready", "{all}");
     ns.snapshot("main", "full", 1100).await;
@@ -49,7 +51,7 @@ async fn many_events_make_a_job_and_what_becomes_of_it_is_told() {
         .await;
     let normal = |reason: &str| ("Normal".to_owned(), reason.to_owned());
     let warning = ("Warning".to_owned(), "SnapshotCompactionFailed".to_owned());
-    // That the second began is one more of the same.
+    // The second start is aggregated into the same Event.
     assert_eq!(
         events,
         [
@@ -70,7 +72,7 @@ async fn many_events_make_a_job_and_what_becomes_of_it_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_operator_that_takes_over_makes_no_second_job_and_tells_how_the_first_ended() {
+async fn new_leader_reports_the_existing_job() {
     let ns = TestNamespace::new("takeover").await;
     ns.etcd("main", 1, 100).await;
     let operator = ns.operator();
@@ -93,7 +95,7 @@ async fn an_operator_that_takes_over_makes_no_second_job_and_tells_how_the_first
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_begins_while_a_task_or_an_upgrade_is_under_way() {
+async fn waits_for_tasks_and_upgrades() {
     let ns = TestNamespace::new("busy").await;
     ns.etcd("rolls", 1, 100).await;
     ns.etcd("works", 1, 100).await;
@@ -117,7 +119,7 @@ async fn nothing_begins_while_a_task_or_an_upgrade_is_under_way() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_job_of_somebody_else_is_left_alone() {
+async fn foreign_job_is_kept() {
     let ns = TestNamespace::new("foreign-job").await;
     ns.etcd("main", 1, 100).await;
     ns.job_with("main", json!({})).await;
@@ -134,7 +136,7 @@ async fn the_job_of_somebody_else_is_left_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_job_of_a_task_is_waited_for_and_makes_room_when_it_is_over() {
+async fn task_job_is_awaited_then_deleted() {
     let ns = TestNamespace::new("ofatask").await;
     ns.etcd("main", 1, 100).await;
     ns.fixture
@@ -168,7 +170,7 @@ async fn the_job_of_a_task_is_waited_for_and_makes_room_when_it_is_over() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_job_that_cannot_be_made_is_told_of_and_one_that_is_not_wanted_goes() {
+async fn job_creation_failure_is_reported_and_unneeded_job_is_deleted() {
     let ns = TestNamespace::new("unmade").await;
     let store = json!({ "store": { "prefix": "p", "provider": "Local", "container": "bucket",
         "secretRef": { "name": "gone" } } });

@@ -1,4 +1,4 @@
-//! A namespace with Etcds whose leases, Jobs and pods are what a test says.
+//! A test namespace in which the test controls the Leases, Jobs and pods of Etcds.
 
 use std::time::{Duration, Instant};
 
@@ -31,7 +31,7 @@ pub(in crate::operator) struct TestNamespace {
     pub(in crate::operator) limits: Limits,
 }
 
-/// Ends with its process when dropped, as far as a task can.
+/// Dropping this aborts the controller, which simulates an operator crash.
 pub(in crate::operator) struct Operator(JoinHandle<()>);
 
 impl Drop for Operator {
@@ -181,7 +181,7 @@ impl TestNamespace {
         serde_json::to_value(found).unwrap()
     }
 
-    /// The object, once this holds of it.
+    /// Waits until the object satisfies the predicate.
     pub(in crate::operator) async fn when<K>(
         &self,
         name: &str,
@@ -206,7 +206,7 @@ impl TestNamespace {
         }
     }
 
-    /// A Job that nobody here has made, under the name of that of an Etcd.
+    /// Creates a foreign Job with the name of an Etcd's compaction Job.
     pub(in crate::operator) async fn job_with(&self, etcd: &str, mut metadata: Value) {
         metadata["name"] = format!("{etcd}-compactor").into();
         let pod =
@@ -216,7 +216,7 @@ impl TestNamespace {
             .await;
     }
 
-    /// The Job of an Etcd, once it is there, and is not this one.
+    /// Waits for a new Job of the Etcd.
     pub(in crate::operator) async fn job(&self, etcd: &str, not: &Value) -> Value {
         self.when::<Job>(&format!("{etcd}-compactor"), |it| {
             !it.is_null() && it["metadata"]["uid"] != not["metadata"]["uid"]
@@ -224,7 +224,7 @@ impl TestNamespace {
         .await
     }
 
-    /// It ends, as the controller of Jobs says it.
+    /// Finishes a Job, as the Job controller would.
     pub(in crate::operator) async fn end(&self, job: &Value, complete: bool, reason: &str) {
         let name = job["metadata"]["name"].as_str().unwrap();
         let at = now().to_string();
@@ -243,7 +243,7 @@ impl TestNamespace {
         self.patch_status::<Job>(name, status).await;
     }
 
-    /// The pod of a Job, whose program has ended so.
+    /// Creates the terminated pod of a Job.
     pub(in crate::operator) async fn pod(&self, etcd: &str, job: &Value, exit: i32) {
         let name = "compactor-pod";
         let owner = json!({ "apiVersion": "batch/v1", "kind": "Job",
@@ -264,7 +264,7 @@ impl TestNamespace {
             .await;
     }
 
-    /// A Job is told to go; here nobody but the test takes the finalizer off.
+    /// Waits for a Job's deletion, and removes its finalizer in place of the garbage collector.
     pub(in crate::operator) async fn gone(&self, job: &Value) {
         let name = job["metadata"]["name"].as_str().unwrap();
         let leaves = |it: &Value| {

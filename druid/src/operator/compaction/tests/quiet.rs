@@ -1,3 +1,5 @@
+//! Tests that idle Etcds cause no API requests.
+
 use std::time::{Duration, Instant};
 
 use super::namespace::{TestNamespace, a_while};
@@ -39,7 +41,7 @@ async fn etcds_without_new_snapshots_cost_nothing() {
         "those of the test"
     );
     assert_eq!(ns.fixture.requests("delete", ""), 0);
-    // One new snapshot costs one look.
+    // One new snapshot causes one reconcile.
     ns.snapshot("etcd-3", "delta", 1051).await;
     a_while().await;
     assert_eq!(gets(), before + 1);

@@ -1,3 +1,5 @@
+//! Tests of full snapshots that replace a compaction Job.
+
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -6,7 +8,7 @@ use super::namespace::{TestNamespace, a_while};
 use crate::operator::ops_task::tests::scripted::{Scripted, SnapshotBehavior};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn too_many_events_make_a_full_snapshot_however_often_that_fails() {
+async fn large_backlog_triggers_a_full_snapshot_with_retries() {
     let ns = TestNamespace::new("full").await;
     let sidecar = Scripted::new(&[
         SnapshotBehavior::Says(500, "no room"),
@@ -63,7 +65,7 @@ async fn after_a_job_that_took_too_long_a_full_snapshot_is_taken() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_sidecar_that_hangs_is_given_up_in_time_and_holds_up_nobody() {
+async fn hanging_sidecar_times_out_without_blocking_other_etcds() {
     let ns = TestNamespace::new("hangs-long").await;
     let sidecar = Scripted::new(&[SnapshotBehavior::Hangs]).await;
     let backup = json!({ "etcdSnapshotTimeout": "4s",
@@ -76,7 +78,7 @@ async fn a_sidecar_that_hangs_is_given_up_in_time_and_holds_up_nobody() {
     }
     ns.etcd("quick", 1, 100).await;
     ns.job("quick", &Value::Null).await;
-    // Heard of meanwhile, and not asked twice.
+    // A watch event in the meantime does not repeat the request.
     ns.snapshot("slow", "delta", 1400).await;
     a_while().await;
     assert_eq!(sidecar.posts(), 1);
@@ -84,5 +86,5 @@ async fn a_sidecar_that_hangs_is_given_up_in_time_and_holds_up_nobody() {
         .await_condition("slow", "ErrorTriggeringFullSnapshot")
         .await;
     let message = concluded["message"].as_str().unwrap();
-    assert!(message.contains("within 4 s"), "{message}");
+    assert!(message.contains("timed out after 4 s"), "{message}");
 }

@@ -1,4 +1,4 @@
-//! Maintenance of genuine members.
+//! Tests of maintenance against real etcd members.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ const BOTH: Maintenance = Maintenance {
     defragment: true,
 };
 
-/// Members that stay where they are.
+/// A fixed set of members.
 struct Fixed(Vec<(MemberName, Client)>);
 
 impl Fixed {
@@ -42,7 +42,7 @@ impl MemberSource for Fixed {
     }
 }
 
-/// The steps that were told, each once.
+/// Returns the reported steps, without duplicates.
 async fn maintained(
     target: Fixed,
     wanted: &Maintenance,
@@ -55,7 +55,7 @@ async fn maintained(
         wanted,
         backups: Backups::None,
         result,
-        by: Instant::now() + Duration::from_mins(2),
+        deadline: Instant::now() + Duration::from_mins(2),
         timeout,
         reporter: |progress: Progress| reported.borrow_mut().push(progress.step),
     };
@@ -77,7 +77,7 @@ async fn fill(client: &Client, pieces: u32) -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_members_give_back_what_was_compacted_while_writes_go_on() {
+async fn all_members_reclaim_space_under_write_load() {
     let patient = ["--heartbeat-interval=100", "--election-timeout=5000"].map(str::to_owned);
     let releases = [Release::V3_4_34, Release::V3_5_27, Release::V3_5_27];
     let cluster = Members::start_with(&releases, "http", &patient);
@@ -92,7 +92,7 @@ async fn all_members_give_back_what_was_compacted_while_writes_go_on() {
     let writer = tokio::spawn(async move {
         let mut written = 0_u32;
         while !stop.load(Ordering::Relaxed) {
-            // What is on its way while the leader hands over is lost: etcd says so after seconds.
+            // A write in flight during the leadership transfer can be dropped, and then times out after seconds.
             let put = writes.put(b"w", b"1", None, D).await;
             written += u32::from(put.is_ok());
         }
@@ -115,11 +115,11 @@ async fn all_members_give_back_what_was_compacted_while_writes_go_on() {
     assert_eq!(
         reported,
         [
-            format!("Compacts the history up to revision {revision}"),
-            format!("Defragments member {heir}"),
-            format!("Defragments member {}", done[1].name),
-            format!("Hands the leadership over from {leader} to {heir}"),
-            format!("Defragments member {leader}"),
+            format!("Compacting the history up to revision {revision}"),
+            format!("Defragmenting member {heir}"),
+            format!("Defragmenting member {}", done[1].name),
+            format!("Transferring leadership from {leader} to {heir}"),
+            format!("Defragmenting member {leader}"),
         ]
     );
     for member in &done {
@@ -152,7 +152,7 @@ async fn all_members_give_back_what_was_compacted_while_writes_go_on() {
 }
 
 #[tokio::test]
-async fn an_attempt_goes_on_where_the_one_before_it_ended() {
+async fn attempt_resumes_after_the_completed_steps() {
     let cluster = Members::start(&[Release::V3_5_27; 3]);
     let members = Fixed::of(&cluster).0;
     let last = fill(&members[0].1, 8).await;
@@ -166,12 +166,12 @@ async fn an_attempt_goes_on_where_the_one_before_it_ended() {
     let (done, result, reported) = maintained(Fixed::of(&cluster), &BOTH, result, D).await;
     assert_eq!(done, Ok(()));
     assert_eq!(reported.len(), 2, "{reported:?}");
-    assert_eq!(reported[1], format!("Defragments member {leader}"));
+    assert_eq!(reported[1], format!("Defragmenting member {leader}"));
     assert_eq!(result.members.unwrap().len(), 3);
 }
 
 #[tokio::test]
-async fn a_cluster_without_space_is_one_that_writes_again() {
+async fn maintenance_recovers_from_nospace() {
     let quota = ["--quota-backend-bytes=16777216".to_owned()];
     let cluster = Members::start_with(&[Release::V3_4_34; 3], "http", &quota);
     let members = Fixed::of(&cluster).0;
@@ -184,14 +184,14 @@ async fn a_cluster_without_space_is_one_that_writes_again() {
         maintained(Fixed::of(&cluster), &BOTH, TaskResult::default(), D).await;
     assert_eq!(done, Ok(()), "{reported:?}");
     assert!(result.cleared_alarms.is_some(), "{reported:?}");
-    assert_eq!(reported.last().unwrap(), "Clears the alarm NOSPACE");
+    assert_eq!(reported.last().unwrap(), "Clearing the NOSPACE alarm");
     let seen = observe::etcd(&members, D).await;
     assert_eq!(seen.alarms, Answered::Known(Vec::new()));
     members[0].1.put(b"k", &value, None, D).await.unwrap();
 }
 
 #[tokio::test]
-async fn nobody_is_touched_while_a_member_is_away() {
+async fn no_step_runs_while_a_member_is_down() {
     let mut cluster = Members::start(&[Release::V3_4_34; 3]);
     fill(&Fixed::of(&cluster).0[0].1, 4).await;
     cluster.nodes[2].stop();
@@ -199,7 +199,7 @@ async fn nobody_is_touched_while_a_member_is_away() {
     let (done, result, reported) =
         maintained(Fixed::of(&cluster), &BOTH, TaskResult::default(), timeout).await;
     assert!(
-        matches!(&done, Err(TaskFailure::Unwell(why)) if why.starts_with("m2")),
+        matches!(&done, Err(TaskFailure::Unhealthy(why)) if why.starts_with("m2")),
         "{done:?}"
     );
     assert_eq!((result, reported), (TaskResult::default(), Vec::new()));

@@ -1,3 +1,5 @@
+//! Tests of on-demand snapshot compaction.
+
 use k8s_openapi::api::batch::v1::Job;
 use kube::api::{DeleteParams, PostParams};
 use serde_json::{Value, json};
@@ -14,9 +16,9 @@ fn owner(job: &Value) -> &str {
         .unwrap()
 }
 
-/// Here no controller of Jobs runs: the test is it.
+/// The test takes the place of the Job controller.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_job_of_a_task_before_makes_room_and_one_that_runs_is_waited_for() {
+async fn finished_job_is_replaced_and_running_job_is_awaited() {
     let ns = TestNamespace::new("room").await;
     let sidecar = Sidecar::plain(&[]).await;
     let etcd = ns.etcd("main", sidecar.port, 1).await;
@@ -61,12 +63,13 @@ async fn the_job_of_a_task_before_makes_room_and_one_that_runs_is_waited_for() {
     compact("third").await;
     let waits = |it: &Value| {
         let says = &it["status"]["lastOperation"]["description"];
-        says.as_str().is_some_and(|it| it.contains("waits for Job"))
+        says.as_str()
+            .is_some_and(|it| it.contains("Waiting for Job"))
     };
     ns.fixture.when("third", waits).await;
     let own = serde_json::to_value(own).unwrap();
     ns.end(&own, true, "CompletionsReached").await;
-    // Its controller deletes it when its end is told.
+    // The compaction controller deletes the Job after reporting its result.
     jobs.delete("main-compactor", &now).await.unwrap();
     let third = ns.job("main", &own).await;
     assert_eq!(owner(&third), "third");
@@ -75,7 +78,7 @@ async fn the_job_of_a_task_before_makes_room_and_one_that_runs_is_waited_for() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_job_of_somebody_else_is_left_alone_and_named() {
+async fn foreign_job_is_reported_and_kept() {
     let ns = TestNamespace::new("taken-name").await;
     ns.etcd("main", 1, 1).await;
     ns.job_with("main", json!({})).await;
@@ -84,7 +87,7 @@ async fn a_job_of_somebody_else_is_left_alone_and_named() {
     ns.fixture.task("t", "main", config, 3600).await;
     let key = |it: &Value| {
         let errors = it["status"]["lastErrors"].to_string();
-        errors.contains("Job main-compactor is there, and is none of this task")
+        errors.contains("Job main-compactor already exists and does not belong to this task")
     };
     let task = ns.fixture.when("t", key).await;
     assert_eq!(
@@ -96,7 +99,7 @@ async fn a_job_of_somebody_else_is_left_alone_and_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_job_has_made_is_known_though_nobody_leads() {
+async fn job_result_is_found_without_a_leader() {
     let ns = TestNamespace::new("headless").await;
     let sidecar = Scripted::new(&[]).await;
     sidecar.leads(false);

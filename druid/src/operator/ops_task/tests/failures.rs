@@ -1,3 +1,5 @@
+//! Tests of retries, timeouts and rejections.
+
 use std::time::{Duration, Instant};
 
 use serde_json::json;
@@ -8,7 +10,7 @@ use super::sidecar::Sidecar;
 use test_support::etcd::free_ports;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_sidecar_that_is_down_is_tried_a_few_times_and_then_the_task_fails() {
+async fn unreachable_sidecar_fails_the_task_after_retries() {
     let fixture = Fixture::new("down").await;
     fixture.etcd("main", free_ports(1)[0]).await;
     let _operator = fixture.operator();
@@ -61,7 +63,7 @@ async fn a_sidecar_that_comes_back_in_time_takes_the_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_sidecar_that_says_no_is_believed_and_one_that_nobody_leads_is_asked_again() {
+async fn status_500_is_final_and_status_405_is_retried() {
     let fixture = Fixture::new("no").await;
     let no = Scripted::new(&[SnapshotBehavior::Says(500, "no space left")]).await;
     let leaderless = Scripted::new(&[
@@ -112,7 +114,7 @@ async fn a_real_sidecar_that_cannot_write_makes_the_task_fail() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_sidecar_that_never_answers_costs_the_task_its_time_and_no_more() {
+async fn hanging_sidecar_fails_the_task_at_its_timeout() {
     let fixture = Fixture::new("hangs").await;
     let hangs = Scripted::new(&[SnapshotBehavior::Hangs]).await;
     fixture.etcd("main", hangs.port).await;
@@ -124,7 +126,7 @@ async fn a_sidecar_that_never_answers_costs_the_task_its_time_and_no_more() {
     let status = fixture.state("t", "Failed").await;
     assert_eq!(codes(&status), ["ERR_EXECUTE_HTTP_REQUEST"]);
     let text = status["lastErrors"][0]["description"].as_str().unwrap();
-    assert!(text.contains("not done within 10 s"), "{text}");
+    assert!(text.contains("timed out after 10 s"), "{text}");
     let took = began.elapsed();
     assert!(
         took > Duration::from_secs(8) && took < Duration::from_secs(13),
@@ -134,7 +136,7 @@ async fn a_sidecar_that_never_answers_costs_the_task_its_time_and_no_more() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_wrong_with_the_etcd_rejects_the_task_before_the_sidecar_is_asked() {
+async fn failed_precondition_rejects_the_task_without_a_request() {
     let fixture = Fixture::new("unfit").await;
     let sidecar = Scripted::new(&[SnapshotBehavior::Takes(Duration::ZERO)]).await;
     fixture.etcd("unready", sidecar.port).await;

@@ -1,4 +1,4 @@
-//! A namespace of an API server, and operators that look after it.
+//! A test namespace on a real API server, with task controllers that watch it.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -26,7 +26,7 @@ use crate::operator::leading::Sidecars;
 use crate::operator::ops_task::{Counts, Settings, run};
 use test_support::cluster::Cluster;
 
-/// How long anything may take to become so.
+/// The timeout of every wait.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Where sidecars are on this machine, by namespace and Etcd.
@@ -62,7 +62,7 @@ pub(in crate::operator) struct Fixture {
     pub(super) cluster: Arc<Cluster>,
 }
 
-/// Ends with its process when dropped, as far as a task can.
+/// Dropping this aborts the controller, which simulates an operator crash.
 pub(super) struct Operator(JoinHandle<()>);
 
 impl Drop for Operator {
@@ -217,7 +217,7 @@ impl Fixture {
         api.delete(name, &DeleteParams::default()).await.unwrap();
     }
 
-    /// The task, once this holds of it.
+    /// Waits until the task satisfies the predicate.
     pub(super) async fn when(&self, name: &str, so: impl Fn(&Value) -> bool) -> Value {
         let began = Instant::now();
         loop {
@@ -241,7 +241,7 @@ impl Fixture {
         self.when(name, Value::is_null).await;
     }
 
-    /// How many requests there were of a verb for what begins so in our namespace.
+    /// Counts the requests in the namespace with this verb and path prefix.
     pub(in crate::operator) fn requests(&self, verb: &str, what: &str) -> usize {
         let begin = format!("/namespaces/{}{what}", self.namespace);
         let of_it = |it: &Value| {
@@ -256,8 +256,8 @@ impl Fixture {
         lines.filter(of_it).count()
     }
 
-    /// Type and reason of the Events of a task, in order.
-    /// People are told once the status is written: waits until they were of this.
+    /// Returns the type and reason of a task's Events, in order. Waits for the given Event, because Events follow the
+    /// status write.
     pub(in crate::operator) async fn await_event(
         &self,
         name: &str,
@@ -311,7 +311,7 @@ pub(super) fn codes(status: &Value) -> Vec<&str> {
         .collect()
 }
 
-/// Our definitions, and one operation more, as a newer release has it.
+/// Installs the CRDs with one additional operation, as a newer version might have.
 async fn define(client: &Client) {
     static DEFINED: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
     let _one = DEFINED.lock().await;

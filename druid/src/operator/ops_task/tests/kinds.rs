@@ -1,14 +1,16 @@
+//! Tests of operations that this version does not know.
+
 use serde_json::json;
 
 use super::fixture::{Fixture, codes};
 use super::scripted::{Scripted, SnapshotBehavior};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_task_of_an_unknown_kind_is_rejected_and_deleted_and_holds_up_nobody() {
+async fn unknown_operation_is_rejected_without_blocking_the_queue() {
     let fixture = Fixture::new("unknown").await;
     let sidecar = Scripted::new(&[SnapshotBehavior::Takes(std::time::Duration::ZERO)]).await;
     fixture.etcd("main", sidecar.port).await;
-    // Nobody looks yet.
+    // No operator is running yet.
     fixture
         .task("new", "main", json!({ "levitation": {} }), 3600)
         .await;

@@ -132,7 +132,7 @@ async fn a_task_waits_for_a_stored_upgrade_and_ignores_annotation_edits() {
     let maintenance = json!({ names::TASK_CONFIG: MAINTENANCE });
     fixture.annotated_task("waits", &maintenance).await;
     fixture
-        .description("waits", "Waits until the upgrade")
+        .description("waits", "Waiting for the rolling update")
         .await;
 
     let recovery = json!({ names::TASK_CONFIG: RECOVERY, names::CONFIRM_RECOVERY: "true" });

@@ -1,3 +1,5 @@
+//! Tests of the task queue of each Etcd.
+
 use std::time::{Duration, Instant};
 
 use serde_json::json;
@@ -6,7 +8,7 @@ use super::fixture::Fixture;
 use super::scripted::{Scripted, SnapshotBehavior};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tasks_of_one_etcd_run_one_after_the_other_in_the_order_they_came() {
+async fn tasks_of_one_etcd_run_in_creation_order() {
     let fixture = Fixture::new("fifo").await;
     let sidecar = Scripted::new(&[SnapshotBehavior::Takes(Duration::from_secs(1))]).await;
     fixture.etcd("main", sidecar.port).await;
@@ -19,10 +21,10 @@ async fn tasks_of_one_etcd_run_one_after_the_other_in_the_order_they_came() {
     }
     let second = fixture.state("b", "Pending").await;
     let text = second["lastOperation"]["description"].as_str().unwrap();
-    assert!(text.starts_with("Waits behind EtcdOpsTask a,"), "{text}");
+    assert!(text.starts_with("Waiting for EtcdOpsTask a,"), "{text}");
     let third = fixture.state("c", "Pending").await;
     let text = third["lastOperation"]["description"].as_str().unwrap();
-    assert!(text.starts_with("Waits behind EtcdOpsTask b,"), "{text}");
+    assert!(text.starts_with("Waiting for EtcdOpsTask b,"), "{text}");
     let mut began = Vec::new();
     for name in names {
         let status = fixture.state(name, "Succeeded").await;
@@ -34,7 +36,7 @@ async fn tasks_of_one_etcd_run_one_after_the_other_in_the_order_they_came() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_that_is_deleted_while_it_waits_lets_the_next_one_pass() {
+async fn deleting_a_waiting_task_advances_the_queue() {
     let fixture = Fixture::new("leaves").await;
     let sidecar = Scripted::new(&[SnapshotBehavior::Takes(Duration::from_secs(2))]).await;
     fixture.etcd("main", sidecar.port).await;
@@ -53,7 +55,7 @@ async fn one_that_is_deleted_while_it_waits_lets_the_next_one_pass() {
             let text = it["status"]["lastOperation"]["description"]
                 .as_str()
                 .unwrap();
-            text.starts_with("Waits behind EtcdOpsTask a,")
+            text.starts_with("Waiting for EtcdOpsTask a,")
         })
         .await;
     fixture.state("c", "Succeeded").await;
@@ -61,7 +63,7 @@ async fn one_that_is_deleted_while_it_waits_lets_the_next_one_pass() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn slow_snapshots_of_many_etcds_do_not_wait_for_each_other_nor_hold_up_others() {
+async fn tasks_of_different_etcds_run_concurrently() {
     let mut fixture = Fixture::new("many").await;
     fixture.workers = 1;
     let slow = Scripted::new(&[SnapshotBehavior::Takes(Duration::from_secs(5))]).await;

@@ -1,4 +1,4 @@
-//! What of a recovery needs no members; the node tests recover some.
+//! Recovery tests that need no running members. The node tests recover real clusters.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +35,7 @@ async fn annotations(fixture: &Fixture, name: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_that_wait_for_a_task_that_goes_wait_no_longer() {
+async fn deleting_the_task_releases_held_members() {
     let fixture = Fixture::new("released").await;
     let recovery = json!({ "recoverFromQuorumLoss": {} });
     fixture.task("recover", "main", recovery, 3600).await;
@@ -52,7 +52,7 @@ async fn members_that_wait_for_a_task_that_goes_wait_no_longer() {
     lease(&fixture, "other-0", "of-another-task", "Hold").await;
     fixture.delete("recover").await;
     fixture.gone("recover").await;
-    // The one that waits is released; whoever is to join still does, and another's task is not ours.
+    // The hold is removed. Join instructions and the instructions of other tasks are kept.
     assert_eq!(
         annotations(&fixture, "main-0").await,
         json!({ "a.user/own": "x" })
@@ -64,7 +64,7 @@ async fn members_that_wait_for_a_task_that_goes_wait_no_longer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_two_operators_that_saw_the_same_one_tells_a_member_and_one_is_refused() {
+async fn concurrent_instruction_writes_conflict() {
     let fixture = Fixture::new("one-tells").await;
     fixture.etcd("main", 1).await;
     lease(&fixture, "main-0", "before", "Join").await;
@@ -84,7 +84,7 @@ async fn of_two_operators_that_saw_the_same_one_tells_a_member_and_one_is_refuse
     let Err(TaskFailure::Object { what, why }) = alone else {
         panic!("{alone:?}");
     };
-    assert_eq!(what, "changing Lease main-0");
+    assert_eq!(what, "patching Lease main-0");
     assert!(why.contains("the object has been modified"), "{why}");
     let instruction = annotations(&fixture, "main-0").await[INSTRUCTION].clone();
     let instruction: Value = serde_json::from_str(instruction.as_str().unwrap()).unwrap();
@@ -92,12 +92,12 @@ async fn of_two_operators_that_saw_the_same_one_tells_a_member_and_one_is_refuse
         (&instruction["task"], &instruction["order"]),
         (&json!("first"), &json!("Hold"))
     );
-    // Whoever looks again may.
+    // The write succeeds after a new observation.
     let seen = Box::pin(second.survivors()).await.unwrap();
     second.instruct(&seen, &hold).await.unwrap();
 }
 
-/// Three members of a recovery that has failed: one was told to begin alone, and nobody has heard of it.
+/// Sets up three members of a failed recovery, whose seed has not reported yet.
 async fn failed(fixture: &Fixture) -> String {
     fixture.etcd("main", 1).await;
     let three = Patch::Merge(json!({ "spec": { "replicas": 3 } }));
@@ -133,11 +133,11 @@ async fn says(fixture: &Fixture, name: &str, report: Value) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_is_let_go_before_the_seed_says_that_it_has_not_begun() {
+async fn members_stay_held_until_the_seed_reports_that_it_has_not_started() {
     let fixture = Fixture::new("wound-up").await;
     let uid = failed(&fixture).await;
     let _operator = fixture.operator();
-    let waits = "waits for main-1 to say whether it has begun the cluster anew";
+    let waits = "waiting for main-1 to report whether it has started the new cluster";
     fixture
         .when("recover", |it| {
             let message = it["status"]["lastOperation"]["description"].as_str();
@@ -149,7 +149,7 @@ async fn nobody_is_let_go_before_the_seed_says_that_it_has_not_begun() {
     let instruction: Value = serde_json::from_str(instruction.as_str().unwrap()).unwrap();
     let expected = json!({ "task": uid, "order": "Hold", "revokes": "Alone" });
     assert_eq!(instruction, expected);
-    // What it had said before it was asked is no answer.
+    // A report from before the revocation does not count.
     let holds =
         json!({ "task": uid, "order": "Hold", "state": "holds", "data": { "is": "nothing" } });
     says(&fixture, "main-1", holds.clone()).await;

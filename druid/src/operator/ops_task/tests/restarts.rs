@@ -1,3 +1,5 @@
+//! Tests of operator restarts, write conflicts and deletion during a task.
+
 use std::time::Duration;
 
 use druid_core::api::EtcdOpsTask;
@@ -9,9 +11,9 @@ use super::scripted::{Scripted, SnapshotBehavior};
 use super::sidecar::Sidecar;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_that_was_taken_while_nobody_listened_is_found_and_not_repeated() {
+async fn snapshot_taken_during_a_restart_is_not_repeated() {
     let fixture = Fixture::new("found").await;
-    // The name of a snapshot has whole seconds: it must be of a later one than the task.
+    // Snapshot names have second precision, so the snapshot must be from a later second than the task.
     let late = SnapshotBehavior::TakesInSilence(Duration::from_millis(1100));
     let sidecar = Scripted::new(&[late, SnapshotBehavior::Takes(Duration::ZERO)]).await;
     fixture.etcd("main", sidecar.port).await;
@@ -31,7 +33,7 @@ async fn a_snapshot_that_was_taken_while_nobody_listened_is_found_and_not_repeat
     let status = fixture.state("t", "Succeeded").await;
     let taken = &status["result"]["snapshot"]["name"];
     assert_eq!(taken, &sidecar.newest()["snapName"]);
-    // Looking is free: what must not be repeated is the snapshot.
+    // The lookup may be repeated, but not the snapshot.
     let asked = sidecar.asked();
     let taken = asked.iter().filter(|it| *it == "POST /snapshot/full");
     assert_eq!(taken.count(), 1, "{asked:?}");
@@ -39,7 +41,7 @@ async fn a_snapshot_that_was_taken_while_nobody_listened_is_found_and_not_repeat
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_operator_that_dies_at_any_moment_leaves_a_task_that_the_next_one_ends() {
+async fn task_survives_an_operator_crash_at_any_time() {
     let fixture = Fixture::new("dies").await;
     let sidecar = Sidecar::plain(&[]).await;
     fixture.etcd("main", sidecar.port).await;
@@ -65,7 +67,7 @@ async fn an_operator_that_dies_at_any_moment_leaves_a_task_that_the_next_one_end
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_task_that_others_write_to_all_the_time_ends_all_the_same() {
+async fn task_finishes_despite_write_conflicts() {
     let fixture = Fixture::new("disturbed").await;
     let sidecar = Scripted::new(&[SnapshotBehavior::Takes(Duration::from_millis(700))]).await;
     fixture.etcd("main", sidecar.port).await;
@@ -90,7 +92,7 @@ async fn a_task_that_others_write_to_all_the_time_ends_all_the_same() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_task_that_is_deleted_on_the_way_gives_up_its_request_and_goes() {
+async fn deleting_a_running_task_cancels_its_request() {
     let fixture = Fixture::new("deleted").await;
     let sidecar = Scripted::new(&[
         SnapshotBehavior::Hangs,
@@ -112,7 +114,7 @@ async fn a_task_that_is_deleted_on_the_way_gives_up_its_request_and_goes() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     fixture.await_event("t", "Cancelled").await;
-    // Its turn is over.
+    // The execution slot is free again.
     fixture
         .snapshot("next", "main", json!({ "type": "full" }))
         .await;

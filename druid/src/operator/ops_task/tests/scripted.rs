@@ -1,4 +1,4 @@
-//! A sidecar that does what a test says.
+//! A mock sidecar with scripted responses.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};

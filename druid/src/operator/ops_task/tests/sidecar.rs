@@ -1,4 +1,4 @@
-//! `druid server` beside genuine etcd, in this process.
+//! An in-process `druid server` with a real etcd.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};

@@ -1,3 +1,5 @@
+//! Tests of on-demand snapshots with a real sidecar.
+
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -7,7 +9,7 @@ use super::fixture::{Fixture, codes};
 use super::sidecar::Sidecar;
 use crate::backup::store::digests::hex;
 
-/// The file that a result names is there, and is what the result says of it.
+/// Checks that the snapshot file exists and matches the result.
 fn is_stored(sidecar: &Sidecar, snapshot: &Value) {
     let path = sidecar.store().join(snapshot["name"].as_str().unwrap());
     let bytes = std::fs::read(&path).unwrap();
@@ -16,7 +18,7 @@ fn is_stored(sidecar: &Sidecar, snapshot: &Value) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn full_delta_and_final_snapshots_are_taken_and_told_in_status() {
+async fn full_delta_and_final_snapshots_are_taken_and_reported() {
     let fixture = Fixture::new("taken").await;
     let sidecar = Sidecar::plain(&[]).await;
     fixture.etcd("main", sidecar.port).await;
@@ -95,7 +97,7 @@ async fn full_delta_and_final_snapshots_are_taken_and_told_in_status() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_task_is_kept_as_long_as_it_says_and_nothing_is_written_meanwhile() {
+async fn finished_task_is_kept_for_its_ttl_without_writes() {
     let fixture = Fixture::new("kept").await;
     let sidecar = Sidecar::plain(&[]).await;
     fixture.etcd("main", sidecar.port).await;

@@ -1,3 +1,5 @@
+//! Tests of TLS between the operator and the sidecars.
+
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -67,7 +69,7 @@ async fn secret(fixture: &Fixture, name: &str, data: &[(&str, &str)]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_sidecar_with_tls_is_trusted_by_the_ca_that_its_pods_have() {
+async fn sidecar_is_verified_with_the_ca_of_its_pods() {
     let fixture = Fixture::new("tls").await;
     let directory = tempfile::tempdir().unwrap();
     let (ca, [cert, key]) = certificates(directory.path(), "main-client.tls");
@@ -134,7 +136,7 @@ async fn a_sidecar_with_tls_is_trusted_by_the_ca_that_its_pods_have() {
     }
 }
 
-/// A pod of the StatefulSet, as far as anybody who looks for its sidecar can see.
+/// Creates a pod with the fields that sidecar discovery reads.
 async fn pod(fixture: &Fixture, name: &str, address: &str) {
     let set = fixture.api::<StatefulSet>().get("main").await.unwrap();
     let template = set.spec.as_ref().unwrap().template.spec.as_ref();
@@ -164,12 +166,12 @@ async fn pod(fixture: &Fixture, name: &str, address: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_sidecars_with_a_ca_of_their_own_only_the_leader_s_is_asked() {
+async fn only_the_leaders_sidecar_gets_the_request() {
     let fixture = Fixture::new("leading").await;
     let directory = tempfile::tempdir().unwrap();
     let (ca, [cert, key]) = certificates(directory.path(), "main-client.leading");
     let port = free_ports(1)[0];
-    // What a sidecar answers that has to ask another one, and does not trust it.
+    // The response of a sidecar that cannot verify the leader's certificate.
     let no = [SnapshotBehavior::Says(405, "BadSignature")];
     let takes = [SnapshotBehavior::Takes(Duration::ZERO)];
     let sidecar = |address: &str, leads, does| {
@@ -201,7 +203,7 @@ async fn of_sidecars_with_a_ca_of_their_own_only_the_leader_s_is_asked() {
     }
     assert_eq!((leader.posts(), follower.posts()), (3, 0));
 
-    // Nobody is asked as long as nobody leads, and the task says whom it has heard.
+    // Without a leader, no snapshot is requested, and the error lists each sidecar's role.
     leader.leads(false);
     fixture
         .snapshot("nobody", "main", json!({ "type": "full" }))
@@ -212,7 +214,7 @@ async fn of_sidecars_with_a_ca_of_their_own_only_the_leader_s_is_asked() {
     let text = status["status"]["lastErrors"][0]["description"].as_str();
     let text = text.unwrap();
     assert!(
-        text.contains("main-0 says that it does not lead, main-1 says that it does not lead"),
+        text.contains("main-0 is not the leader, main-1 is not the leader"),
         "{text}"
     );
     leader.leads(true);
@@ -221,7 +223,7 @@ async fn of_sidecars_with_a_ca_of_their_own_only_the_leader_s_is_asked() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_sidecar_that_asks_for_a_certificate_takes_snapshots_for_the_operator_and_no_stranger() {
+async fn sidecar_with_client_authentication_accepts_the_operator() {
     let fixture = Fixture::new("known").await;
     let directory = tempfile::tempdir().unwrap();
     let (ca, [cert, key]) = certificates(directory.path(), "main-client.known");

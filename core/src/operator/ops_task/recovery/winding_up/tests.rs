@@ -1,12 +1,11 @@
-//! Everything that can happen to two members, an operator that may die between two writes, and a task that may
-//! end at any moment, is searched: no member starts with its old data beside one that was made a cluster of
-//! its own, and in the end nobody waits.
+//! Exhaustive search of recovery and cleanup with two members, an operator that can crash between writes, and a task
+//! that can end at any time. No member may start with its old data next to a seed, and no member may stay on hold.
 
 use std::collections::HashSet;
 
 use jiff::{SignedDuration, Timestamp};
 
-use super::super::{Backup, Next, Recovery, RecoveryInputs, RemovableObject};
+use super::super::{Backup, Recovery, RecoveryInputs, RecoveryStep, RemovableObject};
 use super::*;
 use crate::etcd::cluster::{Answered, ClusterState, Listed};
 use crate::etcd::member::MemberId;
@@ -14,27 +13,27 @@ use crate::sidecar::recovery::{InstructionAction, MemberData, Memory, Report};
 
 const TASK: &str = "task";
 
-/// What the etcd of a member runs with.
+/// The data with which a member's etcd runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Runs {
-    /// The data of before.
+enum Running {
+    /// The data from before the recovery.
     Old,
-    /// That of a cluster of its own.
+    /// The data of a new single-member cluster.
     Founded,
-    /// That of the one that it has joined.
+    /// The data of the cluster that the member has joined.
     Joined,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Member {
     instruction: Option<Instruction>,
-    says: Option<Report>,
-    /// What it has to report, and nobody has heard.
+    report: Option<Report>,
+    /// A report that has not reached the Lease yet.
     unheard: Option<Report>,
     memory: Option<Memory>,
     pod: u8,
-    runs: Option<Runs>,
-    /// Its sidecar is carrying an order to found out.
+    runs: Option<Running>,
+    /// The sidecar is executing a seed order.
     midway: bool,
 }
 
@@ -43,19 +42,19 @@ struct ModelState {
     members: [Member; 2],
     result: TaskResult,
     ended: bool,
-    /// How often something may still go wrong.
+    /// The number of faults that may still occur.
     faults: u8,
-    /// Up to where the backup restores.
+    /// The revision of the backup.
     backup: i64,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Move {
-    /// The operator does a step, or only the first write of it, and another one takes over.
+    /// The operator executes a step, or crashes after the step's first write.
     Operates { whole: bool },
-    /// The task is deleted, or late.
+    /// The task is deleted or times out.
     Ends,
-    /// A sidecar does the next thing; what it reports may be lost.
+    /// A sidecar takes its next step. Its report may be lost.
     Acts { member: usize, answered: bool },
     /// A pod is killed.
     Restarts { member: usize },
@@ -66,7 +65,7 @@ fn name(at: usize) -> MemberName {
 }
 
 impl Member {
-    /// It is said until it is heard, as long as it is an answer to what it is told.
+    /// A report is retried until it is delivered, as long as it matches the current instruction.
     fn tells(&mut self) {
         let Some(report) = self.unheard.take() else {
             return;
@@ -76,7 +75,7 @@ impl Member {
             .as_ref()
             .map(|it| it.report(report.course.clone()));
         if instruction.as_ref() == Some(&report) {
-            self.says = instruction;
+            self.report = instruction;
         }
     }
 }
@@ -93,8 +92,8 @@ impl ModelState {
     }
 
     fn serves(&self, at: usize) -> bool {
-        let old = self.members.iter().all(|it| it.runs == Some(Runs::Old));
-        old || self.members[at].runs == Some(Runs::Founded)
+        let old = self.members.iter().all(|it| it.runs == Some(Running::Old));
+        old || self.members[at].runs == Some(Running::Founded)
     }
 
     fn resources(&self) -> BTreeMap<MemberName, MemberResources> {
@@ -102,14 +101,14 @@ impl ModelState {
             pod: Some(RemovableObject {
                 name: "pod".to_owned(),
                 uid: format!("pod-{}", member.pod),
-                leaves: false,
+                deleting: false,
                 ran: true,
                 ready: false,
             }),
             claim: None,
             lost: None,
             instruction: member.instruction.clone(),
-            says: member.says.clone(),
+            report: member.report.clone(),
             version: None,
         };
         let all = self.members.iter().enumerate();
@@ -122,13 +121,13 @@ impl ModelState {
             name: name(at),
             learner: false,
         };
-        let of = |runs: Runs| self.members.iter().position(|it| it.runs == Some(runs));
+        let of = |runs: Running| self.members.iter().position(|it| it.runs == Some(runs));
         ClusterState {
             members: BTreeMap::new(),
-            membership: match of(Runs::Founded) {
+            membership: match of(Running::Founded) {
                 Some(at) => Answered::Known(
                     std::iter::once(at)
-                        .chain(of(Runs::Joined))
+                        .chain(of(Running::Joined))
                         .map(listed)
                         .collect(),
                 ),
@@ -138,12 +137,12 @@ impl ModelState {
         }
     }
 
-    /// What the operator does next; nothing if that is no step of this model.
+    /// Returns the operator's next step, or `None` if this model does not cover it.
     fn decided(&self) -> Option<WindUp> {
         let (resources, etcd) = (self.resources(), self.etcd());
         let all = (0..2).filter(|at| self.serves(*at));
         let serving = all.map(|at| (name(at), 7)).collect();
-        let there = RecoveryCluster {
+        let cluster = RecoveryCluster {
             task: TASK,
             result: &self.result,
             resources: &resources,
@@ -151,19 +150,19 @@ impl ModelState {
             serving: &serving,
         };
         if self.ended {
-            return Some(wind_up(&there, ClaimRemoval::Automatic));
+            return Some(wind_up(&cluster, ClaimRemoval::Automatic));
         }
         let timeout = SignedDuration::from_secs(60);
         let wanted = Recovery {
             allow_data_loss: false,
             remove_volumes: false,
             claim_removal: ClaimRemoval::Automatic,
-            stop: timeout,
-            pod: timeout,
-            whole: timeout,
+            stop_timeout: timeout,
+            pod_timeout: timeout,
+            join_timeout: timeout,
         };
         let next = wanted.next(&RecoveryInputs {
-            there,
+            cluster,
             since: Timestamp::UNIX_EPOCH,
             now: Timestamp::UNIX_EPOCH,
             backup: &Backup::Restorable {
@@ -173,12 +172,12 @@ impl ModelState {
             hashes: None,
         });
         match next.ok()? {
-            Next::Instruct(all) => Some(WindUp::Instruct(all)),
-            // Whatever happens may happen between two of them.
-            Next::Delete(all) => all.into_iter().next().map(WindUp::Delete),
-            Next::Record(result) => Some(WindUp::Record(result)),
-            Next::Wait(what) => Some(WindUp::Wait(what)),
-            Next::VerifyBackup | Next::Compare | Next::Finished => None,
+            RecoveryStep::Instruct(all) => Some(WindUp::Instruct(all)),
+            // Any event can occur between two deletions.
+            RecoveryStep::Delete(all) => all.into_iter().next().map(WindUp::Delete),
+            RecoveryStep::Record(result) => Some(WindUp::Record(result)),
+            RecoveryStep::Wait(what) => Some(WindUp::Wait(what)),
+            RecoveryStep::VerifyBackup | RecoveryStep::Compare | RecoveryStep::Finished => None,
         }
     }
 
@@ -190,7 +189,7 @@ impl ModelState {
                 for (name, instruction) in all.into_iter().take(some) {
                     let at = usize::from(name.0 == "m-1");
                     self.members[at].instruction = instruction;
-                    self.members[at].says = None;
+                    self.members[at].report = None;
                 }
             }
             Some(WindUp::Delete(Deletion::Pod(name, _))) => {
@@ -208,9 +207,12 @@ impl ModelState {
         (member.runs, member.midway, member.unheard) = (None, false, None);
     }
 
-    /// As `druid server` does it.
+    /// Mirrors the behavior of `druid server`.
     fn acts(&mut self, at: usize, answered: bool) {
-        let serves = self.members.iter().any(|it| it.runs == Some(Runs::Founded));
+        let serves = self
+            .members
+            .iter()
+            .any(|it| it.runs == Some(Running::Founded));
         let member = &mut self.members[at];
         if member.runs.is_some() {
             if answered {
@@ -219,9 +221,9 @@ impl ModelState {
             return;
         }
         let as_remembered = |memory: Option<&Memory>| match memory.map(|it| it.order) {
-            Some(Order::Alone | Order::Restore) => Runs::Founded,
-            Some(Order::Join) => Runs::Joined,
-            Some(Order::Hold) | None => Runs::Old,
+            Some(Order::Alone | Order::Restore) => Running::Founded,
+            Some(Order::Join) => Running::Joined,
+            Some(Order::Hold) | None => Running::Old,
         };
         let instruction = member.instruction.clone();
         let follow = instruction
@@ -255,7 +257,7 @@ impl ModelState {
             Some(InstructionAction::Obey(Order::Join) | InstructionAction::End(Order::Join)) => {
                 let instruction = instruction.clone().unwrap();
                 member.memory = Some(instruction.begin(Order::Join).done());
-                member.runs = Some(Runs::Joined);
+                member.runs = Some(Running::Joined);
                 OrderProgress::Done
             }
             Some(InstructionAction::Obey(order) | InstructionAction::End(order))
@@ -268,7 +270,7 @@ impl ModelState {
             Some(InstructionAction::Obey(_) | InstructionAction::End(_)) => {
                 member.memory = member.memory.take().map(Memory::done);
                 member.midway = false;
-                member.runs = Some(Runs::Founded);
+                member.runs = Some(Running::Founded);
                 OrderProgress::Done
             }
         };
@@ -307,14 +309,14 @@ impl ModelState {
         for (at, member) in self.members.iter().enumerate() {
             let founds = member.memory.as_ref().is_some_and(|it| it.order.founds());
             let other = &self.members[1 - at];
-            let beside = other.runs == Some(Runs::Old);
+            let beside = other.runs == Some(Running::Old);
             assert!(!(founds && beside), "two clusters: {self:#?}");
             let both = other.memory.as_ref().is_some_and(|it| it.order.founds());
             assert!(!(founds && both), "two seeds: {self:#?}");
         }
     }
 
-    /// If nothing more goes wrong.
+    /// Runs without further faults.
     #[track_caller]
     fn winds_up(&self) {
         let mut model = self.clone();
@@ -330,20 +332,22 @@ impl ModelState {
         let founded = model
             .members
             .iter()
-            .any(|it| it.runs == Some(Runs::Founded));
+            .any(|it| it.runs == Some(Running::Founded));
         for member in &model.members {
-            // Who was not heard to have joined is told so still.
+            // A member whose join was not reported keeps its instruction.
             let instruction = member.instruction.as_ref().map(|it| it.order);
             assert!(
                 matches!(instruction, None | Some(Order::Join)),
                 "{model:#?}"
             );
             assert!(
-                member.runs.is_some_and(|it| (it == Runs::Old) != founded),
+                member
+                    .runs
+                    .is_some_and(|it| (it == Running::Old) != founded),
                 "{model:#?}"
             );
         }
-        // It is told where it goes on from, even if the task had failed by then.
+        // The seed is recorded even if the task has already failed.
         assert_eq!(model.result.recovered_from.is_some(), founded, "{model:#?}");
     }
 }
@@ -374,8 +378,8 @@ fn search(backup: i64) -> usize {
 }
 
 #[test]
-fn no_member_starts_beside_a_seed_and_none_waits_for_ever() {
-    // Behind the members, and ahead of them.
+fn no_split_brain_and_no_member_stays_on_hold() {
+    // The backup is either behind or ahead of the members.
     for backup in [5, 100] {
         let states = search(backup);
         assert!(states > 1000, "{states}");
@@ -383,30 +387,30 @@ fn no_member_starts_beside_a_seed_and_none_waits_for_ever() {
 }
 
 #[test]
-fn what_it_does_reads_well() {
+fn every_step_has_a_description() {
     let name = || name(0);
     let pod = Deletion::Pod(name(), "p".to_owned());
     for (step, expected) in [
         (
             WindUp::Instruct(BTreeMap::from([(name(), None)])),
-            "Tells m-0 that it is free",
+            "Instructing m-0 to resume normal operation",
         ),
-        (WindUp::Delete(pod), "Replaces the pod of m-0"),
+        (WindUp::Delete(pod), "Replacing the pod of m-0"),
         (
             WindUp::Wait("m-0 to serve".to_owned()),
-            "Waits for m-0 to serve",
+            "Waiting for m-0 to serve",
         ),
-        (WindUp::Done, "Nothing is left of it"),
+        (WindUp::Done, "Cleanup finished"),
     ] {
         assert_eq!(step.to_string(), expected);
     }
 }
 
-/// Two members, of which the first serves what it has begun.
+/// Returns two members, of which the first is a serving seed.
 fn begun() -> ModelState {
     let mut model = ModelState::new(5);
     model.ended = true;
-    model.members[0].runs = Some(Runs::Founded);
+    model.members[0].runs = Some(Running::Founded);
     model.result.recovered_from = Some("m-0".to_owned());
     model
 }
@@ -430,37 +434,37 @@ fn next(
     )
 }
 
-/// A vote that is lost with its volume would cost the quorum again.
+/// Deleting a voter's volume could lose quorum again.
 #[test]
-fn a_volume_that_goes_is_replaced_before_its_member_joins() {
+fn volume_is_replaced_before_its_member_joins() {
     let mut model = begun();
     model.members[1].instruction = Some(Instruction {
         pod: Some("pod-0".to_owned()),
         volume: Some("claim".to_owned()),
         ..Instruction::new(TASK, Order::Hold)
     });
-    let claim = |leaves| {
+    let claim = |deleting| {
         Some(RemovableObject {
             name: "claim".to_owned(),
             uid: "claim".to_owned(),
-            leaves,
+            deleting,
             ran: false,
             ready: false,
         })
     };
-    let at = |claim: Option<RemovableObject>, pod: &str, leaves| {
+    let at = |claim: Option<RemovableObject>, pod: &str, deleting| {
         next(&model, |resources| {
             let objects = resources.get_mut(&name(1)).unwrap();
             objects.claim = claim;
             let held = objects.pod.as_mut().unwrap();
-            (held.uid, held.leaves) = (pod.to_owned(), leaves);
+            (held.uid, held.deleting) = (pod.to_owned(), deleting);
         })
     };
     let goes = |deletion| WindUp::Delete(deletion);
     let waits = WindUp::Wait("the volumes of m-1 to be replaced".to_owned());
     let joins = Instruction::new(TASK, Order::Join);
     let joins = WindUp::Instruct(BTreeMap::from([(name(1), Some(joins))]));
-    for (claim, pod, leaves, expected) in [
+    for (claim, pod, deleting, expected) in [
         (
             claim(false),
             "pod-0",
@@ -477,29 +481,29 @@ fn a_volume_that_goes_is_replaced_before_its_member_joins() {
         (claim(true), "pod-1", false, waits),
         (None, "pod-1", false, joins),
     ] {
-        assert_eq!(at(claim, pod, leaves), expected);
+        assert_eq!(at(claim, pod, deleting), expected);
     }
 }
 
 #[test]
-fn who_has_joined_is_told_nothing_any_more_and_who_has_not_joins_when_it_can() {
+fn only_completed_join_instructions_are_removed() {
     let mut model = begun();
     let join = Instruction::new(TASK, Order::Join);
     model.members[1].instruction = Some(join.clone());
     assert_eq!(next(&model, |_| {}), WindUp::Done);
     let why = "x".to_owned();
-    model.members[1].says = Some(join.report(OrderProgress::Failed { why }));
+    model.members[1].report = Some(join.report(OrderProgress::Failed { why }));
     assert_eq!(next(&model, |_| {}), WindUp::Done);
-    model.members[1].says = Some(join.report(OrderProgress::Done));
+    model.members[1].report = Some(join.report(OrderProgress::Done));
     let free = WindUp::Instruct(BTreeMap::from([(name(1), None)]));
     assert_eq!(next(&model, |_| {}), free);
-    // Another task's are none of ours.
+    // Instructions of another task are ignored.
     model.members[1].instruction = Some(Instruction::new("other", Order::Hold));
     assert_eq!(next(&model, |_| {}), WindUp::Done);
 }
 
 #[test]
-fn what_the_seed_is_waited_for_is_told() {
+fn waits_for_the_seed_are_reported() {
     let mut model = ModelState::new(5);
     model.ended = true;
     let alone = Instruction::new(TASK, Order::Alone);
@@ -511,10 +515,10 @@ fn what_the_seed_is_waited_for_is_told() {
     };
     let waits = |what: &str| WindUp::Wait(what.to_owned());
     model.members[0].instruction = Some(alone.clone());
-    model.members[0].says = Some(alone.report(OrderProgress::Done));
+    model.members[0].report = Some(alone.report(OrderProgress::Done));
     assert_eq!(next(&model, |_| {}), waits("m-0 to serve"));
-    // Whether it is told to begin or has failed to: it is asked.
-    model.members[0].says = Some(failed(&alone));
+    // The order is revoked whether it is pending or has failed.
+    model.members[0].report = Some(failed(&alone));
     let asked = WindUp::Instruct(BTreeMap::from([(name(0), Some(revoking.clone()))]));
     assert_eq!(next(&model, |_| {}), asked);
     model.members[0].instruction = Some(revoking.clone());
@@ -525,11 +529,11 @@ fn what_the_seed_is_waited_for_is_told() {
             .pod
             .as_mut()
             .unwrap()
-            .leaves = true;
+            .deleting = true;
     });
     assert_eq!(stops, waits("the pod of m-0 to stop"));
     model.members[0].pod = 1;
-    model.members[0].says = Some(failed(&revoking));
+    model.members[0].report = Some(failed(&revoking));
     let message = waits("m-0, which cannot start: no space");
     assert_eq!(next(&model, |_| {}), message);
 }
