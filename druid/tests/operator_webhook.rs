@@ -1,5 +1,5 @@
-//! `druid operator` protects what belongs to an Etcd: a genuine API server asks two replicas with the rights
-//! of the manifests.
+//! End-to-end tests of component protection: a real API server calls two operator replicas that have the RBAC
+//! permissions of the manifests.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -109,7 +109,7 @@ impl Replica {
             .sum()
     }
 
-    /// What it has in memory that is in no file, KiB.
+    /// Returns the replica's anonymous memory, in KiB.
     fn memory(&self) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).unwrap();
         let line = status.lines().find(|it| it.starts_with("RssAnon:"));
@@ -121,7 +121,7 @@ impl Replica {
             .unwrap()
     }
 
-    /// Whether it ended in order after it was asked to.
+    /// Stops the replica, and returns whether it exited cleanly.
     fn ends(&mut self) -> bool {
         kill(
             Pid::from_raw(self.child.id().try_into().unwrap()),
@@ -142,14 +142,14 @@ impl Drop for Replica {
     }
 }
 
-/// An API server that asks two replicas.
+/// An API server that calls two replicas.
 struct Fixture {
     replicas: Mutex<[Replica; 2]>,
     cluster: Cluster,
     dir: TempDir,
 }
 
-/// A kubeconfig with the rights in the manifests.
+/// A kubeconfig with the RBAC permissions of the manifests.
 fn restricted(cluster: &Cluster, dir: &Path) -> PathBuf {
     let mut objects = deploy::objects(false, None).unwrap();
     objects.retain(|it| it["kind"] != "CustomResourceDefinition");
@@ -222,7 +222,7 @@ impl Fixture {
         })
     }
 
-    /// What kubectl says to somebody, on standard error, and whether it was done.
+    /// Runs kubectl as a user. Returns its standard error and whether it succeeded.
     fn asked(&self, user: &str, namespace: &str, args: &[&str]) -> (bool, String) {
         let who = [
             "--as",
@@ -328,7 +328,7 @@ fn the_operator_makes_changes_and_deletes_what_nobody_else_may() {
     let other = "system:serviceaccount:operated:b";
     fixture.denies(other, "operated", &change, "belongs to Etcd operated/a");
 
-    // The operator follows a change of the spec, and mends nothing that was not broken.
+    // The operator can still apply a spec change.
     let patch = r#"{ "spec": { "replicas": 5 } }"#;
     let etcd = "etcds.druid.gardener.cloud";
     let patch = ["patch", etcd, "a", "--type=merge", "--patch", patch];
@@ -401,7 +401,7 @@ fn labels_scales_and_claims_are_no_way_around_it() {
         "--selector=app.kubernetes.io/part-of=b",
     ];
     fixture.denies(PERSON, "apart", &all, "ConfigMap apart/b belongs to");
-    // A Secret and a pod are nobody's.
+    // Secrets and pods are not protected.
     fixture.apply("apart", vec![labelled("v1", "Secret", "b", "b")]);
     fixture.allows(PERSON, "apart", &["delete", "secret", "b"]);
 }
@@ -442,12 +442,13 @@ fn the_etcd_says_who_else_may() {
 
     the_exempt_wait(&fixture, &change, &delete);
 
-    // What belongs to nobody may be changed by everybody, who are told.
+    // An object without an Etcd may be changed, with a warning.
     let printed = fixture.allows(PERSON, "apart", &["annotate", "configmap/lost", "a=b"]);
-    let reported = "Warning: ConfigMap apart/lost belongs to Etcd apart/nobody, which there is not";
+    let reported =
+        "Warning: ConfigMap apart/lost is not protected: its Etcd apart/nobody does not exist";
     assert!(printed.contains(reported), "{printed}");
 
-    // An Etcd that leaves takes all with it in its turn.
+    // During an Etcd's deletion, its objects are left to the operator.
     let hold = r#"{ "metadata": { "finalizers": ["a.test/hold"] } }"#;
     let etcd = ["etcds.druid.gardener.cloud", "c"];
     let patch = [&["patch"], &etcd[..], &["--type=merge", "--patch", hold]].concat();
@@ -461,7 +462,7 @@ fn the_etcd_says_who_else_may() {
         PERSON,
         "apart",
         &delete,
-        "goes with Etcd apart/c, which is being deleted",
+        "belongs to Etcd apart/c, which is being deleted",
     );
     fixture.denies(PERSON, "apart", &change, why);
     fixture.allows(EXEMPT, "apart", &delete);
@@ -487,7 +488,7 @@ fn the_exempt_wait(fixture: &Fixture, change: &[&str], delete: &[&str]) {
     };
     fixture.allows(EXEMPT, "apart", change);
     last("Processing");
-    let busy = format!("reconciling (Processing): {EXEMPT} is exempt only when that is over");
+    let busy = format!("reconciling (Processing): {EXEMPT} is not exempt during a reconcile");
     fixture.denies(EXEMPT, "apart", change, &busy);
     last("Succeeded");
     fixture.allows(EXEMPT, "apart", delete);
@@ -512,7 +513,7 @@ fn a_replica_that_ends_leaves_the_other_to_answer_and_files_are_read_again() {
     fixture.denies(PERSON, "apart", &change, why);
     assert!(second.requests("denied") > 0);
 
-    // Killed, it answers nothing, and what it cannot answer for is not done.
+    // Requests to a killed replica fail closed.
     second.child.kill().unwrap();
     second.child.wait().unwrap();
     let delete = ["delete", "configmap/d", "--wait=false"];
@@ -522,7 +523,7 @@ fn a_replica_that_ends_leaves_the_other_to_answer_and_files_are_read_again() {
         "{printed}"
     );
 
-    // With a certificate of somebody else's, as etcd-druid has one.
+    // The certificate is provided externally, as with etcd-druid.
     let files = fixture.dir.path().join("files");
     std::fs::create_dir(&files).unwrap();
     let issue = |authority: &Authority| {
@@ -537,7 +538,7 @@ fn a_replica_that_ends_leaves_the_other_to_answer_and_files_are_read_again() {
     // Nothing is there yet.
     eventually("it says what it lacks", || {
         let log = std::fs::read_to_string(&third.log).unwrap();
-        log.contains("put tls.crt and tls.key there").then_some(())
+        log.contains("provide tls.crt and tls.key").then_some(())
     });
     for _ in 0..2 {
         let authority = Authority::new();
@@ -556,7 +557,7 @@ fn a_replica_that_ends_leaves_the_other_to_answer_and_files_are_read_again() {
     assert!(text.contains("etcddruid_webhook_certificate_expiry_timestamp_seconds"));
 }
 
-/// Answers everybody without end, and counts the bytes that were taken.
+/// Sends an endless response to every client, and counts the bytes sent.
 fn flood() -> (u16, Arc<AtomicU64>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -576,7 +577,7 @@ fn flood() -> (u16, Arc<AtomicU64>) {
     (port, taken)
 }
 
-/// Members of somebody's Etcd that answer at this port of this machine.
+/// Creates an Etcd whose members respond on this local port.
 fn members(fixture: &Fixture, name: &str, port: u16) {
     let get = ["--namespace", "operated", "get", "statefulset", name];
     let uid = eventually("its StatefulSet is made", || {
@@ -622,8 +623,7 @@ fn members(fixture: &Fixture, name: &str, port: u16) {
     }
 }
 
-/// They say nothing, or half of what they want, or read nothing of what they asked for, while the members of an
-/// Etcd answer without end.
+/// Clients send nothing, send half a request, or never read, while an Etcd's members send endless responses.
 #[test]
 fn a_thousand_connections_that_are_held_silence_nobody() {
     let fixture = Fixture::shared();

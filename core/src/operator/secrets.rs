@@ -1,35 +1,31 @@
-//! Which Secrets carry the operator's finalizer: those that an Etcd of their namespace refers to, so that
-//! none goes while an etcd needs it.
+//! Decides which Secrets have the operator's finalizer. It protects every Secret that an Etcd refers to from deletion.
 //!
-//! Differs from etcd-druid: a Secret that is referred to no longer is released at once, and not with the
-//! next event of its own; while an Etcd of the namespace cannot be read, none is released.
+//! Unlike in etcd-druid, a Secret is released as soon as its last reference is removed, not at its own next watch
+//! event. No Secret is released while an Etcd in the namespace is unreadable.
 
 use std::collections::BTreeSet;
 
 use crate::api::{Etcd, names};
 use crate::operator::render::secret_references;
 
-/// A Secret, without what is secret.
+/// The metadata of a Secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Secret {
-    /// Its name.
     pub name: String,
-    /// Its finalizers.
     pub finalizers: Vec<String>,
-    /// Whether it is being deleted.
-    pub leaves: bool,
+    pub deleting: bool,
 }
 
-/// What its finalizers are to be.
+/// An update of a Secret's finalizers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// The Secret.
     pub name: String,
-    /// All of its finalizers.
+    /// The complete new list.
     pub finalizers: Vec<String>,
 }
 
-/// What is to be written in a namespace. `etcds`: all of it, `None` for one that cannot be read.
+/// Returns the finalizer updates for a namespace. `etcds` must contain all of its Etcds, with `None` for each
+/// unreadable object.
 pub fn changes<'a>(
     etcds: impl IntoIterator<Item = Option<&'a Etcd>>,
     secrets: &[Secret],
@@ -46,8 +42,8 @@ pub fn changes<'a>(
         let has = secret.is_held();
         let mut finalizers = secret.finalizers.clone();
         match (has, needed.contains(&secret.name)) {
-            // Kubernetes takes no new finalizer on what is being deleted.
-            (false, true) if !secret.leaves => finalizers.push(names::FINALIZER.to_owned()),
+            // Kubernetes rejects new finalizers on an object that is being deleted.
+            (false, true) if !secret.deleting => finalizers.push(names::FINALIZER.to_owned()),
             (true, false) if all_known => finalizers.retain(|it| it != names::FINALIZER),
             (false | true, true | false) => return None,
         }
@@ -58,7 +54,7 @@ pub fn changes<'a>(
 }
 
 impl Secret {
-    /// Whether it carries our finalizer.
+    /// Returns whether the Secret has the operator's finalizer.
     pub fn is_held(&self) -> bool {
         self.finalizers.iter().any(|it| it == names::FINALIZER)
     }
@@ -88,11 +84,11 @@ mod tests {
         } }))
     }
 
-    fn secret(name: &str, finalizers: &[&str], leaves: bool) -> Secret {
+    fn secret(name: &str, finalizers: &[&str], deleting: bool) -> Secret {
         Secret {
             name: name.to_owned(),
             finalizers: finalizers.iter().map(|it| (*it).to_owned()).collect(),
-            leaves,
+            deleting,
         }
     }
 
@@ -102,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_referred_to_is_held_and_the_rest_is_released() {
+    fn only_referenced_secrets_keep_the_finalizer() {
         let (one, other) = (needs("a"), needs("b"));
         let secrets = [
             secret("a", &["x"], false),
@@ -115,7 +111,7 @@ mod tests {
         let expected = [of("a", &format!("x {OURS}")), of("c", "x")];
         assert_eq!(written(&both, &secrets), expected);
         assert_eq!(written(&[], &secrets), [of("b", "x"), of("c", "x")]);
-        // Of two Etcds that refer to the same, one is enough.
+        // Several Etcds can share a Secret.
         assert_eq!(
             written(&[Some(&one), Some(&one)], &[secret("a", &[OURS], false)]),
             []
@@ -131,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_being_deleted_gets_no_finalizer() {
+    fn terminating_secret_gets_no_finalizer() {
         let one = needs("a");
         assert_eq!(written(&[Some(&one)], &[secret("a", &["x"], true)]), []);
         assert_eq!(written(&[Some(&one)], &[secret("a", &[OURS], true)]), []);

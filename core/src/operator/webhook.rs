@@ -1,25 +1,23 @@
-//! Who may change what belongs to an Etcd: what the validating webhook "etcd component protection" answers.
+//! The admission rules of the validating webhook "etcd component protection", which restricts changes to the objects of
+//! an Etcd.
 //!
-//! [`judge`] and [`Case::decide`] are the page: rules in the order of etcd-druid v0.37.1, each of which
-//! answers or leaves it to the next one. It differs from etcd-druid where that can be gone around, or
-//! asks for nothing:
+//! [`judge`] and [`Case::decide`] apply the rules in the order of etcd-druid v0.37.1. These differences close loopholes
+//! or avoid needless waits:
 //!
-//! - A change is judged by the object as it was *and* as it is to be, and the stricter answer holds.
-//!   etcd-druid looks at the new one alone, so that whoever takes off a label may do the rest next.
-//! - The operator, and an etcd that renews its own lease, are let through before the Etcd is looked up: no
-//!   Etcd would make that a no, and an API server that is busy does not hold them up.
-//! - Exempt accounts wait only while objects are being changed, not while an upgrade is paused, refused, halted
-//!   or waits. etcd-druid holds them off with `Requeue`, too, for as long as that lasts.
-//! - The Job that compacts snapshots is protected like the rest; etcd-druid is asked about Jobs, and lets
-//!   everybody change them. The Job controller writes `jobs/status`, of which nobody is asked; the garbage
-//!   collector, which deletes the Job of a task, has to be exempt, as it is by default. A Job that copies backups
-//!   belongs to a task, and is not protected.
-//! - A claim is judged by its own labels, which Kubernetes copies from the selector of its StatefulSet. So
-//!   it is protected also while there is no StatefulSet.
+//! - An update is checked against both the old and the new object, and the stricter verdict wins. etcd-druid checks
+//!   only the new object, so removing a label removes the protection.
+//! - The operator, and a member that renews its own Lease, are admitted before the Etcd is fetched. The Etcd could not
+//!   change that verdict, and a slow API server should not delay them.
+//! - Exempt service accounts are denied only while the operator changes objects, not while an upgrade is paused,
+//!   refused, halted or waiting. etcd-druid also denies them in the state `Requeue`.
+//! - The compaction Job is protected, whereas etcd-druid admits all changes to Jobs. The Job controller writes only
+//!   `jobs/status`, which the webhook does not intercept. The garbage collector deletes the Jobs of tasks, so it must
+//!   be exempt, as it is by default. A copy Job belongs to a task and is not protected.
+//! - A PVC is identified by its own labels, which Kubernetes copies from the StatefulSet's selector. It therefore stays
+//!   protected while the StatefulSet does not exist.
 //!
-//! What belongs to an Etcd that there is not is anybody's, with a warning, as with etcd-druid. It has to be: when a
-//! namespace is deleted, the namespace controller removes what an Etcd has left (claims, and Leases that a
-//! sidecar has made again), and nobody else would; and so do people who tidy up.
+//! As in etcd-druid, a change to an object whose Etcd does not exist is admitted with a warning. Otherwise, neither
+//! administrators nor the namespace controller could delete leftover PVCs, or Leases that a sidecar has recreated.
 
 pub mod certificate;
 mod etcd;
@@ -35,39 +33,38 @@ pub use verdict::{Admission, AllowReason, Denial, Warning, failure};
 
 use crate::operator::config::{Protection, ServiceAccount};
 
-/// Where the webhook is asked, as etcd-druid's.
+/// The route of the webhook, identical to etcd-druid's.
 pub const PATH: &str = "/webhooks/etcdcomponents";
 
-/// What has to be known before a request can be answered.
+/// A verdict, or the objects that must be fetched to reach one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Next<'a> {
-    /// Nothing.
     Answer(Admission),
-    /// The StatefulSet that is scaled: [`scaled`] goes on with it.
+    /// Fetch the StatefulSet that is being scaled, and continue with [`scaled`].
     StatefulSet(Item),
-    /// The Etcds that the object belongs to: [`Case::decide`] goes on with them.
+    /// Fetch the Etcds that own the object, and continue with [`Case::decide`].
     Etcds(Case<'a>),
 }
 
-/// An object that is managed, and a request that would change it.
+/// A request to change a managed object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Case<'a> {
     request: &'a Request,
     component: Component,
-    claims: BTreeSet<Claim>,
-    leaves: bool,
+    owners: BTreeSet<Owner>,
+    deleting: bool,
 }
 
-/// What a managed object says of whom it belongs to.
+/// The owner that the labels of a managed object name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Claim {
-    /// Nothing.
-    Nobody,
-    /// An Etcd of its namespace.
+enum Owner {
+    /// The label `part-of` is missing.
+    Unlabeled,
+    /// An Etcd in the object's namespace.
     Etcd(String),
 }
 
-/// The answer, or what is missing for it.
+/// Applies the rules that need only the request.
 pub fn judge<'a>(request: &'a Request, rules: &Protection) -> Next<'a> {
     let component = match (request.operation, request.component) {
         (Operation::Create | Operation::Connect, _) => return Next::from(AllowReason::Operation),
@@ -80,34 +77,34 @@ pub fn judge<'a>(request: &'a Request, rules: &Protection) -> Next<'a> {
     if component == Component::Scale {
         return Next::StatefulSet(request.item(component));
     }
-    managed(request, component, &request.objects)
+    judge_by_labels(request, component, &request.objects)
 }
 
-/// Goes on with the StatefulSet that is scaled, if there is one.
+/// Continues with the StatefulSet of a scale request, or `None` if it does not exist.
 pub fn scaled(request: &Request, stateful_set: Option<Object>) -> Next<'_> {
     match stateful_set {
-        Some(object) => managed(request, Component::Scale, &[object]),
+        Some(object) => judge_by_labels(request, Component::Scale, &[object]),
         None => Next::from(AllowReason::NoStatefulSet),
     }
 }
 
-/// Of an object, as it was and as it is to be.
-fn managed<'a>(request: &'a Request, component: Component, objects: &[Object]) -> Next<'a> {
+/// Determines the owners from the labels of the old and the new object.
+fn judge_by_labels<'a>(request: &'a Request, component: Component, objects: &[Object]) -> Next<'a> {
     let copies = |it: &Object| component == Component::Job && it.copies;
     let ours = objects.iter().filter(|it| it.managed && !copies(it));
-    let claims: BTreeSet<_> = ours
-        .map(|it| it.part_of.clone().map_or(Claim::Nobody, Claim::Etcd))
+    let owners: BTreeSet<_> = ours
+        .map(|it| it.part_of.clone().map_or(Owner::Unlabeled, Owner::Etcd))
         .collect();
-    if claims.is_empty() {
+    if owners.is_empty() {
         return Next::from(AllowReason::Unmanaged);
     }
     let case = Case {
         request,
         component,
-        claims,
-        leaves: objects.iter().any(|it| it.leaves),
+        owners,
+        deleting: objects.iter().any(|it| it.deleting),
     };
-    if request.operation == Operation::Update && case.claims.iter().all(|it| case.is_own_lease(it))
+    if request.operation == Operation::Update && case.owners.iter().all(|it| case.is_own_lease(it))
     {
         return Next::from(AllowReason::OwnLease);
     }
@@ -115,25 +112,25 @@ fn managed<'a>(request: &'a Request, component: Component, objects: &[Object]) -
 }
 
 impl Case<'_> {
-    /// The names of the Etcds that have to be known, in the namespace of the request.
+    /// Returns the names of the Etcds to fetch from the namespace of the request.
     pub fn etcds(&self) -> Vec<&str> {
-        let named = self.claims.iter().filter_map(|claim| match claim {
-            Claim::Nobody => None,
-            Claim::Etcd(name) => Some(name.as_str()),
+        let named = self.owners.iter().filter_map(|owner| match owner {
+            Owner::Unlabeled => None,
+            Owner::Etcd(name) => Some(name.as_str()),
         });
         named.collect()
     }
 
-    /// The answer, the strictest of all that apply. `etcds`: those that there are.
+    /// Returns the strictest verdict of all owners. `etcds` contains the owners that exist.
     pub fn decide(&self, rules: &Protection, etcds: &[ProtectedEtcd]) -> Admission {
-        let answers = self.claims.iter().map(|claim| match claim {
-            Claim::Nobody => Admission::Warned(Warning::NoEtcdNamed { item: self.item() }),
-            Claim::Etcd(name) => match etcds.iter().find(|it| it.name == *name) {
+        let answers = self.owners.iter().map(|owner| match owner {
+            Owner::Unlabeled => Admission::Warned(Warning::NoEtcdNamed { item: self.item() }),
+            Owner::Etcd(name) => match etcds.iter().find(|it| it.name == *name) {
                 None => Admission::Warned(Warning::EtcdMissing {
                     item: self.item(),
                     etcd: name.clone(),
                 }),
-                Some(etcd) => self.of(etcd, claim, rules),
+                Some(etcd) => self.verdict_for(etcd, owner, rules),
             },
         });
         answers
@@ -141,7 +138,7 @@ impl Case<'_> {
             .unwrap_or(Admission::Allowed(AllowReason::Unmanaged))
     }
 
-    fn of(&self, etcd: &ProtectedEtcd, claim: &Claim, rules: &Protection) -> Admission {
+    fn verdict_for(&self, etcd: &ProtectedEtcd, owner: &Owner, rules: &Protection) -> Admission {
         let exempt = rules.exempt.contains(&self.request.user);
         if etcd.protection_disabled {
             return Admission::Allowed(AllowReason::ProtectionDisabled);
@@ -149,28 +146,28 @@ impl Case<'_> {
         if etcd.runtime_components_disabled && self.component.is_runtime() {
             return Admission::Allowed(AllowReason::RuntimeComponent);
         }
-        if etcd.leaves && self.request.operation == Operation::Delete {
+        if etcd.deleting && self.request.operation == Operation::Delete {
             return if exempt {
                 Admission::Allowed(AllowReason::Exempt)
             } else {
-                Admission::Denied(Denial::EtcdLeaves {
+                Admission::Denied(Denial::EtcdDeleting {
                     item: self.item(),
                     etcd: etcd.name.clone(),
                 })
             };
         }
-        if self.is_own_lease(claim) {
+        if self.is_own_lease(owner) {
             return Admission::Allowed(AllowReason::OwnLease);
         }
         match (exempt, etcd.work) {
-            (true, Some(work)) if !self.leaves => Admission::Denied(Denial::Reconciled {
+            (true, Some(work)) if !self.deleting => Admission::Denied(Denial::Reconciled {
                 item: self.item(),
                 etcd: etcd.name.clone(),
                 user: self.request.user.clone(),
                 work,
             }),
             (true, _) => Admission::Allowed(AllowReason::Exempt),
-            (false, _) => Admission::Denied(Denial::NotTheirs {
+            (false, _) => Admission::Denied(Denial::NotExempt {
                 item: self.item(),
                 etcd: etcd.name.clone(),
                 user: self.request.user.clone(),
@@ -179,11 +176,11 @@ impl Case<'_> {
         }
     }
 
-    /// Whether it is a lease of this Etcd, and the service account of its pods asks.
-    fn is_own_lease(&self, claim: &Claim) -> bool {
-        match claim {
-            Claim::Nobody => false,
-            Claim::Etcd(name) => {
+    /// Returns whether the Etcd's own service account is changing one of its Leases.
+    fn is_own_lease(&self, owner: &Owner) -> bool {
+        match owner {
+            Owner::Unlabeled => false,
+            Owner::Etcd(name) => {
                 let account = ServiceAccount {
                     namespace: self.request.namespace.clone(),
                     name: name.clone(),

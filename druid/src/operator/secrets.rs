@@ -1,5 +1,5 @@
-//! The controller of the finalizers of Secrets. A namespace is reconciled as a whole, live, when an Etcd in
-//! it refers to other Secrets than before, or when a watch reports a Secret that concerns one.
+//! The controller of Secret finalizers. It reconciles an entire namespace from live state when an Etcd's Secret
+//! references change, or when a Secret's finalizer does not match the references.
 
 #[cfg(test)]
 mod tests;
@@ -8,7 +8,7 @@ mod watches;
 use std::num::NonZeroU32;
 
 use druid_core::api::Etcd;
-use druid_core::operator::secrets::{Change, Secret as Seen, changes};
+use druid_core::operator::secrets::{Change, Secret as SecretMetadata, changes};
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, ListParams, Patch, PatchParams};
 use kube::core::DeserializeGuard;
@@ -19,7 +19,6 @@ use super::request::{ApiError, gone_is_fine, within};
 use super::store::Namespaces;
 use super::workqueue::{self, Next};
 
-/// How the controller runs.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     /// How many namespaces are reconciled at once: `controllers.secret.concurrentSyncs`.
@@ -27,7 +26,7 @@ pub(crate) struct Settings {
     pub(crate) namespaces: Namespaces,
 }
 
-/// Runs until `shutdown` is.
+/// Runs the controller until `shutdown` completes.
 pub(crate) async fn run(
     client: Client,
     settings: Settings,
@@ -37,7 +36,7 @@ pub(crate) async fn run(
     for namespace in settings.namespaces.watched() {
         watches::start_watches(&client, namespace, &queue);
     }
-    let most = usize::try_from(settings.workers.get()).unwrap_or(usize::MAX);
+    let workers = usize::try_from(settings.workers.get()).unwrap_or(usize::MAX);
     let reconcile = |key: super::object_key::ObjectKey, _| {
         let client = client.clone();
         async move {
@@ -45,35 +44,35 @@ pub(crate) async fn run(
                 Ok(()) => Next::AwaitChange,
                 Err(error) => {
                     let namespace = key.namespace;
-                    tracing::warn!(%error, namespace, "the finalizers of Secrets are not as they should be");
+                    tracing::warn!(%error, namespace, "Secret finalizer reconcile failed");
                     Next::Failed
                 }
             }
         }
     };
-    // Whoever tells may be gone only at the end.
+    // The sender must stay alive until shutdown to keep the queue open.
     tokio::select! {
-        () = workqueue::run(changes, most, |_| workqueue::Urgency::Routine, reconcile) => {}
+        () = workqueue::run(changes, workers, |_| workqueue::Urgency::Routine, reconcile) => {}
         () = shutdown => {}
     }
     drop(queue);
 }
 
-/// Observe, decide, act. Of Secrets only the metadata is read.
+/// Updates the finalizers in one namespace. Only the metadata of Secrets is read.
 async fn reconcile_namespace(client: &Client, namespace: &str) -> Result<(), ApiError> {
     let etcds: Api<DeserializeGuard<Etcd>> = Api::namespaced(client.clone(), namespace);
     let secrets: Api<Secret> = Api::namespaced(client.clone(), namespace);
     let all = ListParams::default();
-    // The Secrets first: whoever is referred to by then is seen to be.
+    // List the Secrets first, so that the references are at least as recent as the Secrets.
     let found = within("list the Secrets", secrets.list_metadata(&all)).await?;
     let referring = within("list the Etcds", etcds.list(&all)).await?;
-    let seen: Vec<Seen> = found
+    let seen: Vec<SecretMetadata> = found
         .items
         .iter()
-        .map(|it| Seen {
+        .map(|it| SecretMetadata {
             name: it.name_any(),
             finalizers: it.finalizers().to_vec(),
-            leaves: it.metadata.deletion_timestamp.is_some(),
+            deleting: it.metadata.deletion_timestamp.is_some(),
         })
         .collect();
     for change in changes(referring.items.iter().map(|it| it.0.as_ref().ok()), &seen) {
@@ -84,7 +83,7 @@ async fn reconcile_namespace(client: &Client, namespace: &str) -> Result<(), Api
     Ok(())
 }
 
-/// If the Secret is as it was seen.
+/// Patches the finalizers, unless the Secret has changed since it was read.
 async fn write(
     api: &Api<Secret>,
     change: &Change,

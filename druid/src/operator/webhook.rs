@@ -1,8 +1,8 @@
-//! The webhook "etcd component protection": every replica serves it, whoever leads, because Kubernetes asks
-//! any of them.
+//! The server of the webhook "etcd component protection". Every replica runs it, not only the leader, because the API
+//! server may call any replica.
 //!
-//! `answer.rs` answers, `certificate.rs` keeps the certificate, which `pair.rs` makes and reads;
-//! `callers.rs` is how the API server is told to call.
+//! `answer.rs` handles requests, `certificate.rs` rotates the certificate, `pair.rs` issues and parses certificates,
+//! and `callers.rs` reads and updates the `ValidatingWebhookConfiguration`.
 
 mod answer;
 mod callers;
@@ -29,30 +29,27 @@ use tokio::sync::watch;
 use crate::web::serve;
 use crate::web::serve::tls::Certificates;
 
-/// How often files with a certificate are looked at.
+/// The interval at which certificate files are read.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How the webhook runs.
 #[derive(Clone, Debug)]
 pub(super) struct Settings {
-    /// Who may change what.
     pub(super) rules: Protection,
-    /// Where a certificate may be.
+    /// Includes the directory of an externally provided certificate.
     pub(super) server: WebhookServer,
-    /// The namespace of the operator, where its own certificate is.
+    /// The namespace of the operator and its certificate Secret.
     pub(super) namespace: String,
-    /// The `ValidatingWebhookConfiguration`.
+    /// The name of the `ValidatingWebhookConfiguration`.
     pub(super) configuration: String,
-    /// The Secret with its own certificate.
+    /// The name of the Secret with the self-managed certificate.
     pub(super) secret: String,
-    /// How long its own certificates are valid.
+    /// The validity of self-managed certificates.
     pub(super) terms: Terms,
-    /// Counts for `/metrics`.
     pub(super) metrics: Counts,
 }
 
 impl Settings {
-    /// As it is deployed.
+    /// Returns settings with the default object names and certificate lifetime.
     pub(super) fn new(
         rules: Protection,
         server: WebhookServer,
@@ -71,7 +68,7 @@ impl Settings {
     }
 }
 
-/// Numbers that are counted here and shown elsewhere. Cheap to clone.
+/// A shared handle to the webhook's metrics.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Counts(Arc<Mutex<WebhookMetrics>>);
 
@@ -88,13 +85,13 @@ impl fmt::Display for Counts {
 }
 
 pub(super) struct End {
-    /// Whoever asks from then on is to ask another replica next.
+    /// Starts draining: each response closes its connection, so that clients move to another replica.
     pub(super) leaves: watch::Receiver<bool>,
-    /// Nothing is served from then on.
+    /// Stops the server.
     pub(super) stop: watch::Receiver<bool>,
 }
 
-/// Serves until `end`. `ready`: told whether API servers are answered that trust us.
+/// Serves the webhook until `end` stops it. `ready` reports whether it serves a trusted certificate.
 pub(super) async fn run(
     client: Client,
     settings: Settings,
@@ -117,7 +114,7 @@ pub(super) async fn run(
         } else {
             tracing::info!(
                 secret = settings.secret,
-                "server.webhooks.serverCertDir is no directory: the operator makes a certificate by itself"
+                "server.webhooks.serverCertDir is not a directory; using a self-managed certificate"
             );
             Certificates::Given(certificate::keep(client, settings.clone(), ready).await)
         };
@@ -125,18 +122,18 @@ pub(super) async fn run(
     };
     tokio::select! {
         () = serving => {}
-        // With a certificate, serving ends by itself, and in order.
-        () = without_one(&mut stop) => {}
+        // A running server shuts down gracefully by itself. This branch ends a wait for the first certificate.
+        () = shutdown_deadline(&mut stop) => {}
     }
 }
 
-/// Long after `stop`.
-async fn without_one(stop: &mut watch::Receiver<bool>) {
+/// Completes when the grace period after `stop` has passed.
+async fn shutdown_deadline(stop: &mut watch::Receiver<bool>) {
     let _ = stop.wait_for(|it| *it).await;
     tokio::time::sleep(Duration::from_secs(6)).await;
 }
 
-/// Those of `server.webhooks.serverCertDir`, by the names that etcd-druid reads.
+/// Loads the certificate from `server.webhooks.serverCertDir`, using etcd-druid's file names.
 async fn from_files(
     directory: &Path,
     metrics: &Counts,
@@ -148,8 +145,8 @@ async fn from_files(
             Ok(certificates) => break certificates,
             Err(error) => tracing::error!(
                 %error,
-                "the webhook cannot be served with what is in server.webhooks.serverCertDir: put tls.crt and \
-                 tls.key there, or remove the directory for a certificate of the operator's own"
+                "cannot load the webhook certificate from server.webhooks.serverCertDir; provide tls.crt and tls.key, \
+                 or remove the directory to use a self-managed certificate"
             ),
         }
         tokio::time::sleep(POLL_INTERVAL).await;

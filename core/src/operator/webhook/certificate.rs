@@ -1,18 +1,15 @@
-//! The certificate that the operator makes for its webhook: when a new one is made, who is told whom to
-//! trust, and when a replica serves with it.
+//! Rotation of the webhook's self-managed serving certificate.
 //!
-//! Each certificate has an authority of its own, whose key is thrown away once it has signed: nobody can
-//! make another one that is trusted. Three things happen, one after the other, and whoever dies in between
-//! is followed by somebody who sees what is left to do:
+//! Each certificate has its own CA, whose key is discarded after signing, so no other trusted certificate can be
+//! issued. Rotation has three steps, and any replica can resume it after a crash:
 //!
-//! 1. A certificate is made and kept in a Secret, beside all authorities that are still to be trusted: its
-//!    own, and those before it until they expire.
-//! 2. The API server is told to trust these: they are written into the `ValidatingWebhookConfiguration`.
-//! 3. Each replica serves with the new one when the API server has had time to hear of its authority. One
-//!    that hears late serves with the one before, which is trusted as long as it is valid.
+//! 1. Issue a certificate and store it in a Secret, with a bundle of its CA and all unexpired earlier CAs.
+//! 2. Write that CA bundle to the `ValidatingWebhookConfiguration`.
+//! 3. Serve the new certificate once the API server has had time to load the bundle. A replica that lags keeps serving
+//!    the previous certificate, which stays trusted until it expires.
 //!
-//! Every replica does 1 and 2 by itself. Two that do it at the same time both write what they read, so that
-//! one of them is refused, and looks again.
+//! Every replica performs steps 1 and 2. The writes are conditional on the resource version, so the loser of a race
+//! gets a conflict and reconciles again.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -22,18 +19,17 @@ use serde_json::Value;
 
 use crate::duration::later;
 
-/// The `ValidatingWebhookConfiguration` by which API servers call the operator.
+/// The name of the operator's `ValidatingWebhookConfiguration`.
 pub const CONFIGURATION: &str = "druid-webhook";
 /// The Secret with the certificate, in the namespace of the operator.
 pub const SECRET: &str = "druid-webhook-tls";
 
-/// Authorities that are kept at most: the latest.
-const MOST: usize = 8;
+/// The maximum number of CAs in the bundle. The newest are kept.
+const MAX_CAS: usize = 8;
 
-/// How long certificates are valid.
+/// The validity settings of issued certificates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Terms {
-    /// From the moment when one is made.
     pub lifetime: SignedDuration,
 }
 
@@ -46,155 +42,151 @@ impl Default for Terms {
 }
 
 impl Terms {
-    /// So long before it expires, another one is made.
-    fn early(self) -> SignedDuration {
+    /// Returns how long before its expiry a certificate is renewed.
+    fn renew_before(self) -> SignedDuration {
         self.lifetime / 3
     }
 
-    /// So long an API server may take to hear whom it is to trust.
-    fn settle(self) -> SignedDuration {
+    /// Returns the time that an API server may take to load a new CA bundle.
+    fn propagation_delay(self) -> SignedDuration {
         (self.lifetime / 15).min(SignedDuration::from_secs(30))
     }
 
-    /// So far clocks may differ.
-    fn slack(self) -> SignedDuration {
+    /// Returns the tolerated difference between clocks.
+    fn clock_skew(self) -> SignedDuration {
         SignedDuration::from_hours(1).min(self.lifetime)
     }
 
-    /// From when and until when one is valid that is made now.
+    /// Returns `notBefore` and `notAfter` for a certificate issued at `now`.
     pub fn validity(self, now: Timestamp) -> (Timestamp, Timestamp) {
         (
-            now.saturating_sub(self.slack()).unwrap_or(Timestamp::MIN),
+            now.saturating_sub(self.clock_skew())
+                .unwrap_or(Timestamp::MIN),
             later(now, self.lifetime),
         )
     }
 }
 
-/// A certificate that others are trusted by.
+/// A CA certificate.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Authority {
-    /// When it expires.
     pub expires: Timestamp,
-    /// Its bytes.
     pub der: Vec<u8>,
 }
 
-/// A certificate as it is kept.
+/// The serving certificate in the Secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pair {
-    /// Its bytes.
+    /// The DER encoding of the certificate.
     pub certificate: Vec<u8>,
-    /// When it expires.
     pub expires: Timestamp,
-    /// The bytes of the authority that signed it.
+    /// The DER encoding of the issuing CA.
     pub authority: Vec<u8>,
-    /// The names that it is valid for, of those that it was asked about.
+    /// The required server names for which the certificate is valid.
     pub names: BTreeSet<String>,
-    /// Whom to trust.
+    /// The CAs that the API server should trust.
     pub bundle: Vec<Authority>,
 }
 
-/// What is in the Secret.
+/// The state of the certificate Secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CertificateSecret {
-    /// There is none.
     Missing,
-    /// It is not the operator's.
+    /// The operator did not create the Secret.
     Foreign,
-    /// It is the operator's and cannot be used, and why.
+    /// The operator created the Secret, but its content is invalid for this reason.
     Unusable(String),
-    /// A certificate.
     Pair(Pair),
 }
 
-/// An entry of the `ValidatingWebhookConfiguration`: how an API server calls.
+/// The client configuration of one webhook in the `ValidatingWebhookConfiguration`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Caller {
-    /// The name that the certificate has to have.
+    /// The server name that the API server verifies.
     pub server: Option<String>,
-    /// Whom it trusts.
+    /// The CAs in `caBundle`.
     pub trusts: Vec<Authority>,
 }
 
 /// Why a certificate is renewed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RenewalReason {
-    /// There is none.
     Missing,
-    /// The one that there is cannot be used.
     Unusable(String),
-    /// It expires soon, or has.
+    /// The certificate expires soon or has expired.
     Expires(Timestamp),
-    /// It is not valid for these names.
+    /// The certificate is not valid for these names.
     Names(BTreeSet<String>),
 }
 
 impl fmt::Display for RenewalReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Missing => f.write_str("there is none"),
-            Self::Unusable(why) => write!(f, "the one that there is cannot be used: {why}"),
-            Self::Expires(when) => write!(f, "the one before expires at {when}"),
+            Self::Missing => f.write_str("no certificate exists"),
+            Self::Unusable(why) => write!(f, "the existing certificate is unusable: {why}"),
+            Self::Expires(when) => write!(f, "the previous certificate expires at {when}"),
             Self::Names(names) => {
                 let names: Vec<_> = names.iter().map(String::as_str).collect();
-                write!(f, "the one before is not valid for {}", names.join(", "))
+                write!(
+                    f,
+                    "the previous certificate is not valid for {}",
+                    names.join(", ")
+                )
             }
         }
     }
 }
 
-/// Why nothing can be done.
+/// A problem that needs manual intervention.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CertificateProblem {
-    /// The Secret is somebody else's.
+    /// The operator did not create the Secret.
     Foreign,
-    /// No API server is told to call.
-    NobodyCalls,
+    /// The `ValidatingWebhookConfiguration` is missing or has no webhooks.
+    NoConfiguration,
 }
 
 impl fmt::Display for CertificateProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Foreign => {
-                "the Secret for the certificate of the webhook was not made by the operator, and is left \
-                 alone: delete it, or rename it, and the operator makes one of its own"
+                "the webhook's certificate Secret was not created by the operator and will not be overwritten; delete \
+                 or rename it so that the operator can create its own"
             }
-            Self::NobodyCalls => {
-                "there is no ValidatingWebhookConfiguration of the operator's, so the API server does not \
-                 ask whether objects may be changed: apply it, or set \
-                 webhooks.etcdComponentProtection.enabled to false"
+            Self::NoConfiguration => {
+                "the operator's ValidatingWebhookConfiguration does not exist, so etcd components are not protected; \
+                 apply it, or set webhooks.etcdComponentProtection.enabled to false"
             }
         })
     }
 }
 
-/// What comes next.
+/// The next step of the rotation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Make one with these names, and keep these authorities beside its own.
+    /// Issue a new certificate.
     Issue {
-        /// Why.
         why: RenewalReason,
-        /// Its names.
+        /// The subject alternative names.
         names: BTreeSet<String>,
-        /// Authorities before it.
+        /// The earlier CAs to keep in the bundle.
         before: Vec<Authority>,
     },
-    /// Tell the API server whom to trust.
-    Tell(Vec<Authority>),
-    /// Nothing before then.
-    Rest(Timestamp),
-    /// Nothing, before a watch reports a change.
+    /// Write these CAs to the `ValidatingWebhookConfiguration`.
+    PublishCaBundle(Vec<Authority>),
+    /// Nothing is due before this time.
+    WaitUntil(Timestamp),
+    /// Wait until a watch reports a change.
     Stuck(CertificateProblem),
 }
 
-/// What comes next, of what is kept and of who calls.
-pub fn next(kept: &CertificateSecret, callers: &[Caller], now: Timestamp, terms: Terms) -> Step {
+/// Returns the next step, given the Secret and the webhook configuration.
+pub fn next(stored: &CertificateSecret, callers: &[Caller], now: Timestamp, terms: Terms) -> Step {
     if callers.is_empty() {
-        return Step::Stuck(CertificateProblem::NobodyCalls);
+        return Step::Stuck(CertificateProblem::NoConfiguration);
     }
     let names: BTreeSet<_> = callers.iter().filter_map(|it| it.server.clone()).collect();
-    let pair = match kept {
+    let pair = match stored {
         CertificateSecret::Foreign => return Step::Stuck(CertificateProblem::Foreign),
         CertificateSecret::Missing => {
             return issue(RenewalReason::Missing, names, &[], callers, now, terms);
@@ -205,7 +197,7 @@ pub fn next(kept: &CertificateSecret, callers: &[Caller], now: Timestamp, terms:
         }
         CertificateSecret::Pair(pair) => pair,
     };
-    let due = pair.expires.saturating_sub(terms.early());
+    let due = pair.expires.saturating_sub(terms.renew_before());
     let due = due.unwrap_or(Timestamp::MIN);
     if due <= now {
         let why = RenewalReason::Expires(pair.expires);
@@ -218,31 +210,31 @@ pub fn next(kept: &CertificateSecret, callers: &[Caller], now: Timestamp, terms:
     }
     let bundle: Vec<_> = valid(&pair.bundle, now).collect();
     if callers.iter().any(|it| ders(&it.trusts) != ders(&bundle)) {
-        return Step::Tell(bundle);
+        return Step::PublishCaBundle(bundle);
     }
     let first = bundle.iter().map(|it| it.expires).min();
-    Step::Rest(first.map_or(due, |first| first.min(due)))
+    Step::WaitUntil(first.map_or(due, |first| first.min(due)))
 }
 
 fn issue(
     why: RenewalReason,
     names: BTreeSet<String>,
-    kept: &[Authority],
+    stored: &[Authority],
     callers: &[Caller],
     now: Timestamp,
     terms: Terms,
 ) -> Step {
-    // What replicas serve with now may be in neither but the callers' trust. What is valid for longer
-    // than any of ours is not ours.
-    let ours = later(later(now, terms.lifetime), terms.slack());
+    // The CA of a certificate that replicas still serve may remain only in `caBundle`. A CA that outlives any that the
+    // operator could have issued is foreign, and is dropped.
+    let latest_own_expiry = later(later(now, terms.lifetime), terms.clock_skew());
     let trusted = callers.iter().flat_map(|it| &it.trusts);
-    let all: BTreeSet<_> = kept.iter().chain(trusted).collect();
+    let all: BTreeSet<_> = stored.iter().chain(trusted).collect();
     let before = all.into_iter().rev();
-    let before = before.filter(|it| it.expires > now && it.expires <= ours);
+    let before = before.filter(|it| it.expires > now && it.expires <= latest_own_expiry);
     Step::Issue {
         why,
         names,
-        before: before.take(MOST - 1).cloned().collect(),
+        before: before.take(MAX_CAS - 1).cloned().collect(),
     }
 }
 
@@ -254,46 +246,43 @@ fn ders(bundle: &[Authority]) -> BTreeSet<&[u8]> {
     bundle.iter().map(|it| it.der.as_slice()).collect()
 }
 
-/// Whether every caller trusts this authority.
+/// Returns whether every webhook trusts the CA.
 pub fn is_trusted(authority: &[u8], callers: &[Caller]) -> bool {
     let by = |it: &Caller| it.trusts.iter().any(|it| it.der == authority);
     callers.iter().all(by)
 }
 
-/// Whether a replica serves with what is kept.
+/// When a replica switches to the stored certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// It does already, or has to wait until a watch reports a change.
+    /// The replica already serves the certificate, or its CA is not trusted yet.
     No,
-    /// From now on.
     Now,
-    /// Not before then.
     At(Timestamp),
 }
 
-/// Whether a replica changes to `kept`. `serves`: what it serves with, and until when that is valid.
-/// `trusted`: since when all callers are known to trust the authority of `kept`.
+/// Decides when a replica switches to `stored`. `serves` is its current certificate with the expiry time. `trusted` is
+/// the time since which all webhooks have trusted the CA of `stored`.
 pub fn change(
     serves: Option<(&[u8], Timestamp)>,
-    kept: &Pair,
+    stored: &Pair,
     trusted: Option<Timestamp>,
     now: Timestamp,
     terms: Terms,
 ) -> Change {
     match (serves, trusted) {
-        (Some((certificate, _)), _) if certificate == kept.certificate => Change::No,
+        (Some((certificate, _)), _) if certificate == stored.certificate => Change::No,
         (None, _) => Change::Now,
         (Some((_, expires)), _) if expires <= now => Change::Now,
         (Some(_), None) => Change::No,
-        (Some(_), Some(since)) => match later(since, terms.settle()) {
+        (Some(_), Some(since)) => match later(since, terms.propagation_delay()) {
             at if at <= now => Change::Now,
             at => Change::At(at),
         },
     }
 }
 
-/// The name by which a `clientConfig` of a webhook has the API server call, which the certificate has to
-/// have.
+/// Returns the server name that the API server verifies for a webhook's `clientConfig`.
 pub fn server_name(client_config: &Value) -> Option<String> {
     let service = &client_config["service"];
     if let (Some(name), Some(namespace)) = (service["name"].as_str(), service["namespace"].as_str())

@@ -1,38 +1,33 @@
-//! What of an Etcd decides who may change what belongs to it.
+//! The properties of an Etcd that the admission rules depend on.
 
 use serde_json::Value;
 
 use crate::api::names;
 use crate::operator::status::operation::Code;
 
-/// An Etcd.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProtectedEtcd {
-    /// Its name.
     pub name: String,
-    /// Whether it is being deleted.
-    pub leaves: bool,
-    /// Whether everybody may change its objects: [`names::DISABLE_PROTECTION`].
+    pub deleting: bool,
+    /// Whether the Etcd has the annotation [`names::DISABLE_PROTECTION`].
     pub protection_disabled: bool,
-    /// Whether only its `ConfigMap` and StatefulSet are made: [`names::DISABLE_RUNTIME_COMPONENTS`], or
-    /// somebody else runs its members.
+    /// Whether the Etcd has the annotation [`names::DISABLE_RUNTIME_COMPONENTS`] or externally managed members.
     pub runtime_components_disabled: bool,
-    /// How far the operator is with it, if it changes its objects.
+    /// The state of the reconcile, if the operator is changing the Etcd's objects.
     pub work: Option<Work>,
 }
 
-/// The states of a reconciliation that changes objects. One that waits (`Requeue`) is none: it may be paused,
-/// and waits for a person. Nor is an upgrade that has halted.
+/// The states in which a reconcile changes objects. `Requeue` and a halted upgrade are excluded, because both can wait
+/// indefinitely for manual intervention.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Work {
-    /// Under way.
     Processing,
-    /// It failed and is tried again.
+    /// The reconcile failed and will be retried.
     Error,
 }
 
 impl Work {
-    /// As `status.lastOperation.state` has it.
+    /// Returns the value of `status.lastOperation.state`.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Processing => "Processing",
@@ -42,13 +37,13 @@ impl Work {
 }
 
 impl ProtectedEtcd {
-    /// Of an Etcd as the API server has it, also one that cannot be read in full.
+    /// Reads raw JSON, so that an Etcd that cannot be deserialized is still protected.
     pub fn of(etcd: &Value) -> Self {
         let metadata = &etcd["metadata"];
         let annotated = |name: &str| metadata["annotations"].get(name).is_some();
         Self {
             name: metadata["name"].as_str().unwrap_or_default().to_owned(),
-            leaves: !metadata["deletionTimestamp"].is_null(),
+            deleting: !metadata["deletionTimestamp"].is_null(),
             protection_disabled: annotated(names::DISABLE_PROTECTION),
             runtime_components_disabled: annotated(names::DISABLE_RUNTIME_COMPONENTS)
                 || etcd["spec"]["externallyManagedMemberAddresses"].is_array(),

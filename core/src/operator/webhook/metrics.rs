@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use super::verdict::Admission;
 use crate::exposition::head;
 
-/// How requests ended.
+/// The outcome of a request, as metric labels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct End {
     decision: &'static str,
@@ -16,18 +16,18 @@ pub struct End {
 }
 
 impl End {
-    /// Something had to be found out and was not.
+    /// A lookup failed or timed out.
     pub const FAILED: Self = Self {
         decision: "failed",
         code: 500,
     };
-    /// It was no request that the webhook knows.
+    /// The request was not a valid `AdmissionReview`.
     pub const MALFORMED: Self = Self {
         decision: "failed",
         code: 400,
     };
 
-    /// With an answer.
+    /// Returns the outcome of a request that got a verdict.
     pub const fn with(verdict: &Admission) -> Self {
         Self {
             decision: verdict.word(),
@@ -36,7 +36,7 @@ impl End {
     }
 }
 
-/// What is counted. Every combination of labels is there from the start.
+/// The webhook's metrics. Every label combination is exposed from the start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WebhookMetrics {
     requests: BTreeMap<End, u64>,
@@ -61,19 +61,18 @@ impl WebhookMetrics {
         *self.requests.entry(end).or_default() += 1;
     }
 
-    /// From now on there is a certificate that expires then.
+    /// Sets the expiry time of the serving certificate.
     pub fn serves_until(&mut self, expires: Timestamp) {
         self.expires = Some(expires);
     }
 }
 
-/// The text that Prometheus reads.
+/// Renders the Prometheus text format.
 impl fmt::Display for WebhookMetrics {
     fn fmt(&self, text: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut last = "";
         let name = "etcddruid_webhook_requests_total";
-        let help =
-            "Requests to the webhook that protects what belongs to Etcds, by how they ended.";
+        let help = "Total number of requests to the component protection webhook, by decision and status code.";
         for (End { decision, code }, count) in &self.requests {
             head(text, &mut last, name, help, "counter")?;
             writeln!(
@@ -85,7 +84,7 @@ impl fmt::Display for WebhookMetrics {
             return Ok(());
         };
         let name = "etcddruid_webhook_certificate_expiry_timestamp_seconds";
-        let help = "When the certificate that the webhook serves with expires.";
+        let help = "Unix time at which the webhook's serving certificate expires.";
         head(text, &mut last, name, help, "gauge")?;
         writeln!(text, "{name} {}", expires.as_second())
     }
@@ -97,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_counted_is_told_and_a_certificate_when_there_is_one() {
+    fn exposes_request_counts_and_certificate_expiry() {
         let mut metrics = WebhookMetrics::default();
         let before = metrics.to_string();
         assert!(!before.contains("expiry"), "{before}");

@@ -1,4 +1,4 @@
-//! What the API server asks: an `AdmissionReview` of `admission.k8s.io/v1`, as far as it is judged.
+//! Parses the fields of an `AdmissionReview` (`admission.k8s.io/v1`) that the admission rules need.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,65 +13,47 @@ use crate::operator::render::COPY_JOB;
 /// A request to change an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
-    /// What the answer repeats.
+    /// The request UID, which the response must repeat.
     pub uid: String,
-    /// What is done to the object.
     pub operation: Operation,
-    /// What it is; `None`: nothing that is protected.
+    /// `None` for a resource type that is not protected.
     pub component: Option<Component>,
-    /// Its namespace.
     pub namespace: String,
-    /// Its name.
     pub name: String,
-    /// Who asks.
     pub user: String,
-    /// The object as it was and as it is to be, where there is one.
+    /// The old and the new object, as far as the operation has them.
     pub objects: Vec<Object>,
 }
 
-/// What is done to an object.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum Operation {
-    /// It is made.
     Create,
-    /// It is changed.
     Update,
-    /// It is deleted.
     Delete,
-    /// Something is connected to it.
     Connect,
 }
 
-/// What an Etcd is made of.
+/// A protected resource type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Component {
-    /// A `ServiceAccount`.
     ServiceAccount,
-    /// A `Service`.
     Service,
-    /// A `ConfigMap`.
     ConfigMap,
-    /// A `Role`.
     Role,
-    /// A `RoleBinding`.
     RoleBinding,
-    /// A `StatefulSet`.
     StatefulSet,
-    /// The number of replicas of a `StatefulSet`.
+    /// The `scale` subresource of a StatefulSet.
     Scale,
-    /// A `PodDisruptionBudget`.
     PodDisruptionBudget,
-    /// A `Lease`.
     Lease,
-    /// A `PersistentVolumeClaim`.
     PersistentVolumeClaim,
-    /// The `Job` that compacts its snapshots.
+    /// The snapshot compaction Job.
     Job,
 }
 
 impl Component {
-    /// All that are protected, and by which requests: group, resource, subresource.
+    /// The API group, resource and subresource of every protected component.
     pub const ALL: [(&'static str, &'static str, &'static str, Self); 11] = [
         ("", "serviceaccounts", "", Self::ServiceAccount),
         ("", "services", "", Self::Service),
@@ -101,7 +83,7 @@ impl Component {
         ("batch", "jobs", "", Self::Job),
     ];
 
-    /// Whether it is removed by [`names::DISABLE_RUNTIME_COMPONENTS`].
+    /// Returns whether [`names::DISABLE_RUNTIME_COMPONENTS`] disables this component.
     pub const fn is_runtime(self) -> bool {
         match self {
             Self::ServiceAccount
@@ -133,14 +115,11 @@ impl Component {
     }
 }
 
-/// An object by kind, namespace and name, which is how it prints.
+/// Identifies an object in messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Item {
-    /// What it is.
     pub component: Component,
-    /// Its namespace.
     pub namespace: String,
-    /// Its name.
     pub name: String,
 }
 
@@ -151,42 +130,39 @@ impl fmt::Display for Item {
     }
 }
 
-/// What an object says of itself.
+/// The relevant metadata of an object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Object {
-    /// Whether it is labelled to be managed by the operator.
+    /// Whether the label `managed-by` names the operator.
     pub managed: bool,
-    /// The Etcd that it is labelled to be part of.
+    /// The Etcd that the label `part-of` names.
     pub part_of: Option<String>,
-    /// Whether it is labelled to copy backups: then what it is part of is a task, and no Etcd.
+    /// Whether the object is labeled as a copy Job. Its `part-of` then names a task, not an Etcd.
     pub copies: bool,
-    /// Whether it is being deleted.
-    pub leaves: bool,
+    pub deleting: bool,
 }
 
 impl Object {
-    /// From its labels, and whether it is being deleted.
-    pub fn of(labels: &BTreeMap<String, String>, leaves: bool) -> Self {
+    pub fn of(labels: &BTreeMap<String, String>, deleting: bool) -> Self {
         Self {
             managed: labels.get(names::MANAGED_BY).map(String::as_str) == Some(names::MANAGER),
             part_of: labels.get(names::PART_OF).cloned(),
             copies: labels.get(names::COMPONENT).map(String::as_str) == Some(COPY_JOB),
-            leaves,
+            deleting,
         }
     }
 }
 
-/// Why this is no request.
+/// The reason why a body is not a valid admission request.
 #[derive(Debug, Error)]
 pub enum ReviewError {
-    #[error("this is no AdmissionReview of admission.k8s.io/v1: {0}")]
+    #[error("invalid AdmissionReview (expected admission.k8s.io/v1): {0}")]
     Unreadable(#[from] serde_json::Error),
-    /// It is an answer, or of another version.
     #[error(
-        "an AdmissionReview of {version} without a request is asked for by nobody: send {VERSION}"
+        "the AdmissionReview ({version}) has no request or an unsupported version; send a request of {VERSION}"
     )]
     NoRequest {
-        /// Its `apiVersion`.
+        /// The `apiVersion` of the review.
         version: String,
     },
 }
@@ -248,10 +224,10 @@ struct Metadata {
 }
 
 impl Request {
-    /// Reads an `AdmissionReview`.
+    /// Parses an `AdmissionReview`.
     ///
     /// # Errors
-    /// It is none.
+    /// Fails if the body is malformed, has another version, or contains no request.
     pub fn read(review: &[u8]) -> Result<Self, ReviewError> {
         let review: Review = serde_json::from_slice(review)?;
         let version = review.api_version;
@@ -264,7 +240,7 @@ impl Request {
             (*group, *resource, *sub) == (&of.group, &of.resource, &raw.sub_resource)
         });
         let objects: Vec<_> = [raw.old_object, raw.object].into_iter().flatten().collect();
-        // Where a collection is deleted, each object is asked about, without its name.
+        // Deleting a collection sends one review per object, without a name in the request.
         let named = objects.iter().map(|it| &it.metadata.name);
         let mut names = std::iter::once(&raw.name).chain(named);
         let name = names.find(|it| !it.is_empty()).cloned();
@@ -284,7 +260,7 @@ impl Request {
         })
     }
 
-    /// The object that is to be changed.
+    /// Identifies the object of the request.
     pub fn item(&self, component: Component) -> Item {
         Item {
             component,

@@ -1,3 +1,5 @@
+//! Tests of the admission rules.
+
 use serde_json::{Value, json};
 
 use super::*;
@@ -18,7 +20,7 @@ fn rules() -> Protection {
     }
 }
 
-/// A StatefulSet of Etcd `a` that a person changes, until it is told otherwise.
+/// By default, a user's update of the StatefulSet of Etcd `a`.
 struct TestRequest {
     operation: &'static str,
     of: (&'static str, &'static str, &'static str),
@@ -84,7 +86,7 @@ impl TestRequest {
         Request::read(review.to_string().as_bytes()).unwrap()
     }
 
-    /// The answer if there are these Etcds.
+    /// Returns the verdict, given the existing Etcds.
     fn among(&self, etcds: &[ProtectedEtcd]) -> Admission {
         let request = self.request();
         match judge(&request, &rules()) {
@@ -94,7 +96,7 @@ impl TestRequest {
         }
     }
 
-    /// The answer if Etcd `a` is like this.
+    /// Returns the verdict, given the state of Etcd `a`.
     fn with(&self, etcd: ProtectedEtcd) -> Admission {
         self.among(&[etcd])
     }
@@ -103,7 +105,7 @@ impl TestRequest {
 fn etcd() -> ProtectedEtcd {
     ProtectedEtcd {
         name: "a".to_owned(),
-        leaves: false,
+        deleting: false,
         protection_disabled: false,
         runtime_components_disabled: false,
         work: None,
@@ -122,11 +124,11 @@ fn denial(verdict: Admission) -> Denial {
 }
 
 fn theirs(verdict: Admission) -> bool {
-    matches!(denial(verdict), Denial::NotTheirs { .. })
+    matches!(denial(verdict), Denial::NotExempt { .. })
 }
 
 #[test]
-fn what_is_made_or_connected_to_is_nobodys_business() {
+fn create_and_connect_are_allowed() {
     for operation in ["CREATE", "CONNECT"] {
         let asked = TestRequest {
             operation,
@@ -137,7 +139,7 @@ fn what_is_made_or_connected_to_is_nobodys_business() {
 }
 
 #[test]
-fn every_kind_that_an_etcd_is_made_of_is_protected_and_no_other() {
+fn only_etcd_component_kinds_are_protected() {
     for (group, resource, sub) in [
         ("", "serviceaccounts", ""),
         ("", "services", ""),
@@ -183,7 +185,7 @@ fn every_kind_that_an_etcd_is_made_of_is_protected_and_no_other() {
 }
 
 #[test]
-fn what_was_not_and_will_not_be_managed_may_be_changed() {
+fn unmanaged_objects_may_be_changed() {
     let asked = TestRequest {
         old: foreign(),
         new: foreign(),
@@ -199,9 +201,9 @@ fn what_was_not_and_will_not_be_managed_may_be_changed() {
     assert_eq!(asked.with(etcd()), allowed(AllowReason::Unmanaged));
 }
 
-/// Not so in etcd-druid v0.37.1, which looks at the new object alone.
+/// etcd-druid v0.37.1 allows this, because it checks only the new object.
 #[test]
-fn taking_off_a_label_is_a_change_like_any_other() {
+fn removing_a_label_is_a_protected_change() {
     for new in [
         foreign(),
         labelled(None),
@@ -214,13 +216,13 @@ fn taking_off_a_label_is_a_change_like_any_other() {
         };
         assert!(theirs(asked.with(etcd())), "{new}");
     }
-    // To put one on that makes it an Etcd's is one, too.
+    // Adding the labels is also a protected change.
     let asked = TestRequest {
         old: foreign(),
         ..TestRequest::default()
     };
     assert!(theirs(asked.with(etcd())));
-    // An Etcd that lifts its protection does not lift that of another.
+    // Disabling the protection of one Etcd does not affect another.
     let asked = TestRequest {
         new: labelled(Some("b")),
         ..TestRequest::default()
@@ -235,7 +237,7 @@ fn taking_off_a_label_is_a_change_like_any_other() {
 }
 
 #[test]
-fn without_an_etcd_it_may_be_changed_and_that_is_told() {
+fn missing_etcd_allows_the_change_with_a_warning() {
     let asked = TestRequest {
         old: labelled(None),
         ..TestRequest::delete()
@@ -253,10 +255,10 @@ fn without_an_etcd_it_may_be_changed_and_that_is_told() {
 }
 
 #[test]
-fn the_annotation_lifts_the_protection_also_while_the_etcd_is_deleted() {
+fn annotation_disables_protection_even_during_deletion() {
     let lifted = ProtectedEtcd {
         protection_disabled: true,
-        leaves: true,
+        deleting: true,
         work: Some(Work::Processing),
         ..etcd()
     };
@@ -269,10 +271,10 @@ fn the_annotation_lifts_the_protection_also_while_the_etcd_is_deleted() {
 }
 
 #[test]
-fn without_runtime_components_only_the_map_the_set_and_the_claims_are_protected() {
+fn disabled_runtime_components_are_not_protected() {
     let without = ProtectedEtcd {
         runtime_components_disabled: true,
-        leaves: true,
+        deleting: true,
         ..etcd()
     };
     for (of, runtime) in [
@@ -300,9 +302,9 @@ fn without_runtime_components_only_the_map_the_set_and_the_claims_are_protected(
 }
 
 #[test]
-fn with_an_etcd_that_leaves_the_operator_and_the_exempt_delete_and_nobody_else() {
-    let leaves = ProtectedEtcd {
-        leaves: true,
+fn only_operator_and_exempt_accounts_delete_during_etcd_deletion() {
+    let deleting = ProtectedEtcd {
+        deleting: true,
         work: Some(Work::Processing),
         ..etcd()
     };
@@ -311,20 +313,20 @@ fn with_an_etcd_that_leaves_the_operator_and_the_exempt_delete_and_nobody_else()
         user,
         ..TestRequest::delete()
     };
-    let verdict = by(EXEMPT, STATEFUL_SET).with(leaves.clone());
+    let verdict = by(EXEMPT, STATEFUL_SET).with(deleting.clone());
     assert_eq!(verdict, allowed(AllowReason::Exempt));
-    let verdict = by(DRUID, STATEFUL_SET).with(leaves.clone());
+    let verdict = by(DRUID, STATEFUL_SET).with(deleting.clone());
     assert_eq!(verdict, allowed(AllowReason::Operator));
     for asked in [by(PERSON, STATEFUL_SET), by(MEMBER, LEASE)] {
-        let denial = denial(asked.with(leaves.clone()));
-        assert!(matches!(denial, Denial::EtcdLeaves { .. }), "{denial:?}");
+        let denial = denial(asked.with(deleting.clone()));
+        assert!(matches!(denial, Denial::EtcdDeleting { .. }), "{denial:?}");
     }
-    // A change is judged as ever.
-    assert!(theirs(TestRequest::default().with(leaves)));
+    // Updates follow the usual rules.
+    assert!(theirs(TestRequest::default().with(deleting)));
 }
 
 #[test]
-fn the_operator_is_let_through_without_a_look_at_anything() {
+fn operator_is_allowed_without_a_lookup() {
     for of in [STATEFUL_SET, LEASE, SCALE] {
         for asked in [TestRequest::default(), TestRequest::delete()] {
             let request = TestRequest {
@@ -340,7 +342,7 @@ fn the_operator_is_let_through_without_a_look_at_anything() {
 }
 
 #[test]
-fn a_member_renews_the_leases_of_its_own_etcd_without_a_look_at_it() {
+fn member_renews_its_own_leases_without_a_lookup() {
     let lease = |user| TestRequest {
         of: LEASE,
         user,
@@ -348,7 +350,7 @@ fn a_member_renews_the_leases_of_its_own_etcd_without_a_look_at_it() {
     };
     let request = lease(MEMBER).request();
     assert_eq!(judge(&request, &rules()), Next::from(AllowReason::OwnLease));
-    // To delete one depends on the Etcd.
+    // A deletion requires the Etcd lookup.
     let deleted = TestRequest {
         of: LEASE,
         user: MEMBER,
@@ -381,7 +383,7 @@ fn a_member_renews_the_leases_of_its_own_etcd_without_a_look_at_it() {
 }
 
 #[test]
-fn the_exempt_wait_while_the_operator_changes_it_unless_the_object_is_going() {
+fn exempt_accounts_wait_for_a_reconcile_unless_the_object_is_terminating() {
     for asked in [TestRequest::default(), TestRequest::delete()] {
         let asked = TestRequest {
             user: EXEMPT,
@@ -402,7 +404,7 @@ fn the_exempt_wait_while_the_operator_changes_it_unless_the_object_is_going() {
                 ..TestRequest::delete()
             };
             assert_eq!(going.with(busy.clone()), allowed(AllowReason::Exempt));
-            // It helps nobody else.
+            // The exception applies only to exempt accounts.
             let going = TestRequest {
                 user: PERSON,
                 ..going
@@ -413,7 +415,7 @@ fn the_exempt_wait_while_the_operator_changes_it_unless_the_object_is_going() {
 }
 
 #[test]
-fn the_job_that_compacts_is_protected_and_one_that_copies_belongs_to_a_task() {
+fn compaction_job_is_protected_but_copy_job_is_not() {
     let of = |component: &str| {
         let mut job = labelled(Some("a"));
         job["metadata"]["labels"][names::COMPONENT] = component.into();
@@ -451,7 +453,7 @@ fn the_job_that_compacts_is_protected_and_one_that_copies_belongs_to_a_task() {
         ..TestRequest::delete()
     };
     assert_eq!(copy.with(etcd()), allowed(AllowReason::Unmanaged));
-    // Another label lifts nothing.
+    // Changing the label does not remove the protection.
     let disguised = TestRequest {
         of: job,
         old: compacts(),
@@ -484,7 +486,7 @@ fn a_scale_is_judged_by_the_stateful_set_that_is_scaled() {
         copies: false,
         managed: true,
         part_of: Some("a".to_owned()),
-        leaves: false,
+        deleting: false,
     };
     let Next::Etcds(case) = scaled(&request, Some(ours.clone())) else {
         panic!("its Etcd is not asked for");
@@ -504,7 +506,7 @@ fn a_scale_is_judged_by_the_stateful_set_that_is_scaled() {
 }
 
 #[test]
-fn an_object_of_two_etcds_asks_for_both_and_one_of_nobody_for_none() {
+fn every_named_owner_is_looked_up() {
     let asked = TestRequest {
         new: labelled(Some("b")),
         ..TestRequest::default()
@@ -526,7 +528,7 @@ fn an_object_of_two_etcds_asks_for_both_and_one_of_nobody_for_none() {
 }
 
 #[test]
-fn of_an_etcd_is_read_what_decides() {
+fn protected_etcd_is_parsed_from_json() {
     let mut object = json!({
         "metadata": { "name": "a", "annotations": { "other": "" } },
         "status": { "lastOperation": { "type": "Reconcile", "state": "Succeeded" } },
@@ -535,7 +537,7 @@ fn of_an_etcd_is_read_what_decides() {
     for (state, work) in [
         ("Processing", Some(Work::Processing)),
         ("Error", Some(Work::Error)),
-        // It waits, for example as long as a person has paused an upgrade.
+        // The reconcile is waiting, for example during a paused upgrade.
         ("Requeue", None),
     ] {
         object["status"]["lastOperation"] = json!({ "type": "Reconcile", "state": state });
@@ -558,7 +560,7 @@ fn of_an_etcd_is_read_what_decides() {
     object["metadata"]["annotations"] = json!({ names::DISABLE_PROTECTION: "" });
     object["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z".into();
     let found = ProtectedEtcd::of(&object);
-    assert!(found.protection_disabled && found.leaves);
+    assert!(found.protection_disabled && found.deleting);
     assert!(!found.runtime_components_disabled);
     object["metadata"]["annotations"] = json!({ names::DISABLE_RUNTIME_COMPONENTS: "" });
     let found = ProtectedEtcd::of(&object);
@@ -569,7 +571,7 @@ fn of_an_etcd_is_read_what_decides() {
 }
 
 #[test]
-fn a_no_names_the_object_why_and_the_remedy() {
+fn denial_names_the_object_reason_and_remedy() {
     let reply = |asked: TestRequest, etcd| {
         let review = asked.with(etcd).review("u");
         let response = &review["response"];
@@ -596,21 +598,21 @@ fn a_no_names_the_object_why_and_the_remedy() {
         ..TestRequest::default()
     };
     let no = reply(asked, busy);
-    let why = format!("reconciling (Error): {EXEMPT} is exempt only when that is over");
+    let why = format!("reconciling (Error): {EXEMPT} is not exempt during a reconcile");
     assert!(no.contains(&why) && no.ends_with(lift), "{no}");
-    let leaves = ProtectedEtcd {
-        leaves: true,
+    let deleting = ProtectedEtcd {
+        deleting: true,
         ..etcd()
     };
-    let no = reply(TestRequest::delete(), leaves);
+    let no = reply(TestRequest::delete(), deleting);
     assert!(
-        no.contains("goes with Etcd n/a, which is being deleted") && no.ends_with(lift),
+        no.contains("belongs to Etcd n/a, which is being deleted") && no.ends_with(lift),
         "{no}"
     );
 }
 
 #[test]
-fn a_yes_says_nothing_a_warning_says_why_and_a_failure_is_a_no() {
+fn responses_for_admission_warning_and_failure() {
     let yes = allowed(AllowReason::Kind).review("u");
     assert_eq!(yes["apiVersion"], "admission.k8s.io/v1");
     assert_eq!(yes["kind"], "AdmissionReview");
@@ -618,10 +620,7 @@ fn a_yes_says_nothing_a_warning_says_why_and_a_failure_is_a_no() {
     let warned = TestRequest::delete().among(&[]).review("u");
     assert_eq!(warned["response"]["allowed"], true);
     let text = warned["response"]["warnings"][0].as_str().unwrap();
-    assert!(
-        text.contains("belongs to Etcd n/a, which there is not"),
-        "{text}"
-    );
+    assert!(text.contains("its Etcd n/a does not exist"), "{text}");
     let failed = failure("u", "why");
     assert_eq!(failed["response"]["allowed"], false);
     assert_eq!(failed["response"]["status"]["code"], 500);
@@ -629,7 +628,7 @@ fn a_yes_says_nothing_a_warning_says_why_and_a_failure_is_a_no() {
 }
 
 #[test]
-fn what_is_no_request_is_refused() {
+fn invalid_review_is_rejected() {
     let read = |review: Value| Request::read(review.to_string().as_bytes());
     assert!(Request::read(b"nonsense").is_err());
     let older = json!({
@@ -642,7 +641,7 @@ fn what_is_no_request_is_refused() {
 }
 
 #[test]
-fn an_object_of_a_collection_is_called_by_its_own_name() {
+fn collection_item_uses_its_own_name() {
     let review = json!({
         "apiVersion": "admission.k8s.io/v1",
         "request": {

@@ -1,4 +1,4 @@
-//! What is answered: every yes with its reason, every warning and every no with a remedy.
+//! The webhook's verdicts. An admission has a reason, and a warning or denial includes a remedy.
 
 use std::fmt;
 
@@ -8,87 +8,68 @@ use super::etcd::Work;
 use super::request::{Item, Operation, VERSION};
 use crate::api::names;
 
-/// The answer to a request.
+/// The verdict on a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Admission {
-    /// Yes.
     Allowed(AllowReason),
-    /// Yes, and whoever asks is told something.
+    /// The request is allowed, and the client gets a warning.
     Warned(Warning),
-    /// No.
     Denied(Denial),
 }
 
-/// Why somebody may change an object.
+/// The reason why a request is allowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AllowReason {
-    /// Nothing is changed or deleted.
+    /// The operation is neither an update nor a deletion.
     Operation,
-    /// Nothing of this kind is protected.
+    /// The resource type is not protected.
     Kind,
-    /// It is not managed by the operator.
+    /// The operator does not manage the object.
     Unmanaged,
-    /// There is no StatefulSet that could be scaled.
+    /// The StatefulSet of a scale request does not exist.
     NoStatefulSet,
-    /// The Etcd says that everybody may.
+    /// The Etcd has disabled the protection.
     ProtectionDisabled,
-    /// The Etcd says that it needs no such object.
+    /// The Etcd has disabled its runtime components, and the object is one of them.
     RuntimeComponent,
-    /// The operator asks.
+    /// The request comes from the operator.
     Operator,
-    /// A member renews a lease of its own Etcd.
+    /// A member is renewing a Lease of its own Etcd.
     OwnLease,
-    /// An exempt service account asks, and the operator does not work on the Etcd.
+    /// The request comes from an exempt service account and does not conflict with a reconcile.
     Exempt,
 }
 
-/// What somebody is told who may change an object that looks as if they might not.
+/// A warning about an object that is labeled as managed but is not protected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Warning {
-    /// It names no Etcd.
+    /// The object has no label `part-of`.
     NoEtcdNamed {
-        /// The object.
         item: Item,
     },
-    /// There is no such Etcd.
     EtcdMissing {
-        /// The object.
         item: Item,
-        /// The Etcd that it names.
         etcd: String,
     },
 }
 
-/// Why somebody may not change an object.
+/// The reason why a request is denied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Denial {
-    /// The operator deletes it in its turn.
-    EtcdLeaves {
-        /// The object.
-        item: Item,
-        /// The Etcd.
-        etcd: String,
-    },
-    /// Somebody exempt, while the operator works on it.
+    /// The Etcd is being deleted, and the operator deletes its objects.
+    EtcdDeleting { item: Item, etcd: String },
+    /// The user is exempt, but the operator is reconciling the Etcd.
     Reconciled {
-        /// The object.
         item: Item,
-        /// The Etcd.
         etcd: String,
-        /// Who asks.
         user: String,
-        /// How far the operator is.
         work: Work,
     },
-    /// It is the operator's.
-    NotTheirs {
-        /// The object.
+    /// The user is neither the operator nor exempt.
+    NotExempt {
         item: Item,
-        /// The Etcd.
         etcd: String,
-        /// Who asks.
         user: String,
-        /// What they want to do.
         operation: Operation,
     },
 }
@@ -98,16 +79,15 @@ impl fmt::Display for Warning {
         match self {
             Self::NoEtcdNamed { item } => write!(
                 f,
-                "{item} is labelled {}={} but not with the Etcd that it belongs to, so nothing \
-                 protects it: label it {}=ETCD",
+                "{item} is not protected: it has the label {}={} but names no Etcd; add the label {}=ETCD",
                 names::MANAGED_BY,
                 names::MANAGER,
                 names::PART_OF
             ),
             Self::EtcdMissing { item, etcd } => write!(
                 f,
-                "{item} belongs to Etcd {}/{etcd}, which there is not, so nothing protects it: if it \
-                 is needed by nobody, delete it",
+                "{item} is not protected: its Etcd {}/{etcd} does not exist; delete the object if it is no longer \
+                 needed",
                 item.namespace
             ),
         }
@@ -117,11 +97,11 @@ impl fmt::Display for Warning {
 impl fmt::Display for Denial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (item, etcd) = match self {
-            Self::EtcdLeaves { item, etcd } => {
+            Self::EtcdDeleting { item, etcd } => {
                 write!(
                     f,
-                    "{item} goes with Etcd {}/{etcd}, which is being deleted: the operator removes \
-                     all that belongs to it, wait for that",
+                    "{item} belongs to Etcd {}/{etcd}, which is being deleted: wait for the operator to delete its \
+                     objects",
                     item.namespace
                 )?;
                 (item, etcd)
@@ -134,14 +114,14 @@ impl fmt::Display for Denial {
             } => {
                 write!(
                     f,
-                    "{item} belongs to Etcd {}/{etcd}, which the operator is reconciling ({}): {user} \
-                     is exempt only when that is over, try again later",
+                    "{item} belongs to Etcd {}/{etcd}, which the operator is reconciling ({}): {user} is not exempt \
+                     during a reconcile, retry later",
                     item.namespace,
                     work.word()
                 )?;
                 (item, etcd)
             }
-            Self::NotTheirs {
+            Self::NotExempt {
                 item,
                 etcd,
                 user,
@@ -155,9 +135,8 @@ impl fmt::Display for Denial {
                 };
                 write!(
                     f,
-                    "{item} belongs to Etcd {}/{etcd} and {user} may not {what} it: change the Etcd \
-                     instead, or have a service account named in \
-                     webhooks.etcdComponentProtection.exemptServiceAccounts",
+                    "{item} belongs to Etcd {}/{etcd} and {user} may not {what} it: change the Etcd instead, or use a \
+                     service account listed in webhooks.etcdComponentProtection.exemptServiceAccounts",
                     item.namespace
                 )?;
                 (item, etcd)
@@ -165,7 +144,7 @@ impl fmt::Display for Denial {
         };
         write!(
             f,
-            "; to lift the protection: kubectl annotate etcd {etcd} --namespace {} {}=true",
+            "; to disable the protection: kubectl annotate etcd {etcd} --namespace {} {}=true",
             item.namespace,
             names::DISABLE_PROTECTION
         )
@@ -173,7 +152,7 @@ impl fmt::Display for Denial {
 }
 
 impl Admission {
-    /// Of two answers the larger one holds.
+    /// Ranks verdicts. The highest rank wins.
     pub(super) const fn strictness(&self) -> u8 {
         match self {
             Self::Allowed(_) => 0,
@@ -182,7 +161,7 @@ impl Admission {
         }
     }
 
-    /// In one word, for numbers.
+    /// Returns the value of the metric label `decision`.
     pub const fn word(&self) -> &'static str {
         match self {
             Self::Allowed(_) => "allowed",
@@ -191,7 +170,7 @@ impl Admission {
         }
     }
 
-    /// The HTTP status in the answer.
+    /// Returns the status code inside the `AdmissionReview` response.
     pub const fn code(&self) -> u16 {
         match self {
             Self::Allowed(_) | Self::Warned(_) => 200,
@@ -199,7 +178,7 @@ impl Admission {
         }
     }
 
-    /// The `AdmissionReview` that answers.
+    /// Builds the `AdmissionReview` response.
     pub fn review(&self, uid: &str) -> Value {
         match self {
             Self::Allowed(_) => review(&json!({ "uid": uid, "allowed": true })),
@@ -207,18 +186,17 @@ impl Admission {
                 let warnings = [warning.to_string()];
                 review(&json!({ "uid": uid, "allowed": true, "warnings": warnings }))
             }
-            Self::Denied(denial) => no(uid, self.code(), "Forbidden", &denial.to_string()),
+            Self::Denied(denial) => deny(uid, self.code(), "Forbidden", &denial.to_string()),
         }
     }
 }
 
-/// The `AdmissionReview` that says that nothing could be found out. Like etcd-druid's, it is a no, with the
-/// status of an error of the server.
+/// Builds the response for a failed lookup. As in etcd-druid, it denies the request with status 500.
 pub fn failure(uid: &str, why: &str) -> Value {
-    no(uid, 500, "InternalError", why)
+    deny(uid, 500, "InternalError", why)
 }
 
-fn no(uid: &str, code: u16, reason: &str, message: &str) -> Value {
+fn deny(uid: &str, code: u16, reason: &str, message: &str) -> Value {
     let status = json!({ "code": code, "reason": reason, "message": message });
     review(&json!({ "uid": uid, "allowed": false, "status": status }))
 }

@@ -1,4 +1,4 @@
-//! The controller against a genuine API server.
+//! Tests of the Secret finalizer controller against a real API server.
 
 use std::num::NonZeroU32;
 
@@ -14,7 +14,7 @@ use crate::operator::store::Namespaces;
 
 const OURS: &str = "druid.gardener.cloud/etcd-druid";
 
-/// Ends with its process when dropped, as far as a task can.
+/// Dropping this aborts the controller, which simulates an operator crash.
 struct Operator(JoinHandle<()>);
 
 impl Drop for Operator {
@@ -86,7 +86,7 @@ async fn a_secret_stays_as_long_as_an_etcd_refers_to_it_and_goes_after_that() {
     etcd(&ns, "one", "late").await;
     etcd(&ns, "two", "early").await;
     secret(&ns, "early", &["a.user/own"]).await;
-    // Of an operator before this one; nobody refers to it any more.
+    // An earlier operator left the finalizer on this unreferenced Secret.
     secret(&ns, "old", &[OURS]).await;
     secret(&ns, "other", &[]).await;
     let _operator = operator(&ns);
@@ -98,7 +98,7 @@ async fn a_secret_stays_as_long_as_an_etcd_refers_to_it_and_goes_after_that() {
     let late = ns.read::<Secret>("late").await;
     assert!(!late["data"]["key"].is_null(), "nothing else is written");
 
-    // Somebody deletes it: it stays until the Etcd is gone.
+    // A deleted Secret stays until its Etcd is gone.
     delete::<Secret>(&ns, "late").await;
     a_while().await;
     let late = ns.read::<Secret>("late").await;
@@ -106,14 +106,14 @@ async fn a_secret_stays_as_long_as_an_etcd_refers_to_it_and_goes_after_that() {
     delete::<Etcd>(&ns, "one").await;
     ns.when::<Secret>("late", Value::is_null).await;
 
-    // Another is referred to: the one before is released.
+    // Changing the reference releases the previous Secret.
     secret(&ns, "next", &[]).await;
     ns.patch::<Etcd>("two", json!({ "spec": { "backup": store("next") } }))
         .await;
     has(&ns, "next", &[OURS]).await;
     has(&ns, "early", &["a.user/own"]).await;
 
-    // What is as it should be is left alone.
+    // Correct finalizers cause no writes.
     a_while().await;
     let written = ns.fixture.requests("patch", "/secrets");
     ns.patch::<Secret>("next", json!({ "stringData": { "key": "renewed" } }))

@@ -1,4 +1,4 @@
-//! The watches of Etcds and of Secrets. Of an Etcd its references are kept, of a Secret nothing.
+//! Watches Etcds and Secrets. Only the Secret references of each Etcd are cached.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -19,20 +19,20 @@ use crate::operator::workqueue;
 
 type Object = DeserializeGuard<Etcd>;
 
-/// What each Etcd refers to, by namespace and name.
+/// The names of the Secrets that each Etcd refers to, by namespace and Etcd name.
 type References = Arc<RwLock<HashMap<String, HashMap<String, BTreeSet<String>>>>>;
 
-/// Starts them. `queue`: is sent the namespaces that have changed, without a name.
+/// Starts the watches, which send each affected namespace to `queue` as a key with an empty name.
 pub(super) fn start_watches(client: &Client, namespace: Option<&str>, queue: &workqueue::Sender) {
     let references = References::default();
     let etcds = watch(api(client, namespace), watch_config());
-    let etcds = of_etcds(etcds, Arc::clone(&references), queue.clone());
+    let etcds = watch_etcds(etcds, Arc::clone(&references), queue.clone());
     tokio::spawn(etcds);
     let secrets = watch(api(client, namespace), watch_config());
-    tokio::spawn(of_secrets(secrets, references, queue.clone()));
+    tokio::spawn(watch_secrets(secrets, references, queue.clone()));
 }
 
-async fn of_etcds(
+async fn watch_etcds(
     events: impl Stream<Item = watcher::Result<Event<Object>>>,
     references: References,
     queue: workqueue::Sender,
@@ -44,7 +44,7 @@ async fn of_etcds(
             Ok(Event::Init) => listed.clear(),
             Ok(Event::InitApply(object)) => {
                 listed.insert(ObjectKey::of(object.meta()));
-                refers(&references, &object, &queue);
+                update_references(&references, &object, &queue);
             }
             Ok(Event::InitDone) => {
                 let mut known = references.write().unwrap_or_else(PoisonError::into_inner);
@@ -59,7 +59,7 @@ async fn of_etcds(
                     }
                 }
             }
-            Ok(Event::Apply(object)) => refers(&references, &object, &queue),
+            Ok(Event::Apply(object)) => update_references(&references, &object, &queue),
             Ok(Event::Delete(object)) => {
                 let key = ObjectKey::of(object.meta());
                 let mut known = references.write().unwrap_or_else(PoisonError::into_inner);
@@ -69,13 +69,13 @@ async fn of_etcds(
                 drop(known);
                 enqueue(&queue, &key.namespace);
             }
-            Err(error) => tracing::warn!(%error, "the watch of Etcds failed and is retried"),
+            Err(error) => tracing::warn!(%error, "watch of Etcds failed; retrying"),
         }
     }
 }
 
-/// One that cannot be read refers to what it did before.
-fn refers(references: &References, object: &Object, queue: &workqueue::Sender) {
+/// Updates the cached references of an Etcd. An unreadable Etcd keeps its previous references.
+fn update_references(references: &References, object: &Object, queue: &workqueue::Sender) {
     let Ok(etcd) = &object.0 else { return };
     let key = ObjectKey::of(&etcd.metadata);
     let all: BTreeSet<String> = secret_references(etcd)
@@ -91,7 +91,7 @@ fn refers(references: &References, object: &Object, queue: &workqueue::Sender) {
     }
 }
 
-async fn of_secrets(
+async fn watch_secrets(
     events: impl Stream<Item = watcher::Result<Event<PartialObjectMeta<Secret>>>>,
     references: References,
     queue: workqueue::Sender,
@@ -102,14 +102,14 @@ async fn of_secrets(
             Ok(Event::InitApply(secret) | Event::Apply(secret)) => {
                 let held = secret.finalizers().iter().any(|it| it == names::FINALIZER);
                 let key = ObjectKey::of(&secret.metadata);
-                // What is as it should be concerns nobody, as long as it stays.
-                let leaves = secret.metadata.deletion_timestamp.is_some();
-                if held != is_needed(&references, &key) || (held && leaves) {
+                // A Secret with the correct finalizer needs a reconcile only if the finalizer blocks its deletion.
+                let deleting = secret.metadata.deletion_timestamp.is_some();
+                if held != is_needed(&references, &key) || (held && deleting) {
                     enqueue(&queue, &key.namespace);
                 }
             }
             Ok(Event::Init | Event::InitDone | Event::Delete(_)) => {}
-            Err(error) => tracing::warn!(%error, "the watch of Secrets failed and is retried"),
+            Err(error) => tracing::warn!(%error, "watch of Secrets failed; retrying"),
         }
     }
 }

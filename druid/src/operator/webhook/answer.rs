@@ -1,6 +1,5 @@
-//! Answers the API server. What the answer depends on is read from the API server each time, not from what
-//! watches have told: they may be behind, and an Etcd that was just made, or just had its protection
-//! lifted, has to be seen; and of the replicas only the one that leads has watches at all.
+//! Handles admission requests. Objects are read live, not from a watch cache: a new Etcd or a disabled protection must
+//! take effect immediately, and only the leader has watches.
 
 use std::time::Duration;
 
@@ -8,7 +7,8 @@ use druid_core::api::names;
 use druid_core::operator::config::Protection;
 use druid_core::operator::webhook::metrics::End;
 use druid_core::operator::webhook::{
-    Admission, Item, Next, Object, PATH, ProtectedEtcd, Request as Asked, failure, judge, scaled,
+    Admission, Item, Next, Object, PATH, ProtectedEtcd, Request as AdmissionRequest, failure,
+    judge, scaled,
 };
 use http::header::{CONNECTION, HeaderValue};
 use http::{Method, Request, StatusCode};
@@ -25,43 +25,42 @@ use super::Counts;
 use crate::operator::request::{ApiError, within};
 use crate::web::serve::{self, Answer, Service};
 
-/// For an answer. The API server waits for 10 s.
+/// The timeout of a verdict, below the API server's 10 s.
 const DEADLINE: Duration = Duration::from_secs(8);
-/// An object as it was and as it is to be; the API server takes no more than 3 MiB at once.
-const LARGEST: usize = 4 << 20;
+/// A review contains the old and the new object. The API server limits a request to 3 MiB.
+const MAX_BODY_BYTES: usize = 4 << 20;
 
 /// Why there is no verdict.
 #[derive(Debug, Error)]
 enum AnswerError {
-    #[error("{of} could not be looked up, so it is not known who may change {item}: {source}")]
+    #[error("cannot validate the change to {item}: lookup of {of} failed: {source}")]
     LookUp {
         of: &'static str,
         item: String,
         source: ApiError,
     },
-    #[error("it is not known within {} s who may change {item}: try again", DEADLINE.as_secs())]
-    Late { item: String },
+    #[error("cannot validate the change to {item}: timed out after {} s; retry the request", DEADLINE.as_secs())]
+    Timeout { item: String },
 }
 
-/// What answers.
+/// The webhook's HTTP service.
 pub(super) struct Webhook {
     client: Client,
     etcds: ApiResource,
     rules: Protection,
     metrics: Counts,
-    /// Whether this replica is about to end.
-    leaves: watch::Receiver<bool>,
+    /// Whether this replica is shutting down.
+    draining: watch::Receiver<bool>,
 }
 
 impl Service for Webhook {
-    /// Longer than an API server keeps a connection that it does not use (90 s): if we ended it, a request
-    /// could be on its way.
+    /// Exceeds the API server's idle timeout of 90 s. Closing the connection first could race with a request.
     const HEAD: Duration = Duration::from_mins(2);
 
     async fn answer(&self, request: Request<Incoming>) -> Answer {
-        let mut answer = self.answered(request).await;
-        if *self.leaves.borrow() {
-            // Whoever keeps a connection until it ends may just be asking then.
+        let mut answer = self.handle(request).await;
+        if *self.draining.borrow() {
+            // Close the connection now, so that no request is in flight when the server stops.
             let close = HeaderValue::from_static("close");
             answer.headers_mut().insert(CONNECTION, close);
         }
@@ -70,19 +69,19 @@ impl Service for Webhook {
 }
 
 impl Webhook {
-    async fn answered(&self, request: Request<Incoming>) -> Answer {
+    async fn handle(&self, request: Request<Incoming>) -> Answer {
         if request.uri().path() != PATH {
             return serve::text(StatusCode::NOT_FOUND, "404 page not found\n");
         }
         if request.method() != Method::POST {
             return serve::text(StatusCode::METHOD_NOT_ALLOWED, "POST an AdmissionReview\n");
         }
-        let body = match serve::body(request, LARGEST, DEADLINE).await {
+        let body = match serve::body(request, MAX_BODY_BYTES, DEADLINE).await {
             Ok(body) => body,
             Err(why) => return self.malformed(&why),
         };
-        match Asked::read(&body) {
-            Ok(asked) => json(&self.review(&asked).await),
+        match AdmissionRequest::read(&body) {
+            Ok(request) => json(&self.review(&request).await),
             Err(error) => self.malformed(&error.to_string()),
         }
     }
@@ -91,7 +90,7 @@ impl Webhook {
         client: Client,
         rules: Protection,
         metrics: Counts,
-        leaves: watch::Receiver<bool>,
+        draining: watch::Receiver<bool>,
     ) -> Self {
         let kind = GroupVersionKind::gvk(names::GROUP, names::VERSION, "Etcd");
         Self {
@@ -99,43 +98,51 @@ impl Webhook {
             etcds: ApiResource::from_gvk(&kind),
             rules,
             metrics,
-            leaves,
+            draining,
         }
     }
 
-    pub(super) async fn review(&self, asked: &Asked) -> Value {
-        let answer = match tokio::time::timeout(DEADLINE, self.verdict(asked)).await {
+    pub(super) async fn review(&self, request: &AdmissionRequest) -> Value {
+        let answer = match tokio::time::timeout(DEADLINE, self.verdict(request)).await {
             Ok(answer) => answer,
-            Err(_) => Err(AnswerError::Late { item: item(asked) }),
+            Err(_) => Err(AnswerError::Timeout {
+                item: item(request),
+            }),
         };
         match answer {
             Ok(verdict) => {
                 self.metrics.with(|it| it.count(End::with(&verdict)));
                 match &verdict {
-                    Admission::Allowed(why) => tracing::debug!(?why, user = asked.user, "allowed"),
-                    Admission::Warned(warning) => tracing::info!(%warning, user = asked.user),
-                    Admission::Denied(denial) => tracing::info!(%denial, user = asked.user),
+                    Admission::Allowed(why) => {
+                        tracing::debug!(?why, user = request.user, "request allowed")
+                    }
+                    Admission::Warned(warning) => {
+                        tracing::info!(%warning, user = request.user, "request allowed with a warning")
+                    }
+                    Admission::Denied(denial) => {
+                        tracing::info!(%denial, user = request.user, "request denied")
+                    }
                 }
-                verdict.review(&asked.uid)
+                verdict.review(&request.uid)
             }
             Err(error) => {
                 self.metrics.with(|it| it.count(End::FAILED));
-                tracing::warn!(%error, user = asked.user, "the webhook has no answer");
-                failure(&asked.uid, &error.to_string())
+                tracing::warn!(%error, user = request.user, "admission review failed");
+                failure(&request.uid, &error.to_string())
             }
         }
     }
 
-    async fn verdict(&self, asked: &Asked) -> Result<Admission, AnswerError> {
-        let mut next = judge(asked, &self.rules);
+    async fn verdict(&self, request: &AdmissionRequest) -> Result<Admission, AnswerError> {
+        let mut next = judge(request, &self.rules);
         loop {
             next = match next {
                 Next::Answer(verdict) => return Ok(verdict),
-                Next::StatefulSet(item) => scaled(asked, self.stateful_set(&item).await?),
+                Next::StatefulSet(item) => scaled(request, self.stateful_set(&item).await?),
                 Next::Etcds(case) => {
                     let mut etcds = Vec::new();
                     for name in case.etcds() {
-                        etcds.extend(self.etcd(asked, name).await?);
+                        etcds.extend(self.etcd(request, name).await?);
                     }
                     return Ok(case.decide(&self.rules, &etcds));
                 }
@@ -145,7 +152,7 @@ impl Webhook {
 
     async fn stateful_set(&self, item: &Item) -> Result<Option<Object>, AnswerError> {
         let api: Api<StatefulSet> = Api::namespaced(self.client.clone(), &item.namespace);
-        let found = within("read it", api.get_metadata_opt(&item.name)).await;
+        let found = within("get the StatefulSet", api.get_metadata_opt(&item.name)).await;
         let found = found.map_err(|source| AnswerError::LookUp {
             of: "the StatefulSet",
             item: item.to_string(),
@@ -154,16 +161,20 @@ impl Webhook {
         Ok(found.map(|it| Object::of(it.labels(), it.metadata.deletion_timestamp.is_some())))
     }
 
-    async fn etcd(&self, asked: &Asked, name: &str) -> Result<Option<ProtectedEtcd>, AnswerError> {
+    async fn etcd(
+        &self,
+        request: &AdmissionRequest,
+        name: &str,
+    ) -> Result<Option<ProtectedEtcd>, AnswerError> {
         let client = self.client.clone();
-        let api: Api<DynamicObject> = Api::namespaced_with(client, &asked.namespace, &self.etcds);
-        let found = within("read it", api.get_opt(name)).await;
+        let api: Api<DynamicObject> = Api::namespaced_with(client, &request.namespace, &self.etcds);
+        let found = within("get the Etcd", api.get_opt(name)).await;
         let found = found.map_err(|source| AnswerError::LookUp {
             of: "its Etcd",
-            item: item(asked),
+            item: item(request),
             source,
         })?;
-        // What was read as JSON is JSON.
+        // Serialization cannot fail, because the object was parsed from JSON.
         let found = found.and_then(|it| serde_json::to_value(it).ok());
         Ok(found.as_ref().map(ProtectedEtcd::of))
     }
@@ -174,10 +185,10 @@ impl Webhook {
     }
 }
 
-fn item(asked: &Asked) -> String {
-    match asked.component {
-        Some(component) => asked.item(component).to_string(),
-        None => format!("{}/{}", asked.namespace, asked.name),
+fn item(request: &AdmissionRequest) -> String {
+    match request.component {
+        Some(component) => request.item(component).to_string(),
+        None => format!("{}/{}", request.namespace, request.name),
     }
 }
 

@@ -1,5 +1,5 @@
-//! How the API server is told to call: the entries of the operator's `ValidatingWebhookConfiguration`. Only
-//! `caBundle` of each is written; the object is read and written as it is, with fields that we do not know.
+//! Reads and updates the webhooks in the operator's `ValidatingWebhookConfiguration`. Only `caBundle` is changed. The
+//! object is untyped, so that unknown fields are preserved.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::pair;
 
-/// Who calls.
+/// Returns the client configuration of each webhook.
 pub(super) fn callers(configuration: &DynamicObject) -> Vec<Caller> {
     let webhooks = configuration.data["webhooks"].as_array();
     let configs = webhooks.into_iter().flatten();
@@ -20,7 +20,7 @@ pub(super) fn callers(configuration: &DynamicObject) -> Vec<Caller> {
 fn caller(config: &Value) -> Caller {
     let bundle = config["caBundle"].as_str().unwrap_or_default();
     let pem = STANDARD.decode(bundle).unwrap_or_default();
-    // A certificate can have no other name; the API server cannot call by one either.
+    // An invalid server name can neither be put in a certificate nor be called by the API server.
     let server = server_name(config).filter(|it| ServerName::try_from(it.as_str()).is_ok());
     Caller {
         server,
@@ -28,7 +28,7 @@ fn caller(config: &Value) -> Caller {
     }
 }
 
-/// The same, trusting these.
+/// Sets `caBundle` of every webhook to `trusted`.
 pub(super) fn with_ca_bundle(
     mut configuration: DynamicObject,
     trusted: &[Authority],

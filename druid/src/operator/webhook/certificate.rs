@@ -1,6 +1,5 @@
-//! Keeps a certificate of the operator's own: looks at the Secret and at how API servers call, does what is
-//! to be done next, and serves with what is kept when that is trusted. What has been done is seen in the
-//! two objects alone, so that the next reconcile goes on from there.
+//! Rotates the webhook's self-managed certificate, and serves a new certificate once the API server trusts it. The
+//! Secret and the `ValidatingWebhookConfiguration` hold all progress, so any reconcile can resume a rotation.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,23 +26,21 @@ use super::{Settings, callers, pair};
 use crate::clock;
 use crate::operator::request::{ApiError, within};
 
-/// After something was written; a watch reports that at once.
-const WRITTEN: Duration = Duration::from_millis(500);
-/// After something went wrong.
-const FAILED: Duration = Duration::from_secs(5);
-/// Whatever watches report.
-const OFTEN: Duration = Duration::from_mins(10);
+/// The requeue delay after a write. The watch event usually arrives sooner.
+const REQUEUE_AFTER_WRITE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+/// The maximum time between reconciles.
+const RESYNC_INTERVAL: Duration = Duration::from_mins(10);
 
-/// Why something is not done.
 #[derive(Debug, Error)]
-enum KeepError {
+enum RenewalError {
     #[error(transparent)]
     Api(#[from] ApiError),
-    #[error("a certificate for the webhook cannot be made: {0}")]
+    #[error("cannot issue a webhook certificate: {0}")]
     Issue(#[from] rcgen::Error),
 }
 
-/// Begins to keep one. Returns when there is one to serve with; `ready` is told whether it is trusted.
+/// Starts the rotation, and returns once a certificate is available. `ready` reports whether it is trusted.
 pub(super) async fn keep(
     client: Client,
     settings: Settings,
@@ -59,31 +56,31 @@ pub(super) async fn keep(
     tokio::spawn(listen(events.default_backoff(), Arc::clone(&changed)));
     let events = watcher(secrets.clone(), only(&settings.secret));
     tokio::spawn(listen(events.default_backoff(), Arc::clone(&changed)));
-    let (give, mut given) = watch::channel(None);
-    let keeper = CertificateRenewer {
+    let (acceptor_sender, mut acceptors) = watch::channel(None);
+    let renewer = CertificateRenewer {
         configurations,
         secrets,
         settings,
         ready,
-        give,
+        acceptor_sender,
         serves: None,
         trusted: None,
         problem: None,
     };
-    tokio::spawn(keeper.run(changed));
+    tokio::spawn(renewer.run(changed));
     let first = loop {
-        if let Some(acceptor) = given.borrow_and_update().clone() {
+        if let Some(acceptor) = acceptors.borrow_and_update().clone() {
             break acceptor;
         }
-        if given.changed().await.is_err() {
-            // Whoever gives is gone at the end of the process alone.
+        if acceptors.changed().await.is_err() {
+            // The sender is dropped only when the process exits.
             std::future::pending::<()>().await;
         }
     };
     let (sender, patched) = watch::channel(first);
     tokio::spawn(async move {
-        while given.changed().await.is_ok() {
-            if let Some(acceptor) = given.borrow_and_update().clone() {
+        while acceptors.changed().await.is_ok() {
+            if let Some(acceptor) = acceptors.borrow_and_update().clone() {
                 sender.send_replace(acceptor);
             }
         }
@@ -99,7 +96,7 @@ async fn listen<K>(
     while let Some(event) = events.next().await {
         match event {
             Ok(_) => changed.notify_one(),
-            Err(error) => tracing::warn!(%error, "a watch of the webhook failed and is retried"),
+            Err(error) => tracing::warn!(%error, "webhook certificate watch failed; retrying"),
         }
     }
 }
@@ -109,12 +106,12 @@ struct CertificateRenewer {
     secrets: Api<Secret>,
     settings: Settings,
     ready: watch::Sender<bool>,
-    give: watch::Sender<Option<TlsAcceptor>>,
-    /// What is served with.
+    acceptor_sender: watch::Sender<Option<TlsAcceptor>>,
+    /// The certificate being served.
     serves: Option<Pair>,
-    /// Since when which authority is known to be trusted.
+    /// The stored certificate's CA, and the time at which it was first observed to be trusted.
     trusted: Option<(Vec<u8>, Timestamp)>,
-    /// What was told last.
+    /// The last problem that was logged.
     problem: Option<CertificateProblem>,
 }
 
@@ -122,14 +119,14 @@ impl CertificateRenewer {
     async fn run(mut self, changed: Arc<Notify>) {
         loop {
             let wait = match self.reconcile().await {
-                Ok(wait) => wait.min(OFTEN),
-                Err(KeepError::Api(error)) if error.status() == Some(409) => {
-                    tracing::debug!(%error, "another replica was faster");
-                    WRITTEN
+                Ok(wait) => wait.min(RESYNC_INTERVAL),
+                Err(RenewalError::Api(error)) if error.status() == Some(409) => {
+                    tracing::debug!(%error, "another replica updated the webhook certificate first");
+                    REQUEUE_AFTER_WRITE
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "the certificate of the webhook is not as it should be");
-                    FAILED
+                    tracing::warn!(%error, "webhook certificate reconcile failed");
+                    RETRY_DELAY
                 }
             };
             tokio::select! {
@@ -139,8 +136,8 @@ impl CertificateRenewer {
         }
     }
 
-    /// Observe, decide, act. How long nothing is to be done.
-    async fn reconcile(&mut self) -> Result<Duration, KeepError> {
+    /// Executes one step, and returns the time until the next step is due.
+    async fn reconcile(&mut self) -> Result<Duration, RenewalError> {
         let (api, name) = (&self.configurations, &self.settings.configuration);
         let call = "read the ValidatingWebhookConfiguration of the webhook";
         let configuration = within(call, api.get_opt(name)).await?;
@@ -150,38 +147,38 @@ impl CertificateRenewer {
         let callers = configuration.as_ref().map(callers::callers);
         let callers = callers.unwrap_or_default();
         let names = callers.iter().filter_map(|it| it.server.clone()).collect();
-        let (kept, acceptor) = pair::read(secret.as_ref(), &names, now);
-        let changes = self.serve(&kept, acceptor, &callers, now);
-        let step = next(&kept, &callers, now, self.settings.terms);
+        let (stored, acceptor) = pair::read(secret.as_ref(), &names, now);
+        let changes = self.serve(&stored, acceptor, &callers, now);
+        let step = next(&stored, &callers, now, self.settings.terms);
         self.report_problem(&step);
         let until = match step {
             Step::Issue { why, names, before } => {
-                self.make(secret, &why, &names, &before, now).await?;
-                return Ok(WRITTEN);
+                self.issue(secret, &why, &names, &before, now).await?;
+                return Ok(REQUEUE_AFTER_WRITE);
             }
-            Step::Tell(trusted) => {
+            Step::PublishCaBundle(trusted) => {
                 if let Some(configuration) = configuration {
                     self.write_ca_bundle(configuration, &trusted).await?;
                 }
-                return Ok(WRITTEN);
+                return Ok(REQUEUE_AFTER_WRITE);
             }
-            Step::Rest(until) => changes.map_or(until, |it| it.min(until)),
-            Step::Stuck(_) => return Ok(OFTEN),
+            Step::WaitUntil(until) => changes.map_or(until, |it| it.min(until)),
+            Step::Stuck(_) => return Ok(RESYNC_INTERVAL),
         };
         let wait = Duration::try_from(until.duration_since(now)).unwrap_or_default();
         Ok(wait.max(Duration::from_millis(20)))
     }
 
-    /// Changes to what is kept if it is time. When to see about it again.
+    /// Switches to the stored certificate if that is due. Returns the time of a pending switch.
     fn serve(
         &mut self,
-        kept: &CertificateSecret,
+        stored: &CertificateSecret,
         acceptor: Option<TlsAcceptor>,
         callers: &[Caller],
         now: Timestamp,
     ) -> Option<Timestamp> {
         let mut again = None;
-        if let (CertificateSecret::Pair(pair), Some(acceptor)) = (kept, acceptor) {
+        if let (CertificateSecret::Pair(pair), Some(acceptor)) = (stored, acceptor) {
             let since = self.trusted_since(&pair.authority, callers, now);
             let serves = self.serves.as_ref();
             let serves = serves.map(|it| (it.certificate.as_slice(), it.expires));
@@ -190,10 +187,10 @@ impl CertificateRenewer {
                 Change::At(when) => again = Some(when),
                 Change::Now => {
                     let expires = pair.expires;
-                    tracing::info!(%expires, "the webhook is served with the certificate in the Secret");
+                    tracing::info!(%expires, "serving the webhook certificate from the Secret");
                     self.settings.metrics.with(|it| it.serves_until(expires));
                     self.serves = Some(pair.clone());
-                    self.give.send_replace(Some(acceptor));
+                    self.acceptor_sender.send_replace(Some(acceptor));
                 }
             }
         }
@@ -224,11 +221,11 @@ impl CertificateRenewer {
         }
     }
 
-    /// Once, until it is over.
+    /// Logs a problem once for as long as it persists.
     fn report_problem(&mut self, step: &Step) {
         let problem = match step {
             Step::Stuck(problem) => Some(*problem),
-            Step::Issue { .. } | Step::Tell(_) | Step::Rest(_) => None,
+            Step::Issue { .. } | Step::PublishCaBundle(_) | Step::WaitUntil(_) => None,
         };
         if let Some(problem) = problem
             && self.problem != Some(problem)
@@ -242,31 +239,31 @@ impl CertificateRenewer {
         self.problem = problem;
     }
 
-    /// Creates the Secret, or writes what is in it if it is as it was seen.
-    async fn make(
+    /// Issues a certificate and stores it in the Secret, unless the Secret has changed since it was read.
+    async fn issue(
         &self,
         secret: Option<Secret>,
         why: &RenewalReason,
         names: &BTreeSet<String>,
         before: &[Authority],
         now: Timestamp,
-    ) -> Result<(), KeepError> {
+    ) -> Result<(), RenewalError> {
         let data = pair::issue(names, before, now, self.settings.terms)?;
         let name = &self.settings.secret;
         let mark = names::WEBHOOK_CERTIFICATE.to_owned();
-        let says = "made and renewed by the operator".to_owned();
+        let value = "made and renewed by the operator".to_owned();
         let version = secret
             .as_ref()
             .and_then(kube::ResourceExt::resource_version);
         let object = Secret {
             metadata: ObjectMeta {
                 name: Some(name.clone()),
-                annotations: Some([(mark, says)].into()),
+                annotations: Some([(mark, value)].into()),
                 resource_version: version,
                 ..ObjectMeta::default()
             },
             string_data: Some(data),
-            // It cannot be changed.
+            // The type of a Secret is immutable.
             type_: secret.is_none().then(|| "kubernetes.io/tls".to_owned()),
             ..Secret::default()
         };
@@ -279,23 +276,23 @@ impl CertificateRenewer {
             let created = self.secrets.create(&params, &object);
             within("create the Secret with the webhook's certificate", created).await?;
         }
-        tracing::info!(secret = name, "made a certificate for the webhook: {why}");
+        tracing::info!(secret = name, "issued a webhook certificate: {why}");
         Ok(())
     }
 
-    /// If it is as it was seen.
+    /// Updates `caBundle`, unless the configuration has changed since it was read.
     async fn write_ca_bundle(
         &self,
         configuration: DynamicObject,
         trusted: &[Authority],
-    ) -> Result<(), KeepError> {
+    ) -> Result<(), RenewalError> {
         let name = &self.settings.configuration;
         let patched = callers::with_ca_bundle(configuration, trusted);
         let params = PostParams::default();
         let replaced = self.configurations.replace(name, &params, &patched);
-        within("tell the API server which authorities to trust", replaced).await?;
+        within("update the CA bundle of the webhook", replaced).await?;
         let authorities = trusted.len();
-        tracing::info!(authorities, "told the API server whom to trust");
+        tracing::info!(authorities, "updated the CA bundle of the webhook");
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! A certificate with its key and whom to trust, made, and as it is in a Secret.
+//! Issues the webhook's certificate, key and CA bundle, and parses them from a Secret.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,9 +29,9 @@ use crate::web::serve::tls;
 /// The keys of the Secret.
 const CERTIFICATE: &str = "tls.crt";
 const KEY: &str = "tls.key";
-const TRUSTED: &str = "ca.crt";
+const CA_BUNDLE: &str = "ca.crt";
 
-/// The data of a Secret with a new certificate, of an authority of its own whose key nobody keeps.
+/// Returns the Secret data for a new certificate, signed by a new CA whose key is discarded.
 pub(super) fn issue(
     names: &BTreeSet<String>,
     before: &[Authority],
@@ -41,29 +41,29 @@ pub(super) fn issue(
     let mut authority = params(&BTreeSet::new(), now, terms)?;
     authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     authority.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-    // Its own name, so that it is found among those before it.
+    // A unique subject lets clients distinguish this CA from the earlier CAs in the bundle.
     let name = format!("druid webhook authority of {now}");
     authority.distinguished_name.push(DnType::CommonName, name);
     let key = KeyPair::generate()?;
     let signed = authority.self_signed(&key)?;
     let issuer = Issuer::new(authority, key);
 
-    let mut own = params(names, now, terms)?;
-    own.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    own.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    own.use_authority_key_identifier_extension = true;
-    own.distinguished_name
+    let mut leaf = params(names, now, terms)?;
+    leaf.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    leaf.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    leaf.use_authority_key_identifier_extension = true;
+    leaf.distinguished_name
         .push(DnType::CommonName, "druid webhook");
     let key = KeyPair::generate()?;
-    let own = own.signed_by(&key, &issuer)?;
+    let leaf = leaf.signed_by(&key, &issuer)?;
     let trusted = format!("{}{}", signed.pem(), bundle(before));
     Ok(BTreeMap::from([
         (
             CERTIFICATE.to_owned(),
-            format!("{}{}", own.pem(), signed.pem()),
+            format!("{}{}", leaf.pem(), signed.pem()),
         ),
         (KEY.to_owned(), key.serialize_pem()),
-        (TRUSTED.to_owned(), trusted),
+        (CA_BUNDLE.to_owned(), trusted),
     ]))
 }
 
@@ -84,7 +84,7 @@ fn params(
     Ok(params)
 }
 
-/// What is in a Secret, and how to serve with it. `names`: those that the certificate should have.
+/// Parses the Secret, and builds a TLS acceptor if it is usable. `names` are the required server names.
 pub(super) fn read(
     secret: Option<&Secret>,
     names: &BTreeSet<String>,
@@ -113,26 +113,28 @@ fn parse(
     let value = |key: &str| {
         let data = secret.data.as_ref().and_then(|it| it.get(key));
         data.map(|it| it.0.as_slice())
-            .ok_or_else(|| format!("it has no {key}"))
+            .ok_or_else(|| format!("the Secret has no key {key}"))
     };
     let chain =
         certificates(value(CERTIFICATE)?).map_err(|error| format!("{CERTIFICATE}: {error}"))?;
-    let [own, authority] = chain.as_slice() else {
+    let [leaf, authority] = chain.as_slice() else {
         return Err(format!(
-            "{CERTIFICATE} is not a certificate and its authority"
+            "{CERTIFICATE} must contain one certificate followed by its CA"
         ));
     };
-    let (own, authority) = (own.clone(), authority.to_vec());
-    let expires = not_after(&own).map_err(|error| format!("{CERTIFICATE}: {error}"))?;
-    let bundle = authorities(value(TRUSTED)?);
+    let (leaf, authority) = (leaf.clone(), authority.to_vec());
+    let expires = not_after(&leaf).map_err(|error| format!("{CERTIFICATE}: {error}"))?;
+    let bundle = authorities(value(CA_BUNDLE)?);
     if !bundle.iter().any(|it| it.der == authority) {
-        return Err(format!("{TRUSTED} lacks the authority of {CERTIFICATE}"));
+        return Err(format!(
+            "{CA_BUNDLE} does not contain the CA of {CERTIFICATE}"
+        ));
     }
     let key = certificates::key(value(KEY)?).map_err(|it| format!("{KEY}: {it}"))?;
     let acceptor = tls::acceptor(chain, key).map_err(|it| it.to_string())?;
     let pair = Pair {
-        names: valid_names(&own, &authority, names, now),
-        certificate: own.to_vec(),
+        names: valid_names(&leaf, &authority, names, now),
+        certificate: leaf.to_vec(),
         expires,
         authority,
         bundle,
@@ -140,15 +142,15 @@ fn parse(
     Ok((pair, acceptor))
 }
 
-/// Those for which a client that trusts the authority takes the certificate.
+/// Returns the names for which a client that trusts the CA accepts the certificate.
 fn valid_names(
-    own: &CertificateDer<'_>,
+    leaf: &CertificateDer<'_>,
     authority: &[u8],
     names: &BTreeSet<String>,
     now: Timestamp,
 ) -> BTreeSet<String> {
     let mut roots = RootCertStore::empty();
-    // One that cannot be added trusts nothing.
+    // An invalid CA leaves the root store empty, so no name is valid.
     let _ = roots.add(CertificateDer::from(authority.to_vec()));
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build();
@@ -159,12 +161,16 @@ fn valid_names(
     let now = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
     let is_valid = |name: &&String| {
         let name = ServerName::try_from(name.as_str());
-        name.is_ok_and(|it| verifier.verify_server_cert(own, &[], &it, &[], now).is_ok())
+        name.is_ok_and(|it| {
+            verifier
+                .verify_server_cert(leaf, &[], &it, &[], now)
+                .is_ok()
+        })
     };
     names.iter().filter(is_valid).cloned().collect()
 }
 
-/// The certificates in a text. What is none is left out.
+/// Parses a PEM bundle, skipping invalid entries.
 pub(super) fn authorities(pem: &[u8]) -> Vec<Authority> {
     let all = CertificateDer::pem_slice_iter(pem).filter_map(|it| {
         let der = it.ok()?.to_vec();
@@ -174,7 +180,7 @@ pub(super) fn authorities(pem: &[u8]) -> Vec<Authority> {
     all.collect()
 }
 
-/// Certificates as a text.
+/// Encodes CA certificates as a PEM bundle.
 pub(super) fn bundle(authorities: &[Authority]) -> String {
     let texts = authorities.iter().map(|it| {
         let base64 = STANDARD.encode(&it.der);

@@ -1,4 +1,4 @@
-//! Replicas with certificates that live for seconds, against a genuine API server.
+//! Tests of webhook replicas with short-lived certificates, against a real API server.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ use test_support::load_balancer::Balancer;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Ends with its process when dropped, as far as a task can.
+/// Dropping this aborts the controller, which simulates an operator crash.
 struct Replica {
     port: u16,
     metrics: Counts,
@@ -91,7 +91,7 @@ async fn replica(fixture: &Fixture, name: &str, seconds: i64) -> Replica {
     }
 }
 
-/// Maps of the namespace are asked about at this port.
+/// Registers a webhook on this port for the namespace's ConfigMap objects.
 async fn configure(fixture: &Fixture, name: &str, port: u16) {
     let object = json!({
         "metadata": { "name": name },
@@ -109,7 +109,7 @@ async fn configure(fixture: &Fixture, name: &str, port: u16) {
     api.create(&PostParams::default(), &object).await.unwrap();
 }
 
-/// Whom the API server is told to trust.
+/// Returns the configured CA bundle.
 async fn trusted(fixture: &Fixture, name: &str) -> Vec<Vec<u8>> {
     let api: Api<ValidatingWebhookConfiguration> = Api::all(fixture.client.clone());
     let object = api.get(name).await.unwrap();
@@ -119,7 +119,7 @@ async fn trusted(fixture: &Fixture, name: &str) -> Vec<Vec<u8>> {
     all.map(|it| it.der).collect()
 }
 
-/// Whether somebody who trusts these takes what is served there: what is served, or why not.
+/// Returns the served certificate, or the error of verifying it against these CAs.
 async fn handshake(port: u16, trusted: &[Vec<u8>]) -> Result<Vec<u8>, String> {
     let mut roots = RootCertStore::empty();
     for der in trusted {
@@ -137,7 +137,7 @@ async fn handshake(port: u16, trusted: &[Vec<u8>]) -> Result<Vec<u8>, String> {
     Ok(session.peer_certificates().unwrap()[0].to_vec())
 }
 
-/// A map of an Etcd that there is.
+/// Creates a ConfigMap of an existing Etcd.
 async fn protected(fixture: &Fixture) {
     let store = json!({ "store": { "prefix": "p", "provider": "Local" } });
     fixture.etcd_with("a", 1, store).await;
@@ -149,7 +149,7 @@ async fn protected(fixture: &Fixture) {
     api.create(&PostParams::default(), &map).await.unwrap();
 }
 
-/// What the API server says to somebody who changes it.
+/// Returns the API server's response to an update of the ConfigMap.
 async fn said(fixture: &Fixture) -> String {
     let patch = Patch::Merge(json!({ "data": { "a": "b" } }));
     let api: Api<ConfigMap> = fixture.api();
@@ -220,7 +220,7 @@ async fn certificates_are_renewed_and_every_request_is_answered_meanwhile() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_removes_or_spoils_something_sees_it_mended_and_nothing_is_written_without_need() {
+async fn secret_and_ca_bundle_are_repaired_without_needless_writes() {
     const NAME: &str = "mended";
     let fixture = Fixture::new(NAME).await;
     protected(&fixture).await;
@@ -242,7 +242,7 @@ async fn whoever_removes_or_spoils_something_sees_it_mended_and_nothing_is_writt
     let before = versions().await;
     assert_eq!(before, versions().await, "two idle replicas write");
 
-    // Somebody makes the API server trust nobody.
+    // The CA bundle is cleared.
     let nobody = json!([{ "op": "remove", "path": "/webhooks/0/clientConfig/caBundle" }]);
     let nobody = Patch::Json::<()>(serde_json::from_value(nobody).unwrap());
     all.patch(NAME, &PatchParams::default(), &nobody)
@@ -250,7 +250,7 @@ async fn whoever_removes_or_spoils_something_sees_it_mended_and_nothing_is_writt
         .unwrap();
     until_asked(&fixture).await;
 
-    // The Secret is deleted, and then spoilt: another one is made, and those before it are trusted.
+    // The Secret is deleted and then corrupted. A new certificate is issued, and earlier CAs stay trusted.
     let data = json!({ "tls.crt": STANDARD.encode("nonsense") });
     let mutate = Patch::Merge(json!({ "data": data }));
     let params = PatchParams::default();
@@ -283,7 +283,7 @@ async fn whoever_removes_or_spoils_something_sees_it_mended_and_nothing_is_writt
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_secret_of_somebody_else_is_left_alone() {
+async fn foreign_secret_is_kept() {
     const NAME: &str = "secret-of-another";
     let fixture = Fixture::new(NAME).await;
     let secret = json!({ "metadata": { "name": NAME }, "stringData": { "tls.crt": "mine" } });
@@ -299,7 +299,7 @@ async fn a_secret_of_somebody_else_is_left_alone() {
     assert_eq!(secrets.get(NAME).await.unwrap(), created);
     assert!(!*replica.ready.borrow());
     assert!(trusted(&fixture, NAME).await.is_empty());
-    // It goes, and all is well.
+    // Deleting the foreign Secret resolves the problem.
     secrets
         .delete(NAME, &DeleteParams::default())
         .await
@@ -310,14 +310,14 @@ async fn a_secret_of_somebody_else_is_left_alone() {
     remove(&fixture, NAME).await;
 }
 
-/// Nobody else is to be asked about at a port where nobody is.
+/// Keeps the API server from calling a port that is no longer served.
 async fn remove(fixture: &Fixture, name: &str) {
     let api: Api<ValidatingWebhookConfiguration> = Api::all(fixture.client.clone());
     api.delete(name, &DeleteParams::default()).await.unwrap();
 }
 
 #[tokio::test]
-async fn what_cannot_be_looked_up_is_refused_as_an_error_of_the_server() {
+async fn failed_lookup_is_denied_as_a_server_error() {
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let config = Config::new("http://127.0.0.1:1".parse().unwrap());
     let client = Client::try_from(config).unwrap();
@@ -350,7 +350,7 @@ async fn what_cannot_be_looked_up_is_refused_as_an_error_of_the_server() {
         assert_eq!(response["allowed"], false);
         assert_eq!(response["status"]["code"], 500);
         let message = response["status"]["message"].as_str().unwrap();
-        let why = format!("{what} could not be looked up, so it is not known who may change");
+        let why = format!("cannot validate the change to StatefulSet n/x: lookup of {what} failed");
         assert!(message.starts_with(&why), "{message}");
         assert!(message.contains("StatefulSet n/x"), "{message}");
     }

@@ -1,3 +1,5 @@
+//! Tests of the certificate rotation decision.
+
 use serde_json::json;
 
 use super::*;
@@ -47,12 +49,12 @@ fn made(step: Step) -> (RenewalReason, Vec<Authority>) {
             assert_eq!(names, [NAME.to_owned()].into());
             (why, before)
         }
-        Step::Tell(_) | Step::Rest(_) | Step::Stuck(_) => panic!("{step:?}"),
+        Step::PublishCaBundle(_) | Step::WaitUntil(_) | Step::Stuck(_) => panic!("{step:?}"),
     }
 }
 
 #[test]
-fn without_a_certificate_one_is_made_and_whom_callers_trust_stays_trusted() {
+fn missing_certificate_is_issued_and_trusted_cas_are_kept() {
     let known = [authority(1, 500), authority(2, 100), authority(3, 5000)];
     for (kept, why) in [
         (CertificateSecret::Missing, RenewalReason::Missing),
@@ -62,13 +64,13 @@ fn without_a_certificate_one_is_made_and_whom_callers_trust_stays_trusted() {
         ),
     ] {
         let step = next(&kept, &[caller(&known)], at(100), TERMS);
-        // The second has expired, the third is nobody's that was made here.
+        // The second CA has expired, and the third is foreign.
         assert_eq!(made(step), (why, vec![authority(1, 500)]));
     }
 }
 
 #[test]
-fn of_many_authorities_the_latest_stay() {
+fn only_the_newest_cas_are_kept() {
     let known: Vec<_> = (1..20)
         .map(|it| authority(it, 500 + i64::from(it)))
         .collect();
@@ -79,25 +81,25 @@ fn of_many_authorities_the_latest_stay() {
 }
 
 #[test]
-fn what_is_not_ours_is_left_alone_and_what_nobody_calls_needs_nothing() {
+fn foreign_secret_or_missing_configuration_blocks_rotation() {
     let step = next(&CertificateSecret::Foreign, &[caller(&[])], at(0), TERMS);
     assert_eq!(step, Step::Stuck(CertificateProblem::Foreign));
     let step = next(&CertificateSecret::Missing, &[], at(0), TERMS);
-    assert_eq!(step, Step::Stuck(CertificateProblem::NobodyCalls));
+    assert_eq!(step, Step::Stuck(CertificateProblem::NoConfiguration));
     assert!(
         CertificateProblem::Foreign
             .to_string()
-            .contains("delete it")
+            .contains("delete or rename it")
     );
     assert!(
-        CertificateProblem::NobodyCalls
+        CertificateProblem::NoConfiguration
             .to_string()
             .contains("apply it")
     );
 }
 
 #[test]
-fn callers_are_told_once_and_then_it_rests_until_it_is_renewed() {
+fn ca_bundle_is_published_once() {
     let one = kept(pair(1, &[1]));
     let trusting = caller(&[authority(1, 900)]);
     for callers in [
@@ -106,10 +108,10 @@ fn callers_are_told_once_and_then_it_rests_until_it_is_renewed() {
         vec![caller(&[authority(1, 900), authority(9, 900)])],
     ] {
         let step = next(&one, &callers, at(0), TERMS);
-        assert_eq!(step, Step::Tell(vec![authority(1, 900)]));
+        assert_eq!(step, Step::PublishCaBundle(vec![authority(1, 900)]));
     }
     let step = next(&one, &[trusting.clone(), trusting.clone()], at(599), TERMS);
-    assert_eq!(step, Step::Rest(at(600)));
+    assert_eq!(step, Step::WaitUntil(at(600)));
     let (why, before) = made(next(&one, &[trusting], at(600), TERMS));
     assert_eq!(
         (why, before),
@@ -118,29 +120,29 @@ fn callers_are_told_once_and_then_it_rests_until_it_is_renewed() {
 }
 
 #[test]
-fn the_authority_before_is_trusted_until_it_expires_and_no_longer() {
+fn previous_ca_is_trusted_until_it_expires() {
     let two = kept(pair(2, &[2, 1]));
     let both = vec![authority(2, 1800), authority(1, 900)];
     let trusting = caller(&[authority(1, 900)]);
     assert_eq!(
         next(&two, &[trusting], at(700), TERMS),
-        Step::Tell(both.clone())
+        Step::PublishCaBundle(both.clone())
     );
     // In whatever order.
     let trusting = caller(&[both[1].clone(), both[0].clone()]);
     let step = next(&two, std::slice::from_ref(&trusting), at(700), TERMS);
-    assert_eq!(step, Step::Rest(at(900)));
+    assert_eq!(step, Step::WaitUntil(at(900)));
     let last = vec![authority(2, 1800)];
     assert_eq!(
         next(&two, &[trusting], at(900), TERMS),
-        Step::Tell(last.clone())
+        Step::PublishCaBundle(last.clone())
     );
     let step = next(&two, &[caller(&last)], at(900), TERMS);
-    assert_eq!(step, Step::Rest(at(1500)));
+    assert_eq!(step, Step::WaitUntil(at(1500)));
 }
 
 #[test]
-fn a_name_that_it_has_not_makes_another_one() {
+fn missing_server_name_triggers_renewal() {
     let one = kept(pair(1, &[1]));
     let authorities = [authority(1, 900)];
     let other = Caller {
@@ -155,18 +157,21 @@ fn a_name_that_it_has_not_makes_another_one() {
     assert_eq!(why, RenewalReason::Names(["other".to_owned()].into()));
     assert_eq!(names, ["other".to_owned(), NAME.to_owned()].into());
     assert_eq!(before, authorities);
-    assert_eq!(why.to_string(), "the one before is not valid for other");
-    // Whoever calls by no name asks for none.
+    assert_eq!(
+        why.to_string(),
+        "the previous certificate is not valid for other"
+    );
+    // A webhook without a server name requires no name.
     let nameless = Caller {
         server: None,
         trusts: authorities.to_vec(),
     };
     let step = next(&one, &[nameless], at(0), TERMS);
-    assert_eq!(step, Step::Rest(at(600)));
+    assert_eq!(step, Step::WaitUntil(at(600)));
 }
 
 #[test]
-fn a_replica_serves_with_it_when_all_had_time_to_hear_of_it() {
+fn certificate_is_served_after_the_propagation_delay() {
     let two = pair(2, &[2, 1]);
     let old: Option<(&[u8], Timestamp)> = Some((&[101], at(900)));
     assert_eq!(change(None, &two, None, at(0), TERMS), Change::Now);
@@ -177,14 +182,14 @@ fn a_replica_serves_with_it_when_all_had_time_to_hear_of_it() {
         Change::At(at(730))
     );
     assert_eq!(change(old, &two, trusted, at(730), TERMS), Change::Now);
-    // What has expired is trusted by nobody.
+    // An expired certificate is replaced immediately.
     assert_eq!(change(old, &two, None, at(900), TERMS), Change::Now);
     let same: Option<(&[u8], Timestamp)> = Some((&[102], at(1800)));
     assert_eq!(change(same, &two, trusted, at(730), TERMS), Change::No);
 }
 
 #[test]
-fn an_authority_is_trusted_when_all_trust_it() {
+fn ca_must_be_trusted_by_all_webhooks() {
     let (both, one) = (
         caller(&[authority(1, 1), authority(2, 1)]),
         caller(&[authority(1, 1)]),
@@ -195,21 +200,21 @@ fn an_authority_is_trusted_when_all_trust_it() {
 }
 
 #[test]
-fn a_short_life_has_short_terms_and_a_long_one_no_longer_than_it_needs() {
+fn delays_scale_with_the_lifetime_up_to_a_limit() {
     let short = Terms {
         lifetime: SignedDuration::from_secs(15),
     };
-    assert_eq!(short.settle(), SignedDuration::from_secs(1));
+    assert_eq!(short.propagation_delay(), SignedDuration::from_secs(1));
     assert_eq!(short.validity(at(100)), (at(85), at(115)));
     let long = Terms::default();
-    assert_eq!(long.settle(), SignedDuration::from_secs(30));
-    assert_eq!(long.early(), SignedDuration::from_hours(30 * 24));
+    assert_eq!(long.propagation_delay(), SignedDuration::from_secs(30));
+    assert_eq!(long.renew_before(), SignedDuration::from_hours(30 * 24));
     let (since, until) = long.validity(at(3600));
     assert_eq!((since, until), (at(0), at(3600 + 90 * 86400)));
 }
 
 #[test]
-fn a_server_is_called_by_the_name_of_its_service_or_the_host_of_its_url() {
+fn server_name_comes_from_the_service_or_url() {
     let url = |url: &str| server_name(&json!({ "url": url }));
     let service = json!({ "service": { "name": "s", "namespace": "n", "path": "/p", "port": 1 } });
     assert_eq!(server_name(&service).as_deref(), Some(NAME));
