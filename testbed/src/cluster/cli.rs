@@ -97,7 +97,7 @@ pub fn run(task: &Cluster) -> Result<ExitCode, Box<dyn Error>> {
         Cluster::Load { archive, name } => match load(name.as_ref(), archive)? {
             Some(name) => println!("  loaded into the cluster {name}"),
             None => {
-                println!("  not loaded: no cluster with a node is up (`cargo xtask cluster up`)")
+                println!("  not loaded: no cluster with a node is up (`cargo xtask cluster up`)");
             }
         },
         Cluster::Build { control_plane_only } => build(*control_plane_only)?,
