@@ -1,7 +1,7 @@
-//! The metrics of Etcds, as they were when each was last reconciled.
+//! Prometheus metrics of Etcds, as of each Etcd's last reconcile.
 //!
-//! The Etcd is told by the labels `etcd_namespace` and `etcd`: a scrape adds a `namespace` of its own,
-//! that of the operator. Those of an Etcd vanish with it.
+//! The labels `etcd_namespace` and `etcd` identify the Etcd, because a scrape sets `namespace` to the operator's
+//! namespace. The series of an Etcd are removed when it is deleted.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
@@ -14,12 +14,11 @@ use crate::api::conditions::{Kind, find};
 use crate::exposition::{escaped, head};
 use crate::upgrade::ShownPhase;
 
-/// What is told of an Etcd.
+/// The metric values of one Etcd.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EtcdSeries {
-    /// How many members it is to have; 0 while it is hibernated.
+    /// The desired number of members; 0 while hibernated.
     members: u16,
-    /// How many of them are ready.
     ready: u16,
     /// Conditions and their status.
     conditions: Vec<(Kind, String)>,
@@ -27,10 +26,10 @@ pub struct EtcdSeries {
     phase: Option<String>,
 }
 
-/// When certificates expire, by their Secret and the key in it.
+/// Certificate expiry times, by Secret name and key.
 pub type Expiries = BTreeMap<(String, String), Timestamp>;
 
-/// All of them.
+/// The metrics of the Etcd controller.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EtcdMetrics {
     reconciles: u64,
@@ -41,8 +40,7 @@ pub struct EtcdMetrics {
 }
 
 impl EtcdSeries {
-    /// From its status. `members`: how many it is to have; 0 while it is hibernated: then its conditions
-    /// are those of before, and are not told.
+    /// Derives the values from a status. `members` is 0 for a hibernated Etcd, whose conditions are stale and omitted.
     pub fn new(status: &EtcdStatus, members: u16) -> Self {
         let runs = members > 0;
         let all = status.members.iter().flatten().filter(|_| runs);
@@ -59,7 +57,7 @@ impl EtcdSeries {
         }
     }
 
-    /// How many ready members it takes to serve; 0 while it is hibernated.
+    /// Returns the number of members required for quorum; 0 while hibernated.
     fn quorum(&self) -> u16 {
         match self.members {
             0 => 0,
@@ -69,13 +67,13 @@ impl EtcdSeries {
 }
 
 impl EtcdMetrics {
-    /// An Etcd was reconciled; `failed`: that did not come to its end.
+    /// Counts a reconcile.
     pub fn reconciled(&mut self, failed: bool) {
         self.reconciles += 1;
         self.failed += u64::from(failed);
     }
 
-    /// This is so of an Etcd now. `certificates`: nothing if they were not looked at.
+    /// Updates the series of an Etcd. If `certificates` is `None`, the previous expiry times are kept.
     pub fn set_etcd(
         &mut self,
         namespace: &str,
@@ -90,15 +88,15 @@ impl EtcdMetrics {
         }
     }
 
-    /// There is no such Etcd any more.
+    /// Removes the series of a deleted Etcd.
     pub fn forget(&mut self, namespace: &str, name: &str) {
         let key = (namespace.to_owned(), name.to_owned());
         self.etcds.remove(&key);
         self.certificates.remove(&key);
     }
 
-    /// One series for each Etcd of which there is something to say.
-    fn of_each<N: Display>(
+    /// Writes a gauge with one series for each Etcd that has a value.
+    fn write_gauge<N: Display>(
         &self,
         text: &mut fmt::Formatter<'_>,
         name: &str,
@@ -119,7 +117,7 @@ impl EtcdMetrics {
         let (name, mut last) = ("druid_certificate_expiry_timestamp_seconds", "");
         for (of, certificates) in &self.certificates {
             for ((secret, key), expires) in certificates {
-                let help = "When a certificate in a Secret of an Etcd expires, Unix time.";
+                let help = "Expiry time of a certificate in an Etcd's Secret, in Unix seconds.";
                 head(text, &mut last, name, help, "gauge")?;
                 let (secret, key) = (escaped(secret), escaped(key));
                 let (labels, expires) = (labels(of), expires.as_second());
@@ -133,27 +131,41 @@ impl EtcdMetrics {
     }
 }
 
-/// The text that Prometheus reads.
+/// Formats the metrics in the Prometheus text format.
 impl Display for EtcdMetrics {
     fn fmt(&self, text: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut last = "";
-        let name = "druid_etcd_looks_total";
-        head(text, &mut last, name, "Looks at Etcds.", "counter")?;
-        writeln!(text, "{name} {}", self.reconciles)?;
-        let name = "druid_etcd_looks_failed_total";
-        head(text, &mut last, name, "Looks that failed.", "counter")?;
-        writeln!(text, "{name} {}", self.failed)?;
-        let help = "The members that an Etcd is to have; 0 while it is hibernated.";
-        self.of_each(text, "druid_etcd_members", help, |it| Some(it.members))?;
-        let help = "The members of an Etcd that are ready.";
-        self.of_each(text, "druid_etcd_members_ready", help, |it| Some(it.ready))?;
-        let help = "How many ready members it takes to serve; 0 while it is hibernated.";
-        self.of_each(text, "druid_etcd_members_quorum", help, |it| {
+        for (name, alias, help, count) in [
+            (
+                "druid_etcd_reconciles_total",
+                "druid_etcd_looks_total",
+                "Number of Etcd reconciles.",
+                self.reconciles,
+            ),
+            (
+                "druid_etcd_reconcile_failures_total",
+                "druid_etcd_looks_failed_total",
+                "Number of failed Etcd reconciles.",
+                self.failed,
+            ),
+        ] {
+            head(text, &mut last, name, help, "counter")?;
+            writeln!(text, "{name} {count}")?;
+            let help = format!("Deprecated alias of {name}.");
+            head(text, &mut last, alias, &help, "counter")?;
+            writeln!(text, "{alias} {count}")?;
+        }
+        let help = "Desired number of members of an Etcd; 0 while hibernated.";
+        self.write_gauge(text, "druid_etcd_members", help, |it| Some(it.members))?;
+        let help = "Number of ready members of an Etcd.";
+        self.write_gauge(text, "druid_etcd_members_ready", help, |it| Some(it.ready))?;
+        let help = "Number of ready members required for quorum; 0 while hibernated.";
+        self.write_gauge(text, "druid_etcd_members_quorum", help, |it| {
             Some(it.quorum())
         })?;
         let name = "druid_etcd_condition";
         for (of, etcd) in &self.etcds {
-            let help = "The status of a condition of an Etcd that is not hibernated: 1.";
+            let help = "1 for the current status of each Etcd condition; absent while hibernated.";
             for (kind, status) in &etcd.conditions {
                 head(text, &mut last, name, help, "gauge")?;
                 let (labels, kind, status) = (labels(of), kind.word(), escaped(status));
@@ -165,15 +177,15 @@ impl Display for EtcdMetrics {
         }
         let name = "druid_upgrade_phase";
         for (of, etcd) in &self.etcds {
-            let help = "The phase of the last upgrade of an Etcd: 1.";
+            let help = "1 for the current phase of an Etcd's latest upgrade.";
             if let Some(phase) = &etcd.phase {
                 head(text, &mut last, name, help, "gauge")?;
                 let (labels, phase) = (labels(of), escaped(phase));
                 writeln!(text, "{name}{{{labels},phase=\"{phase}\"}} 1")?;
             }
         }
-        let help = "Whether the upgrade of an Etcd waits for a person.";
-        self.of_each(text, "druid_upgrade_halted", help, |it| {
+        let help = "1 if an Etcd's upgrade has halted and needs manual intervention, otherwise 0.";
+        self.write_gauge(text, "druid_upgrade_halted", help, |it| {
             let phase = it.phase.as_deref()?;
             let halted = ShownPhase::read(phase).is_some_and(ShownPhase::is_halted);
             Some(u8::from(halted))
@@ -226,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_told_is_what_the_status_says() {
+    fn metrics_reflect_the_status_and_aliases_match_their_counters() {
         let mut metrics = EtcdMetrics::default();
         metrics.reconciled(false);
         metrics.reconciled(true);
@@ -236,7 +248,9 @@ mod tests {
         metrics.set_etcd("n", "a", EtcdSeries::new(&status(), 3), certificates);
         let of = "etcd_namespace=\"n\",etcd=\"a\"";
         let expected = [
+            "druid_etcd_reconciles_total 2".to_owned(),
             "druid_etcd_looks_total 2".to_owned(),
+            "druid_etcd_reconcile_failures_total 1".to_owned(),
             "druid_etcd_looks_failed_total 1".to_owned(),
             format!("druid_etcd_members{{{of}}} 3"),
             format!("druid_etcd_members_ready{{{of}}} 1"),
@@ -252,15 +266,15 @@ mod tests {
         ];
         assert_eq!(series(&metrics), expected);
 
-        // Certificates that were not looked at are those of before.
+        // Expiry times are kept if the certificates were not read.
         metrics.set_etcd("n", "a", EtcdSeries::new(&status(), 3), None);
         assert_eq!(series(&metrics), expected);
         metrics.forget("n", "a");
-        assert_eq!(series(&metrics), expected[..2]);
+        assert_eq!(series(&metrics), expected[..4]);
     }
 
     #[test]
-    fn one_that_is_hibernated_needs_no_quorum_and_its_conditions_are_not_told() {
+    fn a_hibernated_etcd_has_no_quorum_and_no_conditions() {
         let mut metrics = EtcdMetrics::default();
         metrics.set_etcd("n", "a", EtcdSeries::new(&status(), 0), None);
         let of = "etcd_namespace=\"n\",etcd=\"a\"";
@@ -290,6 +304,6 @@ mod tests {
         let count = names.len();
         names.sort_unstable();
         names.dedup();
-        assert_eq!((names.len(), count), (8, 8), "{text}");
+        assert_eq!((names.len(), count), (10, 10), "{text}");
     }
 }
