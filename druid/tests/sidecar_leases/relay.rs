@@ -132,6 +132,11 @@ fn every_kind_of_call_works_through_the_lease() {
         heir.call(Call::Hash(written))
     );
     assert_eq!(leader.call(Call::Auth)["switch"], "off");
+    // etcd validates the downgrade target against the cluster version. A new cluster can be ready while that is
+    // still unset or 3.0, until the leader has fetched the version of every member.
+    until("the cluster version is 3.5", || {
+        leader.call(Call::Status)["status"]["status"]["cluster_version"] == "3.5"
+    });
     let job = leader.call(Call::DowngradeJob(Minor::new(3, 5)));
     assert_eq!(job["switch"], "off");
     assert!(leader.call(Call::RaftSnapshots)["count"].is_u64());
