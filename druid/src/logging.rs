@@ -1,4 +1,4 @@
-//! The log of the long-running programs: one line an event, on standard error, whatever is in it.
+//! Logging for the long-running commands: exactly one line per event on standard error, whatever the event contains.
 
 use std::fmt;
 use std::io::{self, Write};
@@ -10,12 +10,15 @@ use tracing::{Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::format::Writer;
-use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
+use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields, FormattedFields, MakeWriter};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::registry::{LookupSpan, Registry};
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-/// Starts it. `RUST_LOG` says how much, as `LEVEL` or `TARGET=LEVEL,...`; `info` without it.
+/// The target of the span around each reconcile. No log level or `RUST_LOG` filter disables that span.
+pub(crate) const RECONCILE_SPAN: &str = "druid::reconcile";
+
+/// Starts logging in the text format. `RUST_LOG` sets the level, as `LEVEL` or `TARGET=LEVEL,...`. Default: `info`.
 pub(crate) fn start() {
     start_as(Logging {
         level: LogLevel::Info,
@@ -39,25 +42,34 @@ pub(crate) fn start_logrus() {
     }
 }
 
-/// Starts it as it is configured. `RUST_LOG` still says how much, if it is set.
+/// Starts logging with the configured level and format.
 pub(crate) fn start_as(logging: Logging) {
+    let lines = layer(logging, move || Event(logging.format));
+    // Only a test can have installed a subscriber already.
+    let _ = tracing_subscriber::registry().with(lines).try_init();
+}
+
+/// Returns the layer that filters events, formats them and passes them to `writer`.
+pub(crate) fn layer(
+    logging: Logging,
+    writer: impl for<'a> MakeWriter<'a> + Send + Sync + 'static,
+) -> Box<dyn Layer<Registry> + Send + Sync> {
     let filter = filter(logging.level);
     let lines = tracing_subscriber::fmt::layer()
-        .with_writer(move || Event(logging.format))
+        .with_writer(writer)
         .with_ansi(false)
         .with_target(false);
-    let lines: Box<dyn Layer<Registry> + Send + Sync> = match logging.format {
+    match logging.format {
         LogFormat::Text => lines.with_filter(filter).boxed(),
         LogFormat::Json => lines
             .json()
             .flatten_event(true)
             .with_current_span(false)
             .with_span_list(false)
+            .map_event_format(WithReconcile)
             .with_filter(filter)
             .boxed(),
-    };
-    // Only a test can have started it before.
-    let _ = tracing_subscriber::registry().with(lines).try_init();
+    }
 }
 
 /// `RUST_LOG` takes precedence over the configured level.
@@ -68,6 +80,37 @@ fn filter(level: LogLevel) -> Targets {
     filter
         .unwrap_or_else(|| targets(level))
         .with_target("kube_client::client", LevelFilter::ERROR)
+        .with_target(RECONCILE_SPAN, LevelFilter::ERROR)
+}
+
+/// Adds the fields of the reconcile span to a JSON line, as the object `reconcile`. The formatter's own `span` object
+/// is unsuitable: it would have the key `name` twice, for the reconciled object and for the span.
+struct WithReconcile<F>(F);
+
+impl<S, N, F> FormatEvent<S, N> for WithReconcile<F>
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    N: for<'a> FormatFields<'a> + 'static,
+    F: FormatEvent<S, N>,
+{
+    fn format_event(
+        &self,
+        context: &FmtContext<'_, S, N>,
+        mut writer: Writer<'_>,
+        event: &tracing::Event<'_>,
+    ) -> fmt::Result {
+        let mut line = String::new();
+        self.0
+            .format_event(context, Writer::new(&mut line), event)?;
+        let mut spans = context.event_scope().into_iter().flatten();
+        if let Some(span) = spans.find(|it| it.metadata().target() == RECONCILE_SPAN)
+            && let Some(fields) = span.extensions().get::<FormattedFields<N>>()
+            && let Some(unclosed) = line.trim_end().strip_suffix('}')
+        {
+            return writeln!(writer, "{unclosed},\"reconcile\":{fields}}}");
+        }
+        writer.write_str(&line)
+    }
 }
 
 /// The text format of the Go library logrus.
@@ -111,7 +154,7 @@ fn logrus_line(time: Timestamp, level: Level, message: &str) -> String {
     format!("time=\"{time:.0}\" level={level} msg=\"{message}\"")
 }
 
-/// Writes an event, which comes in one piece.
+/// Writes an event to standard error as one line. The formatter passes each event in a single call.
 struct Event(LogFormat);
 
 impl Write for Event {
@@ -130,7 +173,7 @@ impl Write for Event {
     }
 }
 
-/// Of other people's code only what went wrong or people want to know.
+/// Returns the filter for a log level. Dependencies never log below `info`.
 fn targets(level: LogLevel) -> Targets {
     match level {
         LogLevel::Error => Targets::new().with_default(LevelFilter::ERROR),

@@ -1,4 +1,4 @@
-//! `druid operator`, the program: how it begins, who leads, how it ends.
+//! Tests of the `druid operator` process: startup, logging, RBAC, leader election and shutdown.
 
 use std::fs::File;
 use std::net::TcpListener;
@@ -36,7 +36,7 @@ fn druid(kubeconfig: Option<&Path>) -> Command {
     druid
 }
 
-fn said(output: &Output) -> String {
+fn stderr(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
@@ -46,7 +46,7 @@ fn write(dir: &TempDir, name: &str, text: &str) -> PathBuf {
     path
 }
 
-/// One that runs, and is killed when it is dropped.
+/// A running operator, which is killed on drop.
 struct Operator {
     child: Child,
     port: u16,
@@ -99,7 +99,7 @@ impl Operator {
         Some((status, body.to_owned()))
     }
 
-    /// Until it is as ready as this.
+    /// Waits until `/readyz` returns this body.
     fn is(&self, says: &str) -> Duration {
         let start = Instant::now();
         eventually(says, || {
@@ -128,7 +128,7 @@ impl Operator {
         kill(pid, signal).unwrap();
     }
 
-    /// Its exit code, once it has ended.
+    /// Waits for the process to exit, and returns its exit code.
     fn ended(&mut self) -> Option<i32> {
         eventually("it has ended", || self.child.try_wait().unwrap()).code()
     }
@@ -164,7 +164,7 @@ fn define(cluster: &Cluster) {
 }
 
 #[test]
-fn all_that_is_wrong_with_the_configuration_is_told_at_once() {
+fn all_configuration_errors_are_reported_at_once() {
     let dir = tempfile::tempdir().unwrap();
     let wrong = format!(
         "{HEAD}featureGates: {{ UpgradeEtcd: true }}\n\
@@ -180,13 +180,13 @@ fn all_that_is_wrong_with_the_configuration_is_told_at_once() {
         )
         .output()
         .unwrap();
-    let text = said(&output);
+    let text = stderr(&output);
     assert_eq!(output.status.code(), Some(2), "{text}");
     for part in [
-        "there is no feature gate \"UpgradeEtcd\"",
-        "controllers.etcd.concurrentSyncs: 0 cannot be",
-        "controllers.etcd.etcdStatusSyncPeriod: \"soon\"",
-        "logging.logFormat: \"xml\" is not known: write json or text",
+        "unknown feature gate \"UpgradeEtcd\"",
+        "controllers.etcd.concurrentSyncs: 0 is out of range",
+        "controllers.etcd.etcdStatusSyncPeriod: invalid duration \"soon\"",
+        "logging.logFormat: unsupported value \"xml\"; use json or text",
         "images.yaml: entry 1 of the image vector has no name",
     ] {
         assert!(text.contains(part), "{part}\n{text}");
@@ -202,17 +202,17 @@ fn a_file_that_cannot_be_read_or_is_no_yaml_is_named() {
             Path::new("/nowhere/config.yaml"),
             "/nowhere/config.yaml: cannot be read",
         ),
-        (&broken, "broken.yaml: is no YAML"),
+        (&broken, "broken.yaml: invalid YAML"),
     ] {
         let output = druid(None).arg("--config").arg(path).output().unwrap();
-        let text = said(&output);
+        let text = stderr(&output);
         assert_eq!(output.status.code(), Some(2), "{text}");
         assert!(text.contains(part), "{text}");
     }
 }
 
 #[test]
-fn the_flags_from_before_there_was_a_file_are_read_and_judged_by_their_names() {
+fn errors_in_deprecated_flags_name_the_flag() {
     let flags = [
         "--enable-leader-election",
         "--enable-etcd-spec-auto-reconcile=false",
@@ -221,12 +221,12 @@ fn the_flags_from_before_there_was_a_file_are_read_and_judged_by_their_names() {
         "--feature-gates=UpgradeEtcdVersion=maybe",
     ];
     let output = druid(None).args(flags).output().unwrap();
-    let text = said(&output);
+    let text = stderr(&output);
     assert_eq!(output.status.code(), Some(2), "{text}");
     for part in [
-        "--etcd-workers: -1 cannot be",
-        "--etcd-status-sync-period: \"0s\"",
-        "--feature-gates: \"UpgradeEtcdVersion=maybe\" sets no feature gate",
+        "--etcd-workers: -1 is out of range",
+        "--etcd-status-sync-period: invalid duration \"0s\"",
+        "--feature-gates: invalid feature gate \"UpgradeEtcdVersion=maybe\"",
     ] {
         assert!(text.contains(part), "{part}\n{text}");
     }
@@ -236,7 +236,7 @@ fn the_flags_from_before_there_was_a_file_are_read_and_judged_by_their_names() {
 }
 
 #[test]
-fn the_help_says_what_it_is_told_by() {
+fn the_help_lists_all_configuration_sources() {
     let output = druid(None).arg("--help").output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     for part in [
@@ -263,7 +263,7 @@ fn outside_of_a_pod_it_asks_for_a_kubeconfig() {
         .env_remove("KUBERNETES_SERVICE_HOST")
         .output()
         .unwrap();
-    let text = said(&output);
+    let text = stderr(&output);
     assert_eq!(output.status.code(), Some(1), "{text}");
     assert!(text.contains("--kubeconfig or KUBECONFIG"), "{text}");
 }
@@ -280,7 +280,7 @@ fn missing_crds_end_the_operator_and_crds_without_our_fields_are_logged() {
         assert!(text.contains(part), "{text}");
         assert!(text.contains("druid crds | kubectl apply"), "{text}");
     };
-    ends_with("there is no custom resource etcds.druid.gardener.cloud");
+    ends_with("CRD etcds.druid.gardener.cloud does not exist");
 
     let mut definitions = test_support::kube_api::definitions();
     let status = "/spec/versions/0/schema/openAPIV3Schema/properties/status/properties";
@@ -292,7 +292,7 @@ fn missing_crds_end_the_operator_and_crds_without_our_fields_are_logged() {
     }
     cluster.apply(&definitions);
     let operator = Operator::start(&cluster.kubeconfig(), "default", "alone");
-    operator.is("ok: leads");
+    operator.is("ok: leader");
     let log = operator.log();
     let lines = log.iter().filter(|it| it["fields"] == "status.upgrade");
     assert_eq!(lines.count(), 1, "{log:#?}");
@@ -312,11 +312,11 @@ fn an_api_server_that_is_away_is_waited_for() {
     });
     let kubeconfig = write(&dir, "kubeconfig", &kubeconfig.to_string());
     let mut operator = Operator::start(&kubeconfig, "default", "alone");
-    operator.is("waiting for the custom resources");
+    operator.is("waiting for the CRDs");
     assert_eq!(operator.get("/readyz").unwrap().0, 503);
     assert_eq!(operator.get("/healthz").unwrap().0, 200);
     assert_eq!(operator.get("/else").unwrap().0, 404);
-    let waits = |it: &Value| it["message"] == "waiting for the custom resources";
+    let waits = |it: &Value| it["message"] == "waiting for the CRDs";
     eventually("it says so", || {
         operator
             .log()
@@ -329,7 +329,7 @@ fn an_api_server_that_is_away_is_waited_for() {
     assert_eq!(operator.ended(), Some(0));
 }
 
-/// A task whose Etcd there is not, so that the controller has something to say about it.
+/// A task for an Etcd that does not exist, which the controller rejects.
 fn task(namespace: &str, name: &str) -> Value {
     json!({
         "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "EtcdOpsTask",
@@ -350,8 +350,8 @@ fn copy(namespace: &str) -> Value {
     })
 }
 
-/// How often something in a namespace was asked for.
-fn asked(cluster: &Cluster, verb: &str, namespace: &str, what: &str) -> usize {
+/// Counts the matching requests in the audit log.
+fn count_requests(cluster: &Cluster, verb: &str, namespace: &str, what: &str) -> usize {
     let audit = std::fs::read_to_string(cluster.audit_log()).unwrap();
     let part = format!("/namespaces/{namespace}/{what}");
     let lines = audit
@@ -363,7 +363,7 @@ fn asked(cluster: &Cluster, verb: &str, namespace: &str, what: &str) -> usize {
 }
 
 #[test]
-fn what_is_switched_off_is_left_alone() {
+fn disabled_controllers_do_nothing() {
     let cluster = Cluster::shared();
     define(&cluster);
     cluster.kubectl(&["create", "namespace", "off"]);
@@ -372,10 +372,13 @@ fn what_is_switched_off_is_left_alone() {
                concurrentSyncs: 3 }";
     let alone = "{ enabled: false }";
     let operator = Operator::with(&cluster.kubeconfig(), "off", "alone", alone, off);
-    operator.is("ok: leads");
+    operator.is("ok: leader");
     until_rejected(&cluster, "off", "one");
-    assert_eq!(asked(&cluster, "watch", "off", "etcdcopybackupstasks"), 0);
-    assert_eq!(asked(&cluster, "watch", "off", "jobs"), 0);
+    assert_eq!(
+        count_requests(&cluster, "watch", "off", "etcdcopybackupstasks"),
+        0
+    );
+    assert_eq!(count_requests(&cluster, "watch", "off", "jobs"), 0);
     let of = ["--namespace", "off", "get", COPIES, "copy"];
     let path = ["-o", "jsonpath={.metadata.finalizers}{.status}"];
     assert_eq!(cluster.kubectl(&[&of[..], &path].concat()), "");
@@ -398,7 +401,7 @@ fn one_of_two_works_and_the_other_takes_over() {
     cluster.apply(&[task("two", "first")]);
     let begun = Instant::now();
     let mut a = Operator::start(&cluster.kubeconfig(), "two", "a");
-    a.is("ok: leads");
+    a.is("ok: leader");
     let took = begun.elapsed();
     println!("leads {took:?} after the start");
     assert!(took < Duration::from_secs(1), "{took:?}");
@@ -406,13 +409,13 @@ fn one_of_two_works_and_the_other_takes_over() {
     assert_eq!(holder(&cluster, "two"), "a");
 
     let mut b = Operator::start(&cluster.kubeconfig(), "two", "b");
-    b.is("ok: another leads");
+    b.is("ok: standby");
     assert_eq!(b.get("/readyz").unwrap().0, 200);
     assert!(a.leads() && !b.leads());
 
     a.signal(Signal::SIGKILL);
     assert_eq!(a.ended(), None);
-    let took = b.is("ok: leads");
+    let took = b.is("ok: leader");
     println!("takes over {took:?} after the leader was killed");
     // Not before the lease of the dead one is over.
     assert!(took > Duration::from_secs(2), "{took:?}");
@@ -421,17 +424,17 @@ fn one_of_two_works_and_the_other_takes_over() {
     until_rejected(&cluster, "two", "second");
 
     let mut c = Operator::start(&cluster.kubeconfig(), "two", "c");
-    c.is("ok: another leads");
+    c.is("ok: standby");
     b.signal(Signal::SIGTERM);
     assert_eq!(b.ended(), Some(0));
-    let took = c.is("ok: leads");
+    let took = c.is("ok: leader");
     println!("takes over {took:?} after the leader ended in order");
     assert!(took < Duration::from_secs(1), "{took:?}");
     c.signal(Signal::SIGTERM);
     assert_eq!(c.ended(), Some(0));
     assert_eq!(holder(&cluster, "two"), "");
     let first = &c.log()[0];
-    assert_eq!(first["message"], "the operator starts");
+    assert_eq!(first["message"], "operator starting");
     assert_eq!(
         first["gates"],
         "UseEtcdWrapper=true,UpgradeEtcdVersion=false"
@@ -439,7 +442,7 @@ fn one_of_two_works_and_the_other_takes_over() {
     assert_eq!(first["etcd"], "3.4.34");
 }
 
-/// A kubeconfig with the rights in the manifests.
+/// Returns a kubeconfig with the RBAC permissions of the manifests.
 fn restricted(cluster: &Cluster, dir: &TempDir) -> PathBuf {
     let mut objects = testbed::deploy::objects(false, None).unwrap();
     objects.retain(|it| it["kind"] != "CustomResourceDefinition");
@@ -447,7 +450,7 @@ fn restricted(cluster: &Cluster, dir: &TempDir) -> PathBuf {
     kubeconfig_as(cluster, dir, "druid-system", "druid")
 }
 
-/// That of a service account.
+/// Returns the kubeconfig of a service account.
 fn kubeconfig_as(cluster: &Cluster, dir: &TempDir, namespace: &str, account: &str) -> PathBuf {
     let token = cluster.token(namespace, account);
     let kubeconfig = json!({
@@ -531,7 +534,7 @@ fn gardeners_role_is_enough_and_a_missing_permission_is_logged_until_it_is_grant
 }
 
 #[test]
-fn the_rights_in_the_manifests_are_enough_for_jobs() {
+fn the_manifests_grant_the_permissions_for_jobs() {
     let cluster = Cluster::shared();
     define(&cluster);
     cluster.kubectl(&["create", "namespace", "jobs"]);
@@ -541,7 +544,7 @@ fn the_rights_in_the_manifests_are_enough_for_jobs() {
     let alone = "{ enabled: false }";
     let more = ", compaction: { enabled: true }, etcdCopyBackupsTask: { enabled: true }";
     let operator = Operator::with(&kubeconfig, "jobs", "restricted", alone, more);
-    operator.is("ok: leads");
+    operator.is("ok: leader");
     let job = [
         "--namespace",
         "jobs",
@@ -557,7 +560,7 @@ fn the_rights_in_the_manifests_are_enough_for_jobs() {
     eventually("all is watched", || {
         let all = watched
             .iter()
-            .all(|it| asked(&cluster, "watch", "jobs", it) > 0);
+            .all(|it| count_requests(&cluster, "watch", "jobs", it) > 0);
         all.then_some(())
     });
     cluster.kubectl(&[
@@ -569,14 +572,14 @@ fn the_rights_in_the_manifests_are_enough_for_jobs() {
         "--wait=false",
     ]);
     eventually("the Job is deleted", || {
-        (asked(&cluster, "delete", "jobs", "jobs/copy-worker") > 0).then_some(())
+        (count_requests(&cluster, "delete", "jobs", "jobs/copy-worker") > 0).then_some(())
     });
     let refused = |it: &Value| it.to_string().contains("forbidden");
     assert!(!operator.log().iter().any(refused));
 }
 
 #[test]
-fn the_rights_in_the_manifests_are_enough_and_no_more() {
+fn the_manifests_grant_only_the_required_permissions() {
     let cluster = Cluster::shared();
     define(&cluster);
     cluster.kubectl(&["create", "namespace", "rights"]);
@@ -584,7 +587,7 @@ fn the_rights_in_the_manifests_are_enough_and_no_more() {
     let kubeconfig = restricted(&cluster, &dir);
     cluster.apply(&[task("rights", "one")]);
     let operator = Operator::start(&kubeconfig, "rights", "restricted");
-    operator.is("ok: leads");
+    operator.is("ok: leader");
     until_rejected(&cluster, "rights", "one");
     let refused = |it: &Value| it.to_string().contains("forbidden");
     assert!(!operator.log().iter().any(refused));
@@ -616,7 +619,7 @@ fn the_rights_in_the_manifests_are_enough_and_no_more() {
         ("create", "etcds.druid.gardener.cloud"),
         ("create", "clusterroles.rbac.authorization.k8s.io"),
     ] {
-        let asked = [
+        let query = [
             account,
             "auth",
             "can-i",
@@ -624,7 +627,7 @@ fn the_rights_in_the_manifests_are_enough_and_no_more() {
             resource,
             "--namespace=rights",
         ];
-        let answer = cluster.try_kubectl(&asked);
+        let answer = cluster.try_kubectl(&query);
         assert_eq!(answer.stdout, b"no\n", "{verb} {resource}");
     }
 }
@@ -658,7 +661,7 @@ fn with_the_roles_of_the_chart_it_works_in_their_namespaces_and_leaves_others_al
     let election = "{ enabled: true }";
     let more = ", compaction: { enabled: true }, etcdCopyBackupsTask: { enabled: true }";
     let operator = Operator::with(&kubeconfig, "roles-a,roles-b", "limited", election, more);
-    operator.is("ok: leads");
+    operator.is("ok: leader");
     let get = |namespace, what: &[&str]| {
         let of = ["--namespace", namespace, "get"];
         cluster.try_kubectl(&[&of[..], what].concat())
@@ -667,6 +670,13 @@ fn with_the_roles_of_the_chart_it_works_in_their_namespaces_and_leaves_others_al
         eventually("its StatefulSet is made", || {
             let found = get(namespace, &["statefulset", "main"]);
             found.status.success().then_some(())
+        });
+        let span = json!({ "controller": "etcd", "namespace": namespace, "name": "main" });
+        eventually("a log line carries the reconcile span", || {
+            operator
+                .log()
+                .into_iter()
+                .find(|it| it["reconcile"] == span)
         });
     }
     let path = "jsonpath={.metadata.finalizers}{.status}";
@@ -703,7 +713,7 @@ fn what_happens_while_the_api_server_is_away_is_seen_afterwards() {
     let dir = tempfile::tempdir().unwrap();
     let kubeconfig = kubeconfig_at(&cluster, &dir, relay.address().port());
     let mut operator = Operator::elected(&kubeconfig, "away", "o", "{ enabled: false }");
-    operator.is("ok: leads");
+    operator.is("ok: leader");
     let etcd = |name: &str| {
         json!({
             "apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "Etcd",
@@ -719,7 +729,7 @@ fn what_happens_while_the_api_server_is_away_is_seen_afterwards() {
     };
     cluster.apply(&[etcd("first")]);
     there("statefulset/first");
-    // Everything that it listens to ends, without a word or after a silence.
+    // All watches break: first by closed connections, then by stalled connections.
     for (round, away) in [Mode::Down, Mode::Mute].into_iter().enumerate() {
         relay.become_so(away);
         cluster.kubectl(&["--namespace=away", "delete", "service/first-client"]);
@@ -735,12 +745,12 @@ fn what_happens_while_the_api_server_is_away_is_seen_afterwards() {
 }
 
 #[test]
-fn whoever_loses_the_lease_stops_at_once_and_stands_by_anew() {
+fn a_leader_that_loses_the_lease_restarts_on_standby() {
     let cluster = Cluster::shared();
     define(&cluster);
     cluster.kubectl(&["create", "namespace", "lost"]);
     let mut operator = Operator::start(&cluster.kubeconfig(), "lost", "mine");
-    operator.is("ok: leads");
+    operator.is("ok: leader");
     let patch = r#"{"spec":{"holderIdentity":"thief"}}"#;
     let of = [
         "--namespace",
@@ -750,19 +760,19 @@ fn whoever_loses_the_lease_stops_at_once_and_stands_by_anew() {
         "druid-leader-election",
     ];
     cluster.kubectl(&[&of[..], &["--type=merge", "-p", patch]].concat());
-    assert!(operator.is("ok: another leads") < Duration::from_secs(2));
+    assert!(operator.is("ok: standby") < Duration::from_secs(2));
     assert_eq!(holder(&cluster, "lost"), "thief");
     let log = operator.log();
     let lost = log.iter().position(|it| it["error"].is_string()).unwrap();
     let why = log[lost]["error"].as_str().unwrap();
     assert!(why.contains("druid-leader-election was lost"), "{why}");
-    let starts = |it: &Value| it["message"] == "the operator starts";
+    let starts = |it: &Value| it["message"] == "operator starting";
     assert_eq!(log[..lost].iter().filter(|it| starts(it)).count(), 1);
     assert_eq!(log[lost..].iter().filter(|it| starts(it)).count(), 1);
     // The thief renews it no more.
-    operator.is("ok: leads");
+    operator.is("ok: leader");
     assert_eq!(holder(&cluster, "lost"), "mine");
-    // It is the same process, and does as it is told.
+    // The process is the same, and still handles signals.
     operator.signal(Signal::SIGTERM);
     assert_eq!(operator.ended(), Some(0));
 }

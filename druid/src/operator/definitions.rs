@@ -1,5 +1,4 @@
-//! Whether the custom resources are defined as the operator needs them. What is decided is in
-//! [`druid_core::operator::definitions`].
+//! Checks at startup that the required CRDs are installed. The rules are in [`druid_core::operator::definitions`].
 
 use druid_core::api::Etcd;
 use druid_core::backoff::Backoff;
@@ -21,8 +20,8 @@ enum DefinitionsNotReady {
     Api(#[from] ApiError),
 }
 
-/// Until they are, or it is certain that they will not be by themselves. An API server that is away
-/// is waited for. `copies`: whether backups are copied, too.
+/// Waits until the CRDs are usable. Retries while the API server is unavailable, and fails if manual intervention is
+/// required. `copies` also requires the CRD of `EtcdCopyBackupsTask`.
 pub(super) async fn until_defined(client: &Client, copies: bool) -> Result<(), DefinitionProblem> {
     let mut failures = 0;
     loop {
@@ -31,7 +30,7 @@ pub(super) async fn until_defined(client: &Client, copies: bool) -> Result<(), D
             Err(DefinitionsNotReady::SpecError(problem)) if !problem.passes() => {
                 return Err(problem);
             }
-            Err(why) => tracing::warn!(%why, "waiting for the custom resources"),
+            Err(why) => tracing::warn!(%why, "waiting for the CRDs"),
         }
         failures += 1;
         tokio::time::sleep(BACKOFF.delay(failures)).await;
@@ -66,7 +65,7 @@ async fn check(client: &Client, copies: bool) -> Result<(), DefinitionsNotReady>
     Ok(())
 }
 
-/// The plural names that our API group serves. Discovery needs no RBAC permission.
+/// Returns the plural names that our API group serves. Discovery needs no RBAC permission.
 async fn discover(client: &Client) -> Result<Vec<String>, ApiError> {
     let version = Etcd::api_version(&());
     match within("API discovery", client.list_api_group_resources(&version)).await {

@@ -1,4 +1,4 @@
-//! `/healthz`, `/readyz` and `/metrics`.
+//! Serves `/healthz`, `/readyz` and `/metrics`.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,37 +12,32 @@ use tokio::sync::watch;
 use super::{compaction, etcds, ops_task, webhook};
 use crate::web::serve::{self, Answer, Service, gzip};
 
-/// What Prometheus reads.
+/// The content type of the Prometheus text format.
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// How far the operator is.
+/// The operator's lifecycle stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// The custom resources are not known to be defined yet.
-    Begins,
-    /// Another leads; ready to take over.
-    StandsBy,
-    /// It works.
-    Leads,
-    /// It was asked to end.
-    Ends,
+    /// Waiting for the CRDs.
+    Starting,
+    /// Another replica is the leader.
+    Standby,
+    Leading,
+    Stopping,
 }
 
 impl Stage {
     fn readiness(self) -> (StatusCode, &'static str) {
         match self {
-            Self::Begins => (
-                StatusCode::SERVICE_UNAVAILABLE,
-                "waiting for the custom resources\n",
-            ),
-            Self::StandsBy => (StatusCode::OK, "ok: another leads\n"),
-            Self::Leads => (StatusCode::OK, "ok: leads\n"),
-            Self::Ends => (StatusCode::SERVICE_UNAVAILABLE, "ends\n"),
+            Self::Starting => (StatusCode::SERVICE_UNAVAILABLE, "waiting for the CRDs\n"),
+            Self::Standby => (StatusCode::OK, "ok: standby\n"),
+            Self::Leading => (StatusCode::OK, "ok: leader\n"),
+            Self::Stopping => (StatusCode::SERVICE_UNAVAILABLE, "shutting down\n"),
         }
     }
 }
 
-/// What answers.
+/// The state behind the three endpoints.
 #[derive(Debug)]
 pub(super) struct Health {
     pub(super) stage: watch::Receiver<Stage>,
@@ -51,14 +46,13 @@ pub(super) struct Health {
     pub(super) etcds: etcds::Counts,
     pub(super) tasks: ops_task::Counts,
     pub(super) compaction: compaction::Counts,
-    /// The webhook, if there is one.
+    /// `None` if the webhook is disabled.
     pub(super) webhook: Option<WebhookReadiness>,
 }
 
-/// The webhook, which the API server asks.
 #[derive(Debug)]
 pub(super) struct WebhookReadiness {
-    /// Whether it is answered.
+    /// Whether the webhook can serve the API server's requests.
     pub(super) ready: watch::Receiver<bool>,
     pub(super) metrics: webhook::Counts,
 }
@@ -68,10 +62,10 @@ impl Service for Arc<Health> {
         match request.uri().path() {
             "/healthz" => serve::text(StatusCode::OK, "ok\n"),
             "/readyz" => {
-                let (status, says) = self.readiness();
-                serve::text(status, says)
+                let (status, body) = self.readiness();
+                serve::text(status, body)
             }
-            // Those of 10,000 Etcds are 35 MB of text.
+            // The metrics of 10,000 Etcds are 35 MB of text.
             "/metrics" => {
                 let metrics = fmt::from_fn(|f| self.write_metrics(f));
                 gzip::reply(request.headers(), METRICS, metrics)
@@ -82,13 +76,13 @@ impl Service for Arc<Health> {
 }
 
 impl Health {
-    /// No pod is asked that is not ready.
+    /// Reports the pod as not ready until its webhook works, so that the Service routes no request to it.
     fn readiness(&self) -> (StatusCode, &'static str) {
         let stage = self.stage.borrow().readiness();
         let webhook = self.webhook.as_ref();
         if stage.0 == StatusCode::OK && webhook.is_some_and(|it| !*it.ready.borrow()) {
-            let says = "the webhook has no certificate yet that the API server trusts\n";
-            return (StatusCode::SERVICE_UNAVAILABLE, says);
+            let body = "the webhook has no certificate yet that the API server trusts\n";
+            return (StatusCode::SERVICE_UNAVAILABLE, body);
         }
         stage
     }
@@ -98,7 +92,7 @@ impl Health {
             version: env!("CARGO_PKG_VERSION"),
             gates: self.gates,
             lease: self.lease.as_deref(),
-            leads: *self.stage.borrow() == Stage::Leads,
+            leads: *self.stage.borrow() == Stage::Leading,
         };
         write!(f, "{about}{}{}{}", self.etcds, self.tasks, self.compaction)?;
         let mut webhook = self.webhook.iter();

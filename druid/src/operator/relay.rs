@@ -21,6 +21,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use thiserror::Error;
 use tokio::time::Instant;
+use tracing::Instrument as _;
 
 use super::request::{ApiError, within};
 use crate::etcd::transport::{Reply, Transport};
@@ -77,7 +78,7 @@ impl Timer {
     }
 }
 
-/// Whether kubelet reports that the member in this pod serves clients.
+/// Returns whether kubelet reports that the member in this pod serves clients.
 pub(super) fn is_serving(pod: &Pod) -> bool {
     // A pod stays ready for a moment after its images were patched. The template does not matter here.
     let template = MemberTemplate::plain(Version::new(0, 0, 0));
@@ -123,13 +124,13 @@ impl Relay {
         })
     }
 
-    /// The first call that was lost on its way to or from a serving member. Such a failure is no evidence about
+    /// Returns the first call that was lost on its way to or from a serving member. Such a failure is no evidence about
     /// the member, so nothing may be decided from the answers of this observation.
     pub(super) fn failure(&self) -> Option<&str> {
         self.failure.get().map(String::as_str)
     }
 
-    /// The channel to the sidecar in a pod.
+    /// Returns the channel to the sidecar in a pod.
     pub(super) fn channel(&self, pod: &Pod) -> Channel {
         // A member is named after its pod, with an optional prefix.
         let name = pod.name_any();
@@ -168,7 +169,7 @@ pub(super) struct Channel {
 }
 
 impl Channel {
-    /// Whether a sidecar that supports the relay is running.
+    /// Returns whether a sidecar that supports the relay is running.
     pub(super) fn is_available(&self) -> bool {
         self.unavailable.is_none()
     }
@@ -243,7 +244,7 @@ impl Exchange<'_> {
         let result = self.complete(request).await;
         // The sidecar removes the annotations later if this patch fails.
         if let Err(error) = self.channel.patch(self.nonce.removal_patch()).await {
-            tracing::debug!(%error, "a relayed call was not removed from its Lease");
+            tracing::debug!(%error, "failed to remove a relayed call from its Lease");
         }
         self.is_closed = true;
         result
@@ -313,7 +314,7 @@ impl Drop for Exchange<'_> {
     fn drop(&mut self) {
         if let (false, Ok(runtime)) = (self.is_closed, tokio::runtime::Handle::try_current()) {
             let (channel, patch) = (self.channel.clone(), self.nonce.removal_patch());
-            runtime.spawn(async move { channel.patch(patch).await });
+            runtime.spawn(async move { channel.patch(patch).await }.in_current_span());
         }
     }
 }

@@ -1,4 +1,4 @@
-//! From the start of the operator to its end.
+//! The operator's lifecycle: startup, leader election, the controllers and shutdown.
 
 use std::num::NonZeroU16;
 use std::os::unix::process::CommandExt as _;
@@ -30,43 +30,44 @@ use super::leading::Sidecars;
 use super::permissions::Permissions;
 use super::settings::{self, LoadedSettings};
 use super::store::Namespaces;
+use super::workqueue::CONTROLLER;
 use super::{compaction, copy_task, definitions, election, etcds, ops_task, secrets, webhook};
 use crate::web::serve;
 
-/// The exit code of a configuration that cannot be used.
-const CONFIGURATION: u8 = 2;
-/// How long the controllers may take to end, and the lease to be given back.
-const END: Duration = Duration::from_secs(5);
-const GIVE_BACK: Duration = Duration::from_secs(9);
-/// How long Kubernetes may take to send nobody to the webhook of a pod that ends.
-const LEAVE: Duration = Duration::from_secs(3);
+/// The exit code for an invalid configuration.
+const EXIT_INVALID_CONFIG: u8 = 2;
+/// How long the controllers may take to stop.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(9);
+/// How long Kubernetes may keep routing webhook requests to a terminating pod.
+const DRAIN_DELAY: Duration = Duration::from_secs(3);
 
-/// Why the operator ends without being asked to.
+/// Why the operator stopped without a signal.
 #[derive(Debug, Error)]
 enum OperatorError {
     #[error(transparent)]
     Client(#[from] ClientError),
-    #[error("{field} {port}: {source}")]
+    #[error("cannot listen on {field} {port}: {source}")]
     Listen {
         field: &'static str,
         port: u16,
         source: std::io::Error,
     },
-    #[error("signals cannot be received: {0}")]
+    #[error("cannot install signal handlers: {0}")]
     Signals(std::io::Error),
     #[error(transparent)]
     Images(#[from] ImageVectorError),
     #[error(transparent)]
     Undefined(#[from] DefinitionProblem),
-    #[error("the lease {lease} was lost: another operator may lead now")]
+    #[error("Lease {lease} was lost; another replica may be the leader now")]
     Lost { lease: String },
-    #[error("the controller of {of} ended by itself")]
+    #[error("the {of} controller stopped unexpectedly")]
     Ended { of: &'static str },
-    #[error("a controller died: {0}")]
+    #[error("a controller panicked: {0}")]
     Died(#[from] tokio::task::JoinError),
 }
 
-/// Runs until it is told to stop.
+/// Runs the operator until it receives SIGTERM or SIGINT.
 pub(crate) async fn run(args: Args) -> ExitCode {
     let configured = match settings::read(&args) {
         Ok(configured) => configured,
@@ -74,7 +75,7 @@ pub(crate) async fn run(args: Args) -> ExitCode {
             for error in errors {
                 crate::exit::fail(format_args!("operator: {error}"));
             }
-            return CONFIGURATION.into();
+            return EXIT_INVALID_CONFIG.into();
         }
     };
     crate::logging::start_as(configured.config.logging);
@@ -85,21 +86,20 @@ pub(crate) async fn run(args: Args) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             if let OperatorError::Lost { .. } = error {
-                tracing::error!(%error, "the operator begins anew");
-                let error = begin_anew();
-                tracing::error!(%error, "it cannot");
+                tracing::error!(%error, "restarting the operator");
+                let error = restart_process();
+                tracing::error!(%error, "restart failed");
             } else {
-                tracing::error!(%error, "the operator ends");
+                tracing::error!(%error, "operator failed");
             }
             std::process::exit(1);
         }
     }
 }
 
-/// Nothing that this process does goes on after that, as if it had ended: whoever lost the lease may not
-/// act any more. But to kubelet, which keeps a container that ends often away for up to five minutes, it
-/// has not ended. Returns only if it cannot be done.
-fn begin_anew() -> std::io::Error {
+/// Re-executes the binary, which stops all work at once: an operator that has lost its Lease must not act. Exiting
+/// would do that too, but kubelet delays repeated restarts by up to five minutes. Returns only on failure.
+fn restart_process() -> std::io::Error {
     let program = match std::env::current_exe() {
         Ok(program) => program,
         Err(error) => return error,
@@ -113,14 +113,14 @@ fn begin_anew() -> std::io::Error {
 }
 
 async fn operate(args: &Args, configured: LoadedSettings) -> Result<(), OperatorError> {
-    let stopped = until_stopped()?;
+    let stopped = watch_signals()?;
     let myself = OperatorIdentity::find(args.namespace.first().map(String::as_str));
     let LoadedSettings { config, images, .. } = configured;
     let bounds = Bounds::of(args, &config);
     let clients = clients(args.kubeconfig.as_deref(), config.client).await?;
-    let (sender, stage) = watch::channel(Stage::Begins);
+    let (sender, stage) = watch::channel(Stage::Starting);
     let (end, ended) = watch::channel(false);
-    let (webhook, asked) =
+    let (webhook, webhook_readiness) =
         webhook_of(&config, &clients.lease, &myself, &stopped, ended.clone()).await?;
     let health = Arc::new(Health {
         stage,
@@ -129,7 +129,7 @@ async fn operate(args: &Args, configured: LoadedSettings) -> Result<(), Operator
         etcds: etcds::Counts::default(),
         tasks: ops_task::Counts::default(),
         compaction: compaction::Counts::default(),
-        webhook: asked,
+        webhook: webhook_readiness,
     });
     let port = config.metrics.port;
     let listener = listen("server.metrics.port", config.metrics).await?;
@@ -148,7 +148,7 @@ async fn operate(args: &Args, configured: LoadedSettings) -> Result<(), Operator
         identity = myself.identity,
         auto_reconcile = config.etcd.auto_reconcile,
         port,
-        "the operator starts"
+        "operator starting"
     );
     let operator = Operator {
         copies: copies(&config, &images, &bounds, &myself)?,
@@ -165,18 +165,18 @@ async fn operate(args: &Args, configured: LoadedSettings) -> Result<(), Operator
         sender,
         stopped,
     };
-    let leaves = leaving(&operator.stopped);
+    let leaves = drain_timer(&operator.stopped);
     operator.run(clients, myself, config.election).await?;
     if webhook.is_some() {
         leaves.await?;
     }
     end.send_replace(true);
-    // They have a grace of their own.
+    // The servers enforce their own grace periods.
     server.await?;
     if let Some(webhook) = webhook {
         webhook.await?;
     }
-    tracing::info!("the operator has ended as asked");
+    tracing::info!("operator stopped");
     Ok(())
 }
 
@@ -190,9 +190,8 @@ async fn listen(field: &'static str, at: Listen) -> Result<TcpListener, Operator
     })
 }
 
-/// Nothing if it is switched off. It runs whoever leads, until `end` is true; from `stopped` on, whoever asks
-/// is sent elsewhere. The API server has to wait for nobody but itself: the webhook is not as slow as the rest
-/// is configured to be.
+/// Starts the webhook, if it is enabled. It runs on every replica until `end`, and drains its connections from
+/// `stopped` on. `client` must have no rate limit, because the API server waits for each response.
 async fn webhook_of(
     config: &Config,
     client: &Client,
@@ -223,16 +222,16 @@ async fn webhook_of(
     Ok((Some(running), Some(WebhookReadiness { ready, metrics })))
 }
 
-/// Ends so long after it was told to that nobody is sent here any more.
-fn leaving(stopped: &watch::Receiver<bool>) -> JoinHandle<()> {
+/// Returns a task that ends [`DRAIN_DELAY`] after the stop signal.
+fn drain_timer(stopped: &watch::Receiver<bool>) -> JoinHandle<()> {
     let mut stopped = stopped.clone();
     tokio::spawn(async move {
         stop_requested(&mut stopped).await;
-        tokio::time::sleep(LEAVE).await;
+        tokio::time::sleep(DRAIN_DELAY).await;
     })
 }
 
-/// What the operator is limited to.
+/// The namespaces and host paths that the operator is restricted to.
 struct Bounds {
     namespaces: Namespaces,
     host_paths: HostPaths,
@@ -272,7 +271,7 @@ fn etcds_of(
     }
 }
 
-/// For all namespaces.
+/// Returns the task controller's settings. The caller sets the namespace.
 fn tasks(
     config: &Config,
     bounds: &Bounds,
@@ -293,7 +292,7 @@ fn tasks(
     }
 }
 
-/// Nothing if it is switched off.
+/// Returns `None` if compaction is disabled.
 fn compaction_of(
     config: &Config,
     bounds: &Bounds,
@@ -311,7 +310,7 @@ fn compaction_of(
     })
 }
 
-/// Nothing if it is switched off.
+/// Returns `None` if the controller is disabled.
 fn copies(
     config: &Config,
     images: &ImageVector,
@@ -331,7 +330,6 @@ fn copies(
     }))
 }
 
-/// What is needed to work.
 struct Operator {
     etcds: etcds::Settings,
     tasks: ops_task::Settings,
@@ -346,7 +344,7 @@ struct Operator {
 }
 
 impl Operator {
-    /// Waits until it may work, works, and ends in order.
+    /// Waits for the CRDs and for leadership, runs the controllers, and shuts down gracefully.
     async fn run(
         self,
         clients: Clients,
@@ -367,12 +365,15 @@ impl Operator {
         match election {
             None => self.work().await,
             Some(Election { terms, lease }) => {
-                let (give_back, given_back) = watch::channel(false);
+                let (release, released) = watch::channel(false);
                 let api: Api<Lease> = Api::namespaced(clients.lease, &myself.namespace);
-                tracing::info!(lease, namespace = myself.namespace, "waiting for the lease");
-                let running =
-                    election::start(api, lease.clone(), myself.identity, terms, given_back);
-                self.elected(running, lease, give_back).await
+                tracing::info!(
+                    lease,
+                    namespace = myself.namespace,
+                    "waiting for the leader election Lease"
+                );
+                let running = election::start(api, lease.clone(), myself.identity, terms, released);
+                self.elected(running, lease, release).await
             }
         }
     }
@@ -381,19 +382,19 @@ impl Operator {
         self,
         mut running: election::Election,
         lease: String,
-        give_back: watch::Sender<bool>,
+        release: watch::Sender<bool>,
     ) -> Result<(), OperatorError> {
-        self.sender.send_replace(Stage::StandsBy);
+        self.sender.send_replace(Stage::Standby);
         let mut stopped = self.stopped.clone();
         let working = async {
             tokio::select! {
-                // Whoever tells it is gone only with the election, which is seen below.
+                // The sender is dropped only when the election ends, which is handled below.
                 led = running.leads.wait_for(|it| *it) => match led {
                     Ok(_) => {}
                     Err(_) => std::future::pending().await,
                 },
                 () = stop_requested(&mut stopped) => {
-                    self.sender.send_replace(Stage::Ends);
+                    self.sender.send_replace(Stage::Stopping);
                     return Ok(());
                 }
             }
@@ -404,96 +405,99 @@ impl Operator {
             _ = &mut running.task => return Err(OperatorError::Lost { lease }),
             worked = working => worked?,
         }
-        give_back.send_replace(true);
-        if tokio::time::timeout(GIVE_BACK, running.task).await.is_err() {
-            tracing::warn!(lease, "the lease was not given back in time");
+        release.send_replace(true);
+        if tokio::time::timeout(RELEASE_TIMEOUT, running.task)
+            .await
+            .is_err()
+        {
+            tracing::warn!(lease, "timed out releasing the leader election Lease");
         }
         Ok(())
     }
 
-    /// Until it is told to stop.
+    /// Runs the controllers until the stop signal.
     async fn work(self) -> Result<(), OperatorError> {
-        self.sender.send_replace(Stage::Leads);
+        self.sender.send_replace(Stage::Leading);
         let mut controllers = JoinSet::new();
-        // Tasks of one Etcd wait for each other, and for nobody in another namespace.
+        // Tasks queue per Etcd, so each namespace can have its own controller.
         for namespace in self.namespaces.watched() {
             let settings = ops_task::Settings {
                 namespace: namespace.map(str::to_owned),
                 ..self.tasks.clone()
             };
             let (client, mut stopped) = (self.client.clone(), self.stopped.clone());
-            controllers.spawn(async move {
+            controllers.spawn(CONTROLLER.scope("ops-task", async move {
                 ops_task::run(client, settings, stop_requested(&mut stopped)).await;
-                "EtcdOpsTasks"
-            });
+                "EtcdOpsTask"
+            }));
         }
         if let Some(settings) = self.compaction {
             let (client, mut stopped) = (self.client.clone(), self.stopped.clone());
-            controllers.spawn(async move {
+            controllers.spawn(CONTROLLER.scope("compaction", async move {
                 compaction::run(client, settings, stop_requested(&mut stopped)).await;
                 "snapshot compaction"
-            });
+            }));
         }
         if let Some(settings) = self.copies {
             let (client, mut stopped) = (self.client.clone(), self.stopped.clone());
-            controllers.spawn(async move {
+            controllers.spawn(CONTROLLER.scope("copy-task", async move {
                 copy_task::run(client, settings, stop_requested(&mut stopped)).await;
-                "EtcdCopyBackupsTasks"
-            });
+                "EtcdCopyBackupsTask"
+            }));
         }
         let (client, mut stopped) = (self.client.clone(), self.stopped.clone());
-        controllers.spawn(async move {
+        controllers.spawn(CONTROLLER.scope("secret", async move {
             secrets::run(client, self.secrets, stop_requested(&mut stopped)).await;
-            "the finalizers of Secrets"
-        });
+            "Secret"
+        }));
         let (client, mut stopped) = (self.client, self.stopped.clone());
-        controllers.spawn(async move {
+        controllers.spawn(CONTROLLER.scope("etcd", async move {
             etcds::run(client, self.etcds, stop_requested(&mut stopped)).await;
-            "Etcds"
-        });
+            "Etcd"
+        }));
         let mut stopped = self.stopped.clone();
         tokio::select! {
             biased;
             () = stop_requested(&mut stopped) => {}
             Some(ended) = controllers.join_next() => {
                 let of = ended?;
-                // It may have been told to stop since the line above was looked at.
+                // The stop signal may have arrived after the first branch was polled.
                 if !*self.stopped.borrow() {
                     return Err(OperatorError::Ended { of });
                 }
             }
         }
-        self.sender.send_replace(Stage::Ends);
+        self.sender.send_replace(Stage::Stopping);
         let all = async { while controllers.join_next().await.is_some() {} };
-        if tokio::time::timeout(END, all).await.is_err() {
-            tracing::warn!("a controller did not end in time and is left");
+        if tokio::time::timeout(SHUTDOWN_TIMEOUT, all).await.is_err() {
+            tracing::warn!("controller shutdown timed out; aborting the controller");
         }
         controllers.shutdown().await;
         Ok(())
     }
 }
 
-/// Until it is told to stop, or nobody is left to tell it.
+/// Waits for the stop signal, or until its sender is dropped.
 async fn stop_requested(stopped: &mut watch::Receiver<bool>) {
     let _ = stopped.wait_for(|it| *it).await;
 }
 
-/// Turns true with the first signal; the second one ends the process at once.
-fn until_stopped() -> Result<watch::Receiver<bool>, OperatorError> {
+/// Returns a flag that the first signal sets. A second signal exits the process with code 1.
+fn watch_signals() -> Result<watch::Receiver<bool>, OperatorError> {
     let mut terminate = signal(SignalKind::terminate()).map_err(OperatorError::Signals)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(OperatorError::Signals)?;
     let (stop, stopped) = watch::channel(false);
     tokio::spawn(async move {
-        one(&mut terminate, &mut interrupt).await;
-        tracing::info!("asked to stop");
+        next_signal(&mut terminate, &mut interrupt).await;
+        tracing::info!("shutdown signal received");
         stop.send_replace(true);
-        one(&mut terminate, &mut interrupt).await;
+        next_signal(&mut terminate, &mut interrupt).await;
         std::process::exit(1);
     });
     Ok(stopped)
 }
 
-async fn one(terminate: &mut Signal, interrupt: &mut Signal) {
+async fn next_signal(terminate: &mut Signal, interrupt: &mut Signal) {
     tokio::select! {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}

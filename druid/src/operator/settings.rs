@@ -1,4 +1,4 @@
-//! All that is configured: the file or the flags, and the images.
+//! Loads the configuration, from a file or from flags, and the image vector.
 
 use std::path::{Path, PathBuf};
 
@@ -13,16 +13,14 @@ use super::args::Args;
 /// The variable that names a file with an image vector.
 const IMAGES: &str = "IMAGEVECTOR_OVERWRITE";
 
-/// What is configured.
 #[derive(Debug)]
 pub(super) struct LoadedSettings {
     pub(super) config: Config,
     pub(super) images: ImageVector,
-    /// To be logged.
     pub(super) warnings: Vec<String>,
 }
 
-/// Why the operator cannot run as it is configured.
+/// Why the configuration is unusable.
 #[derive(Debug, Error)]
 pub(super) enum SettingsError {
     #[error("{what} {}: cannot be read: {source}{}", path.display(), remedy(source))]
@@ -31,7 +29,7 @@ pub(super) enum SettingsError {
         path: PathBuf,
         source: std::io::Error,
     },
-    #[error("{what} {}: is no YAML: {why}", path.display())]
+    #[error("{what} {}: invalid YAML: {why}", path.display())]
     Yaml {
         what: &'static str,
         path: PathBuf,
@@ -48,13 +46,13 @@ pub(super) enum SettingsError {
 
 fn remedy(source: &std::io::Error) -> &'static str {
     if source.kind() == std::io::ErrorKind::NotFound {
-        "; name a file that is there"
+        "; specify an existing file"
     } else {
         ""
     }
 }
 
-/// Reads everything. All that is wrong is told of.
+/// Loads all settings, and returns all errors at once.
 pub(super) fn read(args: &Args) -> Result<LoadedSettings, Vec<SettingsError>> {
     let overridden = std::env::var_os(IMAGES).filter(|it| !it.is_empty());
     match (config(args), images(overridden.map(PathBuf::from))) {
@@ -81,7 +79,7 @@ fn config(args: &Args) -> Result<LoadedConfig, SettingsError> {
     Ok(loaded)
 }
 
-/// The images, and what the file has to no effect.
+/// Returns the image vector, and warnings about entries of the file that have no effect.
 fn images(overridden: Option<PathBuf>) -> Result<(ImageVector, Vec<String>), SettingsError> {
     let Some(path) = overridden else {
         return Ok((ImageVector::default(), Vec::new()));

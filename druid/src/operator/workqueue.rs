@@ -1,5 +1,5 @@
-//! The queue of a controller. Each object is reconciled by one worker at a time; if it changes
-//! meanwhile, it is reconciled once more.
+//! The work queue of a controller. Only one worker reconciles an object at a time, and an object that changes meanwhile
+//! is reconciled again. Each reconcile runs in a tracing span that names the controller and the object.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
@@ -8,15 +8,22 @@ use druid_core::backoff::Backoff;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+use tracing::{Instrument as _, Span};
 
 use super::object_key::ObjectKey;
 use super::request::ApiError;
+use crate::logging::RECONCILE_SPAN;
 
-/// How long to wait after failures.
+tokio::task_local! {
+    /// The name of the controller that runs in this task.
+    pub(super) static CONTROLLER: &'static str;
+}
+
+/// The delay before a failed reconcile is retried.
 pub(super) const BACKOFF: Backoff = Backoff::from_millis(250, 30_000);
 /// Changes within this time lead to one reconcile.
-const TOGETHER: Duration = Duration::from_millis(20);
-/// One reconcile in so many goes to whoever has been due the longest, so that urgent work starves nobody.
+const DEBOUNCE: Duration = Duration::from_millis(20);
+/// Every n-th reconcile goes to the object that has been due the longest, so that urgent work starves no object.
 const OLDEST_EVERY: u64 = 4;
 
 /// When to reconcile again.
@@ -24,16 +31,16 @@ const OLDEST_EVERY: u64 = 4;
 pub(super) enum Next {
     /// When a watch reports a change.
     AwaitChange,
-    /// After this time, or earlier if it changes.
+    /// After this delay, or earlier if the object changes.
     RequeueAfter(Duration),
     Failed,
-    /// There is no such object any more.
+    /// The object no longer exists.
     Gone,
 }
 
 impl Next {
-    /// What follows a reconcile. A write by somebody else in between is no failure. `failed`: what
-    /// to log of one.
+    /// Maps the result of a reconcile to the next step. A write conflict is retried at once. Any other error is logged
+    /// with the message `failed`.
     pub(super) fn of(
         result: Result<Self, ApiError>,
         key: &ObjectKey,
@@ -42,7 +49,7 @@ impl Next {
         match result {
             Ok(next) => next,
             Err(error) if error.status() == Some(409) => {
-                tracing::debug!(%error, name = key.name, "it has changed meanwhile");
+                tracing::debug!(%error, name = key.name, "write conflict; retrying");
                 Self::RequeueAfter(Duration::ZERO)
             }
             Err(error) => {
@@ -57,15 +64,15 @@ impl Next {
 /// How urgent the reconcile of an object is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Urgency {
-    /// Something may be down until then.
+    /// A member may be down until the reconcile has run.
     Disrupted,
-    /// Somebody waits for it.
+    /// A user is waiting for the result.
     Awaited,
-    /// Thousands of these must not hold up an upgrade that is under way.
+    /// Thousands of routine reconciles must not delay an upgrade in progress.
     Routine,
 }
 
-/// Why an object is to be reconciled.
+/// A request to reconcile an object.
 #[derive(Debug)]
 pub(crate) struct Change {
     pub(super) key: ObjectKey,
@@ -74,9 +81,9 @@ pub(crate) struct Change {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
-    /// An object was only found by the first listing of a watch, and may be as it has long been.
+    /// The initial list of a watch returned the object, which may not have changed at all.
     Listed,
-    /// Somebody has reported something in an object, as a member does in its Lease.
+    /// Only reported state has changed, such as the role in a member's Lease.
     Reported,
     /// Anything else.
     Changed,
@@ -106,7 +113,7 @@ impl Sender {
     }
 
     pub(super) fn send(&self, change: Change) {
-        // Nobody listens any more at the end of the process.
+        // The receiver is dropped during shutdown.
         let _ = self.0.send(change);
     }
 
@@ -115,11 +122,12 @@ impl Sender {
     }
 }
 
-/// The order in which those that are due are reconciled.
+/// The order in which due objects are reconciled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Priority {
     Disrupted,
-    /// Awaited, and never reconciled: of many new Etcds, all get their pods before any gets the rest.
+    /// Awaited, and never reconciled. When many Etcds are created at once, all get their pods before any gets its
+    /// remaining objects.
     New,
     Awaited,
     Routine,
@@ -135,7 +143,7 @@ struct Timetable {
 }
 
 impl Timetable {
-    /// Makes it due then, unless it is earlier already.
+    /// Schedules the object for `at`, unless it is already due earlier.
     fn insert(&mut self, key: ObjectKey, at: Instant) {
         if self.due.get(&key).is_none_or(|before| at < *before) {
             self.remove(&key);
@@ -155,10 +163,10 @@ impl Timetable {
 #[derive(Default)]
 struct Queue {
     waiting: BTreeMap<Priority, Timetable>,
-    /// Those that were reconciled before.
+    /// The objects that have been reconciled before.
     known: HashSet<ObjectKey>,
     running: HashSet<ObjectKey>,
-    /// Those that have changed since their last reconcile began.
+    /// The objects that have changed since their last reconcile started.
     changed: HashSet<ObjectKey>,
     failures: HashMap<ObjectKey, u32>,
     taken: u64,
@@ -177,14 +185,14 @@ impl Queue {
         self.waiting.entry(priority).or_default().insert(key, at);
     }
 
-    /// The earliest of each priority that is not being reconciled, the most urgent first.
+    /// Returns the earliest object of each priority that is not being reconciled, the most urgent first.
     fn heads(&self) -> impl Iterator<Item = &(Instant, ObjectKey)> {
         let is_free = |(_, key): &&(Instant, ObjectKey)| !self.running.contains(key);
         let all = self.waiting.values();
         all.filter_map(move |it| it.order.iter().find(is_free))
     }
 
-    /// The next one that is due by now and is not being reconciled.
+    /// Takes the next due object that is not being reconciled.
     fn take(&mut self, now: Instant) -> Option<ObjectKey> {
         let (_, key) = {
             let mut due = self.heads().filter(|(at, _)| *at <= now);
@@ -200,7 +208,7 @@ impl Queue {
         Some(key)
     }
 
-    /// When the next one is due that is not being reconciled.
+    /// Returns when the next object is due, ignoring objects that are being reconciled.
     fn next(&self) -> Option<Instant> {
         self.heads().map(|(at, _)| *at).min()
     }
@@ -225,11 +233,18 @@ impl Queue {
     }
 }
 
-/// Reconciles whatever changes, so many at once, until the watches end. `reconcile` is told whether
-/// there was a change, or time alone is the reason. A panic counts as a failure.
+/// Returns the span of one reconcile. Its level is `ERROR` so that events of every level carry its fields.
+fn reconcile_span(key: &ObjectKey) -> Span {
+    let controller = CONTROLLER.try_with(|it| *it).ok();
+    let ObjectKey { namespace, name } = key;
+    tracing::error_span!(target: RECONCILE_SPAN, "reconcile", controller, namespace, name)
+}
+
+/// Reconciles changed objects until the watches end. The second argument of `reconcile` is `false` if only a timer
+/// triggered the call. A panic counts as a failure.
 pub(super) async fn run<F>(
     mut changes: Receiver,
-    most: usize,
+    max_workers: usize,
     urgency: impl Fn(&ObjectKey) -> Urgency,
     reconcile: impl Fn(ObjectKey, bool) -> F,
 ) where
@@ -237,22 +252,23 @@ pub(super) async fn run<F>(
 {
     let mut queue = Queue::default();
     let mut workers: JoinSet<Next> = JoinSet::new();
-    let mut of: HashMap<tokio::task::Id, ObjectKey> = HashMap::new();
+    let mut keys: HashMap<tokio::task::Id, ObjectKey> = HashMap::new();
     loop {
-        while workers.len() < most
+        while workers.len() < max_workers
             && let Some(key) = queue.take(Instant::now())
         {
             let changed = queue.changed.remove(&key);
-            let worker = workers.spawn(reconcile(key.clone(), changed));
-            of.insert(worker.id(), key);
+            let work = reconcile(key.clone(), changed).instrument(reconcile_span(&key));
+            let worker = workers.spawn(work);
+            keys.insert(worker.id(), key);
         }
-        let next = queue.next().filter(|_| workers.len() < most);
+        let next = queue.next().filter(|_| workers.len() < max_workers);
         tokio::select! {
             change = changes.recv() => match change {
                 Some(first) => {
-                    // All changes so far, so that the most urgent is the first.
+                    // Drain the channel, so that the most urgent change is handled first.
                     let rest = std::iter::from_fn(|| changes.try_recv().ok());
-                    let at = Instant::now() + TOGETHER;
+                    let at = Instant::now() + DEBOUNCE;
                     for change in std::iter::once(first).chain(rest) {
                         let urgency = urgency(&change.key);
                         queue.changed.insert(change.key.clone());
@@ -265,14 +281,15 @@ pub(super) async fn run<F>(
                 let (id, next) = match done {
                     Ok(done) => done,
                     Err(error) => {
-                        let (namespace, name) = of.get(&error.id()).map_or(("", ""), |it| {
+                        let (namespace, name) = keys.get(&error.id()).map_or(("", ""), |it| {
                             (it.namespace.as_str(), it.name.as_str())
                         });
-                        tracing::error!(%error, namespace, name, "a reconcile ended in the middle");
+                        let _span = keys.get(&error.id()).map(|it| reconcile_span(it).entered());
+                        tracing::error!(%error, namespace, name, "reconcile panicked");
                         (error.id(), Next::Failed)
                     }
                 };
-                if let Some(key) = of.remove(&id) {
+                if let Some(key) = keys.remove(&id) {
                     let urgency = urgency(&key);
                     queue.done(key, next, Instant::now(), urgency);
                 }
@@ -291,6 +308,12 @@ async fn until(at: Option<Instant>) {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use druid_core::operator::config::{LogFormat, LogLevel, Logging};
+    use serde_json::{Value, json};
+    use tracing_subscriber::layer::SubscriberExt as _;
+
     use super::*;
 
     const FIRST: Duration = Duration::from_millis(250);
@@ -315,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn one_is_looked_at_by_one_at_a_time_and_the_earliest_wish_counts() {
+    fn an_object_has_one_worker_and_is_due_at_its_earliest_time() {
         let (now, mut queue) = (Instant::now(), Queue::default());
         queue.put(changed("a"), now + LONGEST, Urgency::Awaited);
         queue.put(changed("a"), now, Urgency::Routine);
@@ -333,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn new_ones_go_first_and_nobody_is_forgotten() {
+    fn new_objects_go_first_and_none_is_dropped() {
         let (now, mut queue) = (Instant::now(), Queue::default());
         queue.known.insert(object_key("old"));
         queue.put(changed("old"), now, Urgency::Awaited);
@@ -347,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_in_hand_is_looked_at_before_all_others_every_time() {
+    fn a_disrupted_cluster_goes_first() {
         let (now, mut queue) = (Instant::now(), Queue::default());
         queue.put(listed("a"), now, Urgency::Routine);
         queue.put(listed("b"), now, Urgency::Awaited);
@@ -383,7 +406,7 @@ mod tests {
             now += FIRST;
             let next = queue.take(now).unwrap();
             if next.name == "busy" {
-                let again = Next::RequeueAfter(TOGETHER);
+                let again = Next::RequeueAfter(DEBOUNCE);
                 queue.done(next.clone(), again, now, Urgency::Awaited);
             }
             next.name
@@ -392,7 +415,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reconcile_that_panics_is_tried_again() {
+    async fn a_reconcile_that_panics_is_retried() {
         let (sender, changes) = channel();
         let (count, mut counted) = mpsc::unbounded_channel();
         sender.changed(object_key("a"));
@@ -404,7 +427,7 @@ mod tests {
             }
         };
         tokio::select! {
-            () = run(changes, 1, |_| Urgency::Routine, reconcile) => panic!("nobody tells any more"),
+            () = run(changes, 1, |_| Urgency::Routine, reconcile) => panic!("the queue has closed"),
             () = async {
                 for _ in 0..2 {
                     counted.recv().await.unwrap();
@@ -412,6 +435,51 @@ mod tests {
             } => {}
         }
         drop(sender);
+    }
+
+    /// Returns the log output of one reconcile that logs an error about another object.
+    async fn log_of_reconcile(level: LogLevel, format: LogFormat) -> String {
+        let log = tempfile::NamedTempFile::new().unwrap();
+        let layer =
+            crate::logging::layer(Logging { level, format }, Arc::new(log.reopen().unwrap()));
+        // With a single subscriber, tracing lets a concurrent test that has none disable the span's call site.
+        let _second = tracing::Dispatch::new(tracing_subscriber::registry());
+        let _default = tracing::subscriber::set_default(tracing_subscriber::registry().with(layer));
+        let (sender, changes) = channel();
+        sender.changed(object_key("a"));
+        let sender = std::cell::Cell::new(Some(sender));
+        let reconcile = |_, _| {
+            let sender = sender.take();
+            async move {
+                tokio::task::yield_now().await;
+                tracing::error!(name = "a-client", "apply failed");
+                // Closing the channel ends the controller.
+                drop(sender);
+                Next::Gone
+            }
+        };
+        CONTROLLER
+            .scope("etcd", run(changes, 1, |_| Urgency::Routine, reconcile))
+            .await;
+        std::fs::read_to_string(log.path()).unwrap()
+    }
+
+    #[tokio::test]
+    async fn log_lines_name_the_controller_and_the_object_in_every_format_and_level() {
+        for level in [LogLevel::Error, LogLevel::Info, LogLevel::Debug] {
+            let text = log_of_reconcile(level, LogFormat::Text).await;
+            let expected = r#"reconcile{controller="etcd" namespace="n" name="a"}: apply failed"#;
+            assert!(text.contains(expected), "{text}");
+
+            let line = log_of_reconcile(level, LogFormat::Json).await;
+            let mut line: Value = serde_json::from_str(&line).unwrap();
+            line.as_object_mut().unwrap().remove("timestamp").unwrap();
+            let expected = json!({
+                "level": "ERROR", "message": "apply failed", "name": "a-client",
+                "reconcile": { "controller": "etcd", "namespace": "n", "name": "a" },
+            });
+            assert_eq!(line, expected);
+        }
     }
 
     #[test]
@@ -426,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_are_repeated_later_and_later() {
+    fn failures_back_off() {
         let (now, mut queue) = (Instant::now(), Queue::default());
         let mut last = Duration::ZERO;
         for _ in 0..12 {

@@ -1,4 +1,4 @@
-//! How members and their sidecars are asked.
+//! Calls to members and their sidecars, which tests can replace with a simulation.
 
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use druid_core::etcd::version::Minor;
 use druid_core::operator::ops_task::Sidecar;
 use druid_core::upgrade::member_files::Repair;
 use tokio::sync::watch;
+use tracing::Instrument as _;
 
 use super::sidecar::{self, EtcdSidecars};
 use crate::etcd::Error;
@@ -21,17 +22,13 @@ use crate::operator::relay::{MemberClient, Timer};
 use crate::upgrade::downgrade_job::set_downgrade_job;
 use crate::upgrade::repair::repair;
 
-/// For one answer of a member.
+/// The timeout of one call to a member.
 const DEADLINE: Duration = Duration::from_millis(1500);
 
-/// Members, with how each is reached.
 type Members = [(MemberName, MemberClient)];
 
-/// Who asks.
 pub(super) enum Network {
-    /// We do.
     Real,
-    /// Nobody: a simulation knows what they would answer.
     #[cfg(test)]
     Simulated(super::simulation::Members),
 }
@@ -46,7 +43,7 @@ impl Network {
         if is_relayed { &Self::Real } else { self }
     }
 
-    /// How a relayed call waits for its response.
+    /// Returns how a relayed call waits for its response.
     pub(super) fn timer(&self) -> Timer {
         match self {
             Self::Real => Timer::Real,
@@ -55,7 +52,7 @@ impl Network {
         }
     }
 
-    /// What the members answer.
+    /// Queries the status of all members.
     pub(super) async fn survey(&self, members: &Members) -> Survey {
         if is_relayed(members) {
             let mut survey = observe::survey(members, DEADLINE).await;
@@ -69,7 +66,7 @@ impl Network {
         }
     }
 
-    /// What a preflight reads on demand.
+    /// Performs the expensive reads of a preflight.
     pub(super) async fn deep(&self, members: &Members, survey: &Survey) -> PreflightReads {
         match self.over(is_relayed(members)) {
             Self::Real => observe::deep(members, survey, DEADLINE, false).await,
@@ -87,7 +84,7 @@ impl Network {
         }
     }
 
-    /// Whether all members hold the same data.
+    /// Compares the members' data by hash.
     pub(super) async fn hashes(&self, members: &Members, seen: &ClusterState) -> Hashes {
         match self.over(is_relayed(members)) {
             Self::Real => observe::hashes(members, seen, DEADLINE).await,
@@ -96,7 +93,7 @@ impl Network {
         }
     }
 
-    /// Whether a member that was just restarted takes writes and holds what the others hold.
+    /// Checks that a restarted member accepts writes and has the same data as the others.
     pub(super) async fn member(&self, name: &MemberName, members: &Members) -> DeepReads {
         match self.over(is_relayed(members)) {
             Self::Real => observe::member(name, members, DEADLINE).await,
@@ -105,7 +102,7 @@ impl Network {
         }
     }
 
-    /// Hands the leadership over to the member of this status.
+    /// Transfers leadership.
     pub(super) async fn move_leader(&self, from: &MemberClient, to: MemberId) -> Result<(), Error> {
         match self.over(from.relay.is_some()) {
             Self::Real => call(from, Call::MoveLeader(to), DEADLINE).await,
@@ -117,16 +114,16 @@ impl Network {
         }
     }
 
-    /// Tells the sidecars that the leader has changed.
-    pub(super) async fn refresh_leadership(&self, asked: &EtcdSidecars<'_>, pods: &[String]) {
+    /// Makes the sidecars check at once which member is the leader.
+    pub(super) async fn refresh_leadership(&self, sidecars: &EtcdSidecars<'_>, pods: &[String]) {
         match self {
-            Self::Real => sidecar::refresh_leadership(asked, pods).await,
+            Self::Real => sidecar::refresh_leadership(sidecars, pods).await,
             #[cfg(test)]
             Self::Simulated(_) => {}
         }
     }
 
-    /// Removes a member, through another one.
+    /// Removes `member` from the cluster by a call to `through`.
     pub(super) async fn remove(
         &self,
         through: &MemberClient,
@@ -151,27 +148,27 @@ impl Network {
         }
     }
 
-    /// What the sidecar in each of these pods finds in its member's data directory.
+    /// Has the sidecar in each pod inspect its member's data directory.
     pub(super) async fn member_files(
         &self,
-        asked: &EtcdSidecars<'_>,
+        sidecars: &EtcdSidecars<'_>,
         pods: &[String],
     ) -> Vec<Answered<MemberFiles>> {
         match self {
-            Self::Real => sidecar::member_files(asked, pods).await,
+            Self::Real => sidecar::member_files(sidecars, pods).await,
             #[cfg(test)]
             Self::Simulated(it) => it.member_files(pods),
         }
     }
 
-    /// etcd's configuration as it is mounted in each of these pods.
+    /// Returns the etcd configuration that is mounted in each pod.
     pub(super) async fn mounted_configs(
         &self,
-        asked: &EtcdSidecars<'_>,
+        sidecars: &EtcdSidecars<'_>,
         pods: &[String],
     ) -> Vec<Answered<String>> {
         match self {
-            Self::Real => sidecar::mounted_configs(asked, pods).await,
+            Self::Real => sidecar::mounted_configs(sidecars, pods).await,
             #[cfg(test)]
             Self::Simulated(it) => it.mounted_configs(pods),
         }
@@ -185,20 +182,20 @@ impl Network {
         }
     }
 
-    /// Whether the leading sidecar can read a snapshot again.
-    pub(super) async fn verifier(&self, asked: &EtcdSidecars<'_>) -> Answered<Verifier> {
+    /// Checks whether the leader's sidecar supports snapshot verification.
+    pub(super) async fn verifier(&self, sidecars: &EtcdSidecars<'_>) -> Answered<Verifier> {
         match self {
-            Self::Real => sidecar::verifier(asked.client, &asked.at, &asked.sidecar).await,
+            Self::Real => sidecar::verifier(sidecars.client, &sidecars.at, &sidecars.sidecar).await,
             #[cfg(test)]
             Self::Simulated(it) => Answered::Known(it.verifier()),
         }
     }
 
-    /// Lets it read a snapshot again, beside everything else. It ends when nobody waits for it any more.
+    /// Verifies a snapshot in the background. Dropping the receiver cancels the verification.
     pub(super) fn verify(
         &self,
         client: &kube::Client,
-        asked: Sidecar,
+        sidecars: Sidecar,
         snapshot: druid_core::api::TaskSnapshot,
     ) -> watch::Receiver<SnapshotWork> {
         match self {
@@ -208,13 +205,14 @@ impl Network {
         }
         let (sender, receiver) = watch::channel(SnapshotWork::Verifying);
         let client = client.clone();
-        tokio::spawn(async move {
-            let work = sidecar::verify(&client, &asked, &snapshot);
+        let verification = async move {
+            let work = sidecar::verify(&client, &sidecars, &snapshot);
             tokio::select! {
                 work = work => drop(sender.send_replace(work)),
                 () = sender.closed() => {}
             }
-        });
+        };
+        tokio::spawn(verification.in_current_span());
         receiver
     }
 }

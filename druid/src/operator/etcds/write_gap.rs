@@ -1,4 +1,4 @@
-//! Measures for how long a cluster commits nothing while its members are restarted.
+//! Measures the longest time without a commit while members restart.
 
 use std::time::Duration;
 
@@ -6,11 +6,12 @@ use druid_core::etcd::member::MemberName;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
+use tracing::Instrument as _;
 
 use crate::operator::relay::MemberClient;
 
-/// No shorter gap can be seen.
-const EVERY: Duration = Duration::from_millis(50);
+/// The probe interval, which is also the resolution of the measurement.
+const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 const DEADLINE: Duration = Duration::from_secs(2);
 
 type Members = Vec<(MemberName, MemberClient)>;
@@ -23,15 +24,15 @@ pub(super) struct WriteGap {
 }
 
 impl WriteGap {
-    /// `so_far`: what an earlier operator has measured of this upgrade, ms.
+    /// Starts measuring. `so_far` is the longest gap, in milliseconds, that was already recorded for this upgrade.
     pub(super) fn start(members: Members, so_far: i64) -> Self {
-        let (members, asked) = watch::channel(members);
+        let (members, probed) = watch::channel(members);
         let (sender, longest) = watch::channel(so_far);
-        tokio::spawn(measure(asked, sender));
+        tokio::spawn(measure(probed, sender).in_current_span());
         Self { members, longest }
     }
 
-    /// A member whose pod was replaced has another address.
+    /// Updates the clients, because a replaced pod has a new address.
     pub(super) fn follow(&self, members: Members) {
         self.members.send_replace(members);
     }
@@ -41,9 +42,9 @@ impl WriteGap {
     }
 }
 
-/// To list the alarms goes through raft like a write, and makes no revision.
+/// Probes by listing alarms, which goes through raft like a write but creates no revision.
 async fn measure(members: watch::Receiver<Members>, longest: watch::Sender<i64>) {
-    let mut ticks = tokio::time::interval(EVERY);
+    let mut ticks = tokio::time::interval(PROBE_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut requests, mut last) = (JoinSet::new(), Instant::now());
     while !longest.is_closed() {
@@ -51,7 +52,8 @@ async fn measure(members: watch::Receiver<Members>, longest: watch::Sender<i64>)
             Some(answer) = requests.join_next() => answer.unwrap_or(false),
             _ = ticks.tick() => {
                 for (_, client) in members.borrow().clone() {
-                    requests.spawn(async move { client.direct.alarms(DEADLINE).await.is_ok() });
+                    let probe = async move { client.direct.alarms(DEADLINE).await.is_ok() };
+                    requests.spawn(probe.in_current_span());
                 }
                 false
             }
