@@ -1,11 +1,11 @@
-//! Backups as etcd-backup-restore keeps them, so that either program reads what the other wrote:
-//! a store holds full snapshots of etcd and, between them, deltas of the changes since. The names
-//! are the whole catalogue; there is no index.
+//! Backup formats and decisions, compatible with etcd-backup-restore in both directions. A backup store holds full
+//! snapshots of etcd and delta snapshots with the changes in between. There is no index: the object names are the
+//! catalog.
 //!
-//! Reading order: [`codec`] and [`names`] (one object), [`listing`] (which objects restore a cluster),
-//! [`restorable`] (and if some are damaged?), [`delta`] (what is in one), [`history`] (is it this
-//! etcd's?), [`replay`] and [`compaction`] (a new database from them), [`inventory`], [`copying`] and
-//! [`copied`] (the store as a whole), [`retention`] (which may go).
+//! Reading order: [`codec`] and [`names`] (a single object), [`listing`] (snapshot chains), [`restorable`] (fallback
+//! from corrupt objects), [`delta`] (the delta format), [`history`] (divergence between etcd and the store), [`replay`]
+//! and [`compaction`] (building a database), [`inventory`], [`copying`] and [`copied`] (whole stores), [`retention`]
+//! (garbage collection), [`snapshotter`] (when to take snapshots).
 
 pub mod access;
 pub mod codec;

@@ -1,20 +1,19 @@
-//! How an object is compressed: what its name says, what its first bytes say, and whether the two
-//! agree. The bytes themselves are packed and unpacked elsewhere.
+//! Detects an object's compression format from its name and its first bytes, and checks that both agree. Compression
+//! itself is implemented in the `druid` crate.
 //!
-//! etcd-backup-restore goes by the name alone: `.gz`, `.zlib` and `.Z` are the standard library of
-//! Go at its default level (RFC 1952, RFC 1950, and `compress/lzw` with LSB order and 8-bit
-//! literals, which is GIF's and not that of Unix `compress`).
+//! etcd-backup-restore uses only the name. `.gz`, `.zlib` and `.Z` denote Go's standard library at its default level:
+//! RFC 1952, RFC 1950, and `compress/lzw` with LSB order and 8-bit literals (the GIF variant, not Unix `compress`).
 
 use std::fmt;
 
 use thiserror::Error;
 
-/// A way to compress that etcd-backup-restore reads.
+/// A compression format that etcd-backup-restore can read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Codec {
     /// Not compressed; the name has no suffix.
     Plain,
-    /// `.gz`; what is written unless a flag says otherwise.
+    /// `.gz`, the default.
     Gzip,
     /// `.Z`.
     Lzw,
@@ -23,10 +22,9 @@ pub enum Codec {
 }
 
 impl Codec {
-    /// All of them.
     pub const ALL: [Self; 4] = [Self::Plain, Self::Gzip, Self::Lzw, Self::Zlib];
 
-    /// What it adds to a name, with the dot.
+    /// Returns the name suffix, including the dot.
     pub fn suffix(self) -> &'static str {
         match self {
             Self::Plain => "",
@@ -36,13 +34,13 @@ impl Codec {
         }
     }
 
-    /// The one that adds this to a name. Case counts.
+    /// Returns the codec for a case-sensitive suffix.
     pub fn of_suffix(suffix: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|it| it.suffix() == suffix)
     }
 }
 
-/// As `--compression-policy` has it.
+/// Uses the spelling of `--compression-policy`.
 impl fmt::Display for Codec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -54,18 +52,16 @@ impl fmt::Display for Codec {
     }
 }
 
-/// What the first bytes of an object look like.
+/// The format indicated by an object's first bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Magic {
-    /// Compressed so.
     Packed(Codec),
     /// The database of a full snapshot.
     Database,
-    /// The array of a delta.
+    /// The JSON array of a delta snapshot.
     Events,
-    /// There is too little of it to say.
     TooShort,
-    /// Nothing that a store of backups should hold.
+    /// An unknown format.
     Foreign,
 }
 
@@ -74,27 +70,22 @@ impl fmt::Display for Magic {
         match self {
             Self::Packed(codec) => fmt::Display::fmt(codec, f),
             Self::Database => f.write_str("a database"),
-            Self::Events => f.write_str("events"),
-            Self::TooShort => f.write_str("nothing, for it is too short"),
-            Self::Foreign => f.write_str("nothing that is known"),
+            Self::Events => f.write_str("delta events"),
+            Self::TooShort => f.write_str("truncated data"),
+            Self::Foreign => f.write_str("an unknown format"),
         }
     }
 }
 
-/// An object whose bytes are not what its name says.
+/// An object's content does not match its name.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum CodecMismatch {
-    /// Cut, or never written.
     #[error(
-        "{object} has only {bytes} bytes: its upload did not finish; restore from an older chain"
+        "{object} has only {bytes} bytes: the upload is incomplete; restore from an older full snapshot"
     )]
-    TooShort {
-        object: String,
-        /// How many bytes of its beginning there are.
-        bytes: usize,
-    },
-    /// Another codec, another program, or damage.
-    #[error("{object} is {named} by name and begins like {found}: it is damaged or was renamed")]
+    TooShort { object: String, bytes: usize },
+    /// The object uses another codec, was written by another tool, or is corrupt.
+    #[error("{object} is named as {named} but contains {found}: it is corrupt or was renamed")]
     Differs {
         object: String,
         named: Codec,
@@ -102,7 +93,7 @@ pub enum CodecMismatch {
     },
 }
 
-/// How many bytes of an object [`sniff`] wants.
+/// Number of leading bytes that [`sniff`] requires.
 pub const HEAD: usize = 20;
 
 /// bbolt's magic number; it follows the 16-byte page header.
@@ -110,8 +101,8 @@ const BOLT_MAGIC: [u8; 4] = [0xED, 0xDA, 0x0C, 0xED];
 /// RFC 1952, 2.3.1: two magic bytes, and deflate, the only method.
 const GZIP_MAGIC: [u8; 3] = [0x1F, 0x8B, 0x08];
 
-/// What the first bytes look like. [`HEAD`] of them are enough. LZW has no magic number: Go's
-/// writer begins with a clear code, nine bits of value 256, and that is what is looked for.
+/// Detects the format from the first [`HEAD`] bytes. LZW has no magic number, so it is recognized by the clear code
+/// (256 in nine bits) that Go's writer emits first.
 pub fn sniff(head: &[u8]) -> Magic {
     match head {
         [b'[', ..] => Magic::Events,
@@ -124,8 +115,8 @@ pub fn sniff(head: &[u8]) -> Magic {
     }
 }
 
-/// What unpacks something that no store has, but people do, by its first 512 bytes.
-pub fn unpacked_with(head: &[u8]) -> Option<&'static str> {
+/// Recognizes unsupported archive formats by their first 512 bytes and returns the command that extracts them.
+pub fn extraction_command(head: &[u8]) -> Option<&'static str> {
     let is_tar = head.get(257..262) == Some(b"ustar");
     let known: [(&[u8], &str); 5] = [
         (b"PK\x03\x04", "unzip"),
@@ -139,8 +130,7 @@ pub fn unpacked_with(head: &[u8]) -> Option<&'static str> {
     found.map(|(_, tool)| tool).or(is_tar.then_some("tar -xf"))
 }
 
-/// Whether an object begins as its name says. `head` is its first [`HEAD`] bytes, or all if it has
-/// fewer.
+/// Checks that an object's format matches its name. `head` is the first [`HEAD`] bytes, or all of a shorter object.
 pub fn check(object: &str, named: Codec, head: &[u8]) -> Result<(), CodecMismatch> {
     let found = sniff(head);
     let agrees = match found {
@@ -207,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_store_has_is_unpacked_by_its_own_program() {
+    fn unsupported_archives_name_their_extraction_command() {
         let mut tar = [0; 512];
         tar[257..262].copy_from_slice(b"ustar");
         for (head, tool) in [
@@ -222,7 +212,7 @@ mod tests {
             (DELTA_LZW, None),
             (b"", None),
         ] {
-            assert_eq!(unpacked_with(head), tool);
+            assert_eq!(extraction_command(head), tool);
         }
     }
 
@@ -246,7 +236,7 @@ mod tests {
         assert_eq!(
             differs.map_err(|error| error.to_string()),
             Err(
-                "p/v2/x.gz is gzip by name and begins like zlib: it is damaged or was renamed"
+                "p/v2/x.gz is named as gzip but contains zlib: it is corrupt or was renamed"
                     .to_owned()
             )
         );

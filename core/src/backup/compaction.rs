@@ -1,8 +1,7 @@
-//! A database without what a compaction at its last revision removes, so that it is smaller and
-//! its answers are the same.
+//! Offline compaction of a database at its latest revision.
 //!
-//! Kept is what etcd 3.4.34 and 3.5.27 keep, so that a hash over the data is the same: the last put
-//! of every key that lives, and a deletion at the last revision itself, for those who watch from it.
+//! Keeps the same rows as etcd 3.4.34 and 3.5.27, so that hashes of the data match: the last put of every live key, and
+//! tombstones at the latest revision itself, for watches that start there.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hash, Hasher};
@@ -18,10 +17,9 @@ use crate::etcd::Revision;
 use crate::etcd::bolt::{ReadAt, Sink};
 use crate::etcd::mvcc::{RowKey, bucket, meta};
 
-/// What became of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// The revision, which stays, and which the database is compacted at.
+    /// The latest revision, at which the database is now compacted.
     pub revision: Revision,
     /// Rows of bucket `key` before.
     pub rows_before: u64,
@@ -29,19 +27,17 @@ pub struct Report {
     pub rows: u64,
 }
 
-/// Why a database was not compacted.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum CompactionError<R, W> {
     /// A row could not be read or written.
     #[error(transparent)]
     Copy(#[from] CopyError<R, W>),
-    /// More than can be counted.
-    #[error("its bucket `key` has more than {most} rows: compact the cluster first", most = u32::MAX)]
+    #[error("bucket `key` has more than {most} rows: compact the cluster first", most = u32::MAX)]
     TooManyRows,
 }
 
-/// What to call a full snapshot that is made by compacting. It is younger than every other one of its
-/// revision: so it takes the name of none, and is what a restore begins with.
+/// Returns the name for a compacted full snapshot. Its timestamp is later than that of every other full snapshot at the
+/// same revision, so it overwrites none of them and a restore prefers it.
 pub fn name(listing: &Listing, last: Revision, now: UnixSeconds, is_final: bool) -> Name {
     let others = listing.bases().map(|it| &it.key.name);
     let others = others.filter(|it| it.last() == last);
@@ -50,9 +46,8 @@ pub fn name(listing: &Listing, last: Revision, now: UnixSeconds, is_final: bool)
     Name::full(last, created, Codec::Gzip, is_final)
 }
 
-/// Writes the database of `source`, which is without the digest of a snapshot, compacted into
-/// `sink`. It reads the history twice. In memory are 25 to 50 bytes for each key and a bit for each
-/// row.
+/// Writes a compacted copy of `source`, a database without the snapshot checksum, to `sink`. Reads the history twice
+/// and uses 25 to 50 bytes of memory per key plus one bit per row.
 pub fn compact<S: ReadAt, K: Sink>(
     source: S,
     sink: &mut K,
@@ -99,7 +94,7 @@ pub fn compact<S: ReadAt, K: Sink>(
     })
 }
 
-/// Which rows are the last of their keys. Rows are numbered as they come.
+/// Tracks the last row of each key. Rows are numbered in read order.
 #[derive(Default)]
 struct LastRows {
     by_key: HashMap<ShortDigest, u32, BuildHasherDefault<FirstBytes>>,
@@ -110,7 +105,7 @@ struct LastRows {
 
 impl LastRows {
     fn see(&mut self, key: &[u8]) {
-        // More rows than there are numbers are counted, and nothing more.
+        // Rows beyond `u32::MAX` are only counted; the caller then fails.
         let Ok(number) = u32::try_from(self.count) else {
             self.count += 1;
             return;
@@ -137,7 +132,7 @@ impl LastRows {
     }
 }
 
-/// 128 bits of the SHA-256 of a key stand for it, so that long keys need no memory.
+/// The first 128 bits of a key's SHA-256, which make memory use independent of key length.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct ShortDigest([u32; 4]);
 
@@ -161,7 +156,7 @@ impl Hash for ShortDigest {
     }
 }
 
-/// What is hashed is a digest already.
+/// A trivial hasher for values that are already digests.
 #[derive(Default)]
 struct FirstBytes(u64);
 

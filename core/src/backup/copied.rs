@@ -1,22 +1,24 @@
-//! What was copied into a store. An object that a store has and its source has not may have been
-//! deleted there since, or be of the cluster that uses the store now: names do not tell. So whoever
-//! copies keeps a list beside the objects, `<prefix>/copied/<number>` with a name on each line.
-//! etcd-backup-restore passes it over, as its key has neither `v1/` nor `v2/`.
+//! Copy manifests: the record of which objects were copied into a backup store.
 //!
-//! A list has all that was copied and is still there, so only the newest counts. Each has a key of
-//! its own, because some buckets let nothing be overwritten.
+//! An object that exists only at the destination was either deleted at the source after a copy, or written by the
+//! cluster that now uses the destination. Names cannot distinguish the two, so each copy writes
+//! `<prefix>/copied/<number>` with one name per line. etcd-backup-restore ignores that key because it contains neither
+//! `v1/` nor `v2/`.
+//!
+//! A manifest lists all copied objects that still exist, so only the newest matters. Each manifest has its own key
+//! because some buckets forbid overwriting.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use super::names::{Name, Prefix};
 
-/// Which list it is, from 1.
+/// The sequence number of a manifest, starting at 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Number(u32);
 
 impl Number {
-    /// Reads a key; `None` if it is not that of a list.
+    /// Returns `None` if the key does not name a manifest.
     pub fn parse(prefix: &Prefix, key: &str) -> Option<Self> {
         let digits = key.strip_prefix(&prefix.to_list())?;
         let digits = digits.strip_prefix("copied/")?;
@@ -24,24 +26,23 @@ impl Number {
         (number.key(prefix) == key).then_some(number)
     }
 
-    /// Its key.
     pub fn key(self, prefix: &Prefix) -> String {
         format!("{}copied/{:08}", prefix.to_list(), self.0)
     }
 
-    /// That of the list after this one; of the first after none.
+    /// Returns the number of the next manifest.
     #[must_use]
     pub fn after(newest: Option<Self>) -> Self {
         Self(newest.map_or(0, |it| it.0).saturating_add(1))
     }
 }
 
-/// The names of what was copied.
+/// The content of a manifest.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Names(pub BTreeSet<Name>);
 
 impl Names {
-    /// Reads a list. A line that is no name says nothing.
+    /// Parses a manifest, ignoring invalid lines.
     pub fn parse(text: &str) -> Self {
         let names = text.lines().filter_map(|it| Name::parse(it).ok());
         Self(names.collect())

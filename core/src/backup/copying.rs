@@ -1,11 +1,10 @@
-//! Which snapshots are copied from one store to another, and in which order.
+//! Decides which snapshots to copy between backup stores, and in which order.
 //!
-//! A stream is a full snapshot and the deltas up to the next one. Streams may be copied side by side;
-//! inside one it is full snapshot first, then deltas in order, so that whatever an interruption
-//! leaves at the destination can be restored.
+//! A stream is a full snapshot and the deltas up to the next full snapshot. Streams may be copied in parallel. Each
+//! stream is copied in restore order, so the destination is restorable after an interruption.
 //!
-//! A store that a cluster uses is no destination: the newest by revision is what it restores, and
-//! what its garbage collection keeps. It is known by what the source never had.
+//! A store that a cluster uses must not be a destination, because its restores and garbage collection would prefer
+//! whichever backup has the highest revision. Such a store is recognized by objects that the source never had.
 
 use std::collections::BTreeSet;
 
@@ -16,76 +15,65 @@ use super::copied::Names;
 use super::listing::{Listing, Object};
 use super::names::{Key, Kind, Name, Prefix};
 
-/// What to leave out.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Limits {
-    /// `--max-backups-to-copy`: so many streams, the newest ones.
+    /// `--max-backups-to-copy`: the number of newest streams to copy.
     pub streams: Option<usize>,
-    /// `--max-backup-age`: nothing that is older.
+    /// `--max-backup-age`: older objects are skipped.
     pub age: Option<SignedDuration>,
 }
 
-/// An object to copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Copy {
-    /// What.
     pub from: Object,
-    /// Where to; in the flat layout.
+    /// The destination key, always in the v2 layout.
     pub to: Key,
 }
 
-/// Both stores, and what was copied into each before.
+/// The listings and copy manifests of both stores.
 #[derive(Clone, Copy, Debug)]
 pub struct Stores<'a> {
-    /// What the source has.
     pub source: &'a Listing,
-    /// What it once got from elsewhere.
-    pub source_got: &'a Names,
-    /// What the destination has.
+    /// Objects previously copied into the source.
+    pub source_manifest: &'a Names,
     pub destination: &'a Listing,
-    /// What it once got.
-    pub destination_got: &'a Names,
+    /// Objects previously copied into the destination.
+    pub destination_manifest: &'a Names,
 }
 
-/// What to do.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
     /// The newest stream first.
     pub streams: Vec<Vec<Copy>>,
-    /// How many objects are at the destination already.
+    /// Number of objects that already exist at the destination.
     pub present: usize,
-    /// How many the limits leave out.
+    /// Number of objects that the limits exclude.
     pub left_out: usize,
-    /// What the destination has and the source never had, in order.
+    /// Objects at the destination that the source never had, oldest first.
     pub own: Vec<Key>,
-    /// What the destination has under a name of the source's and in another size, and nobody is known
-    /// to have copied: a copy that did not end, or its own if it is whole.
-    pub doubtful: Vec<Object>,
-    /// What will have been copied then. To be written before anything is, unless it is known.
-    pub got: Option<Names>,
+    /// Objects at the destination that match a source object in name but not in size, and are not in the manifest. Each
+    /// is an incomplete copy or, if intact, the destination's own backup.
+    pub size_mismatches: Vec<Object>,
+    /// The manifest to write before copying. `None` if the existing manifest covers the plan.
+    pub manifest: Option<Names>,
 }
 
-/// Why nothing is copied.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
     "the destination has backups that the source never had ({count}, the newest is {newest}): a \
      cluster that uses them would restore the source's data instead of its own"
 )]
 pub struct DestinationInUse {
-    /// How many.
     pub count: usize,
-    /// The newest.
     pub newest: Box<Key>,
 }
 
 impl DestinationInUse {
-    /// For programs.
     pub const CODE: &'static str = "DestinationInUse";
-    /// What to do.
-    pub const REMEDY: &'static str = "copy to another --store-prefix or, if they may be lost, with --accept-loss, which an \
-         EtcdCopyBackupsTask has by the annotation druid.gardener.cloud/accept-loss: \"true\"";
+    pub const REMEDY: &'static str = "copy to another --store-prefix or, if those backups may be lost, use \
+         --accept-loss (on an EtcdCopyBackupsTask, set the annotation druid.gardener.cloud/accept-loss: \"true\")";
 
-    /// Whether there are any.
+    /// Returns the error if the destination has backups of its own.
     pub fn find(own: &[Key]) -> Option<Self> {
         own.last().map(|newest| Self {
             count: own.len(),
@@ -94,20 +82,20 @@ impl DestinationInUse {
     }
 }
 
-/// Decides. An object of the same name and size is not copied again; an object of another size is a
-/// copy that did not end, or damaged, and is.
+/// Plans a copy. An object with the same name and size at the destination is skipped. A different size indicates an
+/// incomplete or corrupt copy, which is replaced.
 pub fn plan(stores: &Stores<'_>, to: &Prefix, limits: Limits, now: Timestamp) -> Plan {
-    let there = stores.destination.snapshots();
-    let present: BTreeSet<(Name, Option<u64>)> = there
+    let existing = stores.destination.snapshots();
+    let present: BTreeSet<(Name, Option<u64>)> = existing
         .iter()
         .map(|it| (it.key.name.not_final(), it.bytes))
         .collect();
-    let destination_got = not_final(&stores.destination_got.0);
+    let destination_manifest = not_final(&stores.destination_manifest.0);
     let mut plan = Plan {
-        own: own(stores),
+        own: own_backups(stores),
         ..Plan::default()
     };
-    let mut got: BTreeSet<Name> = BTreeSet::new();
+    let mut manifest: BTreeSet<Name> = BTreeSet::new();
     let mut streams = streams(stores.source);
     streams.reverse();
     for (number, stream) in streams.into_iter().enumerate() {
@@ -117,11 +105,11 @@ pub fn plan(stores: &Stores<'_>, to: &Prefix, limits: Limits, now: Timestamp) ->
             let old = limits
                 .age
                 .is_some_and(|age| now.duration_since(name.created().time()) > age);
-            if old || limits.streams.is_some_and(|most| number >= most) {
+            if old || limits.streams.is_some_and(|limit| number >= limit) {
                 plan.left_out += 1;
                 continue;
             }
-            got.insert(name.clone());
+            manifest.insert(name.clone());
             if present.contains(&(name.clone(), object.bytes)) {
                 plan.present += 1;
             } else {
@@ -139,57 +127,64 @@ pub fn plan(stores: &Stores<'_>, to: &Prefix, limits: Limits, now: Timestamp) ->
         let mut copies = plan.streams.iter().flatten();
         let copy = copies.find(|copy| copy.to.name == it.key.name.not_final());
         let sizes = copy.and_then(|copy| copy.from.bytes).zip(it.bytes);
-        sizes.is_some() && !destination_got.contains(&it.key.name.not_final())
+        sizes.is_some() && !destination_manifest.contains(&it.key.name.not_final())
     };
-    plan.doubtful = there.iter().filter(replaced).cloned().collect();
-    if !got.is_subset(&destination_got) {
-        let still = there.iter().map(|it| it.key.name.not_final());
-        got.extend(still.filter(|it| destination_got.contains(it)));
-        plan.got = Some(Names(got));
+    plan.size_mismatches = existing.iter().filter(replaced).cloned().collect();
+    if !manifest.is_subset(&destination_manifest) {
+        let still = existing.iter().map(|it| it.key.name.not_final());
+        manifest.extend(still.filter(|it| destination_manifest.contains(it)));
+        plan.manifest = Some(Names(manifest));
     }
     plan
 }
 
-/// What the source never had. What lies below a copy, by revision and by time, is older than the copy
-/// and not in its way.
-fn own(stores: &Stores<'_>) -> Vec<Key> {
+/// Returns the destination's objects that the source never had. Objects that precede an earlier copy in both revision
+/// and time are already superseded and do not count.
+fn own_backups(stores: &Stores<'_>) -> Vec<Key> {
     let source = stores.source.snapshots().iter().map(|it| &it.key.name);
-    let got = stores.source_got.0.iter().chain(&stores.destination_got.0);
-    let known = not_final(source.chain(got));
-    let there = || stores.destination.snapshots().iter().map(|it| &it.key);
-    let copies: Vec<&Name> = there()
+    let manifest = stores
+        .source_manifest
+        .0
+        .iter()
+        .chain(&stores.destination_manifest.0);
+    let known = not_final(source.chain(manifest));
+    let existing = || stores.destination.snapshots().iter().map(|it| &it.key);
+    let copies: Vec<&Name> = existing()
         .map(|it| &it.name)
         .filter(|it| known.contains(&it.not_final()))
         .collect();
     let below = |it: &Name| {
         (copies.iter()).any(|copy| it.last() <= copy.last() && it.created() <= copy.created())
     };
-    there()
+    existing()
         .filter(|it| !known.contains(&it.name.not_final()) && !below(&it.name))
         .cloned()
         .collect()
 }
 
-/// A copy has the name of its original, but that it is not the last one. Before, it was called as that.
+/// Strips `.final` for comparison. Copies drop that suffix, but earlier versions of druid kept it.
 fn not_final<'a>(names: impl IntoIterator<Item = &'a Name>) -> BTreeSet<Name> {
     names.into_iter().map(Name::not_final).collect()
 }
 
-/// Whether the cluster that writes a store has taken its last full snapshot. The sidecar may take one
-/// more when it is stopped or started, so the newest few are looked at; one that is much newer is of a
-/// cluster that has come back, whose last one is yet to come.
+/// Returns whether the source cluster has taken its final full snapshot. The sidecar may take another full snapshot
+/// when it stops or starts, so the newest few are checked. A much newer snapshot means that the cluster has resumed and
+/// its final snapshot is still to come.
 pub fn has_final(source: &Listing) -> bool {
     let newest: Vec<&Name> = source.bases().take(4).map(|it| &it.key.name).collect();
     let latest = newest.iter().map(|it| it.created().time()).max();
-    let at_the_end =
-        |it: &&&Name| latest.is_none_or(|latest| latest.duration_since(it.created().time()) < RACE);
+    let at_the_end = |it: &&&Name| {
+        latest.is_none_or(|latest| {
+            latest.duration_since(it.created().time()) < FINAL_SNAPSHOT_GRACE_PERIOD
+        })
+    };
     newest.iter().filter(at_the_end).any(|it| it.is_final())
 }
 
-/// So long after the last full snapshot another one may follow.
-const RACE: SignedDuration = SignedDuration::from_hours(1);
+/// Full snapshots taken within this time after the final snapshot do not invalidate it.
+const FINAL_SNAPSHOT_GRACE_PERIOD: SignedDuration = SignedDuration::from_hours(1);
 
-/// Oldest first. Deltas before any full snapshot are a stream of their own.
+/// Groups snapshots into streams, oldest first. Deltas before the first full snapshot form their own stream.
 fn streams(listing: &Listing) -> Vec<Vec<&Object>> {
     let mut streams: Vec<Vec<&Object>> = Vec::new();
     for object in listing.snapshots() {
@@ -226,19 +221,24 @@ mod tests {
     const A: (&str, u64) = ("Incr-00000101-00000110-110000.gz", 1);
     const B: (&str, u64) = ("Incr-00000111-00000120-120000.gz", 1);
 
-    fn plan_for(source: &[(&str, u64)], there: &[(&str, u64)], got: &str, limits: Limits) -> Plan {
+    fn plan_for(
+        source: &[(&str, u64)],
+        existing: &[(&str, u64)],
+        manifest: &str,
+        limits: Limits,
+    ) -> Plan {
         let stores = Stores {
             source: &listing("from", source),
-            source_got: &Names::default(),
-            destination: &listing("to", there),
-            destination_got: &Names::parse(got),
+            source_manifest: &Names::default(),
+            destination: &listing("to", existing),
+            destination_manifest: &Names::parse(manifest),
         };
         let now = Timestamp::from_second(130_000).unwrap();
         plan(&stores, &Prefix::parse("to").unwrap(), limits, now)
     }
 
-    fn planned(there: &[(&str, u64)], limits: Limits) -> (Vec<Vec<String>>, usize, usize) {
-        let plan = plan_for(&[B, OLD_DELTA, NEW, A, OLD], there, "", limits);
+    fn planned(existing: &[(&str, u64)], limits: Limits) -> (Vec<Vec<String>>, usize, usize) {
+        let plan = plan_for(&[B, OLD_DELTA, NEW, A, OLD], existing, "", limits);
         let keys = |stream: &Vec<Copy>| stream.iter().map(|it| it.to.to_string()).collect();
         (
             plan.streams.iter().map(keys).collect(),
@@ -258,17 +258,17 @@ mod tests {
     }
 
     #[test]
-    fn what_is_there_whole_is_not_copied_again() {
-        let there = [NEW, (A.0, 77)];
+    fn object_of_the_same_size_is_skipped() {
+        let existing = [NEW, (A.0, 77)];
         let expected = vec![vec![to(A), to(B)], vec![to(OLD), to(OLD_DELTA)]];
-        assert_eq!(planned(&there, Limits::default()), (expected, 1, 0));
+        assert_eq!(planned(&existing, Limits::default()), (expected, 1, 0));
     }
 
     #[test]
-    fn a_copy_is_not_the_last_one_whatever_an_earlier_copy_was_called() {
+    fn copies_drop_and_ignore_the_final_suffix() {
         let last = ("Full-00000000-00000100-100000.gz.final", 1);
-        let plan = |there: &[(&str, u64)]| {
-            let plan = plan_for(&[last], there, "", Limits::default());
+        let plan = |existing: &[(&str, u64)]| {
+            let plan = plan_for(&[last], existing, "", Limits::default());
             let copies = plan.streams.iter().flatten();
             let copies: Vec<_> = copies.map(|it| it.to.to_string()).collect();
             (copies, plan.present, plan.own.len())
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_snapshot_is_found_among_the_newest_few_unless_the_cluster_went_on() {
+    fn final_snapshot_counts_unless_the_cluster_resumed() {
         let last = "Full-00000000-00000100-100000.gz.final";
         let found = |more: &[&str]| {
             let names: Vec<_> = more.iter().map(|it| (*it, 1)).collect();
@@ -306,72 +306,76 @@ mod tests {
         assert_eq!(planned(&[], young), (newest, 0, 2));
     }
 
-    /// The names of what the destination has for itself.
-    fn own(source: &[(&str, u64)], there: &[(&str, u64)], got: &str) -> Vec<String> {
-        let plan = plan_for(source, there, got, Limits::default());
+    /// Returns the names of the destination's own backups.
+    fn own_backups(
+        source: &[(&str, u64)],
+        existing: &[(&str, u64)],
+        manifest: &str,
+    ) -> Vec<String> {
+        let plan = plan_for(source, existing, manifest, Limits::default());
         let names = plan.own.iter().map(|it| it.name.to_string());
         names.collect()
     }
 
     #[test]
-    fn what_a_cluster_has_written_on_top_of_a_copy_is_its_own() {
+    fn snapshots_written_after_a_copy_belong_to_the_destination() {
         let its = ("Incr-00000111-00000115-115000.gz", 1);
-        let there = [NEW, A, its];
-        assert_eq!(own(&[NEW, A, B], &there, ""), [its.0]);
+        let existing = [NEW, A, its];
+        assert_eq!(own_backups(&[NEW, A, B], &existing, ""), [its.0]);
         // Whatever the source has done since.
         let later = ("Full-00000000-00000500-125000.gz", 1);
         assert_eq!(
-            own(&[later], &there, &format!("{}\n{}", NEW.0, A.0)),
+            own_backups(&[later], &existing, &format!("{}\n{}", NEW.0, A.0)),
             [its.0]
         );
-        assert_eq!(own(&[later], &there, ""), [NEW.0, A.0, its.0]);
-        let all = plan_for(&[later], &there, "", Limits::default());
+        assert_eq!(own_backups(&[later], &existing, ""), [NEW.0, A.0, its.0]);
+        let all = plan_for(&[later], &existing, "", Limits::default());
         let refusal = DestinationInUse::find(&all.own).unwrap().to_string();
         assert!(refusal.contains(its.0), "{refusal}");
         assert_eq!(DestinationInUse::find(&[]), None);
     }
 
     #[test]
-    fn what_the_source_has_deleted_since_it_was_copied_is_in_nobodys_way() {
-        let got = format!("{}\n{}\n{}\n", NEW.0, A.0, B.0);
+    fn copies_deleted_at_the_source_do_not_block() {
+        let manifest = format!("{}\n{}\n{}\n", NEW.0, A.0, B.0);
         let later = ("Full-00000000-00000500-125000.gz", 1);
-        assert!(own(&[later], &[NEW, A, B], &got).is_empty());
+        assert!(own_backups(&[later], &[NEW, A, B], &manifest).is_empty());
         // Without a list, too, if it is older than a copy.
-        assert!(own(&[NEW, A], &[OLD, OLD_DELTA, NEW], "").is_empty());
-        // The list goes on with what is still there.
-        let plan = plan_for(&[later], &[NEW, B], &got, Limits::default());
+        assert!(own_backups(&[NEW, A], &[OLD, OLD_DELTA, NEW], "").is_empty());
+        // The new manifest keeps the entries that still exist.
+        let plan = plan_for(&[later], &[NEW, B], &manifest, Limits::default());
         let names: Vec<String> = plan
-            .got
+            .manifest
             .unwrap()
             .0
             .iter()
             .map(ToString::to_string)
             .collect();
         assert_eq!(names, [NEW.0, B.0, later.0]);
-        let again = plan_for(&[NEW, B], &[NEW, B], &got, Limits::default());
-        assert_eq!(again.got, None);
+        let again = plan_for(&[NEW, B], &[NEW, B], &manifest, Limits::default());
+        assert_eq!(again.manifest, None);
     }
 
     #[test]
-    fn what_was_moved_there_from_here_may_come_back() {
+    fn migrated_backups_can_be_copied_back() {
         let moved = ("Full-00000000-00000110-110500.gz.final", 1);
         let later = ("Full-00000000-00000500-125000.gz", 1);
         let stores = Stores {
             source: &listing("from", &[later]),
-            source_got: &Names::parse(moved.0),
+            source_manifest: &Names::parse(moved.0),
             destination: &listing("to", &[NEW, A, moved]),
-            destination_got: &Names::default(),
+            destination_manifest: &Names::default(),
         };
-        assert!(super::own(&stores).is_empty());
+        assert!(super::own_backups(&stores).is_empty());
     }
 
     #[test]
-    fn an_object_of_another_size_is_looked_at_unless_it_is_known_to_be_a_copy() {
-        let there = [NEW, (A.0, 77)];
-        let doubtful = |got: &str| {
-            let plan = plan_for(&[NEW, A], &there, got, Limits::default());
-            plan.doubtful.len()
+    fn size_mismatch_is_verified_unless_in_the_manifest() {
+        let existing = [NEW, (A.0, 77)];
+        let size_mismatches = |manifest: &str| {
+            let plan = plan_for(&[NEW, A], &existing, manifest, Limits::default());
+            plan.size_mismatches.len()
         };
-        assert_eq!((doubtful(""), doubtful(A.0)), (1, 0));
+        assert_eq!((size_mismatches(""), size_mismatches(A.0)), (1, 0));
     }
 }

@@ -1,4 +1,4 @@
-//! The rows of an etcd database on their way from one file into another, each one checked.
+//! Reads, validates and copies the rows of an etcd database.
 
 use std::collections::BTreeMap;
 
@@ -10,33 +10,29 @@ use crate::etcd::mvcc::{KeyValue, RowKey, WireError, bucket, compaction_mark};
 use crate::etcd::snapshot_file::hex;
 use crate::etcd::version::Minor;
 
-/// Why rows were not copied. `R` is what the source says, `W` what the sink says.
+/// `R` is the error type of the source, `W` the error type of the sink.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum CopyError<R, W> {
-    /// The database that is read is malformed.
-    #[error("its database is damaged: {0}")]
+    #[error("the database is corrupt: {0}")]
     Damage(#[from] BoltDamage),
     #[error("{0}")]
     Read(R),
-    /// A row could not be written.
     #[error("{0}")]
     Write(W),
-    /// A database of somebody else.
-    #[error("it has no bucket `key`: it is no database of etcd")]
+    #[error("not an etcd database: bucket `key` does not exist")]
     NotEtcd,
-    /// A layout that druid has never been run against.
+    /// A storage version that druid has not been tested with.
     #[error(
-        "the backup is of etcd {0}, which this druid does not know: restore it with a later druid"
+        "the backup is from etcd {0}, which this version of druid does not support: restore it with a newer druid"
     )]
-    UnknownSeries(Minor),
-    /// A row of bucket `key` whose key is no revision.
-    #[error("its bucket `key` has a row that is no revision: {key}")]
+    UnknownMinorVersion(Minor),
+    #[error("bucket `key` has a row with an invalid revision: {key}")]
     NotARevision {
         /// The row's key, in hexadecimal.
         key: String,
     },
-    /// A row that etcd would not start with.
-    #[error("row {key} of its bucket `{bucket}` cannot be read: {why}")]
+    /// A row that would prevent etcd from starting.
+    #[error("cannot decode row {key} of bucket `{bucket}`: {why}")]
     Record {
         bucket: String,
         /// The row's key, in hexadecimal.
@@ -65,7 +61,7 @@ impl<R, W> From<WalkError<R, Self>> for CopyError<R, W> {
     }
 }
 
-/// Opens what has to be a database of etcd.
+/// Opens a bbolt database and checks that it belongs to etcd.
 pub(super) fn open<S: ReadAt, W>(source: S) -> Result<Reader<S>, CopyError<S::Error, W>> {
     let reader = Reader::open::<CopyError<S::Error, W>>(source)?;
     if reader.has(bucket::KEY) {
@@ -75,7 +71,7 @@ pub(super) fn open<S: ReadAt, W>(source: S) -> Result<Reader<S>, CopyError<S::Er
     }
 }
 
-/// Visits the history.
+/// Visits the rows of bucket `key` in revision order.
 pub(super) fn history<S: ReadAt, W>(
     reader: &mut Reader<S>,
     mut visit: impl FnMut(RowKey, &KeyValue<'_>, &Row<'_>) -> Result<(), CopyError<S::Error, W>>,
@@ -90,7 +86,7 @@ pub(super) fn history<S: ReadAt, W>(
     Ok(())
 }
 
-/// Copies a bucket as it is.
+/// Copies a bucket unchanged.
 pub(super) fn copy<S: ReadAt, K: Sink>(
     reader: &mut Reader<S>,
     name: &[u8],
@@ -103,11 +99,10 @@ pub(super) fn copy<S: ReadAt, K: Sink>(
     Ok(())
 }
 
-/// Rows that are few.
+/// The rows of a bucket that is small enough to hold in memory.
 pub(super) type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// What is in bucket `meta`, and the revision that the store is not below: that of the marks of
-/// compactions.
+/// Returns the rows of bucket `meta` and the compaction revision, which is a lower bound for the current revision.
 pub(super) fn meta<S: ReadAt, W>(
     reader: &mut Reader<S>,
 ) -> Result<(Rows, Revision), CopyError<S::Error, W>> {
@@ -120,7 +115,6 @@ pub(super) fn meta<S: ReadAt, W>(
     Ok((rows, least))
 }
 
-/// Writes a bucket.
 pub(super) fn write<R, K: Sink>(
     name: &[u8],
     rows: &Rows,

@@ -1,18 +1,15 @@
-//! What is in a delta: every change since the snapshot before it, as etcd-backup-restore writes and
-//! reads it.
+//! The delta snapshot format of etcd-backup-restore: every change since the previous snapshot.
 //!
-//! Unpacked it is one JSON array without white space, an element for each event in the order of
-//! revisions, and the SHA-256 of that array in 32 raw bytes. An element is Go's `encoding/json` of
-//! `{etcdEvent: clientv3.Event, time}`: fields that are zero are left out, keys and values are
-//! base64 with padding, `type` 1 is a delete and has only `key` and `mod_revision`. All events of
-//! one revision are in one delta. The digest comes last, so what a [`Decoder`] gives out is proven
-//! only when [`Decoder::finish`] says so.
+//! An uncompressed delta is a JSON array without whitespace, with one element per event in revision order, followed by
+//! the array's SHA-256 as 32 raw bytes. An element is Go's `encoding/json` output for `{etcdEvent: clientv3.Event,
+//! time}`: zero fields are omitted, keys and values are padded base64, and `type` 1 is a delete with only `key` and
+//! `mod_revision`. A revision never spans two deltas. Because the checksum comes last, events from a [`Decoder`] are
+//! unverified until [`Decoder::finish`] succeeds.
 //!
-//! One field is ours: beside `time` stands `"leaseTTL":<seconds>` if the put has a lease and its
-//! time to live is known. Without it a lease that is younger than the full snapshot would be restored
-//! with a time that somebody made up. Go passes over fields that it does not know.
+//! druid adds `"leaseTTL":<seconds>` next to `time` if a put has a lease with a known TTL. Otherwise a lease granted
+//! after the full snapshot would be restored with an arbitrary TTL. Go ignores unknown fields.
 //!
-//! Not in it: users and roles, alarms, members, compactions.
+//! Deltas do not contain users, roles, alarms, members or compactions.
 
 mod decode;
 mod element;
@@ -33,47 +30,40 @@ use crate::etcd::Revision;
 pub struct Event<'a> {
     /// The key; never empty.
     pub key: &'a [u8],
-    /// Its revision.
     pub revision: Revision,
-    /// What happened to it.
     pub change: Change<'a>,
-    /// When the watcher saw it.
+    /// When the watch received the event.
     pub time: Timestamp,
 }
 
-/// What happened to a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change<'a> {
-    /// It was written.
     Put {
-        /// The revision that created it.
+        /// The revision that created the key.
         created: Revision,
-        /// How often it was written since, at least 1.
+        /// Number of writes since the key was created, at least 1.
         version: i64,
-        /// Its value.
         value: &'a [u8],
-        /// Its lease; 0 is none.
+        /// The lease ID, or 0 for none.
         lease: i64,
-        /// How long that lease lives from a renewal on, in seconds and at least 1, if it is known.
+        /// The lease's granted TTL in seconds, if known. At least 1.
         lease_ttl: Option<i64>,
     },
-    /// It was deleted.
     Delete,
 }
 
-/// What a whole delta covers.
+/// The revision range of an intact delta.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Summary {
-    /// The first revision.
     pub first: Revision,
-    /// The last revision. Every one between is in it.
+    /// Inclusive. The range has no gaps.
     pub last: Revision,
-    /// How many events, at least 1.
+    /// At least 1.
     pub events: u64,
 }
 
 impl Summary {
-    /// Whether it covers what its name says.
+    /// Checks the range against the range in the delta's name.
     pub fn check(&self, start: Revision, last: Revision) -> Result<(), DeltaDamage> {
         if (self.first, self.last) == (start, last) {
             return Ok(());
@@ -87,63 +77,57 @@ impl Summary {
     }
 }
 
-/// What is wrong with a delta. Whoever knows its key puts that in front.
+/// Corruption in a delta. Callers prefix the message with the object key.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum DeltaDamage {
-    /// It ends before an array and a digest could.
-    #[error("it has only {bytes} bytes: it was cut")]
+    #[error("the delta snapshot is truncated after {bytes} bytes")]
     Short {
-        /// Its length, unpacked.
+        /// Uncompressed length.
         bytes: u64,
     },
-    /// Its digest is that of other bytes.
-    #[error("its bytes do not match the digest at its end: it was cut or changed")]
+    #[error("checksum mismatch: the delta snapshot was truncated or modified")]
     Digest,
-    /// It is not one array of objects.
-    #[error("byte {at} is not the {expected} that has to be there")]
+    /// The content is not a single array of objects.
+    #[error("syntax error at byte {at}: expected {expected}")]
     Syntax {
-        /// Where, unpacked.
+        /// Offset in the uncompressed content.
         at: u64,
         expected: &'static str,
     },
-    /// An element is not an event.
-    #[error("the event at byte {at} cannot be read: {why}")]
+    #[error("invalid event at byte {at}: {why}")]
     Event {
-        /// Where it begins, unpacked.
+        /// Offset in the uncompressed content.
         at: u64,
         why: String,
     },
-    /// An element that no request to etcd could have made.
+    /// An element is larger than any etcd request could produce.
     #[error("the event at byte {at} is longer than {limit} bytes")]
     TooLong {
-        /// Where it begins, unpacked.
+        /// Offset in the uncompressed content.
         at: u64,
         limit: usize,
     },
-    /// Revisions go back or one is missing.
     #[error("revision {found} comes after {after}: events are missing or out of order")]
-    Disorder {
-        after: Revision,
-        /// The one that is not next.
-        found: Revision,
-    },
-    /// An array of nothing; none is ever written.
-    #[error("it has no events")]
+    Disorder { after: Revision, found: Revision },
+    /// Writers never produce an empty array.
+    #[error("the delta snapshot has no events")]
     Empty,
-    /// Whole, and not what its name says.
-    #[error("it is named for revisions {start} to {last} and has {first} to {end}")]
+    /// The delta is intact but does not match its name.
+    #[error(
+        "the delta snapshot is named for revisions {start} to {last} but contains {first} to {end}"
+    )]
     OtherThanNamed {
         start: Revision,
         last: Revision,
         first: Revision,
         end: Revision,
     },
-    /// Bytes after an error or after the end.
-    #[error("it was given up before its end")]
+    /// The decoder was used after an error, or finished with unread events.
+    #[error("decoding stopped before the end of the delta snapshot")]
     GivenUp,
 }
 
-/// Holds events to their order: every revision follows the one before or is the same.
+/// Enforces that each event has the same revision as the previous event, or the next revision.
 #[derive(Clone, Debug, Default)]
 struct Sequence(Option<Summary>);
 

@@ -1,6 +1,7 @@
-//! Whether an etcd and a store have the same history. Revisions are only numbers: a cluster that was
-//! set back and written to since has the same ones for other changes. So what the store says of its
-//! last revision is compared with what etcd says of it.
+//! Detects whether the histories of etcd and a backup store have diverged.
+//!
+//! Revision numbers do not prove a shared history: a cluster that was restored to an earlier state reuses them for
+//! different changes. The events of the store's last revision are therefore compared with etcd's.
 
 use std::convert::Infallible;
 
@@ -14,27 +15,25 @@ use super::names::Kind;
 use crate::etcd::Revision;
 use crate::etcd::bolt::ReadAt;
 
-/// What happened at a revision, in short.
+/// A digest of the events of one revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fingerprint {
-    /// The revision.
     pub revision: Revision,
     digest: [u8; 32],
 }
 
-/// What a comparison has shown.
+/// The result of comparing two histories.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum History {
-    /// Both have the same.
     Same,
-    /// They have not.
+    /// The histories have diverged.
     Other,
-    /// One of the two no longer says what happened.
+    /// One side no longer has the events, for example after a compaction.
     Unknown,
 }
 
 impl Fingerprint {
-    /// Compares it with what etcd says of the same revision, if it says anything.
+    /// Compares this fingerprint with etcd's fingerprint of the same revision.
     pub fn compare(&self, etcd: Option<Self>) -> History {
         match etcd {
             Some(etcd) if etcd == *self => History::Same,
@@ -44,8 +43,7 @@ impl Fingerprint {
     }
 }
 
-/// The object of a store that covers a revision: a delta that has it, or the first full snapshot
-/// that goes so far.
+/// Returns a delta that contains the revision, or else the first full snapshot that reaches it.
 pub fn object_covering(listing: &Listing, at: Revision) -> Option<&Object> {
     let all = || listing.snapshots().iter().filter(|it| it.readable());
     let has = |it: &&Object| match it.key.name.kind() {
@@ -56,7 +54,7 @@ pub fn object_covering(listing: &Listing, at: Revision) -> Option<&Object> {
     all().find(has).or_else(|| all().find(full))
 }
 
-/// What happened at a revision of a database; `None` if it was compacted since.
+/// Returns the fingerprint of a revision in a database, or `None` if the revision was compacted.
 pub fn of_database<S: ReadAt>(
     source: S,
     at: Revision,
@@ -89,7 +87,7 @@ pub fn of_database<S: ReadAt>(
     Ok(events.fingerprint().filter(|_| compacted <= at))
 }
 
-/// Takes events in their order and knows the last revision of them.
+/// Computes the fingerprint of the last revision in an ordered stream of events.
 #[derive(Clone, Debug, Default)]
 pub struct LastRevision {
     revision: Option<Revision>,
@@ -97,13 +95,12 @@ pub struct LastRevision {
 }
 
 impl LastRevision {
-    /// Takes the next one.
     pub fn push(&mut self, event: &Event<'_>) {
         if self.revision.replace(event.revision) != Some(event.revision) {
             self.digest = Sha256::new();
         }
         self.field(event.key);
-        // Not the lease: etcd-backup-restore restores keys without theirs.
+        // The lease is excluded because etcd-backup-restore restores keys without leases.
         match event.change {
             Change::Put {
                 created,
@@ -120,7 +117,7 @@ impl LastRevision {
         }
     }
 
-    /// The last revision; `None` without an event.
+    /// Returns `None` if there were no events.
     pub fn fingerprint(self) -> Option<Fingerprint> {
         self.revision.map(|revision| Fingerprint {
             revision,
@@ -174,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_a_revision_tells_of_it() {
+    fn object_covering_a_revision_is_found() {
         let names = [
             "Full-00000000-00000050-1000.gz",
             "Incr-00000051-00000060-2000.gz",

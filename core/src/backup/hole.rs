@@ -1,15 +1,15 @@
-//! What a chain of snapshots lacks.
+//! A gap in a snapshot chain.
 
 use serde::Serialize;
 
-/// Revisions that are in no object: what comes after them cannot be used.
+/// Revisions that no object contains. Deltas after the gap cannot be applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Hole {
-    /// The first of them.
+    /// The first missing revision.
     pub from: i64,
-    /// The last.
+    /// The last missing revision.
     pub to: i64,
-    /// The object after them.
+    /// The first object after the gap.
     pub next: String,
 }

@@ -1,5 +1,5 @@
-//! What is in a store, object by object, and what it is good for: the output of `druid inspect` and
-//! `druid verify`. Names of fields are a contract with the programs that read the JSON.
+//! The contents of a backup store and their restorability: the output of `druid inspect` and `druid verify`. The JSON
+//! field names are API.
 
 use jiff::Timestamp;
 use serde::Serialize;
@@ -8,72 +8,62 @@ use super::listing::{Listing, Object};
 use super::names::{Key, Kind, Suffix};
 use super::restorable::{self, BaseChoice, Loss, ReadSoFar, Step};
 
-/// A store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Inventory {
     /// Snapshots, oldest first.
     pub snapshots: Vec<Snapshot>,
-    /// How many parts of uploads there are. They are never restored from.
+    /// Number of upload parts. Restores never use them.
     pub parts: usize,
-    /// Why each other key was passed over.
+    /// For each key that is not a snapshot, the reason why it was skipped.
     pub foreign: Vec<String>,
     /// What a restore would do.
     pub restore: Restore,
-    /// What somebody should look at, though nothing is broken by it.
+    /// Anomalies that deserve attention.
     pub warnings: Vec<String>,
 }
 
-/// A snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Snapshot {
-    /// Its key.
     pub key: String,
-    /// What it is.
     pub kind: SnapshotKind,
     /// The first revision; 0 for a full snapshot.
     pub start: i64,
     /// The last revision, by name.
     pub last: i64,
-    /// When its upload began.
+    /// When the upload started.
     pub created: Timestamp,
-    /// Its size in the store. `null` where the store does not say.
+    /// Stored size, or `null` if the store does not report it.
     pub bytes: Option<u64>,
-    /// How it is compressed: `gzip`, `zlib`, `lzw`, `none`, or the suffix that nobody knows.
+    /// `gzip`, `zlib`, `lzw`, `none`, or the unrecognized suffix.
     pub codec: String,
-    /// The last one before a cluster moved elsewhere.
+    /// Whether this is the last snapshot before a cluster migration.
     #[serde(rename = "final")]
     pub is_final: bool,
-    /// What reading it has shown.
     pub state: State,
-    /// What is wrong with it.
+    /// A description of the corruption.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub damage: Option<String>,
     /// The revision that a full snapshot holds; at least `last`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub holds: Option<i64>,
-    /// Whether a restore would read it.
+    /// Whether a restore would use this snapshot.
     pub restored: bool,
 }
 
-/// Full or delta.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SnapshotKind {
-    /// Everything.
     Full,
-    /// Changes.
     Delta,
 }
 
-/// What reading an object has shown.
+/// The verification result for an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum State {
-    /// It was not read.
     Unread,
-    /// Every byte is as it was written.
+    /// The object is intact.
     Whole,
-    /// It cannot be used.
     Damaged,
 }
 
@@ -81,33 +71,28 @@ pub enum State {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "possible", rename_all = "lowercase")]
 pub enum Restore {
-    /// Restore everything that the store ever had.
+    /// The restore reaches the latest revision in the store.
     Yes {
-        /// Up to this revision.
         revision: i64,
-        /// When that was written.
+        /// When the last snapshot of the chain was written.
         written: Timestamp,
-        /// From this full snapshot.
+        /// Key of the full snapshot.
         base: String,
-        /// And so many deltas.
+        /// Number of deltas to replay.
         deltas: usize,
     },
-    /// Refuse, unless a loss is accepted.
+    /// The restore requires `--accept-loss`.
     Partly {
-        /// Up to this revision.
         revision: i64,
-        /// Why not further.
+        /// Why later revisions cannot be restored.
         why: String,
     },
-    /// Refuse.
-    No {
-        /// Why.
-        why: String,
-    },
+    /// The restore is refused.
+    No { why: String },
 }
 
 impl Inventory {
-    /// Whether all of it is as it was written, what a restore does not need included.
+    /// Returns whether a restore loses nothing and every snapshot is intact, including those it does not use.
     pub fn is_whole(&self) -> bool {
         let damaged = |it: &Snapshot| it.state == State::Damaged;
         self.restore.is_whole() && !self.snapshots.iter().any(damaged)
@@ -115,7 +100,7 @@ impl Inventory {
 }
 
 impl Restore {
-    /// Whether nothing would be lost.
+    /// Returns whether a restore would lose no data.
     pub fn is_whole(&self) -> bool {
         match self {
             Self::Yes { .. } => true,
@@ -124,16 +109,16 @@ impl Restore {
     }
 }
 
-/// Which snapshots were read to their end.
+/// Which snapshots were verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Read {
     /// None: names and sizes only.
     Nothing,
-    /// Every one that [`ReadSoFar`] does not call damaged is whole.
+    /// All: every snapshot that [`ReadSoFar`] does not list as corrupt is intact.
     Everything,
 }
 
-/// Puts it together. With [`Read::Nothing`] full snapshots are taken to hold what their names say.
+/// Builds the inventory. Unread full snapshots are assumed to contain the revision in their names.
 pub fn of(listing: &Listing, known: &ReadSoFar, read: Read) -> Inventory {
     let mut assumed = known.clone();
     for base in listing.bases() {
@@ -161,7 +146,7 @@ fn snapshot(object: &Object, known: &ReadSoFar, read: Read, used: Option<&Step>)
         Kind::Delta { start } => (SnapshotKind::Delta, start.get()),
     };
     let damage = known.damaged.get(&object.key).cloned();
-    let damage = damage.or_else(|| object.flaw().map(|it| it.to_string()));
+    let damage = damage.or_else(|| object.defect().map(|it| it.to_string()));
     Snapshot {
         key: object.key.to_string(),
         kind,
@@ -212,7 +197,7 @@ fn restore(step: Result<Step, restorable::Refusal>, partly: Option<&Step>) -> Re
         (Err(refusal), Some(Step::ReadBase(_)) | None) => Restore::No {
             why: refusal.to_string(),
         },
-        // What every full snapshot holds is known or assumed.
+        // Not expected: the revision of every full snapshot is known or assumed.
         (Ok(Step::ReadBase(base)), _) => Restore::No {
             why: format!("{} was not read", base.key),
         },
@@ -220,12 +205,12 @@ fn restore(step: Result<Step, restorable::Refusal>, partly: Option<&Step>) -> Re
 }
 
 fn warnings(listing: &Listing) -> Vec<String> {
-    let younger = listing.younger_but_lower();
+    let younger = listing.newer_with_lower_revision();
     let mut warnings: Vec<String> = younger
         .map(|it| {
             format!(
-                "{} is younger than the newest full snapshot by revision: the revision of etcd \
-                 went back, or a clock did",
+                "{} was taken after a full snapshot with a higher revision: etcd's revision or a clock moved \
+                 backward",
                 it.key
             )
         })
@@ -233,7 +218,7 @@ fn warnings(listing: &Listing) -> Vec<String> {
     if let Ok(chain) = listing.newest() {
         warnings.extend(chain.superfluous.iter().map(|it| {
             format!(
-                "{} brings nothing that others do not have: two members wrote at once",
+                "{} is redundant: two members wrote snapshots concurrently",
                 it.key
             )
         }));
@@ -259,7 +244,7 @@ mod tests {
     const B: &str = "Incr-00000111-00000120-30.final";
 
     #[test]
-    fn a_whole_store_says_what_a_restore_would_read() {
+    fn intact_store_shows_the_restore_chain() {
         let old = "Full-00000000-00000050-5.Z";
         let inventory = of(
             &listing(&[old, FULL, A, B]),
@@ -294,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_shown_where_it_is_and_in_what_it_costs() {
+    fn corruption_and_resulting_loss_are_reported() {
         let listing = listing(&[FULL, A, B, "x"]);
         let damaged = listing.snapshots()[2].key.clone();
         let known = ReadSoFar {
@@ -314,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_nothing_and_unread_is_not_whole() {
+    fn empty_store_is_not_restorable_and_unread_is_not_intact() {
         let inventory = of(&listing(&[]), &ReadSoFar::default(), Read::Everything);
         assert!(matches!(inventory.restore, Restore::No { .. }));
         let inventory = of(&listing(&[FULL, A]), &ReadSoFar::default(), Read::Nothing);

@@ -1,8 +1,7 @@
-//! Which parts of uploads may go.
+//! Decides which upload parts can be deleted.
 //!
-//! On GCS etcd-backup-restore uploads parts and composes them; the parts stay. On Swift the object is
-//! a manifest and the parts are what it consists of. On either, an upload that did not finish leaves
-//! parts without an object.
+//! On GCS, etcd-backup-restore uploads parts, composes them into the object and leaves them behind. On Swift, the
+//! object is a manifest and the parts are its content. On both, an interrupted upload leaves orphaned parts.
 
 use std::collections::BTreeSet;
 
@@ -11,34 +10,34 @@ use jiff::{SignedDuration, Timestamp};
 use super::listing::Listing;
 use super::names::{Key, Name};
 
-/// What parts are to the object that they are named for.
+/// How upload parts relate to the finished object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Parts {
-    /// No longer needed when it is there.
+    /// The object is a copy, so the parts are redundant once it exists.
     Copied,
-    /// Its content.
+    /// The object references the parts.
     Content,
 }
 
-/// An upload may take so long; younger parts without an object may be of one under way.
-const UPLOAD: SignedDuration = SignedDuration::from_hours(24);
+/// Orphaned parts younger than this may belong to an upload in progress.
+const MAX_UPLOAD_DURATION: SignedDuration = SignedDuration::from_hours(24);
 
-/// Decides. Nothing goes while there is no full snapshot that can be read.
+/// Returns the parts to delete. Nothing is deleted unless the store has a readable full snapshot.
 pub fn decide(listing: &Listing, parts: Parts, now: Timestamp) -> Vec<Key> {
     if !listing.bases().any(super::listing::Object::readable) {
         return Vec::new();
     }
-    let whole: BTreeSet<&Name> = listing.snapshots().iter().map(|it| &it.key.name).collect();
-    let goes = |key: &Key| {
-        let old = now.duration_since(key.name.created().time()) > UPLOAD;
-        match (whole.contains(&key.name), parts) {
+    let completed: BTreeSet<&Name> = listing.snapshots().iter().map(|it| &it.key.name).collect();
+    let is_deletable = |key: &Key| {
+        let old = now.duration_since(key.name.created().time()) > MAX_UPLOAD_DURATION;
+        match (completed.contains(&key.name), parts) {
             (true, Parts::Copied) => true,
             (true, Parts::Content) => false,
             (false, Parts::Copied | Parts::Content) => old,
         }
     };
     let keys = listing.parts().iter().map(|it| &it.key);
-    keys.filter(|it| goes(it)).cloned().collect()
+    keys.filter(|it| is_deletable(it)).cloned().collect()
 }
 
 #[cfg(test)]
@@ -59,14 +58,14 @@ mod tests {
     const OTHER: &str = "p/v2/Full-00000000-00000012-1700000100.gz/0000000001";
 
     #[test]
-    fn parts_go_when_their_object_is_there_unless_it_consists_of_them() {
+    fn parts_are_deleted_unless_the_object_references_them() {
         let keys = [FULL, PART, OTHER];
         assert_eq!(gone(&keys, Parts::Copied, 1_700_000_200), [PART]);
         assert!(gone(&keys, Parts::Content, 1_700_000_200).is_empty());
     }
 
     #[test]
-    fn parts_without_an_object_go_when_no_upload_can_be_under_way() {
+    fn orphaned_parts_are_deleted_after_a_day() {
         let keys = [FULL, OTHER];
         let day = 24 * 3600;
         assert!(gone(&keys, Parts::Content, 1_700_000_100 + day).is_empty());
@@ -75,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_goes_without_a_full_snapshot() {
+    fn nothing_is_deleted_without_a_full_snapshot() {
         assert!(gone(&[PART, OTHER], Parts::Copied, 1_900_000_000).is_empty());
     }
 }

@@ -1,10 +1,9 @@
-//! Which objects of a store restore a cluster.
+//! Builds snapshot chains from the listing of a backup store.
 //!
-//! The order is that of etcd-backup-restore: by last revision, then by time. Nothing else links
-//! objects, so a chain is a full snapshot and deltas that follow each other without a hole. Where
-//! that tool refuses and the data is all there (deltas that overlap after two writers, a snapshot
-//! that holds more than its name says), a chain is found; where data is missing, the refusal names
-//! what comes after the hole and gives the part that can be restored.
+//! Objects are ordered as in etcd-backup-restore: by last revision, then by time. Nothing else links them, so a chain
+//! is a full snapshot followed by deltas without a gap. Unlike etcd-backup-restore, druid accepts overlapping deltas
+//! from two writers, and full snapshots that contain more than their names indicate. If data is missing, the error
+//! names the object after the gap and carries the restorable part of the chain.
 
 use std::collections::BTreeSet;
 
@@ -19,10 +18,8 @@ use crate::etcd::Revision;
 /// An object as a store lists it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Object {
-    /// Its key.
     pub key: Key,
-    /// Its size in bytes. `None` where the listing does not say: Swift gives 0 for every object
-    /// that was uploaded in parts.
+    /// `None` if the listing has no size: Swift reports 0 for every object that was uploaded in parts.
     pub bytes: Option<u64>,
 }
 
@@ -31,8 +28,8 @@ impl Object {
         self.key.name.last()
     }
 
-    /// Why it cannot be read, as far as the listing shows.
-    pub fn flaw(&self) -> Option<ObjectDefect> {
+    /// Returns a defect that is visible in the listing.
+    pub fn defect(&self) -> Option<ObjectDefect> {
         match (self.key.name.suffix(), self.bytes) {
             (Suffix::Unknown(suffix), _) => Some(ObjectDefect::Codec(suffix.to_string())),
             (Suffix::Known(_), Some(0)) => Some(ObjectDefect::NoBytes),
@@ -40,12 +37,12 @@ impl Object {
         }
     }
 
-    /// Whether it can be read, as far as the listing shows.
+    /// Returns whether the listing shows no defect. The content may still be corrupt.
     pub fn readable(&self) -> bool {
-        self.flaw().is_none()
+        self.defect().is_none()
     }
 
-    /// How it is compressed, if that is known.
+    /// Returns `None` for an unknown suffix.
     pub fn codec(&self) -> Option<Codec> {
         match self.key.name.suffix() {
             Suffix::Known(codec) => Some(*codec),
@@ -58,23 +55,22 @@ impl Object {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ObjectDefect {
     /// Left by an upload that did not finish.
-    #[error("it has no bytes")]
+    #[error("the object is empty")]
     NoBytes,
-    /// Another program wrote it.
-    #[error("its suffix {0} is of no known compression (gz, zlib, Z)")]
+    /// Written by another tool.
+    #[error("unknown compression suffix {0} (supported: gz, zlib, Z)")]
     Codec(String),
 }
 
-/// By so much the times of full snapshots of one history may contradict their revisions: clocks of
-/// members differ, and etcd-backup-restore names a compaction for the time of its upload.
-pub const ONE_HISTORY: SignedDuration = SignedDuration::from_hours(1);
+/// Tolerance for full snapshots of one history whose timestamps contradict their revisions. Member clocks differ, and
+/// etcd-backup-restore names a compacted snapshot after its upload time.
+pub const FULL_TIMESTAMP_TOLERANCE: SignedDuration = SignedDuration::from_hours(1);
 
-/// By so much a delta of one history may be younger than a full snapshot that has its first
-/// revision: two members write for some seconds when one takes over from the other, and their clocks
-/// differ.
-pub const HAND_OVER: SignedDuration = SignedDuration::from_mins(1);
+/// Tolerance for a delta that is newer than a full snapshot containing its first revision. Two members write for a few
+/// seconds during a leader change, and their clocks differ.
+pub const LEADER_CHANGE_TOLERANCE: SignedDuration = SignedDuration::from_mins(1);
 
-/// Everything below a prefix, in order.
+/// The sorted objects under a prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listing {
     snapshots: Vec<Object>,
@@ -84,8 +80,7 @@ pub struct Listing {
 }
 
 impl Listing {
-    /// Sorts what a store lists, in whatever order it does. Keys that name no snapshot are kept
-    /// apart and never guessed at.
+    /// Parses and sorts listed keys. Keys that are not valid snapshot names are kept separately and never used.
     pub fn read<'a>(
         prefix: &Prefix,
         listed: impl IntoIterator<Item = (&'a str, Option<u64>)>,
@@ -101,7 +96,7 @@ impl Listing {
                 },
             }
         }
-        // The rest of the key makes the order total, so that a store's own order changes nothing.
+        // Ties are broken by the full key, so the result does not depend on the store's listing order.
         listing.snapshots.sort_by(|a, b| {
             let order = |it: &Object| (it.last(), it.key.name.created());
             order(a).cmp(&order(b)).then_with(|| a.cmp(b))
@@ -111,9 +106,9 @@ impl Listing {
         listing
     }
 
-    /// The same, without what somebody has marked as not to be restored from.
+    /// Removes the snapshots that are marked as excluded from restores.
     #[must_use]
-    pub fn leaving_out<'a>(self, keys: impl IntoIterator<Item = &'a str>) -> Self {
+    pub fn excluding<'a>(self, keys: impl IntoIterator<Item = &'a str>) -> Self {
         let marked: BTreeSet<&str> = keys.into_iter().collect();
         if marked.is_empty() {
             return self;
@@ -126,34 +121,34 @@ impl Listing {
         left
     }
 
-    /// Snapshots, oldest first.
+    /// Returns the snapshots, oldest first.
     pub fn snapshots(&self) -> &[Object] {
         &self.snapshots
     }
 
-    /// Parts of uploads. Never restored from.
+    /// Returns the upload parts. Restores never use them.
     pub fn parts(&self) -> &[Object] {
         &self.parts
     }
 
-    /// Why each other key was passed over.
+    /// Returns the reason why each remaining key was skipped.
     pub fn foreign(&self) -> &[NameError] {
         &self.foreign
     }
 
-    /// The newest list of what was copied here.
+    /// Returns the number of the newest copy manifest.
     pub fn copied(&self) -> Option<copied::Number> {
         self.copied
     }
 
-    /// Full snapshots, newest first: what to try in turn when the newest does not verify.
+    /// Returns the full snapshots, newest first, which is the order in which a restore tries them.
     pub fn bases(&self) -> impl Iterator<Item = &Object> {
         let is_full = |it: &&Object| it.key.name.kind() == Kind::Full;
         self.snapshots.iter().rev().filter(is_full)
     }
 
-    /// The newest full snapshot, and the deltas that reach beyond it, in order: what the names say,
-    /// whether it can be restored or not. Without a full snapshot, all deltas.
+    /// Returns the newest full snapshot and the deltas beyond it, without checking for gaps. If there is no full
+    /// snapshot, all deltas are returned.
     pub fn tail(&self) -> (Option<&Object>, &[Object]) {
         let full = self.bases().next();
         let covered = |it: &Object| full.is_some_and(|full| it.last() <= full.last());
@@ -161,10 +156,10 @@ impl Listing {
         (full, self.snapshots.get(covered..).unwrap_or_default())
     }
 
-    /// The same without some.
+    /// Returns a copy without the matching snapshots.
     #[must_use]
-    pub fn without(&self, gone: impl Fn(&Key) -> bool) -> Self {
-        let stays = |it: &&Object| !gone(&it.key);
+    pub fn without(&self, remove: impl Fn(&Key) -> bool) -> Self {
+        let stays = |it: &&Object| !remove(&it.key);
         Self {
             snapshots: self.snapshots.iter().filter(stays).cloned().collect(),
             parts: self.parts.clone(),
@@ -173,12 +168,13 @@ impl Listing {
         }
     }
 
-    /// What was made well after the newest full snapshot by revision, and begins below it: a full
-    /// snapshot more than [`ONE_HISTORY`] later, or a delta more than [`HAND_OVER`] later. etcd went
-    /// on from an earlier revision, or a clock is wrong; restoring the newest chain would not bring the
-    /// latest data. A delta that ends just where that full snapshot does is what had waited when it was
-    /// begun: earlier releases named it for the time of its upload.
-    pub fn younger_but_lower(&self) -> impl Iterator<Item = &Object> {
+    /// Returns the objects that were created well after the highest full snapshot but start below it: full snapshots
+    /// more than [`FULL_TIMESTAMP_TOLERANCE`] later, and deltas more than [`LEADER_CHANGE_TOLERANCE`] later. Either
+    /// etcd resumed from an earlier revision or a clock is wrong, so the highest chain may not have the latest data.
+    ///
+    /// A delta that ends exactly at the full snapshot's revision is exempt. It was queued when the full snapshot
+    /// started, and earlier versions of druid named deltas after their upload time.
+    pub fn newer_with_lower_revision(&self) -> impl Iterator<Item = &Object> {
         let newest = self.bases().next().map(|it| &it.key.name);
         self.snapshots.iter().filter(move |it| {
             let name = &it.key.name;
@@ -188,17 +184,17 @@ impl Listing {
                     .time()
                     .duration_since(newest.created().time());
                 match name.kind() {
-                    Kind::Full => name.last() < newest.last() && later > ONE_HISTORY,
+                    Kind::Full => name.last() < newest.last() && later > FULL_TIMESTAMP_TOLERANCE,
                     Kind::Delta { start } => {
                         let waited = name.last() == newest.last();
-                        start <= newest.last() && later > HAND_OVER && !waited
+                        start <= newest.last() && later > LEADER_CHANGE_TOLERANCE && !waited
                     }
                 }
             })
         })
     }
 
-    /// The newest chain, by what the names say.
+    /// Returns the newest chain, based on names alone.
     pub fn newest(&self) -> Result<Chain, Refusal> {
         let Some(base) = self.bases().next() else {
             return Err(match self.snapshots.first() {
@@ -220,13 +216,12 @@ impl Listing {
         self.chain(base, base.last())
     }
 
-    /// The chain on a base whose content is known to reach `holds`, which may be more than its
-    /// name says and is what its deltas have to connect to. On an older base, newer full snapshots
-    /// do not count: the chain ends where its deltas do.
+    /// Builds the chain for a base whose content reaches `holds`, which may exceed the revision in its name. Newer full
+    /// snapshots are ignored: the chain ends where its deltas end.
     pub fn chain(&self, base: &Object, holds: Revision) -> Result<Chain, Refusal> {
-        if let Some(flaw) = base.flaw() {
+        if let Some(defect) = base.defect() {
             let object = Box::new(base.key.clone());
-            return Err(Refusal::Base { object, flaw });
+            return Err(Refusal::Base { object, defect });
         }
         if holds < base.last() {
             return Err(Refusal::BaseHoldsLess {
@@ -244,7 +239,9 @@ impl Listing {
             from: holds,
             to: holds,
         };
-        while let Some(next) = furthest(&deltas, chain.to, |it| it.flaw().is_none()) {
+        while let Some(next) =
+            furthest_connecting_delta(&deltas, chain.to, |it| it.defect().is_none())
+        {
             chain.deltas.push(Delta {
                 object: next.clone(),
                 after: chain.to,
@@ -259,13 +256,13 @@ impl Listing {
             .filter(reached)
             .filter(|it| !used(it));
         chain.superfluous = superfluous.cloned().collect();
-        broken(&deltas, chain)
+        require_complete(&deltas, chain)
     }
 }
 
-/// The directory of a snapshot that is not where snapshots of this store are, with a slash at its end.
-fn other_directory(passed_over: &NameError) -> Option<&str> {
-    let NameError::Layout { key } = passed_over else {
+/// Returns the directory, with a trailing slash, of a snapshot that is outside the expected layout.
+fn other_directory(skipped: &NameError) -> Option<&str> {
+    let NameError::Layout { key } = skipped else {
         return None;
     };
     let name = key.rsplit('/').next()?;
@@ -273,24 +270,22 @@ fn other_directory(passed_over: &NameError) -> Option<&str> {
     Name::parse(name).ok().map(|_| directory)
 }
 
-/// What to do about a store without snapshots, and with so many objects that are none by their names.
+/// Returns the remedy for a store that has no snapshots and `foreign` other objects.
 fn remedy(foreign: usize, other_directory: Option<&str>) -> String {
     match other_directory.map(|it| (it, it.strip_suffix("/v2/"))) {
         None if foreign == 0 => "check --store-container and --store-prefix".to_owned(),
         None => {
-            "check --store-container and --store-prefix, or name one of the files itself, if it \
-                 is a snapshot of etcd"
+            "check --store-container and --store-prefix, or specify the path of an etcd snapshot file"
                 .to_owned()
         }
-        Some((_, Some(store))) => format!("there are some in {store}/v2/: name {store}, too"),
-        Some(("", None)) => "there are some, but not in v2/: put them there".to_owned(),
-        Some((directory, None)) => format!("there are some in {directory}: call it v2/"),
+        Some((_, Some(store))) => format!("found snapshots in {store}/v2/: include {store} in the store path"),
+        Some(("", None)) => "found snapshots outside v2/: move them into v2/".to_owned(),
+        Some((directory, None)) => format!("found snapshots in {directory}: rename that directory to v2/"),
     }
 }
 
-/// Of the deltas that connect to `to` and go past it, the one that goes furthest; of equals the
-/// shortest, then the newest.
-fn furthest<'a>(
+/// Returns the delta that connects to `to` and extends furthest. Ties go to the shortest, then the newest.
+fn furthest_connecting_delta<'a>(
     deltas: &[&'a Object],
     to: Revision,
     wanted: impl Fn(&Object) -> bool,
@@ -307,14 +302,14 @@ fn start(delta: &Object) -> Revision {
     }
 }
 
-/// Whether there is anything past the end of a chain, and why that does not connect.
-fn broken(deltas: &[&Object], chain: Chain) -> Result<Chain, Refusal> {
-    if let Some(unreadable) = furthest(deltas, chain.to, |_| true)
-        && let Some(flaw) = unreadable.flaw()
+/// Fails if there are deltas beyond the end of the chain, and reports why they do not connect.
+fn require_complete(deltas: &[&Object], chain: Chain) -> Result<Chain, Refusal> {
+    if let Some(unreadable) = furthest_connecting_delta(deltas, chain.to, |_| true)
+        && let Some(defect) = unreadable.defect()
     {
         return Err(Refusal::Delta {
             object: Box::new(unreadable.key.clone()),
-            flaw,
+            defect,
             reach: Box::new(chain),
         });
     }
@@ -330,57 +325,52 @@ fn broken(deltas: &[&Object], chain: Chain) -> Result<Chain, Refusal> {
     }
 }
 
-/// A full snapshot and what follows it, without a hole by name.
+/// A full snapshot and the deltas that, according to their names, follow it without a gap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chain {
-    /// The full snapshot.
     pub base: Object,
-    /// What follows, in the order to apply.
+    /// In replay order.
     pub deltas: Vec<Delta>,
-    /// Deltas that bring nothing that the others do not; left by a second writer.
+    /// Redundant deltas left by a second writer.
     pub superfluous: Vec<Object>,
-    /// What the base reaches.
+    /// The revision of the base.
     pub from: Revision,
-    /// What all of it reaches.
+    /// The revision after all deltas are applied.
     pub to: Revision,
 }
 
 /// A delta of a chain.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delta {
-    /// The object.
     pub object: Object,
-    /// Its events up to this revision are there already and are to be skipped.
+    /// Events up to this revision are already applied and must be skipped.
     pub after: Revision,
 }
 
 /// Why there is no chain to the newest revision.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Refusal {
-    /// No snapshot at all. Not a proof that there never was one.
+    /// The store lists no snapshot. This does not prove that it never had any.
     #[error(
-        "no snapshot is listed ({foreign} other objects, {parts} parts of uploads): {}",
+        "no snapshots found ({foreign} other objects, {parts} upload parts): {}",
         remedy(*foreign, other_directory.as_deref())
     )]
     Empty {
-        /// Keys that name no snapshot.
+        /// Number of keys that are not snapshots.
         foreign: usize,
         parts: usize,
-        /// Where else there are snapshots.
+        /// Another directory that contains snapshots.
         other_directory: Option<String>,
     },
-    /// Deltas and nothing to apply them to.
     #[error(
-        "there is no full snapshot, only {deltas} deltas from {first} on: take a full snapshot"
+        "no full snapshot found, only {deltas} delta snapshots starting with {first}: take a full snapshot"
     )]
     NoFull { deltas: usize, first: Box<Key> },
-    /// The full snapshot cannot be read.
-    #[error("{object}: {flaw}; restore from an older full snapshot")]
+    #[error("{object}: {defect}; restore from an older full snapshot")]
     Base {
         object: Box<Key>,
-        flaw: ObjectDefect,
+        defect: ObjectDefect,
     },
-    /// The full snapshot is not what its name says.
     #[error(
         "{object} is named for revision {named} and reaches only {holds}; restore from an older \
          full snapshot"
@@ -390,24 +380,22 @@ pub enum Refusal {
         named: Revision,
         holds: Revision,
     },
-    /// A delta cannot be read and no other covers the same.
-    #[error("{object}: {flaw}; everything up to revision {} can be restored", reach.to)]
+    /// A delta is unreadable, and no other delta covers its revisions.
+    #[error("{object}: {defect}; everything up to revision {} can be restored", reach.to)]
     Delta {
         object: Box<Key>,
-        flaw: ObjectDefect,
+        defect: ObjectDefect,
         reach: Box<Chain>,
     },
-    /// Something is missing.
     #[error(
-        "no object has the revisions {missing_from} to {}: the next, {next}, begins at {start}; \
-         everything up to revision {} can be restored",
+        "revisions {missing_from} to {} are missing: the next snapshot, {next}, starts at {start}; everything up to \
+         revision {} can be restored",
         start.get() - 1,
         reach.to
     )]
     Hole {
-        /// The first revision that is in no object.
         missing_from: Revision,
-        /// Where the next delta begins.
+        /// The first revision of the next delta.
         start: Revision,
         next: Box<Key>,
         reach: Box<Chain>,

@@ -1,5 +1,4 @@
-//! The names of the objects in a store, and nothing but those: a key that this program would not
-//! print again byte for byte is not one of them, and the error says why.
+//! Parses and formats the object keys of a backup store. A key is valid only if it round-trips byte for byte.
 //!
 //! ```text
 //! <prefix>/v2/<name>                       current
@@ -9,10 +8,11 @@
 //!      | Incr-<start>-<last>-<unix>[...][.final]
 //! ```
 //!
-//! Revisions have at least eight digits, zero-padded. The time is the start of the upload, UTC, in
-//! seconds. etcd-backup-restore looks for `v1/` and `v2/` anywhere in a key, so a prefix that ends in
-//! `v1` hides every snapshot from it, and lists `<prefix>` without a slash, so a neighbour
-//! `<prefix>-2` is mixed in. Here a key is read below exactly one [`Prefix`], component by component.
+//! Revisions are zero-padded to at least eight digits. The time is the start of the snapshot, in Unix seconds.
+//!
+//! Keys are parsed component by component under exactly one [`Prefix`]. This avoids two problems of
+//! etcd-backup-restore: it searches for `v1/` and `v2/` anywhere in a key, so a prefix that ends in `v1` hides every
+//! snapshot, and it lists `<prefix>` without a trailing slash, so a sibling `<prefix>-2` is included.
 
 use std::fmt;
 
@@ -22,56 +22,50 @@ use thiserror::Error;
 use super::codec::Codec;
 use crate::etcd::Revision;
 
-/// Why a key is not that of a snapshot.
+/// Why a key does not identify a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Error)]
 pub enum NameError {
-    /// A prefix that would not mean the same as a path and as a key.
-    #[error("the store prefix {prefix:?} has the component {component:?}: leave it out")]
-    Prefix {
-        prefix: String,
-        /// What is wrong with it.
-        component: String,
-    },
-    /// It belongs to somebody else, `<prefix>-2` for example.
-    #[error("{key} is not below {prefix}/")]
+    /// The prefix would have different meanings as a path and as a key.
+    #[error("store prefix {prefix:?} must not contain the component {component:?}")]
+    Prefix { prefix: String, component: String },
+    /// The key belongs to another prefix, for example `<prefix>-2`.
+    #[error("{key} is not under {prefix}/")]
     OtherPrefix { key: String, prefix: String },
-    /// Somebody has marked it so in the store.
-    #[error("{key} is marked x-etcd-snapshot-exclude: it is not restored from")]
+    #[error("{key} is marked x-etcd-snapshot-exclude and is excluded from restores")]
     Excluded { key: String },
     /// Neither `v1/Backup-<unix>/<name>` nor `v2/<name>`.
-    #[error("{key} is in no known layout (v1 or v2)")]
+    #[error("{key} does not match a known layout (v1 or v2)")]
     Layout { key: String },
     /// Not `<kind>-<start>-<last>-<time>`.
-    #[error("{name} is no snapshot's name: it does not have four parts")]
+    #[error("{name} is not a snapshot name: expected KIND-START-LAST-TIME")]
     Parts { name: String },
     /// Neither `Full` nor `Incr`.
-    #[error("{name} is no snapshot's name: its kind {kind:?} is unknown")]
+    #[error("{name} is not a snapshot name: unknown kind {kind:?}")]
     Kind { name: String, kind: String },
-    /// Not a number, or not written as the tools write it.
-    #[error("{name} is no snapshot's name: {digits:?} is not its {field}")]
+    /// Not a number in canonical form.
+    #[error("{name} is not a snapshot name: invalid {field} {digits:?}")]
     Number {
         name: String,
         field: Field,
         digits: String,
     },
-    /// A full snapshot that does not begin at 0, or a delta that does, or ends before it begins.
-    #[error("{name} is no snapshot's name: it cannot cover {start} to {last}")]
+    /// A full snapshot must start at 0. A delta must start above 0 and not after its last revision.
+    #[error("{name} is not a snapshot name: invalid revision range {start} to {last}")]
     Range { name: String, start: i64, last: i64 },
-    /// What follows the time.
-    #[error("{name} is no snapshot's name: {suffix:?} is not one suffix and `.final`")]
+    #[error(
+        "{name} is not a snapshot name: invalid suffix {suffix:?}; expected at most one extension, then optionally \
+         `.final`"
+    )]
     Suffix { name: String, suffix: String },
 }
 
 /// A number in a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Field {
-    /// The first revision.
     Start,
-    /// The last revision.
     Last,
     /// Seconds since 1970.
     Time,
-    /// The number of a part.
     Part,
 }
 
@@ -92,18 +86,14 @@ pub enum Kind {
     /// Everything up to its last revision.
     Full,
     /// The changes from `start` on.
-    Delta {
-        /// The first revision.
-        start: Revision,
-    },
+    Delta { start: Revision },
 }
 
-/// What a name says about the codec.
+/// The compression suffix of a name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Suffix {
-    /// One that can be read.
     Known(Codec),
-    /// One that etcd-backup-restore lists and then refuses to restore, `.zst` for example.
+    /// A suffix such as `.zst`, which etcd-backup-restore lists but refuses to restore.
     Unknown(UnknownSuffix),
 }
 
@@ -117,29 +107,28 @@ impl fmt::Display for UnknownSuffix {
     }
 }
 
-/// Seconds since 1970, as names have them.
+/// The Unix timestamp in a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct UnixSeconds(i64);
 
 impl UnixSeconds {
-    /// Fractions are cut off. `None` before 1970.
+    /// Truncates to whole seconds. Returns `None` before 1970.
     pub fn of(time: Timestamp) -> Option<Self> {
         (time >= Timestamp::UNIX_EPOCH).then_some(Self(time.as_second()))
     }
 
-    /// A second later.
+    /// Returns the following second.
     #[must_use]
     pub fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }
 
-    /// The time.
     pub fn time(self) -> Timestamp {
         Timestamp::from_second(self.0).unwrap_or(Timestamp::MAX)
     }
 }
 
-/// The name of a snapshot. Prints as it was read.
+/// The name of a snapshot. Parsing and formatting round-trip.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Name {
     last: Revision,
@@ -150,7 +139,6 @@ pub struct Name {
 }
 
 impl Name {
-    /// That of a full snapshot.
     pub fn full(last: Revision, created: UnixSeconds, codec: Codec, is_final: bool) -> Self {
         Self {
             last,
@@ -161,7 +149,7 @@ impl Name {
         }
     }
 
-    /// That of a delta; `None` if it ends before it begins.
+    /// Returns `None` if `last` is before `start`.
     pub fn delta(
         start: Revision,
         last: Revision,
@@ -177,7 +165,7 @@ impl Name {
         })
     }
 
-    /// Reads the last component of a key.
+    /// Parses the last component of a key.
     pub fn parse(name: &str) -> Result<Self, NameError> {
         let mut parts = name.split('-');
         let (Some(kind), Some(start), Some(last), Some(rest), None) = (
@@ -215,7 +203,7 @@ impl Name {
         })
     }
 
-    /// The same, not marked as the last one: that of a copy, which another cluster goes on from.
+    /// Returns the name without `.final`. Copies use it because another cluster continues from them.
     #[must_use]
     pub fn not_final(&self) -> Self {
         Self {
@@ -224,28 +212,26 @@ impl Name {
         }
     }
 
-    /// The last revision that it says it covers. A full snapshot may hold newer ones: its name is
-    /// chosen before its content.
+    /// Returns the last revision according to the name. A full snapshot may contain later revisions, because its name
+    /// is chosen before its content is fixed.
     pub fn last(&self) -> Revision {
         self.last
     }
 
-    /// Full or delta.
     pub fn kind(&self) -> Kind {
         self.kind
     }
 
-    /// When its upload began.
+    /// Returns when the snapshot was started.
     pub fn created(&self) -> UnixSeconds {
         self.created
     }
 
-    /// How it is compressed.
     pub fn suffix(&self) -> &Suffix {
         &self.suffix
     }
 
-    /// The last one before a cluster moves elsewhere; the next start takes a full snapshot.
+    /// Returns whether this is the last snapshot before a migration. The next start then takes a full snapshot.
     pub fn is_final(&self) -> bool {
         self.is_final
     }
@@ -271,13 +257,12 @@ impl fmt::Display for Name {
     }
 }
 
-/// Where a store's objects begin: `--store-prefix`, without a slash at its end.
+/// The value of `--store-prefix`, without a trailing slash.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Prefix(String);
 
 impl Prefix {
-    /// Takes the flag as Go's `path.Join` does: repeated and trailing slashes do not count. May be
-    /// empty.
+    /// Normalizes like Go's `path.Join`: repeated and trailing slashes are removed. The prefix may be empty.
     pub fn parse(flag: &str) -> Result<Self, NameError> {
         let components = || flag.split('/').filter(|it| !it.is_empty());
         if let Some(component) = components().find(|it| matches!(*it, "." | "..")) {
@@ -293,14 +278,14 @@ impl Prefix {
         )))
     }
 
-    /// What is above it, if its last component is `v2`: people name the directory that they see.
+    /// Returns the parent if the last component is `v2`, which users often include by mistake.
     pub fn above_v2(&self) -> Option<Self> {
         let above = self.0.strip_suffix("v2")?;
         let above = above.strip_suffix('/').or(above.is_empty().then_some(""))?;
         Some(Self(above.to_owned()))
     }
 
-    /// What to list: everything of ours, nothing of a neighbour's.
+    /// Returns the prefix for list requests. The trailing slash excludes siblings such as `<prefix>-2`.
     pub fn to_list(&self) -> String {
         match self.0.as_str() {
             "" | "/" => self.0.clone(),
@@ -315,10 +300,10 @@ impl fmt::Display for Prefix {
     }
 }
 
-/// In which of the two ways a store is laid out. One store may have both.
+/// The directory layout of a store. A store may contain both layouts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Layout {
-    /// In a directory of its full snapshot, named for the time of that.
+    /// One directory per full snapshot, named after its timestamp.
     V1 {
         /// The directory's time.
         backup: UnixSeconds,
@@ -327,20 +312,19 @@ pub enum Layout {
     V2,
 }
 
-/// The key of an object below a prefix. Prints as it was read.
+/// The key of an object under a prefix. Parsing and formatting round-trip.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Key {
-    /// Of the snapshot, or of the one that this is a part of.
+    /// For an upload part, the name of the snapshot that the part belongs to.
     pub name: Name,
-    /// Where it is.
     pub layout: Layout,
-    /// Which part of an upload it is, from 1.
+    /// The upload part number, starting at 1.
     pub part: Option<u32>,
     prefix: Prefix,
 }
 
 impl Key {
-    /// That of a new object; new ones are in the flat layout.
+    /// Returns the key for a new object, which always uses the v2 layout.
     pub fn new(prefix: &Prefix, name: Name) -> Self {
         Self {
             name,
@@ -350,7 +334,6 @@ impl Key {
         }
     }
 
-    /// Reads a key that a store lists.
     pub fn parse(prefix: &Prefix, key: &str) -> Result<Self, NameError> {
         let Some(below) = key.strip_prefix(&prefix.to_list()) else {
             return Err(NameError::OtherPrefix {
@@ -407,12 +390,12 @@ impl fmt::Display for Key {
     }
 }
 
-/// Revisions are padded to this and may be longer.
+/// Minimum width of a zero-padded revision.
 const REVISION_DIGITS: usize = 8;
-/// The numbers of parts are padded to this.
+/// Width of a zero-padded part number.
 const PART_DIGITS: usize = 10;
 
-/// A number as it is printed: digits only, padded to `width` and not further.
+/// Parses a number in canonical form: digits only, zero-padded to `width` and no further.
 fn number(name: &str, field: Field, digits: &str, width: usize) -> Result<i64, NameError> {
     let padded = digits.len() > width && digits.starts_with('0');
     let clean = digits.len() >= width && !padded && digits.bytes().all(|it| it.is_ascii_digit());
@@ -455,7 +438,7 @@ fn kind_of(name: &str, kind: &str, start: i64, last: i64) -> Result<Kind, NameEr
     })
 }
 
-/// At most one suffix, then at most `.final`.
+/// Parses an optional compression suffix followed by an optional `.final`.
 fn suffixes(name: &str, all: &str) -> Result<(Suffix, bool), NameError> {
     let (codec, is_final) = match all.strip_suffix(".final") {
         Some(codec) => (codec, true),

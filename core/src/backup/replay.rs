@@ -1,12 +1,11 @@
-//! A database for a new cluster, from a full snapshot and the deltas after it.
+//! Builds the database of a new cluster from a full snapshot and its deltas.
 //!
-//! An event is exactly a row of bucket `key`, so nothing has to be executed: the rows of the base
-//! are copied and the events appended, in one pass and without holding either. What belongs to the
-//! old cluster is left out: its members, its version, its alarms, its place in the log of raft.
-//! Users, roles, leases and the marks of compactions are kept.
+//! Each event corresponds to exactly one row of bucket `key`, so nothing has to be executed: the base's rows are copied
+//! and the events appended in one streaming pass. The old cluster's members, version, alarms and raft position are
+//! dropped. Users, roles, leases and compaction markers are kept.
 //!
-//! An event tells the id of its lease and no more. A lease that is younger than the base gets a
-//! record, or its keys would never expire; etcd takes a lease without keys away by itself.
+//! Events reference leases by ID. A lease granted after the base needs a new record, or its keys would never expire.
+//! etcd removes leases without keys by itself.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -20,22 +19,22 @@ use crate::etcd::bolt::{ReadAt, Reader, Row, Sink};
 use crate::etcd::mvcc::{Alarm, AlarmKind, KeyValue, Lease, RowKey, bucket, meta};
 use crate::etcd::version::MINORS;
 
-/// What the new cluster is to be.
+/// Settings of the restored cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
     /// The rows of bucket `members`: ids in hexadecimal without leading zeros, and JSON.
     pub members: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// The index in the new log of raft up to which everything is in the database.
+    /// The index in the new WAL up to which the database is applied.
     pub consistent_index: u64,
-    /// How long a lease lives of which the deltas do not tell it, seconds.
+    /// TTL in seconds for leases whose TTL the deltas do not record.
     pub unknown_ttl: NonZeroU32,
-    /// Raises the revision by so much and marks all before it as compacted, so that no client goes
-    /// on from a revision that the restored cluster lost.
+    /// Increases the revision by this amount and marks all earlier revisions as compacted, so that no client resumes
+    /// from a lost revision.
     pub bump: Option<NonZeroU32>,
 }
 
 impl Plan {
-    /// For a database that nobody starts as it is: whoever restores it gives it members of its own.
+    /// Returns a plan without members, for a database that is stored as a snapshot. A later restore adds members.
     pub fn nobody() -> Self {
         Self {
             members: BTreeMap::new(),
@@ -49,80 +48,73 @@ impl Plan {
     pub const UNKNOWN_TTL: NonZeroU32 = NonZeroU32::MIN.saturating_add(3599);
 }
 
-/// What became of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
     /// The revision of the base.
     pub base: Revision,
     /// The revision of the new database.
     pub revision: Revision,
-    /// Rows in its bucket `key`.
+    /// Number of rows in bucket `key`.
     pub rows: u64,
-    /// Events that are among them.
+    /// Number of replayed events.
     pub events: u64,
-    /// Events that the database had already.
+    /// Number of events that the database already contained.
     pub skipped: u64,
-    /// Leases that got a record.
+    /// Number of lease records created.
     pub leases_added: u64,
-    /// Alarms that the base had and the new database has not, those of a full quota aside: the
-    /// database that is written has the space.
+    /// Alarms dropped from the base. NoSpace alarms are not reported, because the rewritten database has space.
     pub alarms: Vec<Alarm>,
 }
 
-/// Why a database was not made. `R` is what the source of the base says, `W` what the sink says.
+/// `R` is the error type of the base's source, `W` the error type of the sink.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ReplayError<R, W> {
     /// A row of the base could not be read or written.
     #[error(transparent)]
     Copy(#[from] CopyError<R, W>),
-    /// Between two deltas, or between base and delta, is a hole.
+    /// There is a gap between two deltas, or between the base and the first delta.
     #[error("revision {found} comes after {after}: the events between them are missing")]
-    Hole {
-        /// The last one that there is.
-        after: Revision,
-        /// The one that is not next.
-        found: Revision,
-    },
-    /// There is no such revision.
-    #[error("revision {revision} cannot be raised by {by}")]
+    Hole { after: Revision, found: Revision },
+    /// The bumped revision overflows.
+    #[error("revision {revision} cannot be increased by {by}")]
     Bump { revision: Revision, by: NonZeroU32 },
 }
 
-/// A database that is being made. Between [`Self::begin`] and [`Self::finish`] nothing else may go
-/// into the sink.
+/// A replay in progress. Nothing else may write to the sink between [`Self::begin`] and [`Self::finish`].
 #[derive(Debug)]
 pub struct Replay<S> {
     base: Reader<S>,
     plan: Plan,
-    /// Ids of the leases of the base, ascending.
-    known: Vec<u64>,
-    /// Ids of leases of the deltas alone, and how long they live, if that is known.
-    young: BTreeMap<u64, Option<i64>>,
-    /// Up to here a delta has nothing new.
-    floor: Revision,
-    /// How many changes of the last revision there are.
+    /// IDs of the base's leases, ascending.
+    base_leases: Vec<u64>,
+    /// IDs and known TTLs of the leases that appear only in deltas.
+    new_leases: BTreeMap<u64, Option<i64>>,
+    /// Events of the current delta up to this revision are skipped.
+    skip_through: Revision,
+    /// Number of changes in the current revision, which is the next sub-revision.
     changes: u32,
     report: Report,
     record: Vec<u8>,
 }
 
 impl<S: ReadAt> Replay<S> {
-    /// Copies the history of a base: a database, without the digest of a snapshot.
+    /// Copies the key history from `base`, a database without the snapshot checksum.
     pub fn begin<K: Sink>(
         base: S,
         plan: Plan,
         sink: &mut K,
     ) -> Result<Self, CopyError<S::Error, K::Error>> {
         let mut base = database::open(base)?;
-        let known = leases(&mut base)?;
+        let base_leases = leases(&mut base)?;
         let alarms = alarms(&mut base)?;
         let (marks, mut revision) = database::meta(&mut base)?;
-        // The known series read each other's rows, so the mark is left out. etcd could not refuse another then.
+        // The known minor versions can read each other's rows, so the storage version is dropped. etcd can then no
+        // longer reject an unknown version, so that check happens here.
         let layout = marks
             .get(meta::STORAGE_VERSION)
             .and_then(|it| str::from_utf8(it).ok()?.parse().ok());
-        if let Some(series) = layout.filter(|it| !MINORS.contains(it)) {
-            return Err(CopyError::UnknownSeries(series));
+        if let Some(minor) = layout.filter(|it| !MINORS.contains(it)) {
+            return Err(CopyError::UnknownMinorVersion(minor));
         }
         let mut rows = 0;
         sink.bucket(bucket::KEY).map_err(CopyError::Write)?;
@@ -134,9 +126,9 @@ impl<S: ReadAt> Replay<S> {
         Ok(Self {
             base,
             plan,
-            known,
-            young: BTreeMap::new(),
-            floor: revision,
+            base_leases,
+            new_leases: BTreeMap::new(),
+            skip_through: revision,
             changes: 0,
             report: Report {
                 base: revision,
@@ -151,25 +143,25 @@ impl<S: ReadAt> Replay<S> {
         })
     }
 
-    /// The last revision that is in the database.
+    /// Returns the latest revision in the database.
     pub fn revision(&self) -> Revision {
         self.report.revision
     }
 
-    /// The next delta begins. What is in the database already is passed over in it: deltas of two
-    /// writers overlap, and a base may hold more than its name says.
+    /// Starts the next delta. Events that are already applied are skipped: deltas from two writers overlap, and a base
+    /// may contain more than its name indicates.
     pub fn delta(&mut self) {
-        self.floor = self.report.revision;
+        self.skip_through = self.report.revision;
     }
 
-    /// The next event of the delta. All events of a revision are in one delta.
+    /// Applies the next event. A revision never spans two deltas.
     pub fn event<K: Sink>(
         &mut self,
         event: &Event<'_>,
         sink: &mut K,
     ) -> Result<(), ReplayError<S::Error, K::Error>> {
         let after = self.report.revision;
-        if event.revision <= self.floor {
+        if event.revision <= self.skip_through {
             self.report.skipped += 1;
             return Ok(());
         }
@@ -214,7 +206,7 @@ impl<S: ReadAt> Replay<S> {
         Ok(())
     }
 
-    /// Writes all that is not history.
+    /// Writes all remaining buckets.
     pub fn finish<K: Sink>(
         mut self,
         sink: &mut K,
@@ -252,7 +244,7 @@ impl<S: ReadAt> Replay<S> {
         let key = RowKey::new(self.report.revision, self.changes, tombstone);
         let row = sink.row(key.bytes().as_ref(), &self.record);
         row.map_err(CopyError::Write)?;
-        // No request is large enough for so many.
+        // No request is large enough to overflow the counter.
         self.changes = self.changes.saturating_add(1);
         self.report.rows += 1;
         Ok(())
@@ -260,9 +252,9 @@ impl<S: ReadAt> Replay<S> {
 
     fn lease(&mut self, id: i64, ttl: Option<i64>) {
         let bits = id.cast_unsigned();
-        if id != 0 && self.known.binary_search(&bits).is_err() {
-            let young = self.young.entry(bits).or_default();
-            *young = ttl.or(*young);
+        if id != 0 && self.base_leases.binary_search(&bits).is_err() {
+            let new_leases = self.new_leases.entry(bits).or_default();
+            *new_leases = ttl.or(*new_leases);
         }
     }
 
@@ -282,8 +274,8 @@ impl<S: ReadAt> Replay<S> {
 
     fn write_leases<K: Sink>(&mut self, sink: &mut K) -> Result<(), CopyError<S::Error, K::Error>> {
         sink.bucket(bucket::LEASE).map_err(CopyError::Write)?;
-        let mut young = std::mem::take(&mut self.young);
-        self.report.leases_added = young.len() as u64;
+        let mut new_leases = std::mem::take(&mut self.new_leases);
+        self.report.leases_added = new_leases.len() as u64;
         let unknown_ttl = i64::from(self.plan.unknown_ttl.get());
         let mut record = Vec::new();
         let mut write = |id: u64, ttl: Option<i64>, sink: &mut K| {
@@ -298,7 +290,7 @@ impl<S: ReadAt> Replay<S> {
             row.map_err(CopyError::Write)
         };
         self.base.rows(bucket::LEASE, |row: Row<'_>| {
-            while let Some(first) = young.first_entry()
+            while let Some(first) = new_leases.first_entry()
                 && first.key().to_be_bytes().as_slice() < row.key
             {
                 let (id, ttl) = first.remove_entry();
@@ -306,15 +298,15 @@ impl<S: ReadAt> Replay<S> {
             }
             sink.row(row.key, row.value).map_err(CopyError::Write)
         })?;
-        young
+        new_leases
             .into_iter()
             .try_for_each(|(id, ttl)| write(id, ttl, sink))
     }
 
     fn write_meta<K: Sink>(&mut self, sink: &mut K) -> Result<(), CopyError<S::Error, K::Error>> {
         let (mut rows, _) = database::meta(&mut self.base)?;
-        for of_the_old in [meta::CONF_STATE, meta::STORAGE_VERSION] {
-            rows.remove(of_the_old);
+        for stale_key in [meta::CONF_STATE, meta::STORAGE_VERSION] {
+            rows.remove(stale_key);
         }
         let mut set = |key: &[u8], value: &[u8]| rows.insert(key.to_vec(), value.to_vec());
         let index = self.plan.consistent_index.to_be_bytes();
@@ -329,7 +321,7 @@ impl<S: ReadAt> Replay<S> {
     }
 }
 
-/// Ids of leases, ascending.
+/// Returns the lease IDs in ascending order.
 fn leases<S: ReadAt, W>(base: &mut Reader<S>) -> Result<Vec<u64>, CopyError<S::Error, W>> {
     let mut ids = Vec::new();
     base.rows(bucket::LEASE, |row: Row<'_>| {

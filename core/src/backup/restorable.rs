@@ -1,10 +1,8 @@
-//! How far a store can be restored, found out step by step: what is read next, what is replayed,
-//! or why not.
+//! Decides step by step how to restore from a backup store that may contain corrupt objects.
 //!
-//! A name promises; only the bytes keep. Whoever restores asks [`next`], reads what it says, adds
-//! the result to [`ReadSoFar`], and asks again. An object that is damaged is passed over if the
-//! others have all that it had. Data that would be lost is never passed over in silence: that needs
-//! [`Loss::Accepted`].
+//! Only reading an object proves that it is intact. The caller therefore calls [`next`], reads the requested objects,
+//! records the result in [`ReadSoFar`] and repeats. A corrupt object is skipped if other objects cover its revisions.
+//! Data is never lost silently: any loss requires [`Loss::Accepted`].
 
 use std::collections::BTreeMap;
 
@@ -15,112 +13,100 @@ use super::listing::{self, Chain, Listing, Object};
 use super::names::{Key, Kind};
 use crate::etcd::Revision;
 
-/// What is known of the objects that were read so far.
+/// Results for the objects read so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReadSoFar {
-    /// What the full snapshots that were read whole hold; at least what their names say, or they
-    /// would be damaged.
+    /// The actual revision of each verified full snapshot. Never lower than the revision in its name.
     pub holds: BTreeMap<Key, Revision>,
-    /// The objects that cannot be used, and why.
+    /// Corrupt objects, each with the reason.
     pub damaged: BTreeMap<Key, String>,
 }
 
-/// Whether less than the store once had may be restored.
+/// Whether a restore may end before the latest revision in the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
-    /// No: refuse.
     Refused,
-    /// As much as there is.
+    /// Restore as much as possible.
     Accepted,
 }
 
-/// Which full snapshot to begin with.
+/// Which full snapshot to restore from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BaseChoice {
-    /// The newest by revision that is whole.
+    /// The intact full snapshot with the highest revision.
     Newest,
-    /// The one with this name, or key, or path; what is not based on it does not count.
+    /// The full snapshot with this name, key or path. Other full snapshots are ignored.
     At(String),
 }
 
-/// What comes next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Read this full snapshot and say what it holds.
+    /// Verify this full snapshot and record its revision.
     ReadBase(Object),
-    /// Replay this; its base has been read.
+    /// Replay a chain whose base is verified.
     Replay {
-        /// What to replay.
         chain: Chain,
-        /// What is lost by it, if that was accepted.
+        /// The accepted data loss, if any.
         lost: Option<Box<Refusal>>,
     },
 }
 
-/// Why nothing is restored.
+/// Why a restore is refused.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Refusal {
-    /// There is nothing that a restore could begin with.
+    /// The listing has no usable chain.
     #[error(transparent)]
     Nothing(listing::Refusal),
-    /// No full snapshot is whole.
+    /// No full snapshot is intact.
     #[error("none of the {count} full snapshots can be used; the newest is {object}: {why}")]
     NoBase {
         count: usize,
         object: Box<Key>,
-        /// What is wrong with it.
         why: String,
     },
-    /// The base that was asked for is not there.
-    #[error("there is no full snapshot named {name}: `druid inspect` lists them")]
+    #[error("full snapshot {name} does not exist: list the snapshots with `druid inspect`")]
     NoSuchBase { name: String },
-    /// A full snapshot is younger than the newest by revision, but of a lower revision.
+    /// A snapshot was taken after the highest full snapshot but has a lower revision.
     #[error(
-        "{younger} was taken after {newest}, at a lower revision: the store holds backups of two \
-         histories, and which one is wanted cannot be guessed; restore one with --base NAME"
+        "{younger} was taken after {newest} but has a lower revision: the store contains two histories; select a full \
+         snapshot with --base NAME"
     )]
-    TwoHistories {
-        newest: Box<Key>,
-        /// The one that is younger.
-        younger: Box<Key>,
-    },
-    /// An object that nothing can replace is damaged.
+    TwoHistories { newest: Box<Key>, younger: Box<Key> },
+    /// An object is corrupt, and no other object covers its revisions.
     #[error(
-        "{object}: {why}; the store was written up to revision {goal}, and only {reached} can be \
-         restored: to accept that loss, restore with --accept-loss"
+        "{object}: {why}; the backups reach revision {goal}, but only revision {reached} can be restored: use \
+         --accept-loss to accept the data loss"
     )]
     Damaged {
         object: Box<Key>,
-        /// What is wrong with it.
         why: String,
         reached: Revision,
         goal: Revision,
     },
     /// An object is missing.
     #[error(
-        "no object has the revisions {missing_from} to {missing_to}: the next, {next}, begins after \
-         them; only revision {} can be restored: to accept that loss, restore with --accept-loss",
+        "revisions {missing_from} to {missing_to} are missing before {next}; only revision {} can be restored: use \
+         --accept-loss to accept the data loss",
         missing_from.get() - 1
     )]
     Hole {
-        /// The first revision that is in no object.
         missing_from: Revision,
         missing_to: Revision,
         next: Box<Key>,
     },
 }
 
-/// Decides.
+/// Returns the next step of a restore.
 pub fn next(
     listing: &Listing,
     known: &ReadSoFar,
-    begin: &BaseChoice,
+    choice: &BaseChoice,
     loss: Loss,
 ) -> Result<Step, Refusal> {
-    let whole = listing.without(|key| known.damaged.contains_key(key));
-    let base = base(listing, &whole, known, begin)?;
-    if *begin == BaseChoice::Newest
-        && let Some(younger) = listing.younger_but_lower().next()
+    let intact = listing.without(|key| known.damaged.contains_key(key));
+    let base = select_base(listing, &intact, known, choice)?;
+    if *choice == BaseChoice::Newest
+        && let Some(younger) = listing.newer_with_lower_revision().next()
         && let Some(newest) = listing.bases().next()
     {
         return Err(Refusal::TwoHistories {
@@ -131,10 +117,10 @@ pub fn next(
     let Some(holds) = known.holds.get(&base.key) else {
         return Ok(Step::ReadBase(base.clone()));
     };
-    let (chain, broken) = reach(&whole, base, *holds)?;
-    let goal = goal(listing, base, begin).max(chain.to);
+    let (chain, broken) = longest_chain(&intact, base, *holds)?;
+    let goal = lossless_revision(listing, base, choice).max(chain.to);
     let refusal = if chain.to < goal {
-        Some(lacking(listing, known, &chain, goal, broken))
+        Some(explain_loss(listing, known, &chain, goal, broken))
     } else {
         None
     };
@@ -148,25 +134,25 @@ pub fn next(
     }
 }
 
-/// The newest full snapshot that nothing is known against, or the one that was asked for.
-fn base<'a>(
+/// Returns the requested full snapshot, or the newest that is not known to be corrupt.
+fn select_base<'a>(
     listing: &Listing,
-    whole: &'a Listing,
+    intact: &'a Listing,
     known: &ReadSoFar,
-    begin: &BaseChoice,
+    choice: &BaseChoice,
 ) -> Result<&'a Object, Refusal> {
-    let wanted = |it: &&Object| match begin {
+    let wanted = |it: &&Object| match choice {
         BaseChoice::Newest => true,
         BaseChoice::At(name) => name.trim().rsplit('/').next() == Some(&*it.key.name.to_string()),
     };
-    if let Some(base) = whole.bases().filter(|it| it.readable()).find(wanted) {
+    if let Some(base) = intact.bases().filter(|it| it.readable()).find(wanted) {
         return Ok(base);
     }
     let Some(newest) = listing.bases().find(wanted) else {
-        return Err(match (begin, listing.newest()) {
+        return Err(match (choice, listing.newest()) {
             (BaseChoice::At(name), _) => Refusal::NoSuchBase { name: name.clone() },
             (BaseChoice::Newest, Err(refusal)) => Refusal::Nothing(refusal),
-            // A chain has a base, which would have been found.
+            // Not expected: the base of this chain would have been found above.
             (BaseChoice::Newest, Ok(chain)) => no_base(listing, known, &chain.base),
         });
     };
@@ -175,21 +161,21 @@ fn base<'a>(
 
 fn no_base(listing: &Listing, known: &ReadSoFar, newest: &Object) -> Refusal {
     let why = known.damaged.get(&newest.key).cloned();
-    let flaw = || newest.flaw().map(|it| it.to_string());
+    let defect = || newest.defect().map(|it| it.to_string());
     Refusal::NoBase {
         count: listing.bases().count(),
         object: Box::new(newest.key.clone()),
-        why: why.or_else(flaw).unwrap_or_default(),
+        why: why.or_else(defect).unwrap_or_default(),
     }
 }
 
-/// How far a base gets, and what stands in the way of more.
-fn reach(
-    whole: &Listing,
+/// Returns the longest chain on a base and the reason, if any, why it cannot be extended.
+fn longest_chain(
+    intact: &Listing,
     base: &Object,
     holds: Revision,
 ) -> Result<(Chain, Option<listing::Refusal>), Refusal> {
-    match whole.chain(base, holds) {
+    match intact.chain(base, holds) {
         Ok(chain) => Ok((chain, None)),
         Err(refusal) => match &refusal {
             listing::Refusal::Delta { reach, .. } | listing::Refusal::Hole { reach, .. } => {
@@ -203,10 +189,10 @@ fn reach(
     }
 }
 
-/// What was once in the store, damaged or not. On a base that was chosen, what comes before the
-/// next full snapshot of another history does not count: only its own deltas do.
-fn goal(listing: &Listing, base: &Object, begin: &BaseChoice) -> Revision {
-    let counts = |it: &&Object| match begin {
+/// Returns the revision that a lossless restore must reach, counting corrupt objects too. With an explicit base, other
+/// full snapshots do not count, because they may belong to another history.
+fn lossless_revision(listing: &Listing, base: &Object, choice: &BaseChoice) -> Revision {
+    let counts = |it: &&Object| match choice {
         BaseChoice::Newest => true,
         BaseChoice::At(_) => it.key.name.kind() != Kind::Full || it.key == base.key,
     };
@@ -215,8 +201,8 @@ fn goal(listing: &Listing, base: &Object, begin: &BaseChoice) -> Revision {
     last.unwrap_or(Revision::FIRST)
 }
 
-/// Why a chain does not reach the goal: what is damaged just past its end, or what is missing.
-fn lacking(
+/// Explains why a chain ends before the goal: a corrupt object or a gap follows it.
+fn explain_loss(
     listing: &Listing,
     known: &ReadSoFar,
     chain: &Chain,
@@ -227,8 +213,8 @@ fn lacking(
     let past = |it: &&Object| it.key.name.last() > chain.to;
     let culprit = listing.snapshots().iter().filter(damaged).find(past);
     if let Some(culprit) = culprit {
-        let flaw = || culprit.flaw().map(|it| it.to_string());
-        let why = known.damaged.get(&culprit.key).cloned().or_else(flaw);
+        let defect = || culprit.defect().map(|it| it.to_string());
+        let why = known.damaged.get(&culprit.key).cloned().or_else(defect);
         return Refusal::Damaged {
             object: Box::new(culprit.key.clone()),
             why: why.unwrap_or_default(),
@@ -250,24 +236,23 @@ fn lacking(
         Some(other) => Refusal::Nothing(other),
         None => Refusal::Damaged {
             object: Box::new(chain.base.key.clone()),
-            why: "what comes after it is not in the store".to_owned(),
+            why: "the snapshots after it are missing".to_owned(),
             reached: chain.to,
             goal,
         },
     }
 }
 
-/// How far a store reaches by its names alone, and since when: what a member compares its own data
-/// with, and what an old backup is told from a new one by.
+/// How far the backups reach according to their names. A member compares its own data with this.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupCoverage {
-    /// The newest revision that any readable object claims.
+    /// The highest revision in the name of a readable object.
     pub last: Revision,
-    /// When the object that claims it was written.
+    /// When that object was written.
     pub written: Timestamp,
 }
 
-/// By names alone; `None` for a store without snapshots.
+/// Returns the coverage, or `None` if the store has no readable snapshot.
 pub fn claimed(listing: &Listing) -> Option<BackupCoverage> {
     let readable = listing.snapshots().iter().filter(|it| it.readable());
     readable
@@ -300,7 +285,7 @@ mod tests {
         Key::parse(&prefix, &format!("p/v2/{name}")).unwrap()
     }
 
-    /// Full snapshots hold what they say, these objects are damaged.
+    /// Marks the given objects as corrupt. Full snapshots contain the revision in their names.
     fn known(listing: &Listing, damaged: &[&str]) -> ReadSoFar {
         let holds = |it: &Object| (it.key.clone(), it.key.name.last());
         ReadSoFar {
@@ -336,18 +321,18 @@ mod tests {
             Loss::Refused,
         );
         assert!(matches!(step, Ok(Step::ReadBase(base)) if base.key == key(NEXT)));
-        let whole = ask(&[FULL, A, B, NEXT, C], &[], Loss::Refused);
-        assert_eq!(whole, Ok((NEXT.to_owned(), 130, false)));
+        let intact = ask(&[FULL, A, B, NEXT, C], &[], Loss::Refused);
+        assert_eq!(intact, Ok((NEXT.to_owned(), 130, false)));
     }
 
     #[test]
-    fn a_damaged_base_is_passed_over_when_older_objects_have_all_that_it_had() {
+    fn corrupt_base_is_skipped_if_an_older_chain_covers_it() {
         let passed = ask(&[FULL, A, B, NEXT, C], &[NEXT], Loss::Refused);
         assert_eq!(passed, Ok((FULL.to_owned(), 130, false)));
     }
 
     #[test]
-    fn a_damaged_delta_is_passed_over_when_another_has_its_revisions() {
+    fn corrupt_delta_is_skipped_if_another_object_covers_it() {
         let wide = "Incr-00000102-00000120-31.gz";
         let passed = ask(&[FULL, A, B, wide], &[wide], Loss::Refused);
         assert_eq!(passed, Ok((FULL.to_owned(), 120, false)));
@@ -372,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_newest_full_with_a_hole_below_it_is_loss() {
+    fn corrupt_base_after_a_gap_is_data_loss() {
         let refused = ask(&[FULL, A, NEXT], &[NEXT], Loss::Refused).unwrap_err();
         assert!(refused.contains(NEXT), "{refused}");
         let accepted = ask(&[FULL, A, NEXT], &[NEXT], Loss::Accepted);
@@ -380,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hole_names_what_is_missing() {
+    fn gap_error_names_the_missing_revisions() {
         let refused = ask(&[FULL, B], &[], Loss::Refused).unwrap_err();
         assert!(
             refused.contains("102 to 110") && refused.contains(B),
@@ -405,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn two_histories_are_not_guessed_at() {
+    fn two_histories_require_an_explicit_base() {
         let younger = "Full-00000000-00000050-9999.gz";
         let refused = ask(&[FULL, A, younger], &[], Loss::Accepted).unwrap_err();
         assert!(refused.contains("--base"), "{refused}");
@@ -436,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_store_claims_is_its_highest_readable_revision() {
+    fn coverage_is_the_highest_readable_revision() {
         let reach = claimed(&listing(&[FULL, A, B])).unwrap();
         assert_eq!((reach.last.get(), reach.written.as_second()), (120, 30));
         assert_eq!(claimed(&listing(&[])), None);

@@ -1,18 +1,26 @@
-//! Which objects of a store may go, and why.
+//! Retention: decides which snapshots garbage collection deletes.
 //!
-//! The two policies of etcd-backup-restore as they are documented. Its Exponential as coded slides
-//! its windows every day, so that nothing ever gets older than nine days; here hours, days and ISO
-//! weeks are those of the calendar, UTC, and what is newest in one stays so:
+//! The two policies follow the documentation of etcd-backup-restore. `LimitBased` keeps a fixed number of the newest
+//! full snapshots. `Exponential` keeps:
 //!
-//! * every full snapshot of the current hour,
-//! * the newest of each of the 24 hours before,
-//! * the newest of each of the 7 days before today,
-//! * the newest of each of the 5 weeks before this one, so that there are always 4 whole weeks of
-//!   history; the code of etcd-backup-restore means to end at 35 days.
+//! - every full snapshot of the current hour,
+//! - the newest of each of the previous 24 hours,
+//! - the newest of each of the previous 7 days,
+//! - the newest of each of the previous 5 weeks, which guarantees 4 complete weeks of history and matches the 35 days
+//!   that etcd-backup-restore's code intends.
 //!
-//! Whatever the policy: nothing goes while there is no full snapshot that can be read, the newest of
-//! those and all above it stay, and so does what lies in the future (a clock went back). Deltas below
-//! stay for `--delta-snapshot-retention-period`. Parts of uploads are not looked at here.
+//! Hours, days and ISO weeks are calendar periods in UTC, so a snapshot that represents a period continues to represent
+//! it. etcd-backup-restore shifts its windows daily instead, and therefore never keeps a snapshot for more than nine
+//! days.
+//!
+//! Under both policies:
+//!
+//! - Nothing is deleted unless the store has a readable full snapshot.
+//! - Snapshots at or above the revision of the newest readable full snapshot are kept.
+//! - Snapshots with a future timestamp are kept, because a clock has moved backward and their age is unknown.
+//! - Earlier deltas are kept for `--delta-snapshot-retention-period`.
+//!
+//! Upload parts are handled by [`super::leftovers`].
 
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
@@ -22,128 +30,148 @@ use jiff::{SignedDuration, Timestamp, tz::Offset};
 use super::listing::{Listing, Object};
 use super::names::{Key, Kind};
 
-/// What to keep.
+const RETAINED_HOURS: i64 = 24;
+const RETAINED_DAYS: i64 = 7;
+const RETAINED_WEEKS: i64 = 5;
+
+/// The retention policy for full and delta snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Policy {
-    /// Which full snapshots.
-    pub fulls: Fulls,
-    /// How long deltas stay that are not of the newest chain.
+    pub fulls: FullSnapshotPolicy,
+    /// How long deltas that precede the newest full snapshot are kept, measured from their creation.
     pub deltas: SignedDuration,
 }
 
-/// `--garbage-collection-policy`.
+/// The retention policy for full snapshots: `--garbage-collection-policy`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fulls {
-    /// Fewer the older they are.
+pub enum FullSnapshotPolicy {
+    /// Keeps one snapshot per hour, day and week.
     Exponential,
-    /// The newest so many: `--max-backups`.
+    /// Keeps the newest `--max-backups` snapshots.
     LimitBased(NonZeroUsize),
 }
 
-/// An object to delete.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deletion {
-    /// Its key.
     pub key: Key,
-    /// Why.
-    pub why: ExpiryReason,
+    pub reason: ExpiryReason,
 }
 
-/// Why an object may go.
+/// Why a snapshot is deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExpiryReason {
-    /// There are as many newer full snapshots as are wanted.
-    BeyondLimit {
-        /// How many.
-        limit: NonZeroUsize,
-    },
-    /// It is not the newest of any hour, day or week that is kept.
+    /// At least `limit` newer full snapshots exist.
+    BeyondLimit { limit: NonZeroUsize },
+    /// The full snapshot is not the newest of any retained hour, day or week.
     Superseded,
-    /// A delta below the newest full snapshot, and older than such are kept.
+    /// The delta precedes the newest full snapshot and is older than the retention period.
     DeltaExpired {
-        /// How long they are.
+        /// The retention period.
         kept: SignedDuration,
     },
 }
 
-/// Decides. Deletions are in the order to carry them out: deltas before full snapshots, so that what
-/// an interruption leaves can still be restored; newest first among deltas, so that none is left
-/// behind a hole.
+/// Returns the snapshots to delete, in an order that is safe to interrupt: deltas before the full snapshots that they
+/// depend on, and newer deltas first, so that the remaining part of a chain stays connected to its base.
 pub fn decide(listing: &Listing, policy: &Policy, now: Timestamp) -> Vec<Deletion> {
     let readable = |it: &&Object| it.readable();
     let fulls: Vec<&Object> = listing.bases().filter(readable).collect();
-    let Some(newest) = fulls.first().copied() else {
+    let Some(newest_full) = fulls.first().copied() else {
         return Vec::new();
     };
-    let below = |it: &&Object| it.key.name.last() < newest.key.name.last() && created(it) <= now;
+    let is_deletable =
+        |it: &&Object| it.key.name.last() < newest_full.key.name.last() && created_at(it) <= now;
     let kept = match policy.fulls {
-        Fulls::LimitBased(limit) => fulls.iter().take(limit.get()).map(|it| &it.key).collect(),
-        Fulls::Exponential => exponential(&fulls, now),
+        FullSnapshotPolicy::LimitBased(limit) => {
+            fulls.iter().take(limit.get()).map(|it| &it.key).collect()
+        }
+        FullSnapshotPolicy::Exponential => kept_by_exponential_policy(&fulls, now),
     };
-    let deltas = listing.snapshots().iter().rev().filter(below);
+    let deltas = listing.snapshots().iter().rev().filter(is_deletable);
     let deltas = deltas.filter(|it| it.key.name.kind() != Kind::Full);
-    let expired = |it: &&Object| now.duration_since(created(it)) > policy.deltas;
-    let deltas = deltas.filter(expired).map(|it| Deletion {
+    let is_expired = |it: &&Object| now.duration_since(created_at(it)) > policy.deltas;
+    let expired_deltas = deltas.filter(is_expired).map(|it| Deletion {
         key: it.key.clone(),
-        why: ExpiryReason::DeltaExpired {
+        reason: ExpiryReason::DeltaExpired {
             kept: policy.deltas,
         },
     });
-    let gone = listing
+    // Unreadable full snapshots are never in `kept`, so they are deleted too.
+    let expired_fulls = listing
         .bases()
-        .filter(below)
+        .filter(is_deletable)
         .filter(|it| !kept.contains(&it.key));
-    let gone = gone.map(|it| Deletion {
+    let expired_fulls = expired_fulls.map(|it| Deletion {
         key: it.key.clone(),
-        why: match policy.fulls {
-            Fulls::LimitBased(limit) => ExpiryReason::BeyondLimit { limit },
-            Fulls::Exponential => ExpiryReason::Superseded,
+        reason: match policy.fulls {
+            FullSnapshotPolicy::LimitBased(limit) => ExpiryReason::BeyondLimit { limit },
+            FullSnapshotPolicy::Exponential => ExpiryReason::Superseded,
         },
     });
-    deltas.chain(gone).collect()
+    expired_deltas.chain(expired_fulls).collect()
 }
 
-fn created(object: &Object) -> Timestamp {
+fn created_at(object: &Object) -> Timestamp {
     object.key.name.created().time()
 }
 
-/// The newest of each hour, day and week that counts.
-fn exponential<'a>(fulls: &[&'a Object], now: Timestamp) -> BTreeSet<&'a Key> {
-    let now = Ages::of(now);
+/// Returns the full snapshots that the `Exponential` policy keeps.
+fn kept_by_exponential_policy<'a>(fulls: &[&'a Object], now: Timestamp) -> BTreeSet<&'a Key> {
+    let now = CalendarPeriods::of(now);
     let mut newest_first: Vec<&Object> = fulls.to_vec();
-    newest_first.sort_by_key(|it| std::cmp::Reverse((created(it), it.key.name.last())));
-    let mut seen = BTreeSet::new();
+    newest_first.sort_by_key(|it| std::cmp::Reverse((created_at(it), it.key.name.last())));
+    let mut represented_periods = BTreeSet::new();
     let mut kept = BTreeSet::new();
     for full in newest_first {
-        let at = Ages::of(created(full));
-        let buckets = [
-            (0, at.hour, (1..=24).contains(&(now.hour - at.hour))),
-            (1, at.day, (1..=7).contains(&(now.day - at.day))),
-            (2, at.week, (1..=5).contains(&(now.week - at.week))),
+        let taken = CalendarPeriods::of(created_at(full));
+        let periods = [
+            (
+                Period::Hour,
+                taken.hour,
+                (1..=RETAINED_HOURS).contains(&(now.hour - taken.hour)),
+            ),
+            (
+                Period::Day,
+                taken.day,
+                (1..=RETAINED_DAYS).contains(&(now.day - taken.day)),
+            ),
+            (
+                Period::Week,
+                taken.week,
+                (1..=RETAINED_WEEKS).contains(&(now.week - taken.week)),
+            ),
         ];
-        let mut wanted = at.hour == now.hour;
-        for (unit, number, counts) in buckets {
-            wanted |= seen.insert((unit, number)) && counts;
+        let mut keep = taken.hour == now.hour;
+        for (unit, number, is_retained) in periods {
+            // Snapshots are visited newest first, so the first one in a period represents it.
+            keep |= represented_periods.insert((unit, number)) && is_retained;
         }
-        if wanted {
+        if keep {
             kept.insert(&full.key);
         }
     }
     kept
 }
 
-/// Hours, days and weeks since 1970, UTC. A week begins on Monday.
-struct Ages {
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Period {
+    Hour,
+    Day,
+    Week,
+}
+
+/// The UTC hour, day and week that contain a timestamp, numbered from 1970. Weeks start on Monday.
+struct CalendarPeriods {
     hour: i64,
     day: i64,
     week: i64,
 }
 
-impl Ages {
+impl CalendarPeriods {
     fn of(time: Timestamp) -> Self {
         let second = time.as_second();
         let day = second.div_euclid(86_400);
-        // So that day 0 of the count is the Monday on or before 1970-01-01.
+        // The epoch is not a Monday, so days are shifted to align the week boundaries.
         let since_monday = Offset::UTC.to_datetime(Timestamp::UNIX_EPOCH).weekday();
         let since_monday = i64::from(since_monday.to_monday_zero_offset());
         Self {

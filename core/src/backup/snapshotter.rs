@@ -1,31 +1,42 @@
-//! When a snapshot is taken, and what is done when that fails: a state machine. It is told what
-//! happened and when, and says what to do; it does nothing itself.
+//! The snapshotter: a pure state machine that decides when to take snapshots and how to handle failures. It consumes
+//! [`Event`]s and returns [`Action`]s, which a driver executes.
 //!
-//! The rules:
+//! A watch on all keys appends events to a temporary file, the *spool*. *Sealing* the spool turns it into a delta,
+//! which is queued for upload. A *flush* queries etcd's revision, waits until the watch reaches it, and then seals.
 //!
-//! * Whoever becomes leader lists the store first and asks etcd for its revision. If etcd is behind
-//!   the store, the two have different histories: nothing is written until a person decides.
-//! * The store's deltas are continued only if etcd says the same of their last revision as they do.
-//!   Otherwise, and if etcd does not tell any more, a full snapshot begins anew. The same is asked when
-//!   a watch is opened again, and an etcd that lacks what it had told before is looked at anew.
-//! * A full snapshot is due at its slot, and at the start if there is none to build on, the newest
-//!   is final or older than the window, a slot went by, or the last one failed. The watch does not
-//!   wait for it: it goes on, and is cut at the revision that the full snapshot is named for.
-//! * A delta is named for the time of its cut, however late it is uploaded, and one that a full
-//!   snapshot makes up for, for a time before that. What is younger than a full snapshot and begins
-//!   below it is of another history to whoever restores.
-//! * That revision is asked for before the stream begins, and once more after, so that the content
-//!   lies between the two. The first delta after it begins where the name ends and is not cut before
-//!   the second, because etcd-backup-restore cannot restore it otherwise.
-//! * A delta is cut every period, at the limit of bytes, when asked for, and before the end. Each of
-//!   these but the limit asks etcd for its revision first and waits until the watch has come so far,
-//!   so that what was acknowledged before is in it. When a watch breaks, what it had brought is cut. The same answer shows a watch that hangs and an
-//!   etcd that went back.
-//! * A delta is uploaded only where it connects to what the store covers, one at a time, in order.
-//!   One that failed is kept and tried again.
-//! * All that fails is tried again by one policy of waiting longer each time. A request does not wait
-//!   for that: what it needs is tried now, once.
-//! * A request is always answered: with the snapshot, with nothing new, or with the reason.
+//! # History
+//!
+//! - A new leader first *surveys*: it lists the store, then queries etcd's revision. If etcd is behind the store, the
+//!   histories have diverged. Nothing is written in that state, which needs manual intervention.
+//! - The store's chain is extended only if etcd reports the same events for its last revision. If the events differ or
+//!   were compacted, a full snapshot starts a new chain.
+//! - The same check runs whenever the watch is reopened. If etcd has lost a revision that it reported earlier, the
+//!   survey is repeated.
+//!
+//! # Full snapshots
+//!
+//! - A full snapshot is taken on schedule. It is also taken at startup if there is no usable base, the newest is final
+//!   or too old, a scheduled snapshot was missed, or the previous attempt failed.
+//! - The watch continues during a full snapshot, and the spool is split at the revision in the snapshot's name.
+//! - etcd's revision is queried before and after the snapshot stream starts. The first value names the snapshot, and
+//!   the content lies between the two. The next delta starts after the first value and must reach the second, or
+//!   etcd-backup-restore cannot restore the chain.
+//!
+//! # Delta snapshots
+//!
+//! - A flush runs every period, on request and before shutdown, so the delta contains every write acknowledged until
+//!   then. Flushes also detect a stalled watch and a revision regression.
+//! - The spool is sealed without a flush when it reaches the size limit or the watch fails.
+//! - A delta is named after the time it was sealed, not uploaded. A delta that a full snapshot covers is dated before
+//!   that snapshot, because a restore treats a newer object with a lower revision as another history.
+//! - Deltas are uploaded one at a time, in order, and only if they connect to the store's chain. A delta whose upload
+//!   fails is kept and retried.
+//!
+//! # Retries and requests
+//!
+//! - Every failed operation is retried with the same exponential backoff. A request bypasses the backoff once for the
+//!   operations that it depends on.
+//! - Every request is answered: with a snapshot, with "no changes", or with an error.
 
 mod failing;
 mod health;
@@ -53,229 +64,203 @@ use super::listing::Object;
 use super::names::Key;
 use crate::etcd::Revision;
 
-/// When full snapshots are due.
+/// The schedule for full snapshots.
 pub trait Schedule {
-    /// The first slot after a time; `None` if there is none.
+    /// Returns the first scheduled time after `time`, if any.
     fn next_after(&self, time: Timestamp) -> Option<Timestamp>;
 
-    /// How old the newest full snapshot may be at the start.
+    /// Returns the maximum age that the newest full snapshot may have at startup.
     fn window(&self) -> SignedDuration;
 }
 
-/// How to take snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// `--delta-snapshot-period`; `None` takes no deltas but those that are asked for.
+    /// `--delta-snapshot-period`. With `None`, deltas are only taken on request.
     pub delta_period: Option<SignedDuration>,
-    /// `--delta-snapshot-memory-limit`: a delta with so many bytes, unpacked, is cut.
+    /// `--delta-snapshot-memory-limit`: the uncompressed size at which the spool is sealed.
     pub delta_limit: u64,
-    /// `--garbage-collection-period`; `None` collects nothing.
+    /// `--garbage-collection-period`. `None` disables garbage collection.
     pub collection_period: Option<SignedDuration>,
-    /// How to wait before another try.
+    /// The backoff for all retries.
     pub backoff: Backoff,
 }
 
-/// What happened.
+/// An input to the state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// Nothing but time passed.
+    /// A timer expired.
     Tick,
-    /// Our member leads.
-    Led,
-    /// Another member leads.
-    Deposed,
-    /// Nobody can say who leads.
+    /// The local member is the leader.
+    BecameLeader,
+    /// Another member is the leader.
+    BecameFollower,
+    /// There is no leader, or etcd does not respond.
     LeaderUnknown,
-    /// The answer to [`Action::Survey`]; the store was listed before etcd was asked.
+    /// The result of [`Action::Survey`]. The store was listed before etcd was queried.
     Surveyed {
-        /// What the store has.
         store: Box<StoreView>,
         /// etcd's revision.
         etcd: Revision,
-        /// Whether both say the same of the last revision of the store's chain.
+        /// Whether etcd and the store agree on the last revision of the store's chain.
         history: History,
     },
-    /// It failed.
     SurveyFailed(String),
-    /// The answer to [`Action::AskRevision`].
-    AtRevision(Revision),
-    /// It failed.
+    /// The result of [`Action::QueryRevision`].
+    RevisionReceived(Revision),
     RevisionFailed(String),
-    /// What is in the spool now.
+    /// The spool has grown.
     Spooled(Spool),
-    /// The answer to [`Action::Seal`]; `None` if that spool was cut already.
+    /// The result of [`Action::Seal`]. `None` if that spool was already sealed.
     Sealed(Option<Sealed>),
-    /// The spool was cut because of [`Action::SplitAfter`].
+    /// The spool was sealed because of [`Action::SplitAfter`].
     Split(Sealed),
-    /// The watch is over; the spool stays.
+    /// The watch has ended. The spool is kept.
     WatchEnded(WatchEnd),
-    /// The spool is lost; the watch is over.
+    /// The spool is lost, and the watch has ended.
     SpoolFailed(String),
-    /// A full snapshot has its name. The watch is held back until the answer to this.
-    FullBegan {
-        /// etcd's revision before the stream began.
+    /// A full snapshot has been named. The watch stays on hold until [`Action::SplitAfter`].
+    FullNamed {
+        /// etcd's revision before the stream started.
         named: Revision,
     },
-    /// Its stream has begun.
-    FullBound {
-        /// etcd's revision after: its content is not newer.
-        upper: Revision,
+    /// The stream of the full snapshot has started.
+    FullStreamStarted {
+        /// etcd's revision after the stream started, which is an upper bound for the content.
+        upper_bound: Revision,
     },
-    /// It is in the store.
+    /// The full snapshot is uploaded.
     FullDone(Object),
-    /// It is not needed, as [`Action::TakeFull`] said it might.
-    FullUnneeded,
-    /// It failed, and nothing of it is in the store.
+    /// The full snapshot was skipped because etcd is at the `skip_at_revision` revision of [`Action::TakeFull`].
+    FullSkipped,
+    /// The full snapshot failed and left nothing in the store.
     FullFailed(String),
-    /// A delta is in the store.
+    /// A delta is uploaded.
     DeltaDone {
         /// [`Sealed::id`].
         id: u64,
-        /// What was written.
         object: Object,
     },
-    /// It is not.
+    /// The upload of a delta failed.
     DeltaFailed {
         /// [`Sealed::id`].
         id: u64,
-        /// Why not.
         why: String,
     },
-    /// A round of garbage collection is over, however it went.
+    /// A garbage collection run has ended, successfully or not.
     Collected,
-    /// Somebody wants a snapshot.
-    Asked {
-        /// Comes back with the answer.
+    /// A client requests a snapshot.
+    Requested {
+        /// Identifies the request in [`Action::Answer`].
         id: u64,
-        /// Of which kind.
         wanted: RequestedSnapshot,
-        /// When the answer has to be there.
-        by: Timestamp,
+        /// The deadline for the answer.
+        deadline: Timestamp,
     },
-    /// Flush and end.
+    /// Shutdown is requested. Pending events are flushed first.
     Stop {
-        /// When it has to be over.
-        by: Timestamp,
+        /// The deadline for the shutdown.
+        deadline: Timestamp,
     },
 }
 
-/// Events that wait to be cut into a delta.
+/// Watched events that are not yet sealed into a delta.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Spool {
-    /// The first revision.
     pub start: Revision,
-    /// The last revision, all of it.
+    /// The last revision. All of its events are spooled.
     pub to: Revision,
-    /// Bytes, unpacked.
+    /// Uncompressed size.
     pub bytes: u64,
 }
 
-/// A delta that was cut.
+/// A delta that is ready for upload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sealed {
-    /// Its number, never used twice.
+    /// A unique ID that is never reused.
     pub id: u64,
-    /// The first revision.
     pub start: Revision,
-    /// The last revision.
     pub last: Revision,
 }
 
-/// Why a watch is over.
+/// Why a watch ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WatchEnd {
-    /// The next revision is no longer to be had.
+    /// etcd has compacted the next revision.
     Compacted,
-    /// The next event is not of the next revision.
+    /// The watch did not deliver the next revision.
     Gap {
-        /// The last one.
+        /// The last revision in sequence.
         after: Revision,
-        /// What came instead.
+        /// The revision that arrived instead.
         found: Revision,
     },
-    /// etcd says something else of the last revision that was seen.
+    /// etcd now reports different events for the last observed revision.
     OtherHistory,
-    /// Something else.
     Failed(String),
 }
 
-/// What is asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestedSnapshot {
-    /// A full snapshot.
     Full {
-        /// The last one before the cluster moves elsewhere.
+        /// Whether this is the last snapshot before the cluster is migrated.
         is_final: bool,
     },
-    /// What happened since the last.
+    /// The changes since the last snapshot.
     Delta,
 }
 
-/// What to do.
+/// An instruction for the driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// List the store, and then ask etcd for its revision.
+    /// List the store, then query etcd's revision.
     Survey,
-    /// Ask etcd for its revision; linearizable.
-    AskRevision,
-    /// Watch all keys, into the spool that is there.
-    OpenWatch {
-        /// The first revision.
-        from: Revision,
-    },
+    /// Query etcd's revision with a linearizable read.
+    QueryRevision,
+    /// Watch all keys and append the events to the existing spool.
+    OpenWatch { from: Revision },
     /// Close the watch and drop the spool.
     CloseWatch,
-    /// Read no more of the watch for now.
-    Pause,
-    /// Read on.
-    Resume,
-    /// Cut the spool as soon as it has this revision, and hold the watch back no more.
+    /// Stop reading the watch, to apply backpressure.
+    PauseWatch,
+    /// Resume reading after [`Action::PauseWatch`].
+    ResumeWatch,
+    /// Release the hold on the watch, and seal the spool as soon as it reaches this revision.
     SplitAfter(Revision),
-    /// Hold the watch back no more.
-    Release,
-    /// Cut the spool that was told of last.
+    /// Release the hold on the watch without a split.
+    ReleaseWatch,
+    /// Seal the spool that was most recently reported.
     Seal,
-    /// Drop a delta that was cut.
-    Discard {
-        /// Which.
-        id: u64,
-    },
+    /// Drop a sealed delta.
+    Discard { id: u64 },
     /// Upload a delta.
     Upload {
-        /// Which.
         id: u64,
-        /// The time that its name has.
+        /// The timestamp in the delta's name.
         created: Timestamp,
     },
-    /// Hold the watch back, ask for the revision, and take a full snapshot.
+    /// Put the watch on hold, query the revision, and take a full snapshot.
     TakeFull {
-        /// Why.
         why: FullSnapshotReason,
-        /// Whether its name says that it is final.
+        /// Whether the name gets the `.final` suffix.
         is_final: bool,
-        /// At this revision it is not needed.
-        unless: Option<Revision>,
+        /// Skip the snapshot if etcd is still at this revision.
+        skip_at_revision: Option<Revision>,
     },
-    /// Stop taking it; nothing of it may appear.
+    /// Cancel the full snapshot without leaving anything in the store.
     CancelFull,
-    /// Say in a lease what the store has.
-    Renew(Lease),
-    /// Delete what is no longer to be kept.
-    Collect,
+    /// Publish the backup progress in a snapshot Lease.
+    RenewLease(Lease),
+    /// Run garbage collection.
+    CollectGarbage,
     /// Answer a request.
-    Answer {
-        /// Which.
-        id: u64,
-        /// The answer.
-        answer: Answer,
-    },
-    /// Stop all of the above that is under way and drop spool and deltas.
-    Abandon,
-    /// It is over; nothing more will come.
+    Answer { id: u64, answer: Answer },
+    /// Cancel all operations in progress, and drop the spool and all queued deltas.
+    CancelAll,
+    /// Shutdown is complete.
     Finish,
 }
 
-/// What a lease says.
+/// The new content of a snapshot Lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lease {
     /// After a full snapshot.
@@ -292,97 +277,95 @@ pub enum Lease {
     },
 }
 
-/// The answer to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// This is the snapshot.
     Taken(Box<Object>),
-    /// Nothing happened since the last one.
+    /// There were no changes since the last snapshot.
     Nothing,
-    /// There is none.
     Refused(Denial),
 }
 
-/// Why a request gets no snapshot.
+/// Why a snapshot request failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Denial {
-    /// Another member's sidecar takes them.
-    #[error("this member does not lead; ask the sidecar of the leader")]
-    NotLeading,
-    #[error("etcd has no leader, or does not answer; try again when it does")]
+    /// Only the leader's sidecar takes snapshots.
+    #[error("this member is not the leader; send the request to the leader's sidecar")]
+    NotLeader,
+    #[error("etcd has no leader or does not respond; retry later")]
     LeaderUnknown,
     #[error(transparent)]
     Diverged(Diverged),
     #[error("the snapshot failed: {0}")]
     Failed(String),
-    /// It took too long.
-    #[error("no snapshot in the time given; it goes on, ask for the latest later{last_failure}")]
+    #[error(
+        "timed out waiting for the snapshot, which continues in the background; check the latest snapshots \
+         later{last_failure}"
+    )]
     TimedOut {
-        /// What failed last, with a separator in front; may be empty.
+        /// A current failure with a leading separator, or an empty string.
         last_failure: String,
     },
-    /// We are about to end.
-    #[error("the snapshotter is stopping; ask again when it runs")]
+    #[error("the snapshotter is stopping; retry after it has restarted")]
     Stopping,
 }
 
-/// etcd and store do not have the same history.
+/// etcd is behind the store, so their histories have diverged.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
-    "etcd is at revision {etcd} and the store has {store} ({object}): they do not have the same \
-     history, so nothing is written; restore etcd from the store, or give it another \
-     --store-prefix"
+    "etcd is at revision {etcd}, but the backup store has revision {store} ({object}): the histories have diverged, \
+     so no snapshots are taken; restore etcd from the store, or use another --store-prefix"
 )]
 pub struct Diverged {
-    /// etcd's revision.
     pub etcd: Revision,
-    /// The store's.
+    /// The highest revision in the store.
     pub store: Revision,
-    /// The object that is newer.
+    /// The object with that revision.
     pub object: Box<Key>,
 }
 
 /// Why a full snapshot is taken.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FullSnapshotReason {
-    /// There is none.
+    /// The store has no full snapshot.
     NoBase,
-    /// The newest is final.
+    /// The newest full snapshot is final.
     FinalBase,
-    /// The newest is too old.
-    Old,
-    /// A slot went by since the newest.
-    SlotMissed,
-    /// The newest chain has a hole or an object that cannot be read.
+    /// The newest full snapshot is older than [`Schedule::window`].
+    BaseTooOld,
+    /// A scheduled time has passed since the newest full snapshot.
+    ScheduleMissed,
+    /// The newest chain has a gap or an unreadable object.
     Broken(String),
-    /// The last one failed.
     Failed,
-    /// Revisions that the next delta needs cannot be had.
-    Missed(String),
-    /// The store's deltas are not of etcd's history.
+    /// Revisions that the next delta requires are no longer available.
+    RevisionsMissed(String),
+    /// The store's chain belongs to another history.
     Diverged,
-    /// Nobody can say whether they are.
-    Unproven,
-    /// Its slot has come.
+    /// The store's chain cannot be compared with etcd's history.
+    HistoryUnverified,
     Scheduled,
-    /// Somebody asked for it.
-    Asked,
+    /// A client requested the snapshot.
+    Requested,
 }
 
 impl fmt::Display for FullSnapshotReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::NoBase => "there is none",
-            Self::FinalBase => "the newest is final",
-            Self::Old => "the newest is older than the window of the schedule",
-            Self::SlotMissed => "a slot of the schedule went by without one",
+            Self::NoBase => "the store has no full snapshot",
+            Self::FinalBase => "the newest full snapshot is final",
+            Self::BaseTooOld => "the newest full snapshot is older than the schedule allows",
+            Self::ScheduleMissed => "a scheduled full snapshot was missed",
             Self::Broken(why) => return write!(f, "the newest chain is broken: {why}"),
-            Self::Failed => "the last one failed",
-            Self::Missed(why) => return write!(f, "revisions are in no delta: {why}"),
-            Self::Diverged => "etcd does not have the history that the store has",
-            Self::Unproven => "neither the store nor etcd tells whether both have the same history",
-            Self::Scheduled => "its slot has come",
-            Self::Asked => "it was asked for",
+            Self::Failed => "the previous full snapshot failed",
+            Self::RevisionsMissed(why) => {
+                return write!(f, "revisions are missing from the delta snapshots: {why}");
+            }
+            Self::Diverged => "the histories of etcd and the store have diverged",
+            Self::HistoryUnverified => {
+                "cannot verify that etcd and the store have the same history"
+            }
+            Self::Scheduled => "scheduled",
+            Self::Requested => "requested",
         })
     }
 }

@@ -1,39 +1,35 @@
-//! Which version of an object counts in a bucket that keeps all of them, as one with object lock does.
+//! Selects the authoritative version of an object in a versioned bucket, such as a bucket with object lock.
 //!
-//! The oldest: whoever may write the bucket can put another version over a snapshot, or a deletion, and
-//! neither takes away what is locked. etcd-backup-restore reads the oldest, too.
+//! The oldest version wins, as in etcd-backup-restore. Any writer can add a newer version or a delete marker, but
+//! cannot remove the locked original.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use jiff::Timestamp;
 
-/// The name that S3 has for the version of an object that was written while no versions were kept.
-const NONE: &str = "null";
+/// The S3 version ID of an object that was written while versioning was disabled.
+const UNVERSIONED_ID: &str = "null";
 
 /// A version of an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Version {
-    /// What the object is called.
     pub key: String,
-    /// What the version is called.
     pub id: String,
-    /// Its size.
     pub bytes: u64,
-    /// When it was written.
     pub written: Timestamp,
 }
 
 impl Version {
-    /// What to call it when it is read or deleted. `None` if it is the only one that there can be.
+    /// Returns the version ID for reads and deletions, or `None` for an unversioned object.
     #[must_use]
     pub fn named(&self) -> Option<&str> {
-        Some(self.id.as_str()).filter(|it| *it != NONE)
+        Some(self.id.as_str()).filter(|it| *it != UNVERSIONED_ID)
     }
 }
 
-/// The oldest version of each object. Of two that were written at once, the one that is listed later:
-/// S3 lists the newest first.
+/// Returns the oldest version of each object. On equal timestamps the later entry wins, because S3 lists the newest
+/// version first.
 #[must_use]
 pub fn oldest(versions: impl IntoIterator<Item = Version>) -> BTreeMap<String, Version> {
     let mut oldest = BTreeMap::new();
@@ -67,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_over_an_object_is_not_it() {
+    fn oldest_version_wins() {
         let listed = [
             version("a", "forged", 9),
             version("a", "genuine", 5),

@@ -23,7 +23,7 @@ fn row(main: i64, sub: u32, key: &[u8], tombstone: bool) -> (Vec<u8>, Vec<u8>) {
 }
 
 #[test]
-fn its_name_is_that_of_no_other_and_comes_last() {
+fn name_is_unique_and_sorts_last() {
     use super::super::names::Prefix;
     let listed = [
         "v2/Full-00000000-00000009-2000.gz",
@@ -116,7 +116,7 @@ fn the_last_put_of_every_live_key_is_kept_and_a_deletion_at_the_end() {
 }
 
 #[test]
-fn what_was_compacted_once_stays_as_it_is() {
+fn compaction_is_idempotent() {
     let key = Rows::from([row(3, 0, b"a", false), row(9, 0, b"", false)]);
     let mark = (b"scheduledCompactRev".to_vec(), row(12, 0, b"", false).0);
     let buckets = [(&b"key"[..], key.clone()), (b"meta", Rows::from([mark]))];
@@ -134,7 +134,7 @@ fn a_database_without_history_is_refused() {
 
 proptest! {
     #[test]
-    fn it_keeps_what_a_plain_map_of_the_keys_keeps(
+    fn result_matches_a_reference_map(
         changes in prop::collection::vec((0..20_u8, any::<bool>(), any::<bool>()), 0..300),
     ) {
         let (mut main, mut sub, mut rows) = (1, 0, Rows::new());

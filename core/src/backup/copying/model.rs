@@ -1,5 +1,5 @@
-//! A store that is copied again and again into one that a cluster begins to use, in every order: what that
-//! cluster has written last is what its store restores.
+//! Model check of repeated copies into a store that a cluster starts to use. In every order of events, the destination
+//! must restore that cluster's latest write.
 
 use super::*;
 
@@ -28,7 +28,7 @@ const EVENTS: [Event; 6] = [
 struct Store {
     keys: Vec<String>,
     revision: i64,
-    got: Names,
+    manifest: Names,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -36,7 +36,7 @@ struct ModelState {
     now: i64,
     source: Store,
     there: Store,
-    /// What the destination's own cluster has written last.
+    /// The latest write of the destination's own cluster.
     own: Option<String>,
 }
 
@@ -46,7 +46,7 @@ impl Store {
         Listing::read(&prefix, self.keys.iter().map(|it| (it.as_str(), Some(1))))
     }
 
-    /// The last revision that its objects have.
+    /// Returns the highest revision in the store.
     fn newest(&self) -> i64 {
         let listing = self.listing();
         listing
@@ -55,7 +55,7 @@ impl Store {
             .map_or(1, |it| it.key.name.last().get())
     }
 
-    /// Its cluster writes something, and a snapshot. An etcd that is behind its store writes none.
+    /// Simulates a write and a snapshot. An etcd that is behind its store takes no snapshot.
     fn write(&mut self, full: bool, now: i64) -> Option<String> {
         let newest = self.newest();
         self.revision += 7;
@@ -99,9 +99,9 @@ impl ModelState {
         let (source, there) = (self.source.listing(), self.there.listing());
         let stores = Stores {
             source: &source,
-            source_got: &self.source.got,
+            source_manifest: &self.source.manifest,
             destination: &there,
-            destination_got: &self.there.got,
+            destination_manifest: &self.there.manifest,
         };
         let to = Prefix::parse("p").unwrap();
         let now = Timestamp::from_second(self.now).unwrap();
@@ -111,10 +111,12 @@ impl ModelState {
         }
         let copied = plan.streams.iter().flatten().map(|it| it.to.to_string());
         self.there.keys.extend(copied);
-        self.there.got = plan.got.unwrap_or(std::mem::take(&mut self.there.got));
+        self.there.manifest = plan
+            .manifest
+            .unwrap_or(std::mem::take(&mut self.there.manifest));
     }
 
-    /// Whether its store restores what the destination's cluster has written last.
+    /// Returns whether the destination restores its own cluster's latest write.
     fn holds(&self) -> bool {
         let listing = self.there.listing();
         let newest = listing.snapshots().last().map(|it| it.key.to_string());
@@ -122,7 +124,7 @@ impl ModelState {
     }
 }
 
-/// How many states there are within so many events. `Err`: the first in which it is not so.
+/// Returns the number of states up to the given depth, or the first state that violates the invariant.
 fn search(model: &ModelState, events: usize, guarded: bool) -> Result<usize, Vec<Event>> {
     let mut states = 1;
     for event in EVENTS.into_iter().filter(|_| events > 0) {
@@ -140,13 +142,13 @@ fn search(model: &ModelState, events: usize, guarded: bool) -> Result<usize, Vec
 }
 
 #[test]
-fn a_cluster_has_its_own_backups_whatever_is_copied_beside_them() {
+fn copies_never_displace_a_clusters_own_backups() {
     let mut begun = ModelState::default();
     for event in [Event::SourceFull, Event::SourceDelta, Event::Copy] {
         begun = begun.after(event, true);
     }
     begun.there.revision = begun.there.newest();
     println!("{} worlds", search(&begun, 5, true).unwrap());
-    // It is the refusal that does it.
+    // Without the refusal, the invariant is violated.
     search(&begun, 5, false).unwrap_err();
 }

@@ -1,25 +1,25 @@
-//! Reading a delta as it arrives.
+//! Streaming decoder for delta snapshots.
 
 use sha2::{Digest as _, Sha256};
 
 use super::element::{self, EventHeader, RawEventHeader};
 use super::{DIGEST, DeltaDamage, Event, Sequence, Summary};
 
-/// Takes an unpacked delta in pieces of any size and gives its events. Between calls it holds one
-/// event and what of the last piece was not asked for yet.
+/// Decodes events from an uncompressed delta that arrives in pieces of any size. Between calls, the decoder holds one
+/// event and the unread input.
 #[derive(Debug)]
 pub struct Decoder {
     limit: usize,
     sequence: Sequence,
     digest: Sha256,
     state: DecoderState,
-    /// What came and is not read. The last [`DIGEST`] bytes may be the digest.
+    /// Buffered input. The last [`DIGEST`] bytes may be the checksum.
     pub(super) buffer: Vec<u8>,
-    /// How much of the buffer is read.
+    /// Number of consumed bytes in `buffer`.
     read: usize,
-    /// How many bytes were dropped from its front.
+    /// Number of bytes dropped from the front of `buffer`.
     dropped: u64,
-    /// How far the element that begins at `read` was looked through.
+    /// Scan progress within the element that starts at `read`.
     scan: Scan,
     key: Vec<u8>,
     value: Vec<u8>,
@@ -35,17 +35,16 @@ enum DecoderState {
     GivenUp,
 }
 
-/// What [`Decoder::advance`] found.
 enum DecodeStep {
     Element { claimed: RawEventHeader, end: usize },
     NotYet,
 }
 
 impl Decoder {
-    /// Two times the default of `--max-request-bytes` of 10 MiB, as base64, and some more.
+    /// Fits twice the default `--max-request-bytes` of 10 MiB in base64, plus a margin.
     pub const LIMIT: usize = 32 << 20;
 
-    /// One that refuses an element of more than `limit` bytes.
+    /// Creates a decoder that rejects elements larger than `limit` bytes.
     pub fn new(limit: usize) -> Self {
         Self {
             limit,
@@ -61,7 +60,7 @@ impl Decoder {
         }
     }
 
-    /// Takes the next piece. Ask for events until there are none before the next, or it grows.
+    /// Appends input. Drain the events before feeding more, or the buffer grows.
     pub fn feed(&mut self, piece: &[u8]) {
         if self.read > 0 {
             let rest = self.buffer.len() - self.read;
@@ -73,14 +72,14 @@ impl Decoder {
         self.buffer.extend_from_slice(piece);
     }
 
-    /// The next event, or `None` if more bytes are needed. After an error there is nothing more.
+    /// Returns the next event, or `None` if more input is required. Errors are permanent.
     pub fn next_event(&mut self) -> Result<Option<Event<'_>>, DeltaDamage> {
         match self.element() {
-            Ok(Some(meant)) => Ok(Some(Event {
+            Ok(Some(header)) => Ok(Some(Event {
                 key: &self.key,
-                revision: meant.revision,
-                change: meant.body.change(&self.value),
-                time: meant.time,
+                revision: header.revision,
+                change: header.body.change(&self.value),
+                time: header.time,
             })),
             Ok(None) => Ok(None),
             Err(damage) => {
@@ -90,9 +89,9 @@ impl Decoder {
         }
     }
 
-    /// Ends it. All events have to have been taken.
+    /// Verifies the checksum. All events must have been consumed.
     pub fn finish(mut self) -> Result<Summary, DeltaDamage> {
-        // What is left may be white space after the array, or the error that was not seen yet.
+        // The remaining input may be trailing whitespace or contain an error.
         if self.next_event()?.is_some() || self.state == DecoderState::GivenUp {
             return Err(DeltaDamage::GivenUp);
         }
@@ -117,12 +116,12 @@ impl Decoder {
         let DecodeStep::Element { claimed, end } = self.advance()? else {
             return Ok(None);
         };
-        let meant = claimed.meaning(&self.key);
-        let meant = meant.map_err(|why| self.bad_event(why))?;
-        self.sequence.admit(meant.revision)?;
+        let header = claimed.validate(&self.key);
+        let header = header.map_err(|why| self.bad_event(why))?;
+        self.sequence.admit(header.revision)?;
         self.consume(end);
         self.state = DecoderState::AfterElement;
-        Ok(Some(meant))
+        Ok(Some(header))
     }
 
     fn bad_event(&self, why: String) -> DeltaDamage {
@@ -130,7 +129,7 @@ impl Decoder {
         DeltaDamage::Event { at, why }
     }
 
-    /// Goes to the next element, if all of it is there.
+    /// Advances to the next element if it is completely buffered.
     fn advance(&mut self) -> Result<DecodeStep, DeltaDamage> {
         loop {
             let Some(next) = self.skip_white_space() else {
@@ -157,7 +156,7 @@ impl Decoder {
         }
     }
 
-    /// Reads the element that begins here, if it ends.
+    /// Parses the element at the current position if it is completely buffered.
     fn whole_element(&mut self) -> Result<DecodeStep, DeltaDamage> {
         let at = self.read;
         let json = self.buffer.get(at..self.json_end()).unwrap_or_default();
@@ -199,7 +198,7 @@ impl Decoder {
         next
     }
 
-    /// Where what is certainly not digest ends.
+    /// Returns the end of the bytes that cannot be part of the checksum.
     fn json_end(&self) -> usize {
         self.buffer.len().saturating_sub(DIGEST)
     }
@@ -218,7 +217,7 @@ impl Decoder {
     }
 }
 
-/// Looks for the end of a JSON object as it arrives, and at no byte twice.
+/// Finds the end of a JSON object incrementally, scanning each byte once.
 #[derive(Debug, Default)]
 struct Scan {
     at: usize,
@@ -227,8 +226,8 @@ struct Scan {
 }
 
 impl Scan {
-    /// How long the object is that `json` begins with; `None` if it does not end there. Called
-    /// again it has to be given the same bytes and more.
+    /// Returns the length of the object at the start of `json`, or `None` if it is incomplete. The input of each
+    /// further call must extend the previous input.
     fn object_length(&mut self, json: &[u8]) -> Option<usize> {
         while let Some(rest) = json.get(self.at..).filter(|it| !it.is_empty()) {
             let skipped = if self.in_string {
@@ -244,7 +243,7 @@ impl Scan {
             self.at += skipped + 1;
             match rest.get(skipped)? {
                 b'"' => self.in_string = !self.in_string,
-                // Whatever is escaped does not end the string.
+                // An escaped character cannot end the string.
                 b'\\' => self.at += 1,
                 b'{' | b'[' => self.depth += 1,
                 _ => self.depth = self.depth.saturating_sub(1),

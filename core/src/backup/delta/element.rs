@@ -1,5 +1,5 @@
-//! One element of a delta's array, read in one of two ways that agree: [`plain`] knows nothing but
-//! the very bytes that Go and we write, and is fast; [`any`] reads whatever JSON means the same.
+//! Parses one element of a delta's array. [`plain`] is a fast path for the exact bytes that Go and druid write; [`any`]
+//! accepts any equivalent JSON. Both return the same result.
 
 use std::borrow::Cow;
 
@@ -12,7 +12,7 @@ use super::Change;
 use crate::etcd::Revision;
 use crate::text::place_in_json;
 
-/// What an element says, its key and value aside.
+/// The unvalidated fields of an element, except for its key and value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RawEventHeader {
     kind: i32,
@@ -63,18 +63,18 @@ impl Body {
 }
 
 impl RawEventHeader {
-    /// What etcd can have meant by it, or why nothing.
-    pub(super) fn meaning(self, key: &[u8]) -> Result<EventHeader, String> {
+    /// Checks that etcd could have produced this event.
+    pub(super) fn validate(self, key: &[u8]) -> Result<EventHeader, String> {
         if key.is_empty() {
-            return Err("it has no key".to_owned());
+            return Err("the key is missing".to_owned());
         }
         let revision = Revision::new(self.mod_revision);
-        let revision = revision.ok_or_else(|| "it has no mod_revision".to_owned())?;
+        let revision = revision.ok_or_else(|| "mod_revision is missing".to_owned())?;
         let time = self.time;
         let body = match self.kind {
             0 => self.put(revision)?,
             1 => Body::Delete,
-            other => return Err(format!("its type {other} is unknown")),
+            other => return Err(format!("unknown type {other}")),
         };
         Ok(EventHeader {
             revision,
@@ -85,7 +85,7 @@ impl RawEventHeader {
 
     fn put(self, revision: Revision) -> Result<Body, String> {
         if let Some(ttl) = self.lease_ttl.filter(|it| *it < 1) {
-            return Err(format!("no lease lives for {ttl} seconds"));
+            return Err(format!("invalid lease TTL of {ttl} seconds"));
         }
         let created = Revision::new(self.create_revision).filter(|it| *it <= revision);
         match created {
@@ -96,15 +96,15 @@ impl RawEventHeader {
                 lease_ttl: self.lease_ttl.filter(|_| self.lease != 0),
             }),
             Some(_) | None => Err(format!(
-                "no key is of create_revision {}, mod_revision {revision} and version {}",
+                "invalid combination of create_revision {}, mod_revision {revision} and version {}",
                 self.create_revision, self.version
             )),
         }
     }
 }
 
-/// Reads an element that `json` begins with and says how long it is; `None` if it is not all there,
-/// or is not written as Go and we write it. Then what is in `key` and `value` means nothing.
+/// Parses the element at the start of `json` and returns it with its length. Returns `None` if the element is
+/// incomplete or not in canonical form; `key` and `value` are then unspecified.
 pub(super) fn plain(
     json: &[u8],
     key: &mut Vec<u8>,
@@ -143,7 +143,7 @@ pub(super) fn plain(
     Some((header, json.len() - rest.0.len()))
 }
 
-/// What is not read yet.
+/// The unread input.
 struct Plain<'a>(&'a [u8]);
 
 impl<'a> Plain<'a> {
@@ -152,7 +152,7 @@ impl<'a> Plain<'a> {
         Some(())
     }
 
-    /// Up to the next quote.
+    /// Reads up to the next quote.
     fn text(&mut self) -> Option<&'a [u8]> {
         let (text, rest) = self.0.split_at_checked(memchr::memchr(b'"', self.0)?)?;
         self.0 = rest.get(1..)?;
@@ -164,7 +164,7 @@ impl<'a> Plain<'a> {
         BASE64_STANDARD.decode_vec(self.text()?, into).ok()
     }
 
-    /// A number with its name, or zero.
+    /// Reads a numeric field. An absent field is zero.
     fn field(&mut self, name: &[u8]) -> Option<i64> {
         match self.literal(name) {
             Some(()) => self.number(),
@@ -172,7 +172,7 @@ impl<'a> Plain<'a> {
         }
     }
 
-    /// As JSON has it, with something after it.
+    /// Reads a JSON integer, which must be followed by another byte.
     fn number(&mut self) -> Option<i64> {
         let end = self
             .0
@@ -188,7 +188,7 @@ impl<'a> Plain<'a> {
     }
 }
 
-/// Reads a whole element.
+/// Parses a complete element.
 pub(super) fn any(
     json: &[u8],
     key: &mut Vec<u8>,
@@ -199,7 +199,7 @@ pub(super) fn any(
     for (name, text, bytes) in [("key", &kv.key, key), ("value", &kv.value, value)] {
         bytes.clear();
         let decoded = BASE64_STANDARD.decode_vec(text.as_bytes(), bytes);
-        decoded.map_err(|error| format!("its {name} is not base64: {error}"))?;
+        decoded.map_err(|error| format!("the {name} is not base64: {error}"))?;
     }
     Ok(RawEventHeader {
         kind: element.event.kind,
@@ -229,7 +229,7 @@ struct JsonEvent<'a> {
     kv: KeyValue<'a>,
 }
 
-/// The borrowed texts own their bytes only if there is an escape in them, which base64 never needs.
+/// The strings are borrowed unless they contain escapes, which base64 never requires.
 #[derive(Deserialize)]
 struct KeyValue<'a> {
     #[serde(borrow, default)]

@@ -1,4 +1,4 @@
-//! Writing a delta.
+//! Streaming encoder for delta snapshots.
 
 use std::fmt::Write as _;
 
@@ -8,7 +8,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::{Change, DeltaDamage, Event, Sequence, Summary};
 
-/// Writes events as Go would, byte for byte. It keeps nothing but the digest.
+/// Encodes events exactly as Go does, without retaining them.
 #[derive(Clone, Debug, Default)]
 pub struct Encoder {
     sequence: Sequence,
@@ -17,13 +17,11 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// One without events.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Appends an event. It has to be of the last revision or of the one after; one that is not
-    /// changes nothing.
+    /// Appends an event of the current or the next revision. Any other event is rejected without side effects.
     pub fn push(&mut self, event: &Event<'_>, out: &mut Vec<u8>) -> Result<(), DeltaDamage> {
         let first = self.sequence.0.is_none();
         self.sequence.admit(event.revision)?;
@@ -35,7 +33,7 @@ impl Encoder {
         Ok(())
     }
 
-    /// Ends the array and appends the digest. Without events there is nothing to write.
+    /// Closes the array and appends the checksum. Fails if there are no events.
     pub fn finish(mut self, out: &mut Vec<u8>) -> Result<Summary, DeltaDamage> {
         let summary = self.sequence.0.ok_or(DeltaDamage::Empty)?;
         self.digest.update(b"]");
@@ -86,7 +84,7 @@ fn element(event: &Event<'_>, text: &mut String) {
     text.push('}');
 }
 
-/// Go leaves zeros out.
+/// Writes a numeric field. Zero is omitted, as in Go.
 fn number(text: &mut String, name: &str, value: i64) {
     if value != 0 {
         let _ = write!(text, r#","{name}":{value}"#);

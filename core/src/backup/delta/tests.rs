@@ -8,13 +8,13 @@ fn rev(number: i64) -> Revision {
     Revision::new(number).unwrap()
 }
 
-/// Unpacked from a store that etcd-backup-restore wrote.
+/// A decompressed delta written by etcd-backup-restore.
 const GENUINE: &[u8] =
     include_bytes!("../../../tests/data/backup/Incr-00000102-00000102-1795355046");
 /// Go's `encoding/json` of etcd 3.5.27's own event type: every shape of an event.
 const GO: &[u8] = include_bytes!("../../../tests/data/backup/go-delta");
 
-/// Creation, version, value, lease and how long it lives.
+/// Create revision, version, value, lease ID and lease TTL.
 type Put = (i64, i64, Vec<u8>, i64, Option<i64>);
 
 /// An event that owns its bytes.
@@ -89,7 +89,7 @@ fn encode(events: &[Owned]) -> Vec<u8> {
     out
 }
 
-/// With the digest that it should have.
+/// Appends the correct checksum.
 fn sealed(json: &str) -> Vec<u8> {
     let mut bytes = json.as_bytes().to_vec();
     bytes.extend_from_slice(&Sha256::digest(json));
@@ -101,7 +101,7 @@ fn damage(json: &str) -> DeltaDamage {
 }
 
 #[test]
-fn a_genuine_delta_is_read_and_written_byte_for_byte() {
+fn upstream_delta_round_trips_byte_for_byte() {
     let (events, summary) = decode(GENUINE, 64, Decoder::LIMIT).unwrap();
     let expected = Owned {
         key: b"/registry/events/e1".to_vec(),
@@ -115,7 +115,7 @@ fn a_genuine_delta_is_read_and_written_byte_for_byte() {
 }
 
 #[test]
-fn what_go_writes_is_read_and_written_byte_for_byte() {
+fn go_output_round_trips_byte_for_byte() {
     for piece in [1, 2, 31, 32, 33, GO.len()] {
         let (events, summary) = decode(GO, piece, Decoder::LIMIT).unwrap();
         let revisions: Vec<_> = events.iter().map(|it| it.revision).collect();
@@ -132,7 +132,7 @@ fn what_go_writes_is_read_and_written_byte_for_byte() {
 }
 
 #[test]
-fn a_flip_of_any_byte_and_a_cut_anywhere_are_found() {
+fn any_flipped_byte_or_truncation_is_detected() {
     for at in 0..GO.len() {
         for bit in 0..8 {
             let mut bytes = GO.to_vec();
@@ -167,7 +167,7 @@ fn fields_of_a_later_version_white_space_and_time_zones_are_read() {
 }
 
 #[test]
-fn an_array_is_held_to_its_shape() {
+fn malformed_array_is_rejected() {
     for (json, expected) in [
         (PUT.to_owned(), "`[`"),
         ("[null]".to_owned(), "`{`"),
@@ -195,27 +195,27 @@ fn an_array_is_held_to_its_shape() {
 }
 
 #[test]
-fn an_event_has_to_be_one_that_etcd_can_make() {
+fn invalid_event_is_rejected() {
     for (from, to, why) in [
-        ("\"key\":\"YQ==\",", "", "it has no key"),
-        ("YQ==", "YQ=", "its key is not base64"),
-        ("YQ==", "Y\\n==", "its key is not base64"),
+        ("\"key\":\"YQ==\",", "", "the key is missing"),
+        ("YQ==", "YQ=", "the key is not base64"),
+        ("YQ==", "Y\\n==", "the key is not base64"),
         (
             "\"mod_revision\":3",
             "\"mod_revision\":0",
-            "it has no mod_revision",
+            "mod_revision is missing",
         ),
         (
             "\"create_revision\":2",
             "\"create_revision\":4",
-            "no key is of create_revision 4",
+            "invalid combination of create_revision 4",
         ),
         (
             "\"version\":1",
             "\"version\":0",
-            "no key is of create_revision 2",
+            "invalid combination of create_revision 2",
         ),
-        ("{\"kv\"", "{\"type\":2,\"kv\"", "its type 2 is unknown"),
+        ("{\"kv\"", "{\"type\":2,\"kv\"", "unknown type 2"),
         (
             "\"version\":1",
             "\"version\":1,\"version\":1",
@@ -230,7 +230,7 @@ fn an_event_has_to_be_one_that_etcd_can_make() {
         (
             "05Z\"",
             "05Z\",\"leaseTTL\":0",
-            "no lease lives for 0 seconds",
+            "invalid lease TTL of 0 seconds",
         ),
         ("05Z\"", "05Z\",\"leaseTTL\":\"5\"", "not what belongs"),
         ("2026-01-02", "yesterday", "not what belongs"),
@@ -246,7 +246,7 @@ fn an_event_has_to_be_one_that_etcd_can_make() {
 }
 
 #[test]
-fn revisions_do_not_go_back_and_none_is_missing() {
+fn revisions_must_be_contiguous() {
     let of = |revision| {
         PUT.replace(
             "\"mod_revision\":3",
@@ -279,7 +279,7 @@ fn revisions_do_not_go_back_and_none_is_missing() {
 }
 
 #[test]
-fn the_time_of_a_lease_stands_beside_the_event_and_only_there() {
+fn lease_ttl_is_only_encoded_next_to_the_event() {
     let (events, _) = decode(GENUINE, 64, Decoder::LIMIT).unwrap();
     let (text, digest) = GENUINE.split_last_chunk::<DIGEST>().unwrap();
     let text = String::from_utf8(text.to_vec()).unwrap();
@@ -298,7 +298,7 @@ fn the_time_of_a_lease_stands_beside_the_event_and_only_there() {
     assert_eq!(events[0].put, Some((2, 1, Vec::new(), 0, None)));
 }
 
-/// Both ways of reading one element.
+/// Parses an element with both parsers.
 fn both_ways(json: &[u8]) -> (Option<Read>, Result<Read, String>) {
     let read = |claimed, key, value| Read {
         claimed,
@@ -338,7 +338,7 @@ fn memory_is_bounded_by_the_limit_and_the_piece() {
 }
 
 #[test]
-fn a_delta_that_is_not_taken_to_its_end_is_not_whole() {
+fn finish_fails_with_unread_events() {
     let mut decoder = Decoder::new(1 << 20);
     decoder.feed(GO);
     assert!(decoder.next_event().unwrap().is_some());
@@ -346,10 +346,13 @@ fn a_delta_that_is_not_taken_to_its_end_is_not_whole() {
 }
 
 #[test]
-fn a_delta_of_other_revisions_than_its_name_is_refused() {
+fn range_must_match_the_name() {
     let (_, summary) = decode(GO, 64, 1 << 20).unwrap();
     let error = summary.check(rev(3), rev(7)).unwrap_err().to_string();
-    assert_eq!(error, "it is named for revisions 3 to 7 and has 3 to 6");
+    assert_eq!(
+        error,
+        "the delta snapshot is named for revisions 3 to 7 but contains 3 to 6"
+    );
 }
 
 fn any_events() -> impl Strategy<Value = Vec<Owned>> {
@@ -379,7 +382,7 @@ fn any_events() -> impl Strategy<Value = Vec<Owned>> {
 
 proptest! {
     #[test]
-    fn what_is_written_is_read_in_pieces_of_any_size(events in any_events(), piece in 1_usize..300) {
+    fn round_trips_with_any_piece_size(events in any_events(), piece in 1_usize..300) {
         let bytes = encode(&events);
         let (read, summary) = decode(&bytes, piece, 1 << 20).unwrap();
         prop_assert_eq!(summary.events, events.len() as u64);
@@ -388,7 +391,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_written_is_read_the_fast_way_and_both_ways_agree(events in any_events()) {
+    fn encoder_output_takes_the_fast_path(events in any_events()) {
         for event in events {
             let event = Owned { revision: 7, ..event };
             let bytes = encode(&[event]);
@@ -399,7 +402,7 @@ proptest! {
     }
 
     #[test]
-    fn what_the_fast_way_reads_the_other_reads_too(
+    fn general_parser_accepts_all_fast_path_input(
         events in any_events(),
         cut in prop::option::of(any::<prop::sample::Index>()),
         changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>(), "[-0-9\"\\\\{}:,=a ]"), 0..4),
@@ -423,12 +426,12 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_it_panic(bytes in prop::collection::vec(any::<u8>(), 0..200), piece in 1_usize..50) {
+    fn arbitrary_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..200), piece in 1_usize..50) {
         let _ = decode(&bytes, piece, 64);
     }
 
     #[test]
-    fn no_text_like_a_delta_makes_it_panic(text in "[\\[\\]{},:\" \\\\a1]{0,80}", piece in 1_usize..50) {
+    fn delta_like_text_does_not_panic(text in "[\\[\\]{},:\" \\\\a1]{0,80}", piece in 1_usize..50) {
         let _ = decode(&sealed(&format!("[{{{text}")), piece, 64);
     }
 }

@@ -36,7 +36,7 @@ fn at(name: &str, after: i64) -> (String, i64) {
 }
 
 #[test]
-fn the_newest_full_and_what_follows_it_however_the_store_lists_them() {
+fn newest_chain_is_independent_of_listing_order() {
     let older = "Full-00000000-00000050-9.gz";
     let before = "Incr-00000051-00000101-1.gz";
     let expected = (FULL.to_owned(), vec![at(A, 101), at(B, 110)], 120);
@@ -45,7 +45,7 @@ fn the_newest_full_and_what_follows_it_however_the_store_lists_them() {
 }
 
 #[test]
-fn revisions_are_numbers_and_not_text() {
+fn revisions_sort_numerically() {
     let long = "Incr-00000102-100000000-2.gz";
     let next = "Incr-100000001-100000009-3.gz";
     let expected = vec![at(long, 101), at(next, 100_000_000)];
@@ -66,7 +66,7 @@ fn deltas_of_two_writers_overlap_and_restore() {
 }
 
 #[test]
-fn a_delta_that_begins_early_closes_what_would_be_a_hole() {
+fn overlapping_delta_closes_a_gap() {
     let late = "Incr-00000115-00000120-4.gz";
     let wide = "Incr-00000108-00000130-5.gz";
     assert_eq!(
@@ -76,7 +76,7 @@ fn a_delta_that_begins_early_closes_what_would_be_a_hole() {
 }
 
 #[test]
-fn a_base_that_holds_more_than_its_name_says_skips_what_it_holds() {
+fn events_already_in_the_base_are_skipped() {
     let listing = listing(&[FULL, A, B]);
     let base = listing.bases().next().unwrap();
     let chain = listing.chain(base, revision(115)).unwrap();
@@ -89,7 +89,7 @@ fn a_base_that_holds_more_than_its_name_says_skips_what_it_holds() {
 }
 
 #[test]
-fn what_a_base_holds_can_close_a_hole_in_the_names() {
+fn base_content_can_close_a_gap_in_the_names() {
     let listing = listing(&[FULL, B]);
     assert!(matches!(listing.newest(), Err(Refusal::Hole { .. })));
     let base = listing.bases().next().unwrap();
@@ -100,14 +100,14 @@ fn what_a_base_holds_can_close_a_hole_in_the_names() {
 }
 
 #[test]
-fn a_hole_names_what_comes_after_it_and_what_can_be_restored() {
+fn gap_error_names_next_object_and_restorable_revision() {
     let error = listing(&[FULL, A, "Incr-00000113-00000120-3.gz"])
         .newest()
         .unwrap_err();
     assert_eq!(
         error.to_string(),
-        "no object has the revisions 111 to 112: the next, p/v2/Incr-00000113-00000120-3.gz, \
-         begins at 113; everything up to revision 110 can be restored"
+        "revisions 111 to 112 are missing: the next snapshot, p/v2/Incr-00000113-00000120-3.gz, starts at 113; \
+         everything up to revision 110 can be restored"
     );
     let Refusal::Hole { reach, .. } = error else {
         panic!("{error}");
@@ -116,7 +116,7 @@ fn a_hole_names_what_comes_after_it_and_what_can_be_restored() {
 }
 
 #[test]
-fn deltas_alone_and_nothing_at_all_are_told_apart() {
+fn missing_base_is_distinguished_from_empty_store() {
     let error = listing(&[A, B]).newest().unwrap_err();
     assert!(
         matches!(error, Refusal::NoFull { deltas: 2, .. }),
@@ -140,13 +140,25 @@ fn deltas_alone_and_nothing_at_all_are_told_apart() {
 }
 
 #[test]
-fn snapshots_that_are_not_where_they_belong_are_told() {
+fn misplaced_snapshots_are_reported() {
     for (key, remedy) in [
-        ("a/v2/Full-00000000-00000101-1.gz", "in a/v2/: name a, too"),
-        ("Full-00000000-00000101-1.gz", "not in v2/: put them there"),
-        ("V2/Full-00000000-00000101-1.gz", "in V2/: call it v2/"),
-        ("etcd-snapshot-node-1", "name one of the files itself"),
-        ("v2/.DS_Store", "name one of the files itself"),
+        (
+            "a/v2/Full-00000000-00000101-1.gz",
+            "in a/v2/: include a in the store path",
+        ),
+        (
+            "Full-00000000-00000101-1.gz",
+            "outside v2/: move them into v2/",
+        ),
+        (
+            "V2/Full-00000000-00000101-1.gz",
+            "in V2/: rename that directory to v2/",
+        ),
+        (
+            "etcd-snapshot-node-1",
+            "specify the path of an etcd snapshot file",
+        ),
+        ("v2/.DS_Store", "specify the path of an etcd snapshot file"),
     ] {
         let listing = Listing::read(&Prefix::default(), [(key, None)]);
         let message = listing.newest().unwrap_err().to_string();
@@ -165,7 +177,7 @@ fn an_unreadable_object_is_named_unless_another_covers_it() {
         matches!(
             error,
             Refusal::Base {
-                flaw: ObjectDefect::Codec(_),
+                defect: ObjectDefect::Codec(_),
                 ..
             }
         ),
@@ -175,8 +187,8 @@ fn an_unreadable_object_is_named_unless_another_covers_it() {
     let error = listing(&[FULL, A, zst]).newest().unwrap_err();
     assert_eq!(
         error.to_string(),
-        "p/v2/Incr-00000111-00000120-3.zst: its suffix .zst is of no known compression (gz, zlib, \
-         Z); everything up to revision 110 can be restored"
+        "p/v2/Incr-00000111-00000120-3.zst: unknown compression suffix .zst (supported: gz, zlib, Z); everything up \
+         to revision 110 can be restored"
     );
     assert_eq!(newest(&[FULL, A, zst, B]).1, [at(A, 101), at(B, 110)]);
     let prefix = Prefix::parse("").unwrap();
@@ -186,7 +198,7 @@ fn an_unreadable_object_is_named_unless_another_covers_it() {
         matches!(
             error,
             Refusal::Base {
-                flaw: ObjectDefect::NoBytes,
+                defect: ObjectDefect::NoBytes,
                 ..
             }
         ),
@@ -208,14 +220,14 @@ fn a_later_full_of_a_lower_revision_is_reported_if_it_is_much_later() {
     let compacted = "Full-00000000-00000008-3601.gz";
     let listing = listing(&[FULL, reset, compacted, "Full-00000000-00000006-1.gz"]);
     let found: Vec<_> = listing
-        .younger_but_lower()
+        .newer_with_lower_revision()
         .map(|it| it.key.name.to_string())
         .collect();
     assert_eq!(found, [reset]);
 }
 
 #[test]
-fn a_delta_that_begins_below_a_full_snapshot_long_after_it_is_of_another_history() {
+fn late_delta_below_a_full_snapshot_indicates_divergence() {
     let handed_over = "Incr-00000100-00000103-61.gz";
     let reset = "Incr-00000099-00000120-62.gz";
     let next = "Incr-00000102-00000110-9999.gz";
@@ -225,18 +237,18 @@ fn a_delta_that_begins_below_a_full_snapshot_long_after_it_is_of_another_history
         reset,
         next,
         "Incr-00000090-00000101-0.gz",
-        // What had waited when the full snapshot was begun.
+        // This delta was queued when the full snapshot started.
         "Incr-00000090-00000101-9999.gz",
     ]);
     let found: Vec<_> = listing
-        .younger_but_lower()
+        .newer_with_lower_revision()
         .map(|it| it.key.name.to_string())
         .collect();
     assert_eq!(found, [reset]);
 }
 
 proptest! {
-    /// Held against the definition: a chain reaches R if every revision up to R is in some object.
+    /// Checks the definition: a chain reaches R if every revision up to R is in some object.
     #[test]
     fn a_chain_reaches_exactly_what_is_covered(
         spans in prop::collection::vec((1_i64..30, 0_i64..8), 0..12),
@@ -275,7 +287,7 @@ proptest! {
 }
 
 #[test]
-fn the_tail_is_what_the_names_say_whether_it_connects_or_not() {
+fn tail_ignores_gaps() {
     let hole = "Incr-00000130-00000140-4.gz";
     let older = "Full-00000000-00000050-9.gz";
     let names = |listing: &Listing| {

@@ -69,12 +69,12 @@ fn any_key() -> impl Strategy<Value = Key> {
 
 proptest! {
     #[test]
-    fn what_is_printed_is_read(key in any_key()) {
+    fn format_then_parse_round_trips(key in any_key()) {
         prop_assert_eq!(Key::parse(&key.prefix, &key.to_string()), Ok(key));
     }
 
     #[test]
-    fn what_is_read_is_printed(text in "(p/)?v[12]/(Backup-[0-9]{1,3}/)?(Full|Incr|X)-[0-9]{7,10}-[0-9]{7,10}-[0-9]{1,10}(\\.(gz|Z|zlib|zst|final|))?(\\.final)?(/[0-9]{9,11})?") {
+    fn parse_then_format_round_trips(text in "(p/)?v[12]/(Backup-[0-9]{1,3}/)?(Full|Incr|X)-[0-9]{7,10}-[0-9]{7,10}-[0-9]{1,10}(\\.(gz|Z|zlib|zst|final|))?(\\.final)?(/[0-9]{9,11})?") {
         for prefix in ["", "p"] {
             let prefix = Prefix::parse(prefix).unwrap();
             if let Ok(key) = Key::parse(&prefix, &text) {
@@ -84,14 +84,14 @@ proptest! {
     }
 
     #[test]
-    fn no_text_makes_it_panic(text in "\\PC*") {
+    fn arbitrary_text_does_not_panic(text in "\\PC*") {
         let _ = Name::parse(&text);
         let _ = Key::parse(&Prefix::parse("").unwrap(), &text);
     }
 }
 
 #[test]
-fn genuine_names_say_what_they_cover() {
+fn upstream_names_are_parsed() {
     let full = Name::parse("Full-00000000-00000101-1795355041.gz").unwrap();
     assert_eq!((full.kind(), full.last()), (Kind::Full, rev(101)));
     assert_eq!(full.created().time().to_string(), "2026-11-22T13:44:01Z");
@@ -105,7 +105,7 @@ fn genuine_names_say_what_they_cover() {
 }
 
 #[test]
-fn new_names_are_those_of_the_other_tool() {
+fn new_names_match_etcd_backup_restore() {
     let at = UnixSeconds::of("2026-11-22T13:44:01.9Z".parse().unwrap()).unwrap();
     let full = Name::full(rev(101), at, Codec::Gzip, true);
     assert_eq!(
@@ -163,7 +163,7 @@ fn prefixes_are_cleaned_and_dots_refused() {
     let error = Prefix::parse("a/../b").unwrap_err().to_string();
     assert_eq!(
         error,
-        "the store prefix \"a/../b\" has the component \"..\": leave it out"
+        "store prefix \"a/../b\" must not contain the component \"..\""
     );
 }
 

@@ -159,7 +159,7 @@ fn replay(base: &Buckets, plan: Plan, deltas: &[&[Event<'_>]]) -> Result<(Bucket
 }
 
 #[test]
-fn what_belongs_to_the_old_cluster_is_left_out_and_the_rest_is_kept() {
+fn only_the_old_cluster_identity_is_dropped() {
     let (mut new, report) = replay(&base(), plan(), &[]).unwrap();
     let mut expected = base();
     for name in ["members_removed", "cluster", "alarm", "authRoles"] {
@@ -235,7 +235,7 @@ fn events_become_rows_in_the_order_of_their_revisions() {
 }
 
 #[test]
-fn a_hole_between_deltas_is_named() {
+fn gap_between_deltas_is_reported() {
     let hole = |after, found| {
         Err(ReplayError::Hole {
             after: revision(after),
@@ -247,7 +247,7 @@ fn a_hole_between_deltas_is_named() {
     let first = [put(b"a", 6, 0, None)];
     let late = [put(b"a", 8, 0, None)];
     assert_eq!(replay(&base(), plan(), &[&first, &late]), hole(6, 8));
-    // The mark of a compaction is a revision that the base has.
+    // A compaction marker counts toward the base's revision.
     let mut marked = base();
     let meta = marked.get_mut(&b"meta"[..]).unwrap();
     meta.insert(b"scheduledCompactRev".to_vec(), row_key(7, 0, false));
@@ -255,7 +255,7 @@ fn a_hole_between_deltas_is_named() {
 }
 
 #[test]
-fn a_lease_that_is_younger_than_the_base_gets_a_record() {
+fn lease_granted_after_the_base_gets_a_record() {
     let events = [
         put(b"a", 6, 7, Some(9)),
         put(b"b", 7, -9, None),
@@ -280,7 +280,7 @@ fn a_lease_that_is_younger_than_the_base_gets_a_record() {
 }
 
 #[test]
-fn a_raised_revision_is_a_mark_and_all_before_it_is_compacted() {
+fn revision_bump_marks_earlier_revisions_compacted() {
     let bump = NonZeroU32::new(1000);
     let events = [put(b"a", 6, 0, None), put(b"b", 6, 0, None)];
     let (new, report) = replay(&base(), Plan { bump, ..plan() }, &[&events]).unwrap();
@@ -297,7 +297,7 @@ fn a_raised_revision_is_a_mark_and_all_before_it_is_compacted() {
         row_key(i64::MAX - 999, 0, false),
     );
     let error = replay(&last, Plan { bump, ..plan() }, &[]).unwrap_err();
-    let text = "revision 9223372036854774808 cannot be raised by 1000";
+    let text = "revision 9223372036854774808 cannot be increased by 1000";
     assert_eq!(error.to_string(), text);
 }
 
@@ -311,20 +311,20 @@ fn a_base_that_etcd_would_not_start_with_is_refused() {
     };
     assert_eq!(
         error("key", b"x", b""),
-        "its bucket `key` has a row that is no revision: 78"
+        "bucket `key` has a row with an invalid revision: 78"
     );
     assert_eq!(
         error("key", &row_key(6, 0, false), b"\x0a\x09"),
-        "row 00000000000000065f0000000000000000 of its bucket `key` cannot be read: \
-         it ends within field 1"
+        "cannot decode row 00000000000000065f0000000000000000 of bucket `key`: \
+         truncated in field 1"
     );
     assert_eq!(
         error("lease", b"x", b"\x08"),
-        "row 78 of its bucket `lease` cannot be read: it ends within field 1"
+        "cannot decode row 78 of bucket `lease`: truncated in field 1"
     );
     assert_eq!(
         error("alarm", b"\x08", b""),
-        "row 08 of its bucket `alarm` cannot be read: it ends within field 1"
+        "cannot decode row 08 of bucket `alarm`: truncated in field 1"
     );
     let mut other = base();
     other.remove(&b"key"[..]);
@@ -336,7 +336,7 @@ fn a_base_that_etcd_would_not_start_with_is_refused() {
 }
 
 #[test]
-fn a_new_cluster_that_nothing_was_written_to_is_a_base() {
+fn empty_cluster_is_a_valid_base() {
     let empty = Buckets::from([(b"key".to_vec(), BTreeMap::new())]);
     let events = [put(b"a", 2, 0, None)];
     let (new, report) = replay(&empty, plan(), &[&events]).unwrap();
@@ -353,7 +353,7 @@ fn any_history() -> impl Strategy<Value = Vec<usize>> {
 proptest! {
     /// However a history is cut into a base and deltas that may overlap, the database is the same.
     #[test]
-    fn a_history_is_the_same_from_whatever_base_and_deltas(
+    fn result_is_independent_of_snapshot_boundaries(
         history in any_history(),
         cuts in prop::collection::vec((any::<prop::sample::Index>(), 0..4_usize), 0..6),
         of_base in any::<prop::sample::Index>(),
@@ -389,11 +389,11 @@ proptest! {
 }
 
 #[test]
-fn a_database_of_a_series_that_is_not_known_is_refused() {
+fn unknown_storage_version_is_refused() {
     let mut base = base();
     base.get_mut(&b"meta"[..])
         .unwrap()
         .insert(b"storageVersion".to_vec(), b"3.8.0".to_vec());
     let why = replay(&base, plan(), &[]).unwrap_err().to_string();
-    assert!(why.starts_with("the backup is of etcd 3.8"), "{why}");
+    assert!(why.starts_with("the backup is from etcd 3.8"), "{why}");
 }

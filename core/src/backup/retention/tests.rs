@@ -22,15 +22,15 @@ fn full(revision: i64, created: i64) -> String {
     format!("Full-00000000-{revision:08}-{created}.gz")
 }
 
-fn policy(fulls: Fulls, deltas: i64) -> Policy {
+fn policy(fulls: FullSnapshotPolicy, deltas: i64) -> Policy {
     Policy {
         fulls,
         deltas: SignedDuration::from_secs(deltas),
     }
 }
 
-fn limit(count: usize) -> Fulls {
-    Fulls::LimitBased(NonZeroUsize::new(count).unwrap())
+fn limit(count: usize) -> FullSnapshotPolicy {
+    FullSnapshotPolicy::LimitBased(NonZeroUsize::new(count).unwrap())
 }
 
 fn gone(names: &[String], policy: &Policy, now: i64) -> Vec<String> {
@@ -38,7 +38,7 @@ fn gone(names: &[String], policy: &Policy, now: i64) -> Vec<String> {
     deletions.iter().map(|it| it.key.name.to_string()).collect()
 }
 
-/// Takes a full snapshot and cleans up, again and again.
+/// Alternates between taking a full snapshot and collecting garbage.
 fn simulate(every: i64, days: i64) -> Vec<i64> {
     let mut names: Vec<(i64, String)> = Vec::new();
     let mut now = MONDAY;
@@ -46,7 +46,7 @@ fn simulate(every: i64, days: i64) -> Vec<i64> {
         now = MONDAY + round * every;
         names.push((now, full(round + 1, now)));
         let all: Vec<String> = names.iter().map(|it| it.1.clone()).collect();
-        let gone = gone(&all, &policy(Fulls::Exponential, 0), now);
+        let gone = gone(&all, &policy(FullSnapshotPolicy::Exponential, 0), now);
         names.retain(|(_, name)| !gone.contains(name));
     }
     names.iter().map(|(created, _)| now - created).collect()
@@ -83,18 +83,18 @@ fn sixty_days_of_hourly_snapshots_leave_four_weeks_of_history() {
 }
 
 #[test]
-fn every_full_of_the_current_hour_stays() {
+fn all_full_snapshots_of_the_current_hour_are_kept() {
     let now = MONDAY + 30 * 60;
     let minutes = |it: i64| full(100 + it, MONDAY + it * 60);
     let names: Vec<String> = (-3..=30).map(minutes).collect();
     assert_eq!(
-        gone(&names, &policy(Fulls::Exponential, 0), now),
+        gone(&names, &policy(FullSnapshotPolicy::Exponential, 0), now),
         [minutes(-2), minutes(-3)]
     );
 }
 
 #[test]
-fn the_limit_counts_fulls_that_can_be_read() {
+fn limit_counts_only_readable_full_snapshots() {
     let mut names: Vec<String> = (1..=5).map(|it| full(it * 10, MONDAY + it)).collect();
     names.push(format!("Full-00000000-00000045-{}.zst", MONDAY + 5));
     let now = MONDAY + DAY;
@@ -103,7 +103,7 @@ fn the_limit_counts_fulls_that_can_be_read() {
 }
 
 #[test]
-fn deltas_go_when_they_expire_newest_first_and_before_fulls() {
+fn expired_deltas_are_deleted_newest_first_before_full_snapshots() {
     let delta = |start: i64, last: i64, at: i64| format!("Incr-{start:08}-{last:08}-{at}.gz");
     let names = vec![
         delta(2, 9, MONDAY),
@@ -121,7 +121,7 @@ fn deltas_go_when_they_expire_newest_first_and_before_fulls() {
 }
 
 #[test]
-fn nothing_goes_without_a_full_that_can_be_read() {
+fn nothing_is_deleted_without_a_readable_full_snapshot() {
     let old = [
         "Incr-00000002-00000009-1.gz".to_owned(),
         "Full-00000000-00000010-2.zst".to_owned(),
@@ -129,7 +129,7 @@ fn nothing_goes_without_a_full_that_can_be_read() {
     ];
     for names in [&old[..0], &old[..1], &old[..]] {
         assert!(gone(names, &policy(limit(1), 0), MONDAY).is_empty());
-        assert!(gone(names, &policy(Fulls::Exponential, 0), MONDAY).is_empty());
+        assert!(gone(names, &policy(FullSnapshotPolicy::Exponential, 0), MONDAY).is_empty());
     }
 }
 
@@ -151,9 +151,9 @@ fn any_store() -> impl Strategy<Value = Vec<String>> {
 
 proptest! {
     #[test]
-    fn whatever_is_in_the_store(
+    fn retention_is_idempotent_and_preserves_the_newest_chain(
         names in any_store(),
-        fulls in prop_oneof![Just(Fulls::Exponential), (1_usize..9).prop_map(limit)],
+        fulls in prop_oneof![Just(FullSnapshotPolicy::Exponential), (1_usize..9).prop_map(limit)],
         deltas in 0..10 * DAY,
     ) {
         let policy = policy(fulls, deltas);
@@ -162,16 +162,16 @@ proptest! {
         let left: Vec<String> = names.iter().filter(|name| {
             !deletions.iter().any(|it| it.key.name.to_string() == **name)
         }).cloned().collect();
-        // Once done there is nothing left to do.
+        // A second run deletes nothing.
         prop_assert_eq!(decide(&listing(&left), &policy, at(MONDAY)), Vec::new());
-        // The newest full and what can be restored are as before.
+        // The newest full snapshot and the restorable revision are unchanged.
         let after = listing(&left);
         prop_assert_eq!(after.bases().next(), before.bases().next());
         prop_assert_eq!(after.newest(), before.newest());
         for it in &deletions {
             let created = it.key.name.created().time();
             prop_assert!(created <= at(MONDAY));
-            match it.why {
+            match it.reason {
                 ExpiryReason::DeltaExpired { kept } => {
                     prop_assert_ne!(it.key.name.kind(), Kind::Full);
                     prop_assert!(at(MONDAY).duration_since(created) > kept);

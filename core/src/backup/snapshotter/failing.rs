@@ -1,4 +1,4 @@
-//! What fails at present, and when it is tried again.
+//! Tracks failing operations and their retry times.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use jiff::Timestamp;
 
 use crate::backoff::Backoff;
 
-/// What can fail.
+/// An operation with its own backoff.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Op {
     Survey,
@@ -19,44 +19,50 @@ pub(super) enum Op {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct FailingOp {
     pub(super) failures: u32,
-    pub(super) again: Timestamp,
+    pub(super) retry_at: Timestamp,
     pub(super) why: String,
 }
 
-/// What fails at present.
+/// The operations whose last attempt failed.
 #[derive(Clone, Debug, Default)]
 pub(super) struct FailingOps(pub(super) BTreeMap<Op, FailingOp>);
 
 impl FailingOps {
-    pub(super) fn note(&mut self, op: Op, why: String, moment: Moment, backoff: &Backoff) {
+    pub(super) fn record_failure(
+        &mut self,
+        op: Op,
+        why: String,
+        moment: Moment,
+        backoff: &Backoff,
+    ) {
         let failures = self.0.get(&op).map_or(0, |it| it.failures) + 1;
-        let wait = backoff.wait(failures, moment.chance);
-        let problem = FailingOp {
+        let wait = backoff.wait(failures, moment.jitter);
+        let failure = FailingOp {
             failures,
-            again: moment.now.saturating_add(wait).unwrap_or(Timestamp::MAX),
+            retry_at: moment.now.saturating_add(wait).unwrap_or(Timestamp::MAX),
             why,
         };
-        self.0.insert(op, problem);
+        self.0.insert(op, failure);
     }
 
-    pub(super) fn over(&mut self, op: Op) {
+    pub(super) fn clear(&mut self, op: Op) {
         self.0.remove(&op);
     }
 
-    pub(super) fn ready(&self, op: Op, now: Timestamp) -> bool {
-        self.0.get(&op).is_none_or(|it| it.again <= now)
+    pub(super) fn may_attempt(&self, op: Op, now: Timestamp) -> bool {
+        self.0.get(&op).is_none_or(|it| it.retry_at <= now)
     }
 
-    pub(super) fn at_once(&mut self, op: Op, now: Timestamp) {
-        if let Some(problem) = self.0.get_mut(&op) {
-            problem.again = now;
+    pub(super) fn skip_backoff(&mut self, op: Op, now: Timestamp) {
+        if let Some(failure) = self.0.get_mut(&op) {
+            failure.retry_at = now;
         }
     }
 }
 
-/// The time and a throw of the dice.
+/// The current time and a random number for backoff jitter.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Moment {
     pub(super) now: Timestamp,
-    pub(super) chance: u16,
+    pub(super) jitter: u16,
 }

@@ -1,4 +1,4 @@
-//! What the snapshotter tells of itself.
+//! The health and state that the snapshotter reports.
 
 use std::fmt;
 
@@ -8,55 +8,46 @@ use super::super::listing::Object;
 use super::Diverged;
 use crate::etcd::Revision;
 
-/// How backups stand.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Health {
-    /// Another member's sidecar takes them, or nobody knows who leads.
+    /// This member is not known to be the leader, so its sidecar takes no snapshots.
     Idle,
-    /// Everything up to `age` ago is in the store, or nothing is yet and it was just begun.
+    /// The backups are current, or the snapshotter has only just started.
     Healthy {
-        /// How long ago; `None` before the first snapshot.
+        /// Time since [`State::as_of`]. `None` before the first snapshot.
         age: Option<SignedDuration>,
     },
-    /// The store is further behind than three periods.
-    Late {
-        /// How far.
-        age: SignedDuration,
-    },
-    /// Something failed twice in a row.
-    Failing {
-        /// What and why.
-        why: String,
-    },
-    /// Nothing is written.
+    /// The store lags by more than three delta periods or, without deltas, by two scheduled full snapshots.
+    Late { age: SignedDuration },
+    /// An operation failed at least twice in a row.
+    Failing { why: String },
+    /// No snapshots are taken.
     Diverged(Diverged),
 }
 
-/// Where the snapshotter is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct State {
-    /// How backups stand.
     pub health: Health,
-    /// Whether it is this sidecar that takes them.
+    /// Whether this sidecar is taking snapshots.
     pub active: bool,
     /// The newest full snapshot.
     pub base: Option<Object>,
-    /// What the store covers.
+    /// The store can restore everything up to this revision.
     pub covered: Option<Revision>,
-    /// Everything up to this time is in the store.
+    /// The store contains every write up to this time.
     pub as_of: Option<Timestamp>,
     /// The last revision of the newest delta.
     pub newest_delta: Option<Revision>,
-    /// Bytes that wait to be cut into a delta, unpacked.
+    /// Uncompressed size of the spool.
     pub spooled: u64,
-    /// Deltas that wait to be uploaded.
+    /// Number of deltas queued for upload.
     pub waiting: usize,
     /// Whether a full snapshot is being taken.
     pub full_running: bool,
 }
 
 impl Health {
-    /// Whether nobody has to look.
+    /// Returns whether the backups need no attention.
     pub fn is_good(&self) -> bool {
         match self {
             Self::Idle | Self::Healthy { .. } => true,
@@ -68,14 +59,16 @@ impl Health {
 impl fmt::Display for Health {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Idle => f.write_str("idle: this member does not lead"),
-            Self::Healthy { age: None } => f.write_str("healthy: the first snapshot is under way"),
+            Self::Idle => f.write_str("idle: this member is not the leader"),
+            Self::Healthy { age: None } => {
+                f.write_str("healthy: the first snapshot is in progress")
+            }
             Self::Healthy { age: Some(age) } => {
-                write!(f, "healthy: covered up to {} s ago", age.as_secs())
+                write!(f, "healthy: backed up as of {} s ago", age.as_secs())
             }
             Self::Late { age } => write!(
                 f,
-                "late: covered up to {} s ago; check the store and etcd",
+                "late: backed up as of {} s ago; check the backup store and etcd",
                 age.as_secs()
             ),
             Self::Failing { why } => write!(f, "failing: {why}"),

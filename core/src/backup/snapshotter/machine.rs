@@ -1,4 +1,4 @@
-//! Who leads, what is asked, and the way to [`Running`] and out of it.
+//! The outer state machine: leadership, requests, shutdown, and the transitions into and out of [`Running`].
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -6,7 +6,7 @@ use super::super::history::History;
 use super::failing::{FailingOps, Moment, Op};
 use super::health::{Health, State};
 use super::running::{RevisionRegressed, Running};
-use super::shared::{Role, Shared, Waiting};
+use super::shared::{PendingRequest, Role, Shared};
 use super::view::StoreView;
 use super::{
     Action, Answer, Config, Denial, Diverged, Event, FullSnapshotReason, RequestedSnapshot,
@@ -15,94 +15,93 @@ use super::{
 use crate::duration::later;
 use crate::etcd::Revision;
 
-/// While etcd is behind the store, this often it is looked whether it still is, and when somebody asks.
-const DIVERGED_AGAIN: SignedDuration = SignedDuration::from_secs(60);
-/// So many periods without a word that all is covered are too many.
-const LATE_PERIODS: i32 = 3;
-/// And some time for an upload.
-const LATE_SLACK: SignedDuration = SignedDuration::from_secs(30);
-/// The period of deltas that are taken once.
-const ONCE: SignedDuration = SignedDuration::from_hours(10_000);
-/// Failures in a row that are worth a word.
-const FAILING: u32 = 2;
+/// Interval between surveys while etcd is behind the store. A request also triggers a survey.
+const DIVERGED_SURVEY_INTERVAL: SignedDuration = SignedDuration::from_secs(60);
+/// Backups are late after this many delta periods without confirmed coverage.
+const PERIODS_UNTIL_LATE: i32 = 3;
+/// Extra time for an upload before backups count as late.
+const UPLOAD_GRACE_PERIOD: SignedDuration = SignedDuration::from_secs(30);
+/// Enables the watch for a requested delta, but is too long to trigger a periodic delta.
+const ON_DEMAND_DELTA_PERIOD: SignedDuration = SignedDuration::from_hours(10_000);
+/// Number of consecutive failures after which the health is [`Health::Failing`].
+const FAILURE_THRESHOLD: u32 = 2;
 
-/// The snapshotter. See the module for its rules.
+/// The snapshotter state machine. The documentation of [`super`] describes its rules.
 #[derive(Debug)]
 pub struct Snapshotter<S> {
     schedule: S,
     phase: Phase,
     shared: Shared,
-    /// Whether deltas are taken without being asked for.
-    by_the_clock: bool,
+    /// Whether a delta period was configured. `config.delta_period` is also set temporarily for on-demand deltas.
+    periodic_deltas: bool,
 }
 
 #[derive(Debug)]
 enum Phase {
     Idle,
     Surveying {
-        /// When the survey that is under way began, as a number of events.
+        /// The sequence number at which the survey in progress started.
         running: Option<u64>,
     },
     Diverged {
         diverged: Diverged,
-        again: Timestamp,
+        retry_at: Timestamp,
     },
     Running(Box<Running>),
 }
 
 impl<S: Schedule> Snapshotter<S> {
-    /// One that leads nothing yet.
+    /// Creates an idle snapshotter.
     pub fn new(config: Config, schedule: S) -> Self {
         Self {
             schedule,
-            by_the_clock: config.delta_period.is_some(),
+            periodic_deltas: config.delta_period.is_some(),
             phase: Phase::Idle,
             shared: Shared {
                 config,
                 failing: FailingOps::default(),
-                waiting: Vec::new(),
-                stopping: None,
+                requests: Vec::new(),
+                stop_deadline: None,
                 stop_sequence: 0,
                 role: Role::Follower,
                 full_failed: false,
                 sequence: 0,
                 actions: Vec::new(),
-                foreign: false,
+                diverged_since_last_full: false,
                 finished: false,
-                last: None,
+                last_event_at: None,
             },
         }
     }
 
-    /// Takes an event and says what to do, in order. `chance` is a random number from 0 to 999 that
-    /// keeps many from trying again at the same moment.
-    pub fn on(&mut self, event: Event, now: Timestamp, chance: u16) -> Vec<Action> {
-        let moment = Moment { now, chance };
+    /// Handles an event and returns the actions to execute, in order. `jitter` is a random number from 0 to 999 that
+    /// keeps many sidecars from retrying simultaneously.
+    pub fn on(&mut self, event: Event, now: Timestamp, jitter: u16) -> Vec<Action> {
+        let moment = Moment { now, jitter };
         if self.shared.finished {
-            return late(&event);
+            return refuse_after_shutdown(&event);
         }
-        self.turn_back(now);
+        self.compensate_clock_jump(now);
         self.shared.sequence += 1;
-        self.take(event, moment);
+        self.handle_event(event, moment);
         self.step(moment);
         std::mem::take(&mut self.shared.actions)
     }
 
-    /// When [`Event::Tick`] is wanted if nothing else happens.
+    /// Returns when the driver must send [`Event::Tick`] if no other event occurs.
     pub fn next_wakeup(&self) -> Option<Timestamp> {
-        let now = self.shared.last?;
-        let mut times: Vec<Timestamp> = self.shared.waiting.iter().map(|it| it.by).collect();
-        times.extend(self.shared.stopping);
-        times.extend(self.shared.failing.0.values().map(|it| it.again));
+        let now = self.shared.last_event_at?;
+        let mut times: Vec<Timestamp> = self.shared.requests.iter().map(|it| it.deadline).collect();
+        times.extend(self.shared.stop_deadline);
+        times.extend(self.shared.failing.0.values().map(|it| it.retry_at));
         match &self.phase {
             Phase::Idle | Phase::Surveying { .. } => {}
-            Phase::Diverged { again, .. } => times.push(*again),
+            Phase::Diverged { retry_at, .. } => times.push(*retry_at),
             Phase::Running(running) => times.extend(running.timers()),
         }
         times.into_iter().filter(|it| *it > now).min()
     }
 
-    /// Where it is.
     pub fn state(&self, now: Timestamp) -> State {
         let running = match &self.phase {
             Phase::Running(running) => Some(running.as_ref()),
@@ -128,167 +127,171 @@ impl<S: Schedule> Snapshotter<S> {
             Phase::Surveying { .. } => (None, now),
             Phase::Running(running) => (running.as_of, running.started),
         };
-        let failing = |it: &&super::failing::FailingOp| it.failures >= FAILING;
-        if let Some(problem) = self.shared.failing.0.values().find(failing) {
-            let why = problem.why.clone();
+        let failing = |it: &&super::failing::FailingOp| it.failures >= FAILURE_THRESHOLD;
+        if let Some(failure) = self.shared.failing.0.values().find(failing) {
+            let why = failure.why.clone();
             return Health::Failing { why };
         }
         let age = |it: Timestamp| now.duration_since(it).max(SignedDuration::ZERO);
         let newest = as_of.unwrap_or(since);
         let due = match self.shared.config.delta_period {
-            Some(period) => Some(later(newest, period.saturating_mul(LATE_PERIODS))),
-            // One slot may be under way; a second one is too many.
+            Some(period) => Some(later(newest, period.saturating_mul(PERIODS_UNTIL_LATE))),
+            // One scheduled snapshot may still be in progress, so backups are late only when the second is due.
             None => (self.schedule.next_after(newest)).and_then(|it| self.schedule.next_after(it)),
         };
-        if due.is_some_and(|due| later(due, LATE_SLACK) < now) {
+        if due.is_some_and(|due| later(due, UPLOAD_GRACE_PERIOD) < now) {
             return Health::Late { age: age(newest) };
         }
         let age = as_of.map(age);
         Health::Healthy { age }
     }
 
-    /// A clock that goes back takes the timers with it.
-    fn turn_back(&mut self, now: Timestamp) {
-        let last = self.shared.last.replace(now);
-        let Some(back) = last.filter(|it| *it > now) else {
+    /// Shifts all timers when the clock moves backward, so that their remaining durations stay the same.
+    fn compensate_clock_jump(&mut self, now: Timestamp) {
+        let last = self.shared.last_event_at.replace(now);
+        let Some(previous) = last.filter(|it| *it > now) else {
             return;
         };
-        let by = back.duration_since(now);
-        let shift = |it: &mut Timestamp| *it = it.saturating_sub(by).unwrap_or(Timestamp::MIN);
+        let jump = previous.duration_since(now);
+        let shift = |it: &mut Timestamp| *it = it.saturating_sub(jump).unwrap_or(Timestamp::MIN);
         self.shared
-            .waiting
+            .requests
             .iter_mut()
-            .for_each(|it| shift(&mut it.by));
-        self.shared.stopping.iter_mut().for_each(shift);
+            .for_each(|it| shift(&mut it.deadline));
+        self.shared.stop_deadline.iter_mut().for_each(shift);
         let failing = self.shared.failing.0.values_mut();
-        failing.for_each(|it| shift(&mut it.again));
+        failing.for_each(|it| shift(&mut it.retry_at));
         match &mut self.phase {
             Phase::Idle | Phase::Surveying { .. } => {}
-            Phase::Diverged { again, .. } => shift(again),
+            Phase::Diverged { retry_at, .. } => shift(retry_at),
             Phase::Running(running) => {
-                running.shift(shift);
+                running.shift_timers(shift);
                 running.next_full = self.schedule.next_after(now);
             }
         }
     }
 
-    fn take(&mut self, event: Event, moment: Moment) {
+    fn handle_event(&mut self, event: Event, moment: Moment) {
         match event {
             Event::Tick => {}
-            Event::Led => self.role(Role::Leader),
-            Event::Deposed => self.role(Role::Follower),
-            Event::LeaderUnknown => self.role(Role::Unknown),
+            Event::BecameLeader => self.set_role(Role::Leader),
+            Event::BecameFollower => self.set_role(Role::Follower),
+            Event::LeaderUnknown => self.set_role(Role::Unknown),
             Event::Surveyed {
                 store,
                 etcd,
                 history,
-            } => self.surveyed(*store, etcd, history, moment),
+            } => self.on_surveyed(*store, etcd, history, moment),
             Event::SurveyFailed(why) => {
                 if let Phase::Surveying { running } = &mut self.phase
                     && let Some(sequence) = running.take()
                 {
-                    // It was tried for those who had asked; the others get a try of their own.
+                    // Only requests that preceded this survey fail. Later requests get their own attempt.
                     let answer = Answer::Refused(Denial::Failed(why.clone()));
                     self.shared.answer(&answer, |it| it.sequence <= sequence);
-                    self.shared.fail(Op::Survey, why, moment);
-                    if !self.shared.waiting.is_empty() {
-                        self.shared.failing.at_once(Op::Survey, moment.now);
+                    self.shared.record_failure(Op::Survey, why, moment);
+                    if !self.shared.requests.is_empty() {
+                        self.shared.failing.skip_backoff(Op::Survey, moment.now);
                     }
                 }
             }
-            Event::Asked { id, wanted, by } => {
+            Event::Requested {
+                id,
+                wanted,
+                deadline,
+            } => {
                 let sequence = self.shared.sequence;
                 self.shared.retry_now(wanted, moment.now);
-                // What stands against it may be over.
+                // The divergence may have been resolved since the last survey.
                 if matches!(self.phase, Phase::Diverged { .. }) {
                     self.phase = Phase::Surveying { running: None };
                 }
-                self.shared.waiting.push(Waiting {
+                self.shared.requests.push(PendingRequest {
                     id,
                     wanted,
-                    by,
+                    deadline,
                     sequence,
                     delta: None,
                 });
             }
-            Event::Stop { by } => self.stop(by, moment.now),
-            event @ (Event::AtRevision(_)
+            Event::Stop { deadline } => self.begin_shutdown(deadline, moment.now),
+            event @ (Event::RevisionReceived(_)
             | Event::RevisionFailed(_)
             | Event::Spooled(_)
             | Event::Sealed(_)
             | Event::Split(_)
             | Event::WatchEnded(_)
             | Event::SpoolFailed(_)
-            | Event::FullBegan { .. }
-            | Event::FullBound { .. }
+            | Event::FullNamed { .. }
+            | Event::FullStreamStarted { .. }
             | Event::FullDone(_)
-            | Event::FullUnneeded
+            | Event::FullSkipped
             | Event::FullFailed(_)
             | Event::DeltaDone { .. }
             | Event::DeltaFailed { .. }
-            | Event::Collected) => self.running_event(event, moment),
+            | Event::Collected) => self.forward_to_running(event, moment),
         }
     }
 
-    fn running_event(&mut self, event: Event, moment: Moment) {
+    fn forward_to_running(&mut self, event: Event, moment: Moment) {
         let Phase::Running(running) = &mut self.phase else {
             return;
         };
         if matches!(event, Event::FullDone(_)) {
-            self.shared.foreign = false;
+            self.shared.diverged_since_last_full = false;
         }
-        if let Err(RevisionRegressed) = running.take(event, &mut self.shared, moment) {
-            self.leave();
-            self.shared.foreign = true;
+        if let Err(RevisionRegressed) = running.handle_event(event, &mut self.shared, moment) {
+            self.reset_to_idle();
+            self.shared.diverged_since_last_full = true;
         }
     }
 
-    fn role(&mut self, role: Role) {
-        // At the end, what is under way is brought to its end, whoever leads by then.
-        if self.shared.stopping.is_some() {
+    fn set_role(&mut self, role: Role) {
+        // The final flush completes even if leadership moves during shutdown.
+        if self.shared.stop_deadline.is_some() {
             return;
         }
         self.shared.role = role;
         if role == Role::Follower {
-            self.leave();
+            self.reset_to_idle();
         }
     }
 
-    /// Drops all that is under way. What was not uploaded is read again by whoever leads next.
-    fn leave(&mut self) {
+    /// Cancels all work and becomes idle. The next leader reads the events that were not uploaded from etcd again.
+    fn reset_to_idle(&mut self) {
         match self.phase {
             Phase::Idle => {}
             Phase::Surveying { .. } | Phase::Diverged { .. } | Phase::Running(_) => {
-                self.shared.act(Action::Abandon);
+                self.shared.emit(Action::CancelAll);
             }
         }
-        for request in &mut self.shared.waiting {
+        for request in &mut self.shared.requests {
             request.delta = None;
         }
         self.shared.failing = FailingOps::default();
         self.phase = Phase::Idle;
     }
 
-    fn surveyed(&mut self, store: StoreView, etcd: Revision, history: History, moment: Moment) {
+    fn on_surveyed(&mut self, store: StoreView, etcd: Revision, history: History, moment: Moment) {
         if !matches!(self.phase, Phase::Surveying { .. }) {
             return;
         }
-        self.shared.failing.over(Op::Survey);
+        self.shared.failing.clear(Op::Survey);
         if let Some(diverged) = store.ahead_of(etcd) {
-            self.shared.foreign = true;
+            self.shared.diverged_since_last_full = true;
             self.phase = Phase::Diverged {
                 diverged,
-                again: later(moment.now, DIVERGED_AGAIN),
+                retry_at: later(moment.now, DIVERGED_SURVEY_INTERVAL),
             };
             return;
         }
-        let due = self.due_at_start(&store, history, moment.now);
-        // What belongs to another history, or does not hang together, is not continued.
-        let usable = !matches!(
+        let due = self.full_snapshot_due_at_startup(&store, history, moment.now);
+        // A chain that is broken or may belong to another history is never extended.
+        let extend_chain = !matches!(
             due,
             Some(
                 FullSnapshotReason::Diverged
-                    | FullSnapshotReason::Unproven
+                    | FullSnapshotReason::HistoryUnverified
                     | FullSnapshotReason::Broken(_)
                     | FullSnapshotReason::NoBase
             )
@@ -296,7 +299,7 @@ impl<S: Schedule> Snapshotter<S> {
         let next_full = self.schedule.next_after(moment.now);
         let running = Running::new(
             store,
-            usable,
+            extend_chain,
             due,
             next_full,
             &self.shared,
@@ -306,7 +309,8 @@ impl<S: Schedule> Snapshotter<S> {
         self.phase = Phase::Running(Box::new(running));
     }
 
-    fn due_at_start(
+    /// Returns why a new leader must take a full snapshot. Reasons that forbid extending the chain come first.
+    fn full_snapshot_due_at_startup(
         &self,
         store: &StoreView,
         history: History,
@@ -315,17 +319,18 @@ impl<S: Schedule> Snapshotter<S> {
         let Some(base) = &store.base else {
             return Some(FullSnapshotReason::NoBase);
         };
-        if self.shared.foreign || history == History::Other {
+        if self.shared.diverged_since_last_full || history == History::Other {
             return Some(FullSnapshotReason::Diverged);
         }
         if let Some(why) = &store.broken {
             return Some(FullSnapshotReason::Broken(why.clone()));
         }
-        // Every history begins with the same, and without deltas none is continued.
-        let continued = self.shared.config.delta_period.is_some();
-        let matters = continued && store.covered != Some(Revision::FIRST);
-        if history == History::Unknown && matters {
-            return Some(FullSnapshotReason::Unproven);
+        // An unknown history is harmless if deltas are disabled, because no chain is extended, or if the store is at
+        // the first revision, which all histories share.
+        let deltas_enabled = self.shared.config.delta_period.is_some();
+        let history_matters = deltas_enabled && store.covered != Some(Revision::FIRST);
+        if history == History::Unknown && history_matters {
+            return Some(FullSnapshotReason::HistoryUnverified);
         }
         if base.key.name.is_final() {
             return Some(FullSnapshotReason::FinalBase);
@@ -335,58 +340,61 @@ impl<S: Schedule> Snapshotter<S> {
         }
         let created = base.key.name.created().time();
         if now.duration_since(created) > self.schedule.window() {
-            return Some(FullSnapshotReason::Old);
+            return Some(FullSnapshotReason::BaseTooOld);
         }
         let missed = self
             .schedule
             .next_after(created)
             .is_some_and(|it| it <= now);
-        missed.then_some(FullSnapshotReason::SlotMissed)
+        missed.then_some(FullSnapshotReason::ScheduleMissed)
     }
 
-    fn stop(&mut self, by: Timestamp, now: Timestamp) {
-        if self.shared.stopping.is_some() {
+    fn begin_shutdown(&mut self, deadline: Timestamp, now: Timestamp) {
+        if self.shared.stop_deadline.is_some() {
             return;
         }
-        self.shared.stopping = Some(by);
+        self.shared.stop_deadline = Some(deadline);
         self.shared.stop_sequence = self.shared.sequence;
         for op in [Op::Upload, Op::Revision, Op::Watch] {
-            self.shared.failing.at_once(op, now);
+            self.shared.failing.skip_backoff(op, now);
         }
-        let full = |it: &Waiting| matches!(it.wanted, RequestedSnapshot::Full { .. });
+        let full = |it: &PendingRequest| matches!(it.wanted, RequestedSnapshot::Full { .. });
         self.shared.answer(&Answer::Refused(Denial::Stopping), full);
         if let Phase::Running(running) = &mut self.phase {
             running.cancel_full(&mut self.shared);
         }
     }
 
-    /// Does whatever is due.
+    /// Starts all work that is due.
     fn step(&mut self, moment: Moment) {
         let now = moment.now;
-        self.deadlines(now);
-        self.on_demand();
-        if let Phase::Diverged { again, .. } = &self.phase
-            && *again <= now
+        self.expire_requests(now);
+        self.toggle_on_demand_watch();
+        if let Phase::Diverged { retry_at, .. } = &self.phase
+            && *retry_at <= now
         {
             self.phase = Phase::Surveying { running: None };
         }
         if matches!(self.phase, Phase::Idle) && self.shared.role == Role::Leader {
             self.phase = Phase::Surveying { running: None };
         }
-        let over = self.shared.stopping.is_some_and(|by| by <= now);
+        let timed_out = self
+            .shared
+            .stop_deadline
+            .is_some_and(|deadline| deadline <= now);
         let done = match &mut self.phase {
             Phase::Idle => {
                 self.shared.refuse_all(match self.shared.role {
                     Role::Unknown => Denial::LeaderUnknown,
-                    Role::Follower | Role::Leader => Denial::NotLeading,
+                    Role::Follower | Role::Leader => Denial::NotLeader,
                 });
                 true
             }
             Phase::Surveying { running } => {
-                let ready = self.shared.failing.ready(Op::Survey, now);
-                if self.shared.stopping.is_none() && running.is_none() && ready {
+                let ready = self.shared.failing.may_attempt(Op::Survey, now);
+                if self.shared.stop_deadline.is_none() && running.is_none() && ready {
                     *running = Some(self.shared.sequence);
-                    self.shared.act(Action::Survey);
+                    self.shared.emit(Action::Survey);
                 }
                 true
             }
@@ -400,42 +408,42 @@ impl<S: Schedule> Snapshotter<S> {
                 running.is_flushed(&self.shared)
             }
         };
-        if self.shared.stopping.is_some() && (done || over) {
+        if self.shared.stop_deadline.is_some() && (done || timed_out) {
             self.shared.refuse_all(Denial::Stopping);
-            self.leave();
-            self.shared.act(Action::Finish);
+            self.reset_to_idle();
+            self.shared.emit(Action::Finish);
             self.shared.finished = true;
         }
     }
 
-    /// Where no deltas are taken by the clock, the watch is there only while somebody waits for one. What
-    /// the store has is looked at anew: it is continued only if its history is known.
-    fn on_demand(&mut self) {
-        let asked = |it: &Waiting| it.wanted == RequestedSnapshot::Delta;
-        let asked = self.shared.waiting.iter().any(asked);
+    /// Enables the watch only while a delta request is pending, if periodic deltas are disabled. Each change triggers a
+    /// new survey, because a chain is extended only after its history is verified.
+    fn toggle_on_demand_watch(&mut self) {
+        let delta_requested = |it: &PendingRequest| it.wanted == RequestedSnapshot::Delta;
+        let delta_requested = self.shared.requests.iter().any(delta_requested);
         let full = matches!(&self.phase, Phase::Running(running) if running.full.is_some());
-        let changes = self.shared.config.delta_period.is_some() != asked;
-        if self.by_the_clock || !changes || full || self.shared.stopping.is_some() {
+        let needs_toggle = self.shared.config.delta_period.is_some() != delta_requested;
+        if self.periodic_deltas || !needs_toggle || full || self.shared.stop_deadline.is_some() {
             return;
         }
-        self.shared.config.delta_period = asked.then_some(ONCE);
-        self.leave();
+        self.shared.config.delta_period = delta_requested.then_some(ON_DEMAND_DELTA_PERIOD);
+        self.reset_to_idle();
     }
 
-    fn deadlines(&mut self, now: Timestamp) {
+    fn expire_requests(&mut self, now: Timestamp) {
         let failing = self.shared.failing.0.values();
         let last_failure = failing
             .map(|it| format!("; {}", it.why))
             .next()
             .unwrap_or_default();
         let answer = Answer::Refused(Denial::TimedOut { last_failure });
-        self.shared.answer(&answer, |it| it.by <= now);
+        self.shared.answer(&answer, |it| it.deadline <= now);
     }
 }
 
-/// What is asked of one that has finished.
-fn late(event: &Event) -> Vec<Action> {
-    if let Event::Asked { id, .. } = event {
+/// Refuses requests that arrive after shutdown and ignores all other events.
+fn refuse_after_shutdown(event: &Event) -> Vec<Action> {
+    if let Event::Requested { id, .. } = event {
         let answer = Answer::Refused(Denial::Stopping);
         return vec![Action::Answer { id: *id, answer }];
     }

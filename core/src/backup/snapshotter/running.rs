@@ -1,4 +1,4 @@
-//! While we lead and etcd and store agree: watch, deltas and full snapshots.
+//! The active phase of the snapshotter, after a successful survey: the watch, deltas and full snapshots.
 
 use std::collections::VecDeque;
 
@@ -6,7 +6,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::super::listing::Object;
 use super::failing::{Moment, Op};
-use super::shared::{Role, Shared, Waiting, created};
+use super::shared::{PendingRequest, Role, Shared, created_at};
 use super::view::StoreView;
 use super::{
     Action, Answer, Denial, Event, FullSnapshotReason, Lease, RequestedSnapshot, Schedule, Sealed,
@@ -15,134 +15,141 @@ use super::{
 use crate::duration::later;
 use crate::etcd::Revision;
 
-/// Deltas that may wait for their upload while a further one is filled. Beyond, the watch is left
-/// unread; etcd keeps what it has to say.
-const QUEUE: usize = 4;
-/// How long the watch may take to come to a revision that etcd has.
-const STALL: SignedDuration = SignedDuration::from_secs(30);
-/// The same when we are about to end.
-const STALL_AT_END: SignedDuration = SignedDuration::from_secs(5);
-/// By so much the name of a delta is older than that of a full snapshot that was begun at its end or
-/// above: names have whole seconds, and etcd-backup-restore applies what sorts after a full snapshot.
-const OLDER: SignedDuration = SignedDuration::from_secs(1);
+/// When this many deltas are queued and the spool is full, the watch is paused. etcd retains the unread events.
+const MAX_QUEUED_DELTAS: usize = 4;
+/// Time allowed for the watch to reach a revision that etcd has reported.
+const WATCH_STALL_TIMEOUT: SignedDuration = SignedDuration::from_secs(30);
+/// Replaces [`WATCH_STALL_TIMEOUT`] during shutdown.
+const SHUTDOWN_STALL_TIMEOUT: SignedDuration = SignedDuration::from_secs(5);
+/// A delta is dated at least this long before a full snapshot that covers it. Names have a resolution of one second,
+/// and etcd-backup-restore applies every delta that sorts after the full snapshot.
+const DELTA_BACKDATE: SignedDuration = SignedDuration::from_secs(1);
 
 #[derive(Debug)]
 #[expect(
     clippy::struct_excessive_bools,
-    reason = "each is a fact of its own about what is under way"
+    reason = "the flags track independent operations"
 )]
 pub(super) struct Running {
     pub(super) base: Option<Object>,
-    /// The store has everything up to here.
+    /// The store can restore everything up to this revision.
     pub(super) covered: Option<Revision>,
     pub(super) as_of: Option<Timestamp>,
     pub(super) started: Timestamp,
     pub(super) newest_delta: Option<Revision>,
-    pub(super) queue: VecDeque<Queued>,
-    pub(super) full: Option<FullRun>,
+    pub(super) queue: VecDeque<QueuedDelta>,
+    pub(super) full: Option<FullAttempt>,
     pub(super) next_full: Option<Timestamp>,
-    /// The newest revision that etcd has said to have.
+    /// The highest revision that etcd has reported.
     etcd_revision: Revision,
-    link: Link,
-    /// Everything up to here was cut, or came before the watch.
-    floor: Option<Revision>,
+    watch: WatchState,
+    /// Revisions up to this one are sealed or precede the watch.
+    sealed_through: Option<Revision>,
     spool: Option<Spool>,
     sealing: bool,
     paused: bool,
-    /// etcd no longer has what follows `covered`.
-    cut_off: bool,
-    /// What is watched connects only to the full snapshot of this name, which is being taken.
-    floating: Option<Revision>,
-    due: Option<FullSnapshotReason>,
-    holds: Vec<Hold>,
+    /// etcd can no longer deliver the revisions after `covered`, so only a full snapshot can close the gap.
+    has_gap: bool,
+    /// Set if the watch started at the revision of a full snapshot in progress. The watched events connect to the store
+    /// only if that snapshot succeeds.
+    pending_base: Option<Revision>,
+    /// Why a full snapshot is required. Stays set until one succeeds.
+    full_due: Option<FullSnapshotReason>,
+    seal_barriers: Vec<SealBarrier>,
     flush: Flush,
-    flushed_to_stop: bool,
-    /// The last revision that etcd told, and when it was asked.
-    mark: Option<(Revision, Timestamp)>,
+    /// Whether a flush that started after the shutdown request has completed.
+    shutdown_flushed: bool,
+    /// The revision returned for the latest flush, and the time of the query.
+    last_query: Option<(Revision, Timestamp)>,
     next_delta: Timestamp,
     next_collection: Option<Timestamp>,
     collecting: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Link {
+enum WatchState {
+    /// There is no revision to watch from, or deltas are disabled.
     Closed,
     Open,
-    Broken,
+    /// The watch is new or has failed, and is opened as soon as the backoff allows.
+    Opening,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Queued {
+pub(super) struct QueuedDelta {
     sealed: Sealed,
-    /// The time that its name has.
+    /// The timestamp in the delta's name.
     created: Timestamp,
     uploading: bool,
 }
 
-/// A full snapshot that is being taken.
+/// A full snapshot in progress.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct FullRun {
+pub(super) struct FullAttempt {
+    /// The revision in the name, once etcd has reported it.
     named: Option<Revision>,
     is_final: bool,
     sequence: u64,
-    began: Timestamp,
-    /// What etcd had told before it was asked for the name.
-    seen: Option<Revision>,
-    /// A watch goes on, or went on, from its name.
-    watched: bool,
+    started_at: Timestamp,
+    /// The highest revision observed before this snapshot started. Used to detect a regression.
+    highest_observed: Option<Revision>,
+    /// Whether a watch has already been started for the revisions after `named`.
+    watch_started: bool,
 }
 
-/// What deltas have to reach because of a full snapshot's name.
+/// Constrains the first delta after a full snapshot. The snapshot's content lies between `named` and `upper_bound`, so
+/// that delta must not be sealed before it reaches `upper_bound`.
 #[derive(Clone, Copy, Debug)]
-struct Hold {
-    /// [`FullRun::sequence`], as two may have one name; `None` if it was there at the start.
+struct SealBarrier {
+    /// [`FullAttempt::sequence`], because two snapshots may share a revision. `None` for a snapshot found by the
+    /// survey.
     sequence: Option<u64>,
     named: Revision,
-    /// When it got its name.
-    began: Timestamp,
-    upper: Option<Revision>,
+    /// When the full snapshot was named.
+    started_at: Timestamp,
+    upper_bound: Option<Revision>,
 }
 
-/// On the way to a cut that has everything up to now.
+/// The progress of a flush: query etcd's revision, wait for the watch to reach it, then seal.
 #[derive(Clone, Copy, Debug)]
 enum Flush {
     None,
-    Asking {
+    QueryingRevision {
         at: Timestamp,
         sequence: u64,
-        /// What etcd had told before.
-        seen: Option<Revision>,
+        /// The highest revision observed before the query. Used to detect a regression.
+        highest_observed: Option<Revision>,
     },
-    Reaching {
+    AwaitingWatch {
         at: Timestamp,
         sequence: u64,
         goal: Revision,
     },
 }
 
-/// etcd no longer has what it told before: somebody set it back.
+/// etcd has lost a revision that it reported earlier, for example because it was restored.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RevisionRegressed;
 
 impl Running {
     pub(super) fn new(
         store: StoreView,
-        usable: bool,
-        due: Option<FullSnapshotReason>,
+        extend_chain: bool,
+        full_due: Option<FullSnapshotReason>,
         next_full: Option<Timestamp>,
         shared: &Shared,
         now: Timestamp,
         etcd: Revision,
     ) -> Self {
-        let covered = store.covered.filter(|_| usable);
-        // How far the content of a full snapshot without deltas goes is not known any more.
+        let covered = store.covered.filter(|_| extend_chain);
+        // The actual revision of a full snapshot without deltas is unknown, so etcd's revision is the upper bound.
         let base = store.base.as_ref();
         let base = base.filter(|it| Some(it.key.name.last()) == covered);
-        let hold = base.map(|it| Hold {
+        let barrier = base.map(|it| SealBarrier {
             sequence: None,
             named: it.key.name.last(),
-            began: created(it),
-            upper: Some(etcd),
+            started_at: created_at(it),
+            upper_bound: Some(etcd),
         });
         Self {
             base: store.base,
@@ -154,19 +161,19 @@ impl Running {
             full: None,
             next_full,
             etcd_revision: etcd,
-            link: Link::Closed,
-            floor: None,
+            watch: WatchState::Closed,
+            sealed_through: None,
             spool: None,
             sealing: false,
             paused: false,
-            cut_off: false,
-            floating: None,
-            due,
-            holds: hold.into_iter().collect(),
+            has_gap: false,
+            pending_base: None,
+            full_due,
+            seal_barriers: barrier.into_iter().collect(),
             flush: Flush::None,
-            flushed_to_stop: false,
-            mark: None,
-            // What happened while nobody watched is taken at once.
+            shutdown_flushed: false,
+            last_query: None,
+            // Flush immediately to back up the changes made while no watch was open.
             next_delta: now,
             next_collection: shared.config.collection_period.map(|it| later(now, it)),
             collecting: false,
@@ -181,14 +188,14 @@ impl Running {
         let mut times = vec![self.next_delta];
         times.extend(self.next_full);
         times.extend(self.next_collection);
-        if let Flush::Reaching { at, .. } = self.flush {
-            times.push(later(at, STALL_AT_END));
-            times.push(later(at, STALL));
+        if let Flush::AwaitingWatch { at, .. } = self.flush {
+            times.push(later(at, SHUTDOWN_STALL_TIMEOUT));
+            times.push(later(at, WATCH_STALL_TIMEOUT));
         }
         times
     }
 
-    pub(super) fn shift(&mut self, shift: impl Fn(&mut Timestamp)) {
+    pub(super) fn shift_timers(&mut self, shift: impl Fn(&mut Timestamp)) {
         shift(&mut self.next_delta);
         shift(&mut self.started);
         self.next_full.iter_mut().for_each(&shift);
@@ -196,95 +203,97 @@ impl Running {
         self.as_of.iter_mut().for_each(&shift);
         match &mut self.flush {
             Flush::None => {}
-            Flush::Asking { at, .. } | Flush::Reaching { at, .. } => shift(at),
+            Flush::QueryingRevision { at, .. } | Flush::AwaitingWatch { at, .. } => shift(at),
         }
-        if let Some((_, at)) = &mut self.mark {
+        if let Some((_, at)) = &mut self.last_query {
             shift(at);
         }
         if let Some(full) = &mut self.full {
-            shift(&mut full.began);
+            shift(&mut full.started_at);
         }
     }
 
-    /// Nothing of what was seen before the end is still to be written.
+    /// Returns whether shutdown can finish: every event that can be uploaded is in the store.
     pub(super) fn is_flushed(&self, shared: &Shared) -> bool {
-        let nothing_to_do = shared.config.delta_period.is_none() || self.link == Link::Closed;
-        let flushed = self.flushed_to_stop || nothing_to_do;
+        let nothing_to_do =
+            shared.config.delta_period.is_none() || self.watch == WatchState::Closed;
+        let flushed = self.shutdown_flushed || nothing_to_do;
         let stuck = self
             .queue
             .front()
-            .is_some_and(|it| !self.connects(&it.sealed));
+            .is_some_and(|it| !self.connects_to_store(&it.sealed));
         flushed && !self.sealing && (self.queue.is_empty() || stuck)
     }
 
-    pub(super) fn take(
+    pub(super) fn handle_event(
         &mut self,
         event: Event,
         shared: &mut Shared,
         moment: Moment,
     ) -> Result<(), RevisionRegressed> {
         match event {
-            Event::AtRevision(etcd) => return self.at_revision(etcd, shared),
-            Event::RevisionFailed(why) => self.revision_failed(why, shared, moment),
+            Event::RevisionReceived(etcd) => return self.on_revision_received(etcd, shared),
+            Event::RevisionFailed(why) => self.on_revision_failed(why, shared, moment),
             Event::Spooled(spool) => self.spool = Some(spool),
             Event::Sealed(sealed) => {
                 self.sealing = false;
                 self.enqueue(sealed, moment.now);
             }
             Event::Split(sealed) => self.enqueue(Some(sealed), moment.now),
-            Event::WatchEnded(end) => return self.watch_ended(end, shared, moment),
+            Event::WatchEnded(end) => return self.on_watch_ended(end, shared, moment),
             Event::SpoolFailed(why) => {
                 self.spool = None;
                 self.sealing = false;
-                self.broken(why, shared, moment);
+                self.on_watch_failed(why, shared, moment);
             }
-            Event::FullBegan { named } => return self.full_began(named, shared, moment.now),
-            Event::FullBound { upper } => {
-                self.etcd_revision = self.etcd_revision.max(upper);
-                let unknown = |it: &&mut Hold| it.upper.is_none();
-                for hold in self.holds.iter_mut().filter(unknown) {
-                    hold.upper = Some(upper);
+            Event::FullNamed { named } => return self.on_full_named(named, shared, moment.now),
+            Event::FullStreamStarted { upper_bound } => {
+                self.etcd_revision = self.etcd_revision.max(upper_bound);
+                let unknown = |it: &&mut SealBarrier| it.upper_bound.is_none();
+                for barrier in self.seal_barriers.iter_mut().filter(unknown) {
+                    barrier.upper_bound = Some(upper_bound);
                 }
             }
-            Event::FullDone(object) => self.full_done(object, shared),
-            Event::FullUnneeded => self.full_unneeded(shared),
-            Event::FullFailed(why) => self.full_failed(why, shared, moment),
-            Event::DeltaDone { id, object } => self.delta_done(id, object, shared),
-            Event::DeltaFailed { id, why } => self.delta_failed(id, &why, shared, moment),
+            Event::FullDone(object) => self.on_full_done(object, shared),
+            Event::FullSkipped => self.on_full_skipped(shared),
+            Event::FullFailed(why) => self.on_full_failed(why, shared, moment),
+            Event::DeltaDone { id, object } => self.on_delta_done(id, object, shared),
+            Event::DeltaFailed { id, why } => self.on_delta_failed(id, &why, shared, moment),
             Event::Collected => self.collecting = false,
-            // Not ours.
+            // The outer state machine handles these events.
             Event::Tick
-            | Event::Led
-            | Event::Deposed
+            | Event::BecameLeader
+            | Event::BecameFollower
             | Event::LeaderUnknown
             | Event::Surveyed { .. }
             | Event::SurveyFailed(_)
-            | Event::Asked { .. }
+            | Event::Requested { .. }
             | Event::Stop { .. } => {}
         }
         Ok(())
     }
 
-    /// Does whatever is due.
+    /// Starts all work that is due.
     pub(super) fn step<S: Schedule>(&mut self, shared: &mut Shared, schedule: &S, moment: Moment) {
         let now = moment.now;
         if self.next_full.is_some_and(|it| it <= now) {
-            self.due.get_or_insert(FullSnapshotReason::Scheduled);
+            self.full_due.get_or_insert(FullSnapshotReason::Scheduled);
             self.next_full = schedule.next_after(now);
         }
-        self.collect(shared, now);
+        self.collect_garbage_if_due(shared, now);
         if shared.config.delta_period.is_some() {
-            self.watch(shared, now);
-            // In this order: what was asked for meanwhile is asked at once, for nothing else may happen.
-            self.reach(shared, moment);
-            self.ask(shared, now);
-            self.cut_at_limit(shared);
-            self.upload(shared, now);
+            self.manage_watch(shared, now);
+            // Complete the current flush first. A request that arrived during it must start the next flush in this
+            // step, because no further event may follow.
+            self.advance_flush(shared, moment);
+            self.start_flush_if_due(shared, now);
+            self.seal_at_size_limit(shared);
+            self.upload_next_delta(shared, now);
         }
-        self.take_full(shared, now);
+        self.start_full_if_due(shared, now);
     }
 
-    fn collect(&mut self, shared: &mut Shared, now: Timestamp) {
+    fn collect_garbage_if_due(&mut self, shared: &mut Shared, now: Timestamp) {
         let Some(period) = shared.config.collection_period else {
             return;
         };
@@ -292,89 +301,106 @@ impl Running {
             return;
         }
         self.next_collection = Some(later(now, period));
-        if !self.collecting && shared.stopping.is_none() {
+        if !self.collecting && shared.stop_deadline.is_none() {
             self.collecting = true;
-            shared.act(Action::Collect);
+            shared.emit(Action::CollectGarbage);
         }
     }
 
-    fn watch(&mut self, shared: &mut Shared, now: Timestamp) {
-        if self.link == Link::Closed && shared.stopping.is_none() {
-            let full = self.full.as_mut().filter(|it| !it.watched);
+    /// Opens or reopens the watch, and applies backpressure when uploads fall behind.
+    fn manage_watch(&mut self, shared: &mut Shared, now: Timestamp) {
+        if self.watch == WatchState::Closed && shared.stop_deadline.is_none() {
+            let full = self.full.as_mut().filter(|it| !it.watch_started);
             let named = full.and_then(|full| {
-                full.watched = full.named.is_some();
+                full.watch_started = full.named.is_some();
                 full.named
             });
-            let floor = named.or(self.covered.filter(|_| !self.cut_off));
-            if floor.is_some() {
-                self.floor = floor;
-                self.floating = named;
-                self.link = Link::Broken;
+            let sealed_through = named.or(self.covered.filter(|_| !self.has_gap));
+            if sealed_through.is_some() {
+                self.sealed_through = sealed_through;
+                self.pending_base = named;
+                self.watch = WatchState::Opening;
             }
         }
-        let ready = shared.failing.ready(Op::Watch, now);
-        if self.link == Link::Broken && ready && !self.sealing {
-            self.link = Link::Open;
+        let ready = shared.failing.may_attempt(Op::Watch, now);
+        if self.watch == WatchState::Opening && ready && !self.sealing {
+            self.watch = WatchState::Open;
             self.paused = false;
-            if let Some(reach) = self.reached() {
-                shared.act(Action::OpenWatch { from: reach.next() });
+            if let Some(watched) = self.watched_through() {
+                shared.emit(Action::OpenWatch {
+                    from: watched.next(),
+                });
             }
         }
-        let pause = self.queue.len() >= QUEUE && self.spooled() >= shared.config.delta_limit;
-        if self.link == Link::Open && pause != self.paused {
+        let pause =
+            self.queue.len() >= MAX_QUEUED_DELTAS && self.spooled() >= shared.config.delta_limit;
+        if self.watch == WatchState::Open && pause != self.paused {
             self.paused = pause;
-            shared.act(if pause { Action::Pause } else { Action::Resume });
+            shared.emit(if pause {
+                Action::PauseWatch
+            } else {
+                Action::ResumeWatch
+            });
         }
     }
 
-    /// How far the watch has come.
-    fn reached(&self) -> Option<Revision> {
-        self.spool.map(|it| it.to).max(self.floor)
+    /// Returns the last revision that the watch has delivered.
+    fn watched_through(&self) -> Option<Revision> {
+        self.spool.map(|it| it.to).max(self.sealed_through)
     }
 
-    /// What etcd certainly had.
-    fn seen(&self) -> Option<Revision> {
+    /// Returns the highest revision that etcd is known to have had.
+    fn highest_observed(&self) -> Option<Revision> {
         let cut = self.queue.back().map(|it| it.sealed.last);
-        self.reached()
+        self.watched_through()
             .max(self.covered)
             .max(cut)
             .max(Some(self.etcd_revision))
     }
 
-    fn ask(&mut self, shared: &mut Shared, now: Timestamp) {
+    fn start_flush_if_due(&mut self, shared: &mut Shared, now: Timestamp) {
         match self.flush {
             Flush::None => {}
-            Flush::Asking { .. } | Flush::Reaching { .. } => return,
+            Flush::QueryingRevision { .. } | Flush::AwaitingWatch { .. } => return,
         }
-        let asked = |it: &Waiting| it.wanted == RequestedSnapshot::Delta && it.delta.is_none();
-        let stop = shared.stopping.is_some() && !self.flushed_to_stop;
-        let wanted = stop || self.next_delta <= now || shared.waiting.iter().any(asked);
-        if self.link == Link::Closed || !wanted || !shared.failing.ready(Op::Revision, now) {
+        let wants_delta =
+            |it: &PendingRequest| it.wanted == RequestedSnapshot::Delta && it.delta.is_none();
+        let stop = shared.stop_deadline.is_some() && !self.shutdown_flushed;
+        let wanted = stop || self.next_delta <= now || shared.requests.iter().any(wants_delta);
+        if self.watch == WatchState::Closed
+            || !wanted
+            || !shared.failing.may_attempt(Op::Revision, now)
+        {
             return;
         }
-        self.flush = Flush::Asking {
+        self.flush = Flush::QueryingRevision {
             at: now,
             sequence: shared.sequence,
-            seen: self.seen(),
+            highest_observed: self.highest_observed(),
         };
-        shared.act(Action::AskRevision);
+        shared.emit(Action::QueryRevision);
     }
 
-    fn at_revision(
+    fn on_revision_received(
         &mut self,
         etcd: Revision,
         shared: &mut Shared,
     ) -> Result<(), RevisionRegressed> {
-        let Flush::Asking { at, sequence, seen } = self.flush else {
+        let Flush::QueryingRevision {
+            at,
+            sequence,
+            highest_observed,
+        } = self.flush
+        else {
             return Ok(());
         };
-        shared.failing.over(Op::Revision);
-        if Some(etcd) < seen {
+        shared.failing.clear(Op::Revision);
+        if Some(etcd) < highest_observed {
             return Err(RevisionRegressed);
         }
         self.etcd_revision = self.etcd_revision.max(etcd);
-        self.mark = Some((etcd, at));
-        self.flush = Flush::Reaching {
+        self.last_query = Some((etcd, at));
+        self.flush = Flush::AwaitingWatch {
             at,
             sequence,
             goal: etcd,
@@ -382,174 +408,190 @@ impl Running {
         Ok(())
     }
 
-    fn revision_failed(&mut self, why: String, shared: &mut Shared, moment: Moment) {
-        let Flush::Asking { at, sequence, .. } = self.flush else {
+    fn on_revision_failed(&mut self, why: String, shared: &mut Shared, moment: Moment) {
+        let Flush::QueryingRevision { at, sequence, .. } = self.flush else {
             return;
         };
-        shared.fail(Op::Revision, why, moment);
-        self.flush = match self.reached() {
-            // etcd is gone: what was seen is all there is.
-            Some(goal) if shared.stopping.is_some() => Flush::Reaching { at, sequence, goal },
+        shared.record_failure(Op::Revision, why, moment);
+        self.flush = match self.watched_through() {
+            // etcd is unavailable during shutdown, so flush the events that were already received.
+            Some(goal) if shared.stop_deadline.is_some() => {
+                Flush::AwaitingWatch { at, sequence, goal }
+            }
             Some(_) | None => Flush::None,
         };
     }
 
-    fn reach(&mut self, shared: &mut Shared, moment: Moment) {
-        let Flush::Reaching { at, sequence, goal } = self.flush else {
+    fn advance_flush(&mut self, shared: &mut Shared, moment: Moment) {
+        let Flush::AwaitingWatch { at, sequence, goal } = self.flush else {
             return;
         };
-        // At the end there is no time to wait for a watch that does not come on.
-        let late = self.link != Link::Open || later(at, STALL_AT_END) <= moment.now;
-        let goal = if shared.stopping.is_some() && late {
-            for hold in &mut self.holds {
-                hold.upper = Some(hold.named);
+        // Shutdown cannot wait for a stalled watch.
+        let stalled =
+            self.watch != WatchState::Open || later(at, SHUTDOWN_STALL_TIMEOUT) <= moment.now;
+        let goal = if shared.stop_deadline.is_some() && stalled {
+            for barrier in &mut self.seal_barriers {
+                barrier.upper_bound = Some(barrier.named);
             }
-            self.reached().unwrap_or(goal)
+            self.watched_through().unwrap_or(goal)
         } else {
             goal
         };
-        // Only a watch that is open again shows that etcd still has what it brought.
-        let broken = self.link == Link::Broken && shared.stopping.is_none();
-        if broken || self.reached().max(self.covered) < Some(goal) {
-            if later(at, STALL) <= moment.now {
+        // Only reopening the watch verifies that etcd still has the history that the watch delivered.
+        let awaits_reopen = self.watch == WatchState::Opening && shared.stop_deadline.is_none();
+        if awaits_reopen || self.watched_through().max(self.covered) < Some(goal) {
+            if later(at, WATCH_STALL_TIMEOUT) <= moment.now {
                 self.flush = Flush::None;
-                if !self.paused && self.link == Link::Open {
-                    shared.act(Action::CloseWatch);
+                if !self.paused && self.watch == WatchState::Open {
+                    shared.emit(Action::CloseWatch);
                     self.spool = None;
                     self.sealing = false;
-                    let why = format!("the watch did not come to revision {goal}");
-                    self.broken(why, shared, moment);
+                    let why = format!("the watch stalled before revision {goal}");
+                    self.on_watch_failed(why, shared, moment);
                 }
             }
             return;
         }
         if self.spool.is_some() {
-            self.seal(shared);
+            self.try_seal(shared);
             return;
         }
-        // With nothing to upload, what is missing comes with the full snapshot that is under way.
-        let comes = self.queue.is_empty() && self.covered < Some(goal);
-        if !self.sealing && (!comes || shared.stopping.is_some()) {
-            self.flushed(at, sequence, shared, moment.now);
+        // If no delta is queued, the full snapshot in progress will cover the remaining revisions.
+        let awaits_full = self.queue.is_empty() && self.covered < Some(goal);
+        if !self.sealing && (!awaits_full || shared.stop_deadline.is_some()) {
+            self.complete_flush(at, sequence, shared, moment.now);
         }
     }
 
-    /// Everything up to a moment is cut. What is cut answers those who asked before.
-    fn flushed(&mut self, at: Timestamp, sequence: u64, shared: &mut Shared, now: Timestamp) {
+    /// Completes a flush. Requests that preceded it wait for the last queued delta or, if the queue is empty, are
+    /// answered with "no changes".
+    fn complete_flush(
+        &mut self,
+        at: Timestamp,
+        sequence: u64,
+        shared: &mut Shared,
+        now: Timestamp,
+    ) {
         self.flush = Flush::None;
-        self.flushed_to_stop |= shared.stopping.is_some() && sequence >= shared.stop_sequence;
-        shared.failing.over(Op::Watch);
+        self.shutdown_flushed |= shared.stop_deadline.is_some() && sequence >= shared.stop_sequence;
+        shared.failing.clear(Op::Watch);
         if let Some(period) = shared.config.delta_period {
             self.next_delta = later(at, period).max(now);
         }
         if let Some(id) = self.queue.back().map(|it| it.sealed.id) {
-            let asked = |it: &&mut Waiting| {
+            let wants_delta = |it: &&mut PendingRequest| {
                 it.wanted == RequestedSnapshot::Delta && it.sequence <= sequence
             };
-            for request in shared.waiting.iter_mut().filter(asked) {
+            for request in shared.requests.iter_mut().filter(wants_delta) {
                 request.delta.get_or_insert(id);
             }
             return;
         }
-        if self.covered >= self.mark.map(|it| it.0) {
+        if self.covered >= self.last_query.map(|it| it.0) {
             self.as_of = self.as_of.max(Some(at));
             let last = self.newest_delta;
-            shared.act(Action::Renew(Lease::Delta { last }));
+            shared.emit(Action::RenewLease(Lease::Delta { last }));
         }
         shared.answer(&Answer::Nothing, |it| {
             it.wanted == RequestedSnapshot::Delta && it.sequence <= sequence
         });
     }
 
-    /// Asks for a cut, if that may be.
-    fn seal(&mut self, shared: &mut Shared) {
+    /// Requests a seal, unless the spool has yet to reach a [`SealBarrier`].
+    fn try_seal(&mut self, shared: &mut Shared) {
         let Some(spool) = self.spool else { return };
-        let may = self
-            .holds
-            .iter()
-            .all(|hold| spool.start <= hold.named || hold.upper.is_some_and(|it| spool.to >= it));
-        if may && !self.sealing {
+        let allowed = self.seal_barriers.iter().all(|barrier| {
+            spool.start <= barrier.named || barrier.upper_bound.is_some_and(|it| spool.to >= it)
+        });
+        if allowed && !self.sealing {
             self.sealing = true;
-            shared.act(Action::Seal);
+            shared.emit(Action::Seal);
         }
     }
 
-    fn cut_at_limit(&mut self, shared: &mut Shared) {
-        if self.spooled() >= shared.config.delta_limit && self.queue.len() < QUEUE {
-            self.seal(shared);
+    fn seal_at_size_limit(&mut self, shared: &mut Shared) {
+        if self.spooled() >= shared.config.delta_limit && self.queue.len() < MAX_QUEUED_DELTAS {
+            self.try_seal(shared);
         }
     }
 
     fn enqueue(&mut self, sealed: Option<Sealed>, now: Timestamp) {
-        // The spool that was meant had been cut already; what is known of the next one holds.
+        // `None` means that the spool was already sealed. The recorded state describes the next spool and stays valid.
         let Some(sealed) = sealed else { return };
         self.spool = None;
-        self.floor = self.floor.max(Some(sealed.last));
-        // A watch may come to the name of a full snapshot long after that was begun.
-        let covering = self.holds.iter().filter(|it| sealed.start <= it.named);
-        let older = covering.map(|it| it.began.saturating_sub(OLDER).unwrap_or(now));
-        let created = older.fold(now, Timestamp::min);
-        let open = |it: &Hold| it.upper.is_none_or(|upper| sealed.last < upper);
-        self.holds.retain(open);
-        self.queue.push_back(Queued {
+        self.sealed_through = self.sealed_through.max(Some(sealed.last));
+        // The watch may reach a full snapshot's revision long after that snapshot started, so backdate the delta.
+        let covering = self
+            .seal_barriers
+            .iter()
+            .filter(|it| sealed.start <= it.named);
+        let backdated =
+            covering.map(|it| it.started_at.saturating_sub(DELTA_BACKDATE).unwrap_or(now));
+        let created = backdated.fold(now, Timestamp::min);
+        let open = |it: &SealBarrier| {
+            it.upper_bound
+                .is_none_or(|upper_bound| sealed.last < upper_bound)
+        };
+        self.seal_barriers.retain(open);
+        self.queue.push_back(QueuedDelta {
             sealed,
             created,
             uploading: false,
         });
     }
 
-    fn connects(&self, delta: &Sealed) -> bool {
+    fn connects_to_store(&self, delta: &Sealed) -> bool {
         self.covered.is_some_and(|it| delta.start <= it.next())
     }
 
-    fn upload(&mut self, shared: &mut Shared, now: Timestamp) {
-        let ready = shared.failing.ready(Op::Upload, now);
+    fn upload_next_delta(&mut self, shared: &mut Shared, now: Timestamp) {
+        let ready = shared.failing.may_attempt(Op::Upload, now);
         let Some(front) = self.queue.front().copied() else {
             return;
         };
-        if front.uploading || !ready || !self.connects(&front.sealed) {
+        if front.uploading || !ready || !self.connects_to_store(&front.sealed) {
             return;
         }
         if let Some(front) = self.queue.front_mut() {
             front.uploading = true;
         }
-        shared.act(Action::Upload {
+        shared.emit(Action::Upload {
             id: front.sealed.id,
             created: front.created,
         });
     }
 
-    fn delta_done(&mut self, id: u64, object: Object, shared: &mut Shared) {
+    fn on_delta_done(&mut self, id: u64, object: Object, shared: &mut Shared) {
         if self.queue.front().is_none_or(|it| it.sealed.id != id) {
             return;
         }
         self.queue.pop_front();
-        shared.failing.over(Op::Upload);
+        shared.failing.clear(Op::Upload);
         let last = object.key.name.last();
         self.covered = self.covered.max(Some(last));
         self.newest_delta = self.newest_delta.max(Some(last));
-        if let Some((revision, at)) = self.mark
+        if let Some((revision, at)) = self.last_query
             && self.covered >= Some(revision)
         {
             self.as_of = self.as_of.max(Some(at));
         }
         let last = self.newest_delta;
-        shared.act(Action::Renew(Lease::Delta { last }));
+        shared.emit(Action::RenewLease(Lease::Delta { last }));
         let answer = Answer::Taken(Box::new(object));
         shared.answer(&answer, |it| it.delta == Some(id));
     }
 
-    fn delta_failed(&mut self, id: u64, why: &str, shared: &mut Shared, moment: Moment) {
+    fn on_delta_failed(&mut self, id: u64, why: &str, shared: &mut Shared, moment: Moment) {
         let Some(front) = self.queue.front_mut().filter(|it| it.sealed.id == id) else {
             return;
         };
         front.uploading = false;
-        shared.fail(Op::Upload, why.to_owned(), moment);
+        shared.record_failure(Op::Upload, why.to_owned(), moment);
         let answer = Answer::Refused(Denial::Failed(why.to_owned()));
         shared.answer(&answer, |it| it.wanted == RequestedSnapshot::Delta);
     }
 
-    fn watch_ended(
+    fn on_watch_ended(
         &mut self,
         end: WatchEnd,
         shared: &mut Shared,
@@ -557,72 +599,75 @@ impl Running {
     ) -> Result<(), RevisionRegressed> {
         let why = match end {
             WatchEnd::Failed(why) => {
-                self.broken(why, shared, moment);
+                self.on_watch_failed(why, shared, moment);
                 return Ok(());
             }
             WatchEnd::OtherHistory => return Err(RevisionRegressed),
-            WatchEnd::Compacted => "etcd compacted what was not watched yet".to_owned(),
+            WatchEnd::Compacted => {
+                "etcd compacted revisions before the watch received them".to_owned()
+            }
             WatchEnd::Gap { after, found } => {
-                format!("after revision {after} the watch went on with {found}")
+                format!("the watch jumped from revision {after} to {found}")
             }
         };
-        // The first time a full snapshot is taken at once; if that did not help, later.
+        // The first gap triggers a full snapshot immediately. Repeated gaps back off.
         if shared.failing.0.contains_key(&Op::Watch) {
-            shared.fail(Op::Full, format!("{why}, again"), moment);
+            shared.record_failure(Op::Full, format!("{why} (repeated)"), moment);
         }
-        shared.fail(Op::Watch, why.clone(), moment);
-        self.link = Link::Closed;
-        self.cut_off = true;
-        self.due = Some(FullSnapshotReason::Missed(why));
+        shared.record_failure(Op::Watch, why.clone(), moment);
+        self.watch = WatchState::Closed;
+        self.has_gap = true;
+        self.full_due = Some(FullSnapshotReason::RevisionsMissed(why));
         self.flush = Flush::None;
         if self.spool.is_some() && !self.sealing {
             self.sealing = true;
-            shared.act(Action::Seal);
+            shared.emit(Action::Seal);
         }
         Ok(())
     }
 
-    fn broken(&mut self, why: String, shared: &mut Shared, moment: Moment) {
-        if self.link == Link::Open {
-            self.link = Link::Broken;
-            // If etcd has lost its data, it is restored from what is in the store by then.
-            self.seal(shared);
+    fn on_watch_failed(&mut self, why: String, shared: &mut Shared, moment: Moment) {
+        if self.watch == WatchState::Open {
+            self.watch = WatchState::Opening;
+            // Upload the spooled events now. If etcd has lost its data, it is about to be restored from the store.
+            self.try_seal(shared);
         }
-        shared.fail(Op::Watch, why, moment);
+        shared.record_failure(Op::Watch, why, moment);
     }
 
-    fn take_full(&mut self, shared: &mut Shared, now: Timestamp) {
-        let finals = |it: &Waiting| it.wanted == RequestedSnapshot::Full { is_final: true };
-        let fulls = |it: &Waiting| matches!(it.wanted, RequestedSnapshot::Full { .. });
-        let why = match &self.due {
+    fn start_full_if_due(&mut self, shared: &mut Shared, now: Timestamp) {
+        let wants_final =
+            |it: &PendingRequest| it.wanted == RequestedSnapshot::Full { is_final: true };
+        let wants_full = |it: &PendingRequest| matches!(it.wanted, RequestedSnapshot::Full { .. });
+        let why = match &self.full_due {
             Some(why) => why.clone(),
-            None if shared.waiting.iter().any(fulls) => FullSnapshotReason::Asked,
+            None if shared.requests.iter().any(wants_full) => FullSnapshotReason::Requested,
             None => return,
         };
-        let ready = shared.failing.ready(Op::Full, now);
-        let may = shared.role == Role::Leader && shared.stopping.is_none();
-        if self.full.is_some() || !ready || !may || self.sealing {
+        let ready = shared.failing.may_attempt(Op::Full, now);
+        let allowed = shared.role == Role::Leader && shared.stop_deadline.is_none();
+        if self.full.is_some() || !ready || !allowed || self.sealing {
             return;
         }
-        let is_final = shared.waiting.iter().any(finals);
+        let is_final = shared.requests.iter().any(wants_final);
         let base = self.base.as_ref().map(|it| &it.key.name);
-        let same = base.filter(|it| it.is_final() && is_final && self.due.is_none());
-        self.full = Some(FullRun {
+        let reusable_final = base.filter(|it| it.is_final() && is_final && self.full_due.is_none());
+        self.full = Some(FullAttempt {
             named: None,
             is_final,
             sequence: shared.sequence,
-            began: now,
-            seen: self.seen(),
-            watched: false,
+            started_at: now,
+            highest_observed: self.highest_observed(),
+            watch_started: false,
         });
-        shared.act(Action::TakeFull {
+        shared.emit(Action::TakeFull {
             why,
             is_final,
-            unless: same.map(super::super::names::Name::last),
+            skip_at_revision: reusable_final.map(super::super::names::Name::last),
         });
     }
 
-    fn full_began(
+    fn on_full_named(
         &mut self,
         named: Revision,
         shared: &mut Shared,
@@ -631,117 +676,117 @@ impl Running {
         let Some(full) = &mut self.full else {
             return Ok(());
         };
-        if Some(named) < full.seen {
+        if Some(named) < full.highest_observed {
             return Err(RevisionRegressed);
         }
         full.named = Some(named);
-        // A watch that is closed is opened right after the name.
-        full.watched = self.link != Link::Closed;
-        self.holds.push(Hold {
+        // A closed watch is opened in the next step, starting after `named`.
+        full.watch_started = self.watch != WatchState::Closed;
+        self.seal_barriers.push(SealBarrier {
             sequence: Some(full.sequence),
             named,
-            began: now,
-            upper: None,
+            started_at: now,
+            upper_bound: None,
         });
-        shared.act(Action::SplitAfter(named));
+        shared.emit(Action::SplitAfter(named));
         Ok(())
     }
 
-    fn full_done(&mut self, object: Object, shared: &mut Shared) {
+    fn on_full_done(&mut self, object: Object, shared: &mut Shared) {
         let Some(full) = self.full.take() else { return };
         shared.full_failed = false;
         let last = object.key.name.last();
         if self.covered.is_none_or(|it| it <= last) {
-            self.as_of = self.as_of.max(Some(full.began));
+            self.as_of = self.as_of.max(Some(full.started_at));
         }
         self.covered = self.covered.max(Some(last));
-        let created = created(&object);
-        shared.act(Action::Renew(Lease::Full { last, created }));
-        answer_full(&object, full, shared);
+        let created = created_at(&object);
+        shared.emit(Action::RenewLease(Lease::Full { last, created }));
+        answer_full_requests(&object, full, shared);
         self.base = Some(object);
-        // Revisions that were compacted since then are not in it.
-        let open = self.link != Link::Closed || shared.config.delta_period.is_none();
+        // If the watch ended in the meantime, revisions after this snapshot are missing and another is required.
+        let open = self.watch != WatchState::Closed || shared.config.delta_period.is_none();
         if open {
-            shared.failing.over(Op::Full);
-            self.cut_off = false;
-            self.due = None;
+            shared.failing.clear(Op::Full);
+            self.has_gap = false;
+            self.full_due = None;
         } else {
-            let why = "the watch ended while the last one was taken".to_owned();
-            self.due = Some(FullSnapshotReason::Missed(why));
+            let why = "the watch ended during the previous full snapshot".to_owned();
+            self.full_due = Some(FullSnapshotReason::RevisionsMissed(why));
         }
-        self.floating = None;
+        self.pending_base = None;
     }
 
-    fn full_unneeded(&mut self, shared: &mut Shared) {
-        self.release(shared);
+    fn on_full_skipped(&mut self, shared: &mut Shared) {
+        self.release_watch_hold(shared);
         let Some(full) = self.full.take() else { return };
         if let Some(base) = self.base.clone() {
-            answer_full(&base, full, shared);
+            answer_full_requests(&base, full, shared);
         }
     }
 
-    fn full_failed(&mut self, why: String, shared: &mut Shared, moment: Moment) {
-        let Some(FullRun { sequence, .. }) = self.full else {
+    fn on_full_failed(&mut self, why: String, shared: &mut Shared, moment: Moment) {
+        let Some(FullAttempt { sequence, .. }) = self.full else {
             return;
         };
-        self.drop_full(shared);
+        self.discard_full(shared);
         shared.full_failed = true;
-        self.due.get_or_insert(FullSnapshotReason::Failed);
+        self.full_due.get_or_insert(FullSnapshotReason::Failed);
         let answer = Answer::Refused(Denial::Failed(why.clone()));
-        let fulls = |it: &Waiting| matches!(it.wanted, RequestedSnapshot::Full { .. });
-        shared.answer(&answer, |it| fulls(it) && it.sequence <= sequence);
-        shared.fail(Op::Full, why, moment);
-        // Who asked meanwhile gets a try of his own, without waiting for it.
-        if shared.waiting.iter().any(fulls) {
-            shared.failing.at_once(Op::Full, moment.now);
+        let wants_full = |it: &PendingRequest| matches!(it.wanted, RequestedSnapshot::Full { .. });
+        shared.answer(&answer, |it| wants_full(it) && it.sequence <= sequence);
+        shared.record_failure(Op::Full, why, moment);
+        // Requests that arrived during the failed attempt get their own attempt without backoff.
+        if shared.requests.iter().any(wants_full) {
+            shared.failing.skip_backoff(Op::Full, moment.now);
         }
     }
 
     pub(super) fn cancel_full(&mut self, shared: &mut Shared) {
         if self.full.is_some() {
-            shared.act(Action::CancelFull);
-            self.drop_full(shared);
+            shared.emit(Action::CancelFull);
+            self.discard_full(shared);
         }
     }
 
-    /// Forgets a full snapshot that is not there, and what was watched for it alone.
-    fn drop_full(&mut self, shared: &mut Shared) {
-        self.release(shared);
+    /// Forgets a failed or canceled full snapshot and discards the events that depended on it.
+    fn discard_full(&mut self, shared: &mut Shared) {
+        self.release_watch_hold(shared);
         let sequence = self.full.take().map(|it| it.sequence);
-        self.holds
+        self.seal_barriers
             .retain(|it| it.sequence.is_none() || it.sequence != sequence);
-        let floating = self.floating.take();
-        // What the store has meanwhile reaches the name: what was watched connects to that.
-        let Some(named) = floating.filter(|it| self.covered < Some(*it)) else {
+        let pending_base = self.pending_base.take();
+        // If the store has reached the snapshot's revision in the meantime, the events still connect and are kept.
+        let Some(named) = pending_base.filter(|it| self.covered < Some(*it)) else {
             return;
         };
-        self.floor = None;
-        if self.link != Link::Closed {
-            shared.act(Action::CloseWatch);
-            self.link = Link::Closed;
+        self.sealed_through = None;
+        if self.watch != WatchState::Closed {
+            shared.emit(Action::CloseWatch);
+            self.watch = WatchState::Closed;
             self.spool = None;
             self.sealing = false;
             self.flush = Flush::None;
         }
-        let (lost, kept): (VecDeque<Queued>, _) = std::mem::take(&mut self.queue)
+        let (orphaned, kept): (VecDeque<QueuedDelta>, _) = std::mem::take(&mut self.queue)
             .into_iter()
             .partition(|it| it.sealed.start > named);
         self.queue = kept;
-        for it in lost {
-            shared.act(Action::Discard { id: it.sealed.id });
+        for it in orphaned {
+            shared.emit(Action::Discard { id: it.sealed.id });
         }
     }
 
-    /// A full snapshot that has no name yet holds the watch back.
-    fn release(&self, shared: &mut Shared) {
+    /// Releases the watch, which stays on hold until the full snapshot is named.
+    fn release_watch_hold(&self, shared: &mut Shared) {
         if self.full.is_some_and(|it| it.named.is_none()) {
-            shared.act(Action::Release);
+            shared.emit(Action::ReleaseWatch);
         }
     }
 }
 
-/// Whoever asked before it was begun, for a snapshot like this.
-fn answer_full(object: &Object, full: FullRun, shared: &mut Shared) {
+/// Answers the requests that preceded this full snapshot. Only a final snapshot satisfies a request for one.
+fn answer_full_requests(object: &Object, full: FullAttempt, shared: &mut Shared) {
     let answer = Answer::Taken(Box::new(object.clone()));
     shared.answer(&answer, |it| match it.wanted {
         RequestedSnapshot::Delta => false,

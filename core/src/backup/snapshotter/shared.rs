@@ -1,4 +1,4 @@
-//! What all phases of the snapshotter have in common.
+//! State shared by all phases of the snapshotter.
 
 use jiff::Timestamp;
 
@@ -6,25 +6,25 @@ use super::super::listing::Object;
 use super::failing::{FailingOps, Moment, Op};
 use super::{Action, Answer, Config, Denial, RequestedSnapshot};
 
-/// What does not depend on the phase.
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) config: Config,
     pub(super) failing: FailingOps,
-    pub(super) waiting: Vec<Waiting>,
-    /// When it has to be over.
-    pub(super) stopping: Option<Timestamp>,
+    pub(super) requests: Vec<PendingRequest>,
+    /// The shutdown deadline, once shutdown is requested.
+    pub(super) stop_deadline: Option<Timestamp>,
     pub(super) stop_sequence: u64,
     pub(super) role: Role,
     /// A full snapshot failed and none has succeeded since.
     pub(super) full_failed: bool,
-    /// Counts events: what has a lower number came before.
+    /// An event counter that orders requests relative to the operations that can satisfy them.
     pub(super) sequence: u64,
     pub(super) actions: Vec<Action>,
-    /// The store has another history than etcd, and no full snapshot was taken since.
-    pub(super) foreign: bool,
+    /// A divergence was detected, and no full snapshot has succeeded since.
+    pub(super) diverged_since_last_full: bool,
     pub(super) finished: bool,
-    pub(super) last: Option<Timestamp>,
+    /// Used to detect a backward clock jump.
+    pub(super) last_event_at: Option<Timestamp>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,48 +34,48 @@ pub(super) enum Role {
     Leader,
 }
 
-/// A request without an answer.
+/// A snapshot request that has not been answered yet.
 #[derive(Clone, Debug)]
-pub(super) struct Waiting {
+pub(super) struct PendingRequest {
     pub(super) id: u64,
     pub(super) wanted: RequestedSnapshot,
-    pub(super) by: Timestamp,
+    pub(super) deadline: Timestamp,
     pub(super) sequence: u64,
-    /// The delta whose upload answers it.
+    /// The ID of the delta whose upload completes this request.
     pub(super) delta: Option<u64>,
 }
 
 impl Shared {
-    pub(super) fn act(&mut self, action: Action) {
+    pub(super) fn emit(&mut self, action: Action) {
         self.actions.push(action);
     }
 
-    pub(super) fn fail(&mut self, op: Op, why: String, moment: Moment) {
+    pub(super) fn record_failure(&mut self, op: Op, why: String, moment: Moment) {
         let backoff = self.config.backoff;
-        self.failing.note(op, why, moment, &backoff);
+        self.failing.record_failure(op, why, moment, &backoff);
     }
 
-    /// Somebody waits: what failed before, and is on the way to this, is tried now. It is once for
-    /// each request, so whoever asks does not make it hot.
+    /// Skips the backoff of the operations that a request depends on. This happens once per request, so a pending
+    /// request cannot cause a tight retry loop.
     pub(super) fn retry_now(&mut self, wanted: RequestedSnapshot, now: Timestamp) {
-        let on_the_way: &[Op] = match wanted {
+        let dependencies: &[Op] = match wanted {
             RequestedSnapshot::Full { .. } => &[Op::Survey, Op::Full],
             RequestedSnapshot::Delta => &[Op::Survey, Op::Watch, Op::Revision, Op::Upload],
         };
-        for op in on_the_way {
-            self.failing.at_once(*op, now);
+        for op in dependencies {
+            self.failing.skip_backoff(*op, now);
         }
     }
 
-    /// Answers the requests that `which` picks.
-    pub(super) fn answer(&mut self, answer: &Answer, which: impl Fn(&Waiting) -> bool) {
-        let (answered, rest) = std::mem::take(&mut self.waiting)
+    /// Answers and removes the requests that match `selects`.
+    pub(super) fn answer(&mut self, answer: &Answer, selects: impl Fn(&PendingRequest) -> bool) {
+        let (answered, rest) = std::mem::take(&mut self.requests)
             .into_iter()
-            .partition(which);
-        self.waiting = rest;
-        let answered: Vec<Waiting> = answered;
+            .partition(selects);
+        self.requests = rest;
+        let answered: Vec<PendingRequest> = answered;
         for request in answered {
-            self.act(Action::Answer {
+            self.emit(Action::Answer {
                 id: request.id,
                 answer: answer.clone(),
             });
@@ -87,7 +87,7 @@ impl Shared {
     }
 }
 
-/// The time that an object's name has.
-pub(super) fn created(object: &Object) -> Timestamp {
+/// Returns the timestamp in an object's name.
+pub(super) fn created_at(object: &Object) -> Timestamp {
     object.key.name.created().time()
 }

@@ -23,7 +23,7 @@ impl Schedule for Hourly {
 }
 
 fn at(second: i64) -> Timestamp {
-    // Half an hour after a slot.
+    // Half an hour after a scheduled time.
     Timestamp::from_second(1_700_000_000 / 3600 * 3600 + 1800 + second).unwrap()
 }
 

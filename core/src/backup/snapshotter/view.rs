@@ -1,30 +1,28 @@
-//! What a listing says to whoever continues a store.
+//! Summarizes a store listing for the snapshotter.
 
 use super::super::listing::{Listing, Object, Refusal};
 use super::super::names::{Key, Kind};
 use super::Diverged;
 use crate::etcd::Revision;
 
-/// What the store has.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoreView {
     /// The newest full snapshot.
     pub base: Option<Object>,
-    /// What its chain reaches; `None` if there is no chain without a hole to the newest revision.
+    /// The last revision of the newest chain. `None` if there is no chain or it is broken.
     pub covered: Option<Revision>,
-    /// Why not, if there is a base.
+    /// Why the chain is broken. Only set if there is a base.
     pub broken: Option<String>,
     /// The object with the highest revision.
     pub newest: Option<Key>,
     /// The last revision of the newest delta.
     pub newest_delta: Option<Revision>,
-    /// What ends where the chain does, a delta if there is one, as that is read sooner: what etcd says
-    /// of its last revision has to be the same.
+    /// The object at the end of the chain, whose last revision is compared with etcd. A delta is preferred because it
+    /// is faster to read.
     pub end: Option<Object>,
 }
 
 impl StoreView {
-    /// Looks at a listing.
     pub fn of(listing: &Listing) -> Self {
         let base = listing.bases().next().cloned();
         let (covered, broken) = match listing.newest() {
@@ -37,12 +35,12 @@ impl StoreView {
                 | Refusal::Hole { .. }),
             ) => (None, Some(refusal.to_string())),
         };
-        // A full snapshot that was made later and lies lower: the store has two histories.
-        let (covered, broken) = match listing.younger_but_lower().next() {
+        // A newer snapshot with a lower revision means that the store contains two histories.
+        let (covered, broken) = match listing.newer_with_lower_revision().next() {
             None => (covered, broken),
             Some(younger) => (
                 None,
-                Some(format!("{} is younger and has less", younger.key)),
+                Some(format!("{} is newer but has a lower revision", younger.key)),
             ),
         };
         let is_delta = |it: &&Object| it.key.name.kind() != Kind::Full;
@@ -60,7 +58,7 @@ impl StoreView {
         }
     }
 
-    /// Whether the store has what etcd does not: then they do not have the same history.
+    /// Returns the divergence if the store has a higher revision than etcd.
     pub fn ahead_of(&self, etcd: Revision) -> Option<Diverged> {
         let newest = self.newest.as_ref()?;
         let store = newest.name.last();

@@ -1,6 +1,6 @@
-//! Random events against a model of etcd, the watch and the store. What is searched: whatever happens,
-//! the store restores what etcd had at some time, all of it, and never parts of two histories.
-//! It has to fail without each of the guards in [`DisabledGuard`].
+//! Runs random events against a model of etcd, the watch and the store. Invariant: the store always restores a complete
+//! state that etcd once had, never a mix of two histories. Disabling any guard in [`DisabledGuard`] must make the
+//! search fail.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,16 +9,16 @@ use proptest::test_runner::{RngAlgorithm, TestRng, TestRunner};
 
 use super::*;
 use crate::backup::history::History;
-use crate::backup::listing::{Chain, HAND_OVER, Listing};
+use crate::backup::listing::{Chain, LEADER_CHANGE_TOLERANCE, Listing};
 use crate::backup::names::Kind;
 
-/// What keeps the store whole.
+/// A safeguard to disable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum DisabledGuard {
     Nothing,
-    /// A delta is named for the time of its upload, and not for that of its cut.
+    /// Deltas are named after their upload time instead of their seal time.
     Cut,
-    /// etcd is not asked whether it has the history of the store.
+    /// The histories of etcd and the store are not compared.
     History,
 }
 
@@ -37,7 +37,7 @@ enum Op {
     BreakWatch,
     LoseSpool,
     OtherWriter,
-    /// etcd is restored by hand from one of the full snapshots.
+    /// etcd is restored manually from one of the full snapshots.
     SetBack(u8),
 }
 
@@ -69,7 +69,7 @@ enum Job {
     Upload,
 }
 
-/// A write, and when it was made.
+/// A write and its time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Write {
     number: u64,
@@ -84,62 +84,62 @@ struct Capture {
     /// The last revision that was read.
     read: i64,
     spool: Option<Spool>,
-    /// What is in it.
+    /// The spooled writes.
     writes: Vec<Write>,
     split: Option<i64>,
 }
 
-/// A full snapshot that is being taken.
+/// A full snapshot in progress.
 #[derive(Clone, Copy, Debug)]
 struct Full {
     is_final: bool,
-    /// Its revision, and when that was asked for.
+    /// The revision in the name, and the time of the query.
     named: Option<(i64, Timestamp)>,
-    upper: Option<i64>,
+    upper_bound: Option<i64>,
 }
 
 struct ModelState {
     without: DisabledGuard,
     machine: Snapshotter<Hourly>,
-    /// What the machine is still to hear.
+    /// Events not yet delivered to the state machine.
     events: VecDeque<Event>,
     busy: bool,
     now: i64,
     revision: i64,
     compacted: i64,
-    /// Which write made each revision of etcd, from 0. No two writes are the same.
+    /// The write that produced each revision, indexed from 0. Writes are unique.
     history: Vec<Write>,
-    /// What etcd had before it was set back.
+    /// etcd's history before it was restored.
     before: Vec<Vec<Write>>,
     next_write: u64,
     store: Vec<Object>,
-    /// What is in each object: a full snapshot begins at revision 0.
+    /// The content of each object. A full snapshot starts at revision 0.
     contents: BTreeMap<Key, Vec<Write>>,
     /// What the store restores.
     restored: Vec<Write>,
-    /// The last revision that was read, and the last that was cut or found in the store.
+    /// The last revision read, and the last revision sealed or found in the store.
     ends: [Option<(i64, Write)>; 2],
     capture: Capture,
     sealed: BTreeMap<u64, Sealed>,
-    /// What is in each of them.
+    /// The content of each sealed delta.
     cut: BTreeMap<u64, Vec<Write>>,
-    /// The time that the name of the delta has which is being uploaded.
+    /// The name timestamp of the delta that is being uploaded.
     created: Timestamp,
     next_id: u64,
     jobs: BTreeMap<Job, VecDeque<i64>>,
     full: Option<Full>,
-    unless: Option<Revision>,
+    skip_at_revision: Option<Revision>,
     uppers: Vec<(i64, i64)>,
     asked: BTreeMap<u64, i64>,
     next_request: u64,
     failures: BTreeMap<Job, Vec<i64>>,
     opened: Vec<i64>,
     finished: bool,
-    /// How many revisions came back when etcd was set back last.
+    /// The number of revisions that the last restore of etcd recovered.
     set_back_to: usize,
-    /// Deltas with lower numbers were cut before that.
+    /// Deltas with lower IDs were sealed before that restore.
     set_back_at: u64,
-    /// Another member led, and wrote, since the store was listed.
+    /// Another leader has written snapshots since the store was listed.
     other_wrote: bool,
 }
 
@@ -167,7 +167,7 @@ impl ModelState {
             next_id: 0,
             jobs: BTreeMap::new(),
             full: None,
-            unless: None,
+            skip_at_revision: None,
             uppers: Vec::new(),
             asked: BTreeMap::new(),
             next_request: 0,
@@ -197,11 +197,11 @@ impl ModelState {
     fn act(&mut self, action: Action) {
         match action {
             Action::Survey => self.job(Job::Survey, 0),
-            Action::AskRevision => self.job(Job::Revision, 0),
+            Action::QueryRevision => self.job(Job::Revision, 0),
             Action::OpenWatch { from } => self.open(from.get()),
             Action::CloseWatch => self.capture = Capture::default(),
-            Action::Pause => self.capture.paused = true,
-            Action::Resume => self.capture.paused = false,
+            Action::PauseWatch => self.capture.paused = true,
+            Action::ResumeWatch => self.capture.paused = false,
             Action::SplitAfter(revision) => {
                 assert!(
                     self.capture.spool.is_none_or(|it| it.to <= revision),
@@ -211,7 +211,7 @@ impl ModelState {
                 self.capture.held = false;
                 self.split();
             }
-            Action::Release => self.capture.held = false,
+            Action::ReleaseWatch => self.capture.held = false,
             Action::Seal => {
                 let sealed = self.seal();
                 self.send(Event::Sealed(sealed));
@@ -224,14 +224,16 @@ impl ModelState {
                 self.job(Job::Upload, i64::try_from(id).unwrap());
             }
             Action::TakeFull {
-                is_final, unless, ..
+                is_final,
+                skip_at_revision,
+                ..
             } => {
                 assert!(self.full.is_none());
-                self.unless = unless;
+                self.skip_at_revision = skip_at_revision;
                 self.full = Some(Full {
                     is_final,
                     named: None,
-                    upper: None,
+                    upper_bound: None,
                 });
                 self.capture.held = true;
                 self.job(Job::Full, 0);
@@ -240,16 +242,16 @@ impl ModelState {
                 self.full = None;
                 self.jobs.remove(&Job::Full);
             }
-            Action::Renew(_) => {}
-            Action::Collect => self.send(Event::Collected),
+            Action::RenewLease(_) => {}
+            Action::CollectGarbage => self.send(Event::Collected),
             Action::Answer { id, answer } => {
-                let by = self.asked.remove(&id);
-                assert!(by.is_some(), "answered twice");
+                let deadline = self.asked.remove(&id);
+                assert!(deadline.is_some(), "answered twice");
                 if let Answer::Taken(object) = answer {
                     assert!(self.store.contains(&object), "{object:?} was never written");
                 }
             }
-            Action::Abandon => {
+            Action::CancelAll => {
                 self.capture = Capture::default();
                 self.sealed.clear();
                 self.jobs.clear();
@@ -284,7 +286,7 @@ impl ModelState {
         self.capture.read = from - 1;
     }
 
-    /// What etcd says of a revision, compared with a write that was there.
+    /// Compares etcd's write at a revision with a previously observed write.
     fn compare(&self, (revision, write): (i64, Write)) -> History {
         match self.history.get(usize::try_from(revision).unwrap()) {
             _ if self.without == DisabledGuard::History => History::Same,
@@ -295,7 +297,7 @@ impl ModelState {
         }
     }
 
-    /// An object is in the store from now on.
+    /// Adds an object to the store.
     fn push(&mut self, object: Object, content: Vec<Write>) {
         self.contents.insert(object.key.clone(), content);
         self.store.push(object);
@@ -349,13 +351,13 @@ impl ModelState {
         self.compacted = self.compacted.min(self.revision);
         let revision = self.revision;
         self.uppers.retain(|it| it.1 <= revision);
-        // A sidecar that goes on meanwhile notices by what it has read, if that is as new as the store.
+        // A sidecar that keeps running detects the restore only if it has read as far as the store reaches.
         let read = self.ends[0].map(|it| it.0).filter(|it| *it > 1);
         if std::mem::take(&mut self.other_wrote) || read < self.reach() {
-            self.send(Event::Deposed);
-            self.send(Event::Led);
+            self.send(Event::BecameFollower);
+            self.send(Event::BecameLeader);
         }
-        // etcd was stopped for it.
+        // The restore stops etcd.
         self.run(&Op::BreakWatch);
         if self.full.take().is_some() {
             self.jobs.remove(&Job::Full);
@@ -411,7 +413,7 @@ impl ModelState {
         self.split();
     }
 
-    /// Cuts where a full snapshot begins.
+    /// Seals the spool at the revision of a full snapshot.
     fn split(&mut self) {
         let end = self.capture.spool.map(|it| it.to.get());
         if end.is_some() && end == self.capture.split {
@@ -443,7 +445,7 @@ impl ModelState {
                 let end = store.end.as_ref().map(|it| {
                     let content = &self.contents[&it.key];
                     let last = match it.key.name.kind() {
-                        // It may hold more than its name says.
+                        // The content may be newer than the name indicates.
                         Kind::Full => i64::try_from(content.len()).unwrap() - 1,
                         Kind::Delta { .. } => it.key.name.last().get(),
                     };
@@ -458,13 +460,16 @@ impl ModelState {
                     history,
                 });
             }
-            Job::Revision => self.send(Event::AtRevision(r(self.revision))),
+            Job::Revision => self.send(Event::RevisionReceived(r(self.revision))),
             Job::Upload => {
                 let id = u64::try_from(argument).unwrap();
                 let sealed = self.sealed.remove(&id).unwrap();
-                for (named, upper) in &self.uppers {
+                for (named, upper_bound) in &self.uppers {
                     if sealed.start.get() == named + 1 && self.compacted <= *named {
-                        assert!(sealed.last.get() >= *upper, "cut below the upper bound");
+                        assert!(
+                            sealed.last.get() >= *upper_bound,
+                            "cut below the upper bound"
+                        );
                     }
                 }
                 let created = match self.without {
@@ -482,10 +487,10 @@ impl ModelState {
 
     fn full_goes_on(&mut self) {
         let mut full = self.full.unwrap();
-        match (full.named, full.upper) {
-            (None, _) if self.unless == Some(r(self.revision)) => {
+        match (full.named, full.upper_bound) {
+            (None, _) if self.skip_at_revision == Some(r(self.revision)) => {
                 self.full = None;
-                self.send(Event::FullUnneeded);
+                self.send(Event::FullSkipped);
                 let held = self.capture.held && self.full.is_none();
                 assert!(!held, "the watch is held back for nothing");
             }
@@ -494,20 +499,20 @@ impl ModelState {
                 full.named = Some((named, at(self.now)));
                 self.full = Some(full);
                 self.job(Job::Full, 0);
-                self.send(Event::FullBegan { named: r(named) });
+                self.send(Event::FullNamed { named: r(named) });
             }
             (Some(_), None) => {
-                full.upper = Some(self.revision);
+                full.upper_bound = Some(self.revision);
                 self.full = Some(full);
                 self.job(Job::Full, 0);
-                let upper = r(self.revision);
-                self.send(Event::FullBound { upper });
+                let upper_bound = r(self.revision);
+                self.send(Event::FullStreamStarted { upper_bound });
             }
-            (Some((named, began)), Some(upper)) => {
+            (Some((named, began)), Some(upper_bound)) => {
                 self.full = None;
                 let object = super::full(named, began, full.is_final);
-                self.push(object.clone(), self.written(0, upper));
-                self.uppers.push((named, upper));
+                self.push(object.clone(), self.written(0, upper_bound));
+                self.uppers.push((named, upper_bound));
                 self.send(Event::FullDone(object));
             }
         }
@@ -533,7 +538,7 @@ impl ModelState {
         }
     }
 
-    /// Time passes; the machine is woken whenever it wants.
+    /// Advances time and delivers every requested wakeup.
     fn pass(&mut self, seconds: i64) {
         let end = self.now + seconds;
         loop {
@@ -557,7 +562,7 @@ impl ModelState {
             self.send(Event::Tick);
         }
         self.now = end;
-        let overdue = self.asked.values().find(|by| **by < self.now);
+        let overdue = self.asked.values().find(|deadline| **deadline < self.now);
         assert_eq!(overdue, None, "a request hangs at {}", self.now);
     }
 
@@ -575,15 +580,15 @@ impl ModelState {
                 let id = self.next_request;
                 self.next_request += 1;
                 self.asked.insert(id, self.now + 100);
-                let by = at(self.now + 100);
-                self.send(Event::Asked {
+                let deadline = at(self.now + 100);
+                self.send(Event::Requested {
                     id,
                     wanted: *wanted,
-                    by,
+                    deadline,
                 });
             }
-            Op::Led => self.send(Event::Led),
-            Op::Deposed => self.send(Event::Deposed),
+            Op::Led => self.send(Event::BecameLeader),
+            Op::Deposed => self.send(Event::BecameFollower),
             Op::Unknown => self.send(Event::LeaderUnknown),
             Op::BreakWatch => {
                 if self.capture.open {
@@ -600,11 +605,11 @@ impl ModelState {
                 }
             }
             Op::OtherWriter => {
-                // Two write at once for some seconds, not all the time that a full snapshot may take.
+                // Two leaders overlap for a few seconds, not for the duration of a full snapshot.
                 let began = self.full.and_then(|it| it.named).map(|it| it.1);
-                let soon = began.is_none_or(|it| at(self.now).duration_since(it) <= HAND_OVER);
-                // Pods are stopped to set etcd back: what their sidecars had still to write is written before
-                // another leads, or never.
+                let soon = began
+                    .is_none_or(|it| at(self.now).duration_since(it) <= LEADER_CHANGE_TOLERANCE);
+                // A restore stops the pods, so pending uploads complete before another member becomes leader, or never.
                 let first = self.sealed.keys().next();
                 let late = first.is_some_and(|id| *id < self.set_back_at);
                 let goes_on = soon && !late && self.history.starts_with(&self.restored);
@@ -629,7 +634,7 @@ impl ModelState {
         if let Some(covered) = state.covered {
             assert!(
                 Some(covered.get()) <= reach,
-                "{covered} is said to be covered"
+                "{covered} is reported as covered"
             );
         }
         if let Some(as_of) = state.as_of {
@@ -665,12 +670,12 @@ fn chain(store: &[Object]) -> Option<Chain> {
     if listing.snapshots().is_empty() {
         return None;
     }
-    let younger = listing.younger_but_lower().next();
+    let younger = listing.newer_with_lower_revision().next();
     assert_eq!(younger, None, "taken for another history");
     Some(listing.newest().expect("the chain has a hole"))
 }
 
-/// No more than so many of `times` in any minute.
+/// Checks the rate of `times` in every one-minute window.
 fn bounded(times: &[i64], most: usize) -> bool {
     times.iter().all(|from| {
         times
@@ -683,14 +688,14 @@ fn bounded(times: &[i64], most: usize) -> bool {
 
 fn live(ops: &[Op], without: DisabledGuard) {
     let mut model = ModelState::new(without);
-    model.send(Event::Led);
+    model.send(Event::BecameLeader);
     for op in ops {
         model.run(op);
     }
-    // A leader that is left alone covers everything, and then at the end, too.
-    model.send(Event::Led);
+    // An undisturbed leader backs up everything, including at shutdown.
+    model.send(Event::BecameLeader);
     for _ in 0..300 {
-        // Until etcd has passed what the store has of another history, nothing is written.
+        // Nothing is written until etcd has passed the store's revision from the other history.
         while model.reach() >= Some(model.revision) && model.restored != model.history {
             model.write();
         }
@@ -701,8 +706,8 @@ fn live(ops: &[Op], without: DisabledGuard) {
     model.settle_writes();
     assert_eq!(model.restored, model.history);
     model.run(&Op::Write(5));
-    let by = at(model.now + 30);
-    model.send(Event::Stop { by });
+    let deadline = at(model.now + 30);
+    model.send(Event::Stop { deadline });
     model.settle();
     assert!(model.finished);
     assert_eq!(model.restored, model.history);
@@ -710,7 +715,7 @@ fn live(ops: &[Op], without: DisabledGuard) {
 }
 
 #[test]
-fn the_search_finds_what_each_guard_is_for() {
+fn disabling_any_guard_violates_an_invariant() {
     for (without, fault) in [
         (DisabledGuard::Cut, "taken for another history"),
         (
@@ -741,26 +746,26 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
     #[test]
-    fn whatever_happens_the_chain_is_whole_and_every_request_is_answered(
+    fn chain_stays_intact_and_every_request_is_answered(
         ops in proptest::collection::vec(op(), 1..220)
     ) {
         live(&ops, DisabledGuard::Nothing);
     }
 
     #[test]
-    fn what_always_fails_is_tried_a_bounded_number_of_times(
+    fn persistent_failures_are_retried_at_a_bounded_rate(
         ops in proptest::collection::vec(op(), 1..60), only in 0usize..4
     ) {
         let mut model = ModelState::new(DisabledGuard::Nothing);
-        model.send(Event::Led);
+        model.send(Event::BecameLeader);
         for op in &ops {
             model.run(op);
         }
         model.failures.clear();
         model.opened.clear();
         let bad = [Job::Survey, Job::Revision, Job::Full, Job::Upload][only];
-        model.send(Event::Deposed);
-        model.send(Event::Led);
+        model.send(Event::BecameFollower);
+        model.send(Event::BecameLeader);
         for second in 0..400 {
             if second % 7 == 0 {
                 model.run(&Op::Write(1));
@@ -784,7 +789,7 @@ proptest! {
 }
 
 impl ModelState {
-    /// Until a delta was cut after the last write.
+    /// Runs until a delta is sealed after the last write.
     fn settle_writes(&mut self) {
         for _ in 0..400 {
             (0..20).for_each(|_| self.pump());

@@ -1,4 +1,4 @@
-//! One test for each rule.
+//! One test for each rule of the snapshotter.
 
 use super::*;
 use crate::backup::history::History;
@@ -11,7 +11,7 @@ fn surveyed(objects: &[Object], etcd: i64, history: History) -> Event {
     }
 }
 
-/// A leader that was told of this store and of etcd at this revision, and what it does first.
+/// Returns a leader that has surveyed this store and etcd revision, and its first actions.
 fn leading(objects: &[Object], etcd: i64) -> (Snapshotter<Hourly>, Vec<Action>) {
     leading_with(config(), objects, etcd, History::Same)
 }
@@ -23,21 +23,21 @@ fn leading_with(
     history: History,
 ) -> (Snapshotter<Hourly>, Vec<Action>) {
     let mut it = Snapshotter::new(config, Hourly);
-    assert_eq!(it.on(Event::Led, at(0), 0), [Action::Survey]);
+    assert_eq!(it.on(Event::BecameLeader, at(0), 0), [Action::Survey]);
     let first = it.on(surveyed(objects, etcd, history), at(0), 0);
     (it, first)
 }
 
-/// One with a chain to revision 10 and an open watch, which has asked for the revision.
+/// Returns a leader with a chain up to revision 10, an open watch and a pending revision query.
 fn watching() -> Snapshotter<Hourly> {
     let (mut it, first) = leading(&[full(5, at(-60), false), delta(6, 10, at(-30))], 10);
     assert_eq!(
         first,
-        [Action::OpenWatch { from: r(11) }, Action::AskRevision]
+        [Action::OpenWatch { from: r(11) }, Action::QueryRevision]
     );
-    let renewed = it.on(Event::AtRevision(r(10)), at(0), 0);
+    let renewed = it.on(Event::RevisionReceived(r(10)), at(0), 0);
     let last = Some(r(10));
-    assert_eq!(renewed, [Action::Renew(Lease::Delta { last })]);
+    assert_eq!(renewed, [Action::RenewLease(Lease::Delta { last })]);
     it
 }
 
@@ -73,27 +73,34 @@ fn upload(id: u64, created: i64) -> Action {
 }
 
 fn ask(id: u64, wanted: RequestedSnapshot) -> Event {
-    let by = at(100_000);
-    Event::Asked { id, wanted, by }
+    let deadline = at(100_000);
+    Event::Requested {
+        id,
+        wanted,
+        deadline,
+    }
 }
 
 const FULL: RequestedSnapshot = RequestedSnapshot::Full { is_final: false };
 const FINAL: RequestedSnapshot = RequestedSnapshot::Full { is_final: true };
 
 #[test]
-fn a_full_snapshot_is_due_at_the_start_when_there_is_none_to_build_on() {
+fn full_snapshot_is_due_at_startup_without_a_usable_base() {
     let broken = [full(5, at(-60), false), delta(8, 10, at(-30))];
     let missed = [full(5, at(-3600), false)];
     let old = [full(5, at(-25 * 3600), false)];
     for (objects, due) in [
-        (&[][..], "there is none"),
-        (&[delta(6, 10, at(-30))], "there is none"),
-        (&[full(5, at(-60), true)], "the newest is final"),
-        (&old, "the newest is older"),
-        (&missed, "a slot of the schedule went by"),
+        (&[][..], "the store has no full snapshot"),
+        (&[delta(6, 10, at(-30))], "the store has no full snapshot"),
+        (
+            &[full(5, at(-60), true)],
+            "the newest full snapshot is final",
+        ),
+        (&old, "the newest full snapshot is older"),
+        (&missed, "a scheduled full snapshot was missed"),
         (
             &broken,
-            "the newest chain is broken: no object has the revisions 6 to 7",
+            "the newest chain is broken: revisions 6 to 7 are missing",
         ),
     ] {
         let (_, first) = leading(objects, 10);
@@ -111,66 +118,69 @@ fn a_full_snapshot_is_due_at_the_start_when_there_is_none_to_build_on() {
     let (_, first) = leading(&[full(5, at(-60), false)], 10);
     assert_eq!(
         first,
-        [Action::OpenWatch { from: r(6) }, Action::AskRevision]
+        [Action::OpenWatch { from: r(6) }, Action::QueryRevision]
     );
 }
 
 #[test]
-fn a_chain_without_a_hole_is_continued_while_a_full_snapshot_is_taken() {
+fn intact_chain_is_extended_during_a_full_snapshot() {
     let (mut it, first) = leading(&[full(5, at(-3600), false)], 10);
     assert_eq!(first[0], Action::OpenWatch { from: r(6) });
     assert!(matches!(
         first[2],
         Action::TakeFull {
-            why: FullSnapshotReason::SlotMissed,
+            why: FullSnapshotReason::ScheduleMissed,
             ..
         }
     ));
     it.on(spooled(6, 9, 10), at(1), 0);
-    let began = it.on(Event::FullBegan { named: r(10) }, at(1), 0);
+    let began = it.on(Event::FullNamed { named: r(10) }, at(1), 0);
     assert_eq!(began, [Action::SplitAfter(r(10))]);
-    // What ends at the name or below may be cut, whatever the upper bound is.
+    // A spool that ends at or below the snapshot's revision may be sealed regardless of the upper bound.
     it.on(spooled(6, 10, 20), at(1), 0);
-    let cut = it.on(Event::AtRevision(r(10)), at(1), 0);
+    let cut = it.on(Event::RevisionReceived(r(10)), at(1), 0);
     assert_eq!(cut, [Action::Seal]);
     let up = it.on(Event::Sealed(Some(sealed(1, 6, 10))), at(1), 0);
-    // The full snapshot has all of it, so it is named for a time before that.
+    // The full snapshot covers this delta, so the delta is backdated.
     assert_eq!(up, [upload(1, 0)]);
 }
 
 #[test]
-fn a_delta_after_a_name_is_not_cut_before_the_upper_bound() {
+fn delta_after_a_full_snapshot_must_reach_the_upper_bound() {
     let mut it = watching();
     it.on(ask(1, FULL), at(1), 0);
-    it.on(Event::FullBegan { named: r(10) }, at(1), 0);
-    // Above the limit, and still.
+    it.on(Event::FullNamed { named: r(10) }, at(1), 0);
+    // Even exceeding the size limit does not seal the spool.
     assert_eq!(it.on(spooled(11, 12, 5000), at(1), 0), []);
-    assert_eq!(it.on(Event::FullBound { upper: r(14) }, at(1), 0), []);
+    assert_eq!(
+        it.on(Event::FullStreamStarted { upper_bound: r(14) }, at(1), 0),
+        []
+    );
     assert_eq!(it.on(spooled(11, 13, 5000), at(1), 0), []);
     assert_eq!(it.on(spooled(11, 14, 5000), at(1), 0), [Action::Seal]);
 }
 
 #[test]
-fn every_period_what_was_acknowledged_before_is_cut() {
+fn periodic_flush_includes_all_acknowledged_writes() {
     let mut it = watching();
     assert_eq!(it.on(spooled(11, 12, 30), at(5), 0), []);
     assert_eq!(it.next_wakeup(), Some(at(20)));
-    assert_eq!(it.on(Event::Tick, at(20), 0), [Action::AskRevision]);
-    // The watch is not there yet.
-    assert_eq!(it.on(Event::AtRevision(r(14)), at(20), 0), []);
+    assert_eq!(it.on(Event::Tick, at(20), 0), [Action::QueryRevision]);
+    // The watch has not reached the revision yet.
+    assert_eq!(it.on(Event::RevisionReceived(r(14)), at(20), 0), []);
     assert_eq!(it.on(spooled(11, 14, 60), at(20), 0), [Action::Seal]);
     let up = it.on(Event::Sealed(Some(sealed(7, 11, 14))), at(20), 0);
     assert_eq!(up, [upload(7, 20)]);
     let object = delta(11, 14, at(21));
     let done = it.on(Event::DeltaDone { id: 7, object }, at(22), 0);
     let last = Some(r(14));
-    assert_eq!(done, [Action::Renew(Lease::Delta { last })]);
+    assert_eq!(done, [Action::RenewLease(Lease::Delta { last })]);
     let state = it.state(at(22));
     assert_eq!((state.covered, state.as_of), (Some(r(14)), Some(at(20))));
 }
 
 #[test]
-fn a_delta_is_cut_at_the_limit_and_the_watch_waits_when_too_many_wait() {
+fn size_limit_seals_the_spool_and_a_full_queue_pauses_the_watch() {
     let mut it = watching();
     for id in 0..4 {
         let from = 11 + i64::try_from(id).unwrap();
@@ -180,15 +190,15 @@ fn a_delta_is_cut_at_the_limit_and_the_watch_waits_when_too_many_wait() {
         let upload = [upload(0, 1)];
         assert_eq!(cut, if id == 0 { &upload[..] } else { &[] });
     }
-    assert_eq!(it.on(spooled(15, 15, 1000), at(1), 0), [Action::Pause]);
+    assert_eq!(it.on(spooled(15, 15, 1000), at(1), 0), [Action::PauseWatch]);
     let object = delta(11, 11, at(1));
     let done = it.on(Event::DeltaDone { id: 0, object }, at(2), 0);
-    // The place that is free is for what waits.
-    assert_eq!(done[1..], [Action::Resume, Action::Seal, upload(1, 1)]);
+    // The waiting spool takes the free queue slot.
+    assert_eq!(done[1..], [Action::ResumeWatch, Action::Seal, upload(1, 1)]);
 }
 
 #[test]
-fn an_upload_that_fails_is_kept_and_tried_again_later_in_order() {
+fn failed_upload_is_retried_in_order() {
     let mut it = watching();
     it.on(spooled(11, 12, 2000), at(1), 0);
     it.on(Event::Sealed(Some(sealed(1, 11, 12))), at(1), 0);
@@ -215,7 +225,7 @@ fn an_upload_that_fails_is_kept_and_tried_again_later_in_order() {
 }
 
 #[test]
-fn chance_shortens_a_wait_by_up_to_a_half() {
+fn jitter_reduces_backoff_by_at_most_half() {
     let backoff = Backoff::default();
     assert_eq!(backoff.wait(1, 0).as_millis(), 2000);
     assert_eq!(backoff.wait(1, 999).as_millis(), 1001);
@@ -224,7 +234,7 @@ fn chance_shortens_a_wait_by_up_to_a_half() {
 }
 
 #[test]
-fn compacted_revisions_lead_to_a_full_snapshot_at_once_and_the_next_time_later() {
+fn compacted_watch_triggers_a_full_snapshot_with_backoff_on_repeat() {
     let mut it = watching();
     it.on(spooled(11, 12, 10), at(1), 0);
     let end = Event::WatchEnded(WatchEnd::Compacted);
@@ -234,18 +244,18 @@ fn compacted_revisions_lead_to_a_full_snapshot_at_once_and_the_next_time_later()
     assert!(matches!(
         cut[1],
         Action::TakeFull {
-            why: FullSnapshotReason::Missed(_),
+            why: FullSnapshotReason::RevisionsMissed(_),
             ..
         }
     ));
-    it.on(Event::FullBegan { named: r(20) }, at(1), 0);
-    // The watch goes on after the name, when it is its time.
+    it.on(Event::FullNamed { named: r(20) }, at(1), 0);
+    // After its backoff, the watch resumes from the full snapshot's revision.
     let opened = it.on(Event::Tick, at(3), 0);
     assert!(
         opened.contains(&Action::OpenWatch { from: r(21) }),
         "{opened:?}"
     );
-    it.on(Event::FullBound { upper: r(20) }, at(3), 0);
+    it.on(Event::FullStreamStarted { upper_bound: r(20) }, at(3), 0);
     let again = it.on(end, at(4), 0);
     assert_eq!(again, []);
     let done = it.on(Event::FullDone(full(20, at(4), false)), at(5), 0);
@@ -255,7 +265,7 @@ fn compacted_revisions_lead_to_a_full_snapshot_at_once_and_the_next_time_later()
 }
 
 #[test]
-fn an_etcd_behind_the_store_is_left_alone_until_a_full_snapshot_can_be_taken() {
+fn nothing_is_written_while_etcd_is_behind_the_store() {
     let store = [full(5, at(-60), false), delta(6, 10, at(-30))];
     let (mut it, first) = leading(&store, 9);
     assert_eq!(first, []);
@@ -265,12 +275,12 @@ fn an_etcd_behind_the_store_is_left_alone_until_a_full_snapshot_can_be_taken() {
     assert_eq!(
         diverged.to_string(),
         format!(
-            "etcd is at revision 9 and the store has 10 ({}): they do not have the same history, so \
-             nothing is written; restore etcd from the store, or give it another --store-prefix",
+            "etcd is at revision 9, but the backup store has revision 10 ({}): the histories have diverged, so no \
+             snapshots are taken; restore etcd from the store, or use another --store-prefix",
             store[1].key
         )
     );
-    // For whoever asks it is looked at again.
+    // A request triggers a new survey.
     assert_eq!(it.on(ask(3, FULL), at(1), 0), [Action::Survey]);
     let refused = it.on(surveyed(&store, 9, History::Unknown), at(1), 0);
     assert_eq!(
@@ -279,7 +289,7 @@ fn an_etcd_behind_the_store_is_left_alone_until_a_full_snapshot_can_be_taken() {
     );
     assert_eq!(it.on(Event::Tick, at(60), 0), []);
     assert_eq!(it.on(Event::Tick, at(61), 0), [Action::Survey]);
-    // It has grown past the store: still not the same history.
+    // etcd has passed the store's revision, but the histories still differ.
     let actions = it.on(surveyed(&store, 11, History::Unknown), at(60), 0);
     assert!(matches!(
         actions[..],
@@ -291,27 +301,27 @@ fn an_etcd_behind_the_store_is_left_alone_until_a_full_snapshot_can_be_taken() {
 }
 
 #[test]
-fn an_etcd_that_goes_back_while_it_is_watched_is_noticed() {
+fn revision_regression_is_detected_while_watching() {
     let mut it = watching();
     it.on(Event::Tick, at(20), 0);
-    let anew = [Action::Abandon, Action::Survey];
-    assert_eq!(it.on(Event::AtRevision(r(9)), at(20), 0), anew);
+    let anew = [Action::CancelAll, Action::Survey];
+    assert_eq!(it.on(Event::RevisionReceived(r(9)), at(20), 0), anew);
     let store = [full(5, at(-60), false), delta(6, 10, at(-30))];
     it.on(surveyed(&store, 9, History::Unknown), at(20), 0);
     assert!(!it.state(at(20)).health.is_good());
 }
 
 #[test]
-fn an_etcd_without_what_was_only_seen_is_noticed_too() {
+fn loss_of_unuploaded_revisions_is_detected() {
     let store = [full(5, at(-60), false), delta(6, 10, at(-30))];
-    // It has less than was spooled, or something else.
+    // etcd has fewer revisions than the spool, or different events.
     for (revision, says) in [(r(11), None), (r(20), Some(WatchEnd::OtherHistory))] {
         let mut it = watching();
         it.on(spooled(11, 14, 10), at(1), 0);
         let asked = it.on(ask(1, RequestedSnapshot::Delta), at(2), 0);
-        assert_eq!(asked, [Action::AskRevision]);
-        let event = says.map_or(Event::AtRevision(revision), Event::WatchEnded);
-        let anew = [Action::Abandon, Action::Survey];
+        assert_eq!(asked, [Action::QueryRevision]);
+        let event = says.map_or(Event::RevisionReceived(revision), Event::WatchEnded);
+        let anew = [Action::CancelAll, Action::Survey];
         assert_eq!(it.on(event, at(2), 0), anew);
         let etcd = revision.get();
         let first = it.on(surveyed(&store, etcd, History::Same), at(3), 0);
@@ -321,43 +331,49 @@ fn an_etcd_without_what_was_only_seen_is_noticed_too() {
                 .iter()
                 .any(|it| matches!(it, Action::OpenWatch { .. }))
         );
-        // Whoever asked is still answered.
-        it.on(Event::FullBegan { named: revision }, at(3), 0);
-        it.on(Event::FullBound { upper: revision }, at(3), 0);
+        // The pending request is still answered.
+        it.on(Event::FullNamed { named: revision }, at(3), 0);
+        it.on(
+            Event::FullStreamStarted {
+                upper_bound: revision,
+            },
+            at(3),
+            0,
+        );
         it.on(Event::FullDone(full(etcd, at(3), false)), at(4), 0);
-        let reported = it.on(Event::AtRevision(revision), at(4), 0);
+        let reported = it.on(Event::RevisionReceived(revision), at(4), 0);
         assert_eq!(answers(&reported), [(1, Answer::Nothing)]);
     }
 }
 
 #[test]
-fn a_chain_that_is_not_known_to_be_of_this_etcd_is_not_continued() {
+fn chain_with_unverified_history_is_not_extended() {
     let store = [full(5, at(-60), false), delta(6, 10, at(-30))];
     for (history, why) in [
         (History::Other, FullSnapshotReason::Diverged),
-        (History::Unknown, FullSnapshotReason::Unproven),
+        (History::Unknown, FullSnapshotReason::HistoryUnverified),
     ] {
         let (_, first) = leading_with(config(), &store, 20, history);
         let full = Action::TakeFull {
             why,
             is_final: false,
-            unless: None,
+            skip_at_revision: None,
         };
         assert_eq!(first, [full]);
     }
-    // Before the first write all are the same.
+    // All histories are equal before the first write.
     let (_, first) = leading_with(config(), &[full(1, at(-60), false)], 9, History::Unknown);
     assert_eq!(first[0], Action::OpenWatch { from: r(2) });
 }
 
 #[test]
-fn a_delta_that_a_full_snapshot_makes_up_for_is_named_for_a_time_before_it() {
+fn delta_covered_by_a_full_snapshot_is_backdated() {
     let mut it = watching();
     it.on(ask(1, FULL), at(5), 0);
-    it.on(Event::FullBegan { named: r(20) }, at(6), 0);
-    it.on(Event::FullBound { upper: r(20) }, at(6), 0);
+    it.on(Event::FullNamed { named: r(20) }, at(6), 0);
+    it.on(Event::FullStreamStarted { upper_bound: r(20) }, at(6), 0);
     it.on(Event::FullDone(full(20, at(6), false)), at(7), 0);
-    // The watch comes there much later.
+    // The watch reaches that revision much later.
     let up = it.on(Event::Split(sealed(1, 11, 20)), at(500), 0);
     assert!(up.contains(&upload(1, 5)), "{up:?}");
     let object = delta(11, 20, at(5));
@@ -367,7 +383,7 @@ fn a_delta_that_a_full_snapshot_makes_up_for_is_named_for_a_time_before_it() {
 }
 
 #[test]
-fn what_a_broken_watch_has_brought_is_in_the_store_before_etcd_may_be_restored() {
+fn spool_is_uploaded_when_the_watch_fails() {
     let mut it = watching();
     it.on(spooled(11, 14, 10), at(1), 0);
     let gone = Event::WatchEnded(WatchEnd::Failed("gone".to_owned()));
@@ -377,7 +393,7 @@ fn what_a_broken_watch_has_brought_is_in_the_store_before_etcd_may_be_restored()
 }
 
 #[test]
-fn a_cut_that_comes_too_late_for_its_spool_leaves_the_next_one() {
+fn stale_seal_result_keeps_the_next_spool() {
     let mut it = watching();
     it.on(spooled(11, 12, 2000), at(1), 0);
     it.on(Event::Split(sealed(1, 11, 12)), at(1), 0);
@@ -387,33 +403,33 @@ fn a_cut_that_comes_too_late_for_its_spool_leaves_the_next_one() {
 }
 
 #[test]
-fn a_watch_that_hangs_is_opened_again() {
+fn stalled_watch_is_reopened() {
     let mut it = watching();
     it.on(spooled(11, 12, 10), at(1), 0);
     it.on(Event::Tick, at(20), 0);
-    it.on(Event::AtRevision(r(14)), at(20), 0);
+    it.on(Event::RevisionReceived(r(14)), at(20), 0);
     assert_eq!(it.on(Event::Tick, at(49), 0), []);
     let closed = it.on(Event::Tick, at(50), 0);
-    assert_eq!(closed, [Action::CloseWatch, Action::AskRevision]);
+    assert_eq!(closed, [Action::CloseWatch, Action::QueryRevision]);
     let again = it.on(Event::Tick, at(52), 0);
     assert_eq!(again[0], Action::OpenWatch { from: r(11) });
 }
 
 #[test]
-fn requests_are_answered_with_what_was_taken_for_them() {
+fn requests_are_answered_with_a_snapshot_started_after_them() {
     let mut it = watching();
     assert_eq!(
         it.on(ask(1, RequestedSnapshot::Delta), at(1), 0),
-        [Action::AskRevision]
+        [Action::QueryRevision]
     );
-    let nothing = it.on(Event::AtRevision(r(10)), at(1), 0);
+    let nothing = it.on(Event::RevisionReceived(r(10)), at(1), 0);
     assert_eq!(answers(&nothing), [(1, Answer::Nothing)]);
 
     it.on(ask(2, FULL), at(2), 0);
-    // Asked after it began: it waits for the next.
+    // This request arrives after the snapshot started, so it waits for the next snapshot.
     it.on(ask(3, FULL), at(3), 0);
-    it.on(Event::FullBegan { named: r(10) }, at(3), 0);
-    it.on(Event::FullBound { upper: r(10) }, at(3), 0);
+    it.on(Event::FullNamed { named: r(10) }, at(3), 0);
+    it.on(Event::FullStreamStarted { upper_bound: r(10) }, at(3), 0);
     let first = full(10, at(3), false);
     let done = it.on(Event::FullDone(first.clone()), at(4), 0);
     assert_eq!(answers(&done), [(2, Answer::Taken(Box::new(first)))]);
@@ -430,31 +446,31 @@ fn requests_are_answered_with_what_was_taken_for_them() {
 fn a_final_snapshot_is_not_taken_twice_at_one_revision() {
     let mut it = watching();
     it.on(ask(1, FINAL), at(1), 0);
-    it.on(Event::FullBegan { named: r(10) }, at(1), 0);
+    it.on(Event::FullNamed { named: r(10) }, at(1), 0);
     let object = full(10, at(1), true);
     it.on(Event::FullDone(object.clone()), at(2), 0);
     let again = it.on(ask(2, FINAL), at(3), 0);
     assert_eq!(
         again,
         [Action::TakeFull {
-            why: FullSnapshotReason::Asked,
+            why: FullSnapshotReason::Requested,
             is_final: true,
-            unless: Some(r(10)),
+            skip_at_revision: Some(r(10)),
         }]
     );
-    let same = it.on(Event::FullUnneeded, at(3), 0);
-    assert_eq!(same[0], Action::Release);
+    let same = it.on(Event::FullSkipped, at(3), 0);
+    assert_eq!(same[0], Action::ReleaseWatch);
     assert_eq!(answers(&same), [(2, Answer::Taken(Box::new(object)))]);
 }
 
 #[test]
-fn requests_that_cannot_be_served_are_refused_at_once() {
+fn unservable_requests_are_refused_immediately() {
     let mut it = Snapshotter::new(config(), Hourly);
     let refused = |actions: Vec<Action>| match answers(&actions).pop() {
         Some((_, Answer::Refused(denial))) => denial,
         other => panic!("{other:?}"),
     };
-    assert_eq!(refused(it.on(ask(1, FULL), at(0), 0)), Denial::NotLeading);
+    assert_eq!(refused(it.on(ask(1, FULL), at(0), 0)), Denial::NotLeader);
     it.on(Event::LeaderUnknown, at(0), 0);
     assert_eq!(
         refused(it.on(ask(2, FULL), at(0), 0)),
@@ -466,18 +482,21 @@ fn requests_that_cannot_be_served_are_refused_at_once() {
     };
     let (mut it, first) = leading_with(off, &[full(5, at(-60), false)], 10, History::Unknown);
     assert_eq!(first, []);
-    // One that is asked for is taken all the same, if the store's history is etcd's.
+    // A requested delta is still taken if the histories match.
     assert_eq!(
         it.on(ask(3, RequestedSnapshot::Delta), at(0), 0),
-        [Action::Abandon, Action::Survey]
+        [Action::CancelAll, Action::Survey]
     );
     let store = surveyed(&[full(5, at(-60), false)], 10, History::Same);
     assert_eq!(
         it.on(store, at(0), 0),
-        [Action::OpenWatch { from: r(6) }, Action::AskRevision]
+        [Action::OpenWatch { from: r(6) }, Action::QueryRevision]
     );
     it.on(spooled(6, 10, 99), at(0), 0);
-    assert_eq!(it.on(Event::AtRevision(r(10)), at(0), 0), [Action::Seal]);
+    assert_eq!(
+        it.on(Event::RevisionReceived(r(10)), at(0), 0),
+        [Action::Seal]
+    );
     let sealed = Sealed {
         id: 7,
         start: r(6),
@@ -490,31 +509,39 @@ fn requests_that_cannot_be_served_are_refused_at_once() {
         matches!(answers(&done)[..], [(3, Answer::Taken(_))]),
         "{done:?}"
     );
-    // Then nobody watches any more.
+    // The watch is closed afterward.
     assert!(
-        done.ends_with(&[Action::Abandon, Action::Survey]),
+        done.ends_with(&[Action::CancelAll, Action::Survey]),
         "{done:?}"
     );
     it.on(Event::SurveyFailed("403".to_owned()), at(0), 0);
     let mut it = Snapshotter::new(config(), Hourly);
-    it.on(Event::Led, at(0), 0);
+    it.on(Event::BecameLeader, at(0), 0);
     it.on(Event::SurveyFailed("403".to_owned()), at(0), 0);
-    let by = at(5);
+    let deadline = at(5);
     let wanted = RequestedSnapshot::Delta;
-    it.on(Event::Asked { id: 4, wanted, by }, at(1), 0);
+    it.on(
+        Event::Requested {
+            id: 4,
+            wanted,
+            deadline,
+        },
+        at(1),
+        0,
+    );
     let denial = refused(it.on(Event::Tick, at(5), 0));
     assert!(denial.to_string().ends_with("later; 403"), "{denial}");
 }
 
-/// Whether a full snapshot is taken now.
+/// Returns whether a full snapshot starts.
 fn takes(actions: &[Action]) -> bool {
     let full = |it: &Action| matches!(it, Action::TakeFull { .. });
     actions.iter().any(full)
 }
 
 #[test]
-fn a_request_does_not_wait_for_the_backoff_of_what_failed_before_it() {
-    // The store refuses what the schedule wants, again and again.
+fn request_bypasses_the_backoff() {
+    // The scheduled snapshot fails repeatedly.
     let (mut it, first) = leading(&[], 10);
     assert!(takes(&first));
     for failure in 1..8 {
@@ -528,18 +555,18 @@ fn a_request_does_not_wait_for_the_backoff_of_what_failed_before_it() {
         0
     )));
     assert!(!takes(&it.on(Event::Tick, at(2001), 0)));
-    // Whoever asks is tried for at once, and told why if it fails.
+    // A request triggers an immediate attempt and receives its error.
     assert!(takes(&it.on(ask(1, FULL), at(2002), 0)));
     let failed = it.on(Event::FullFailed("still 503".to_owned()), at(2003), 0);
     let denial = Denial::Failed("still 503".to_owned());
     assert_eq!(answers(&failed), [(1, Answer::Refused(denial))]);
-    // By itself it goes on as patiently as before.
+    // Automatic retries keep their backoff.
     assert!(!takes(&failed) && !takes(&it.on(Event::Tick, at(2004), 0)));
     assert!(takes(&it.on(Event::Tick, at(2200), 0)));
 }
 
 #[test]
-fn a_request_is_not_answered_by_an_attempt_that_was_under_way_before_it() {
+fn request_is_not_answered_by_an_earlier_attempt() {
     let (mut it, _) = leading(&[], 10);
     it.on(Event::FullFailed("503".to_owned()), at(0), 0);
     assert!(takes(&it.on(Event::Tick, at(2), 0)));
@@ -547,15 +574,15 @@ fn a_request_is_not_answered_by_an_attempt_that_was_under_way_before_it() {
     let failed = it.on(Event::FullFailed("503".to_owned()), at(4), 0);
     assert_eq!(answers(&failed), []);
     assert!(takes(&failed), "{failed:?}");
-    it.on(Event::FullBegan { named: r(10) }, at(4), 0);
+    it.on(Event::FullNamed { named: r(10) }, at(4), 0);
     let done = it.on(Event::FullDone(full(10, at(5), false)), at(5), 0);
     assert!(matches!(answers(&done)[..], [(1, Answer::Taken(_))]));
 }
 
 #[test]
-fn a_request_has_the_store_listed_again_now_and_is_told_why_that_fails() {
+fn request_retries_the_survey_and_receives_its_error() {
     let mut it = Snapshotter::new(config(), Hourly);
-    it.on(Event::Led, at(0), 0);
+    it.on(Event::BecameLeader, at(0), 0);
     for failure in 0..7 {
         it.on(
             Event::SurveyFailed("503".to_owned()),
@@ -567,7 +594,7 @@ fn a_request_has_the_store_listed_again_now_and_is_told_why_that_fails() {
     it.on(Event::SurveyFailed("503".to_owned()), at(1401), 0);
     assert_eq!(it.on(Event::Tick, at(1402), 0), []);
     assert_eq!(it.on(ask(1, FULL), at(1403), 0), [Action::Survey]);
-    // This one came after it began.
+    // This request arrives after the survey started.
     assert_eq!(it.on(ask(2, FULL), at(1404), 0), []);
     let failed = it.on(Event::SurveyFailed("still 503".to_owned()), at(1405), 0);
     let refused = Answer::Refused(Denial::Failed("still 503".to_owned()));
@@ -576,7 +603,7 @@ fn a_request_has_the_store_listed_again_now_and_is_told_why_that_fails() {
 }
 
 #[test]
-fn a_delta_that_is_asked_for_has_the_one_before_it_uploaded_now() {
+fn delta_request_retries_the_queued_upload_immediately() {
     let mut it = watching();
     it.on(spooled(11, 12, 2000), at(1), 0);
     it.on(Event::Sealed(Some(sealed(1, 11, 12))), at(1), 0);
@@ -594,18 +621,21 @@ fn a_delta_that_is_asked_for_has_the_one_before_it_uploaded_now() {
 }
 
 #[test]
-fn at_the_end_what_was_acknowledged_is_uploaded_and_a_full_snapshot_given_up() {
+fn shutdown_flushes_deltas_and_cancels_the_full_snapshot() {
     let mut it = watching();
     it.on(ask(1, FULL), at(1), 0);
-    it.on(Event::FullBegan { named: r(10) }, at(1), 0);
+    it.on(Event::FullNamed { named: r(10) }, at(1), 0);
     it.on(spooled(11, 12, 10), at(1), 0);
-    let by = at(31);
-    let stop = it.on(Event::Stop { by }, at(1), 0);
+    let deadline = at(31);
+    let stop = it.on(Event::Stop { deadline }, at(1), 0);
     assert_eq!(answers(&stop), [(1, Answer::Refused(Denial::Stopping))]);
-    assert!(stop.contains(&Action::CancelFull) && stop.contains(&Action::AskRevision));
-    // Another member leads meanwhile.
-    assert_eq!(it.on(Event::Deposed, at(1), 0), []);
-    assert_eq!(it.on(Event::AtRevision(r(12)), at(1), 0), [Action::Seal]);
+    assert!(stop.contains(&Action::CancelFull) && stop.contains(&Action::QueryRevision));
+    // Leadership moves during shutdown.
+    assert_eq!(it.on(Event::BecameFollower, at(1), 0), []);
+    assert_eq!(
+        it.on(Event::RevisionReceived(r(12)), at(1), 0),
+        [Action::Seal]
+    );
     let up = it.on(Event::Sealed(Some(sealed(1, 11, 12))), at(1), 0);
     assert_eq!(up, [upload(1, 1)]);
     let object = delta(11, 12, at(1));
@@ -616,26 +646,33 @@ fn at_the_end_what_was_acknowledged_is_uploaded_and_a_full_snapshot_given_up() {
 }
 
 #[test]
-fn an_end_with_an_etcd_that_is_gone_uploads_what_was_seen() {
+fn shutdown_without_etcd_uploads_the_received_events() {
     let mut it = watching();
     it.on(spooled(11, 12, 10), at(1), 0);
-    it.on(Event::Stop { by: at(31) }, at(1), 0);
+    it.on(Event::Stop { deadline: at(31) }, at(1), 0);
     let failed = it.on(Event::RevisionFailed("gone".to_owned()), at(2), 0);
     assert_eq!(failed, [Action::Seal]);
 }
 
 #[test]
-fn what_is_wanted_while_etcd_is_asked_is_asked_at_once_afterwards() {
-    for wanted in [ask(1, RequestedSnapshot::Delta), Event::Stop { by: at(30) }] {
+fn request_during_a_flush_starts_the_next_flush_immediately() {
+    for wanted in [
+        ask(1, RequestedSnapshot::Delta),
+        Event::Stop { deadline: at(30) },
+    ] {
         let (mut it, first) = leading(&[full(5, at(-60), false), delta(6, 10, at(-30))], 10);
-        assert_eq!(first[1], Action::AskRevision);
+        assert_eq!(first[1], Action::QueryRevision);
         assert_eq!(it.on(wanted.clone(), at(0), 0), []);
         let last = Some(r(10));
-        let renewed = Action::Renew(Lease::Delta { last });
-        let again = it.on(Event::AtRevision(r(10)), at(0), 0);
-        assert_eq!(again, [renewed.clone(), Action::AskRevision], "{wanted:?}");
-        let then = it.on(Event::AtRevision(r(10)), at(0), 0);
-        let over = [Action::Abandon, Action::Finish].as_slice();
+        let renewed = Action::RenewLease(Lease::Delta { last });
+        let again = it.on(Event::RevisionReceived(r(10)), at(0), 0);
+        assert_eq!(
+            again,
+            [renewed.clone(), Action::QueryRevision],
+            "{wanted:?}"
+        );
+        let then = it.on(Event::RevisionReceived(r(10)), at(0), 0);
+        let over = [Action::CancelAll, Action::Finish].as_slice();
         let answer = Action::Answer {
             id: 1,
             answer: Answer::Nothing,
@@ -651,17 +688,17 @@ fn what_is_wanted_while_etcd_is_asked_is_asked_at_once_afterwards() {
 }
 
 #[test]
-fn an_end_is_not_put_off() {
+fn shutdown_deadline_is_not_extended() {
     let mut it = watching();
     it.on(spooled(11, 12, 2000), at(1), 0);
     it.on(Event::Sealed(Some(sealed(1, 11, 12))), at(1), 0);
-    it.on(Event::Stop { by: at(10) }, at(1), 0);
+    it.on(Event::Stop { deadline: at(10) }, at(1), 0);
     let over = it.on(Event::Tick, at(10), 0);
     assert_eq!(over.last(), Some(&Action::Finish));
 }
 
 #[test]
-fn a_slot_of_the_schedule_takes_a_full_snapshot_even_if_nothing_happened() {
+fn scheduled_full_snapshot_is_taken_without_changes() {
     let mut it = watching();
     assert!(
         !it.on(Event::Tick, at(1799), 0)
@@ -673,35 +710,44 @@ fn a_slot_of_the_schedule_takes_a_full_snapshot_even_if_nothing_happened() {
     assert!(slot.contains(&Action::TakeFull {
         why,
         is_final: false,
-        unless: None,
+        skip_at_revision: None,
     }));
 }
 
 #[test]
-fn a_clock_that_goes_back_does_not_put_off_what_is_due() {
+fn backward_clock_jump_does_not_delay_timers() {
     let mut it = watching();
     // A year ahead, and back.
     let year = 365 * 86_400;
     it.on(Event::Tick, at(year), 0);
-    it.on(Event::AtRevision(r(10)), at(year), 0);
+    it.on(Event::RevisionReceived(r(10)), at(year), 0);
     it.on(Event::Tick, at(10), 0);
     let next = it.next_wakeup().unwrap();
     assert!(next <= at(31), "{next}");
     let slot = it.on(Event::Tick, at(1800), 0);
-    assert!(slot.contains(&Action::AskRevision), "{slot:?}");
+    assert!(slot.contains(&Action::QueryRevision), "{slot:?}");
 }
 
 #[test]
-fn garbage_is_collected_every_period_one_round_at_a_time() {
+fn garbage_collection_is_periodic_and_never_overlaps() {
     let mut it = watching();
-    assert!(it.on(Event::Tick, at(60), 0).contains(&Action::Collect));
-    assert!(!it.on(Event::Tick, at(120), 0).contains(&Action::Collect));
+    assert!(
+        it.on(Event::Tick, at(60), 0)
+            .contains(&Action::CollectGarbage)
+    );
+    assert!(
+        !it.on(Event::Tick, at(120), 0)
+            .contains(&Action::CollectGarbage)
+    );
     it.on(Event::Collected, at(121), 0);
-    assert!(it.on(Event::Tick, at(180), 0).contains(&Action::Collect));
+    assert!(
+        it.on(Event::Tick, at(180), 0)
+            .contains(&Action::CollectGarbage)
+    );
 }
 
 #[test]
-fn health_follows_the_age_of_what_is_covered() {
+fn health_follows_the_backup_age() {
     let mut it = watching();
     let health = |it: &Snapshotter<Hourly>, now| it.state(at(now)).health;
     let age = Some(SignedDuration::from_secs(90));
@@ -709,9 +755,9 @@ fn health_follows_the_age_of_what_is_covered() {
     let age = SignedDuration::from_secs(91);
     assert_eq!(health(&it, 91), Health::Late { age });
     it.on(Event::Tick, at(91), 0);
-    it.on(Event::AtRevision(r(10)), at(91), 0);
+    it.on(Event::RevisionReceived(r(10)), at(91), 0);
     assert!(health(&it, 92).is_good());
-    it.on(Event::Deposed, at(93), 0);
+    it.on(Event::BecameFollower, at(93), 0);
     assert_eq!(health(&it, 93), Health::Idle);
 }
 
@@ -730,13 +776,13 @@ impl Schedule for Monthly {
 }
 
 #[test]
-fn a_monthly_schedule_is_late_when_a_slot_has_gone_by_and_the_next_one_too() {
+fn monthly_schedule_is_late_after_two_missed_snapshots() {
     let alone = Config {
         delta_period: None,
         ..config()
     };
     let mut it = Snapshotter::new(alone, Monthly);
-    it.on(Event::Led, at(0), 0);
+    it.on(Event::BecameLeader, at(0), 0);
     it.on(
         surveyed(&[full(5, at(-60), false)], 10, History::Same),
         at(0),
@@ -760,10 +806,10 @@ fn a_monthly_schedule_is_late_when_a_slot_has_gone_by_and_the_next_one_too() {
 }
 
 #[test]
-fn whoever_leads_again_continues_from_what_the_store_has_by_then() {
+fn reelected_leader_resumes_from_the_current_store() {
     let mut it = watching();
-    assert_eq!(it.on(Event::Deposed, at(1), 0), [Action::Abandon]);
-    assert_eq!(it.on(Event::Led, at(2), 0), [Action::Survey]);
+    assert_eq!(it.on(Event::BecameFollower, at(1), 0), [Action::CancelAll]);
+    assert_eq!(it.on(Event::BecameLeader, at(2), 0), [Action::Survey]);
     let objects = [
         full(5, at(-60), false),
         delta(6, 10, at(-30)),
