@@ -1,7 +1,6 @@
-//! etcd as it is: releases, members and what they say, and the files that they keep.
+//! The model of etcd: versions, members and their status, and the on-disk formats.
 //!
-//! Those that are taken from `druid_upgrade` are compiled with the upgrade's decision, which is made of them:
-//! `upgrade/src/etcd/`.
+//! The modules re-exported from `druid_upgrade` are in `upgrade/src/etcd/`, because the upgrade decision uses them.
 
 pub mod bolt;
 pub mod call;

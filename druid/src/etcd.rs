@@ -1,10 +1,9 @@
-//! A client for etcd 3.4 to 3.6. One [`Client`] is one member: nothing is balanced or retried
-//! behind the caller's back, each call has a deadline that includes connecting, and each failure
-//! says which call, which member, and whether a write may have gone in.
+//! The etcd client. A [`Client`] connects to exactly one member, without load balancing or hidden retries. Every call
+//! has a timeout that includes connecting. Every error names the call and the member, and shows whether a write may
+//! have been applied.
 //!
-//! Beside it: [`transport`] is the route-independent interface,
-//! [`observe`] asks a whole cluster, [`data_dir`] is what a member keeps on disk, [`shim`] starts
-//! an etcd that ends with its parent.
+//! [`transport`] is the route-independent interface, [`observe`] queries a whole cluster, [`data_dir`] manages a
+//! member's files, and [`shim`] starts an etcd that exits with its parent.
 
 pub(crate) mod data_dir;
 pub(crate) mod endpoint;
@@ -56,21 +55,19 @@ mod pb {
     tonic::include_proto!("etcdserverpb");
 }
 
-/// How long a connection attempt may go on, whatever the deadline of the call that started it.
-const CONNECT: Duration = Duration::from_secs(3);
+/// The timeout of a connection attempt, independent of the timeout of the call that started it.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What etcd says if its own downgrade is under way.
+/// etcd's error message while its downgrade job is running.
 const DOWNGRADE_JOB: &str = "cluster has a downgrade job in progress";
 
-/// How often a connection with calls under way is checked; etcd drops those who ask more often
-/// than every 5 s.
+/// The ping interval while calls are in flight. etcd disconnects clients that ping more often than every 5 s.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 
-/// So many bytes of one answer may be on their way or wait to be read; 64 MB/s at 2 ms to the member
-/// and back.
-const WINDOW: u32 = 128 << 10;
+/// The HTTP/2 flow control window of one response. It allows 64 MB/s at a round-trip time of 2 ms.
+const STREAM_WINDOW_BYTES: u32 = 128 << 10;
 
-/// One member. Cheap to clone; clones share one connection, made when it is first needed.
+/// A client for one member. Clones are cheap and share one connection, which is established on first use.
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
     endpoint: Endpoint,
@@ -79,14 +76,14 @@ pub(crate) struct Client {
     token: Token,
     login: Option<Login>,
     quota: Arc<OnceCell<Option<u64>>>,
-    /// Set if we talk TLS without a certificate of our own.
-    nameless: bool,
+    /// Whether TLS is used without a client certificate.
+    lacks_certificate: bool,
 }
 
-/// Calls with a name, once there is one.
+/// A channel that adds the authentication token, once there is one.
 type AuthChannel = InterceptedService<Channel, Token>;
 
-/// How to make a call as often as it takes.
+/// Builds a closure that sends the request, so that the call can be repeated after a login.
 macro_rules! ask {
     ($client:ident . $stub:ident, $call:ident, $request:expr) => {{
         let request = $request;
@@ -97,7 +94,7 @@ macro_rules! ask {
     }};
 }
 
-/// A snapshot on its way.
+/// A snapshot download in progress.
 #[derive(Debug)]
 pub(crate) struct Snapshot {
     client: Client,
@@ -106,7 +103,7 @@ pub(crate) struct Snapshot {
 }
 
 impl Client {
-    /// Connects when first used, so it is to be called inside a tokio runtime. `https` takes `tls`.
+    /// Creates a client that connects lazily. Requires a tokio runtime, and `tls` for an `https` endpoint.
     pub(crate) fn new(endpoint: Endpoint, tls: Option<&TlsConfig>) -> Result<Self, Error> {
         let http = Http::new(endpoint, tls)?;
         let endpoint = http.endpoint().clone();
@@ -121,13 +118,16 @@ impl Client {
                 endpoint: endpoint.clone(),
                 kind: Kind::Refused(error.to_string()),
             })?
-            .connect_timeout(CONNECT)
+            .connect_timeout(CONNECT_TIMEOUT)
             .tcp_nodelay(true)
-            .initial_stream_window_size(WINDOW)
-            .initial_connection_window_size(2 * WINDOW)
+            .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(2 * STREAM_WINDOW_BYTES)
             .http2_keep_alive_interval(KEEP_ALIVE);
         if let (true, Some(tls)) = (endpoint.is_tls(), tls) {
-            let (config, trust) = (tls.grpc.clone().timeout(CONNECT), Arc::clone(&tls.trust));
+            let (config, trust) = (
+                tls.grpc.clone().timeout(CONNECT_TIMEOUT),
+                Arc::clone(&tls.trust),
+            );
             transport = transport
                 .tls_config_with_verifier(config, trust)
                 .map_err(failed)?;
@@ -139,26 +139,25 @@ impl Client {
             token: Token::default(),
             login: None,
             quota: Arc::default(),
-            nameless: tls.is_some_and(|tls| !tls.has_certificate),
+            lacks_certificate: tls.is_some_and(|tls| !tls.has_certificate),
         })
     }
 
-    /// Which member.
     pub(crate) fn endpoint(&self) -> &Endpoint {
         &self.endpoint
     }
 
-    /// The same member, with plain HTTP at another address.
+    /// Uses a different address for the member's HTTP routes.
     pub(crate) fn with_http(self, http: Http) -> Self {
         Self { http, ..self }
     }
 
-    /// Plain HTTP, on the same address unless it was told another.
+    /// Returns the HTTP client. By default it uses the gRPC address.
     pub(crate) fn http(&self) -> &Http {
         &self.http
     }
 
-    /// [`Http::quota`], asked until it was answered once: a running member cannot change it.
+    /// Returns [`Http::quota`], cached after the first success, because a running member cannot change its quota.
     pub(crate) async fn quota(&self, deadline: Duration) -> Result<Option<u64>, Error> {
         let quota = self
             .quota
@@ -184,7 +183,7 @@ impl Client {
         Ok(revision(answer.header))
     }
 
-    /// Reads a key; with it comes the revision of the store.
+    /// Reads a key, and also returns the current revision.
     pub(crate) async fn get(
         &self,
         key: &[u8],
@@ -217,7 +216,7 @@ impl Client {
             count_only: options.count_only,
         };
         let answer = self
-            .named("Range", deadline, ask!(self.kv, range, request))
+            .call_as_user("Range", deadline, ask!(self.kv, range, request))
             .await?;
         Ok(Range {
             kvs: answer.kvs.into_iter().map(Kv::from).collect(),
@@ -227,7 +226,7 @@ impl Client {
         })
     }
 
-    /// Deletes keys. Returns how many there were, and the revision.
+    /// Deletes keys. Returns the number of deleted keys and the revision.
     pub(crate) async fn delete(
         &self,
         keys: Keys<'_>,
@@ -306,7 +305,7 @@ impl Client {
         Ok(revision(answer.header))
     }
 
-    /// Forgets what was before a revision; `physical` waits until the space is free.
+    /// Compacts the history before `revision`. With `physical`, waits until the space is free.
     pub(crate) async fn compact(
         &self,
         revision: i64,
@@ -319,7 +318,7 @@ impl Client {
         Ok(())
     }
 
-    /// Grants a lease of so many seconds. Returns its number.
+    /// Grants a lease with a TTL in seconds, and returns its ID.
     pub(crate) async fn lease_grant(&self, ttl: i64, deadline: Duration) -> Result<i64, Error> {
         let request = pb::LeaseGrantRequest { ttl, id: 0 };
         let answer = self
@@ -331,8 +330,8 @@ impl Client {
         Ok(answer.id)
     }
 
-    /// Ends a lease, and deletes its keys.
-    #[cfg_attr(not(test), expect(dead_code, reason = "only tests ask for it so far"))]
+    /// Revokes a lease, which deletes its keys.
+    #[cfg_attr(not(test), expect(dead_code, reason = "only used by tests"))]
     pub(crate) async fn lease_revoke(&self, id: i64, deadline: Duration) -> Result<(), Error> {
         let request = pb::LeaseRevokeRequest { id };
         self.call("LeaseRevoke", deadline, self.lease().lease_revoke(request))
@@ -340,7 +339,7 @@ impl Client {
         Ok(())
     }
 
-    /// For how many seconds a lease was granted; `None` if it is gone.
+    /// Returns the granted TTL of a lease in seconds, or `None` if the lease no longer exists.
     pub(crate) async fn lease_granted_ttl(
         &self,
         id: i64,
@@ -348,7 +347,7 @@ impl Client {
     ) -> Result<Option<i64>, Error> {
         let request = pb::LeaseTimeToLiveRequest { id, keys: false };
         let answer = self
-            .named(
+            .call_as_user(
                 "LeaseTimeToLive",
                 deadline,
                 ask!(self.lease, lease_time_to_live, request),
@@ -357,13 +356,13 @@ impl Client {
         Ok((answer.granted_ttl > 0).then_some(answer.granted_ttl))
     }
 
-    /// The revision of the store, from the majority.
+    /// Returns the current revision, using a linearizable read.
     pub(crate) async fn revision(&self, deadline: Duration) -> Result<i64, Error> {
         let (_, revision) = self.get(b"\0", true, deadline).await?;
         Ok(revision)
     }
 
-    /// Renews a lease. Returns the seconds that it has left; 0 or less means that it is gone.
+    /// Renews a lease. Returns the remaining TTL in seconds, which is 0 or less if the lease no longer exists.
     pub(crate) async fn lease_keep_alive_once(
         &self,
         id: i64,
@@ -392,11 +391,11 @@ impl Client {
         Watch::open(self, prefix, start_revision, deadline).await
     }
 
-    /// What the member says of itself.
+    /// Returns the member's status.
     pub(crate) async fn status(&self, deadline: Duration) -> Result<MemberStatus, Error> {
         let request = pb::StatusRequest {};
         let answer = self
-            .named("Status", deadline, ask!(self.maintenance, status, request))
+            .call_as_user("Status", deadline, ask!(self.maintenance, status, request))
             .await?;
         let header = answer
             .header
@@ -422,14 +421,14 @@ impl Client {
         })
     }
 
-    /// The members. 3.4 answers from local state, so a linearizable read goes before it, within
-    /// the same deadline.
+    /// Returns the member list. etcd 3.4 serves it from local state, so a linearizable read precedes it within the same
+    /// timeout.
     pub(crate) async fn member_list(&self, deadline: Duration) -> Result<Vec<Member>, Error> {
         let list = async {
             self.get(b"\0", true, deadline).await?;
             let request = pb::MemberListRequest { linearizable: true };
             let answer = self
-                .named(
+                .call_as_user(
                     "MemberList",
                     deadline,
                     ask!(self.cluster, member_list, request),
@@ -453,7 +452,7 @@ impl Client {
             is_learner: true,
         };
         let answer = self
-            .named(
+            .call_as_user(
                 "MemberAdd",
                 deadline,
                 ask!(self.cluster, member_add, request),
@@ -465,14 +464,14 @@ impl Client {
         Ok(MemberId(member.id))
     }
 
-    /// Lets a learner vote.
+    /// Promotes a learner to a voting member.
     pub(crate) async fn member_promote(
         &self,
         id: MemberId,
         deadline: Duration,
     ) -> Result<(), Error> {
         let request = pb::MemberPromoteRequest { id: id.0 };
-        self.named(
+        self.call_as_user(
             "MemberPromote",
             deadline,
             ask!(self.cluster, member_promote, request),
@@ -481,14 +480,13 @@ impl Client {
         Ok(())
     }
 
-    /// Removes a member.
     pub(crate) async fn member_remove(
         &self,
         id: MemberId,
         deadline: Duration,
     ) -> Result<(), Error> {
         let request = pb::MemberRemoveRequest { id: id.0 };
-        self.named(
+        self.call_as_user(
             "MemberRemove",
             deadline,
             ask!(self.cluster, member_remove, request),
@@ -497,7 +495,7 @@ impl Client {
         Ok(())
     }
 
-    /// Tells the cluster where peers reach a member.
+    /// Updates the peer URLs of a member.
     pub(crate) async fn member_update(
         &self,
         id: MemberId,
@@ -508,7 +506,7 @@ impl Client {
             id: id.0,
             peer_ur_ls: peer_urls.to_vec(),
         };
-        self.named(
+        self.call_as_user(
             "MemberUpdate",
             deadline,
             ask!(self.cluster, member_update, request),
@@ -517,14 +515,14 @@ impl Client {
         Ok(())
     }
 
-    /// Every raised alarm.
+    /// Returns the active alarms.
     pub(crate) async fn alarms(&self, deadline: Duration) -> Result<Vec<Alarm>, Error> {
         let request = pb::AlarmRequest {
             action: pb::alarm_request::AlarmAction::Get.into(),
             ..pb::AlarmRequest::default()
         };
         let answer = self
-            .named("Alarm", deadline, ask!(self.maintenance, alarm, request))
+            .call_as_user("Alarm", deadline, ask!(self.maintenance, alarm, request))
             .await?;
         Ok(answer.alarms.into_iter().map(types::alarm_of).collect())
     }
@@ -540,7 +538,7 @@ impl Client {
             .await
     }
 
-    /// Lowers NOSPACE of a member.
+    /// Disarms the NOSPACE alarm of a member.
     pub(crate) async fn alarm_disarm(
         &self,
         member: MemberId,
@@ -563,12 +561,12 @@ impl Client {
             member_id: member.0,
             alarm: alarm.into(),
         };
-        self.named("Alarm", deadline, ask!(self.maintenance, alarm, request))
+        self.call_as_user("Alarm", deadline, ask!(self.maintenance, alarm, request))
             .await?;
         Ok(())
     }
 
-    /// The hash of the member's own data at a revision; 0 is the latest. Learners refuse.
+    /// Returns the hash of the member's data at a revision, where 0 is the latest. Learners reject the call.
     pub(crate) async fn hash_kv(
         &self,
         at_revision: i64,
@@ -578,7 +576,7 @@ impl Client {
             revision: at_revision,
         };
         let answer = self
-            .named("HashKV", deadline, ask!(self.maintenance, hash_kv, request))
+            .call_as_user("HashKV", deadline, ask!(self.maintenance, hash_kv, request))
             .await?;
         Ok(HashKv {
             hash: answer.hash,
@@ -587,10 +585,10 @@ impl Client {
         })
     }
 
-    /// Hands leadership over; only the leader can, and only to a voter.
+    /// Transfers leadership. This member must be the leader, and `to` a voting member.
     pub(crate) async fn move_leader(&self, to: MemberId, deadline: Duration) -> Result<(), Error> {
         let request = pb::MoveLeaderRequest { target_id: to.0 };
-        self.named(
+        self.call_as_user(
             "MoveLeader",
             deadline,
             ask!(self.maintenance, move_leader, request),
@@ -599,10 +597,11 @@ impl Client {
         Ok(())
     }
 
-    /// Whether etcd's own downgrade is under way; for 3.5 and later. Nothing is changed: a member that
-    /// is asked to validate a downgrade from `agreed`, the cluster version, to the minor before it says
-    /// no if one is. `/downgrade/enabled` tells the same at peer addresses, where etcd lets only other
-    /// members in.
+    /// Returns whether etcd's downgrade job is running. Requires etcd 3.5 or later, and changes nothing.
+    ///
+    /// The call validates a downgrade from `agreed`, the current cluster version, to the previous minor version. etcd
+    /// rejects that while a job is running. `/downgrade/enabled` has the same information, but only on the peer URLs,
+    /// which are restricted to other members.
     pub(crate) async fn downgrade_job(
         &self,
         agreed: Minor,
@@ -613,7 +612,7 @@ impl Client {
             version: agreed.before().to_string(),
         };
         let answer = self
-            .named(
+            .call_as_user(
                 "Downgrade (validate)",
                 deadline,
                 ask!(self.maintenance, downgrade, request),
@@ -626,10 +625,10 @@ impl Client {
         }
     }
 
-    /// Gives free pages back to the file system; the member serves nothing meanwhile.
+    /// Defragments the database. The member serves no requests in the meantime.
     pub(crate) async fn defragment(&self, deadline: Duration) -> Result<(), Error> {
         let request = pb::DefragmentRequest {};
-        self.named(
+        self.call_as_user(
             "Defragment",
             deadline,
             ask!(self.maintenance, defragment, request),
@@ -638,11 +637,11 @@ impl Client {
         Ok(())
     }
 
-    /// The database as a file, in chunks; its last 32 bytes are the SHA-256 of all before them.
+    /// Streams a snapshot of the database. The last 32 bytes are the SHA-256 of the preceding bytes.
     pub(crate) async fn snapshot(&self, deadline: Duration) -> Result<Snapshot, Error> {
         let request = pb::SnapshotRequest {};
         let stream = self
-            .named(
+            .call_as_user(
                 "Snapshot",
                 deadline,
                 ask!(self.maintenance, snapshot, request),
@@ -655,7 +654,7 @@ impl Client {
         })
     }
 
-    /// Whether authentication is on, found out in the one way that harms no release.
+    /// Returns whether authentication is enabled. A failed login is the only check that is safe on every version.
     pub(crate) async fn auth_probe(&self, deadline: Duration) -> Result<Switch, Error> {
         let request = pb::AuthenticateRequest {
             name: "x".to_owned(),
@@ -670,7 +669,7 @@ impl Client {
         if matches!(&error.kind, Kind::Refused(why) if why == "authentication is not enabled") {
             return Ok(Switch::Off);
         }
-        let asked_who_we_are = matches!(
+        let requires_credentials = matches!(
             &error.kind,
             Kind::Unauthenticated(_)
                 | Kind::PermissionDenied(_)
@@ -679,14 +678,14 @@ impl Client {
                     ..
                 }
         );
-        if asked_who_we_are {
+        if requires_credentials {
             Ok(Switch::On)
         } else {
             Err(error)
         }
     }
 
-    /// Adds user and role `root` and switches authentication on.
+    /// Adds the user and role `root`, and enables authentication.
     pub(crate) async fn auth_enable(
         &self,
         password: &str,
@@ -719,8 +718,8 @@ impl Client {
         Ok(())
     }
 
-    /// Starts etcd's own downgrade job to the series before, or ends it. The answer may be `request timed out`
-    /// although it was done. In 3.5 it breaks members that restart: there it is for rehearsals only.
+    /// Starts etcd's downgrade job to the previous minor version, or cancels it. The call may succeed despite `request
+    /// timed out`. On 3.5 the job breaks members that restart, so only rehearsals use it there.
     pub(crate) async fn set_downgrade_job(
         &self,
         to: Option<Minor>,
@@ -749,9 +748,13 @@ impl Client {
         }
     }
 
-    /// A failure of this member.
+    /// Creates an error for a call to this member.
     pub(crate) fn error(&self, call: &'static str, kind: Kind) -> Error {
-        let kind = if self.nameless { unnamed(kind) } else { kind };
+        let kind = if self.lacks_certificate {
+            with_certificate_hint(kind)
+        } else {
+            kind
+        };
         Error {
             call,
             endpoint: self.endpoint.clone(),
@@ -794,11 +797,11 @@ impl Client {
     }
 }
 
-/// A member that wants a certificate hangs up, and what it said why can get lost.
-fn unnamed(kind: Kind) -> Kind {
-    let advise = |why| {
-        format!("{why}; if the member wants certificates of its clients, give --cert and --key")
-    };
+/// Adds a hint about client certificates. A member that requires one closes the connection, and its TLS alert may be
+/// lost.
+fn with_certificate_hint(kind: Kind) -> Kind {
+    let advise =
+        |why| format!("{why}; if the member requires client certificates, set --cert and --key");
     if let Kind::Unreachable(why) = kind {
         Kind::Unreachable(advise(why))
     } else if let Kind::Unavailable(why) = kind {
@@ -809,7 +812,7 @@ fn unnamed(kind: Kind) -> Kind {
 }
 
 impl Snapshot {
-    /// The next chunk; `None` after the last.
+    /// Returns the next chunk, or `None` at the end.
     pub(crate) async fn next(&mut self, deadline: Duration) -> Result<Option<Bytes>, Error> {
         let message = async { self.stream.message().await.map(Response::new) };
         let chunk = self.client.call("Snapshot", deadline, message).await?;
@@ -819,12 +822,11 @@ impl Snapshot {
         }))
     }
 
-    /// Which member sends it.
     pub(crate) fn endpoint(&self) -> &Endpoint {
         &self.client.endpoint
     }
 
-    /// How many bytes of the database are still to come after the last chunk.
+    /// Returns the number of database bytes that follow the last chunk.
     pub(crate) fn remaining(&self) -> u64 {
         self.remaining
     }

@@ -1,6 +1,5 @@
-//! The file format of bbolt, in which an etcd member keeps its database: buckets of sorted rows.
-//! [`Reader`] checks each structure that it meets; [`Writer`] makes a file from rows that come in
-//! order. Neither holds a file in memory.
+//! The bbolt file format of etcd's database: buckets of sorted rows. [`Reader`] validates every structure that it
+//! reads, and [`Writer`] creates a file from sorted rows. Neither loads the file into memory.
 //!
 //! ```text
 //! page      id u64, flags u16, count u16, overflow u32, elements, keys and values
@@ -9,12 +8,12 @@
 //! meta      magic, format, page size, flags: u32; root, sequence, freelist, pages, txid, sum: u64
 //! ```
 //!
-//! All numbers are little-endian; a position counts from its element. Pages 0 and 1 are metas, the
-//! valid one with the higher txid counts. Its root is a tree whose rows are buckets: the value is the
-//! root page of another tree and a sequence number; root 0 means that a leaf page stands in the value
-//! itself. A page may reach over as many following ones as `overflow` says.
+//! All integers are little-endian, and a position is relative to its element. Pages 0 and 1 are meta pages; the valid
+//! one with the higher txid is current. Its root is a tree of buckets, whose values are a root page and a sequence
+//! number. Root 0 marks an inline bucket, whose leaf page is part of the value. A page extends over `overflow`
+//! following pages.
 //!
-//! The format has checksums on its two meta pages only: damage inside a value cannot be seen here.
+//! Only the two meta pages have checksums, so corruption inside a value is not detectable here.
 
 mod commit;
 mod grow;
@@ -32,47 +31,40 @@ pub use commit::{Commit, retain};
 pub use read::{PastEnd, ReadAt, Reader, Row, WalkError, length, walk};
 pub use write::{DrainError, Finish, PageSize, Sink, StreamingWriter, WriteError, Writer};
 
-/// What is wrong with a bbolt file.
+/// Corruption in a bbolt file.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum BoltDamage {
-    /// Both meta pages are unreadable: this is no database, or its head is lost.
+    /// The file is not a database, or its beginning is lost.
     #[error("neither meta page is valid")]
     NoMeta,
     /// The file ends before its last page.
     #[error("the file has {have} bytes and its pages need {need}")]
     Truncated {
         have: u64,
-        /// Bytes that its meta page speaks of.
+        /// The size according to the meta page.
         need: u64,
     },
-    /// A reference to a page that does not exist.
-    #[error("page {page} is referred to, and there are only {pages}")]
+    #[error("page {page} is referenced, but the file has only {pages} pages")]
     NoSuchPage { page: u64, pages: u64 },
-    /// A page carries another page's number.
-    #[error("page {page} says that it is page {found}")]
+    #[error("page {page} has the wrong page ID {found}")]
     PageId { page: u64, found: u64 },
-    /// A page of a tree that is neither branch nor leaf.
-    #[error("page {page} is no page of a tree (flags {flags:#x})")]
+    #[error("page {page} is neither a branch nor a leaf (flags {flags:#x})")]
     PageKind { page: u64, flags: u16 },
-    /// A page that claims more bytes than there are.
-    #[error("page {page} reaches past the end")]
+    #[error("page {page} extends past the end")]
     PageLength { page: u64 },
-    /// A page that two others refer to, or reach into.
-    #[error("page {page} is referred to twice")]
+    /// Two pages reference or overflow into the same page.
+    #[error("page {page} is referenced twice")]
     PageTwice { page: u64 },
-    /// A branch that leads nowhere.
     #[error("page {page} is a branch without elements")]
     EmptyBranch { page: u64 },
-    /// An element, its key or its value lies outside of its page.
     #[error("element {element} of page {page} lies outside of the page")]
     ElementBounds { page: u64, element: u16 },
     /// A key that is not greater than the one before it.
     #[error("element {element} of page {page} is out of order")]
     KeyOrder { page: u64, element: u16 },
-    /// The top level has something that is not a bucket.
-    #[error("element {element} of page {page} is no bucket, and the top level has only buckets")]
+    #[error("element {element} of page {page} is at the top level but is not a bucket")]
     NotABucket { page: u64, element: u16 },
-    /// A bucket inside a bucket, which etcd never makes.
+    /// etcd never creates nested buckets.
     #[error("element {element} of page {page} is a bucket inside a bucket")]
     NestedBucket { page: u64, element: u16 },
 }
@@ -86,7 +78,7 @@ const BRANCH: u16 = 0x01;
 const LEAF: u16 = 0x02;
 const META_PAGE: u16 = 0x04;
 const IS_BUCKET: u32 = 0x01;
-/// The page number that says that no freelist is kept; etcd never keeps one.
+/// The page ID that marks an absent freelist. etcd does not persist the freelist.
 const NO_FREELIST: u64 = u64::MAX;
 
 fn fnv1a(bytes: &[u8]) -> u64 {

@@ -1,5 +1,5 @@
-//! The data directory of an etcd member: what a restore writes into it, and what is true of one
-//! that is found. Names, frames, checksums and fields are as etcd 3.4 to 3.7 have them.
+//! The formats of etcd's data directory: the files that a restore writes, and the validation of existing files. Names,
+//! frames, checksums and fields match etcd 3.4 to 3.7.
 //!
 //! ```text
 //! <data-dir>/member/snap/db                                      the database (bbolt)
@@ -7,10 +7,10 @@
 //! <data-dir>/member/wal/<number>-<index>.wal                     the write-ahead log, in segments
 //! ```
 //!
-//! Reading order: [`identity`] (who is restored), [`members`], [`wal`] and [`snap_file`] (what is
-//! written), [`wal_read`] and [`database`] (what is found), [`check`] (do log and database fit?), [`alone`] (a member
-//! without the others), [`rebuild`] (one with a damaged log), [`member_files`] (what 3.6 would find),
-//! [`removal_marks`] (live members that are marked as removed).
+//! - Writing: [`identity`] (member and cluster IDs), [`members`], [`wal`] and [`snap_file`].
+//! - Reading: [`wal_read`], [`database`], [`check`] (whether both match) and [`member_files`] (what 3.6 would find).
+//! - Repair: [`alone`] (conversion to a single-member cluster), [`rebuild`] (corrupt WAL) and [`removal_marks`] (live
+//!   members that are marked as removed).
 
 pub mod alone;
 pub mod check;

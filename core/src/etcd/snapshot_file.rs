@@ -1,8 +1,7 @@
-//! Whether a full snapshot of etcd is whole, and what is in it. etcd's own `snapshot status` calls
-//! truncated and bit-flipped files fine; this does not.
+//! Verifies and summarizes a full snapshot. Unlike etcd's `snapshot status`, this detects truncation and bit flips.
 //!
-//! A snapshot is a bbolt file followed by the SHA-256 of it. A file is read twice, and never held:
-//! [`verify`]. While one arrives only its digest can be checked: [`Trailer`].
+//! A snapshot is a bbolt file followed by its SHA-256. [`verify`] reads the file twice, without loading it into memory.
+//! [`Trailer`] checks only the digest, and works on a stream.
 
 use sha2::{Digest as _, Sha256};
 use thiserror::Error;
@@ -11,60 +10,53 @@ use crate::etcd::Revision;
 use crate::etcd::bolt::{self, BoltDamage, ReadAt, Reader, Row, WalkError};
 use crate::etcd::mvcc::{RowKey, bucket, compaction_mark};
 
-/// What is in a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotSummary {
-    /// The revision that a member restored from it begins at.
+    /// The revision at which a restored member starts.
     pub revision: i64,
-    /// Rows in bucket `key`: changes that are kept, deletions too, not keys that live.
+    /// The number of rows in the bucket `key`. This counts retained changes and tombstones, not live keys.
     pub total_keys: u64,
-    /// Bytes of the file.
+    /// The size of the file.
     pub bytes: u64,
-    /// Bytes of the pages that are in use. A defragmentation frees the rest.
+    /// The size of the pages in use. Defragmentation frees the rest.
     pub bytes_in_use: u64,
     /// The SHA-256 of the whole file, as `sha256sum` prints it.
     pub sha256: String,
 }
 
-/// What is wrong with a snapshot.
+/// Corruption in a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum SnapshotDamage {
-    /// No digest at the end: it was cut, or it is a copied database file.
+    /// The file has no trailing digest.
     #[error(
-        "its size of {bytes} bytes is not that of a snapshot: it is cut, or it is a copy of a member's \
-         database, which `druid restore FILE` takes with --skip-hash-check"
+        "its size of {bytes} bytes is not valid for a snapshot: the file is truncated, or it is a copy of a \
+         member's database, which `druid restore FILE` accepts with --skip-hash-check"
     )]
     Size { bytes: u64 },
-    /// Something changed after it was taken.
-    #[error("its bytes do not match their digest: says {expected}, has {found}")]
+    /// The file changed after the snapshot was taken.
+    #[error("SHA-256 digest mismatch: expected {expected}, computed {found}")]
     Digest {
-        /// What the end of the file says.
+        /// The digest at the end of the file.
         expected: String,
         found: String,
     },
-    /// More comes than its database has. Nothing of etcd is so; a decompression bomb is.
+    /// etcd never produces such a file, but a decompression bomb does.
     #[error(
-        "it is longer than the {limit} bytes that its database can have: it is not read further"
+        "it is longer than the {limit} bytes that its database header allows; reading was aborted"
     )]
-    TooLong {
-        /// The most that it could have.
-        limit: u64,
-    },
-    /// The database is malformed.
-    #[error("its database is damaged: {0}")]
+    TooLong { limit: u64 },
+    #[error("its database is corrupt: {0}")]
     Bolt(#[from] BoltDamage),
-    /// A row of bucket `key` whose key is no revision.
-    #[error("its bucket `key` has a row that is no revision: {key}")]
+    #[error("its bucket `key` has a row whose key is not a revision: {key}")]
     NotARevision {
         /// The row's key, in hexadecimal.
         key: String,
     },
-    /// A database that no etcd made.
-    #[error("it has no bucket `key`: it is no database of etcd")]
+    #[error("it has no bucket `key`, so it is not an etcd database")]
     NotEtcd,
 }
 
-/// Why a snapshot was not verified. `R` is what the source says.
+/// Why a verification failed. `R` is the error of the source.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum VerifyError<R> {
     #[error(transparent)]
@@ -83,12 +75,12 @@ impl<R> From<WalkError<R, SnapshotDamage>> for VerifyError<R> {
     }
 }
 
-/// The digest at the end.
+/// The size of the trailing digest.
 const DIGEST: usize = 32;
 /// Sizes of pages are multiples of this.
 const SECTOR: u64 = 512;
-/// How much is read at a time for the digest.
-const PIECE: u64 = 1 << 18;
+/// The read size for hashing.
+const READ_BYTES: u64 = 1 << 18;
 
 /// Checks everything that can be checked without starting an etcd.
 pub fn verify<S: ReadAt>(source: S) -> Result<SnapshotSummary, VerifyError<S::Error>> {
@@ -96,7 +88,7 @@ pub fn verify<S: ReadAt>(source: S) -> Result<SnapshotSummary, VerifyError<S::Er
     summarize(source, digested)
 }
 
-/// The same of a snapshot whose digest was checked as it arrived; it is not computed again.
+/// Like [`verify`], for a snapshot whose digest was already checked during the download.
 pub fn summarize<S: ReadAt>(
     source: S,
     digested: Digested,
@@ -111,12 +103,12 @@ pub fn summarize<S: ReadAt>(
     })
 }
 
-/// A snapshot as the database that is in it: everything but the digest at its end.
+/// A view of a snapshot without its trailing digest.
 #[derive(Clone, Copy, Debug)]
 pub struct Database<S>(S, u64);
 
 impl<S: ReadAt> Database<S> {
-    /// The database of a snapshot; nothing is checked.
+    /// Wraps a snapshot without validating it.
     pub fn of(snapshot: S) -> Self {
         let bytes = snapshot.size().saturating_sub(DIGEST as u64);
         Self(snapshot, bytes)
@@ -138,9 +130,9 @@ impl<S: ReadAt> ReadAt for Database<S> {
 fn digest<S: ReadAt>(source: &S) -> Result<Digested, VerifyError<S::Error>> {
     let (size, mut at) = (source.size(), 0);
     let mut trailer = Trailer::new();
-    let mut buffer = vec![0; usize::try_from(PIECE.min(size)).unwrap_or(0)];
+    let mut buffer = vec![0; usize::try_from(READ_BYTES.min(size)).unwrap_or(0)];
     while at < size {
-        let length = usize::try_from((size - at).min(PIECE)).unwrap_or(0);
+        let length = usize::try_from((size - at).min(READ_BYTES)).unwrap_or(0);
         let piece = buffer.get_mut(..length).unwrap_or_default();
         source.read_at(at, piece).map_err(VerifyError::Read)?;
         trailer.feed(piece);
@@ -149,35 +141,34 @@ fn digest<S: ReadAt>(source: &S) -> Result<Digested, VerifyError<S::Error>> {
     Ok(trailer.finish()?)
 }
 
-/// Checks the digest of a snapshot that arrives in pieces of any size and number. It holds as many
-/// bytes as the digest has.
+/// Checks the digest of a snapshot that arrives in chunks of any size. Buffers only the last 32 bytes.
 #[derive(Clone, Debug, Default)]
 pub struct Trailer {
     database: Sha256,
     database_bytes: u64,
-    /// The last bytes that came, at most as many as the digest has.
+    /// The most recent bytes, which may be the digest.
     tail: Vec<u8>,
 }
 
-/// How far a snapshot that begins so is worth reading, known before the rest arrives. etcd streams
-/// its database up to the last page that was ever in use; a copied file may have room after it.
+/// The maximum size of a snapshot, derived from its first bytes. etcd streams the database up to the last page that was
+/// ever used, but a copied file may have preallocated space after that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Extent(u64);
 
 impl Extent {
-    /// The bytes of a snapshot that tell, or all if it has fewer.
+    /// The number of leading bytes that [`Self::of`] requires, unless the snapshot is shorter.
     pub const HEAD: usize = 128 << 10;
-    /// bbolt lets a file grow by so much at once.
-    const ROOM: u64 = 16 << 20;
+    /// The increment by which bbolt grows a file.
+    const GROWTH_BYTES: u64 = 16 << 20;
 
-    /// By the first [`Self::HEAD`] bytes.
+    /// Derives the limit from the first [`Self::HEAD`] bytes.
     pub fn of(head: &[u8]) -> Result<Self, SnapshotDamage> {
         let length = bolt::length(head)?;
-        let most = length.saturating_add(Self::ROOM);
+        let most = length.saturating_add(Self::GROWTH_BYTES);
         Ok(Self(most.saturating_add(DIGEST as u64)))
     }
 
-    /// Whether so many bytes can be the beginning of it.
+    /// Fails if `bytes` exceeds the limit.
     pub fn admit(self, bytes: u64) -> Result<(), SnapshotDamage> {
         if bytes <= self.0 {
             return Ok(());
@@ -186,26 +177,25 @@ impl Extent {
     }
 }
 
-/// What a snapshot with the right digest is.
+/// A snapshot whose digest has been verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Digested {
-    /// Bytes of all of it.
+    /// The size including the digest.
     pub bytes: u64,
-    /// Bytes of the database in it.
+    /// The size without the digest.
     pub database_bytes: u64,
-    /// The SHA-256 of all of it, as `sha256sum` prints it.
+    /// The SHA-256 of the entire file, as `sha256sum` prints it.
     pub sha256: String,
 }
 
 impl Trailer {
-    /// Nothing came yet.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The next piece.
+    /// Adds the next chunk.
     pub fn feed(&mut self, piece: &[u8]) {
-        // Of what is there now, all but the last 32 bytes is database.
+        // Everything except the last 32 bytes so far belongs to the database.
         let past = (self.tail.len() + piece.len()).saturating_sub(DIGEST);
         let (before, rest) = piece.split_at(past.saturating_sub(self.tail.len()));
         let of_tail = self.tail.drain(..past.min(self.tail.len()));
@@ -216,7 +206,7 @@ impl Trailer {
         self.tail.extend_from_slice(rest);
     }
 
-    /// Nothing more comes.
+    /// Verifies the size and the digest at the end of the stream.
     pub fn finish(mut self) -> Result<Digested, SnapshotDamage> {
         let bytes = self.database_bytes + self.tail.len() as u64;
         if self.database_bytes == 0 || !self.database_bytes.is_multiple_of(SECTOR) {
@@ -238,7 +228,7 @@ impl Trailer {
     }
 }
 
-/// What bucket `key` and the marks of compactions say.
+/// The totals from the bucket `key` and the compaction marks.
 struct Contents {
     revision: Revision,
     rows: u64,
@@ -259,7 +249,7 @@ fn contents<S: ReadAt>(database: S) -> Result<Contents, VerifyError<S::Error>> {
             let key = key.ok_or_else(|| SnapshotDamage::NotARevision { key: hex(row.key) })?;
             revision = revision.max(key.main());
         } else if row.bucket == bucket::META {
-            // A compaction can remove the very last row, a deletion; the revision does not go back.
+            // Compaction can remove the last row if it is a deletion, but the revision does not decrease.
             revision = revision.max(compaction_mark(row.key, row.value).unwrap_or(revision));
         }
         Ok(())

@@ -1,21 +1,20 @@
-//! The data directory of a member on disk: looked at, built anew beside the old one, put in its
-//! place in one step. Whatever was there is moved aside, and never deleted.
+//! A member's data directory on disk. A new directory is built next to the old one and swapped in atomically. The old
+//! data is moved aside and never deleted.
 //!
 //! ```text
 //! <parent>/<name>                                 the data directory
-//! <parent>/<name>.part-<16 digits>                being built; removed if whoever built it is gone
-//! <parent>/<name>.before-<UTC time>-<n>           moved aside; a person may delete it
-//! <data directory>/member/left_in_store           how far the backups go that somebody did not want in it
-//! <parent>/safe_guard                             whose volume it is
-//! <parent>/recovered                              what a recovery did to it last
-//! <parent>/held                                   there while a recovery has its member wait
+//! <parent>/<name>.part-<16 digits>                being built; removed if its builder has exited
+//! <parent>/<name>.before-<UTC time>-<n>           moved aside; may be deleted manually
+//! <data directory>/member/left_in_store           the last backup revision that a restore deliberately skipped
+//! <parent>/safe_guard                             the namespace that owns the volume
+//! <parent>/recovered                              the last recovery order on this volume
+//! <parent>/held                                   exists while a recovery keeps the member on hold
 //! ```
 //!
-//! A mount point has no place beside it that a rename could reach. So its `member` alone is exchanged,
-//! and what is being built or was moved aside is in it, as `member.part-...` and `member.before-...`.
-//! Whatever else is there, such as `lost+found`, stays.
+//! A mount point cannot be renamed. If the data directory is one, only its `member` directory is swapped, and the
+//! siblings are `member.part-...` and `member.before-...`. Other entries, such as `lost+found`, are left in place.
 //!
-//! All of it blocks. Only one process is to work on a directory, while no etcd runs on it.
+//! All operations block. Only one process may change a directory, and only while etcd is stopped.
 
 pub(crate) mod alone;
 pub(crate) mod build;
@@ -43,61 +42,52 @@ use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use thiserror::Error;
 
-/// Where a data directory is, or will be.
+/// The location of a data directory, which may not exist yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DataDir {
     path: PathBuf,
     parent: PathBuf,
-    /// Where it is built anew, and what was moved aside is kept.
+    /// The directory that contains new builds and data that was moved aside.
     beside: PathBuf,
-    /// What names begin with there.
+    /// The name prefix of the entries in `beside`.
     name: OsString,
-    /// The part of it that is exchanged; empty for all of it.
+    /// The subdirectory that is swapped. Empty for the entire data directory.
     exchanged: &'static str,
 }
 
-/// Why something could not be done with a data directory. It is as it was.
+/// Why an operation failed. The data directory is unchanged.
 #[derive(Debug, Error)]
 pub(crate) enum DataDirError {
     #[error("{}: {source}", path.display())]
-    Io {
-        /// What was read or written.
-        path: PathBuf,
-        source: io::Error,
-    },
+    Io { path: PathBuf, source: io::Error },
     #[error(
-        "{}: the disk is full; free some space, or delete directories beside the data directory \
-         whose names end with .before-TIME and that nobody needs",
+        "{}: the disk is full; free some space, or delete unneeded directories named *.before-TIME-N next to the \
+         data directory",
         path.display()
     )]
     Full { path: PathBuf },
-    /// Nothing can be put beside it.
     #[error(
-        "{} is a mount point and cannot be exchanged with another directory; set --data-dir to a \
-         directory in it",
+        "{} is a mount point and cannot be replaced; set --data-dir to a subdirectory of it",
         path.display()
     )]
     MountPoint { path: PathBuf },
-    /// A part of it is on another volume.
+    /// Part of the data directory is on another volume.
     #[error(
-        "{} is a mount point, so that its data directory cannot be exchanged: unmount it, or set \
-         --data-dir to a new directory and copy what is in its member/ to where it belongs",
+        "{} is a mount point inside the data directory, which therefore cannot be replaced; unmount it, or set \
+         --data-dir to a new directory and then copy the content of its member/ into place",
         path.display()
     )]
     MountWithin { path: PathBuf },
     /// `/`, or empty.
-    #[error("--data-dir {} cannot be a data directory; give a directory in a volume", path.display())]
+    #[error("--data-dir {} cannot be a data directory; specify a directory on a volume", path.display())]
     NoName { path: PathBuf },
-    /// A file, for example.
     #[error("{} is not a directory; move it away, or correct --data-dir", path.display())]
     NotADirectory { path: PathBuf },
-    /// An etcd runs on it.
-    #[error("another process holds {}: stop it", path.display())]
+    /// etcd is running on the data directory.
+    #[error("another process holds the lock on {}; stop that process", path.display())]
     Locked { path: PathBuf },
-    /// The file system lacks what is needed.
     #[error(
-        "the file system of {} cannot exchange two directories in one step; move it away by hand \
-         and try again",
+        "the file system of {} cannot swap directories atomically; move the directory away manually and retry",
         path.display()
     )]
     NoExchange { path: PathBuf },
@@ -122,8 +112,8 @@ impl DataDirError {
 }
 
 impl DataDir {
-    /// `--data-dir`. It need not exist; a symbolic link stands for what it leads to, and the `member/` of a data
-    /// directory for all of it.
+    /// Resolves `--data-dir`, which does not have to exist. Symbolic links are followed, and the path of a `member/`
+    /// directory selects its parent.
     pub(crate) fn new(path: &Path) -> Result<Self, DataDirError> {
         let absolute = std::path::absolute(path).map_err(DataDirError::io(path))?;
         let path = match fs::canonicalize(&absolute) {
@@ -172,17 +162,17 @@ impl DataDir {
         }
     }
 
-    /// Where its database is, if there is one.
+    /// Returns the path of the database file.
     pub(crate) fn database(&self) -> PathBuf {
         database_of(&self.path)
     }
 
-    /// A directory on the same volume.
+    /// Returns a directory on the same volume.
     pub(crate) fn same_volume(&self) -> &Path {
         &self.beside
     }
 
-    /// How far the store went when somebody had less of it restored.
+    /// Returns the backup store's last revision at the time of a restore that deliberately stopped earlier.
     pub(crate) fn left_in_store(&self) -> Result<Option<Revision>, DataDirError> {
         let path = self.path.join(LEFT_IN_STORE);
         match fs::read_to_string(&path) {
@@ -192,14 +182,14 @@ impl DataDir {
         }
     }
 
-    /// A path beside it, its name with an ending.
+    /// Returns the sibling path with this name suffix.
     fn beside(&self, ending: &str) -> PathBuf {
         let mut name = self.name.clone();
         name.push(ending);
         self.beside.join(name)
     }
 
-    /// What is exchanged of a data directory: of this one, or of one that is to take its place.
+    /// Returns the part of `of` that is swapped. `of` is this data directory or its replacement.
     fn exchanged(&self, of: &Path) -> PathBuf {
         match self.exchanged {
             "" => of.to_owned(),
@@ -207,7 +197,7 @@ impl DataDir {
         }
     }
 
-    /// Fails if one of these is within what is exchanged: it would not go with it.
+    /// Fails if a mount point is inside the swapped directory, because it cannot be moved along.
     fn has_none_of(&self, mount_points: Vec<PathBuf>) -> Result<(), DataDirError> {
         let exchanged = self.exchanged(&self.path);
         let within = |it: &PathBuf| it.starts_with(&exchanged);
@@ -217,7 +207,7 @@ impl DataDir {
         }
     }
 
-    /// Whether there is anything that would be exchanged; a file is an error.
+    /// Returns whether the directory to swap exists. Fails if the path is not a directory.
     fn is_there(&self) -> Result<bool, DataDirError> {
         let path = self.exchanged(&self.path);
         match fs::symlink_metadata(&path) {
@@ -228,7 +218,7 @@ impl DataDir {
         }
     }
 
-    /// Keeps an etcd from opening the database, if there is one, and fails if one has.
+    /// Locks the database, if it exists, so that etcd cannot open it. Fails if etcd already holds the lock.
     fn hold(&self, how: FlockArg) -> Result<Option<Flock<File>>, DataDirError> {
         let path = database_of(&self.path);
         let file = match File::open(&path) {
@@ -244,16 +234,16 @@ impl DataDir {
     }
 }
 
-/// Where something is mounted, of the same device too, which its number does not tell.
+/// Returns all mount points, including bind mounts, which device numbers do not reveal.
 fn mount_points() -> Vec<PathBuf> {
     let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     let points = mounts.lines().filter_map(|it| it.split(' ').nth(4));
     points.map(|it| it.replace("\\040", " ").into()).collect()
 }
 
-/// All that etcd has in its data directory.
+/// The only entry that etcd creates in its data directory.
 const MEMBER: &str = "member";
-/// In a data directory.
+/// Relative to the data directory.
 const LEFT_IN_STORE: &str = "member/left_in_store";
 
 fn snap_dir(data_dir: &Path) -> PathBuf {
@@ -268,7 +258,7 @@ fn database_of(data_dir: &Path) -> PathBuf {
     snap_dir(data_dir).join("db")
 }
 
-/// Nothing there, or something else on the way to it.
+/// Returns whether a path does not exist, or has a parent that is not a directory.
 fn is_absent(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -281,7 +271,7 @@ fn sync_dir(path: &Path) -> Result<(), DataDirError> {
     synced.map_err(DataDirError::io(path))
 }
 
-/// Between two changes on disk. A test kills the process here, at each in turn.
+/// Marks a crash point between two changes on disk. A test kills the process at each one in turn.
 #[cfg(not(test))]
 fn step() {}
 #[cfg(test)]

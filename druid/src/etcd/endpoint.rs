@@ -1,4 +1,4 @@
-//! Where a member listens.
+//! Parses and validates the URL of a member.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,23 +12,19 @@ use thiserror::Error;
 pub(crate) struct Endpoint {
     tls: bool,
     text: Arc<str>,
-    /// Whether the scheme is ours, and was not given.
+    /// Whether the scheme was omitted and defaulted to `http`.
     guessed: bool,
 }
 
-/// Text that is no endpoint.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("`{text}` is not an endpoint ({why}); write for example https://10.0.0.1:2379")]
+#[error("invalid endpoint `{text}` ({why}); use a value such as https://10.0.0.1:2379")]
 pub(crate) struct ParseEndpointError {
-    /// What was given.
     pub(crate) text: String,
-    /// What is wrong with it.
     pub(crate) why: &'static str,
 }
 
 impl Endpoint {
-    /// The same for whom certificates were given: an address without a scheme is `https` then, as for
-    /// etcdctl.
+    /// Defaults the scheme to `https`, as etcdctl does when certificates are specified.
     #[must_use]
     pub(crate) fn with_certificates(self) -> Self {
         match self.text.strip_prefix("http://") {
@@ -41,12 +37,11 @@ impl Endpoint {
         }
     }
 
-    /// Whether it is `https`.
     pub(crate) fn is_tls(&self) -> bool {
         self.tls
     }
 
-    /// Scheme, host and port, without a slash at the end.
+    /// Returns scheme, host and port, without a trailing slash.
     pub(crate) fn as_str(&self) -> &str {
         &self.text
     }
@@ -77,7 +72,7 @@ impl FromStr for Endpoint {
             return Err(bad("it has no port"));
         }
         if authority.host().is_empty() || authority.as_str().contains('@') {
-            return Err(bad("it has no plain host"));
+            return Err(bad("the host is empty or includes a user name"));
         }
         if !matches!(uri.path(), "" | "/") || uri.query().is_some() {
             return Err(bad("it has a path"));
@@ -115,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn certificates_tell_the_scheme_that_was_not_given() {
+    fn certificates_default_the_scheme_to_https() {
         for (text, written) in [
             ("etcd-0:2379", "https://etcd-0:2379"),
             ("http://etcd-0:2379", "http://etcd-0:2379"),
@@ -127,14 +122,17 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_endpoint_is_refused_with_its_reason() {
+    fn invalid_endpoint_is_rejected_with_a_reason() {
         for (text, why) in [
             ("127.0.0.1", "it has no port"),
             ("", "it is not a URL"),
             ("unix://a:1", "it starts with neither"),
             ("http://127.0.0.1", "it has no port"),
             ("http://a:1/path", "it has a path"),
-            ("http://user@a:1", "it has no plain host"),
+            (
+                "http://user@a:1",
+                "the host is empty or includes a user name",
+            ),
             ("http://a:99999", "it has no port"),
         ] {
             let error = text.parse::<Endpoint>().unwrap_err();

@@ -1,4 +1,4 @@
-//! What can go wrong in a call to a member, told apart once, here.
+//! Classifies the failures of calls to a member.
 
 use std::error::Error as StdError;
 use std::io;
@@ -12,34 +12,32 @@ use super::Endpoint;
 
 const HANDSHAKE_EOF: &str = "tls handshake eof";
 const NOT_TLS: &str =
-    "the member does not seem to speak TLS there; write http:// instead of https://";
+    "the member does not appear to use TLS on this port; use http:// instead of https://";
 
-/// A call that failed, and on which member.
+/// A failed call to a member.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{call} on {endpoint}: {kind}")]
 pub(crate) struct Error {
     /// Such as `Put` or `GET /version`.
     pub(crate) call: &'static str,
-    /// Which member.
     pub(crate) endpoint: Endpoint,
-    /// What went wrong.
     pub(crate) kind: Kind,
 }
 
-/// What went wrong.
+/// The cause of a failure.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Kind {
-    /// No answer in time; connecting counts.
-    #[error("no answer within {0:?}")]
+    /// The timeout, which includes connecting, has expired.
+    #[error("no response within {0:?}")]
     DeadlineExceeded(Duration),
     /// No connection, so the request was never sent.
     #[error("cannot connect: {0}")]
     Unreachable(String),
-    /// The connection broke, or the member was stopping, while the request was under way.
+    /// The connection broke, or the member was stopping, while the request was in flight.
     #[error("unavailable: {0}")]
     Unavailable(String),
-    /// TLS could not be agreed on; never sent.
+    /// The TLS handshake failed, so the request was never sent.
     #[error("{0}")]
     Tls(String),
     /// etcd gave up waiting for its own proposal, which may yet be applied.
@@ -48,30 +46,27 @@ pub(crate) enum Kind {
     /// The leader changed while the request waited.
     #[error("etcd: the leader changed")]
     LeaderChanged,
-    /// Nobody leads; nothing was proposed.
+    /// The request was not proposed.
     #[error("etcd: there is no leader")]
     NoLeader,
-    /// The request is for the leader, and this member is not it.
+    /// Only the leader can handle the request.
     #[error("etcd: this member is not the leader")]
     NotLeader,
-    /// The revision is gone; the number is the first that is left, where etcd says it.
+    /// Contains the oldest available revision, if etcd reports it.
     #[error("etcd: the revision has been compacted")]
     Compacted(Option<i64>),
-    /// The revision is yet to come.
     #[error("etcd: the revision is in the future")]
     FutureRevision,
-    /// The quota is used up.
-    #[error("etcd: the database has used up its quota (NOSPACE)")]
+    #[error("etcd: the database has exceeded its quota (NOSPACE)")]
     NoSpace,
-    /// The state of the cluster does not allow it.
+    /// The state of the cluster does not allow the request.
     #[error("etcd: {0}")]
     Refused(String),
     #[error("etcd: {0}; authentication is enabled")]
     Unauthenticated(String),
     #[error("etcd: {0}; authentication is enabled")]
     PermissionDenied(String),
-    /// It answered, and not in the way that it should.
-    #[error("unexpected answer: {0}")]
+    #[error("unexpected response: {0}")]
     BadAnswer(String),
     /// The call did not pass through the relay, or its reply did not. This is no evidence about the member.
     #[error("{0}")]
@@ -102,7 +97,7 @@ mod grpc_code {
 }
 
 impl Error {
-    /// Whether a write that failed so may nevertheless have been applied, now or later.
+    /// Returns whether the failed write may have been applied, or may still be.
     pub(crate) fn is_ambiguous(&self) -> bool {
         match &self.kind {
             Kind::DeadlineExceeded(_)
@@ -111,7 +106,7 @@ impl Error {
             | Kind::LeaderChanged
             | Kind::BadAnswer(_)
             | Kind::NotRelayed(_)
-            // Some of those that are refused at the quota are applied.
+            // etcd applies some of the writes that it rejects for exceeding the quota.
             | Kind::NoSpace => true,
             Kind::Other { code, .. } => {
                 matches!(
@@ -131,8 +126,8 @@ impl Error {
         }
     }
 
-    /// Whether the same call may go through if it is made again, there or on another member.
-    /// A write may then be applied twice if the failure [is ambiguous](Self::is_ambiguous).
+    /// Returns whether a retry on this or another member may succeed. If the failure [is
+    /// ambiguous](Self::is_ambiguous), a retried write may be applied twice.
     pub(crate) fn is_retryable(&self) -> bool {
         match &self.kind {
             Kind::DeadlineExceeded(_)
@@ -161,12 +156,12 @@ impl Error {
     }
 }
 
-/// Reads a gRPC failure: our own transport's, by its cause, or etcd's, by code and text.
+/// Classifies a gRPC failure: transport errors by their cause, and etcd's errors by code and message.
 pub(super) fn of_status(status: &Status) -> Kind {
     if let Some(source) = status.source() {
         return of_transport(source);
     }
-    // Maintenance calls say it as etcd does to itself, with the code `Unknown`.
+    // Maintenance calls return etcd's internal authentication errors, with the code `Unknown`.
     let of_login = status.message().strip_prefix("auth: ");
     let text = status.message().strip_prefix("etcdserver: ");
     let text = text.or(of_login).unwrap_or(status.message()).to_owned();
@@ -176,7 +171,7 @@ pub(super) fn of_status(status: &Status) -> Kind {
         (Code::Unavailable, text_) if text_.starts_with("request timed out") => {
             Kind::RequestTimedOut(text)
         }
-        // How 3.4 and 3.5 answer after a while without a leader.
+        // etcd 3.4 and 3.5 return this after some time without a leader.
         (Code::DeadlineExceeded, _) => Kind::RequestTimedOut(text),
         (Code::Unavailable, "unhealthy cluster" | "rpc not supported for learner") => {
             Kind::Refused(text)
@@ -204,7 +199,7 @@ pub(super) fn of_status(status: &Status) -> Kind {
     }
 }
 
-/// Reads the chain of causes of a broken connection, in gRPC or plain HTTP.
+/// Classifies a gRPC or HTTP connection failure by its chain of causes.
 pub(super) fn of_transport(error: &(dyn StdError + 'static)) -> Kind {
     let chain = causes(error);
     if let Some(tls) = chain.iter().find_map(|c| c.downcast_ref::<rustls::Error>()) {
@@ -213,7 +208,7 @@ pub(super) fn of_transport(error: &(dyn StdError + 'static)) -> Kind {
     let last = chain
         .last()
         .map_or_else(|| error.to_string(), ToString::to_string);
-    // h2 keeps only the text of what broke its connection.
+    // h2 keeps only the message of the error that broke its connection.
     if last.contains("received fatal alert") {
         return Kind::Tls(refused_certificate(&last));
     }
@@ -245,7 +240,7 @@ pub(super) fn of_transport(error: &(dyn StdError + 'static)) -> Kind {
     }
 }
 
-/// The error and everything below it. An `io::Error` does not name what it wraps as its source.
+/// Returns the error and all its causes. `io::Error::source` skips the wrapped error, so that is unwrapped explicitly.
 fn causes<'a>(error: &'a (dyn StdError + 'static)) -> Vec<&'a (dyn StdError + 'static)> {
     let mut found: Vec<&'a (dyn StdError + 'static)> = Vec::new();
     let mut next = Some(error);
@@ -273,5 +268,7 @@ fn tls_advice(error: &rustls::Error) -> String {
 }
 
 fn refused_certificate(alert: &str) -> String {
-    format!("the member refused us ({alert}); --cert and --key must name a pair that it trusts")
+    format!(
+        "the member rejected the TLS handshake ({alert}); set --cert and --key to a client certificate that it trusts"
+    )
 }

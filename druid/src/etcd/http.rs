@@ -1,4 +1,4 @@
-//! What etcd answers to plain HTTP, on client and peer addresses.
+//! A client for etcd's HTTP routes: `/version`, `/readyz` and `/metrics`.
 
 use std::time::Duration;
 
@@ -11,24 +11,24 @@ use super::error::{Error, Kind, of_transport};
 use super::{Endpoint, TlsConfig};
 use crate::web::{HttpClient, HttpError};
 
-const NO_CA: &str = "https takes the CA of the members: give --cacert";
+const NO_CA: &str = "https requires the members' CA; set --cacert";
 
-/// etcd's quota where `--quota-backend-bytes` is 0 or not given, bytes.
+/// etcd's quota in bytes if `--quota-backend-bytes` is 0 or unset.
 const DEFAULT_QUOTA: u64 = 2 << 30;
 
-/// Plain HTTP to one address.
+/// An HTTP client for one endpoint.
 #[derive(Clone, Debug)]
 pub(crate) struct Http {
     endpoint: Endpoint,
     client: HttpClient,
 }
 
-/// The answer of `/version`.
+/// The response of `/version`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Versions {
-    /// The release that the member runs.
+    /// The version that the member runs.
     pub(crate) server: Version,
-    /// What the cluster has agreed on; `None` while that is `not_decided`.
+    /// The cluster version. `None` while it is `not_decided`.
     pub(crate) cluster: Option<Minor>,
 }
 
@@ -39,7 +39,7 @@ struct VersionBody {
 }
 
 impl Http {
-    /// Connects when first used. `tls` is needed for `https`.
+    /// Creates a client that connects lazily. `https` requires `tls`.
     pub(crate) fn new(endpoint: Endpoint, tls: Option<&TlsConfig>) -> Result<Self, Error> {
         let endpoint = match tls {
             Some(_) => endpoint.with_certificates(),
@@ -51,8 +51,8 @@ impl Http {
             kind,
         };
         let client = match tls {
-            // Requests at once open connections that may not be needed any more when they are there. etcd
-            // without TLS does not stop before each has said something or is closed, so only these are kept.
+            // Concurrent requests can open connections that end up unused. Without TLS, such a connection blocks etcd's
+            // shutdown until it sends data or closes, so only TLS connections are pooled.
             Some(tls) if endpoint.is_tls() => {
                 HttpClient::with_tls(tls.http.as_ref().clone(), tls.server_name.as_deref(), 2)
             }
@@ -67,7 +67,7 @@ impl Http {
         &self.endpoint
     }
 
-    /// `/version`, on client and peer addresses.
+    /// Requests `/version`, which is served on client and peer URLs.
     pub(crate) async fn version(&self, deadline: Duration) -> Result<Versions, Error> {
         const CALL: &str = "GET /version";
         let body = self.ok(CALL, "/version", deadline).await?;
@@ -86,8 +86,8 @@ impl Http {
         })
     }
 
-    /// `/readyz`: `Err` inside has what it says while it is not ready. Releases before 3.4.29 and
-    /// 3.5.11 do not have it, and count as ready.
+    /// Requests `/readyz`. The inner `Err` lists the failing checks. Versions before 3.4.29 and 3.5.11 lack the route
+    /// and count as ready.
     pub(crate) async fn readyz(&self, deadline: Duration) -> Result<Result<(), String>, Error> {
         let (status, body) = self.get("GET /readyz", "/readyz", deadline).await?;
         if status.is_success() || status == StatusCode::NOT_FOUND {
@@ -99,20 +99,20 @@ impl Http {
             .filter(|line| line.starts_with("[-]"))
             .collect();
         let why = if failing.is_empty() {
-            format!("/readyz says {status}")
+            format!("/readyz returned {status}")
         } else {
             failing.join("; ")
         };
         Ok(Err(why))
     }
 
-    /// The quota of the database by `/metrics`, bytes; `None` where the metric is not there.
+    /// Returns the database quota in bytes, or `None` if the metric is missing.
     pub(crate) async fn quota(&self, deadline: Duration) -> Result<Option<u64>, Error> {
         let body = self.ok("GET /metrics", "/metrics", deadline).await?;
         Ok(quota_of(&body))
     }
 
-    /// How many raft snapshots the member has saved since it started, by `/metrics`.
+    /// Returns the number of raft snapshots that the member has saved since it started.
     pub(crate) async fn raft_snapshots(&self, deadline: Duration) -> Result<Option<u64>, Error> {
         let body = self.ok("GET /metrics", "/metrics", deadline).await?;
         Ok(metric(
@@ -121,7 +121,7 @@ impl Http {
         ))
     }
 
-    /// The compactions of the database by `/metrics`; `None` where the metrics are not there.
+    /// Returns the compaction counter, or `None` if the metrics are missing.
     pub(crate) async fn compactions(
         &self,
         deadline: Duration,
@@ -173,7 +173,7 @@ impl Http {
     }
 }
 
-/// A quota below zero is none.
+/// Parses the quota. A negative value disables it.
 fn quota_of(metrics: &[u8]) -> Option<u64> {
     const QUOTA: &str = "etcd_server_quota_backend_bytes";
     let bytes = metric(metrics, QUOTA)?;
@@ -185,24 +185,24 @@ fn quota_of(metrics: &[u8]) -> Option<u64> {
     })
 }
 
-/// How many compactions of its database a member has ended.
+/// A member's count of completed compactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Compactions {
-    /// So many, since it started.
+    /// The count since the process started.
     ended: u64,
-    /// When that was, seconds of the epoch.
+    /// The process start time, in Unix seconds.
     started: u64,
 }
 
 impl Compactions {
-    /// Whether one that was asked for at the time of `before` is no longer going on. A member that has been
-    /// started since then counts from zero, and does on its own what was not done.
+    /// Returns whether a compaction that was requested at the time of `before` has ended. A restart also counts: it
+    /// resets the counter, and the member resumes an unfinished compaction itself.
     pub(crate) fn are_over_since(self, before: Self) -> bool {
         self.started != before.started || self.ended > before.ended
     }
 }
 
-/// The value of a metric without labels.
+/// Returns the value of a metric without labels.
 fn gauge(body: &[u8], name: &str) -> Option<f64> {
     let text = String::from_utf8_lossy(body);
     let value = text

@@ -1,4 +1,4 @@
-//! In whose name calls are made.
+//! Authentication with an etcd user name and password.
 
 use std::fmt;
 use std::future::Future;
@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status};
 use super::error::{self, Error, Kind};
 use super::{Client, pb};
 
-/// What etcd gave us for user and password, once it has. It is good for every member.
+/// The authentication token, once a login has succeeded. It is valid for every member.
 #[derive(Clone, Default)]
 pub(super) struct Token(Arc<RwLock<Option<AsciiMetadataValue>>>);
 
@@ -40,7 +40,7 @@ impl Token {
     }
 }
 
-/// A user of etcd. Clients that are given the same one, or a clone, share what it got.
+/// The credentials of an etcd user. Clones share the token.
 #[derive(Clone)]
 pub(crate) struct Login {
     user: Arc<(String, String)>,
@@ -48,7 +48,7 @@ pub(crate) struct Login {
 }
 
 impl Login {
-    /// Nothing is sent yet.
+    /// Stores the credentials without logging in.
     pub(crate) fn new(name: String, password: String) -> Self {
         Self {
             user: Arc::new((name, password)),
@@ -70,8 +70,8 @@ impl fmt::Debug for Token {
 }
 
 impl Client {
-    /// Makes calls in the name of a user: logs in when etcd wants that, which it does again after
-    /// some minutes without a call, or a start.
+    /// Makes calls as this user. The client logs in whenever etcd requires it, which happens again after a few idle
+    /// minutes or a restart.
     pub(crate) fn with_login(mut self, login: Option<&Login>) -> Self {
         if let Some(login) = login {
             self.token = login.token.clone();
@@ -80,8 +80,8 @@ impl Client {
         self
     }
 
-    /// A call, and the same once more if it needed a login.
-    pub(super) async fn named<T, F>(
+    /// Makes a call. If etcd requires a login, logs in and retries once.
+    pub(super) async fn call_as_user<T, F>(
         &self,
         call: &'static str,
         deadline: Duration,
@@ -103,14 +103,14 @@ impl Client {
         if let (Err(error), Some(login)) = (&answer, &self.login)
             && matches!(error.kind, Kind::DeadlineExceeded(_))
         {
-            // A token has the raft index that it was given at, and etcd waits until it has applied
-            // that: one that was restored from a backup waits for ever.
+            // A token contains the raft index at which it was issued, and etcd waits until it has applied that index.
+            // After a restore from a backup, that can block forever.
             login.token.forget();
         }
         answer
     }
 
-    /// Logs in again. `false` if we have no name.
+    /// Logs in again. Returns `false` if no credentials are configured.
     pub(super) async fn log_in(&self, deadline: Duration) -> Result<bool, Error> {
         let Some(login) = &self.login else {
             return Ok(false);
@@ -125,7 +125,7 @@ impl Client {
         let request = pb::AuthenticateRequest { name, password };
         let answer = self.auth().authenticate(request).await?.into_inner();
         let token = AsciiMetadataValue::try_from(answer.token)
-            .map_err(|_| Status::internal("etcd gave a token that is no text"))?;
+            .map_err(|_| Status::internal("etcd returned a token that is not ASCII"))?;
         login.token.set(token);
         Ok(())
     }

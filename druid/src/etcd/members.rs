@@ -1,4 +1,4 @@
-//! The members of a cluster that a command line names, and what they answer.
+//! Connects to the members that `--endpoints` lists, and queries their state.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,49 +12,49 @@ use thiserror::Error;
 use crate::etcd::observe::{self, Survey};
 use crate::etcd::{self, Client, Endpoint, Http, Member, Tls, TlsError};
 
-/// How they are reached.
+/// Options for connecting to the members.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ConnectionArgs {
-    /// The CA of the members' client addresses, PEM
+    /// CA certificate for verifying etcd's server certificates (PEM)
     #[arg(long, value_name = "FILE")]
     cacert: Option<PathBuf>,
-    /// Our certificate for them, PEM
+    /// Client certificate for etcd (PEM)
     #[arg(long, value_name = "FILE")]
     cert: Option<PathBuf>,
-    /// Its key, PEM
+    /// Private key for --cert (PEM)
     #[arg(long, value_name = "FILE")]
     key: Option<PathBuf>,
-    /// Where the members answer plain HTTP, in the order of --endpoints, if it is elsewhere
+    /// HTTP URLs of the members, in the order of --endpoints. Default: the same as --endpoints
     ///
-    /// What `listen-client-http-urls` says in their configuration; --endpoints has gRPC alone then.
+    /// Required if the members set `listen-client-http-urls`, because their client URLs then serve only gRPC.
     #[arg(long, value_delimiter = ',', value_name = "URL")]
     http_endpoints: Vec<Endpoint>,
-    /// How long to wait for each answer; a member that hangs costs this much
+    /// Timeout for each request to a member
     #[arg(long, default_value = "5s", value_name = "DURATION", value_parser = duration)]
     pub(crate) timeout: Duration,
 }
 
-/// Flags that name no members.
+/// Invalid connection flags.
 #[derive(Debug, Error)]
 pub(crate) enum MembersError {
     #[error(transparent)]
     Tls(#[from] TlsError),
-    #[error("--endpoints has {0} twice; give every member once")]
+    #[error("--endpoints lists {0} twice; specify each member once")]
     Twice(Endpoint),
     #[error(
-        "--http-endpoints has {http} and --endpoints {grpc}; give one of each for every member"
+        "--http-endpoints has {http} URLs but --endpoints has {grpc}; specify one of each for every member"
     )]
     Http { http: usize, grpc: usize },
     #[error("--endpoints {0}")]
     Endpoint(#[from] etcd::Error),
 }
 
-/// The members, by the addresses that were given.
+/// The clients of the members, named by endpoint.
 #[derive(Debug)]
 pub(crate) struct Members(Vec<(MemberName, Client)>);
 
 impl Members {
-    /// Reads the certificates; nobody is asked yet.
+    /// Reads the certificates and creates the clients, without connecting.
     pub(crate) fn new(
         endpoints: &[Endpoint],
         reach: &ConnectionArgs,
@@ -85,7 +85,7 @@ impl Members {
         Ok(Self(members))
     }
 
-    /// What they answer, by the names in their list; `None` if none was named.
+    /// Returns the cluster state by member name, or `None` if no endpoints were specified.
     pub(crate) async fn asked(self, deadline: Duration) -> Option<ClusterState> {
         if self.0.is_empty() {
             return None;
@@ -93,7 +93,7 @@ impl Members {
         Some(self.survey(deadline).await.1.etcd)
     }
 
-    /// What they answer, and their clients, by the names in their list.
+    /// Queries the members. Returns their clients and responses by member name.
     pub(crate) async fn survey(&self, deadline: Duration) -> (Vec<(MemberName, Client)>, Survey) {
         let mut seen = observe::survey(&self.0, deadline).await;
         let members = named(self.0.clone(), &seen.etcd, &seen.listed);
@@ -102,8 +102,8 @@ impl Members {
     }
 }
 
-/// Calls every member by its name in the list: by its number if it answered, by its address if it
-/// did not. The endpoint remains where neither helps.
+/// Resolves each endpoint to its name in the member list: by ID if the member responded, otherwise by client URL. An
+/// endpoint that matches neither way remains its own name.
 fn named(
     members: Vec<(MemberName, Client)>,
     etcd: &ClusterState,
@@ -138,10 +138,12 @@ fn renamed(
 }
 
 fn duration(text: &str) -> Result<Duration, String> {
-    let parsed: SignedDuration = text.parse().map_err(|_| "write for example 5s or 500ms")?;
+    let parsed: SignedDuration = text
+        .parse()
+        .map_err(|_| "use a duration such as 5s or 500ms")?;
     match Duration::try_from(parsed) {
         Ok(duration) if !duration.is_zero() => Ok(duration),
-        Ok(_) | Err(_) => Err("it must be more than nothing".to_owned()),
+        Ok(_) | Err(_) => Err("the duration must be positive".to_owned()),
     }
 }
 

@@ -1,5 +1,5 @@
-//! Asks the members what [`druid_core`] decides from. Nothing is decided here; every read has its
-//! deadline, members are asked at the same time, and one that hangs costs its deadline once.
+//! Collects the cluster state on which [`druid_core`] decides. Every read has a timeout, and the members are queried
+//! concurrently, so a hanging member delays each step by one timeout.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -20,22 +20,21 @@ pub(crate) use crate::etcd::transport::PROBE_KEY;
 use crate::etcd::transport::{Membership, Probe, Transport, call, status};
 use crate::etcd::{Client, Error, HashKv, Kind, Member};
 
-/// How far apart the two readings of the raft term are.
+/// The interval between the two readings of the raft term.
 const TERMS_APART: Duration = Duration::from_secs(1);
 
-/// The pause before `HashKV` is asked again at a newer revision.
+/// The delay before `HashKV` is retried at a newer revision.
 const BETWEEN_ROUNDS: Duration = Duration::from_millis(300);
 
-/// So many bytes a second a member reads of its database at the least.
-const SLOWEST: u64 = 32 << 20;
+/// The lowest expected rate at which a member reads its database.
+const MIN_READ_BYTES_PER_SECOND: u64 = 32 << 20;
 
-/// Who is asked, and as whom.
+/// The members to query, by name.
 pub(crate) type Members<T = Client> = [(MemberName, T)];
 
-/// What the members answer, and the member list with its addresses.
+/// The cluster state, and the member list with its URLs.
 #[derive(Clone, Debug)]
 pub(crate) struct Survey {
-    /// What decisions are made from.
     pub(crate) etcd: ClusterState,
     /// The member list; empty if it is not known.
     pub(crate) listed: Vec<Member>,
@@ -43,7 +42,7 @@ pub(crate) struct Survey {
 
 #[cfg(feature = "full")]
 impl Survey {
-    /// Adds why members were also silent in a survey over another route.
+    /// Appends the reasons why members also failed to respond over another route.
     pub(crate) fn add_reasons(&mut self, other: &Self) {
         for (name, answer) in &mut self.etcd.members {
             if let (Answer::Silent(why), Some(Answer::Silent(more))) =
@@ -56,19 +55,19 @@ impl Survey {
     }
 }
 
-/// What the members answer. Takes at most three deadlines, whoever hangs.
+/// Returns the cluster state. Takes at most three timeouts, however many members hang.
 pub(crate) async fn etcd(members: &Members<impl Transport>, deadline: Duration) -> ClusterState {
     survey(members, deadline).await.etcd
 }
 
-/// As [`etcd`], with addresses.
+/// Like [`etcd`], and also returns the members' URLs.
 pub(crate) async fn survey(members: &Members<impl Transport>, deadline: Duration) -> Survey {
     let answers = each(
         members,
         |client| async move { status(&client, deadline).await },
     )
     .await;
-    let mut why = "no member answers".to_owned();
+    let mut why = "no member responds".to_owned();
     for client in healthy(members, &answers).into_iter().take(2) {
         match call::<Membership>(&client, Call::Membership, deadline).await {
             Ok((listed, alarms)) => {
@@ -119,8 +118,8 @@ pub(crate) async fn confirm_lag(
     }
 }
 
-/// What a preflight reads on demand. It takes a second and, where a member hangs, two deadlines.
-/// Writes nothing unless `probe_writes` is set.
+/// Performs the on-demand reads of the preflight checks. Takes one second, plus two timeouts if a member hangs. Writes
+/// nothing unless `probe_writes` is set.
 pub(crate) async fn deep(
     members: &Members<impl Transport>,
     seen: &Survey,
@@ -131,7 +130,7 @@ pub(crate) async fn deep(
     let auth = async {
         match &first {
             Some(client) => known(call(client, Call::Auth, deadline).await),
-            None => Answered::Unknown("no member answers".to_owned()),
+            None => Answered::Unknown("no member responds".to_owned()),
         }
     };
     let write = async {
@@ -160,8 +159,7 @@ pub(crate) async fn deep(
     }
 }
 
-/// Whether a member that was just restarted takes writes and holds what the others hold. Writes
-/// [`PROBE_KEY`].
+/// Checks that a restarted member accepts writes and has the same data as its peers. Writes [`PROBE_KEY`].
 pub(crate) async fn member(
     name: &MemberName,
     members: &Members<impl Transport>,
@@ -189,7 +187,7 @@ pub(crate) async fn member(
     }
 }
 
-/// Writes [`PROBE_KEY`], and confirms that every voter that answers has applied the write.
+/// Writes [`PROBE_KEY`], and confirms that every responding voter has applied the write.
 pub(crate) async fn write_probe(
     members: &Members<impl Transport>,
     seen: &ClusterState,
@@ -198,11 +196,11 @@ pub(crate) async fn write_probe(
     let voters = healthy(&voters(members, seen), &seen.members);
     match voters.first() {
         Some(first) => probe(first, &voters, deadline).await,
-        None => Answered::Unknown("no member answers".to_owned()),
+        None => Answered::Unknown("no member responds".to_owned()),
     }
 }
 
-/// The voting members that answered.
+/// Returns the voting members that responded.
 fn voters<T: Transport>(members: &Members<T>, seen: &ClusterState) -> Vec<(MemberName, T)> {
     let votes = |name: &MemberName| {
         let status = seen.members.get(name).and_then(Answer::status);
@@ -212,7 +210,7 @@ fn voters<T: Transport>(members: &Members<T>, seen: &ClusterState) -> Vec<(Membe
     voters.cloned().collect()
 }
 
-/// How many raft snapshots each member has saved since it started.
+/// Returns the number of raft snapshots that each member has saved since it started.
 pub(crate) async fn raft_snapshots(
     members: &Members<impl Transport>,
     deadline: Duration,
@@ -220,7 +218,7 @@ pub(crate) async fn raft_snapshots(
     let ask = |client| async move {
         match call::<Option<u64>>(&client, Call::RaftSnapshots, deadline).await {
             Ok(Some(count)) => Answered::Known(count),
-            Ok(None) => Answered::Unknown("the metric is not there".to_owned()),
+            Ok(None) => Answered::Unknown("the metric is missing".to_owned()),
             Err(error) => Answered::Unknown(error.to_string()),
         }
     };
@@ -237,26 +235,26 @@ pub(crate) async fn hashes(
     let silent = members
         .iter()
         .find(|(name, _)| seen.members.get(name).and_then(Answer::status).is_none());
-    let mut why = "no voter answers".to_owned();
+    let mut why = "no voting member responds".to_owned();
     let mut previous = None;
     for _ in 0..MAX_ROUNDS {
         let Some(first) = healthy(&voters, &seen.members).into_iter().next() else {
             break;
         };
         let asked = round(&first, &voters, previous, deadline, reading(seen));
-        let (round, hopeless) = match asked.await {
+        let (round, is_permanent) = match asked.await {
             Ok(round) => round,
             Err(error) => return Hashes::Unknown(error.to_string()),
         };
         previous = Some(round.revision);
         match (hashkv::judge(&round), silent) {
             (RoundResult::Done(Hashes::Equal { .. }), Some((name, _))) => {
-                return Hashes::Unknown(format!("{name} does not answer"));
+                return Hashes::Unknown(format!("{name} does not respond"));
             }
             (RoundResult::Done(hashes), _) => return hashes,
             (RoundResult::Again(reason), _) => why = reason,
         }
-        if hopeless {
+        if is_permanent {
             break;
         }
         sleep(BETWEEN_ROUNDS).await;
@@ -264,13 +262,14 @@ pub(crate) async fn hashes(
     Hashes::Unknown(why)
 }
 
-/// How long a member may take to read all of its data.
+/// Returns the time that a member may require to read its entire database.
 fn reading(seen: &ClusterState) -> Duration {
     let sizes = seen.answers().map(|(_, status)| status.db_size);
-    Duration::from_secs(sizes.max().unwrap_or_default() / SLOWEST)
+    Duration::from_secs(sizes.max().unwrap_or_default() / MIN_READ_BYTES_PER_SECOND)
 }
 
-/// One round, and whether another would end the same way. `previous`: the revision of the round before.
+/// Hashes all voters at the current revision, and also returns whether a retry would fail the same way. `previous` is
+/// the revision of the preceding round.
 async fn round(
     first: &impl Transport,
     voters: &Members<impl Transport>,
@@ -289,15 +288,15 @@ async fn round(
         })
     };
     let hashes = each(voters, hash).await;
-    let passing = |kind: &Kind| matches!(kind, Kind::Compacted(_) | Kind::FutureRevision);
-    let hopeless = hashes
+    let is_transient = |kind: &Kind| matches!(kind, Kind::Compacted(_) | Kind::FutureRevision);
+    let is_permanent = hashes
         .values()
-        .any(|hash| hash.as_ref().is_err_and(|error| !passing(&error.kind)));
+        .any(|hash| hash.as_ref().is_err_and(|error| !is_transient(&error.kind)));
     let answers = hashes
         .into_iter()
         .map(|(name, hash)| (name, known(hash)))
         .collect();
-    Ok((Round { revision, answers }, hopeless))
+    Ok((Round { revision, answers }, is_permanent))
 }
 
 /// An idle member is asked for its latest revision, which bypasses the hash that it cached during a compaction.
@@ -337,7 +336,7 @@ async fn probe<T: Transport>(through: &T, readers: &[T], deadline: Duration) -> 
     Answered::Known(())
 }
 
-/// Whether etcd's own downgrade is under way, of every member of 3.5 or later that answers.
+/// Returns whether etcd's downgrade job is running, for each responding member on 3.5 or later.
 async fn downgrade_jobs(
     members: &Members<impl Transport>,
     seen: &ClusterState,
@@ -350,7 +349,7 @@ async fn downgrade_jobs(
             continue;
         };
         let (name, client, agreed) = (name.clone(), client.clone(), status.cluster_version);
-        let tells = status.storage_version.is_some();
+        let status_has_job = status.storage_version.is_some();
         let job = if status.downgrade.is_some() {
             Switch::On
         } else {
@@ -358,7 +357,7 @@ async fn downgrade_jobs(
         };
         jobs.spawn(async move {
             let job = match agreed {
-                _ if tells => Answered::Known(job),
+                _ if status_has_job => Answered::Known(job),
                 Some(agreed) => known(call(&client, Call::DowngradeJob(agreed), deadline).await),
                 None => Answered::Unknown("the cluster has no version yet".to_owned()),
             };
@@ -368,7 +367,7 @@ async fn downgrade_jobs(
     jobs.join_all().await.into_iter().collect()
 }
 
-/// The highest raft term as it was seen, and again a second later.
+/// Returns the highest raft term in `seen`, and the highest term one second later.
 async fn terms(
     members: &Members<impl Transport>,
     seen: &ClusterState,
@@ -393,7 +392,7 @@ async fn terms(
     (before.unwrap_or_default(), after.unwrap_or_default())
 }
 
-/// The members that answered, those first that are ready and vote.
+/// Returns the members that responded, with ready voters first.
 fn healthy<T: Transport>(members: &Members<T>, answers: &BTreeMap<MemberName, Answer>) -> Vec<T> {
     let mut found: Vec<_> = members
         .iter()
@@ -406,7 +405,7 @@ fn healthy<T: Transport>(members: &Members<T>, answers: &BTreeMap<MemberName, An
     found.into_iter().map(|(_, _, client)| client).collect()
 }
 
-/// Asks all members at the same time.
+/// Queries all members concurrently.
 async fn each<M: Transport, T, F>(
     members: &Members<M>,
     ask: impl Fn(M) -> F,

@@ -1,6 +1,5 @@
-//! What stands between this program and an etcd for a moment: our own binary, started under a
-//! hidden name, asks the kernel to be killed with its parent and then becomes etcd. So no etcd
-//! outlives a rehearsal, not even one that is killed with SIGKILL.
+//! Ties the lifetime of etcd to its parent. The druid binary is started with a hidden subcommand, sets the parent-death
+//! signal, and then executes etcd. etcd therefore exits even if its parent is killed with SIGKILL.
 
 use std::convert::Infallible;
 use std::ffi::OsString;
@@ -15,41 +14,38 @@ use thiserror::Error;
 
 /// The hidden first argument under which `main` calls [`shim`].
 pub(crate) const NAME: &str = "__exec-etcd";
-/// Instead of `--`: exit at once, as a release does that cannot start.
+/// Replaces `--` to make the shim exit immediately, which simulates a version that cannot start.
 const BROKEN: &str = "--broken";
 
-/// How to start the shim: a program, and what comes before the shim's own arguments.
+/// The command that starts the shim.
 #[derive(Clone, Debug)]
 pub(crate) struct Shim {
     pub(crate) program: PathBuf,
-    /// Its first arguments.
+    /// The arguments that precede the shim's own.
     pub(crate) prefix: Vec<OsString>,
 }
 
 /// Why etcd was not started.
 #[derive(Debug, Error)]
 pub(crate) enum ShimError {
-    /// It was called by hand.
-    #[error("{NAME} is not for use by hand: PARENT_PID (-- | --broken) PROGRAM [ARGUMENT...]")]
+    #[error("{NAME} is an internal command: PARENT_PID (-- | --broken) PROGRAM [ARGUMENT...]")]
     Usage,
-    /// The parent ended before it could be watched.
-    #[error("the program that started this etcd has ended")]
+    /// The parent exited before the parent-death signal was set.
+    #[error("the parent process of this etcd has exited")]
     Orphan,
-    #[error("this etcd cannot be tied to its parent: {0}")]
+    #[error("cannot set the parent-death signal for etcd: {0}")]
     Prctl(nix::Error),
-    /// The binary cannot be run.
     #[error("{program}: {source}")]
     Exec {
         program: PathBuf,
         source: std::io::Error,
     },
-    /// `bad-image`.
-    #[error("this release was made to exit at its start (fault bad-image)")]
+    #[error("simulated startup failure (fault bad-image)")]
     Broken,
 }
 
 impl Shim {
-    /// The binary that runs now.
+    /// Uses the running binary as the shim.
     pub(crate) fn of_this_binary() -> std::io::Result<Self> {
         Ok(Self {
             program: std::env::current_exe()?,
@@ -57,7 +53,7 @@ impl Shim {
         })
     }
 
-    /// The arguments that make it become `program`.
+    /// Returns the arguments that make the shim execute `program`.
     pub(crate) fn args(
         &self,
         broken: bool,
@@ -73,7 +69,7 @@ impl Shim {
     }
 }
 
-/// The hidden subcommand; `args` is what follows its name. Returns only if it failed.
+/// Runs the hidden subcommand with the arguments after its name. Returns only on failure.
 pub(crate) fn shim(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     match become_etcd(args.into_iter()) {
         Ok(never) => match never {},

@@ -348,7 +348,7 @@ async fn membership_and_leadership_change_hands() {
         assert!(start.elapsed() < Duration::from_secs(30), "{error}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    // It led, so somebody else has to be elected first.
+    // The removed member was the leader, so an election comes first.
     let left = loop {
         match clients[1].member_list(D).await {
             Ok(members) => break members.len(),
@@ -358,9 +358,9 @@ async fn membership_and_leadership_change_hands() {
     assert_eq!(left, 2);
 }
 
-/// The answer lies, as etcd 3.5 does: it was applied.
+/// etcd 3.5 may report a failure even though the request was applied.
 #[tokio::test]
-async fn a_downgrade_job_is_seen_and_none_is_begun_by_asking() {
+async fn downgrade_job_is_detected_without_starting_one() {
     let cluster = Cluster::start(&[Release::V3_5_27]);
     cluster.await_cluster_version("3.5");
     let etcd = client(&cluster.nodes[0].client_url);
@@ -396,7 +396,7 @@ async fn a_half_open_endpoint_costs_its_deadline_and_no_more() {
 }
 
 #[tokio::test]
-async fn nobody_there_is_not_ambiguous() {
+async fn refused_connection_is_not_ambiguous() {
     let port = test_support::etcd::free_ports(1)[0];
     let etcd = client(&format!("http://127.0.0.1:{port}"));
     let error = etcd.put(b"a", b"b", None, D).await.unwrap_err();
@@ -424,11 +424,10 @@ async fn a_member_that_dies_with_a_write_in_hand_is_ambiguous_and_can_come_back(
     etcd.put(b"a", b"d", None, D).await.unwrap();
 }
 
-/// etcd without TLS, asked to stop, waits for ever for a connection on which nothing was said yet.
-/// Two requests at once are two connections, of which the second is not needed if the first is free
-/// before it is there.
+/// Without TLS, etcd's shutdown waits forever for a connection that has sent nothing. Two concurrent requests open two
+/// connections, and the second stays unused if the first becomes free in time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_who_was_asked_by_http_waits_for_us_when_it_is_to_stop() {
+async fn http_client_does_not_block_etcd_shutdown() {
     let (mut cluster, _) = one(Release::V3_5_27);
     let url = cluster.nodes[0].client_url.clone();
     let clients: Vec<_> = (0..200).map(|_| client(&url)).collect();
@@ -579,21 +578,21 @@ fn flags_that_do_not_fit_together_are_named() {
                 key: None,
                 ..tls.clone()
             },
-            "--cert is given without --key",
+            "--cert requires --key",
         ),
         (
             Tls {
                 cert: None,
                 ..tls.clone()
             },
-            "--key is given without --cert",
+            "--key requires --cert",
         ),
         (
             Tls {
                 ca: None,
                 ..tls.clone()
             },
-            "without --cacert",
+            "require --cacert",
         ),
         (
             Tls {

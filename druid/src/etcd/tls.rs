@@ -1,4 +1,4 @@
-//! Certificates, read and parsed once.
+//! Loads the TLS configuration of the etcd client.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use tonic::transport::{ClientTlsConfig, Identity};
 
 use crate::web::certificates::{self, Unreadable, certificates};
 
-/// The flags.
+/// The paths from the TLS flags.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tls {
     /// `--cacert`.
@@ -21,51 +21,44 @@ pub(crate) struct Tls {
     pub(crate) key: Option<PathBuf>,
 }
 
-/// What the flags name, ready for use.
+/// Parsed certificates, for both gRPC and HTTP.
 #[derive(Clone)]
 pub(crate) struct TlsConfig {
     pub(super) grpc: ClientTlsConfig,
     pub(super) trust: Arc<dyn ServerCertVerifier>,
     pub(super) http: Arc<rustls::ClientConfig>,
     pub(super) has_certificate: bool,
-    /// The name that servers' certificates are to be for, if it is not that of the address.
+    /// The name to verify in server certificates, if it differs from the endpoint's host.
     pub(super) server_name: Option<String>,
 }
 
-/// Certificates and a key, PEM, each with what it is called in errors.
+/// PEM data, with a label for error messages.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pem<'a> {
-    /// Who signed the members' certificates.
+    /// The CA of the members' certificates.
     pub(crate) ca: Part<'a>,
-    /// Our certificate and its key.
+    /// The client certificate and its key.
     pub(crate) pair: Option<(Part<'a>, Part<'a>)>,
 }
 
-/// What it is called in errors, and what it is.
+/// A label and its PEM data.
 type Part<'a> = (&'a str, &'a [u8]);
 
-/// Why the flags cannot be used.
 #[derive(Debug, Error)]
 pub(crate) enum TlsError {
-    /// A client certificate without its key, or the other way round.
-    #[error("{given} is given without {missing}; they go together")]
+    #[error("{given} requires {missing}")]
     Half {
-        /// The flag that is there.
         given: &'static str,
-        /// The flag that is not.
         missing: &'static str,
     },
-    /// Certificates without a CA.
-    #[error("--cert and --key are given without --cacert, the CA of the members")]
+    #[error("--cert and --key require --cacert, the CA of the members")]
     NoCa,
-    /// A file cannot be read.
     #[error("{flag} {}: cannot be read: {source}", path.display())]
     Read {
         flag: &'static str,
         path: PathBuf,
         source: std::io::Error,
     },
-    /// A certificate or a key is not what it should be.
     #[error("{what}: {why}")]
     Parse { what: String, why: Unreadable },
     /// Certificate and key are not a pair, or TLS has no provider.
@@ -111,15 +104,15 @@ impl Tls {
 
 fn build(ca: &Path, pair: Option<(&PathBuf, &PathBuf)>) -> Result<TlsConfig, TlsError> {
     let named = |flag: &str, path: &Path| format!("{flag} {}", path.display());
-    let (ca_name, ca_pem) = (named("--cacert", ca), slurp("--cacert", ca)?);
+    let (ca_name, ca_pem) = (named("--cacert", ca), read_pem("--cacert", ca)?);
     let Some((cert, key)) = pair else {
         return TlsConfig::of(&Pem {
             ca: (&ca_name, &ca_pem),
             pair: None,
         });
     };
-    let (cert_name, cert_pem) = (named("--cert", cert), slurp("--cert", cert)?);
-    let (key_name, key_pem) = (named("--key", key), slurp("--key", key)?);
+    let (cert_name, cert_pem) = (named("--cert", cert), read_pem("--cert", cert)?);
+    let (key_name, key_pem) = (named("--key", key), read_pem("--key", key)?);
     TlsConfig::of(&Pem {
         ca: (&ca_name, &ca_pem),
         pair: Some(((&cert_name, &cert_pem), (&key_name, &key_pem))),
@@ -127,7 +120,7 @@ fn build(ca: &Path, pair: Option<(&PathBuf, &PathBuf)>) -> Result<TlsConfig, Tls
 }
 
 impl TlsConfig {
-    /// From what is at hand.
+    /// Builds the configuration from PEM data in memory.
     pub(crate) fn of(pem: &Pem<'_>) -> Result<Self, TlsError> {
         let parse = |what: &str| {
             let what = what.to_owned();
@@ -158,7 +151,7 @@ impl TlsConfig {
         })
     }
 
-    /// For a server that is reached at another address than its certificate is for.
+    /// Verifies server certificates against `name` instead of the endpoint's host.
     #[must_use]
     pub(crate) fn for_server(&self, name: &str) -> Self {
         Self {
@@ -169,7 +162,7 @@ impl TlsConfig {
     }
 }
 
-fn slurp(flag: &'static str, path: &Path) -> Result<Vec<u8>, TlsError> {
+fn read_pem(flag: &'static str, path: &Path) -> Result<Vec<u8>, TlsError> {
     std::fs::read(path).map_err(|source| TlsError::Read {
         flag,
         path: path.to_owned(),

@@ -189,14 +189,14 @@ async fn full_status(client: &Client, deadline: Duration) -> Answer {
     })
 }
 
-/// What to do about a member that speaks gRPC, and no HTTP on the same address.
+/// Returns a hint for a member that serves gRPC but not HTTP on its client URL.
 fn http_hint(error: &Error) -> &'static str {
     let answered = matches!(
         error.kind,
         Kind::Unavailable(_) | Kind::BadAnswer(_) | Kind::Other { .. }
     );
     if answered {
-        "; if it has listen-client-http-urls, name them with --http-endpoints"
+        "; if the member sets listen-client-http-urls, specify them with --http-endpoints"
     } else {
         ""
     }

@@ -1,4 +1,4 @@
-//! What etcd is asked with and answers, without the wire.
+//! The request and response types of the etcd client, independent of the generated protobuf types.
 
 use druid_core::etcd::cluster::{Alarm, AlarmKind};
 use druid_core::etcd::member::{MemberId, MemberName};
@@ -11,51 +11,46 @@ use super::pb;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Kv {
     pub(crate) key: Vec<u8>,
-    /// Its value; empty where only keys were asked for.
+    /// Empty if only keys were requested.
     pub(crate) value: Vec<u8>,
-    /// The revision of its last change.
     pub(crate) mod_revision: i64,
-    /// The revision that it was created at.
     pub(crate) create_revision: i64,
-    /// How often it was written since it was created.
+    /// The number of writes since the key was created.
     pub(crate) version: i64,
-    /// Its lease, 0 for none.
+    /// The lease ID, or 0.
     pub(crate) lease: i64,
 }
 
-/// What keys to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Keys<'a> {
     One(&'a [u8]),
-    /// All that begin so; the empty prefix is every key.
+    /// All keys with this prefix. The empty prefix matches every key.
     Prefix(&'a [u8]),
-    /// From the first up to and without the second.
+    /// A half-open range.
     Range(&'a [u8], &'a [u8]),
 }
 
-/// How to read a range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RangeOptions {
-    /// At most so many keys; 0 for all.
+    /// The maximum number of keys, or 0 for no limit.
     pub(crate) limit: i64,
-    /// At this revision; 0 for the latest.
+    /// The revision to read, or 0 for the latest.
     pub(crate) revision: i64,
-    /// From the member's own state, without asking the others.
+    /// Read the member's local state, without confirming quorum.
     pub(crate) serializable: bool,
-    /// Without the values.
+    /// Omit the values.
     pub(crate) keys_only: bool,
-    /// Without the keys.
+    /// Return only the count.
     pub(crate) count_only: bool,
 }
 
-/// The answer to a range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Range {
-    /// In the order of their keys.
+    /// Sorted by key.
     pub(crate) kvs: Vec<Kv>,
-    /// How many there are, whatever the limit.
+    /// The number of matching keys, regardless of the limit.
     pub(crate) count: i64,
-    /// Whether the limit cut some off.
+    /// Whether the limit truncated the result.
     pub(crate) more: bool,
     /// The revision of the store when it was read.
     pub(crate) revision: i64,
@@ -66,73 +61,64 @@ pub(crate) struct Range {
 pub(crate) struct Cas {
     /// Whether the key had the expected value, and so has the new one now.
     pub(crate) succeeded: bool,
-    /// The revision of the store after it.
+    /// The revision after the transaction.
     pub(crate) revision: i64,
-    /// What the key had instead, if it did not succeed.
+    /// The key's actual value, if the comparison failed.
     pub(crate) current: Option<Vec<u8>>,
 }
 
 /// `Maintenance.Status`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct MemberStatus {
-    /// The member that answered.
     pub(crate) id: MemberId,
-    /// Its cluster's number.
+    /// The cluster ID.
     pub(crate) cluster: u64,
-    /// Its release, as text.
+    /// The etcd version of the member.
     pub(crate) version: String,
-    /// Whom it takes for the leader.
+    /// The leader, according to this member.
     pub(crate) leader: MemberId,
-    /// Its raft term.
     pub(crate) term: u64,
-    /// The last raft entry that it knows to be committed.
+    /// The last raft entry that the member knows to be committed.
     pub(crate) raft_index: u64,
-    /// The last raft entry that it applied.
     pub(crate) raft_applied_index: u64,
-    /// The revision of its store.
     pub(crate) revision: i64,
-    /// Bytes of its database file.
+    /// The size of the database file, in bytes.
     pub(crate) db_size: u64,
-    /// The part of them that holds data.
+    /// The number of bytes in use.
     pub(crate) db_size_in_use: u64,
-    /// The series whose format its database is in; 3.6 and later say it.
+    /// The minor version of the database format. Reported by 3.6 and later.
     pub(crate) storage_version: Option<Minor>,
-    /// Where etcd's own downgrade job leads, if one is under way; 3.6 and later say it.
+    /// The target of etcd's downgrade job, if one is running. Reported by 3.6 and later.
     pub(crate) downgrade: Option<Minor>,
-    /// Whether it is a learner.
     pub(crate) learner: bool,
-    /// What it complains of.
     pub(crate) errors: Vec<String>,
 }
 
-/// A line of the member list.
+/// An entry of the member list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Member {
-    /// Its number.
     pub(crate) id: MemberId,
-    /// Its name; empty while it has never started.
+    /// Empty until the member has started.
     pub(crate) name: MemberName,
-    /// Where its peers reach it.
     pub(crate) peer_urls: Vec<String>,
-    /// Where clients reach it; empty while it has never started.
+    /// Empty until the member has started.
     pub(crate) client_urls: Vec<String>,
-    /// Whether it is a learner.
     pub(crate) learner: bool,
 }
 
-/// The answer to `HashKV`. Only pairs with the same `compact_revision` can be compared.
+/// The response of `HashKV`. Only hashes with the same `compact_revision` are comparable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HashKv {
-    /// The hash of all that is left of the store up to the revision asked for.
+    /// The hash of the uncompacted history up to the requested revision.
     pub(crate) hash: u32,
-    /// The compaction that decided what is left.
+    /// The revision of the last compaction.
     pub(crate) compact_revision: i64,
-    /// The revision of the store when it was asked.
+    /// The member's current revision.
     pub(crate) revision: i64,
 }
 
 impl Keys<'_> {
-    /// `key` and `range_end` as etcd takes them.
+    /// Returns `key` and `range_end` for an etcd request.
     pub(super) fn bounds(self) -> (Vec<u8>, Vec<u8>) {
         match self {
             Self::One(key) => (key.to_vec(), Vec::new()),
@@ -143,7 +129,7 @@ impl Keys<'_> {
     }
 }
 
-/// The first key after all that begin with the prefix; a lone zero byte stands for no end.
+/// Returns the first key after all keys with this prefix. A single zero byte means that there is no upper bound.
 fn after(prefix: &[u8]) -> Vec<u8> {
     let kept = prefix.iter().rposition(|byte| *byte < u8::MAX);
     kept.map_or_else(

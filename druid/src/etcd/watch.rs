@@ -16,12 +16,12 @@ pub(crate) struct Watch {
     client: Client,
     requests: mpsc::Sender<pb::WatchRequest>,
     answers: Streaming<pb::WatchResponse>,
-    /// Events of a revision that the next message may go on with.
+    /// The events of a revision that may continue in the next message.
     begun: Vec<Event>,
 }
 
-/// What comes at once. One without events is a progress report: all events up to its revision
-/// have been delivered.
+/// The events of one response. A batch without events is a progress notification: all events up to its revision have
+/// been delivered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Batch {
     /// The revision of the member's store when it sent this.
@@ -40,7 +40,7 @@ pub(crate) enum Event {
 }
 
 impl Event {
-    #[cfg_attr(not(test), expect(dead_code, reason = "only tests ask for it so far"))]
+    #[cfg_attr(not(test), expect(dead_code, reason = "only used by tests"))]
     pub(crate) fn key(&self) -> &[u8] {
         match self {
             Self::Put(kv) => &kv.key,
@@ -65,7 +65,7 @@ impl Watch {
         deadline: Duration,
     ) -> Result<Self, Error> {
         let error = match Self::create(client, prefix, start_revision, deadline).await {
-            Err(error) if of_unknown_watch(&error) => error,
+            Err(error) if is_auth_error(&error) => error,
             opened => return opened,
         };
         if !client.log_in(deadline).await? {
@@ -87,10 +87,10 @@ impl Watch {
             range_end,
             start_revision,
             progress_notify: true,
-            // What has piled up comes in messages of 2 MB or so, and not in one of 1000 revisions.
+            // Deliver a backlog in messages of about 2 MB, instead of 1000 revisions in one message.
             fragment: true,
         };
-        // etcd sends its headers with its first answer, so the first request has to be there.
+        // etcd sends its headers with the first response, so the first request must already be queued.
         let create = pb::watch_request::RequestUnion::CreateRequest(create);
         let queued = requests
             .send(pb::WatchRequest {
@@ -123,10 +123,10 @@ impl Watch {
         }
     }
 
-    /// The next batch. After an error the watch is over, except after
-    /// [`Kind::DeadlineExceeded`]: then there was nothing yet, and nothing is lost.
+    /// Returns the next batch. Every error ends the watch except [`Kind::DeadlineExceeded`], after which no events are
+    /// lost.
     ///
-    /// It ends with all of a revision, so that nobody takes a part of a transaction for the whole.
+    /// A batch always ends on a revision boundary, so callers never see part of a transaction.
     pub(crate) async fn next(&mut self, deadline: Duration) -> Result<Batch, Error> {
         loop {
             let answer = self.message(deadline).await?;
@@ -161,7 +161,7 @@ impl Watch {
         Ok(answer)
     }
 
-    /// Asks for a progress report, which comes as a batch without events.
+    /// Requests a progress notification, which arrives as a batch without events.
     pub(crate) async fn progress(&self) -> Result<(), Error> {
         let progress =
             pb::watch_request::RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
@@ -190,7 +190,7 @@ impl Watch {
     }
 }
 
-/// Why etcd cancels a watch of somebody that it does not know. 3.4 always says the first.
+/// etcd's reasons for canceling an unauthenticated watch. 3.4 always reports the first.
 const DENIED: [&str; 4] = [
     "permission denied",
     "invalid auth token",
@@ -198,8 +198,8 @@ const DENIED: [&str; 4] = [
     "revision of auth store is old",
 ];
 
-/// Whether a login might help.
-fn of_unknown_watch(error: &Error) -> bool {
+/// Returns whether a login may resolve the error.
+fn is_auth_error(error: &Error) -> bool {
     matches!(
         error.kind,
         Kind::Unauthenticated(_) | Kind::PermissionDenied(_)

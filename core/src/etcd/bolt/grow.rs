@@ -1,8 +1,8 @@
-//! A tree as it is written: it grows to the right, and a page is written when it is full.
+//! Builds a B+ tree from sorted rows. The tree grows to the right, and each page is written once it is full.
 
 use super::{BRANCH, ELEMENT, HEADER, LEAF};
 
-/// The count is a `u16` whose last number means something else on other pages.
+/// The count is a `u16`, whose maximum has a special meaning on other page types.
 const MOST_ELEMENTS: usize = 65534;
 
 /// The pages that are written.
@@ -42,7 +42,7 @@ impl Tree {
         }
     }
 
-    /// The tree, if it is one unfinished leaf; a bucket of buckets is never one.
+    /// Returns the only leaf if the tree can be inlined. The root tree is never inlined.
     pub(super) fn only_leaf(&self) -> Option<&Node> {
         match self.levels.as_slice() {
             [leaf] if self.flags == 0 => Some(leaf),
@@ -64,7 +64,7 @@ impl Tree {
         }
     }
 
-    /// Writes the unfinished page of a level and tells the level above.
+    /// Writes the unfinished page of a level, and adds it to the level above.
     fn close(&mut self, level: usize, pages: &mut Pages) {
         let Some(node) = self.levels.get_mut(level) else {
             return;
@@ -75,7 +75,7 @@ impl Tree {
         self.add(level + 1, &Item::branch(&key, id), pages);
     }
 
-    /// Writes what is unfinished; the last page that is written is the root.
+    /// Writes all unfinished pages. Returns the ID of the root, which is written last.
     pub(super) fn finish(mut self, pages: &mut Pages) -> u64 {
         let mut level = 0;
         while level + 1 < self.levels.len() {
@@ -152,8 +152,8 @@ impl Node {
         self.length().div_ceil(size)
     }
 
-    /// Whether the item would begin one more page of overflow. A branch has at least two children,
-    /// or the levels would have no end.
+    /// Returns whether the item would require another overflow page. A branch takes at least two children, or the tree
+    /// would grow infinitely high.
     fn is_full_for(&self, item: &Item<'_>, size: usize) -> bool {
         let least = if self.kind == LEAF { 1 } else { 2 };
         let with = (self.length() + item.length()).div_ceil(size);
@@ -200,7 +200,7 @@ pub(super) fn header(out: &mut Vec<u8>, id: u64, flags: u16, count: u16, overflo
     out.extend(overflow.to_le_bytes());
 }
 
-/// Keys, values and pages are shorter than 4 GiB by what is taken.
+/// Converts a length. The writer's limits keep keys, values and pages below 4 GiB.
 pub(super) fn length(bytes: usize) -> u32 {
     u32::try_from(bytes).unwrap_or(u32::MAX)
 }

@@ -1,5 +1,5 @@
-//! Reading: whatever the bytes, the answer is rows or a [`BoltDamage`], never a panic. In memory
-//! are one page, the numbers of the pages that are still to be visited and a bit for each page.
+//! The bbolt reader. Any input yields rows or a [`BoltDamage`], never a panic. Memory use is one page, the IDs of the
+//! pages still to visit, and one bit per page.
 
 use std::collections::BTreeMap;
 
@@ -8,25 +8,22 @@ use thiserror::Error;
 use super::tree::{Element, Page};
 use super::{BoltDamage, FORMAT, HEADER, IS_BUCKET, LEAF, MAGIC, META, fnv1a, u32_at, u64_at};
 
-/// Bytes that can be read at any place: a file, or what is in memory.
+/// Random access to a file or a buffer.
 pub trait ReadAt {
-    /// Why it could not be read.
     type Error;
 
-    /// How many bytes there are.
+    /// Returns the size in bytes.
     fn size(&self) -> u64;
 
-    /// Fills `into` with the bytes at `offset`. Fewer than asked for is an error.
+    /// Fills `into` with the bytes at `offset`. A short read is an error.
     fn read_at(&self, offset: u64, into: &mut [u8]) -> Result<(), Self::Error>;
 }
 
-/// What was asked for is not all there.
+/// A read past the end of a buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("there are no {length} bytes at {offset}")]
+#[error("cannot read {length} bytes at offset {offset}: unexpected end of data")]
 pub struct PastEnd {
-    /// Where.
     pub offset: u64,
-    /// How many bytes.
     pub length: u64,
 }
 
@@ -63,7 +60,7 @@ impl<S: ReadAt + ?Sized> ReadAt for &S {
     }
 }
 
-/// Why a walk ended before its end. `R` is what the source says, `V` what the visitor says.
+/// Why a walk stopped early. `R` is the error of the source, and `V` the error of the visitor.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum WalkError<R, V> {
     /// The file is malformed.
@@ -71,13 +68,13 @@ pub enum WalkError<R, V> {
     Damage(#[from] BoltDamage),
     #[error("{0}")]
     Read(R),
-    /// The visitor had enough.
+    /// The visitor stopped the walk.
     #[error("{0}")]
     Visit(V),
 }
 
-/// How many bytes the pages of a file need, by its first bytes. With pages of 64 KiB, the largest that
-/// there are, 128 KiB of them tell; the file may have more pages, which were never in use.
+/// Returns the size of the database according to its meta pages. The first 128 KiB suffice for the largest page size,
+/// 64 KiB. The file may be longer if it has pages that were never used.
 pub fn length(head: &[u8]) -> Result<u64, BoltDamage> {
     match Meta::latest(&head) {
         Ok(Some(meta)) => Ok(meta.length()),
@@ -88,18 +85,14 @@ pub fn length(head: &[u8]) -> Result<u64, BoltDamage> {
 /// One row of a bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Row<'a> {
-    /// The bucket that it is in.
     pub bucket: &'a [u8],
-    /// Its key.
     pub key: &'a [u8],
-    /// Its value.
     pub value: &'a [u8],
-    /// Where the value begins, bytes from the start of the file.
+    /// The file offset of the value.
     pub value_at: u64,
 }
 
-/// Visits every row of every bucket, buckets by name and rows by key. Rows that were visited before
-/// damage was found are not undone.
+/// Visits every row, ordered by bucket name and key. Rows may be visited before corruption is detected.
 pub fn walk<S: ReadAt, V>(
     source: S,
     mut visit: impl FnMut(Row<'_>) -> Result<(), V>,
@@ -114,7 +107,7 @@ pub fn walk<S: ReadAt, V>(
 /// The values of the root tree, by bucket name.
 pub(super) type RootRows = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// An open database. Its buckets are known; each may be visited when it is needed.
+/// An open database, whose buckets can be read on demand.
 #[derive(Debug)]
 pub struct Reader<S> {
     source: S,
@@ -166,23 +159,21 @@ impl<S: ReadAt> Reader<S> {
         Ok(reader)
     }
 
-    /// The buckets, by name.
+    /// Returns the sorted bucket names.
     pub fn names(&self) -> Vec<Vec<u8>> {
         self.buckets.iter().map(|it| it.name.clone()).collect()
     }
 
-    /// Whether there is such a bucket.
     pub fn has(&self, bucket: &[u8]) -> bool {
         self.buckets.iter().any(|it| it.name == bucket)
     }
 
-    /// Bytes of a page.
+    /// Returns the page size in bytes.
     pub fn page_size(&self) -> usize {
         self.meta.page_size
     }
 
-    /// Bytes of the pages that were met so far. When all buckets were visited, the rest of the
-    /// file is free.
+    /// Returns the size of the pages visited so far. After all buckets were visited, the rest of the file is free.
     pub fn bytes_in_use(&self) -> u64 {
         let metas = 2;
         (self.claimed.count + metas).saturating_mul(self.meta.page_size as u64)
@@ -223,7 +214,7 @@ impl<S: ReadAt> Reader<S> {
                 leaf.elements(&[], &mut row).map(drop)
             }
             Body::Tree { root } if again => {
-                // Its pages are claimed by itself; a loop is still one.
+                // The first visit has already claimed these pages. A new bitmap still detects cycles.
                 let mut claimed = Pages::new(self.meta.pages);
                 std::mem::swap(&mut self.claimed, &mut claimed);
                 let done = self.tree(root, row);
@@ -234,8 +225,8 @@ impl<S: ReadAt> Reader<S> {
         }
     }
 
-    /// The last key of a bucket; `None` if there is no such bucket, or nothing on its last page. Only
-    /// that page is read, and those that lead to it.
+    /// Returns the last key of a bucket, or `None` if the bucket is missing or its last page is empty. Reads only the
+    /// path to that page.
     pub fn last_key<V>(
         &mut self,
         bucket: &[u8],
@@ -253,7 +244,7 @@ impl<S: ReadAt> Reader<S> {
             }
             None => return Ok(None),
         };
-        // What was claimed before stays so; a loop is still one.
+        // A separate bitmap detects cycles and leaves earlier claims unchanged.
         let mut claimed = Pages::new(self.meta.pages);
         std::mem::swap(&mut self.claimed, &mut claimed);
         let last = loop {
@@ -311,8 +302,8 @@ impl<S: ReadAt> Reader<S> {
         Ok(buckets)
     }
 
-    /// Visits the leaf elements of a tree in order. No recursion: a chain of pages may be as long
-    /// as the file. What is to do is claimed, so it is never more than there are pages.
+    /// Visits the leaf elements of a tree in order. The walk is iterative, because a chain of pages may be as long as
+    /// the file. Pages are claimed when they are pushed, so the page count bounds the stack.
     fn tree<V>(
         &mut self,
         root: u64,
@@ -341,7 +332,7 @@ impl<S: ReadAt> Reader<S> {
         Ok(())
     }
 
-    /// Reads a page that was claimed, with what it overflows into.
+    /// Reads a claimed page and its overflow pages.
     fn page<V>(&mut self, id: u64) -> Result<Page<'_>, WalkError<S::Error, V>> {
         let too_long = BoltDamage::PageLength { page: id };
         let (size, pages) = (self.meta.page_size, self.meta.pages);
@@ -374,14 +365,12 @@ impl<S: ReadAt> Reader<S> {
     }
 }
 
-/// The last of a page.
 enum LastElement {
     Key(Option<Vec<u8>>),
     Child(u64),
 }
 
-/// More than raft carries in a message, so no row is so long. A page that says so is damaged, and
-/// is not worth the memory.
+/// This exceeds the largest raft message, and so any row. A larger page is corrupt and is not allocated.
 const LARGEST_PAGE: usize = 1 << 30;
 
 /// The first bytes of a buffer that only grows.
@@ -412,7 +401,7 @@ fn bucket_body(element: &Element<'_>) -> Result<Body, BoltDamage> {
     }
 }
 
-/// A bit for each page: whether something refers to it.
+/// One bit per page, set once the page is referenced.
 #[derive(Debug)]
 struct Pages {
     end: u64,
@@ -421,7 +410,7 @@ struct Pages {
 }
 
 impl Pages {
-    /// Pages below `end` are in the file, so the bits are a small part of it.
+    /// All pages below `end` are in the file, so the file size bounds the bitmap.
     fn new(end: u64) -> Self {
         let words = usize::try_from(end.div_ceil(64)).unwrap_or(0);
         Self {
@@ -491,8 +480,8 @@ impl Meta {
         })
     }
 
-    /// The later of the valid metas. Where the second one is can only be guessed if the first is
-    /// lost, because the page size stands in it.
+    /// Returns the latest valid meta page. If the first is corrupt, the page size is unknown, so every possible offset
+    /// of the second is tried.
     fn latest<S: ReadAt>(source: &S) -> Result<Option<Self>, S::Error> {
         let Some(first) = Self::at(source, 0)? else {
             for size in (0..15).map(|power| 1024_usize << power) {

@@ -394,7 +394,7 @@ fn a_source_that_cannot_be_read_ends_the_walk() {
     let past = [0_u8; 3].read_at(u64::MAX, &mut [0]).unwrap_err();
     assert_eq!(
         past.to_string(),
-        "there are no 1 bytes at 18446744073709551615"
+        "cannot read 1 bytes at offset 18446744073709551615: unexpected end of data"
     );
 }
 

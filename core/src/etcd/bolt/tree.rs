@@ -1,12 +1,12 @@
-//! One page of a tree, as it is read.
+//! Parses one branch or leaf page.
 
 use super::{BRANCH, BoltDamage, ELEMENT, HEADER, LEAF, u16_at, u32_at, u64_at};
 
-/// A branch or leaf page; `id` is, for a leaf inside a value, the page that the value is on.
+/// A branch or leaf page. For an inline leaf, `id` is the page that contains it.
 pub(super) struct Page<'a> {
     bytes: &'a [u8],
     id: u64,
-    /// Where it begins in the file.
+    /// The file offset of the page.
     at: u64,
     pub(super) flags: u16,
     count: u16,
@@ -58,7 +58,7 @@ impl<'a> Page<'a> {
         HEADER + usize::from(number) * ELEMENT
     }
 
-    /// Bytes of this page, given by an element, a distance from it and a length.
+    /// Returns `length` bytes at `distance` from an element.
     fn slice(&self, number: u16, distance: usize, length: usize) -> Result<&'a [u8], BoltDamage> {
         Self::element_at(number)
             .checked_add(distance)
@@ -81,8 +81,7 @@ impl<'a> Page<'a> {
         }
     }
 
-    /// Visits the elements. `before` is the key before the first one, empty if there is none; the
-    /// answer is the key of the last one.
+    /// Visits the elements and returns the last key. `before` is the key that precedes this page, or empty.
     pub(super) fn elements<E: From<BoltDamage>>(
         &self,
         before: &[u8],
@@ -97,7 +96,7 @@ impl<'a> Page<'a> {
             let key = self.slice(number, position, key_length)?;
             let distance = position.saturating_add(key_length);
             let value = self.slice(number, distance, value_length)?;
-            // bbolt has no empty keys, so none is the first either.
+            // bbolt has no empty keys, so the first key is also greater than an empty `before`.
             if key <= last.unwrap_or(before) {
                 return Err(self.out_of_order(number).into());
             }
@@ -114,7 +113,7 @@ impl<'a> Page<'a> {
         Ok(last)
     }
 
-    /// Appends its children.
+    /// Appends the IDs of the child pages.
     pub(super) fn children(&self, into: &mut Vec<u64>) -> Result<(), BoltDamage> {
         if self.count == 0 {
             return Err(BoltDamage::EmptyBranch { page: self.id });

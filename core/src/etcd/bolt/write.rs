@@ -1,5 +1,5 @@
-//! Writing: a whole database from rows that come in order, each page once and for good. In memory
-//! are one page for each level of the tree and what was not taken yet.
+//! The bbolt writer. It creates a database from sorted rows and writes each page exactly once. Memory use is one page
+//! per tree level, plus the output that has not been drained.
 
 use thiserror::Error;
 
@@ -10,19 +10,17 @@ use super::{FORMAT, HEADER, IS_BUCKET, MAGIC, META, META_PAGE, NO_FREELIST, fnv1
 /// Why a row was not written.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum WriteError {
-    /// A row before any bucket.
-    #[error("a row belongs into a bucket, and none was begun")]
+    #[error("a row was written before any bucket was started")]
     NoBucket,
-    /// A bucket that was written before.
-    #[error("bucket {bucket} was begun twice")]
+    #[error("bucket {bucket} was started twice")]
     BucketTwice { bucket: String },
     /// A key that is not greater than the one before it.
     #[error("a row of bucket {bucket} is out of order")]
     Order { bucket: String },
-    /// bbolt takes 1 to 32768 bytes.
+    /// bbolt allows 1 to 32768 bytes.
     #[error("bucket {bucket} cannot have a key of {length} bytes")]
     KeyLength { bucket: String, length: usize },
-    /// bbolt takes less than 2 GiB.
+    /// bbolt allows less than 2 GiB.
     #[error("bucket {bucket} cannot have a value of {length} bytes")]
     ValueLength { bucket: String, length: usize },
 }
@@ -30,40 +28,38 @@ pub enum WriteError {
 const LONGEST_KEY: usize = 32768;
 const LONGEST_VALUE: usize = (1 << 31) - 2;
 
-/// How many bytes a page has: a power of two from 1 KiB to 64 KiB.
+/// A page size: a power of two from 1 KiB to 64 KiB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PageSize(usize);
 
 impl PageSize {
-    /// What etcd uses on amd64; every host reads it.
+    /// etcd's page size on amd64. It is readable on every platform.
     pub const DEFAULT: Self = Self(4096);
 
-    /// `None` if it is none.
+    /// Returns `None` for an invalid page size.
     pub fn new(bytes: usize) -> Option<Self> {
         let possible = bytes.is_power_of_two() && (1024..=65536).contains(&bytes);
         possible.then_some(Self(bytes))
     }
 
-    /// As a number.
     pub fn bytes(self) -> u64 {
         self.0 as u64
     }
 }
 
-/// Takes the rows of a new database.
+/// Receives the rows of a new database.
 pub trait Sink {
-    /// Why it did not take them.
     type Error;
 
-    /// Begins a bucket and ends the one before. Buckets come in any order.
+    /// Ends the previous bucket and starts a new one. Buckets may come in any order.
     fn bucket(&mut self, name: &[u8]) -> Result<(), Self::Error>;
 
     /// Appends a row to the bucket. Keys ascend.
     fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), Self::Error>;
 }
 
-/// Writes a database. What is in [`Self::out`] belongs into the file after what was taken from it
-/// before; the first of it is page 2. Pages 0 and 1 come last, from [`Self::finish`].
+/// Writes a database. The caller appends [`Self::out`] to the file, starting at page 2. [`Self::finish`] returns pages
+/// 0 and 1.
 #[derive(Debug)]
 pub struct Writer {
     size: usize,
@@ -75,14 +71,14 @@ pub struct Writer {
 /// The end of a database.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finish {
-    /// The first two pages. Until they are at the start of the file it is no database.
+    /// The two meta pages. The file is not a valid database until they are written at offset 0.
     pub metas: Vec<u8>,
-    /// How long the file is.
+    /// The size of the file.
     pub bytes: u64,
 }
 
 impl Writer {
-    /// One without buckets.
+    /// Creates a writer for an empty database.
     pub fn new(size: PageSize) -> Self {
         Self::after(size.0, 2, RootRows::new())
     }
@@ -101,7 +97,7 @@ impl Writer {
         }
     }
 
-    /// What was written and not taken. Take all of it and leave it empty.
+    /// Returns the pending output. The caller must drain it completely.
     pub fn out(&mut self) -> &mut Vec<u8> {
         &mut self.pages.out
     }
@@ -123,7 +119,7 @@ impl Writer {
         (page * self.size as u64, meta)
     }
 
-    /// Ends the last bucket and writes the root. There may be more to take from `out`.
+    /// Ends the last bucket and writes the root. The caller must drain `out` once more.
     pub fn finish(&mut self) -> Finish {
         let root = self.write_root();
         let mut metas = Vec::with_capacity(2 * self.size);
@@ -136,7 +132,7 @@ impl Writer {
         }
     }
 
-    /// Both metas tell of the same root, as in a snapshot that etcd streams.
+    /// Appends a meta page. In a new file, both have the same root, as in a snapshot that etcd streams.
     fn meta(&self, page: u64, txid: u64, root: u64, into: &mut Vec<u8>) {
         let start = into.len();
         header(into, page, META_PAGE, 0, 0);
@@ -214,27 +210,26 @@ impl Sink for Writer {
     }
 }
 
-/// Why a row was not taken: of the row, or of whoever takes the pages.
+/// An invalid row, or a failure to drain the output.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum DrainError<E> {
     #[error(transparent)]
     Row(#[from] WriteError),
-    /// What the taker says.
     #[error("{0}")]
     Drain(E),
 }
 
-/// A writer whose pages are taken whenever there are enough. The taker leaves the buffer empty.
+/// A writer that passes its output to a callback in batches. The callback must empty the buffer.
 #[derive(Debug)]
 pub struct StreamingWriter<F> {
     writer: Writer,
     drain: F,
-    /// Bytes to gather first.
+    /// The minimum batch size, in bytes.
     pub at_least: usize,
 }
 
 impl<F> StreamingWriter<F> {
-    /// Gathers 1 MiB at a time.
+    /// Creates a writer with batches of 1 MiB.
     pub fn new<E>(size: PageSize, drain: F) -> Self
     where
         F: FnMut(&mut Vec<u8>) -> Result<(), E>,
@@ -246,7 +241,7 @@ impl<F> StreamingWriter<F> {
         }
     }
 
-    /// Ends the database; all but its first two pages is taken then.
+    /// Ends the database, and drains everything except the two meta pages.
     pub fn finish<E>(mut self) -> Result<Finish, E>
     where
         F: FnMut(&mut Vec<u8>) -> Result<(), E>,

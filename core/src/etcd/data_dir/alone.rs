@@ -1,13 +1,12 @@
-//! What makes a member that has lost the others a cluster of its own, with all that its log holds.
+//! Converts the survivor of a quorum loss into a single-member cluster, and keeps every entry of its WAL.
 //!
-//! etcd's own `--force-new-cluster` cuts off every entry that the member does not know to be
-//! committed. It learns that with the message after the entry, so a write that was acknowledged to a
-//! client just before the others were lost would be cut off, too. This commits the whole log instead,
-//! and then removes the others, as that flag does: an entry for each of them, and a state of raft that
-//! says that all is committed. etcd does the rest at its next start, as if it had always been so.
+//! etcd's `--force-new-cluster` discards the entries that the member does not know to be committed. A follower learns
+//! of a commit only with the next message, so that can drop a write that was acknowledged just before the failure. This
+//! module commits the entire WAL instead. Like the flag, it then appends one removal entry per peer, and a hard state
+//! that commits everything. etcd applies these entries at its next start.
 //!
-//! It is only added to the log, in one piece whose last record is the one that counts: an interrupted
-//! one changes nothing, and is done again from the start.
+//! The records are appended in one write, and only the last one commits the change. An interrupted conversion therefore
+//! has no effect and is repeated from the start.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
@@ -24,7 +23,7 @@ use super::wal_read::{
 };
 use crate::etcd::member::MemberId;
 
-/// Raft's kinds of changes of the member list.
+/// Raft's `ConfChangeType` values.
 mod change {
     pub(super) const ADD: u64 = 0;
     pub(super) const REMOVE: u64 = 1;
@@ -32,12 +31,10 @@ mod change {
     pub(super) const ADD_LEARNER: u64 = 3;
 }
 
-/// A log, as far as it tells who is up to date and who the others are.
+/// The position and the membership that a WAL records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RaftState {
-    /// Whose it is.
     pub member: MemberId,
-    /// Of which cluster.
     pub cluster: ClusterId,
     /// The last entry, committed or not.
     pub last: Position,
@@ -49,33 +46,31 @@ pub struct RaftState {
     crc: u32,
 }
 
-/// What is to be written into the log.
+/// The records to append to the WAL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Addition {
-    /// Into which segment: the last one.
+    /// The last segment.
     pub segment: SegmentName,
-    /// Where: the end of its last whole record, bytes from the start of the file. What is behind is to
-    /// be zeros.
+    /// The file offset after the last complete record. The rest of the segment must be zeroed.
     pub offset: u64,
-    /// The records.
     pub bytes: Vec<u8>,
-    /// Who is removed. Some may have been removed before; etcd passes over those.
+    /// The members to remove. etcd ignores those that were already removed.
     pub removed: Vec<MemberId>,
 }
 
-/// Why a member cannot go on alone.
+/// Why a member cannot become a single-member cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum NotAlone {
-    /// A learner may lack what was acknowledged, and raft gives it no vote.
-    #[error("member {0} is a learner: its data may be far behind; choose another one")]
+    /// A learner may lack acknowledged writes, and cannot vote.
+    #[error("member {0} is a learner, so its data may be far behind; choose another member")]
     Learner(MemberId),
 }
 
-/// Reads the entries after `start`, the position of the `.snap` file that etcd would start from.
-/// `stored`: the members in the database.
+/// Reads the entries after `start`, the position of the `.snap` file that etcd would start from. `stored` lists the
+/// members in the database.
 ///
 /// # Errors
-/// If the log is damaged, or changes members in a way that no release of etcd does.
+/// Fails if the WAL is corrupt or contains an unknown kind of membership change.
 pub fn raft_state<R, F>(
     segments: &Segments<F>,
     start: Position,
@@ -91,7 +86,7 @@ where
         match record {
             Record::Entry(it) if it.at.index > start.index => {
                 last = it.at;
-                // It replaces one of that index, and what followed that.
+                // An entry overwrites earlier entries at the same or a higher index.
                 changes.retain(|(index, _, _)| *index < last.index);
                 match it.members {
                     Members::Stay => {}
@@ -106,7 +101,7 @@ where
     })?;
     let own = whole.member;
     let mut votes = stored.iter().any(|it| it.id == own && it.votes);
-    // Who may have been a member at any time: to remove one twice does no harm, to forget one does.
+    // Collect every member that may ever have existed. Removing one twice is harmless, but missing one is not.
     let mut others: BTreeSet<MemberId> = stored.iter().map(|it| it.id).collect();
     for (_, kind, member) in changes {
         match kind {
@@ -132,10 +127,10 @@ where
 }
 
 impl RaftState {
-    /// What makes it a cluster of its own.
+    /// Returns the records that convert the member into a single-member cluster.
     ///
     /// # Errors
-    /// If it has no vote.
+    /// Fails if the member is not a voter.
     pub fn alone(&self) -> Result<Addition, NotAlone> {
         if !self.votes {
             return Err(NotAlone::Learner(self.member));

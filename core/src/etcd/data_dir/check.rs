@@ -1,4 +1,4 @@
-//! Whether a database and a write-ahead log belong together.
+//! Checks that a database and a WAL belong together.
 
 use thiserror::Error;
 
@@ -6,30 +6,29 @@ use super::database::Database;
 use super::wal_read::{Pending, Tail};
 use crate::etcd::Revision;
 
-/// Why a member with this database and this log would not start, or would start and not work.
+/// A mismatch with which etcd would fail to start or to serve.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Mismatch {
-    /// Entries between them are gone; etcd panics.
+    /// The entries between the database and the WAL are missing. etcd panics.
     #[error(
-        "the database has applied raft's log up to {applied}, and the log begins after {start}: it \
-         is lost, or another one's"
+        "the database is at raft index {applied}, but the WAL starts after index {start}: the database was lost \
+         or belongs to another member"
     )]
     Behind {
         applied: u64,
-        /// Of the `.snap` file that is started from.
+        /// The index of the `.snap` file that etcd starts from.
         start: u64,
     },
-    /// What is written next would be taken for applied; writes hang.
+    /// etcd would skip new entries as already applied, so writes hang.
     #[error(
-        "the database has applied raft's log up to {applied}, and the log ends at {last}: it is \
-         cut, or another one's"
+        "the database is at raft index {applied}, but the WAL ends at index {last}: the WAL is truncated or \
+         belongs to another member"
     )]
     Ahead { applied: u64, last: u64 },
 }
 
-/// The newest revision that a member with this database and this log may have: that of the database,
-/// and [`Pending::revisions`]. `received` is whether `<index>.snap.db` is there, a database that came
-/// from the leader: etcd puts it in the place of one that is behind.
+/// Returns the highest revision that the member may reach: the database's revision plus [`Pending::revisions`].
+/// `received` is whether `<index>.snap.db` exists. etcd replaces an outdated database with that file from the leader.
 pub fn newest_revision(
     database: &Database,
     log: &Tail,

@@ -1,4 +1,4 @@
-//! What a database says that matters beside its log.
+//! Extracts the revision, the applied raft index and the versions from a database.
 
 use thiserror::Error;
 
@@ -6,24 +6,23 @@ use crate::etcd::Revision;
 use crate::etcd::mvcc::{RowKey, bucket, meta};
 use crate::etcd::version::Minor;
 
-/// What the rows of a database add up to.
+/// A summary of a database.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Database {
-    /// The newest revision in it. With entries in the log that it has not applied, the member's may
-    /// be higher.
+    /// The latest revision. Unapplied WAL entries may take the member higher.
     pub revision: Revision,
-    /// The last entry of raft's log that it has applied; 0 before the first.
+    /// The index of the last applied raft entry, or 0.
     pub applied: u64,
     /// The term of that entry, as 3.5 and later write it.
     pub term: u64,
-    /// The release that its layout is of, as 3.6 writes it.
+    /// The storage version, which 3.6 and later write.
     pub storage_version: Option<Minor>,
     /// The cluster version, as 3.6 reads it.
     pub cluster_version: Option<Minor>,
 }
 
 impl Database {
-    /// What is true without one, or of an empty file: etcd makes it anew and replays its log.
+    /// Returns the summary of a missing or empty file. etcd then creates a database and replays the WAL.
     pub fn none() -> Self {
         Self {
             revision: Revision::FIRST,
@@ -34,25 +33,25 @@ impl Database {
         }
     }
 
-    /// Whether nothing was ever written to it by a user.
+    /// Returns whether no client has ever written to the database.
     pub fn is_fresh(&self) -> bool {
         self.revision == Revision::FIRST
     }
 }
 
-/// A row that no release of etcd writes.
+/// A row that no etcd version writes.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum RowDamage {
     /// In bucket `key`.
-    #[error("its bucket `key` has a row that is no revision")]
+    #[error("bucket `key` has a row whose key is not a revision")]
     NotARevision,
     /// In bucket `meta` or `cluster`.
-    #[error("its row `{0}` is malformed")]
+    #[error("row `{0}` is malformed")]
     Malformed(&'static str),
 }
 
-/// Takes the rows of a database, and says what they add up to. Rows that do not matter here may be
-/// left out: what does is the last row of bucket `key`, and all of `meta` and `cluster`.
+/// Accumulates rows into a [`Database`]. Only the last row of the bucket `key` and all rows of `meta` and `cluster` are
+/// required.
 #[derive(Clone, Debug)]
 pub struct Rows(Database);
 
@@ -63,7 +62,7 @@ impl Default for Rows {
 }
 
 impl Rows {
-    /// The next row, in any order.
+    /// Adds a row. The order does not matter.
     pub fn row(&mut self, bucket: &[u8], key: &[u8], value: &[u8]) -> Result<(), RowDamage> {
         let it = &mut self.0;
         let bad = |name| move || RowDamage::Malformed(name);
@@ -72,7 +71,7 @@ impl Rows {
                 let revision = revision(key).ok_or(RowDamage::NotARevision)?;
                 it.revision = it.revision.max(revision);
             }
-            // A compaction can remove the very last row, a deletion; the revision does not go back.
+            // Compaction can remove the last row if it is a deletion, but the revision does not decrease.
             (bucket::META, meta::FINISHED_COMPACTION) => {
                 let mark = revision(value).ok_or_else(bad("finishedCompactRev"))?;
                 it.revision = it.revision.max(mark);
@@ -100,7 +99,7 @@ impl Rows {
         Ok(())
     }
 
-    /// After the last row.
+    /// Returns the summary.
     pub fn done(self) -> Database {
         self.0
     }
@@ -175,32 +174,32 @@ mod tests {
             (
                 &b"key"[..],
                 &b"abc"[..],
-                "its bucket `key` has a row that is no revision",
+                "bucket `key` has a row whose key is not a revision",
             ),
             (
                 b"meta",
                 b"consistent_index",
-                "its row `consistent_index` is malformed",
+                "row `consistent_index` is malformed",
             ),
             (
                 b"meta",
                 b"finishedCompactRev",
-                "its row `finishedCompactRev` is malformed",
+                "row `finishedCompactRev` is malformed",
             ),
             (
                 b"meta",
                 b"scheduledCompactRev",
-                "its row `scheduledCompactRev` is malformed",
+                "row `scheduledCompactRev` is malformed",
             ),
             (
                 b"meta",
                 b"storageVersion",
-                "its row `storageVersion` is malformed",
+                "row `storageVersion` is malformed",
             ),
             (
                 b"cluster",
                 b"clusterVersion",
-                "its row `clusterVersion` is malformed",
+                "row `clusterVersion` is malformed",
             ),
         ] {
             let damage = Rows::default().row(bucket, key, b"x").unwrap_err();

@@ -1,6 +1,6 @@
-//! Who the members of a restored cluster are. etcd computes a founder's number from its peer URLs
-//! and the token, and the cluster's from its members': so members that are restored apart from each
-//! other find together if they were given the same flags, and only then.
+//! The member and cluster IDs of a restored cluster. etcd derives an initial member's ID from its peer URLs and the
+//! cluster token, and the cluster ID from the member IDs. Members that are restored separately therefore form one
+//! cluster if and only if they use the same flags.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,7 +10,7 @@ use thiserror::Error;
 
 use crate::etcd::member::{MemberId, MemberName};
 
-/// etcd's own number for a cluster; shown, as etcd shows it, in hexadecimal.
+/// A cluster ID. Displayed in hexadecimal, as in etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(pub u64);
 
@@ -20,10 +20,10 @@ impl fmt::Display for ClusterId {
     }
 }
 
-/// A founder of a cluster; a voter.
+/// An initial member of a cluster. It is always a voter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewMember {
-    /// From its URLs and the token.
+    /// Derived from the peer URLs and the token.
     pub id: MemberId,
     /// As in `--initial-cluster`.
     pub name: MemberName,
@@ -31,58 +31,50 @@ pub struct NewMember {
     pub peer_urls: Vec<String>,
 }
 
-/// The founders of a cluster: at least one, in ascending order of their numbers, no number, name or
-/// URL twice.
+/// The initial members, sorted by ID. The list is not empty, and IDs, names and URLs are unique.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialCluster {
     members: Vec<NewMember>,
 }
 
-/// A cluster and the one of its members whose directory it is.
+/// A cluster, and the member that owns the data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     cluster: InitialCluster,
     own: NewMember,
 }
 
-/// The flag with the cluster's members.
 const CLUSTER: &str = "--initial-cluster";
-/// The flag with the own URLs.
 const ADVERTISE: &str = "--initial-advertise-peer-urls";
 
 /// What is wrong with the flags.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum IdentityError {
-    #[error("{flag} is empty; give {}", example(flag))]
+    #[error("{flag} is empty; specify {}", example(flag))]
     Empty { flag: &'static str },
     /// A part without a name or without a URL.
-    #[error("{CLUSTER}: `{part}` is not NAME=URL; write for example m0=http://10.0.0.1:2380")]
+    #[error("{CLUSTER}: `{part}` is not NAME=URL; use a value such as m0=http://10.0.0.1:2380")]
     Shape { part: String },
-    /// No URL that etcd takes.
-    #[error("{flag}: `{url}` {why}; write SCHEME://HOST:PORT, for example http://10.0.0.1:2380")]
+    #[error("{flag}: `{url}` {why}; use SCHEME://HOST:PORT, for example http://10.0.0.1:2380")]
     Url {
         flag: &'static str,
         url: String,
-        /// What is wrong with it.
         why: BadUrl,
     },
-    #[error("{flag} has {url} twice; give each peer URL once")]
+    #[error("{flag} lists {url} twice; specify each peer URL once")]
     UrlTwice { flag: &'static str, url: String },
-    /// Two members with one number.
     #[error(
-        "{CLUSTER}: {first} and {second} have the same id {id}; change a peer URL or the token \
-         (--initial-cluster-token)"
+        "{CLUSTER}: {first} and {second} have the same ID {id}; change a peer URL or --initial-cluster-token"
     )]
     IdTwice {
         id: MemberId,
         first: MemberName,
         second: MemberName,
     },
-    /// A number that means nobody.
-    #[error("{CLUSTER}: the id of {name} is 0; change its peer URL or --initial-cluster-token")]
+    /// Raft reserves ID 0.
+    #[error("{CLUSTER}: the ID of {name} is 0; change its peer URL or --initial-cluster-token")]
     IdZero { name: MemberName },
-    /// The member itself is not there.
-    #[error("{CLUSTER} has no {name}, which is --name; it has {}", names(.has))]
+    #[error("{CLUSTER} does not list {name} (--name); it lists {}", names(.has))]
     NoOwnName {
         /// `--name`.
         name: MemberName,
@@ -90,7 +82,7 @@ pub enum IdentityError {
     },
     /// The two flags contradict each other.
     #[error(
-        "{ADVERTISE} is {} and {CLUSTER} has {} for {name}; make them the same",
+        "{ADVERTISE} is {}, but {CLUSTER} has {} for {name}; they must match",
         .advertised.join(","), .listed.join(",")
     )]
     OwnUrlsDiffer {
@@ -101,21 +93,19 @@ pub enum IdentityError {
     },
 }
 
-/// Why a text is no peer URL.
+/// Why a peer URL is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum BadUrl {
-    #[error("has no scheme that etcd knows (http, https, unix, unixs)")]
+    #[error("has no supported scheme (http, https, unix, unixs)")]
     Scheme,
-    /// Even a slash at the end is one.
-    #[error("has a path, if only a slash")]
+    #[error("has a path or a trailing slash")]
     Path,
     /// `?`, `#` or `@`.
     #[error("has a query, a fragment or a user")]
     Extra,
     /// An IPv6 address has to be in brackets.
-    #[error("has no host, or one that is neither a name nor an address")]
+    #[error("has no valid host name or IP address")]
     Host,
-    /// None, or not between 1 and 65535.
     #[error("has no port between 1 and 65535")]
     Port,
 }
@@ -181,24 +171,25 @@ impl InitialCluster {
         })
     }
 
-    /// A cluster of one member that is there already.
+    /// Creates a single-member cluster from an existing member.
     pub(super) fn alone(member: NewMember) -> Self {
         Self {
             members: vec![member],
         }
     }
 
-    /// In ascending order of their numbers.
+    /// Returns the members, sorted by ID.
     pub fn members(&self) -> &[NewMember] {
         &self.members
     }
 
-    /// How many: what raft's log begins with, and so the index of a restored database.
+    /// Returns the number of members. The WAL starts with one entry for each, so this is also the raft index of a
+    /// restored database.
     pub fn count(&self) -> u64 {
         self.members.len() as u64
     }
 
-    /// From the members' numbers.
+    /// Derives the cluster ID from the member IDs.
     pub fn id(&self) -> ClusterId {
         let mut hash = Sha1::new();
         for member in &self.members {
@@ -207,8 +198,7 @@ impl InitialCluster {
         ClusterId(first_number(&hash.finalize()))
     }
 
-    /// The member called `name` (`--name`), whose URLs have to be those of
-    /// `--initial-advertise-peer-urls`.
+    /// Selects the member `name` (`--name`). Its URLs must match `--initial-advertise-peer-urls`.
     pub fn member(self, name: &MemberName, advertised: &str) -> Result<Identity, IdentityError> {
         let Some(own) = self.members.iter().find(|it| it.name == *name).cloned() else {
             return Err(IdentityError::NoOwnName {
@@ -235,12 +225,11 @@ impl InitialCluster {
 }
 
 impl Identity {
-    /// The whole cluster.
     pub fn cluster(&self) -> &InitialCluster {
         &self.cluster
     }
 
-    /// Whose directory it is.
+    /// Returns the member that owns the data directory.
     pub fn own(&self) -> &NewMember {
         &self.own
     }
@@ -267,8 +256,8 @@ fn first_number(digest: &[u8]) -> u64 {
     u64::from_be_bytes(first)
 }
 
-/// A text that etcd takes as it is. What it would take and write differently is refused, because a
-/// member's number comes from the text; a scheme in capitals is the exception, and becomes small.
+/// Validates a peer URL. The member ID is a hash of the text, so a URL that etcd would normalize is rejected. Only the
+/// scheme is converted to lowercase.
 fn peer_url(flag: &'static str, url: &str) -> Result<String, IdentityError> {
     match split(url) {
         Ok((scheme, rest)) => Ok(format!("{scheme}://{rest}")),

@@ -1,5 +1,5 @@
-//! What etcd 3.6 would find in a data directory: the members in its database and in raft, and what is left of the
-//! v2 API.
+//! Determines what etcd 3.6 would find in a data directory: the membership in the database and in raft, and any
+//! remaining v2 data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
@@ -44,7 +44,7 @@ where
         }
         Ok(())
     })?;
-    // The log has changes that etcd refused, too. What came of them is in the database.
+    // The WAL also contains changes that etcd rejected. The database records the actual result.
     let raft = if changed {
         rows.conf_state
             .and_then(|it| serde_json::from_slice(&it).ok())
@@ -75,7 +75,7 @@ struct Node {
 }
 
 impl Node {
-    /// Without those that the v2 store hides, from 3.6 as well.
+    /// Returns the children, except hidden nodes, which etcd 3.6 does not see either.
     fn children(&self) -> impl Iterator<Item = (&String, &Self)> {
         self.children
             .iter()
@@ -88,7 +88,7 @@ impl Node {
     }
 }
 
-/// A tree that is too deep to be read has more than members.
+/// Returns whether the v2 store has user data. A tree that is too deep to parse contains more than members.
 fn has_user_data(v2_store: &[u8]) -> bool {
     let Ok(Tree { root }) = serde_json::from_slice(v2_store) else {
         return true;

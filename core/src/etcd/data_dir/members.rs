@@ -1,5 +1,5 @@
-//! The members in the three places where etcd keeps them: bucket `members` of the database (what
-//! 3.6 reads), the tree of the old v2 store (what 3.4 and 3.5 read), and the log's first entries.
+//! The three encodings of the membership: the database bucket `members` (read by 3.6), the v2 store (read by 3.4 and
+//! 3.5), and the first WAL entries.
 
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -11,7 +11,7 @@ use crate::etcd::member::{MemberId, MemberName};
 /// A row of a bucket: key and value.
 pub type Row = (Vec<u8>, Vec<u8>);
 
-/// A member as etcd writes it, with the fields in its order. The number is more than a float holds.
+/// A member in etcd's field order. The ID does not fit into a float.
 #[derive(Serialize)]
 struct Json<'a> {
     id: u64,
@@ -20,8 +20,7 @@ struct Json<'a> {
     name: &'a str,
 }
 
-/// What a member is in a row, and in an entry of the log. It adds its client URLs itself when it
-/// has started.
+/// Encodes a member for a database row or a WAL entry. The member publishes its client URLs after it starts.
 pub fn json(member: &NewMember) -> String {
     let NewMember {
         id,
@@ -37,12 +36,10 @@ pub fn json(member: &NewMember) -> String {
     .unwrap_or_default()
 }
 
-/// A member as a row of bucket `members` has it.
+/// A row of the bucket `members`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoredMember {
-    /// Its id.
     pub id: MemberId,
-    /// Whether it has a vote.
     pub votes: bool,
 }
 
@@ -52,7 +49,7 @@ pub fn id(key: &[u8]) -> Option<MemberId> {
     u64::from_str_radix(digits, 16).ok().map(MemberId)
 }
 
-/// Reads a row of bucket `members`; `None` if no release writes such a one.
+/// Parses a row of the bucket `members`. Returns `None` if it is malformed.
 pub fn stored(key: &[u8], value: &[u8]) -> Option<StoredMember> {
     let value: Value = serde_json::from_slice(value).ok()?;
     let learner = value.as_object()?.get("isLearner");
@@ -62,7 +59,7 @@ pub fn stored(key: &[u8], value: &[u8]) -> Option<StoredMember> {
     })
 }
 
-/// The whole member in such a row.
+/// Parses a row of the bucket `members`, including the name and the peer URLs.
 pub fn member(key: &[u8], value: &[u8]) -> Option<NewMember> {
     let id = stored(key, value)?.id;
     let value: Value = serde_json::from_slice(value).ok()?;
@@ -70,7 +67,7 @@ pub fn member(key: &[u8], value: &[u8]) -> Option<NewMember> {
     let urls = value.get("peerURLs")?.as_array()?.iter();
     Some(NewMember {
         id,
-        // One that was added has none before it has run.
+        // An added member has no name until it has run.
         name: MemberName(value.get("name").and_then(text).unwrap_or_default()),
         peer_urls: urls.map(text).collect::<Option<_>>()?,
     })
@@ -84,21 +81,19 @@ pub fn rows(cluster: &InitialCluster) -> Vec<Row> {
         (key, json(member).into_bytes())
     };
     let mut rows: Vec<Row> = cluster.members().iter().map(row).collect();
-    // Numbers are not padded, so that their order is not that of their texts.
+    // The hexadecimal IDs are not padded, so key order differs from numeric order.
     rows.sort_unstable();
     rows
 }
 
-/// The rows of bucket `meta` that say where the log goes on: `consistent_index` and `term`. Beside
-/// them a restored database keeps the marks of compactions, and neither `confState` nor
-/// `storageVersion`.
+/// Returns the `meta` rows that record the raft position: `consistent_index` and `term`. A restored database also keeps
+/// the compaction marks, but neither `confState` nor `storageVersion`.
 pub fn meta_rows(cluster: &InitialCluster) -> [Row; 2] {
     [("consistent_index", cluster.count()), ("term", TERM)]
         .map(|(key, number)| (key.as_bytes().to_vec(), number.to_be_bytes().to_vec()))
 }
 
-/// The tree of the v2 store with the members, as JSON. A part of what etcd writes, and enough for
-/// every release.
+/// Returns the v2 store with the members, as JSON. This subset of what etcd writes suffices for every version.
 pub(super) fn v2_tree(cluster: &InitialCluster) -> String {
     let members = cluster.members().iter().zip(1..);
     let members = members.map(|(member, index)| {

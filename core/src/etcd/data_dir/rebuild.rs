@@ -1,8 +1,8 @@
-//! A new log for a member whose own one is damaged or lost, and whose database is whole.
+//! Creates a new WAL for a member whose WAL is corrupt or lost, and whose database is intact.
 //!
-//! The database has all that was applied. The new log begins there, and goes on with the entries that follow
-//! and can be read. Member, cluster and revisions stay what they were, so the backups go on, too. What stands
-//! behind a damaged record is found by the checksums: each goes on from the one before it.
+//! The new WAL starts at the database's applied index and continues with the readable entries after it. The member ID,
+//! the cluster ID and the revisions are unchanged, so the existing backups remain valid. Records after a corrupt one
+//! are located through their chained checksums.
 
 use thiserror::Error;
 
@@ -15,21 +15,21 @@ use super::wal_read::{HardState, Record, frame, record, whose};
 use crate::etcd::Revision;
 use crate::etcd::member::MemberId;
 
-/// What can be read of a log, segment by segment.
+/// Collects the readable part of a WAL, segment by segment.
 #[derive(Debug)]
 pub struct Salvage {
-    /// By the database.
+    /// The applied index of the database.
     applied: u64,
-    /// Of the last record; `None` if that is not known.
+    /// The checksum of the last record, if known.
     crc: Option<u32>,
     whose: Option<(MemberId, ClusterId)>,
     state: HardState,
-    /// Of the last entry that the database has.
+    /// The term of the last applied entry.
     term: u64,
-    /// What follows that, without a gap.
+    /// The contiguous entries after `applied`.
     entries: Vec<Entry>,
     damaged: bool,
-    /// Whether nothing has shown yet what stood where it is damaged.
+    /// Whether the corrupt range may have held entries, because no entry has been found after it yet.
     unsure: bool,
     lost: bool,
 }
@@ -41,37 +41,37 @@ struct Entry {
     data: Vec<u8>,
 }
 
-/// What a member is made anew from, beside its database.
+/// The files that, with the database, make up the rebuilt data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rebuilt {
-    /// The newest revision that it may have.
+    /// The highest revision that the member may reach.
     pub revision: Revision,
-    /// Whether the log had more that cannot be read or applied.
+    /// Whether entries of the old WAL may have been lost.
     pub lost: bool,
-    /// The name and the bytes of its `.snap` file.
+    /// The name and content of the `.snap` file.
     pub snap: (String, Vec<u8>),
-    /// Those of the first segment of its log.
+    /// The name and content of the first WAL segment.
     pub log: (String, Vec<u8>),
 }
 
 /// Why a member cannot be rebuilt.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum NotRebuilt {
-    /// The log was all that there was.
-    #[error("nothing was applied to its database")]
+    /// The WAL was the only copy of the data.
+    #[error("the database has no applied entries")]
     NothingApplied,
-    /// It would forget what it has promised the others.
-    #[error("its database names {0} members, and only one without others can be rebuilt")]
+    /// A member with peers would forget its votes and acknowledgments.
+    #[error("the database lists {0} members, but only a single-member cluster can be rebuilt")]
     Members(usize),
-    /// A database of long ago.
-    #[error("its log is whole and begins after what its database has applied")]
+    /// The database is outdated.
+    #[error("the WAL is intact but starts after the applied index of the database")]
     OldDatabase,
-    #[error("its log is of member {log}, and its database of {database}")]
+    #[error("the WAL belongs to member {log}, but the database to member {database}")]
     OtherMember { log: MemberId, database: MemberId },
 }
 
 impl Salvage {
-    /// For a database that has applied the log up to this index.
+    /// Starts a salvage for a database with this applied index.
     pub fn after(applied: u64) -> Self {
         Self {
             applied,
@@ -86,7 +86,7 @@ impl Salvage {
         }
     }
 
-    /// The next segment, all of it.
+    /// Processes the entire next segment.
     pub fn segment(&mut self, bytes: &[u8]) {
         let mut at = 0;
         loop {
@@ -139,20 +139,20 @@ impl Salvage {
         };
         let place = usize::try_from(place).unwrap_or(usize::MAX);
         if place > self.entries.len() {
-            // Behind a gap nothing can be applied.
+            // Entries after a gap cannot be applied.
             self.lost = true;
             self.damaged |= self.term > 0 || !self.entries.is_empty();
         } else {
-            // It replaces one of that index, and what followed that.
+            // An entry overwrites earlier entries at the same or a higher index.
             self.entries.truncate(place);
             self.entries.push(entry);
         }
     }
 
-    /// After the last segment. `members`: those that the database names.
+    /// Builds the new files after the last segment. `members` lists the members in the database.
     ///
     /// # Errors
-    /// If the database does not suffice.
+    /// Fails if the database is not sufficient for a rebuild.
     pub fn done(self, database: &Database, members: &[NewMember]) -> Result<Rebuilt, NotRebuilt> {
         if self.applied == 0 {
             return Err(NotRebuilt::NothingApplied);
@@ -173,7 +173,7 @@ impl Salvage {
             term: self.term.max(database.term).max(1),
             index: self.applied,
         };
-        // A record's checksum does not cover what kind of one it is.
+        // A record's checksum does not cover its type, so an entry can go missing without a checksum error.
         let missing = self.state.commit > start.index + self.entries.len() as u64;
         let added = self.entries.iter().filter(|it| it.may_add).count();
         let added = i64::try_from(added).unwrap_or(i64::MAX);
@@ -209,13 +209,13 @@ impl Salvage {
         }
         let last = self.entries.last().map_or(start.term, |it| it.term);
         let term = self.state.term.max(last);
-        // A vote counts for its term alone.
+        // A vote is valid only in its term.
         let vote = if term == self.state.term {
             self.state.vote
         } else {
             0
         };
-        // A member without others has committed all that it has.
+        // In a single-member cluster, every persisted entry is committed.
         let commit = start.index + self.entries.len() as u64;
         let state = Message::default().number(1, term).number(2, vote);
         log.record(kind::STATE, &state.number(3, commit).done());
@@ -223,7 +223,7 @@ impl Salvage {
     }
 }
 
-/// The first place from here on where a record may begin and that is not empty.
+/// Returns the first aligned offset from `from` on that has nonzero data.
 fn written(segment: &[u8], from: usize) -> Option<usize> {
     const EMPTY: [u8; 4096] = [0; 4096];
     let mut at = from;
@@ -237,8 +237,8 @@ fn written(segment: &[u8], from: usize) -> Option<usize> {
     None
 }
 
-/// Where records go on, and the checksum before that: behind the first one that has another one behind it
-/// whose checksum fits. The first one itself may be the damaged one.
+/// Returns the offset and the running checksum at which reading can resume: after the first record whose successor has
+/// a matching checksum. That first record may itself be corrupt.
 fn resume(segment: &[u8], from: usize) -> Option<(usize, u32)> {
     let mut at = from;
     loop {

@@ -1,5 +1,5 @@
-//! The `.snap` file: members as of an index of raft's log, with a checksum. The data of etcd's v3
-//! store is not in it; that is the database.
+//! The raft snapshot (`.snap` file): the membership at a raft index, with a checksum. It does not contain the v3 data,
+//! which is in the database.
 
 use thiserror::Error;
 
@@ -12,19 +12,19 @@ use crate::etcd::member::MemberId;
 use crate::etcd::member_files::ConfState;
 use crate::etcd::mvcc::wire::{Fields, WireError};
 
-/// The file name: term and index.
+/// Returns the file name for a term and index.
 pub fn name(term: u64, index: u64) -> String {
     format!("{term:016x}-{index:016x}.snap")
 }
 
-/// The file that a restore writes: its name and its bytes.
+/// Returns the name and content of the file that a restore writes.
 pub fn restore_snap(identity: &Identity) -> (String, Vec<u8>) {
     let cluster = identity.cluster();
     let index = cluster.count();
     snap(cluster, Position { term: TERM, index })
 }
 
-/// The file of these members at a place in the log.
+/// Returns the name and content of the file for these members at this position.
 pub(super) fn snap(cluster: &InitialCluster, at: Position) -> (String, Vec<u8>) {
     let metadata = Message::default()
         .bytes(1, &conf_state(cluster))
@@ -40,43 +40,39 @@ pub(super) fn snap(cluster: &InitialCluster, at: Position) -> (String, Vec<u8>) 
     (name(at.term, at.index), file.done())
 }
 
-/// A place in raft's log.
+/// A position in the raft log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
-    /// The term.
     pub term: u64,
     /// The index; 0 is before the first entry.
     pub index: u64,
 }
 
-/// Why a `.snap` file is not used. etcd puts such a file aside and takes the one before it.
+/// Why a `.snap` file is unusable. etcd sets such a file aside and uses the previous one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum SnapDamage {
-    /// Its message is malformed or a part is missing.
-    #[error("its fields are malformed")]
+    #[error("the file is malformed")]
     Malformed,
-    /// The checksum is another.
-    #[error("its bytes do not match their checksum: says {says:08x}, has {has:08x}")]
+    #[error("checksum mismatch: expected {says:08x}, computed {has:08x}")]
     Checksum { says: u64, has: u32 },
 }
 
-/// What is in a file.
+/// The content of a `.snap` file.
 #[derive(Debug, Default)]
 pub struct Snap<'a> {
-    /// Where in raft's log it stands.
     pub position: Position,
-    /// Raft's members there.
+    /// The raft membership at that position.
     pub raft: ConfState,
     /// The tree of the v2 store, as JSON.
     pub v2_store: &'a [u8],
 }
 
-/// Where in raft's log a file stands, if it is whole.
+/// Validates a file and returns its position.
 pub fn decode(file: &[u8]) -> Result<Position, SnapDamage> {
     read(file).map(|it| it.position)
 }
 
-/// What is in a file, if it is whole.
+/// Validates and parses a file.
 pub fn read(file: &[u8]) -> Result<Snap<'_>, SnapDamage> {
     let malformed = |_| SnapDamage::Malformed;
     let (says, data) = outer(file).map_err(malformed)?;
@@ -88,13 +84,13 @@ pub fn read(file: &[u8]) -> Result<Snap<'_>, SnapDamage> {
         return Err(SnapDamage::Checksum { says, has });
     }
     let snap = inner(data).map_err(malformed)?;
-    // Without the state every release refuses it.
+    // Every etcd version rejects a file without the v2 store.
     (!snap.v2_store.is_empty())
         .then_some(snap)
         .ok_or(SnapDamage::Malformed)
 }
 
-/// The checksum and what it is of.
+/// Returns the checksum and the data that it covers.
 fn outer(file: &[u8]) -> Result<(u64, &[u8]), WireError> {
     let (mut crc, mut data) = (0, &[][..]);
     let mut fields = Fields::of(file);
@@ -142,7 +138,7 @@ fn raft_members(message: &[u8]) -> Result<ConfState, WireError> {
     Ok(ConfState::of(members))
 }
 
-/// The position in the name of a `.snap` file; `None` if it is no such name.
+/// Parses the position from the name of a `.snap` file.
 pub fn position_of_name(name: &str) -> Option<Position> {
     let (term, index) = two_numbers(name.strip_suffix(".snap")?)?;
     Some(Position { term, index })

@@ -1,12 +1,12 @@
-//! The write-ahead log: how it is framed, and the one that a restore writes. That one is, byte for
-//! byte, what etcd's own tools (3.5 and later) write for the same flags.
+//! The framing of the WAL, and the WAL that a restore writes. That WAL is byte-identical to the output of etcd's own
+//! tools (3.5 and later) for the same flags.
 
 use super::TERM;
 use super::identity::{Identity, InitialCluster};
 use super::members;
 use super::proto::Message;
 
-/// How long etcd makes a segment before it writes to it; zeros follow the last record.
+/// The size to which etcd preallocates a segment. Zeros follow the last record.
 pub const SEGMENT_BYTES: u64 = 64_000_000;
 
 /// Kinds of records.
@@ -33,7 +33,7 @@ pub fn segment_name(number: u64, index: u64) -> String {
     format!("{number:016x}-{index:016x}.wal")
 }
 
-/// Writes records one after another. The checksum of each goes on from the one before it.
+/// Writes consecutive records with chained checksums.
 #[derive(Debug, Default)]
 pub(super) struct Records {
     bytes: Vec<u8>,
@@ -41,7 +41,7 @@ pub(super) struct Records {
 }
 
 impl Records {
-    /// That follow others, of which this is the checksum.
+    /// Continues after records whose running checksum is `crc`.
     pub(super) fn after(crc: u32) -> Self {
         let bytes = Vec::new();
         Self { bytes, crc }
@@ -77,8 +77,8 @@ impl Records {
 /// The used bytes of the first segment of a restored member, [`segment_name`]`(0, 0)`; zeros up to
 /// [`SEGMENT_BYTES`] follow them.
 ///
-/// The founders stand in it as the first entries too, and not in the `.snap` file alone: so a member
-/// whose `.snap` file is lost can still start.
+/// The initial members are written as WAL entries as well as to the `.snap` file, so the member can still start if that
+/// file is lost.
 pub fn restore_wal(identity: &Identity) -> Vec<u8> {
     let (cluster, own) = (identity.cluster(), identity.own());
     let mut wal = Records::default();
@@ -111,7 +111,7 @@ pub fn restore_wal(identity: &Identity) -> Vec<u8> {
     wal.done()
 }
 
-/// Every founder votes.
+/// Encodes a raft `ConfState` in which every initial member is a voter.
 pub(super) fn conf_state(cluster: &InitialCluster) -> Vec<u8> {
     let members = cluster.members().iter();
     let voters = members.fold(Message::default(), |state, it| state.number(1, it.id.0));

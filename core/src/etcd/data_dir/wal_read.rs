@@ -1,13 +1,13 @@
-//! Reads the write-ahead log of a member as etcd 3.5 and 3.6 do at their start, trusting no byte of
-//! it and changing none. Segments are streamed: what is held is one record, and one byte per entry.
+//! Reads and validates a WAL as etcd 3.5 and 3.6 do at startup, without changing it. Segments are streamed, so memory
+//! use is one record plus one byte per entry.
 //!
-//! A log whose last record was being written when the machine stopped is *torn*: etcd cuts that
-//! record off and starts. Anything else that is wrong is damage, with which etcd does not start. The
-//! rules are etcd's: torn is what ends with the file, and what fails its checks in the last segment
-//! while a sector of it is all zeros, because it never reached the disk.
+//! A WAL is *torn* if the machine stopped while the last record was being written. etcd truncates that record and
+//! starts. Any other defect is corruption, with which etcd does not start. By etcd's rules, a record in the last
+//! segment is torn if the file ends inside it, or if it is invalid and one of its sectors is all zeros because it never
+//! reached the disk.
 //!
-//! etcd reads twice, and so does this: [`overview`] everything, to find the `.snap` file to start
-//! from; [`tail`] what comes after that.
+//! Like etcd, this module makes two passes. [`overview`] reads everything to find the `.snap` file to start from, and
+//! [`tail`] reads the entries after it.
 
 use std::fmt;
 use std::io::{self, Read};
@@ -26,17 +26,17 @@ pub use error::{BadRecord, WalDamage, WalError};
 pub(super) use records::frame;
 use records::{Next, Segment};
 
-/// A segment's file name, taken apart.
+/// The parsed file name of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SegmentName {
     /// Counted from 0.
     pub number: u64,
-    /// The first entry that may be in it.
+    /// The index of the first entry that the segment may contain.
     pub index: u64,
 }
 
 impl SegmentName {
-    /// `None` if it is no name of a segment.
+    /// Returns `None` if `name` is not a segment name.
     pub fn parse(name: &str) -> Option<Self> {
         let (number, index) = two_numbers(name.strip_suffix(".wal")?)?;
         Some(Self { number, index })
@@ -49,44 +49,38 @@ impl fmt::Display for SegmentName {
     }
 }
 
-/// How a log ends.
+/// How a WAL ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// After a whole record.
+    /// After a complete record.
     Clean,
-    /// In a record that was being written; etcd cuts it off.
+    /// Inside a partially written record, which etcd truncates.
     Torn {
-        /// Where.
         segment: SegmentName,
-        /// The end of the last whole record, bytes from the start of the file.
+        /// The file offset after the last complete record.
         offset: u64,
     },
 }
 
-/// What raft has to remember.
+/// Raft's persistent state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
-    /// The term.
     pub term: u64,
-    /// For whom was voted in it.
+    /// The member that received the vote in this term.
     pub vote: u64,
     /// The last entry that is known to be committed. More may be.
     pub commit: u64,
 }
 
-/// What all segments say together.
+/// A summary of all segments.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Overview {
-    /// Whose log it is.
     pub member: MemberId,
-    /// Of which cluster.
     pub cluster: ClusterId,
-    /// The last one written.
+    /// The latest hard state.
     pub state: HardState,
-    /// For which positions `.snap` files were made, in the order in which that was recorded. The
-    /// first is before all entries.
+    /// The positions of the recorded `.snap` files, in WAL order. The first precedes all entries.
     pub snapshots: Vec<Position>,
-    /// Its end.
     pub end: End,
 }
 
@@ -97,7 +91,7 @@ impl Overview {
     }
 }
 
-/// The entries after the place to start from.
+/// The entries after the start position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tail {
     start: u64,
@@ -108,16 +102,14 @@ pub struct Tail {
 /// Entries that a database has not applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pending {
-    /// How many.
     pub entries: u64,
-    /// How many of them are known to be committed.
+    /// The number of entries that are known to be committed.
     pub committed: u64,
-    /// How many revisions they add at most.
+    /// An upper bound on the revisions that the entries add.
     ///
-    /// One for each entry that can write, because an entry makes one revision or, for example if it
-    /// deletes what is not there, none. Entries that may not be committed count too. Both err to the
-    /// side where data that may be complete is kept: to put an older backup in its place would lose
-    /// writes that were acknowledged, while data that is not complete is only as old as it is.
+    /// Every entry that can write counts as one, although it may create none, for example if it deletes a missing key.
+    /// Uncommitted entries count too. Overestimating favors keeping the local data: replacing complete data with an
+    /// older backup would lose acknowledged writes, whereas incomplete data is merely stale.
     pub revisions: u64,
 }
 
@@ -131,17 +123,17 @@ impl Tail {
         }
     }
 
-    /// The index that it begins after.
+    /// Returns the index that precedes the first entry.
     pub fn start(&self) -> u64 {
         self.start
     }
 
-    /// The index of the last entry, or that of the start if none follows it.
+    /// Returns the index of the last entry, or the start index if there are no entries.
     pub fn last_index(&self) -> u64 {
         self.start.saturating_add(self.may_add.len() as u64)
     }
 
-    /// Those after `applied`, the `consistent_index` of a database.
+    /// Counts the entries after `applied`, the `consistent_index` of a database.
     pub fn pending(&self, applied: u64) -> Pending {
         let from = applied.max(self.start);
         let skip = usize::try_from(from - self.start).unwrap_or(usize::MAX);
@@ -155,7 +147,7 @@ impl Tail {
     }
 }
 
-/// Segments of a log and how to open one.
+/// The segments of a WAL, and a function that opens them.
 #[derive(Debug)]
 pub struct Segments<F> {
     names: Vec<SegmentName>,
@@ -163,7 +155,7 @@ pub struct Segments<F> {
 }
 
 impl<F> Segments<F> {
-    /// In any order. `open` gives a segment's bytes, and how many there are.
+    /// Sorts the names and checks for gaps. `open` returns a segment's reader and size.
     pub fn new<R>(mut names: Vec<SegmentName>, open: F) -> Result<Self, WalDamage>
     where
         R: Read,
@@ -181,7 +173,7 @@ impl<F> Segments<F> {
         Ok(Self { names, open })
     }
 
-    /// Those with the entries after `start`.
+    /// Returns the segments that contain the entries after `start`.
     fn after(&self, start: Position) -> Result<&[SegmentName], WalDamage> {
         let from = self
             .names
@@ -214,9 +206,9 @@ pub(super) struct CompleteSegments {
     pub(super) member: MemberId,
     pub(super) cluster: ClusterId,
     end: End,
-    /// The segment that the next record belongs into, and where in it.
+    /// The segment and offset for the next record.
     pub(super) next: (SegmentName, u64),
-    /// Of all records.
+    /// The running checksum of all records.
     pub(super) crc: u32,
 }
 
@@ -273,7 +265,7 @@ where
                         found: index,
                     });
                 }
-                // It replaces one of that index, and what followed that.
+                // An entry overwrites earlier entries at the same or a higher index.
                 may_add.truncate(place);
                 may_add.push(it.may_add);
             }
@@ -302,7 +294,7 @@ where
     })
 }
 
-/// Whose log it is, by the beginning of any segment.
+/// Returns the member ID from the beginning of any segment.
 pub fn member(segment: &[u8]) -> Option<MemberId> {
     let first = frame(segment, 0)?;
     let second = frame(segment, first.end)?;
@@ -311,8 +303,8 @@ pub fn member(segment: &[u8]) -> Option<MemberId> {
     Some(whose(second.data).filter(|_| metadata)?.0)
 }
 
-/// The cluster that a member has begun and that never had a leader: its log has the founders and nothing
-/// else. `first`: the beginning of the first segment, which etcd may be writing.
+/// Returns the cluster ID if the WAL contains only the initial members, which means that the cluster never had a
+/// leader. `first` is the beginning of the first segment, which etcd may be writing concurrently.
 pub fn begun(first: &[u8]) -> Option<ClusterId> {
     let (mut crc, mut at, mut cluster, mut founders) = (None, 0, None, 0);
     while let Some(found) = frame(first, at) {
@@ -330,7 +322,7 @@ pub fn begun(first: &[u8]) -> Option<ClusterId> {
     cluster.filter(|_| founders > 0)
 }
 
-/// Reads segments from their first to their last.
+/// Reads the segments in order.
 fn read<R: Read>(
     names: &[SegmentName],
     open: &impl Fn(SegmentName) -> io::Result<(R, u64)>,

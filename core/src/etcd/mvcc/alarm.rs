@@ -5,25 +5,22 @@ use super::wire::{Fields, WireError};
 /// `AlarmMember`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Alarm {
-    /// The member that it is about.
     pub member: u64,
-    /// What is wrong with it.
     pub kind: AlarmKind,
 }
 
-/// What an alarm says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AlarmKind {
     /// The database reached its quota.
     NoSpace,
-    /// Its data differs from that of the others.
+    /// The member's data differs from its peers'.
     Corrupt,
-    /// What a later version knows.
+    /// An alarm type of a later version.
     Other(i64),
 }
 
 impl Alarm {
-    /// Fields of a later version are passed over.
+    /// Decodes the record, and ignores unknown fields.
     pub fn decode(record: &[u8]) -> Result<Self, WireError> {
         let (mut member, mut kind) = (0, 0);
         let mut fields = Fields::of(record);

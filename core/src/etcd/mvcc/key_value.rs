@@ -2,26 +2,23 @@
 
 use super::wire::{Fields, WireError, put_bytes, put_number};
 
-/// `mvccpb.KeyValue`. That of a deletion has only the key. One without anything is legal: a restore
-/// that raises the revision writes it as a mark.
+/// `mvccpb.KeyValue`. A tombstone has only the key. An empty record is valid: a restore writes one to raise the
+/// revision.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeyValue<'a> {
-    /// The key.
     pub key: &'a [u8],
-    /// The revision that created it.
     pub create_revision: i64,
     /// The revision of this change.
     pub mod_revision: i64,
-    /// How often it was written since it was created.
+    /// The number of writes since the key was created.
     pub version: i64,
-    /// The value.
     pub value: &'a [u8],
-    /// The lease; 0 is none.
+    /// The lease ID, or 0.
     pub lease: i64,
 }
 
 impl<'a> KeyValue<'a> {
-    /// Fields of a later version are passed over.
+    /// Decodes the record, and ignores unknown fields.
     pub fn decode(record: &'a [u8]) -> Result<Self, WireError> {
         let mut found = Self::default();
         let mut fields = Fields::of(record);
@@ -39,7 +36,7 @@ impl<'a> KeyValue<'a> {
         Ok(found)
     }
 
-    /// Appends it as etcd writes it.
+    /// Appends the record in etcd's encoding.
     pub fn encode(&self, out: &mut Vec<u8>) {
         put_bytes(out, 1, self.key);
         put_number(out, 2, self.create_revision);

@@ -2,19 +2,18 @@
 
 use super::wire::{Fields, WireError, put_number};
 
-/// `leasepb.Lease`. When it was granted is not kept: the time begins anew when a leader is elected.
+/// `leasepb.Lease`. The grant time is not stored: the TTL restarts when a leader is elected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lease {
-    /// Its id.
     pub id: i64,
-    /// How long it lives from a renewal on, seconds.
+    /// The TTL in seconds.
     pub ttl: i64,
-    /// What was left of that at the last checkpoint, seconds; 0 if there was none.
+    /// The remaining TTL at the last checkpoint in seconds, or 0 without a checkpoint.
     pub remaining_ttl: i64,
 }
 
 impl Lease {
-    /// Fields of a later version are passed over.
+    /// Decodes the record, and ignores unknown fields.
     pub fn decode(record: &[u8]) -> Result<Self, WireError> {
         let mut found = Self::default();
         let mut fields = Fields::of(record);
@@ -29,7 +28,7 @@ impl Lease {
         Ok(found)
     }
 
-    /// Appends it as etcd writes it.
+    /// Appends the record in etcd's encoding.
     pub fn encode(&self, out: &mut Vec<u8>) {
         put_number(out, 1, self.id);
         put_number(out, 2, self.ttl);

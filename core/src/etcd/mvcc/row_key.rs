@@ -4,8 +4,8 @@ use std::fmt;
 
 use crate::etcd::Revision;
 
-/// Which change a row is: 8 bytes of the revision, `_`, 8 bytes of the position in it, and `t` if
-/// it is a deletion. Numbers are big-endian, so rows sort as they happened.
+/// Identifies a change: the revision (8 bytes), `_`, the sub-revision (8 bytes), and `t` for a tombstone. The integers
+/// are big-endian, so rows sort chronologically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RowKey {
     main: Revision,
@@ -15,7 +15,7 @@ pub struct RowKey {
 }
 
 impl RowKey {
-    /// The `sub`th change, from 0, of a revision.
+    /// Creates the key of change `sub` of a revision, counted from 0.
     pub fn new(main: Revision, sub: u32, tombstone: bool) -> Self {
         Self {
             main,
@@ -24,7 +24,7 @@ impl RowKey {
         }
     }
 
-    /// `None` if the bytes are none.
+    /// Returns `None` if the bytes are not a valid key.
     pub fn parse(bytes: &[u8]) -> Option<Self> {
         let (main, rest) = bytes.split_first_chunk::<8>()?;
         let (sub, rest) = rest.strip_prefix(b"_")?.split_first_chunk::<8>()?;
@@ -57,7 +57,7 @@ impl RowKey {
         self.tombstone
     }
 
-    /// As it is stored.
+    /// Returns the stored encoding.
     pub fn bytes(self) -> RowKeyBytes {
         let mut bytes = [0; 18];
         let (main, rest) = bytes.split_at_mut(8);
@@ -79,7 +79,7 @@ impl fmt::Display for RowKey {
     }
 }
 
-/// A [`RowKey`] as it is stored: 17 bytes, or 18 of a deletion.
+/// An encoded [`RowKey`]: 17 bytes, or 18 for a tombstone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RowKeyBytes {
     bytes: [u8; 18],

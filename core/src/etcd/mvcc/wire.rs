@@ -1,31 +1,28 @@
-//! As much of protobuf as etcd's records need: numbers and byte strings.
+//! The subset of the protobuf wire format that etcd's records use: varints and byte strings.
 
 use thiserror::Error;
 
-/// Why bytes are not a record.
+/// Why a record cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum WireError {
-    #[error("it ends within field {field}")]
+    #[error("truncated in field {field}")]
     Cut {
-        /// The field; 0 if not even its number is whole.
+        /// The field number, or 0 if the tag itself is truncated.
         field: u64,
     },
-    #[error("a number in it has more than 64 bits")]
+    #[error("a varint exceeds 64 bits")]
     Number,
-    /// A field of a number that protobuf does not allow.
-    #[error("field {field} cannot be")]
+    #[error("invalid field number {field}")]
     Field { field: u64 },
-    /// A field of another type than it has.
-    #[error("field {field} is of wire type {found}")]
+    #[error("field {field} has the unexpected wire type {found}")]
     Type { field: u64, found: u8 },
 }
 
-/// What is in a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Content<'a> {
     Number(u64),
     Bytes(&'a [u8]),
-    /// Eight or four bytes, which no record of etcd has.
+    /// A fixed 32-bit or 64-bit value, which etcd's records do not use.
     Fixed(u8),
 }
 
@@ -37,7 +34,7 @@ pub(crate) struct Field<'a> {
 }
 
 impl<'a> Field<'a> {
-    /// A negative number is the ten-byte one of its 64 bits.
+    /// Returns an `int64`. Negative values are ten-byte varints in two's complement.
     pub(crate) fn signed(&self) -> Result<i64, WireError> {
         self.unsigned().map(u64::cast_signed)
     }
@@ -69,7 +66,7 @@ const FIXED_64: u8 = 1;
 const BYTES: u8 = 2;
 const FIXED_32: u8 = 5;
 
-/// The fields of a record, in the order that they stand in.
+/// The fields of a record, in wire order.
 pub(crate) struct Fields<'a> {
     rest: &'a [u8],
 }
@@ -79,14 +76,14 @@ impl<'a> Fields<'a> {
         Self { rest: record }
     }
 
-    /// The next one, of whatever number.
+    /// Returns the next field.
     pub(crate) fn next(&mut self) -> Result<Option<Field<'a>>, WireError> {
         if self.rest.is_empty() {
             return Ok(None);
         }
         let tag = self.varint(0)?;
         let number = tag >> 3;
-        if number == 0 || number > MOST_FIELDS {
+        if number == 0 || number > MAX_FIELD_NUMBER {
             return Err(WireError::Field { field: number });
         }
         let kind = tag.to_le_bytes()[0] & 7;
@@ -100,7 +97,7 @@ impl<'a> Fields<'a> {
                 self.take(if kind == FIXED_64 { 8 } else { 4 }, number)?;
                 Content::Fixed(kind)
             }
-            // Groups, which were gone before etcd was there.
+            // Groups were deprecated before etcd existed.
             found => {
                 let field = number;
                 return Err(WireError::Type { field, found });
@@ -135,9 +132,9 @@ impl<'a> Fields<'a> {
     }
 }
 
-const MOST_FIELDS: u64 = (1 << 29) - 1;
+const MAX_FIELD_NUMBER: u64 = (1 << 29) - 1;
 
-/// Appends a number; zero is left out.
+/// Appends a varint field unless it is zero.
 pub(crate) fn put_number(out: &mut Vec<u8>, field: u8, number: i64) {
     if number != 0 {
         out.push(field << 3 | VARINT);
@@ -145,7 +142,7 @@ pub(crate) fn put_number(out: &mut Vec<u8>, field: u8, number: i64) {
     }
 }
 
-/// Appends bytes; none are left out.
+/// Appends a bytes field unless it is empty.
 pub(crate) fn put_bytes(out: &mut Vec<u8>, field: u8, bytes: &[u8]) {
     if !bytes.is_empty() {
         out.push(field << 3 | BYTES);

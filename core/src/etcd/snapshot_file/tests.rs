@@ -39,7 +39,7 @@ fn resealed(mut file: Vec<u8>) -> Vec<u8> {
 }
 
 #[test]
-fn a_snapshot_of_either_release_is_whole() {
+fn snapshots_of_both_versions_are_intact() {
     for file in [OF_34, OF_35] {
         let summary = verify(file).unwrap();
         assert_eq!(summary.revision, 161);
@@ -49,7 +49,7 @@ fn a_snapshot_of_either_release_is_whole() {
 }
 
 #[test]
-fn a_cut_file_is_told_by_its_size() {
+fn truncation_is_detected_by_size() {
     for length in [0, 31, 32, 100, OF_35.len() - 1, OF_35.len() - DIGEST] {
         let bytes = length as u64;
         assert_eq!(
@@ -71,7 +71,7 @@ fn damage_from_before_the_digest_is_found_in_the_structure() {
     file[4096 + 16] ^= 1;
     let expected = SnapshotDamage::Bolt(BoltDamage::NoMeta);
     assert_eq!(verify(&resealed(file)), Err(expected));
-    let text = String::from("its database is damaged: neither meta page is valid");
+    let text = String::from("its database is corrupt: neither meta page is valid");
     assert_eq!(SnapshotDamage::Bolt(BoltDamage::NoMeta).to_string(), text);
 }
 
@@ -92,7 +92,7 @@ fn a_row_that_is_no_revision_is_shown() {
     let damage = verify(&resealed(file)).unwrap_err();
     assert_eq!(
         damage.to_string(),
-        "its bucket `key` has a row that is no revision: 00000000000000a12d000000000000000074"
+        "its bucket `key` has a row whose key is not a revision: 00000000000000a12d000000000000000074"
     );
 }
 
@@ -142,7 +142,7 @@ fn a_cluster_that_nothing_was_written_to_is_at_the_first_revision() {
 }
 
 #[test]
-fn free_pages_are_told_from_those_in_use() {
+fn free_pages_are_not_counted_as_in_use() {
     let summary = verify(OF_35).unwrap();
     assert_eq!(summary.bytes, OF_35.len() as u64);
     assert!(summary.bytes_in_use.is_multiple_of(4096) && summary.bytes_in_use > 4 * 4096);
@@ -176,7 +176,7 @@ proptest! {
 }
 
 #[test]
-fn the_first_pages_say_how_far_a_snapshot_is_worth_reading() {
+fn meta_pages_bound_the_snapshot_size() {
     let database = include_bytes!("../../../tests/data/etcd-3.4.34.db");
     let extent = Extent::of(&database[..database.len().min(Extent::HEAD)]).unwrap();
     assert_eq!(extent.admit(database.len() as u64), Ok(()));

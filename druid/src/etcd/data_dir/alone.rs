@@ -1,4 +1,4 @@
-//! Adds to a member's log what makes it a cluster of its own.
+//! Appends the WAL records that convert a member into a single-member cluster.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt as _;
@@ -11,25 +11,20 @@ use thiserror::Error;
 use super::inspect::RaftStateError;
 use super::{DataDir, DataDirError, step, sync_dir, wal_dir};
 
-/// Why a member was not made a cluster of its own.
 #[derive(Debug, Error)]
 pub(crate) enum AloneError {
-    /// There is nothing to go on with.
-    #[error("there is no data")]
+    #[error("the member has no data")]
     NoData,
     #[error(transparent)]
     Not(#[from] NotAlone),
-    /// Its log is not understood.
     #[error(transparent)]
     RaftState(#[from] RaftStateError),
-    /// It could not be written.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
 }
 
 impl DataDir {
-    /// Commits all of its log and removes the others from its cluster; returns those. Nothing may run
-    /// on it. To do it twice is to do it once.
+    /// Commits the entire WAL, removes all other members, and returns their IDs. etcd must be stopped. Idempotent.
     pub(crate) fn make_alone(&self) -> Result<Vec<MemberId>, AloneError> {
         let raft_state = self.raft_state_of()?.ok_or(AloneError::NoData)?;
         let addition = raft_state.alone()?;
@@ -47,7 +42,7 @@ impl DataDir {
         let end = addition.offset.saturating_add(addition.bytes.len() as u64);
         let length = file.metadata().map_err(failed())?.len().max(end);
         step();
-        // What was torn becomes zeros.
+        // Truncating and extending the file replaces a torn record with zeros.
         file.set_len(addition.offset).map_err(failed())?;
         step();
         file.set_len(length).map_err(failed())?;

@@ -1,4 +1,4 @@
-//! A data directory that is being built beside the one that it may replace.
+//! Builds a new data directory next to the one that it may replace.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::hash::{BuildHasher as _, RandomState};
@@ -17,49 +17,49 @@ use super::{
     DataDir, DataDirError, LEFT_IN_STORE, database_of, is_absent, snap_dir, step, sync_dir, wal_dir,
 };
 
-/// One whose database is being written. Dropping it removes it.
+/// A data directory whose database is still being written. It is deleted on drop.
 #[derive(Debug)]
 pub(crate) struct PartialDataDir {
     part: Part,
     database: File,
 }
 
-/// One that is whole and on disk. Dropping it removes it.
+/// A complete data directory that is synced to disk. It is deleted on drop.
 #[derive(Debug)]
 pub(crate) struct StagedDataDir {
     pub(super) part: Part,
 }
 
-/// A directory that is removed when it is dropped, unless it has become something else.
+/// A directory that is deleted on drop, unless [`Part::keep`] was called.
 #[derive(Debug)]
 pub(super) struct Part {
     pub(super) dir: DataDir,
     pub(super) path: PathBuf,
-    /// Held as long as somebody builds here.
+    /// The lock that marks the build as active.
     held: Option<Flock<File>>,
 }
 
 impl Drop for Part {
     fn drop(&mut self) {
         if self.held.take().is_some() {
-            // It is removed before the next build otherwise.
+            // If this fails, the next build removes the directory.
             let _ = fs::remove_dir_all(&self.path);
         }
     }
 }
 
 impl Part {
-    /// From now on it stays.
+    /// Keeps the directory on drop.
     pub(super) fn keep(&mut self) {
         self.held = None;
     }
 }
 
-/// How often a directory is made if it disappears at once.
-const TRIES: usize = 3;
+/// Creating the build directory is retried, because a concurrent cleanup may delete it.
+const MAX_CREATE_ATTEMPTS: usize = 3;
 
 impl DataDir {
-    /// Begins to build. What was left of a build that was killed is removed first.
+    /// Starts a build, after removing the leftovers of interrupted builds.
     pub(crate) fn begin(&self) -> Result<PartialDataDir, DataDirError> {
         fs::create_dir_all(&self.beside).map_err(DataDirError::io(&self.beside))?;
         self.is_there()?;
@@ -74,7 +74,7 @@ impl DataDir {
         Ok(PartialDataDir { part, database })
     }
 
-    /// A new directory beside it, with nothing in it.
+    /// Creates an empty sibling directory.
     pub(super) fn empty(&self) -> Result<PathBuf, DataDirError> {
         let mut part = self.part()?;
         part.keep();
@@ -83,7 +83,7 @@ impl DataDir {
 
     fn part(&self) -> Result<Part, DataDirError> {
         let mut last = None;
-        for _ in 0..TRIES {
+        for _ in 0..MAX_CREATE_ATTEMPTS {
             let random = RandomState::new().hash_one(&self.name);
             let path = self.beside(&format!("{PART}{random:016x}"));
             create_dir(&path)?;
@@ -97,7 +97,7 @@ impl DataDir {
                     continue;
                 }
             };
-            // Another one that removes leftovers may have had it in between.
+            // Another process may have removed the directory as a leftover before it was locked.
             match fs::metadata(&path) {
                 Ok(found) if found.ino() == inode => {
                     return Ok(Part {
@@ -113,7 +113,7 @@ impl DataDir {
         Err(last.unwrap_or_else(|| DataDirError::errno(&self.path, Errno::EEXIST)))
     }
 
-    /// Removes directories of builds that nobody works on any more, and returns which.
+    /// Removes the directories of abandoned builds, and returns their paths.
     pub(crate) fn remove_leftovers(&self) -> Result<Vec<PathBuf>, DataDirError> {
         let mut removed = Vec::new();
         for (path, ending) in self.siblings()? {
@@ -138,7 +138,7 @@ impl DataDir {
         Ok(removed)
     }
 
-    /// The directories beside it whose names begin with its own, and the rest of their names.
+    /// Returns the sibling directories whose names start with this directory's name, each with its suffix.
     pub(super) fn siblings(&self) -> Result<Vec<(PathBuf, String)>, DataDirError> {
         let failed = || DataDirError::io(&self.beside);
         let entries = match fs::read_dir(&self.beside) {
@@ -173,25 +173,25 @@ fn is_part(ending: &str) -> bool {
 }
 
 impl PartialDataDir {
-    /// Where the database is to be written; it is empty at first. It has to have the rows of
-    /// [`druid_core::etcd::data_dir::members`] for the identity that [`Self::finish`] gets.
+    /// Returns the database file, which is initially empty. The caller must write the rows of
+    /// [`druid_core::etcd::data_dir::members`] for the identity that it passes to [`Self::finish`].
     pub(crate) fn database(&self) -> &File {
         &self.database
     }
 
-    /// Remembers that the store goes up to a revision, and that this is not wanted.
+    /// Records that the store's revisions up to `last` were skipped deliberately.
     pub(crate) fn leave_in_store(&self, last: Revision) -> Result<(), DataDirError> {
         let path = self.part.path.join(LEFT_IN_STORE);
         write_synced(&path, last.to_string().as_bytes(), None)
     }
 
-    /// Writes the log and the member list, and everything to disk.
+    /// Writes the WAL and the raft snapshot, and syncs everything to disk.
     pub(crate) fn finish(self, identity: &Identity) -> Result<StagedDataDir, DataDirError> {
         let log = (segment_name(0, 0), restore_wal(identity));
         self.finish_with(&restore_snap(identity), &log)
     }
 
-    /// The same with these two files, each a name and its bytes.
+    /// Like [`Self::finish`], with the given name and content for each of the two files.
     pub(super) fn finish_with(
         self,
         (snap_name, snap): &(String, Vec<u8>),
@@ -232,7 +232,7 @@ fn create_file(path: &Path) -> Result<File, DataDirError> {
     file.map_err(DataDirError::io(path))
 }
 
-/// `length` is with the zeros that follow.
+/// Writes and syncs a new file, padded with zeros to `length`.
 fn write_synced(path: &Path, bytes: &[u8], length: Option<u64>) -> Result<(), DataDirError> {
     let mut file = create_file(path)?;
     let written = file.write_all(bytes).and_then(|()| {

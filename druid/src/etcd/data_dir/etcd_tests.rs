@@ -1,5 +1,5 @@
-//! Genuine etcd is the judge: of what is written, whether it starts and has the data; of what is
-//! read, whether it is so.
+//! Tests against real etcd: it must start with the directories that druid writes and serve their data, and it must
+//! agree with druid's validation results.
 
 use std::io::Write as _;
 use std::os::unix::fs::FileExt as _;
@@ -138,7 +138,7 @@ fn restore(cluster: &Cluster, node: &Node, source: &Source) -> DataDir {
     dir
 }
 
-/// Restores every member apart from the others, starts them, and checks what they say.
+/// Restores each member separately, starts them, and checks their responses.
 async fn they_start(release: Release, count: usize, source: &Source) {
     let mut cluster = Cluster::prepare(&vec![release; count], "http", &[]);
     let dirs: Vec<_> = cluster
@@ -206,7 +206,7 @@ async fn they_start(release: Release, count: usize, source: &Source) {
 }
 
 #[tokio::test]
-async fn a_restored_member_starts_on_every_release() {
+async fn restored_member_starts_on_every_version() {
     for from in [Release::V3_4_34, Release::V3_6_15] {
         let source = source(from).await;
         for release in ALL {
@@ -216,7 +216,7 @@ async fn a_restored_member_starts_on_every_release() {
 }
 
 #[tokio::test]
-async fn three_members_restored_apart_find_together_on_every_release() {
+async fn separately_restored_members_form_a_cluster_on_every_version() {
     let source = source(Release::V3_5_27).await;
     for release in ALL {
         they_start(release, 3, &source).await;
@@ -250,7 +250,7 @@ fn newest(dir: &DataDir) -> OnDemand<i64> {
 }
 
 #[tokio::test]
-async fn a_log_is_torn_or_broken_where_etcd_says_so() {
+async fn torn_and_corrupt_wals_are_classified_as_by_etcd() {
     let mut cluster = Cluster::start(&[Release::V3_5_27]);
     let etcd = client(&cluster.nodes[0]);
     let mut last = 0;
@@ -315,16 +315,16 @@ async fn a_log_is_torn_or_broken_where_etcd_says_so() {
         // The database had been committed in the moment before the kill.
         OnDemand::Broken(why) => {
             assert_eq!(database.get(), last);
-            assert!(why.contains("it is cut"), "{why}");
+            assert!(why.contains("the WAL is truncated"), "{why}");
         }
         OnDemand::NotYet => panic!("the log was asked for"),
     }
 }
 
-/// The others are lost while a write is on its way: the log has it, and it is not known to be
-/// committed. It may have been acknowledged, so it stays; etcd's own `--force-new-cluster` drops it.
+/// The peers are lost while a write is in flight, so it is in the WAL but not known to be committed. It may have been
+/// acknowledged and must be kept. etcd's `--force-new-cluster` would drop it.
 #[tokio::test]
-async fn a_survivor_goes_on_alone_with_all_that_its_log_has() {
+async fn survivor_keeps_its_entire_wal() {
     for release in ALL {
         let mut cluster = Cluster::start(&[release; 3]);
         cluster.await_health();
@@ -356,7 +356,7 @@ async fn a_survivor_goes_on_alone_with_all_that_its_log_has() {
         let mut expected: Vec<_> = others.iter().map(|at| ids[*at]).collect();
         expected.sort_unstable();
         assert_eq!(dir.make_alone().unwrap(), expected, "{release:?}");
-        // Done again, it changes nothing.
+        // The conversion is idempotent.
         assert_eq!(dir.make_alone().unwrap(), expected);
         cluster.restart(leader, release);
         let etcd = client(&cluster.nodes[leader]);
@@ -368,12 +368,12 @@ async fn a_survivor_goes_on_alone_with_all_that_its_log_has() {
             assert!(found.is_some(), "{release:?}: {key}");
         }
         etcd.put(b"after", b"y", None, D).await.unwrap();
-        // One of the old ones is not let in again.
+        // A removed member is rejected.
         let old = others[0];
         let (initial, token) = (cluster.initial(), cluster.token().to_owned());
         cluster.nodes[old].begin(&initial, "existing", &token);
         cluster.nodes[old].await_end();
-        // A new one is, and has everything.
+        // A new member can join, and receives all data.
         let mut spare = cluster.spare(release);
         let urls = [spare.peer_url.clone()];
         etcd.member_add_learner(&urls, D).await.unwrap();
@@ -401,7 +401,7 @@ async fn a_survivor_goes_on_alone_with_all_that_its_log_has() {
 
 /// A record that was being written when the machine stopped makes no difference.
 #[tokio::test]
-async fn a_survivor_whose_log_is_torn_goes_on_alone() {
+async fn survivor_with_a_torn_wal_is_converted() {
     let mut cluster = Cluster::start(&[Release::V3_5_27; 3]);
     cluster.await_health();
     let etcd = client(&cluster.nodes[1]);
@@ -456,7 +456,7 @@ impl Damage {
 }
 
 #[tokio::test]
-async fn a_database_with_a_damaged_log_gets_a_new_one_and_has_every_write() {
+async fn rebuild_of_a_corrupt_wal_keeps_every_write() {
     for (release, damage) in [
         (Release::V3_4_34, Damage::Value),
         (Release::V3_5_27, Damage::Value),

@@ -1,4 +1,4 @@
-//! Looks at a data directory and changes nothing in it.
+//! Read-only inspection and validation of a data directory.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};
@@ -25,45 +25,43 @@ use thiserror::Error;
 use super::{DataDir, DataDirError, database_of, is_absent, snap_dir, wal_dir};
 use crate::files::read_at::FileAt;
 
-/// What was seen.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Inspection {
-    /// For the decision.
+    /// The input for the start decision.
     pub(crate) data: Data,
-    /// What the log says, if it was read and is whole.
+    /// Set if the WAL was read and is intact.
     pub(crate) log: Option<WalSummary>,
 }
 
-/// What a log says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct WalSummary {
     pub(crate) member: MemberId,
     pub(crate) cluster: ClusterId,
-    /// If it is torn, etcd cuts the last record off.
+    /// If the end is torn, etcd truncates the last record.
     pub(crate) end: End,
-    /// What the database has not applied.
+    /// The entries that the database has not applied.
     pub(crate) pending: Pending,
 }
 
 /// Whether a member was ever part of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MembershipHistory {
-    /// It has no data.
+    /// The member has no data.
     Nothing,
-    /// It has begun this cluster with others, and that never had a leader.
+    /// The member started to bootstrap this cluster, which never had a leader.
     Begun(ClusterId),
-    /// It was, or it is not known.
+    /// The member was part of a cluster, or that cannot be ruled out.
     Ran,
 }
 
-/// As much of a log as tells whether it has more than its founders, bytes.
-const FIRST: u64 = 64 << 10;
+/// Enough of a WAL to determine whether it contains more than the initial members.
+const WAL_HEAD_BYTES: u64 = 64 << 10;
 
-/// Why a look at something ended.
+/// Why an inspection stopped.
 pub(super) enum Stop {
-    /// It is broken, and how.
+    /// The data is corrupt.
     Broken(String),
-    /// It could not be looked at.
+    /// The data could not be read.
     Failed(DataDirError),
 }
 
@@ -73,12 +71,12 @@ impl From<DataDirError> for Stop {
     }
 }
 
-/// The names in a directory; `None` if it is not there.
+/// The file names in a directory, or `None` if it does not exist.
 pub(super) type Names = Option<Vec<String>>;
 
 impl DataDir {
-    /// Looks, as far as `probes` ask for. What is broken is part of the answer; an error is that it
-    /// could not be read, of which nothing follows for what is in it.
+    /// Inspects the directory as deeply as `probes` requests. Corruption is part of the result. An error means that
+    /// reading failed, which implies nothing about the data.
     pub(crate) fn inspect(&self, probes: &[Probe]) -> Result<Inspection, DataDirError> {
         let seen = |data| Ok(Inspection { data, log: None });
         match fs::metadata(&self.path) {
@@ -109,7 +107,7 @@ impl DataDir {
         let Some(segments) = segments.filter(|names| has_segment(names)) else {
             return match database {
                 Some(database) if !database.is_fresh() => Err(Stop::Broken(format!(
-                    "it has a database of revision {} and no write-ahead log",
+                    "the database is at revision {}, but there is no WAL",
                     database.revision
                 ))),
                 // The first start was interrupted.
@@ -120,7 +118,7 @@ impl DataDir {
             };
         };
         let snaps = snaps.unwrap_or_default();
-        // Without a database etcd makes one from the log.
+        // Without a database, etcd creates one by replaying the WAL.
         let database = database.unwrap_or_else(Database::none);
         let found = if probes.is_empty() {
             OnDemand::NotYet
@@ -142,14 +140,14 @@ impl DataDir {
         };
         let data = Data::Readable {
             database: database.revision,
-            // It was read for the deep check too, and may as well be told.
+            // The full validation also reads the WAL, so its revision is reported for either probe.
             log: newest,
             deep,
         };
         Ok(Inspection { data, log })
     }
 
-    /// Reads the whole log, and compares it with the database.
+    /// Reads the entire WAL, and checks that it matches the database.
     fn log(
         &self,
         segments: &[String],
@@ -172,9 +170,9 @@ impl DataDir {
         Ok((newest, summary))
     }
 
-    /// Whether its member was ever part of a cluster. An etcd may run on it.
+    /// Returns whether the member was ever part of a cluster. Safe while etcd runs.
     pub(crate) fn past(&self) -> Result<MembershipHistory, DataDirError> {
-        // Read in the order in which etcd makes them.
+        // Read the database before the WAL, the order in which etcd creates them.
         let fresh = match read_database(&database_of(&self.path), Depth::LastRow) {
             Ok(database) => database.is_none_or(|it| it.is_fresh()),
             Err(Stop::Broken(_)) => false,
@@ -191,7 +189,7 @@ impl DataDir {
         Ok(begun(&bytes).map_or(MembershipHistory::Ran, MembershipHistory::Begun))
     }
 
-    /// What happened at the last revision of its database; `None` if nothing did, or it does not tell.
+    /// Returns the fingerprint of the database's last revision, or `None` if there is none or it is unavailable.
     pub(crate) fn last(&self) -> Result<Option<Fingerprint>, DataDirError> {
         let path = database_of(&self.path);
         let opened = open_database(&path).and_then(|file| {
@@ -206,7 +204,7 @@ impl DataDir {
         }
     }
 
-    /// Whose data it is, by its log.
+    /// Returns the member ID in the WAL.
     pub(crate) fn member(&self) -> Result<Option<MemberId>, DataDirError> {
         let segments = names(&wal_dir(&self.path))?.unwrap_or_default();
         let Some(any) = segments.iter().find(|name| is_segment(name)) else {
@@ -218,7 +216,8 @@ impl DataDir {
     fn beginning(&self, segment: &str) -> Result<Vec<u8>, DataDirError> {
         let path = wal_dir(&self.path).join(segment);
         let mut bytes = Vec::new();
-        let read = File::open(&path).and_then(|file| file.take(FIRST).read_to_end(&mut bytes));
+        let read =
+            File::open(&path).and_then(|file| file.take(WAL_HEAD_BYTES).read_to_end(&mut bytes));
         read.map_err(DataDirError::io(&path))?;
         Ok(bytes)
     }
@@ -239,14 +238,14 @@ impl DataDir {
 
     pub(super) fn stop(&self, error: WalError) -> Stop {
         match error {
-            WalError::Damage(damage) => Stop::Broken(format!("its log: {damage}")),
+            WalError::Damage(damage) => Stop::Broken(format!("WAL: {damage}")),
             WalError::Read { segment, source } => {
                 DataDirError::io(&wal_dir(&self.path).join(segment.to_string()))(source).into()
             }
         }
     }
 
-    /// How far its log is, and who the others are; `None` if there is no data. Nothing may run on it.
+    /// Returns the last WAL position and the membership, or `None` if there is no data. etcd must be stopped.
     pub(crate) fn raft_state_of(&self) -> Result<Option<RaftState>, RaftStateError> {
         if !self.is_there()? {
             return Ok(None);
@@ -273,8 +272,8 @@ impl DataDir {
         state.map(Some).map_err(|error| self.stop(error))
     }
 
-    /// The position of the `.snap` file that etcd would start from: the newest that is whole, and
-    /// recorded and committed in the log. Before all entries if there is none.
+    /// Returns the position of the `.snap` file that etcd would start from: the latest intact one that is recorded and
+    /// committed in the WAL. Without such a file, returns index 0.
     pub(super) fn start(&self, snaps: &[String], overview: &Overview) -> Result<Position, Stop> {
         let named = snaps
             .iter()
@@ -293,12 +292,11 @@ impl DataDir {
     }
 }
 
-/// Why it is not known how far a log is.
+/// Why the raft state cannot be determined.
 #[derive(Debug, Error)]
 pub(crate) enum RaftStateError {
-    #[error("the data is broken: {0}")]
+    #[error("the data is corrupt: {0}")]
     Broken(String),
-    /// It could not be read.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
 }
@@ -306,7 +304,7 @@ pub(crate) enum RaftStateError {
 /// A segment and its length.
 pub(super) type OpenSegment = io::Result<(File, u64)>;
 
-/// What is broken is an answer too.
+/// Converts corruption into a probe result. Only I/O failures remain errors.
 fn on_demand<T>(answer: Result<T, Stop>) -> Result<OnDemand<T>, DataDirError> {
     match answer {
         Ok(found) => Ok(OnDemand::Found(found)),
@@ -319,7 +317,7 @@ pub(super) fn names(dir: &Path) -> Result<Names, DataDirError> {
     let read = || -> io::Result<Vec<String>> {
         let names = fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name()));
         let names = names.collect::<io::Result<Vec<_>>>()?.into_iter();
-        // Names that are no text are not etcd's.
+        // etcd only creates UTF-8 names.
         Ok(names.filter_map(|name| name.into_string().ok()).collect())
     };
     match read() {
@@ -329,7 +327,7 @@ pub(super) fn names(dir: &Path) -> Result<Names, DataDirError> {
     }
 }
 
-/// As etcd decides whether a member has ever started.
+/// Returns whether a WAL exists. This is how etcd decides whether a member has ever started.
 fn has_segment(names: &[String]) -> bool {
     names.iter().any(|name| is_segment(name))
 }
@@ -341,13 +339,13 @@ fn is_segment(name: &str) -> bool {
 /// How much of a database is read.
 #[derive(Clone, Copy)]
 pub(super) enum Depth {
-    /// What gives its revision.
+    /// Only the pages required to determine the revision.
     LastRow,
     /// Every page.
     Whole,
 }
 
-/// The members that a database names; none if there is no database.
+/// Returns the members in a database, or an empty list if there is no database.
 pub(super) fn read_members<T>(
     path: &Path,
     read: impl Fn(&[u8], &[u8]) -> Option<T>,
@@ -374,7 +372,7 @@ fn members<T>(
     Ok(all)
 }
 
-/// `None` if it is absent, or empty, which etcd takes for the same.
+/// Opens the database. Returns `None` if the file is missing or empty, which etcd treats alike.
 pub(super) fn open_database(path: &Path) -> Result<Option<FileAt>, Stop> {
     let file = match FileAt::open(path) {
         Ok(file) => file,
@@ -387,12 +385,12 @@ pub(super) fn open_database(path: &Path) -> Result<Option<FileAt>, Stop> {
 pub(super) fn unreadable(path: &Path, error: WalkError<io::Error, RowDamage>) -> Stop {
     match error {
         WalkError::Read(error) => DataDirError::io(path)(error).into(),
-        WalkError::Damage(damage) => Stop::Broken(format!("its database: {damage}")),
-        WalkError::Visit(damage) => Stop::Broken(format!("its database: {damage}")),
+        WalkError::Damage(damage) => Stop::Broken(format!("database: {damage}")),
+        WalkError::Visit(damage) => Stop::Broken(format!("database: {damage}")),
     }
 }
 
-/// `None` if it is absent, or empty, which etcd takes for the same.
+/// Reads the database. Returns `None` if the file is missing or empty.
 pub(super) fn read_database(path: &Path, depth: Depth) -> Result<Option<Database>, Stop> {
     let Some(file) = open_database(path)? else {
         return Ok(None);

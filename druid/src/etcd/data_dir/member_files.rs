@@ -1,4 +1,4 @@
-//! Reads what etcd 3.6 or 3.7 would find in a data directory, while an etcd runs on it.
+//! Reads what etcd 3.6 or 3.7 would find in a data directory, while etcd is running.
 
 use std::fs;
 use std::time::Duration;
@@ -15,19 +15,19 @@ use druid_core::etcd::mvcc::{bucket, meta};
 use super::inspect::{Stop, names, open_database, read_members, unreadable};
 use super::{DataDir, DataDirError, snap_dir, wal_dir};
 
-/// etcd writes and removes files under the reader, so what looks broken is read again, so often.
-const AGAIN: usize = 3;
+/// etcd changes the files concurrently, so a failed read is retried.
+const MAX_RETRIES: usize = 3;
 /// etcd commits its database every 100 ms.
-const PAUSE: Duration = Duration::from_millis(130);
+const RETRY_INTERVAL: Duration = Duration::from_millis(130);
 
 impl DataDir {
     /// Takes no lock, and changes nothing.
     pub(crate) fn member_files(&self) -> Result<MemberFiles, String> {
-        for _ in 0..AGAIN {
+        for _ in 0..MAX_RETRIES {
             if let Ok(files) = self.read_member_files() {
                 return Ok(files);
             }
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(RETRY_INTERVAL);
         }
         self.read_member_files().map_err(|stop| match stop {
             Stop::Broken(why) => why,
@@ -46,10 +46,10 @@ impl DataDir {
         let file = (start.index > 0).then(|| fs::read(&path)).transpose();
         let file = file.map_err(DataDirError::io(&path))?;
         let snap = file.as_deref().map(snap_file::read).transpose();
-        let snap = snap.map_err(|why| Stop::Broken(format!("its raft snapshot: {why}")))?;
-        // Pages of the database have no checksums that would tell of one that was used again meanwhile.
+        let snap = snap.map_err(|why| Stop::Broken(format!("raft snapshot: {why}")))?;
+        // Database pages have no checksums, so a page that was reused during the read is detected by reading twice.
         if rows != self.membership_rows()? {
-            return Err(Stop::Broken("its members are changing".to_owned()));
+            return Err(Stop::Broken("the membership is changing".to_owned()));
         }
         let files = member_files(&segments, snap.unwrap_or_default(), rows);
         files.map_err(|error| self.stop(error))
@@ -58,7 +58,7 @@ impl DataDir {
     fn membership_rows(&self) -> Result<MembershipRows, Stop> {
         let path = self.database();
         let Some(file) = open_database(&path)? else {
-            return Err(Stop::Broken("it has no member/snap/db".to_owned()));
+            return Err(Stop::Broken("member/snap/db does not exist".to_owned()));
         };
         let mut conf_state = None;
         let read = || {

@@ -1,4 +1,4 @@
-//! Gives the database of a member whose log is damaged a new one.
+//! Rebuilds the data directory of a member that has a corrupt WAL and an intact database.
 
 use std::fs::{self, File};
 use std::io;
@@ -19,13 +19,11 @@ use super::{DataDir, DataDirError, database_of, step, wal_dir};
 /// Why a member was not rebuilt.
 #[derive(Debug, Error)]
 pub(crate) enum RebuildError {
-    /// Its database is damaged, too.
+    /// The database is also corrupt.
     #[error("{0}")]
     Broken(String),
-    /// Its database does not suffice.
     #[error(transparent)]
     Not(#[from] NotRebuilt),
-    /// It could not be read or written.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
 }
@@ -40,7 +38,7 @@ impl From<Stop> for RebuildError {
 }
 
 impl DataDir {
-    /// How far its member would get.
+    /// Returns the revision that a rebuild would reach.
     pub(crate) fn rebuilt(&self) -> Result<OnDemand<Revision>, DataDirError> {
         match self.salvage() {
             Ok(rebuilt) => Ok(OnDemand::Found(rebuilt.revision)),
@@ -49,14 +47,14 @@ impl DataDir {
         }
     }
 
-    /// Makes a copy of the database with a new log, and puts it in the place of the data directory. Returns
-    /// where that is now, with all that was in it.
+    /// Replaces the data directory with a copy of the database and a new WAL. Returns the new path of the old
+    /// directory, which is unchanged.
     pub(crate) fn rebuild(&self, now: Timestamp) -> Result<Option<PathBuf>, RebuildError> {
         let rebuilt = self.salvage()?;
         if rebuilt.lost {
             tracing::warn!(
                 revision = %rebuilt.revision,
-                "the damaged log had more than can be read: what was written last may be lost"
+                "part of the corrupt WAL is unreadable; the latest writes may be lost"
             );
         }
         let building = self.begin()?;

@@ -1,5 +1,4 @@
-//! What a recovery has done to a volume: a file beside the data directory, so that it is known as long
-//! as the data is, and gone when that is.
+//! The recovery state of a volume. It is stored next to the data directory, so it has the same lifetime as the data.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
@@ -9,14 +8,14 @@ use druid_core::sidecar::recovery::Memory;
 
 use super::{DataDir, DataDirError, step, sync_dir};
 
-/// The name of the file.
+/// The file that contains the last recovery order.
 const RECOVERED: &str = "recovered";
-/// The name of the file that says that the member was told to wait.
+/// The file that exists while the member is on hold.
 const HELD: &str = "held";
 
 impl DataDir {
-    /// What was begun or carried out last. One that cannot be read counts for none: to carry out
-    /// an instruction again is safe where it is given again.
+    /// Returns the last order that was started or completed. An invalid file counts as no order, because it is safe to
+    /// repeat an order that is still in effect.
     pub(crate) fn recovered(&self) -> Result<Option<Memory>, DataDirError> {
         let path = self.parent.join(RECOVERED);
         match fs::read(&path) {
@@ -26,18 +25,18 @@ impl DataDir {
         }
     }
 
-    /// Remembers what was begun or carried out.
+    /// Records a started or completed order.
     pub(crate) fn remember(&self, memory: &Memory) -> Result<(), DataDirError> {
         self.write(RECOVERED, &memory.to_text())
     }
 
-    /// Whether its member was told to wait, and not told anything else since.
+    /// Returns whether the member was put on hold and has not been released since.
     pub(crate) fn held(&self) -> Result<bool, DataDirError> {
         let path = self.parent.join(HELD);
         path.try_exists().map_err(DataDirError::io(&path))
     }
 
-    /// Remembers or forgets that.
+    /// Records or clears a hold.
     pub(crate) fn remember_held(&self, held: bool) -> Result<(), DataDirError> {
         if held == self.held()? {
             return Ok(());
@@ -53,7 +52,7 @@ impl DataDir {
     fn write(&self, name: &str, text: &str) -> Result<(), DataDirError> {
         let path = self.parent.join(name);
         fs::create_dir_all(&self.parent).map_err(DataDirError::io(&self.parent))?;
-        // Written apart, so that half of it is never read.
+        // Write and rename, so that a partial file is never read.
         let part = self.parent.join(format!("{name}.part"));
         let written = OpenOptions::new()
             .write(true)

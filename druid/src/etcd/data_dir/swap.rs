@@ -1,5 +1,5 @@
-//! One data directory in the place of another: the old one or the new one is there, whole, at every
-//! moment, and the old one is still somewhere afterwards.
+//! Replaces a data directory atomically. At every moment, either the old or the new directory is complete and in place.
+//! The old directory is kept.
 
 use std::fs;
 use std::io;
@@ -16,11 +16,10 @@ use super::{DataDir, DataDirError, is_absent, step, sync_dir};
 use crate::files::chown;
 
 impl StagedDataDir {
-    /// Puts it in the place of the data directory, and returns where that is now; `None` if there
-    /// was none, or an empty one.
+    /// Replaces the data directory, and returns the new path of the old one, or `None` if it was missing or empty.
     ///
-    /// It takes the name of what is moved aside first, and is exchanged then. If the process is
-    /// killed between the two, that name has the new one, and the data directory is the old one.
+    /// The staged directory is first renamed to `.before-...` and then exchanged. After a crash between these steps,
+    /// that path has the new data, and the data directory is unchanged.
     pub(crate) fn swap_in(mut self, now: Timestamp) -> Result<Option<PathBuf>, DataDirError> {
         let part = &mut self.part;
         let dir = part.dir.clone();
@@ -29,7 +28,7 @@ impl StagedDataDir {
         give_to_owner(&dir.path, &part.path)?;
         step();
         let there = dir.exchanged(&dir.path);
-        // This takes the place of nothing, or of an empty directory.
+        // This rename succeeds only if the target is missing or empty.
         match fs::rename(dir.exchanged(&part.path), &there) {
             Ok(()) => {
                 if there == dir.path {
@@ -60,7 +59,7 @@ impl StagedDataDir {
     }
 }
 
-/// A new data directory belongs to whom the old one belonged: etcd may run as somebody else than we do.
+/// Gives the new directory the owner of the old one, because etcd may run as a different user.
 fn give_to_owner(old: &Path, new: &Path) -> Result<(), DataDirError> {
     let owner = |path: &Path| fs::metadata(path).map(|it| (it.uid(), it.gid()));
     let Ok(before) = owner(old) else {
@@ -70,7 +69,7 @@ fn give_to_owner(old: &Path, new: &Path) -> Result<(), DataDirError> {
         return Ok(());
     }
     match chown::all(new.to_owned(), before) {
-        // Who may not give it away is no other user's helper, and keeps it.
+        // An unprivileged process is not restoring on behalf of another user, and remains the owner.
         Err((_, error)) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
         Err((path, error)) => Err(DataDirError::io(&path)(error)),
         Ok(()) => Ok(()),
@@ -78,8 +77,8 @@ fn give_to_owner(old: &Path, new: &Path) -> Result<(), DataDirError> {
 }
 
 impl DataDir {
-    /// Moves the data directory aside, and returns where it is now; `None` if there is none, or an
-    /// empty one, which stays.
+    /// Moves the data directory aside and returns its new path. Returns `None` and does nothing if it is missing or
+    /// empty.
     pub(crate) fn move_aside(&self, now: Timestamp) -> Result<Option<PathBuf>, DataDirError> {
         if !self.is_there()? {
             return Ok(None);
@@ -94,7 +93,7 @@ impl DataDir {
         let aside = if there == self.path {
             self.rename_aside(&self.path, now)?
         } else {
-            // A directory that is empty until what is there is moved into it.
+            // Create an empty directory to receive `member`.
             let aside = self.rename_aside(&self.empty()?, now)?;
             step();
             let moved = fs::rename(&there, self.exchanged(&aside));
@@ -107,7 +106,7 @@ impl DataDir {
         Ok(Some(aside))
     }
 
-    /// What was moved aside, oldest first. druid never deletes any of it.
+    /// Returns the directories that were moved aside, oldest first. druid never deletes them.
     #[cfg(test)]
     pub(crate) fn moved_aside(&self) -> Result<Vec<PathBuf>, DataDirError> {
         let siblings = self.siblings()?.into_iter();
@@ -117,7 +116,7 @@ impl DataDir {
         Ok(aside.into_iter().map(|(_, path)| path).collect())
     }
 
-    /// Gives a directory the first free name of what is moved aside at this time.
+    /// Renames a directory to the first free `.before-<time>-<n>` name.
     fn rename_aside(&self, from: &Path, now: Timestamp) -> Result<PathBuf, DataDirError> {
         let time = now.to_zoned(TimeZone::UTC).strftime("%Y%m%dT%H%M%SZ");
         for n in 1_u32.. {
@@ -134,11 +133,11 @@ impl DataDir {
 
 const BEFORE: &str = ".before-";
 
-/// Time, and the number among those of that time.
+/// The timestamp and sequence number in a name.
 #[cfg(test)]
 type Order = (String, u32);
 
-/// Of the ending of a name; `None` if it is not ours.
+/// Parses a name suffix. Returns `None` if druid did not create it.
 #[cfg(test)]
 fn order(ending: &str) -> Option<Order> {
     let (time, number) = ending.strip_prefix(BEFORE)?.split_once('-')?;
@@ -175,7 +174,7 @@ fn of_rename(dir: &DataDir, error: io::Error) -> DataDirError {
     }
 }
 
-/// Of a rename with flags, which not every file system has.
+/// Converts an error of `renameat2`, whose flags not every file system supports.
 fn of_exchange(dir: &DataDir, errno: Errno) -> DataDirError {
     if [Errno::EINVAL, Errno::ENOSYS, Errno::EOPNOTSUPP].contains(&errno) {
         let path = dir.path.clone();

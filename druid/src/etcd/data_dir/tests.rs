@@ -100,13 +100,13 @@ fn the_member_of_a_data_directory_stands_for_all_of_it() {
 }
 
 #[test]
-fn what_is_restored_belongs_to_whom_the_old_one_belonged() {
+fn restored_directory_keeps_the_previous_owner() {
     use std::os::unix::fs::chown;
 
     for mounted in [false, true] {
         let temp = tempfile::tempdir().unwrap();
         let own = fs::metadata(temp.path()).unwrap();
-        // Who is not root can give to nobody else.
+        // Only root can change the owner.
         let (owner, group) = if own.uid() == 0 {
             (4711, 4712)
         } else {
@@ -200,7 +200,7 @@ fn run_child(does: &str, dir: &DataDir, lives: usize) -> bool {
 }
 
 #[test]
-fn a_kill_at_any_step_leaves_the_old_or_the_new_whole() {
+fn crash_at_any_step_leaves_the_old_or_the_new_directory_intact() {
     let temp = tempfile::tempdir().unwrap();
     let dir = dir_in(&temp);
     build(&dir, b"new").swap_in(now()).unwrap();
@@ -332,7 +332,7 @@ fn an_empty_directory_is_replaced_and_a_dropped_build_leaves_nothing() {
 }
 
 #[test]
-fn leftovers_are_removed_only_if_they_are_ours_and_nobody_works_there() {
+fn only_abandoned_builds_are_removed() {
     let temp = tempfile::tempdir().unwrap();
     let dir = dir_in(&temp);
     let others = [
@@ -381,7 +381,7 @@ fn a_directory_that_cannot_be_replaced_says_why() {
     let database = File::open(database_of(&dir.path)).unwrap();
     let held = Flock::lock(database, FlockArg::LockExclusive).unwrap();
     let message = format!(
-        "another process holds {}: stop it",
+        "another process holds the lock on {}; stop that process",
         database_of(&dir.path).display()
     );
     assert_eq!(built.swap_in(now()).unwrap_err().to_string(), message);
@@ -442,7 +442,7 @@ fn a_volume_has_one_owner() {
 const DATABASE: &[u8] = include_bytes!("../../../../core/tests/data/etcd-3.5.27.db");
 
 #[test]
-fn what_is_there_is_told_apart() {
+fn inspection_classifies_the_directory() {
     let temp = tempfile::tempdir().unwrap();
     let dir = dir_in(&temp);
     let data = || dir.inspect(&[Probe::Log, Probe::Deep]).unwrap().data;
@@ -457,8 +457,8 @@ fn what_is_there_is_told_apart() {
     let Data::Broken(why) = data() else {
         panic!();
     };
-    assert!(why.starts_with("it has a database of revision "), "{why}");
-    assert!(why.ends_with(" and no write-ahead log"), "{why}");
+    assert!(why.starts_with("the database is at revision "), "{why}");
+    assert!(why.ends_with(", but there is no WAL"), "{why}");
 
     // A log that is not the database's.
     let wal = wal_dir(&dir.path).join("0000000000000000-0000000000000000.wal");
@@ -476,7 +476,7 @@ fn what_is_there_is_told_apart() {
         panic!();
     };
     assert!(
-        why.ends_with("the log ends at 1: it is cut, or another one's"),
+        why.ends_with("the WAL ends at index 1: the WAL is truncated or belongs to another member"),
         "{why}"
     );
     assert_eq!(deep, OnDemand::Broken(why));
@@ -493,7 +493,7 @@ fn what_is_there_is_told_apart() {
     let Data::Broken(why) = data() else {
         panic!();
     };
-    assert!(why.starts_with("its database: "), "{why}");
+    assert!(why.starts_with("database: "), "{why}");
 
     // Without a database etcd replays its log.
     for empty in [true, false] {
@@ -518,12 +518,12 @@ fn what_is_there_is_told_apart() {
     let Data::Readable { log, .. } = data() else {
         panic!();
     };
-    let why = "its log: the write-ahead log does not say whose it is";
+    let why = "WAL: no record contains the member ID";
     assert_eq!(log, OnDemand::Broken(why.to_owned()));
 }
 
 #[test]
-fn what_cannot_be_read_is_an_error_and_not_broken() {
+fn io_error_is_not_reported_as_corruption() {
     let temp = tempfile::tempdir().unwrap();
     let dir = dir_in(&temp);
     make_old(&dir);

@@ -1,5 +1,5 @@
-//! Whose volume it is: a file beside the data directory names the namespace, so that a volume that
-//! was mounted into another's pod is not taken for an empty or a broken one.
+//! Volume ownership. A file next to the data directory names the owning namespace, so that a volume mounted into the
+//! wrong pod is not mistaken for an empty or corrupt one.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Read as _, Write as _};
@@ -9,14 +9,13 @@ use druid_core::sidecar::initialize::Volume;
 
 use super::{DataDir, DataDirError, sync_dir};
 
-/// The name of the file.
 pub(crate) const SAFE_GUARD: &str = "safe_guard";
 
 /// A namespace has at most 63 bytes.
-const LONGEST: u64 = 4096;
+const MAX_OWNER_BYTES: u64 = 4096;
 
-/// Reads the owner, and makes this namespace the owner of a volume without one. Who does not know
-/// its namespace (`POD_NAMESPACE`) asks nothing and owns everything.
+/// Returns the owner, and claims a volume that has none. Without a namespace (`POD_NAMESPACE`), every volume is
+/// accepted.
 pub(crate) fn volume(dir: &DataDir, namespace: Option<&str>) -> Result<Volume, DataDirError> {
     let Some(namespace) = namespace.filter(|namespace| !namespace.is_empty()) else {
         return Ok(Volume::Ours);
@@ -28,7 +27,7 @@ pub(crate) fn volume(dir: &DataDir, namespace: Option<&str>) -> Result<Volume, D
             file.set_permissions(Permissions::from_mode(0o600))
                 .map_err(failed())?;
             let mut text = Vec::new();
-            file.take(LONGEST)
+            file.take(MAX_OWNER_BYTES)
                 .read_to_end(&mut text)
                 .map_err(failed())?;
             String::from_utf8_lossy(&text).trim().to_owned()
@@ -42,7 +41,7 @@ pub(crate) fn volume(dir: &DataDir, namespace: Option<&str>) -> Result<Volume, D
     if !owner.is_empty() {
         return Ok(Volume::Foreign(owner));
     }
-    // Written apart, so that half a name is never read.
+    // Write and rename, so that a partial name is never read.
     let part = dir.parent.join(format!("{SAFE_GUARD}.part"));
     let written = OpenOptions::new()
         .write(true)

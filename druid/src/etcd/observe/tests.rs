@@ -21,7 +21,7 @@ fn members(cluster: &Cluster) -> Vec<(MemberName, Client)> {
 }
 
 #[tokio::test]
-async fn the_same_data_is_never_called_different_across_releases_and_compactions() {
+async fn equal_data_has_equal_hashes_across_versions_and_compactions() {
     let mut cluster = Cluster::start(&[Release::V3_4_34; 3]);
     cluster.nodes[2].stop();
     cluster.restart(2, Release::V3_5_27);
@@ -96,7 +96,7 @@ async fn a_member_that_hangs_costs_its_deadline_and_hides_nothing() {
     );
     assert_eq!(seen.etcd.answers().count(), 2);
     assert!(
-        matches!(&seen.etcd.members[&members[hung].0], Answer::Silent(why) if why.contains("no answer"))
+        matches!(&seen.etcd.members[&members[hung].0], Answer::Silent(why) if why.contains("no response"))
     );
     assert!(matches!(&seen.etcd.membership, Answered::Known(listed) if listed.len() == 3));
 

@@ -22,7 +22,7 @@ fn one(bytes: &[u8]) -> Segments<impl Fn(SegmentName) -> Opened> {
     .unwrap()
 }
 
-/// The log of the first of three, as a restore writes it: its founders are the entries 1 to 3.
+/// The WAL of the first of three restored members. Entries 1 to 3 add the initial members.
 fn of_three() -> (Vec<u8>, [MemberId; 3]) {
     let flag = "a=http://a:1,b=http://b:1,c=http://c:1";
     let cluster = InitialCluster::parse(flag, "tok").unwrap();
@@ -65,7 +65,7 @@ fn stored(id: MemberId, votes: bool) -> StoredMember {
 }
 
 #[test]
-fn all_of_the_log_is_committed_and_the_others_are_removed_after_it() {
+fn entire_wal_is_committed_and_peers_are_removed() {
     let (log, [own, b, c]) = of_three();
     // Neither is known to be committed: the state says 3.
     let log = with(&log, &[put_at(1, 4), put_at(4, 5)]);
@@ -99,7 +99,7 @@ fn all_of_the_log_is_committed_and_the_others_are_removed_after_it() {
 }
 
 #[test]
-fn an_addition_that_was_cut_off_is_made_again() {
+fn interrupted_conversion_is_repeated() {
     let (log, _) = of_three();
     let whole = raft_state(&one(&log), START, &[]).unwrap().alone().unwrap();
     for kept in 0..whole.bytes.len() {
@@ -107,7 +107,7 @@ fn an_addition_that_was_cut_off_is_made_again() {
         let seen = raft_state(&one(&cut), START, &[]).unwrap();
         assert!(
             seen.state.commit == 3,
-            "it has no effect before it is whole"
+            "an incomplete conversion has no effect"
         );
         let again = seen.alone().unwrap();
         let mut broken_first = cut[..usize::try_from(again.offset).unwrap()].to_vec();
@@ -123,11 +123,11 @@ fn an_addition_that_was_cut_off_is_made_again() {
 }
 
 #[test]
-fn who_the_others_are_is_known_from_the_database_too() {
+fn peers_are_also_read_from_the_database() {
     let (log, [own, b, c]) = of_three();
     let d = MemberId(9);
     let start = Position { term: 1, index: 3 };
-    // A `.snap` file of entry 3: the founders' entries are not read any more.
+    // With a `.snap` file at index 3, the entries of the initial members are not read.
     let all = [
         stored(own, true),
         stored(b, true),
@@ -139,14 +139,14 @@ fn who_the_others_are_is_known_from_the_database_too() {
     let mut expected = [b, c, d];
     expected.sort_unstable();
     assert_eq!(seen.alone().unwrap().removed, expected);
-    // One that is added by an entry which the database has not applied.
+    // A member that was added by an unapplied entry.
     let log = with(&log, &[change_at(4, 3, 11), change_at(5, 0, 11)]);
     let seen = raft_state(&one(&log), start, &all).unwrap();
     assert!(seen.alone().unwrap().removed.contains(&MemberId(11)));
 }
 
 #[test]
-fn a_learner_does_not_go_on_alone() {
+fn learner_is_not_converted() {
     let (log, [own, b, _]) = of_three();
     let start = Position { term: 1, index: 3 };
     let of =
@@ -160,14 +160,14 @@ fn a_learner_does_not_go_on_alone() {
             .to_string()
             .contains("is a learner")
     );
-    // The database has not applied yet that it was given a vote, or lost it.
+    // The database has not yet applied the change of the member's voting status.
     let promoted = with(&log, &[change_at(4, 0, own.0)]);
     assert!(of(&promoted, false).unwrap().votes);
     for what in [1, 3] {
         let demoted = with(&log, &[change_at(4, what, own.0)]);
         assert!(!of(&demoted, true).unwrap().votes);
     }
-    // An entry that another one replaced says nothing.
+    // An overwritten entry is ignored.
     let replaced = with(&log, &[change_at(4, 0, own.0), put_at(2, 4)]);
     let seen = of(&replaced, false).unwrap();
     assert_eq!(seen.last, Position { term: 2, index: 4 });
@@ -175,7 +175,7 @@ fn a_learner_does_not_go_on_alone() {
 }
 
 #[test]
-fn a_log_that_changes_members_in_an_unknown_way_is_left_alone() {
+fn unknown_membership_change_is_rejected() {
     let (log, _) = of_three();
     let entry = Message::default().number(1, entry::CONF_CHANGE_V2);
     let entry = entry.number(2, 1).number(3, 4).bytes(4, b"");
@@ -184,7 +184,7 @@ fn a_log_that_changes_members_in_an_unknown_way_is_left_alone() {
 }
 
 #[test]
-fn the_terms_of_raft_never_go_back() {
+fn raft_term_never_decreases() {
     let (log, _) = of_three();
     let state = Message::default().number(1, 9).number(2, 5).number(3, 3);
     let log = with(&log, &[(kind::STATE, state.done())]);
@@ -199,7 +199,7 @@ fn the_terms_of_raft_never_go_back() {
 }
 
 #[test]
-fn genuine_logs_are_understood() {
+fn wals_written_by_etcd_are_parsed() {
     for log in [
         &include_bytes!("../../../../tests/data/data_dir/etcd-3.4.34.wal")[..],
         include_bytes!("../../../../tests/data/data_dir/etcd-3.5.27.wal"),

@@ -7,7 +7,7 @@ fn parse(flag: &str) -> Result<InitialCluster, IdentityError> {
 }
 
 #[test]
-fn numbers_are_those_of_the_genuine_tools() {
+fn ids_match_those_of_etcd_tools() {
     let one = InitialCluster::parse("default=http://localhost:2380", "etcd-cluster").unwrap();
     assert_eq!(one.members()[0].id, MemberId(0x8e9e_05c5_2164_694d));
     assert_eq!(one.id(), ClusterId(0xcdf8_1819_4e3a_8c32));
@@ -107,45 +107,44 @@ fn each_refusal_names_the_flag_and_the_remedy() {
     for (result, expected) in [
         (
             parse("").map(|_| ()),
-            "--initial-cluster is empty; give NAME=URL of every member, for example \
+            "--initial-cluster is empty; specify NAME=URL of every member, for example \
              m0=http://10.0.0.1:2380,m1=http://10.0.0.2:2380",
         ),
         (
             parse("m0,m1=http://a:1").map(|_| ()),
-            "--initial-cluster: `m0` is not NAME=URL; write for example m0=http://10.0.0.1:2380",
+            "--initial-cluster: `m0` is not NAME=URL; use a value such as m0=http://10.0.0.1:2380",
         ),
         (
             parse("=http://a:1").map(|_| ()),
-            "--initial-cluster: `=http://a:1` is not NAME=URL; write for example \
-             m0=http://10.0.0.1:2380",
+            "--initial-cluster: `=http://a:1` is not NAME=URL; use a value such as m0=http://10.0.0.1:2380",
         ),
         (
             parse("m0=http://a:1/").map(|_| ()),
-            "--initial-cluster: `http://a:1/` has a path, if only a slash; write \
-             SCHEME://HOST:PORT, for example http://10.0.0.1:2380",
+            "--initial-cluster: `http://a:1/` has a path or a trailing slash; use SCHEME://HOST:PORT, for example \
+             http://10.0.0.1:2380",
         ),
         (
             parse("m0=http://a:1,m1=http://a:1").map(|_| ()),
-            "--initial-cluster has http://a:1 twice; give each peer URL once",
+            "--initial-cluster lists http://a:1 twice; specify each peer URL once",
         ),
         (
             own("m3", same),
-            "--initial-cluster has no m3, which is --name; it has m2, m0, m1",
+            "--initial-cluster does not list m3 (--name); it lists m2, m0, m1",
         ),
         (
             own("m0", "http://127.0.0.1:1001"),
-            "--initial-advertise-peer-urls is http://127.0.0.1:1001 and --initial-cluster has \
-             http://127.0.0.1:1000 for m0; make them the same",
+            "--initial-advertise-peer-urls is http://127.0.0.1:1001, but --initial-cluster has \
+             http://127.0.0.1:1000 for m0; they must match",
         ),
         (
             own("m0", ""),
-            "--initial-advertise-peer-urls is empty; give this member's peer URLs, for example \
+            "--initial-advertise-peer-urls is empty; specify this member's peer URLs, for example \
              http://10.0.0.1:2380",
         ),
         (
             own("m0", "127.0.0.1:1000"),
-            "--initial-advertise-peer-urls: `127.0.0.1:1000` has no scheme that etcd knows (http, \
-             https, unix, unixs); write SCHEME://HOST:PORT, for example http://10.0.0.1:2380",
+            "--initial-advertise-peer-urls: `127.0.0.1:1000` has no supported scheme (http, https, unix, unixs); \
+             use SCHEME://HOST:PORT, for example http://10.0.0.1:2380",
         ),
         (own("m0", same), ""),
     ] {
@@ -155,7 +154,7 @@ fn each_refusal_names_the_flag_and_the_remedy() {
 }
 
 #[test]
-fn two_members_of_one_number_are_refused() {
+fn duplicate_member_id_is_rejected() {
     // Sorted and joined, the texts of the two are the same.
     let error = parse("a=http://x:1,a=http://y:2,b=http://x:1http://y:2").unwrap_err();
     assert!(
@@ -175,7 +174,6 @@ fn two_members_of_one_number_are_refused() {
     };
     assert_eq!(
         error.to_string(),
-        "--initial-cluster: a and b have the same id ff; change a peer URL or the token \
-         (--initial-cluster-token)"
+        "--initial-cluster: a and b have the same ID ff; change a peer URL or --initial-cluster-token"
     );
 }

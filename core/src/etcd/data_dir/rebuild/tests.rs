@@ -61,7 +61,7 @@ fn rebuilt(segment: &[u8], applied: u64) -> Result<Rebuilt, NotRebuilt> {
     salvage.done(&database(applied), &[own()])
 }
 
-/// What etcd would find: the place that it starts from and its last entry.
+/// Returns the start position and the last entry that etcd would find.
 fn read(rebuilt: &Rebuilt) -> (u64, u64) {
     let name = super::super::wal_read::SegmentName::parse(&rebuilt.log.0).unwrap();
     let open = |_| Ok((rebuilt.log.1.as_slice(), rebuilt.log.1.len() as u64));
@@ -76,7 +76,7 @@ fn read(rebuilt: &Rebuilt) -> (u64, u64) {
 }
 
 #[test]
-fn what_is_damaged_and_applied_costs_nothing() {
+fn corruption_of_an_applied_entry_loses_nothing() {
     let (whole, begins) = log();
     for applied in 1..=LAST {
         for entry in 0..applied {
@@ -94,7 +94,7 @@ fn what_is_damaged_and_applied_costs_nothing() {
 }
 
 #[test]
-fn whatever_byte_is_damaged_it_goes_on_to_the_last_good_entry_and_says_what_is_lost() {
+fn any_corrupt_byte_keeps_the_preceding_entries_and_reports_the_loss() {
     let (whole, begins) = log();
     for applied in [1, 4, LAST] {
         for at in begins[0]..whole.len() - 5000 {
@@ -111,10 +111,10 @@ fn whatever_byte_is_damaged_it_goes_on_to_the_last_good_entry_and_says_what_is_l
 }
 
 #[test]
-fn a_sector_of_zeros_in_the_middle_is_no_end() {
+fn zeroed_sector_does_not_end_the_wal() {
     let (mut bytes, begins) = log();
     bytes[begins[1]..begins[4]].fill(0);
-    // The first record behind it has nothing before it that vouches for it.
+    // The first record after the sector has no preceding checksum to verify against.
     let found = rebuilt(&bytes, 5).unwrap();
     assert_eq!((found.lost, read(&found)), (false, (5, LAST)));
     let found = rebuilt(&bytes, 4).unwrap();
@@ -128,7 +128,7 @@ fn a_database_alone_is_enough() {
 }
 
 #[test]
-fn what_cannot_be_rebuilt_is_not() {
+fn insufficient_database_is_rejected() {
     let (whole, begins) = log();
     assert_eq!(rebuilt(&whole, 0), Err(NotRebuilt::NothingApplied));
     let salvage = || {
@@ -150,7 +150,7 @@ fn what_cannot_be_rebuilt_is_not() {
         database: MemberId(9),
     };
     assert_eq!(salvage().done(&database(4), &[other]), Err(expected));
-    // A whole log that begins long after the database.
+    // An intact WAL that starts long after the database.
     let mut late = Records::default();
     late.record(kind::CRC, &[]);
     late.record(kind::ENTRY, &put(30));

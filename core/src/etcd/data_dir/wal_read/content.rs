@@ -1,4 +1,4 @@
-//! What is in a record, and what an entry does to the store.
+//! Decodes WAL records, and classifies the effect of each entry.
 
 use super::super::identity::ClusterId;
 use super::super::snap_file::Position;
@@ -7,7 +7,7 @@ use super::{BadRecord, HardState};
 use crate::etcd::member::MemberId;
 use crate::etcd::mvcc::wire::{Fields, WireError};
 
-/// What a record says, apart from whose it is.
+/// A record other than metadata or a checksum.
 pub(in crate::etcd::data_dir) enum Record {
     Entry(Entry),
     State(HardState),
@@ -17,12 +17,12 @@ pub(in crate::etcd::data_dir) enum Record {
 pub(in crate::etcd::data_dir) struct Entry {
     pub(in crate::etcd::data_dir) at: Position,
     pub(in crate::etcd::data_dir) may_add: bool,
-    /// Who made the request, if it is in the v2 encoding.
+    /// The origin of the request, if it uses the v2 encoding.
     pub(in crate::etcd::data_dir) v2: Option<V2Origin>,
     pub(in crate::etcd::data_dir) members: Members,
 }
 
-/// Who made a request to the v2 store.
+/// The origin of a request to the v2 store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::etcd::data_dir) enum V2Origin {
     /// A member published its attributes or the cluster version.
@@ -40,17 +40,17 @@ pub(in crate::etcd::data_dir) enum Members {
         kind: u64,
         member: MemberId,
     },
-    /// Raft's `ConfChangeV2`, which no release of etcd up to 3.6 writes, or one that is malformed.
+    /// A malformed change, or raft's `ConfChangeV2`, which no etcd version up to 3.6 writes.
     Unknown,
 }
 
-/// From the record that each segment begins with.
+/// Parses the member and cluster IDs from the metadata record at the start of each segment.
 pub(in crate::etcd::data_dir) fn whose(metadata: &[u8]) -> Option<(MemberId, ClusterId)> {
     let [member, cluster] = numbers(metadata).ok()?;
     (member != 0).then_some((MemberId(member), ClusterId(cluster)))
 }
 
-/// `None` for a record that says nothing of its own.
+/// Decodes a record. Returns `None` for a checksum record.
 pub(in crate::etcd::data_dir) fn record(
     kind: u64,
     data: &[u8],
@@ -68,7 +68,7 @@ pub(in crate::etcd::data_dir) fn record(
     record.map(Some).map_err(|_| BadRecord::Malformed)
 }
 
-/// The first fields of a message, which are numbers; absent ones are 0.
+/// Decodes the first `N` fields of a message as integers. Absent fields are 0.
 fn numbers<const N: usize>(message: &[u8]) -> Result<[u64; N], WireError> {
     let mut numbers = [0; N];
     let mut fields = Fields::of(message);
@@ -105,7 +105,7 @@ fn entry_of(data: &[u8]) -> Result<Entry, WireError> {
         entry::CONF_CHANGE_V2 => Members::Unknown,
         _ => Members::Stay,
     };
-    // A kind that nobody knows may do anything.
+    // An entry of an unknown type is treated as a request that may write.
     let may_add = members == Members::Stay && may_add(request);
     Ok(Entry {
         at,
@@ -115,7 +115,7 @@ fn entry_of(data: &[u8]) -> Result<Entry, WireError> {
     })
 }
 
-/// What is in a request of the v3 store, by the numbers of its fields.
+/// The protobuf field numbers of a request.
 mod request {
     pub(super) const V2_METHOD: u64 = 2;
     pub(super) const V2_PATH: u64 = 3;
@@ -129,7 +129,7 @@ mod request {
 /// The methods of the v2 store, with which 3.4 and 3.5 publish members and the cluster's version.
 const V2_METHODS: [&[u8]; 6] = [b"PUT", b"POST", b"DELETE", b"GET", b"QGET", b"SYNC"];
 
-/// Whether a request may make a revision. One that cannot be read may.
+/// Returns whether a request may create a revision. An unreadable request is assumed to.
 pub(super) fn may_add(request: &[u8]) -> bool {
     let (mut v2, mut v3, mut writes) = (false, false, false);
     let mut fields = Fields::of(request);

@@ -1,4 +1,4 @@
-//! What can be wrong with a log.
+//! The errors of the WAL reader.
 
 use std::io;
 
@@ -6,13 +6,13 @@ use thiserror::Error;
 
 use super::SegmentName;
 
-/// Why a log could not be read to its end.
+/// Why a WAL could not be read completely.
 #[derive(Debug, Error)]
 pub enum WalError {
-    /// It was read, and etcd would not start with it.
+    /// The WAL is corrupt, and etcd would not start with it.
     #[error(transparent)]
     Damage(#[from] WalDamage),
-    /// It could not be read, which says nothing of what is in it.
+    /// An I/O error, which implies nothing about the content.
     #[error("{segment}: {source}")]
     Read {
         segment: SegmentName,
@@ -20,65 +20,57 @@ pub enum WalError {
     },
 }
 
-/// What is wrong with a log.
+/// Corruption in a WAL.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum WalDamage {
-    #[error("there is no segment of the write-ahead log")]
+    #[error("the WAL has no segments")]
     NoSegment,
     #[error("the segment between {before} and {after} is missing")]
     SegmentGap {
         before: SegmentName,
         after: SegmentName,
     },
-    #[error("the segments before {first} are missing, and they are needed from index {from} on")]
+    #[error(
+        "the segments before {first} are missing, but the entries from index {from} are required"
+    )]
     SegmentsMissing {
-        /// The first that there is.
+        /// The first existing segment.
         first: SegmentName,
         from: u64,
     },
-    /// A record that is neither right nor torn.
+    /// An invalid record that is not a torn write.
     #[error("{segment}, offset {offset}: {what}")]
     Record {
         segment: SegmentName,
-        /// The beginning of its frame, bytes from the start of the file.
+        /// The file offset of the record's frame.
         offset: u64,
-        /// What is wrong with it.
         what: BadRecord,
     },
-    /// No member's number in it.
-    #[error("the write-ahead log does not say whose it is")]
+    #[error("no record contains the member ID")]
     NoMetadata,
-    /// The place to start from is not in it.
-    #[error("the write-ahead log has no record of the snapshot at index {0}")]
+    #[error("the WAL has no record of the raft snapshot at index {0}")]
     NoSnapshot(u64),
 }
 
 /// What is wrong with a record.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum BadRecord {
-    /// It is cut, and more segments follow.
-    #[error("the record is cut, in a segment that is not the last")]
+    #[error("the record is truncated, in a segment that is not the last")]
     Cut,
-    /// It is no message.
     #[error("the record is malformed")]
     Malformed,
-    /// Its bytes are other ones than were written.
     #[error("the record does not match its checksum")]
     Checksum,
-    /// A kind that no release writes.
-    #[error("the record is of an unknown kind, {0}")]
+    #[error("the record has the unknown type {0}")]
     Kind(u64),
-    /// Segments of two members.
-    #[error("the record names another member or cluster than the first one does")]
+    #[error("the record has a different member or cluster ID than the first segment")]
     OtherMember,
-    #[error("the entry has index {found}, and the one after {last} is expected")]
-    EntryGap {
-        /// The last one before it.
-        last: u64,
-        found: u64,
-    },
-    /// The snapshot of another history.
-    #[error("the snapshot at index {index} is of term {found}, and the file of term {expected}")]
+    #[error("the entry has index {found}, but the previous entry has index {last}")]
+    EntryGap { last: u64, found: u64 },
+    /// The `.snap` file belongs to a different history.
+    #[error(
+        "the raft snapshot at index {index} has term {found} in the WAL, but term {expected} in its file"
+    )]
     SnapshotTerm {
         index: u64,
         expected: u64,

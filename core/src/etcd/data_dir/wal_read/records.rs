@@ -1,4 +1,4 @@
-//! One segment: frames, checksums, and where it ends.
+//! Reads one WAL segment: frames, checksums and torn writes.
 
 use std::io::{self, BufReader, Read};
 
@@ -6,9 +6,9 @@ use super::BadRecord;
 use crate::etcd::data_dir::wal::{ALIGN, kind};
 use crate::etcd::mvcc::wire::{Fields, WireError};
 
-/// What reaches the disk whole or not at all.
+/// The unit that a disk writes atomically.
 const SECTOR: u16 = 512;
-/// The length of a record stands before it.
+/// The size of the length field that precedes a record.
 const HEAD: u64 = 8;
 
 /// What comes next in a segment.
@@ -23,11 +23,11 @@ pub(super) enum Next<'a> {
 pub(super) struct Segment<R> {
     bytes: BufReader<R>,
     length: u64,
-    /// No segment follows it.
+    /// Whether this is the last segment.
     last: bool,
-    /// Of all records so far, in this segment and those before it.
+    /// The running checksum, including the preceding segments.
     crc: u32,
-    /// The end of the last whole record.
+    /// The end of the last complete record.
     offset: u64,
     /// A record with its padding.
     frame: Vec<u8>,
@@ -53,7 +53,7 @@ impl<R: Read> Segment<R> {
         self.crc
     }
 
-    /// After anything else than a record there is nothing.
+    /// Reads the next record. Any other result ends the segment.
     pub(super) fn next(&mut self) -> io::Result<Next<'_>> {
         self.take(HEAD)?;
         let word = match <[u8; 8]>::try_from(self.frame.as_slice()) {
@@ -99,8 +99,7 @@ impl<R: Read> Segment<R> {
         Ok(Next::Record { kind, data })
     }
 
-    /// Reads so many bytes, fewer at the end of the file. They are not trusted to be there before
-    /// they are, so that a length that is wrong takes no memory.
+    /// Reads up to `length` bytes. The buffer grows with the data read, so a corrupt length allocates nothing extra.
     fn take(&mut self, length: u64) -> io::Result<()> {
         self.frame.clear();
         self.bytes
@@ -118,7 +117,7 @@ impl<R: Read> Segment<R> {
         }
     }
 
-    /// For a record that is there and wrong.
+    /// Classifies an invalid record as torn or corrupt.
     fn wrong(&self, what: BadRecord) -> Next<'static> {
         if self.last && has_empty_sector(&self.frame, self.offset + HEAD) {
             Next::Torn
@@ -160,16 +159,16 @@ impl<'a> Record<'a> {
     }
 }
 
-/// A record and where it ends, as the bytes of a segment have it.
+/// A record within a segment's bytes, and its end offset.
 pub(in crate::etcd::data_dir) struct Frame<'a> {
     pub(in crate::etcd::data_dir) kind: u64,
     pub(in crate::etcd::data_dir) data: &'a [u8],
-    /// What it says the checksum is.
+    /// The stored checksum.
     pub(in crate::etcd::data_dir) crc: u32,
     pub(in crate::etcd::data_dir) end: usize,
 }
 
-/// What stands at a place, if it has the form of a record.
+/// Parses the frame at offset `at`, without verifying its checksum.
 pub(in crate::etcd::data_dir) fn frame(segment: &[u8], at: usize) -> Option<Frame<'_>> {
     let (head, rest) = segment.get(at..)?.split_first_chunk::<8>()?;
     let word = u64::from_le_bytes(*head);
@@ -190,7 +189,7 @@ pub(in crate::etcd::data_dir) fn frame(segment: &[u8], at: usize) -> Option<Fram
 }
 
 impl Frame<'_> {
-    /// The checksum after it, if it is whole. `before`: that of the record before it, if that is known.
+    /// Returns the running checksum if the record is intact. `before` is the previous record's checksum, if known.
     pub(in crate::etcd::data_dir) fn checked(&self, before: Option<u32>) -> Option<u32> {
         let right = match (self.kind, before) {
             (kind::CRC, before) => before.is_none_or(|it| it == self.crc),

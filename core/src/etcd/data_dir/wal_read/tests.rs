@@ -444,7 +444,7 @@ fn what_no_release_writes_is_refused() {
     let error = both(&Log::new().record(9, b"").files(), START).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "0000000000000000-0000000000000000.wal, offset 64: the record is of an unknown kind, 9"
+        "0000000000000000-0000000000000000.wal, offset 64: the record has the unknown type 9"
     );
 }
 
