@@ -1,4 +1,4 @@
-//! The same facts lead to the same status as with etcd-druid, as far as we mean the same.
+//! Compares the status with etcd-druid's output for the same inputs, except for the intended differences.
 #![allow(
     clippy::panic,
     clippy::unwrap_used,
@@ -28,7 +28,7 @@ const BEHIND: [&str; 2] = [
 
 /// Where the reason of a condition is not the same on purpose.
 const OTHERWISE: [(&str, &str, &str); 1] = [
-    // One member of two has registered (B15).
+    // Only one of two members has registered.
     (
         "scenarios/members-odd-holder-identity",
         "Ready",

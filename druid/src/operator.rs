@@ -1,4 +1,4 @@
-//! `druid operator`: brings every Etcd of a Kubernetes cluster to what its spec asks for.
+//! `druid operator`: the controllers that reconcile Etcds and their tasks.
 
 mod args;
 mod client;

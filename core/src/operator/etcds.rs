@@ -1,9 +1,8 @@
-//! The decisions of a reconcile of an Etcd, as values: which spec is followed, which release its
-//! template is of, what its pods were made from, how far the snapshot of an upgrade is, which
-//! volumes pods wait for, when to write the status, and when to reconcile again.
+//! The pure decisions of an Etcd reconcile: the effective spec, the current and target versions, scaling, the state of
+//! pods and snapshots, when to write the status, and when to reconcile again.
 //!
-//! The decisions themselves are elsewhere: [`crate::operator::render`] says what there is to be,
-//! [`crate::upgrade`] which member may go, [`crate::operator::status`] what people are told.
+//! Three larger decisions have their own modules: [`crate::operator::render`] produces the objects, [`crate::upgrade`]
+//! selects the next member to restart, and [`crate::operator::status`] computes the status.
 
 mod approval;
 mod catalog;
@@ -34,19 +33,21 @@ pub use super::images::{BASE, NEXT};
 pub use super::pods::{has_address, ready};
 pub use approval::{Approval, TargetInputs, VersionTarget};
 pub use catalog::{Catalog, NoImage};
-pub use claims::{Growth, awaited, claim_warning, growth, is_bound};
+pub use claims::{Growth, claim_warning, growth, is_bound, unscheduled_claims};
 pub use conflicts::Conflicts;
 pub use connection::{ClientTls, Connection, SidecarConnection, connection, sidecar_connection};
-pub use effective_spec::{EffectiveSpec, effective_spec, is_reconcile_requested, note};
+pub use effective_spec::{
+    EffectiveSpec, effective_spec, is_reconcile_requested, record_applied_spec,
+};
 pub use hibernation::registered_members;
 pub use pace::{Pace, StatusWrite};
 pub use pinned_images::PinnedImages;
-pub use processes::{Process, changed_by_hand, endpoint, incarnation, process, stranded};
+pub use processes::{Process, endpoint, incarnation, manually_changed_template, process, stranded};
 pub use readiness_update::{MemberObjects, ReadinessStep, readiness_step};
 pub use releases::{Releases, UnknownRelease, template_image};
 pub use revisions::{MemberTemplate, RevisionHistory};
 pub use roll_plan::{ReadinessUpdate, RollInputs, RollPlan};
 pub use scale_out::{DeferredScaleOut, ScaleOutInputs, defer_scale_out};
-pub use snapshot::{SNAPSHOT_KEPT, snapshot_task, snapshot_work, task_name};
+pub use snapshot::{SNAPSHOT_TASK_TTL_SECONDS, snapshot_task, snapshot_work, task_name};
 pub use template_hash::{pod_spec_hash, template_hash};
-pub use upgrade_slots::{UpgradeProgress, UpgradeSlots, moves};
+pub use upgrade_slots::{UpgradeProgress, UpgradeSlots, is_progressing};

@@ -1,31 +1,26 @@
-//! What is written into the status of an Etcd about its members, made from facts.
+//! Computes the members, conditions and counters in the status of an Etcd.
 //!
-//! Types, reasons and messages are those of etcd-druid v0.37.1. Every status is a fixed point: as
-//! long as no fact changes but the renewal of leases, it stays the same to the letter, so that an
-//! idle cluster costs no write.
+//! Types, reasons and messages follow etcd-druid v0.37.1. The status is a fixed point: Lease renewals alone do not
+//! change it, so an idle cluster causes no writes.
 //!
-//! # Where it differs from etcd-druid, and why
+//! # Differences from etcd-druid
 //!
-//! - Times change with what is said, not with every reconcile (its status is written every 15 s). For
-//!   the same reason warnings about volumes come without ages and counts, in the order of claims,
-//!   and of several those are shown that began last.
-//! - If members answer, that counts: `Ready` within one reconcile, and not when leases run out a minute
-//!   later. A member that does not serve is `NotReady` with `NotAnswering`, `NotServing` or
-//!   `Learner`; one that serves before it has a lease is `Ready` with `Serving`. A quorum that is
-//!   yet to come is `Unknown` with `QuorumNotFormed`, an election `Unknown` with `NoLeader`.
-//! - A quorum is one of `spec.replicas`, not of the members that have registered: one of three is
-//!   none (B15). If those that are missing would decide, it is `Unknown` with
-//!   `TooFewMembersInStatus`.
-//! - Without a `deltaSnapshotPeriod` the sidecar's own is expected (B1: it crashes).
-//! - A full snapshot has to be there at its slot, and as long after as one may take, so that
-//!   `BackupReady` does not flap around the slot (B13). A failure does not depend on what was said
-//!   before. With deltas switched off, full snapshots are enough.
-//! - While the cluster is hibernated nothing changes, transition times neither (B14).
-//! - A pod is updated if its own revision says so: with `OnDelete`, the counters of a StatefulSet
-//!   never come to agree. So `currentReplicas` is the number of pods that need no update, and
-//!   `replicas` that of all pods (B25).
-//! - `ScaleOperationComplete` is `True` again when the new members serve, not when their pods are asked for; and of
-//!   members that leave when nothing is left of them.
+//! - Timestamps change only with the content, whereas etcd-druid writes the status every 15 s. For the same reason,
+//!   volume warnings have no ages or counts, are sorted by PVC, and show the warnings that started last.
+//! - Responses from members take precedence over Leases, so `Ready` changes within one reconcile instead of a minute
+//!   later. A member that does not serve is `NotReady` with the reason `NotAnswering`, `NotServing` or `Learner`. A
+//!   member that serves before it holds its Lease is `Ready` with `Serving`. The condition is `Unknown` with
+//!   `QuorumNotFormed` before the first quorum, and with `NoLeader` during an election.
+//! - Quorum is based on `spec.replicas`, not on the registered members, so one of three is not a quorum. If the result
+//!   depends on unregistered members, it is `Unknown` with `TooFewMembersInStatus`.
+//! - Without `deltaSnapshotPeriod`, the sidecar's default applies. etcd-druid crashes in that case.
+//! - A full snapshot is due at its scheduled time plus its timeout, so `BackupReady` does not flap. A failure does not
+//!   depend on the previous condition. If delta snapshots are disabled, full snapshots are enough.
+//! - Nothing changes during hibernation, not even transition times.
+//! - A pod's own revision determines whether it is updated, because the counters of a StatefulSet never converge with
+//!   `OnDelete`. `currentReplicas` counts the pods that need no update, and `replicas` counts all pods.
+//! - `ScaleOperationComplete` returns to `True` when the new members serve, not when their pods are requested. After a
+//!   scale-in, it does so when the removed members have been cleaned up.
 
 mod backup;
 mod cluster_id;
@@ -57,16 +52,16 @@ use crate::api::EtcdStatus;
 use crate::api::conditions::{BY_STATUS, Finding, Kind, Truth, find, put};
 use crate::api::names::{MANAGED_BY, MANAGER, PART_OF};
 
-/// The status to write, and how long it stays true.
+/// The status to write, and how long it stays valid.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StatusUpdate {
-    /// The status. What is not about members (operation, errors, generation, upgrade) is as it was.
+    /// The last operation, errors, generation and upgrade are copied from the previous status.
     pub status: EtcdStatus,
-    /// The first moment at which time alone may change it.
+    /// The earliest time at which the status can change without new inputs.
     pub next_change: Option<Timestamp>,
 }
 
-/// The status of an Etcd.
+/// Computes the status of an Etcd.
 pub fn status(inputs: &StatusInputs, now: Timestamp) -> StatusUpdate {
     let mut status = inputs.previous.clone();
     if !inputs.runtime_components {
@@ -84,7 +79,7 @@ pub fn status(inputs: &StatusInputs, now: Timestamp) -> StatusUpdate {
         let before = status.members.take().unwrap_or_default();
         let written = members::written(&members, &before, timing);
         status.members = (!written.is_empty()).then_some(written);
-        found(inputs, &members, &mut timing)
+        conditions(inputs, &members, &mut timing)
     };
     let ready = |it: &Finding| it.kind == Kind::AllMembersReady && it.status == Truth::True.word();
     let all_ready = found.iter().any(ready);
@@ -106,12 +101,12 @@ pub fn status(inputs: &StatusInputs, now: Timestamp) -> StatusUpdate {
     }
 }
 
-/// The first moment at which time alone may change the status: a lease runs out, a snapshot is due.
+/// Returns when time alone can change the status, for example because a Lease expires or a snapshot is due.
 pub fn next_change(inputs: &StatusInputs, now: Timestamp) -> Option<Timestamp> {
     status(inputs, now).next_change
 }
 
-fn found(inputs: &StatusInputs, members: &[Member], timing: &mut Timing) -> Vec<Finding> {
+fn conditions(inputs: &StatusInputs, members: &[Member], timing: &mut Timing) -> Vec<Finding> {
     let mut found = vec![
         quorum::ready(inputs, members, timing),
         all_ready(inputs, members),
@@ -124,7 +119,7 @@ fn found(inputs: &StatusInputs, members: &[Member], timing: &mut Timing) -> Vec<
     found
 }
 
-/// The condition `AllMembersReady`.
+/// Computes the condition `AllMembersReady`.
 fn all_ready(inputs: &StatusInputs, members: &[Member]) -> Finding {
     let kind = Kind::AllMembersReady;
     if members.is_empty() {
@@ -135,15 +130,15 @@ fn all_ready(inputs: &StatusInputs, members: &[Member]) -> Finding {
         let message = "All members are ready";
         Finding::new(kind, Truth::True, "AllMembersReady", message)
     } else {
-        let message = format!("{NOT_ALL}{}", starts(inputs));
+        let message = format!("{NOT_ALL_READY}{}", start_reports(inputs));
         Finding::new(kind, Truth::False, "NotAllMembersReady", message)
     }
 }
 
-const NOT_ALL: &str = "At least one member is not ready";
+const NOT_ALL_READY: &str = "At least one member is not ready";
 
-/// What sidecars say of members that have not started, each after a separator.
-fn starts(inputs: &StatusInputs) -> String {
+/// Formats the sidecars' reports about members that have not started, as a message suffix.
+fn start_reports(inputs: &StatusInputs) -> String {
     let all = inputs.leases.iter();
     let all = all.filter_map(|(member, it)| Some(format!("{member}: {}", it.start.as_ref()?)));
     let all: Vec<_> = all.collect();
@@ -154,16 +149,19 @@ fn starts(inputs: &StatusInputs) -> String {
     }
 }
 
-/// Why members have not started, if a status says so.
+/// Extracts from a status why members have not started.
 pub fn not_started(status: &EtcdStatus) -> Option<&str> {
     let condition = find(status, Kind::AllMembersReady)?;
-    condition.message.strip_prefix(NOT_ALL)?.strip_prefix(": ")
+    condition
+        .message
+        .strip_prefix(NOT_ALL_READY)?
+        .strip_prefix(": ")
 }
 
-/// What was said last, as far as it was said.
+/// Returns the conditions of a hibernated cluster, which keep their last status.
 fn hibernated(inputs: &StatusInputs) -> Vec<Finding> {
-    let looked_at = |kind: &Kind| *kind != Kind::BackupReady || inputs.backup.is_some();
-    let kinds = BY_STATUS.into_iter().filter(looked_at);
+    let applies = |kind: &Kind| *kind != Kind::BackupReady || inputs.backup.is_some();
+    let kinds = BY_STATUS.into_iter().filter(applies);
     kinds
         .map(|kind| {
             let before = find(&inputs.previous, kind);

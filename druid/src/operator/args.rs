@@ -1,70 +1,70 @@
-//! The command line: etcd-druid's flags, and where the API server is.
+//! The operator's command line, including etcd-druid's deprecated flags.
 
 use std::path::PathBuf;
 
 use clap::ArgAction::Set;
 use druid_core::operator::DeprecatedFlags;
 
-/// Bring every Etcd of a Kubernetes cluster to what its spec asks for, and do what its tasks ask for.
+/// Run the Kubernetes operator that reconciles Etcds and their tasks.
 ///
-/// Takes the place of etcd-druid: the same custom resources, configuration file, flags, image vector
-/// and lease. The custom resources have to be defined first: druid crds | kubectl apply --server-side
-/// -f -
+/// Replaces etcd-druid, and uses the same custom resources, configuration file, flags, image vector and leader election
+/// Lease. Install the CRDs first:
+///
+/// druid crds | kubectl apply --server-side -f -
 ///
 /// The word `operator` may be omitted if a flag follows, as in Gardener's `--config=FILE`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
-With leaderElection.enabled, several may run: one works, the others stand by and are ready. Who leads \
-and cannot renew the lease stops at once, begins anew, and stands by. SIGTERM ends it in order: the lease is given \
-back, and another takes over without a wait.
+With leaderElection.enabled, several replicas can run: the leader reconciles, and the others are ready on standby. \
+A leader that cannot renew the Lease stops at once and restarts on standby. On SIGTERM the leader releases the \
+Lease, so another replica takes over without waiting for it to expire.
 
 /healthz, /readyz and /metrics are served on server.metrics.port (8080).
 
 Environment:
-  IMAGEVECTOR_OVERWRITE  a file that says which images are run, instead of those that are built in
-  KUBECONFIG             where the API server is; not needed in a pod
-  POD_NAME, POD_NAMESPACE  who leads, and where the lease is
-  RUST_LOG               how much is logged, instead of logging.logLevel
+  IMAGEVECTOR_OVERWRITE    image vector file that overrides the built-in images
+  KUBECONFIG               kubeconfig file; not required in a pod
+  POD_NAME, POD_NAMESPACE  leader election identity, and namespace of the Lease
+  RUST_LOG                 log filter; overrides logging.logLevel
 
-Exit codes: 0 ended as asked, 1 something is not as it must be to begin, or a part of it failed, 2 the \
-configuration cannot be used: all that is wrong with it is printed, 64 the command line makes no sense.
+Exit codes: 0 graceful shutdown, 1 startup or a controller failed, 2 invalid configuration (all errors are printed), \
+64 invalid command line.
 
-A configuration file:
+Example configuration file:
   apiVersion: config.druid.gardener.cloud/v1alpha1
   kind: OperatorConfiguration
   leaderElection: { enabled: true }
   controllers:
     etcd: { enableEtcdSpecAutoReconcile: true, maxConcurrentUpgrades: 1 }
-  featureGates: { UpgradeEtcdVersion: true }   # from etcd 3.4.34 to 3.5.27, and back if it is false again
+  featureGates: { UpgradeEtcdVersion: true }   # upgrades etcd 3.4.34 to 3.5.27; false rolls back
 
 Examples:
   druid operator --config operator.yaml
   druid operator --config operator.yaml --namespace shoot--a--b --kubeconfig ~/.kube/config")]
 pub(crate) struct Args {
-    /// The configuration, YAML. With it, the deprecated flags have no effect.
+    /// Configuration file (YAML). If set, the deprecated flags are ignored.
     #[arg(long, value_name = "FILE")]
     pub(super) config: Option<PathBuf>,
-    /// Only these namespaces, with commas in between; all of them if not given.
+    /// Comma-separated namespaces to watch. Default: all namespaces.
     #[arg(long, short, value_name = "NAMESPACE", value_delimiter = ',')]
     pub(super) namespace: Vec<String>,
-    /// Where the API server is and who we are; KUBECONFIG says it too. In a pod it is known.
+    /// Kubeconfig file. Default: KUBECONFIG, or else the in-cluster configuration.
     #[arg(long, value_name = "FILE")]
     pub(super) kubeconfig: Option<PathBuf>,
     #[command(
         flatten,
-        next_help_heading = "Deprecated: what the file says, without one"
+        next_help_heading = "Deprecated flags (ignored with --config)"
     )]
     flags: Flags,
 }
 
 impl Args {
-    /// What the deprecated flags say.
     pub(super) fn deprecated(&self) -> DeprecatedFlags {
         self.flags.clone().into()
     }
 }
 
-/// The deprecated flags. What each stands for is in its help, in the words of the file.
+/// Declares the deprecated flags. The help of each flag is the configuration key that replaces it.
 macro_rules! flags {
     (
         values { $($value:ident: $kind:ty, $name:literal, $stands:literal;)* }

@@ -12,8 +12,7 @@ use tower::limit::RateLimitLayer;
 
 use crate::kubeconfig::{why, with_valid_token};
 
-/// For a connection to come about.
-const CONNECT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Error)]
 pub(super) enum ClientError {
@@ -25,28 +24,28 @@ pub(super) enum ClientError {
     #[error("KUBECONFIG: {}", why(.0))]
     Environment(KubeconfigError),
     #[error(
-        "no API server is known ({0}): outside of a pod, name a kubeconfig with --kubeconfig or KUBECONFIG"
+        "no in-cluster configuration ({0}); outside a pod, specify a kubeconfig with --kubeconfig or KUBECONFIG"
     )]
     NotInAPod(#[from] InClusterError),
-    #[error("the API server's address, certificates or token cannot be used: {}", why(.0))]
+    #[error("invalid API server address, certificate or token: {}", why(.0))]
     Unusable(#[from] kube::Error),
 }
 
-/// Two clients, so that what keeps the lease never waits for the rest.
+/// Two clients, so that Lease renewals never queue behind other requests.
 pub(super) struct Clients {
-    /// As fast as it is configured.
+    /// Has the configured rate limit.
     pub(super) work: Client,
-    /// Without a limit.
+    /// Has no rate limit.
     pub(super) lease: Client,
 }
 
-/// By the flag, `KUBECONFIG`, or what a pod is given, in this order.
+/// Creates the clients from `--kubeconfig`, `KUBECONFIG` or the in-cluster configuration, in that order.
 pub(super) async fn clients(
     kubeconfig: Option<&Path>,
     limits: Limits,
 ) -> Result<Clients, ClientError> {
     let mut config = with_valid_token(config(kubeconfig).await?)?;
-    config.connect_timeout = Some(CONNECT);
+    config.connect_timeout = Some(CONNECT_TIMEOUT);
     Ok(Clients {
         lease: Client::try_from(config.clone())?,
         work: limited(config, limits)?,
@@ -72,7 +71,7 @@ async fn config(kubeconfig: Option<&Path>) -> Result<Config, ClientError> {
     }
 }
 
-/// So many requests at once, and no more in the time that they take at the given rate.
+/// Returns a client that sends at most `burst` requests in each window of `burst / per_second` seconds.
 fn limited(config: Config, limits: Limits) -> Result<Client, ClientError> {
     let builder = ClientBuilder::try_from(config)?;
     #[cfg(debug_assertions)]
@@ -81,7 +80,7 @@ fn limited(config: Config, limits: Limits) -> Result<Client, ClientError> {
         return Ok(builder.build());
     };
     let burst = f64::from(limits.burst);
-    // A rate so small that its time is no length of time is one request in a very long one.
+    // A very small rate overflows the duration.
     let window = Duration::try_from_secs_f64(burst / per_second).unwrap_or(Duration::MAX);
     let layer = RateLimitLayer::new(limits.burst.into(), window);
     Ok(builder.with_layer(&layer).build())

@@ -1,4 +1,4 @@
-//! In builds for tests: an operator that dies after a write, as often as it is told to.
+//! Crashes the operator after a given number of API writes. Only debug builds include this module, for tests.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
@@ -10,13 +10,12 @@ use futures_util::future::BoxFuture;
 use http::{Method, Request};
 use tower::{Layer, Service};
 
-/// After how many writes it dies, each time. Nothing of the program is left then but its arguments, as
-/// after a crash; it begins again at once, which a container does only after longer and longer pauses.
+/// The number of writes between crashes. A crash re-executes the binary, which loses all state like a container restart
+/// but avoids kubelet's backoff.
 const EVERY: &str = "DRUID_TEST_DIES_EVERY_WRITES";
-/// After how many writes it dies once.
+/// The number of writes before a single crash.
 const ONCE: &str = "DRUID_TEST_DIES_AFTER_WRITES";
 
-/// Ends the process after so many writes.
 #[derive(Clone, Debug)]
 pub(super) struct CrashInjection {
     left: Option<Arc<AtomicU64>>,
@@ -44,7 +43,7 @@ impl<S> Layer<S> for CrashInjection {
     }
 }
 
-/// The client of the API server, with its writes counted.
+/// An API client that counts its writes.
 #[derive(Clone, Debug)]
 pub(super) struct CrashingService<S> {
     inner: S,
@@ -92,7 +91,7 @@ fn die() {
     let Ok(program) = std::env::current_exe() else {
         return;
     };
-    // It does not come back.
+    // `exec` returns only on failure.
     let _ = Command::new(program)
         .args(std::env::args_os().skip(1))
         .env_remove(ONCE)

@@ -1,4 +1,4 @@
-//! `druid crds`: the definitions of the custom resources.
+//! `druid crds`: prints the CRDs.
 
 use std::process::ExitCode;
 
@@ -6,14 +6,14 @@ use clap::ValueEnum;
 use druid_core::api::Kind;
 use thiserror::Error;
 
-/// Print the custom resource definitions, for `kubectl apply --server-side -f -`.
+/// Print the CRDs, for `kubectl apply --server-side -f -`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
 Examples:
   druid crds | kubectl apply --server-side -f -
   druid crds etcds etcdopstasks")]
 pub(crate) struct Args {
-    /// Which; all of them if left out.
+    /// CRDs to print. Default: all.
     #[arg(value_enum)]
     names: Vec<Name>,
 }
@@ -45,16 +45,15 @@ impl Name {
     }
 }
 
-/// Why they were not printed.
 #[derive(Debug, Error)]
 enum CrdsError {
-    #[error("the types give no schema: {0}")]
+    #[error("cannot generate the schema: {0}")]
     Schema(#[from] serde_json::Error),
-    #[error("the schema cannot be written as YAML: {0}")]
+    #[error("cannot serialize the schema as YAML: {0}")]
     Yaml(#[from] serde_saphyr::ser_error::Error),
 }
 
-/// Prints YAML, a document for each.
+/// Prints one YAML document per CRD.
 pub(crate) fn run(args: &Args) -> ExitCode {
     let mut kinds: Vec<Kind> = args.names.iter().map(|name| name.kind()).collect();
     kinds.dedup();
@@ -67,7 +66,7 @@ pub(crate) fn run(args: &Args) -> ExitCode {
         .collect();
     match documents {
         Ok(documents) => {
-            // Nobody reads it: the exit code still tells.
+            // A closed standard output is not an error.
             let _ = crate::output::document(&format!("---\n{}", documents.join("---\n")));
             ExitCode::SUCCESS
         }

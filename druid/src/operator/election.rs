@@ -1,4 +1,4 @@
-//! Keeps a Lease, or waits for one. The rules are in [`druid_core::operator::election`].
+//! Leader election: acquires and renews a Lease. The rules are in [`druid_core::operator::election`].
 
 use std::time::{Duration, Instant};
 
@@ -12,32 +12,31 @@ use tokio::task::JoinHandle;
 
 use crate::clock;
 
-/// How long one request may take; a leader has time for two before its deadline.
-const ANSWER: Duration = Duration::from_secs(4);
+/// Short enough for a leader to make two requests before its renew deadline.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// How often one that does not lead looks at least: nobody works between the end of one and the beginning
-/// of another.
+/// The longest interval at which a standby replica reads the Lease. Nothing is reconciled during a failover.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// One operator's election.
+/// This replica's part in the election.
 #[derive(Debug)]
 pub(crate) struct Election {
-    /// Whether this one leads. It turns true once, and never false: who loses the lease begins anew.
+    /// Whether this replica is the leader. It never returns to `false`: a replica that loses the Lease restarts.
     pub(crate) leads: watch::Receiver<bool>,
-    /// Ends when it is no longer to lead.
+    /// Ends when this replica must stop leading.
     pub(crate) task: JoinHandle<ElectionEnd>,
 }
 
 /// Why an election is over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ElectionEnd {
-    /// As asked; the lease was given back.
+    /// A stop was requested, and the Lease was released.
     Stopped,
-    /// The lease is another's, or could not be renewed in time.
+    /// Another replica holds the Lease, or the renewal timed out.
     Lost,
 }
 
-/// Begins. `me` differs from the names of all other processes.
+/// Starts the election. The identity `me` must be unique among all replicas.
 pub(crate) fn start(
     api: Api<Lease>,
     name: String,
@@ -67,7 +66,7 @@ struct Candidate {
 
 impl Candidate {
     async fn run(mut self, retry: SignedDuration, mut stop: watch::Receiver<bool>) -> ElectionEnd {
-        let retry = Duration::try_from(retry).unwrap_or(ANSWER);
+        let retry = Duration::try_from(retry).unwrap_or(REQUEST_TIMEOUT);
         loop {
             if self.round().await == Step::Lost {
                 return ElectionEnd::Lost;
@@ -105,7 +104,7 @@ impl Candidate {
             Ok(()) => {
                 self.campaign.written(lease.clone(), begun);
                 if !self.sender.send_replace(true) {
-                    tracing::info!(lease = %self.name, "this operator leads");
+                    tracing::info!(lease = %self.name, "became the leader");
                 }
                 step
             }
@@ -114,12 +113,12 @@ impl Candidate {
     }
 
     fn failed(&self, why: &str) -> Step {
-        tracing::warn!(lease = %self.name, why, "the lease was not renewed");
+        tracing::warn!(lease = %self.name, why, "failed to acquire or renew the leader election Lease");
         let over = self.campaign.failed(self.moment());
         over.unwrap_or(Step::Stand)
     }
 
-    /// Creates it, or replaces what was read and nothing else.
+    /// Creates the Lease, or replaces it if it still has the resource version that was read.
     async fn write(&self, held: &LeaderRecord, version: Option<String>) -> Result<(), String> {
         let lease = lease(&self.name, held, version);
         let params = PostParams::default();
@@ -145,10 +144,10 @@ impl Candidate {
                 version
             }
             Ok(None) => return,
-            Err(why) => return tracing::warn!(why, "the lease was not given back"),
+            Err(why) => return tracing::warn!(why, "failed to release the leader election Lease"),
         };
         if let Err(why) = self.write(&free, version).await {
-            tracing::warn!(why, "the lease was not given back");
+            tracing::warn!(why, "failed to release the leader election Lease");
         }
     }
 
@@ -161,9 +160,12 @@ impl Candidate {
 }
 
 async fn within<T>(call: impl Future<Output = kube::Result<T>>) -> Result<T, String> {
-    match tokio::time::timeout(ANSWER, call).await {
+    match tokio::time::timeout(REQUEST_TIMEOUT, call).await {
         Ok(answer) => answer.map_err(|error| error.to_string()),
-        Err(_) => Err(format!("no answer within {} s", ANSWER.as_secs())),
+        Err(_) => Err(format!(
+            "no response within {} s",
+            REQUEST_TIMEOUT.as_secs()
+        )),
     }
 }
 

@@ -1,8 +1,7 @@
-//! The controller of Etcds. `reconcile.rs` is the page: observe, decide, act, report.
+//! The Etcd controller. Start reading at `reconcile.rs`: observe, decide, act, report.
 //!
-//! Watches keep of every object only what says whether its Etcd has to be reconciled
-//! (`watches.rs`); a reconcile asks the API server and the members themselves. An Etcd that does
-//! not change costs no request.
+//! The watches (`watches.rs`) cache only enough of each object to detect that its Etcd needs a reconcile. A reconcile
+//! queries the API server and the members directly. An idle Etcd causes no requests.
 
 mod apis;
 mod cache;
@@ -71,41 +70,36 @@ use network::Network;
 use rollout::Rollout;
 use watches::WatchedEtcd;
 
-/// Who reports, as etcd-druid names itself.
+/// The source of Events. etcd-druid uses the same name.
 const CONTROLLER: &str = "etcd-controller";
-/// So many are reconciled at once at the least: a reconcile waits for answers most of the time.
-const AT_ONCE: usize = 16;
-/// For so long at most the Etcds are listed alone. One namespace that is forbidden must not hold up the others.
+/// A reconcile mostly waits for responses, so the controller uses at least this many workers.
+const MIN_WORKERS: usize = 16;
+/// The longest time that the other watches wait for the initial list of Etcds. A forbidden namespace must not block the
+/// other namespaces.
 const HEAD_START: Duration = Duration::from_secs(15);
 
-/// How the controller runs.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
-    /// As the operator is configured.
     pub(crate) config: EtcdController,
     /// The order of upgrades.
     pub(crate) rollout: Option<Policy>,
-    /// The feature gates.
     pub(crate) gates: Gates,
-    /// Which images are run.
     pub(crate) images: ImageVector,
-    /// Where Etcds are worked on.
     pub(crate) namespaces: Namespaces,
-    /// Where on nodes Local stores may be.
+    /// The host paths that Local backup stores may use.
     pub(crate) host_paths: HostPaths,
-    /// Whether sidecars take snapshots on demand only for clients that they know.
+    /// Whether sidecars require a client certificate for on-demand snapshots.
     pub(crate) known_clients: bool,
     /// Registry credentials for all pods.
     pub(crate) image_pull_secrets: Vec<LocalObjectReference>,
-    /// Who reports, in Events: the name of the pod.
+    /// The pod name, which Events carry as their reporting instance.
     pub(crate) instance: Option<String>,
-    /// Counts for `/metrics`.
     pub(crate) metrics: Counts,
     /// The required RBAC permissions that the operator lacks.
     pub(crate) permissions: Permissions,
 }
 
-/// What every reconcile has in common.
+/// The state that all reconciles share.
 struct Context {
     apis: Apis,
     config: EtcdController,
@@ -119,10 +113,10 @@ struct Context {
     caches: Mutex<HashMap<ObjectKey, Box<ReconcileCache>>>,
     in_sync: InSync,
     network: Network,
-    /// How long an upgrade may take for what it does.
+    /// The timeouts and retry limits of an upgrade.
     limits: Limits,
-    /// Whose release is being changed: as many at once as the configuration says.
-    rolling: Mutex<UpgradeSlots<ObjectKey>>,
+    /// Limits the number of concurrent version changes.
+    upgrade_slots: Mutex<UpgradeSlots<ObjectKey>>,
     rollout: Option<Rollout>,
     /// Queues a reconcile.
     queue: workqueue::Sender,
@@ -138,7 +132,7 @@ impl Context {
         network: Network,
         queue: workqueue::Sender,
     ) -> Self {
-        let most = usize::try_from(settings.config.max_upgrades).unwrap_or(usize::MAX);
+        let max_upgrades = usize::try_from(settings.config.max_upgrades).unwrap_or(usize::MAX);
         let version = |release| releases.of(release).0;
         let target = Target {
             series: settings
@@ -176,27 +170,28 @@ impl Context {
                 member: settings.config.member_start_timeout,
                 ..Limits::default()
             },
-            rolling: Mutex::new(UpgradeSlots::new(most)),
+            upgrade_slots: Mutex::new(UpgradeSlots::new(max_upgrades)),
             queue,
             status_is_pruned: AtomicBool::new(false),
         }
     }
 
-    /// What was remembered of an Etcd. It is with its reconcile, until it is kept again.
-    fn cache(&self, key: &ObjectKey) -> Box<ReconcileCache> {
+    /// Takes the cache of an Etcd for one reconcile. The placeholder left behind reveals a reconcile that panicked
+    /// before [`Self::store_cache`].
+    fn take_cache(&self, key: &ObjectKey) -> Box<ReconcileCache> {
         let mut unfinished = Box::<ReconcileCache>::default();
         unfinished.unfinished = true;
         let mut caches = self.caches.lock().unwrap_or_else(PoisonError::into_inner);
         caches.insert(key.clone(), unfinished).unwrap_or_default()
     }
 
-    fn keep(&self, key: &ObjectKey, mut cache: Box<ReconcileCache>) {
+    fn store_cache(&self, key: &ObjectKey, mut cache: Box<ReconcileCache>) {
         cache.unfinished = false;
         let mut caches = self.caches.lock().unwrap_or_else(PoisonError::into_inner);
         caches.insert(key.clone(), cache);
     }
 
-    /// Set if all was well with an Etcd that is not being reconciled.
+    /// Returns the idle state, if the last reconcile found nothing to do and none is running.
     fn idle(&self, key: &ObjectKey) -> Option<cache::Idle> {
         let caches = self.caches.lock().unwrap_or_else(PoisonError::into_inner);
         caches.get(key).and_then(|it| it.idle.clone())
@@ -208,32 +203,37 @@ impl Context {
         drop(caches);
         self.in_sync.forget(key);
         self.metrics.forget(key);
-        self.leave(key);
+        self.release_upgrade_slot(key);
     }
 
     fn status_is_pruned(&self) -> bool {
         self.status_is_pruned.load(Ordering::Relaxed)
     }
 
-    /// Whether the release of this Etcd may be changed now.
-    fn enter(&self, key: &ObjectKey, begun: UpgradeProgress) -> bool {
-        let mut rolling = self.rolling.lock().unwrap_or_else(PoisonError::into_inner);
-        rolling.enter(key, begun)
+    /// Returns whether this Etcd may change its version now. Otherwise the Etcd is queued for a slot.
+    fn acquire_upgrade_slot(&self, key: &ObjectKey, begun: UpgradeProgress) -> bool {
+        let mut upgrade_slots = self
+            .upgrade_slots
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        upgrade_slots.acquire(key, begun)
     }
 
-    /// It does not move: who waits for its slot is woken.
-    fn leave(&self, key: &ObjectKey) {
-        let mut rolling = self.rolling.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(next) = rolling.leave(key) {
+    /// Releases this Etcd's slot, and triggers a reconcile of the next Etcd in the queue.
+    fn release_upgrade_slot(&self, key: &ObjectKey) {
+        let mut upgrade_slots = self
+            .upgrade_slots
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if let Some(next) = upgrade_slots.release(key) {
             self.queue.changed(next);
         }
     }
 }
 
-/// Runs until `shutdown` is. What is under way then is taken up by whoever runs next.
+/// Runs the controller until `shutdown` completes. The next leader resumes any work in progress.
 ///
-/// # Errors
-/// If the images of a release are not known.
+/// Logs an error and returns at once if the image vector is incomplete.
 pub(crate) async fn run(
     client: Client,
     settings: Settings,
@@ -242,7 +242,7 @@ pub(crate) async fn run(
     let releases = match Releases::new(&settings.images) {
         Ok(releases) => releases,
         Err(error) => {
-            tracing::error!(%error, "no Etcd is looked at");
+            tracing::error!(%error, "cannot start the Etcd controller");
             return;
         }
     };
@@ -254,17 +254,17 @@ pub(crate) async fn run(
     }
 }
 
-/// Reconciles whatever has changed, for ever.
+/// Starts the watches and reconciles every Etcd that changes.
 async fn reconcile_all(context: Arc<Context>, changes: workqueue::Receiver) {
     let etcds = watches::watch_etcds(&context);
     let leases = Arc::new(OnceLock::new());
     let watch_children = async {
-        // To act takes no more than the Etcds. All else is a dozen times as much to list, and would delay that.
+        // Reconciles can start once the Etcds are listed. Listing a dozen objects per Etcd would delay that.
         let _ = tokio::time::timeout(HEAD_START, etcds.listed()).await;
         leases.get_or_init(|| watches::watch_children(&context));
         std::future::pending::<()>().await;
     };
-    let most = usize::try_from(context.config.workers.get()).unwrap_or(AT_ONCE);
+    let workers = usize::try_from(context.config.workers.get()).unwrap_or(MIN_WORKERS);
     let urgency = |key: &ObjectKey| {
         let is_due = context
             .rollout
@@ -291,7 +291,7 @@ async fn reconcile_all(context: Arc<Context>, changes: workqueue::Receiver) {
         }
     };
     tokio::select! {
-        () = workqueue::run(changes, most.max(AT_ONCE), urgency, reconcile) => {}
+        () = workqueue::run(changes, workers.max(MIN_WORKERS), urgency, reconcile) => {}
         () = roll_out(&context, &etcds) => {}
         () = report_permissions(&context, &etcds) => {}
         () = watch_children => {}
@@ -309,7 +309,7 @@ async fn report_permissions(context: &Context, etcds: &Store<WatchedEtcd>) {
     }
 }
 
-/// Wakes the Etcds whose turn in the rollout has changed, for ever.
+/// Advances the rollout every second, and queues each Etcd whose turn has changed.
 async fn roll_out(context: &Context, etcds: &Store<WatchedEtcd>) {
     let Some(rollout) = &context.rollout else {
         return std::future::pending().await;

@@ -15,8 +15,7 @@ use kube::{Api, Client, ResourceExt as _};
 use super::request::within;
 use crate::clock;
 
-/// The longest text that an Event takes, bytes.
-const NOTE: usize = 1000;
+const MAX_MESSAGE_BYTES: usize = 1000;
 /// A repeat within this time increases the count of the earlier Event, as in client-go.
 const SERIES_WINDOW: SignedDuration = SignedDuration::from_mins(6);
 
@@ -33,7 +32,7 @@ pub(super) struct EventRecorder {
 }
 
 impl EventRecorder {
-    /// `controller`: who reports. `instance`: which one of those that run, if it has a name.
+    /// `controller` and `instance` identify the reporter. The instance defaults to the controller's name.
     pub(super) fn new(client: Client, controller: &str, instance: Option<String>) -> Self {
         Self {
             client,
@@ -43,7 +42,7 @@ impl EventRecorder {
         }
     }
 
-    /// Publishes an Event with as much of the text as fits. A failure changes nothing.
+    /// Publishes an Event, truncating a long message. A failure is only logged.
     pub(super) async fn publish(&self, event: Event, regarding: &ObjectReference) {
         // An Event is large, and every reconcile would hold it in its future.
         Box::pin(self.write(event, regarding)).await;
@@ -71,7 +70,7 @@ impl EventRecorder {
         };
         match within("publish an Event", written).await {
             Ok(_) => drop(self.with_recent(|recent| recent.insert(key, event))),
-            Err(error) => tracing::warn!(%error, "an Event is lost"),
+            Err(error) => tracing::warn!(%error, "failed to publish an Event"),
         }
     }
 
@@ -102,7 +101,7 @@ impl EventRecorder {
             type_: Some(type_.to_owned()),
             reason: Some(event.reason),
             action: Some(event.action),
-            message: event.note.map(|it| cut(&Line::new(it)).to_owned()),
+            message: event.note.map(|it| truncate(&Line::new(it)).to_owned()),
             event_time: Some(MicroTime(now)),
             first_timestamp: Some(Time(now)),
             last_timestamp: Some(Time(now)),
@@ -144,9 +143,9 @@ fn repeated(earlier: CoreEvent, now: Timestamp) -> CoreEvent {
     }
 }
 
-/// The text, as far as an Event takes it.
-fn cut(text: &str) -> &str {
-    let end = (0..=text.len().min(NOTE))
+/// Truncates the text to [`MAX_MESSAGE_BYTES`], at a character boundary.
+fn truncate(text: &str) -> &str {
+    let end = (0..=text.len().min(MAX_MESSAGE_BYTES))
         .rev()
         .find(|it| text.is_char_boundary(*it));
     text.get(..end.unwrap_or_default()).unwrap_or_default()

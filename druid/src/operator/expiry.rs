@@ -1,4 +1,4 @@
-//! When the certificates in a Secret expire.
+//! Reads the expiry time of the certificates in a Secret.
 
 use druid_core::certificate;
 use druid_core::operator::render::CertificateReference;
@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::Secret;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
-/// When the certificates in one place expire; nothing of what are none.
+/// Returns when the certificates under one key of the Secret expire, or `None` if none can be parsed.
 pub(crate) fn expiry(secret: &Secret, of: &CertificateReference<'_>) -> Option<Timestamp> {
     let pem = secret.data.as_ref()?.get(of.key)?;
     let each = CertificateDer::pem_slice_iter(&pem.0)

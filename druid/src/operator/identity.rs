@@ -2,22 +2,21 @@
 
 use crate::clock;
 
-/// Where a pod is told its namespace.
+/// The file in which Kubernetes provides a pod's namespace.
 const NAMESPACE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/namespace";
 
-/// The pod, the name in the election, and the namespace.
 #[derive(Clone, Debug)]
 pub(super) struct OperatorIdentity {
     /// The name of the pod.
     pub(super) pod: Option<String>,
-    /// How it is told from all other operators.
+    /// The unique name of this replica in the leader election.
     pub(super) identity: String,
-    /// Where the lease is.
+    /// The namespace of the leader election Lease.
     pub(super) namespace: String,
 }
 
 impl OperatorIdentity {
-    /// From the environment; a process that is in no pod is in the namespace that it works on.
+    /// Reads the identity from the environment. Outside a pod, the namespace defaults to the watched `namespace`.
     pub(super) fn find(namespace: Option<&str>) -> Self {
         let text = |name: &str| std::env::var(name).ok().filter(|text| !text.is_empty());
         let file = || std::fs::read_to_string(NAMESPACE).ok();
@@ -26,8 +25,8 @@ impl OperatorIdentity {
             .or_else(|| namespace.map(str::to_owned));
         let pod = text("POD_NAME");
         Self {
-            // A container that takes the place of one that died in the same pod need not wait for
-            // the lease of that: the dead one does nothing any more.
+            // A restarted container keeps its pod's identity. Its predecessor has exited, so it need not wait for the
+            // Lease to expire.
             identity: pod
                 .clone()
                 .map_or_else(process, |pod| match text("POD_UID") {
@@ -40,7 +39,7 @@ impl OperatorIdentity {
     }
 }
 
-/// Of this process alone, on whatever machine.
+/// Returns an identity that is unique across processes and hosts.
 fn process() -> String {
     let host = nix::unistd::gethostname().ok();
     let host = host.and_then(|it| it.into_string().ok());

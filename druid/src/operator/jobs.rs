@@ -5,7 +5,7 @@ use kube::api::{Api, DeleteParams, Preconditions};
 
 use super::request::{ApiError, gone_is_fine, within};
 
-/// With its pods, and no other Job of its name.
+/// Deletes a Job and its pods. The UID protects a newer Job of the same name.
 pub(super) async fn delete(jobs: &Api<Job>, name: &str, uid: &str) -> Result<(), ApiError> {
     let only = Preconditions {
         uid: Some(uid.to_owned()),

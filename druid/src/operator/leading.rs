@@ -1,4 +1,4 @@
-//! Finds the sidecar beside the leading member of an Etcd, and a client that trusts it.
+//! Finds the sidecar of an Etcd's leader, and creates clients for sidecars.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -27,20 +27,19 @@ use super::relay::{Channel, Relay, RelayError, Timer};
 use super::request::{ApiError, within};
 use crate::web::{Answer, HttpClient, HttpError, Trust};
 
-/// For a look at the newest snapshots.
+/// The timeout for listing the latest snapshots.
 pub(super) const LISTING: Duration = Duration::from_secs(15);
-/// So much later than what is tried the request for it would end by itself: the end of what is tried is
-/// the one that is told.
+/// Added to the timeout of a request, so that the caller's own timeout expires first and is the reported error.
 pub(super) const MARGIN: Duration = Duration::from_secs(1);
-/// For a sidecar to say whether it leads.
-const HEALTH: Duration = Duration::from_secs(3);
-/// For any sidecar to show that the direct route is open.
+/// The timeout for querying whether a sidecar's member is the leader.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(3);
+/// The timeout for probing the direct route.
 const ROUTE_PROBE: Duration = Duration::from_millis(1500);
 
 /// Where the sidecars of an Etcd are.
 #[derive(Clone, Debug)]
 pub(crate) enum Sidecars {
-    /// In its pods, which are read for that.
+    /// In the Etcd's pods, which have to be listed first.
     Pods,
     /// In these pods of this StatefulSet, which were read a moment ago.
     Observed(Box<StatefulSet>, Vec<Pod>),
@@ -53,16 +52,16 @@ pub(crate) enum Sidecars {
 #[derive(Debug)]
 pub(super) enum SidecarClient {
     Direct {
-        /// Trusts the sidecar.
+        /// Trusts the sidecar's CA.
         http_client: HttpClient,
-        /// What paths are appended to.
+        /// The base URL.
         base: String,
     },
     Relayed(Channel),
 }
 
 impl SidecarClient {
-    /// Makes one request. The error says why there is no answer.
+    /// Sends one request.
     pub(super) async fn request(
         &self,
         request: SidecarRequest,
@@ -83,14 +82,14 @@ impl SidecarClient {
         }
     }
 
-    /// What it answers at `/snapshot/latest`. It lists the store for that.
+    /// Queries `/snapshot/latest`, for which the sidecar lists the backup store.
     pub(super) async fn latest(&self, deadline: Duration) -> Result<Answer, TaskFailure> {
         Ok(self
             .request(SidecarRequest::LatestSnapshots, deadline)
             .await?)
     }
 
-    /// Asks it for a snapshot. Whoever asks has a deadline of its own, [`MARGIN`] before this one.
+    /// Requests a snapshot. The caller's own timeout must be [`MARGIN`] shorter than `deadline`.
     pub(super) async fn take(
         &self,
         take: SnapshotRequest,
@@ -105,7 +104,7 @@ impl SidecarClient {
     }
 }
 
-/// Why a sidecar did not answer.
+/// Why a sidecar did not respond.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NoAnswer {
     #[error(transparent)]
@@ -123,7 +122,7 @@ impl From<NoAnswer> for TaskFailure {
     }
 }
 
-/// Finds it now; no copy of who leads is kept.
+/// Finds the leader's sidecar. The result is not cached, because leadership can change at any time.
 pub(super) async fn find(
     client: &Client,
     sidecars: &Sidecars,
@@ -142,10 +141,10 @@ pub(super) async fn find(
 /// The sidecars by pod; `None` for a pod without an address.
 pub(super) type SidecarClients = BTreeMap<String, Option<SidecarClient>>;
 
-/// What the paths of each sidecar are appended to, by pod; `None` for one without an address.
+/// The base URL of each sidecar by pod; `None` for a pod without an address.
 type Bases = BTreeMap<String, Option<String>>;
 
-/// All sidecars. If none is reachable directly, those that support the relay are called through their Leases.
+/// Returns all sidecars. If none is reachable directly, those that support the relay are called through their Leases.
 /// This route is independent of the route to etcd: a `NetworkPolicy` may allow one port and not the other.
 pub(super) async fn all(
     client: &Client,
@@ -174,7 +173,7 @@ pub(super) async fn all(
     Ok(all)
 }
 
-/// The probe is a request that every sidecar answers without any work. An untrusted certificate also proves that the route is open.
+/// Probes with a request that costs a sidecar no work. An untrusted certificate also proves that the route is open.
 async fn is_any_reachable(all: &SidecarClients) -> bool {
     let sidecars = all.values().flatten();
     let mut probes: FuturesUnordered<_> = sidecars
@@ -188,7 +187,7 @@ async fn is_any_reachable(all: &SidecarClients) -> bool {
     false
 }
 
-/// The direct route to each sidecar, as its pod was created, and the pods.
+/// Returns the direct route to each sidecar, as its pod was created, and the pods.
 async fn addresses(
     client: &Client,
     sidecars: &Sidecars,
@@ -215,7 +214,7 @@ async fn addresses(
             };
             let addresses = ports.of(namespace, etcd).into_iter();
             let bases = addresses.map(|(pod, at)| (pod, at.map(|at| format!("{scheme}://{at}"))));
-            let http_client = trusting(client, sidecar, &cas, None).await?;
+            let http_client = client_trusting(client, sidecar, &cas, None).await?;
             Ok(((http_client, bases.collect()), Vec::new()))
         }
     }
@@ -223,9 +222,12 @@ async fn addresses(
 
 async fn role(sidecar: Option<&SidecarClient>) -> SidecarRole {
     let Some(sidecar) = sidecar else {
-        return SidecarRole::Unknown("it has no address".to_owned());
+        return SidecarRole::Unknown("its pod has no address".to_owned());
     };
-    match sidecar.request(SidecarRequest::Health, HEALTH).await {
+    match sidecar
+        .request(SidecarRequest::Health, HEALTH_TIMEOUT)
+        .await
+    {
         Ok(answer) => SidecarRole::of(answer.status.as_u16()),
         Err(error) => SidecarRole::Unknown(error.to_string()),
     }
@@ -240,7 +242,7 @@ async fn stateful_set(
     let found = within("get the StatefulSet", api.get_opt(etcd)).await;
     let found = found.map_err(|error| refused("StatefulSets", &error, TaskFailure::PodsUnknown))?;
     found.ok_or_else(|| {
-        TaskFailure::PodsUnknown(format!("there is no StatefulSet {namespace}/{etcd}"))
+        TaskFailure::PodsUnknown(format!("StatefulSet {namespace}/{etcd} does not exist"))
     })
 }
 
@@ -284,10 +286,10 @@ async fn in_pods(
         cas.extend(ca);
         own = own.or(known);
     }
-    Ok((trusting(client, sidecar, &cas, own).await?, bases))
+    Ok((client_trusting(client, sidecar, &cas, own).await?, bases))
 }
 
-/// Those that somebody else runs, from the template of the StatefulSet.
+/// Returns the routes to externally managed members. The TLS settings come from the StatefulSet's pod template.
 async fn at_addresses(
     client: &Client,
     sidecar: &Sidecar,
@@ -309,13 +311,13 @@ async fn at_addresses(
     });
     let bases = bases.collect();
     Ok((
-        trusting(client, sidecar, &ca.into_iter().collect(), own).await?,
+        client_trusting(client, sidecar, &ca.into_iter().collect(), own).await?,
         bases,
     ))
 }
 
-/// A client that trusts whoever is in these Secrets. `own`: the Secret with what it shows if it is asked.
-async fn trusting(
+/// Returns a client that trusts the CAs in the Secrets `cas`. `own` names the Secret of the client certificate.
+async fn client_trusting(
     client: &Client,
     sidecar: &Sidecar,
     cas: &BTreeSet<String>,
@@ -351,13 +353,13 @@ async fn trusting(
     };
     let trust = Trust { ca, pair };
     if !trust.is_any() {
-        return Err(unusable("there is no certificate in it".to_owned()));
+        return Err(unusable("it contains no certificate".to_owned()));
     }
     let http_client = HttpClient::for_server(&trust, &sidecar.server_name());
     http_client.map_err(|error| unusable(error.to_string()))
 }
 
-/// A certificate and its key. Without them the sidecar says what is missing.
+/// Returns the certificate and its key. If either is missing, the sidecar's response reports the problem.
 fn pair(secret: &Secret) -> Option<(Vec<u8>, Vec<u8>)> {
     let of = |key: &str| Some(secret.data.as_ref()?.get(key)?.0.clone());
     of("tls.crt").zip(of("tls.key"))

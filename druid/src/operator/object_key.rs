@@ -1,4 +1,4 @@
-//! How queues and caches name an object.
+//! The key of an object in queues and caches.
 
 use kube::api::ObjectMeta;
 
@@ -17,7 +17,7 @@ impl ObjectKey {
         }
     }
 
-    /// Another one of the same namespace.
+    /// Returns the key of another object in the same namespace.
     pub(crate) fn sibling(&self, name: &str) -> Self {
         Self {
             namespace: self.namespace.clone(),

@@ -27,7 +27,7 @@ type Denied = BTreeMap<Option<String>, BTreeSet<Permission>>;
 pub(crate) struct Permissions(watch::Sender<Denied>);
 
 impl Permissions {
-    /// One sentence, with its remedy, for each required permission that is missing in the namespace.
+    /// Returns one sentence, with its remedy, for each required permission that is missing in the namespace.
     pub(crate) fn missing(&self, namespace: &str) -> Vec<String> {
         let denied = self.0.borrow();
         let applies = |scope: &Option<String>| scope.as_deref().is_none_or(|it| it == namespace);
@@ -68,7 +68,7 @@ impl Permissions {
                         before.unwrap_or_default() != denied
                     });
                 }
-                Err(error) => tracing::warn!(namespace, %error, "the RBAC permissions are unknown"),
+                Err(error) => tracing::warn!(namespace, %error, "RBAC permission check failed"),
             }
             if open.is_empty() {
                 tracing::info!(namespace, "the operator has all required RBAC permissions");

@@ -1,32 +1,31 @@
-//! A request to the API server: it has a deadline, and its failure says what was asked for.
+//! Requests to the API server, with a timeout and with errors that name the operation.
 
 use std::time::Duration;
 
 use thiserror::Error;
 
-/// For one request.
-const DEADLINE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why a request failed.
 #[derive(Debug, Error)]
 pub(crate) enum ApiError {
-    /// The API server says no, or was not reached.
+    /// The API server rejected the request, or was unreachable.
     #[error("{what}: {}", describe(source))]
     Kube {
         what: &'static str,
         source: Box<kube::Error>,
     },
-    #[error("{0}: the API server did not answer within 10 s")]
+    #[error("{0}: the API server did not respond within 10 s")]
     Deadline(&'static str),
 }
 
 impl ApiError {
-    /// Whether the API server has rejected the request in a way that a retry does not change.
+    /// Returns whether the API server has rejected the request in a way that a retry does not change.
     pub(super) fn is_rejection(&self) -> bool {
         matches!(self.status(), Some(400 | 403 | 404 | 422))
     }
 
-    /// The HTTP status, if it was answered.
+    /// Returns the HTTP status code, if the API server responded.
     pub(crate) fn status(&self) -> Option<u16> {
         let Self::Kube { source, .. } = self else {
             return None;
@@ -39,7 +38,7 @@ impl ApiError {
     }
 }
 
-/// What the API server says, and not all that it sends.
+/// Formats an error without the rest of the API server's Status object.
 fn describe(error: &kube::Error) -> String {
     if let kube::Error::Api(status) = error {
         format!("{} ({})", status.message, status.code)
@@ -48,7 +47,7 @@ fn describe(error: &kube::Error) -> String {
     }
 }
 
-/// An error with its causes: the first one alone says "failed" and little else.
+/// Formats an error with its causes, because the outermost error rarely has any detail.
 fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut next = error.source();
@@ -62,12 +61,12 @@ fn chain(error: &dyn std::error::Error) -> String {
     text
 }
 
-/// One request, with its deadline.
+/// Awaits a request with a timeout. `what` names the operation in errors.
 pub(crate) async fn within<T>(
     what: &'static str,
     request: impl Future<Output = Result<T, kube::Error>>,
 ) -> Result<T, ApiError> {
-    match tokio::time::timeout(DEADLINE, request).await {
+    match tokio::time::timeout(REQUEST_TIMEOUT, request).await {
         Ok(Ok(answer)) => Ok(answer),
         Ok(Err(error)) => Err(ApiError::Kube {
             what,
@@ -77,7 +76,7 @@ pub(crate) async fn within<T>(
     }
 }
 
-/// What is gone need not be removed.
+/// Treats 404 Not Found as success.
 pub(crate) fn gone_is_fine(answer: Result<(), ApiError>) -> Result<(), ApiError> {
     match answer {
         Err(error) if error.status() == Some(404) => Ok(()),

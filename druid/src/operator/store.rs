@@ -1,5 +1,5 @@
-//! A cache of the objects of one kind, filled by a watch. Of each it keeps only what decisions
-//! need, so that thousands fit into little memory.
+//! A cache of the objects of one kind, filled by a watch. It keeps only the fields that decisions need, so that
+//! thousands of objects take little memory.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::{self, Debug};
@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use super::object_key::ObjectKey;
 use super::workqueue::{self, Cause, Change};
 
-/// The namespaces whose Etcds are worked on: those that are named, or else all.
+/// The watched namespaces. An empty list means all namespaces.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Namespaces(pub(crate) Vec<String>);
 
@@ -32,7 +32,7 @@ impl fmt::Display for Namespaces {
 }
 
 impl Namespaces {
-    /// What there is a watch for: each of them, or all at once (`None`).
+    /// Returns the scope of each watch. `None` is a cluster-wide watch.
     pub(crate) fn watched(&self) -> Vec<Option<&str>> {
         if self.0.is_empty() {
             return vec![None];
@@ -40,7 +40,7 @@ impl Namespaces {
         self.0.iter().map(|it| Some(it.as_str())).collect()
     }
 
-    /// The watches of a kind.
+    /// Starts one watch of a kind per scope.
     pub(crate) fn watch<K>(
         &self,
         client: &Client,
@@ -56,7 +56,7 @@ impl Namespaces {
     }
 }
 
-/// The objects of a kind in a namespace; `None` for all.
+/// Returns the API of a kind in one namespace, or in all namespaces for `None`.
 pub(crate) fn api<K>(client: &Client, namespace: Option<&str>) -> Api<K>
 where
     K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
@@ -67,27 +67,28 @@ where
     }
 }
 
-/// The Etcd that an object is labelled to be part of.
+/// Returns the name of the Etcd in the object's `part-of` label.
 pub(crate) fn part_of(metadata: &ObjectMeta) -> Option<Box<str>> {
     let labels = metadata.labels.as_ref()?;
     labels.get(names::PART_OF).map(|it| it.as_str().into())
 }
 
-/// What is kept of an object.
+/// The cached summary of an object.
 pub(crate) trait CachedObject: Clone + Send + Sync + 'static {
-    /// What it is made of.
+    /// The object that the watch delivers.
     type Object: Send;
 
-    /// Nothing for an object that does not concern us.
+    /// Summarizes an object. Returns `None` if the controller ignores it.
     fn of(object: Self::Object) -> Option<(ObjectKey, Self)>;
 
-    /// The Etcd that it belongs to.
+    /// Returns the key of the Etcd that the object belongs to.
     fn etcd(&self, key: &ObjectKey) -> ObjectKey;
 
-    /// Whether a reconcile is due now that the one has become the other.
+    /// Returns whether the change from `self` to `next` requires a reconcile.
     fn matters(&self, next: &Self) -> bool;
 
-    /// Whether the two differ only in what others report in the object, and not in what the operator renders of it.
+    /// Returns whether the two differ only in what others report in the object, and not in what the operator renders of
+    /// it.
     fn differs_only_in_reports(&self, _next: &Self) -> bool {
         false
     }
@@ -96,7 +97,7 @@ pub(crate) trait CachedObject: Clone + Send + Sync + 'static {
 /// The objects of one kind, as the watch last reported them.
 #[derive(Clone, Debug)]
 pub(crate) struct Store<F> {
-    /// Of each watch.
+    /// One map per watch.
     stores: Vec<Objects<F>>,
     /// How many watches have listed their objects.
     synced: watch::Sender<usize>,
@@ -105,7 +106,7 @@ pub(crate) struct Store<F> {
 type Objects<F> = Arc<RwLock<HashMap<ObjectKey, F>>>;
 
 impl<F: CachedObject> Store<F> {
-    /// Something of every object; nothing until all are listed.
+    /// Maps all cached objects. Returns `None` until every watch has completed its initial list.
     pub(crate) fn all<T>(&self, of: impl Fn(&F) -> Option<T>) -> Option<BTreeMap<ObjectKey, T>> {
         if *self.synced.borrow() < self.stores.len() {
             return None;
@@ -122,14 +123,13 @@ impl<F: CachedObject> Store<F> {
         Some(all)
     }
 
-    /// Ends once all are listed.
+    /// Waits until every watch has completed its initial list.
     pub(crate) async fn listed(&self) {
         let mut synced = self.synced.subscribe();
         // This store holds the sender, so there is no error.
         let _ = synced.wait_for(|it| *it == self.stores.len()).await;
     }
 
-    /// What is known of one.
     pub(crate) fn get(&self, key: &ObjectKey) -> Option<F> {
         self.stores.iter().find_map(|it| {
             let objects = it.read().unwrap_or_else(PoisonError::into_inner);
@@ -138,8 +138,8 @@ impl<F: CachedObject> Store<F> {
     }
 }
 
-/// Listens to each watch until it ends or nobody reads what changes. Tells which Etcds are to be reconciled
-/// again.
+/// Fills a store from the watches, and queues the Etcds that need a reconcile. Each watch runs until it ends or the
+/// queue is closed.
 pub(crate) fn listen<F: CachedObject, S>(
     watches: impl IntoIterator<Item = S>,
     changed: &workqueue::Sender,
@@ -167,9 +167,9 @@ where
 
 struct Listener<F> {
     objects: Objects<F>,
-    /// What a listing under way has brought so far.
+    /// The objects that the list in progress has returned so far.
     listed: HashMap<ObjectKey, F>,
-    /// Counted up at the end of the first listing.
+    /// Incremented when the initial list is complete.
     synced: Option<watch::Sender<usize>>,
     changed: workqueue::Sender,
 }
@@ -179,8 +179,8 @@ impl<F: CachedObject> Listener<F> {
         let mut events = std::pin::pin!(events);
         while let Some(event) = events.next().await {
             match event {
-                // What is known stays until the next listing is complete.
-                Err(error) => tracing::warn!(%error, "a watch ended and begins anew"),
+                // The cached objects stay until the next list is complete.
+                Err(error) => tracing::warn!(%error, "watch failed; restarting it"),
                 Ok(event) => self.apply(event),
             }
             if self.changed.is_closed() {
@@ -219,7 +219,7 @@ impl<F: CachedObject> Listener<F> {
         }
     }
 
-    /// What is known and not listed any more.
+    /// Returns the cached objects that are missing from a new list.
     fn missing(&self, listed: &HashMap<ObjectKey, F>) -> Vec<ObjectKey> {
         let objects = self.objects.read().unwrap_or_else(PoisonError::into_inner);
         let missing = objects.keys().filter(|it| !listed.contains_key(it));
@@ -248,7 +248,7 @@ impl<F: CachedObject> Listener<F> {
             (false, true) => Cause::Reported,
             (false, false) => Cause::Changed,
         };
-        // An object may go from one Etcd to another.
+        // An object can move from one Etcd to another.
         let mut etcds: Vec<_> = [before, next]
             .iter()
             .flatten()
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_changes_is_kept_and_what_matters_is_told() {
+    async fn all_changes_are_cached_and_relevant_changes_are_queued() {
         let (known, changes) = after(vec![
             Event::Init,
             Event::InitApply(("a", 1)),
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_second_listing_tells_what_was_missed_and_nothing_else() {
+    async fn a_relist_queues_only_missed_changes() {
         let (known, changes) = after(vec![
             Event::Init,
             Event::InitApply(("same", 2)),

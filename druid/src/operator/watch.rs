@@ -1,4 +1,4 @@
-//! Watches whose listings take little memory. A page is parsed at once, and the allocator keeps the room that it took.
+//! Watches that list in small pages. A page is parsed as a whole, and the allocator retains the memory afterwards.
 
 use std::borrow::Cow;
 use std::fmt::Debug;
@@ -11,12 +11,11 @@ use kube::runtime::watcher::{self, Event, watcher};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 
-/// How a kind is watched.
 pub(crate) fn watch_config() -> watcher::Config {
     watcher::Config::default().page_size(100)
 }
 
-/// Lists, then watches, and begins anew with a back-off.
+/// Lists and then watches objects, restarting with backoff after an error.
 pub(crate) fn watch<K>(
     api: Api<Trimmed<K>>,
     config: watcher::Config,
@@ -38,13 +37,13 @@ pub(crate) fn map_event<K, T>(event: Event<K>, map: impl FnOnce(K) -> T) -> Even
     }
 }
 
-/// They take most of the memory of a parsed object. Only the comparison with what is rendered reads them.
+/// Drops `managedFields`, which take most of a parsed object's memory. Only drift detection reads them.
 pub(crate) fn without_managed_fields<K: Resource>(mut object: K) -> K {
     object.meta_mut().managed_fields = None;
     object
 }
 
-/// An object that loses its `managedFields` before the next one of a list is parsed.
+/// An object whose `managedFields` are dropped before the next list item is parsed.
 #[derive(Clone, Debug)]
 pub(crate) struct Trimmed<K>(K);
 

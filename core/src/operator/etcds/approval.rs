@@ -59,8 +59,8 @@ impl TargetInputs<'_> {
         self.record.filter(|it| it.phase != Phase::Done)
     }
 
-    /// The version to keep if none is requested. A paused upgrade has the old version in its template, but removing
-    /// the request must not roll it back.
+    /// Returns the version to keep if none is requested. A paused upgrade has the old version in its template, but
+    /// removing the request must not roll it back.
     fn current(&self) -> Option<Version> {
         let has_failed = |it: &Record| {
             it.halt.is_some() || it.current.as_ref().is_some_and(|it| it.failed.is_some())
@@ -105,7 +105,7 @@ impl Catalog<'_> {
     ) -> Result<Option<Version>, SpecError> {
         let releases = self.releases;
         let current = inputs.current().map(|it| releases.release_for(it));
-        let release = releases.asked(inputs.settings, minor, gates, current)?;
+        let release = releases.requested_release(inputs.settings, minor, gates, current)?;
         Ok(release.map(|it| releases.of(it).0))
     }
 
@@ -134,7 +134,7 @@ impl Catalog<'_> {
         }
     }
 
-    /// The patch of this minor version that the image vector offers.
+    /// Returns the patch of this minor version that the image vector offers.
     fn closest(self, version: Version) -> Option<Version> {
         let release = self.releases.with(version)?;
         Some(self.releases.of(release).0)

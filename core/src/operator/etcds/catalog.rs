@@ -29,13 +29,13 @@ pub struct Catalog<'a> {
 pub struct NoImage(pub Version);
 
 impl<'a> Catalog<'a> {
-    /// The version that the name of the custom image declares.
+    /// Returns the version that the name of the custom image declares.
     pub fn custom_version(self) -> Option<Version> {
         self.releases.version_in(self.custom?)
     }
 
-    /// The image that the spec or the image vector offers for a version. A custom image that declares no version is
-    /// offered for the running one, so it can never change the version.
+    /// Returns the image that the spec or the image vector offers for a version. A custom image that declares no
+    /// version is offered for the running one, so it can never change the version.
     pub fn offered(self, version: Version) -> Option<&'a str> {
         match self.custom {
             Some(image) => self
@@ -46,7 +46,7 @@ impl<'a> Catalog<'a> {
         }
     }
 
-    /// The image that the pod template has for a version.
+    /// Returns the image that the pod template has for a version.
     pub fn image(self, version: Version) -> Result<&'a str, NoImage> {
         self.pinned
             .get(version)
@@ -55,14 +55,14 @@ impl<'a> Catalog<'a> {
             .ok_or(NoImage(version))
     }
 
-    /// The image to check for a version, which is pinned if the check accepts it.
+    /// Returns the image to check for a version, which is pinned if the check accepts it.
     pub fn candidate(self, version: Version) -> Result<&'a str, NoImage> {
         self.offered(version)
             .map_or_else(|| self.image(version), Ok)
     }
 
-    /// The exact version in the pod template, or the last one if the StatefulSet is gone. `running` has the version
-    /// of each member that answers. `None` if the Etcd is new, or if nothing shows its version.
+    /// Returns the exact version in the pod template, or the last one if the StatefulSet is gone. `running` has the
+    /// version of each member that answers. `None` if the Etcd is new, or if nothing shows its version.
     pub fn template_version(
         self,
         set: Option<&StatefulSet>,
@@ -70,7 +70,7 @@ impl<'a> Catalog<'a> {
         running: &[Version],
     ) -> Option<Version> {
         let Some(set) = set else {
-            return revisions.ran();
+            return revisions.last_known_version();
         };
         let image = template_image(set, "etcd")?;
         let latest = running.iter().max().copied();
@@ -101,7 +101,7 @@ impl<'a> Catalog<'a> {
             .or_else(|| self.vector_version(|it| Some(it.backup_restore.as_str()) == sidecar))
     }
 
-    /// The version of the only entry of the image vector that matches.
+    /// Returns the version of the only entry of the image vector that matches.
     fn vector_version(self, matches: impl Fn(&Images) -> bool) -> Option<Version> {
         let entries = self.releases.all().map(|it| self.releases.of(it));
         only(entries.filter(|it| matches(&it.1))).map(|it| it.0)

@@ -1,4 +1,4 @@
-//! The volumes that pods wait for, and what stands against them.
+//! Decisions about PVCs: which ones block pods, their warnings, and volume expansion.
 
 use std::collections::BTreeSet;
 
@@ -9,9 +9,8 @@ use crate::operator::render::SpecError;
 use crate::operator::status::ClaimWarning;
 use crate::quantity::Quantity;
 
-/// The claims of pods that no node has taken yet: one whose volume is not there keeps its pod from
-/// every node. Pods that run cost nothing.
-pub fn awaited<'a>(pods: impl IntoIterator<Item = &'a Pod>) -> BTreeSet<String> {
+/// Returns the PVCs of unscheduled pods. An unbound PVC prevents scheduling, so other pods need no check.
+pub fn unscheduled_claims<'a>(pods: impl IntoIterator<Item = &'a Pod>) -> BTreeSet<String> {
     let specs = pods.into_iter().filter_map(|it| it.spec.as_ref());
     let waiting = specs.filter(|it| it.node_name.is_none());
     let volumes = waiting.flat_map(|it| it.volumes.iter().flatten());
@@ -21,38 +20,37 @@ pub fn awaited<'a>(pods: impl IntoIterator<Item = &'a Pod>) -> BTreeSet<String> 
         .collect()
 }
 
-/// Whether a claim has its volume.
 pub fn is_bound(claim: &PersistentVolumeClaim) -> bool {
     let phase = claim.status.as_ref().and_then(|it| it.phase.as_deref());
     phase == Some("Bound")
 }
 
-/// What becomes of a claim whose Etcd asks for volumes of some size.
+/// How a PVC's size compares with the requested size.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Growth {
-    /// It has that size.
-    Enough,
-    /// It is to be changed by this merge patch.
-    Grows(Value),
-    /// It has more.
-    Not(SpecError),
+    /// The PVC has the requested size.
+    Unchanged,
+    /// This merge patch expands the PVC.
+    Expand(Value),
+    /// The PVC is larger, and cannot shrink.
+    CannotShrink(SpecError),
 }
 
-/// Whether the volume of a claim is to grow.
+/// Decides whether a PVC must be expanded.
 pub fn growth(claim: &PersistentVolumeClaim, wanted: Quantity) -> Growth {
     let spec = claim.spec.as_ref();
     let requests = spec.and_then(|it| it.resources.as_ref()?.requests.as_ref());
     let has = requests.and_then(|it| it.get("storage")?.0.parse::<Quantity>().ok());
     let Some(has) = has else {
-        return Growth::Enough;
+        return Growth::Unchanged;
     };
     match has.value().cmp(&wanted.value()) {
-        std::cmp::Ordering::Equal => Growth::Enough,
-        std::cmp::Ordering::Less => Growth::Grows(json!({
+        std::cmp::Ordering::Equal => Growth::Unchanged,
+        std::cmp::Ordering::Less => Growth::Expand(json!({
             "metadata": { "resourceVersion": claim.metadata.resource_version },
             "spec": { "resources": { "requests": { "storage": wanted.to_string() } } },
         })),
-        std::cmp::Ordering::Greater => Growth::Not(SpecError::VolumeSmaller {
+        std::cmp::Ordering::Greater => Growth::CannotShrink(SpecError::VolumeSmaller {
             claim: claim.metadata.name.clone().unwrap_or_default(),
             has: has.to_string(),
             wanted: wanted.to_string(),
@@ -60,14 +58,14 @@ pub fn growth(claim: &PersistentVolumeClaim, wanted: Quantity) -> Growth {
     }
 }
 
-/// What an Event warns of; `None` if it does not warn, or says not when.
+/// Converts a warning Event. Returns `None` for other Events, and for an Event without a timestamp.
 pub fn claim_warning(event: &Event) -> Option<ClaimWarning> {
     if event.type_.as_deref() != Some("Warning") {
         return None;
     }
     let source = event.source.as_ref().and_then(|it| it.component.clone());
     let source = source.filter(|it| !it.is_empty());
-    // Whichever of both Event APIs it was written with.
+    // The two Event APIs use different fields.
     let first = event.first_timestamp.as_ref().map(|it| it.0);
     let first = first.or_else(|| event.event_time.as_ref().map(|it| it.0));
     Some(ClaimWarning {
@@ -100,8 +98,11 @@ mod tests {
 
     #[test]
     fn only_a_pod_without_a_node_waits_for_its_claim() {
-        assert_eq!(awaited([&pod(None)]), ["data-e-0".to_owned()].into());
-        assert_eq!(awaited([&pod(Some("n"))]), BTreeSet::new());
+        assert_eq!(
+            unscheduled_claims([&pod(None)]),
+            ["data-e-0".to_owned()].into()
+        );
+        assert_eq!(unscheduled_claims([&pod(Some("n"))]), BTreeSet::new());
     }
 
     #[test]
@@ -118,9 +119,9 @@ mod tests {
             "metadata": { "resourceVersion": "7" },
             "spec": { "resources": { "requests": { "storage": "25Gi" } } },
         });
-        assert_eq!(growth(&claim("16Gi"), wanted), Growth::Grows(patch));
-        assert_eq!(growth(&claim("25600Mi"), wanted), Growth::Enough);
-        let Growth::Not(problem) = growth(&claim("32Gi"), wanted) else {
+        assert_eq!(growth(&claim("16Gi"), wanted), Growth::Expand(patch));
+        assert_eq!(growth(&claim("25600Mi"), wanted), Growth::Unchanged);
+        let Growth::CannotShrink(problem) = growth(&claim("32Gi"), wanted) else {
             panic!()
         };
         assert!(problem.remedy().contains("32Gi"), "{}", problem.remedy());

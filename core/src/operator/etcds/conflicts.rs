@@ -1,4 +1,4 @@
-//! Tells an ordinary write conflict, which an immediate retry resolves, from one that does not end.
+//! Distinguishes an ordinary write conflict, which an immediate retry resolves, from a persistent one.
 
 use crate::operator::status::operation::{Code, Failure};
 
@@ -19,7 +19,7 @@ impl Conflicts {
         self.last_cause = cause;
     }
 
-    /// The entry for `status.lastErrors`, once the operator has to back off.
+    /// Returns the entry for `status.lastErrors`, once the operator has to back off.
     pub fn failure(&self) -> Option<Failure> {
         (self.count >= MAX_CONFLICTS).then(|| Failure {
             code: Code::Conflict,

@@ -1,45 +1,43 @@
-//! How a pod is reached, by what it was made from: what is asked for now may be something else.
+//! Derives connection settings from a pod. The Etcd's current spec may already have other ports or certificates.
 
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
 
 use crate::operator::ops_task::CA_VOLUME;
 use crate::operator::render::CLIENT_CA;
 
-/// Where certificates are in the containers.
-const CA: &str = "--cacert=/var/etcd/ssl/ca/";
-/// The port of an etcd that says none.
-const CLIENTS: u16 = 2379;
+/// The prefix of the sidecar argument that names the CA file.
+const CA_FLAG_PREFIX: &str = "--cacert=/var/etcd/ssl/ca/";
+const DEFAULT_CLIENT_PORT: u16 = 2379;
 
-/// How the etcd of a pod is reached.
+/// How to connect to the etcd in a pod.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Connection {
-    /// The port for clients.
     pub port: u16,
-    /// If it speaks TLS, the certificates that it is reached with.
+    /// Set if etcd uses TLS.
     pub tls: Option<ClientTls>,
 }
 
-/// Certificates, by the Secrets that they are in.
+/// The Secrets that a TLS client needs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClientTls {
-    /// The Secret of who signed them.
+    /// The name of the CA's Secret.
     pub ca: String,
-    /// The key in it.
+    /// The key of the CA certificate in that Secret.
     pub ca_key: String,
-    /// The Secret of a client's own.
+    /// The name of the client certificate's Secret.
     pub client: String,
 }
 
-/// How the etcd of a pod is reached.
+/// Reads etcd's connection settings from its pod.
 pub fn connection(pod: &Pod) -> Connection {
     let spec = pod.spec.as_ref();
-    let port = port(spec, "etcd", "client").unwrap_or(CLIENTS);
+    let port = port(spec, "etcd", "client").unwrap_or(DEFAULT_CLIENT_PORT);
     let secrets = secret(spec, "etcd-ca").zip(secret(spec, "etcd-client-tls"));
     let arguments = container(spec, "backup-restore").and_then(|it| it.args.as_ref());
     let key = arguments
         .into_iter()
         .flatten()
-        .find_map(|it| it.strip_prefix(CA));
+        .find_map(|it| it.strip_prefix(CA_FLAG_PREFIX));
     Connection {
         port,
         tls: secrets.map(|(ca, client)| ClientTls {
@@ -50,27 +48,27 @@ pub fn connection(pod: &Pod) -> Connection {
     }
 }
 
-/// How the sidecar of a pod is reached.
+/// How to connect to the sidecar in a pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SidecarConnection {
-    /// Its port, if the pod says it.
+    /// The port, if the pod declares it.
     pub port: Option<u16>,
-    /// If it speaks TLS, the Secret of who signed its certificate.
+    /// The name of the CA's Secret, if the sidecar uses TLS.
     pub ca: Option<String>,
-    /// If it asks clients for a certificate, the Secret of one that it knows.
+    /// The name of the client certificate's Secret, if the sidecar authenticates clients.
     pub client: Option<String>,
 }
 
-/// How the sidecar of a pod is reached.
+/// Reads the sidecar's connection settings from its pod.
 pub fn sidecar_connection(pod: &Pod) -> SidecarConnection {
     let spec = pod.spec.as_ref();
     let env = container(spec, "backup-restore").and_then(|it| it.env.as_ref());
-    let asks = env.is_some_and(|it| it.iter().any(|it| it.name == CLIENT_CA));
+    let authenticates_clients = env.is_some_and(|it| it.iter().any(|it| it.name == CLIENT_CA));
     let client = secret(spec, "backup-restore-client-tls");
     SidecarConnection {
         port: port(spec, "backup-restore", "server"),
         ca: secret(spec, CA_VOLUME),
-        client: client.filter(|_| asks),
+        client: client.filter(|_| authenticates_clients),
     }
 }
 
@@ -130,10 +128,10 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_says_how_it_is_reached_whatever_is_asked_for_now() {
+    fn connection_settings_come_from_the_pod() {
         let plain = pod(&json!({}), &json!({}));
         let open = Connection {
-            port: CLIENTS,
+            port: DEFAULT_CLIENT_PORT,
             tls: None,
         };
         assert_eq!(connection(&plain), open);

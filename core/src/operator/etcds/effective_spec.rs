@@ -1,5 +1,4 @@
-//! Which spec is reconciled: the newest one, or the last one before if the newest is not approved
-//! or cannot work.
+//! Selects the spec to reconcile: the latest spec, or the last applied spec if the latest is unapproved or invalid.
 
 use serde_json::Value;
 
@@ -9,75 +8,73 @@ use crate::operator::render::{Spec, SpecError, SpecErrors};
 /// The spec that is reconciled.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EffectiveSpec {
-    /// The Etcd, with this spec in place of what is asked for now.
+    /// The Etcd, with the effective spec in place of its latest spec.
     pub etcd: Etcd,
-    /// The same, read.
+    /// The parsed effective spec.
     pub spec: Spec,
-    /// Whether what belongs to it is to be made what this spec asks for. Not if nobody has approved it and
-    /// the one before is not known.
+    /// Whether the spec may be applied. False if it is unapproved and the last applied spec is unknown.
     pub applies: bool,
-    /// Whether it is what is asked for now.
+    /// Whether this is the Etcd's latest spec.
     pub newest: bool,
-    /// What is followed once the members have left that it does not have.
-    pub fewer: Option<Box<Self>>,
-    /// Why what is asked for now cannot be.
+    /// During a scale-in, the spec to apply once the surplus members have been removed.
+    pub after_scale_in: Option<Box<Self>>,
+    /// Why the latest spec is invalid.
     pub problems: Vec<SpecError>,
 }
 
-/// Chooses it. `approved`: whether changes need nobody's approval.
+/// Selects the effective spec. With `approved`, changes do not require the reconcile annotation.
 ///
 /// # Errors
-/// If neither what is asked for now nor anything before can be worked on.
+/// Fails if the latest spec cannot be parsed and there is no usable earlier spec.
 pub fn effective_spec(etcd: &Etcd, approved: bool) -> Result<EffectiveSpec, SpecErrors> {
     let status = etcd.status.as_ref();
     let observed = status.and_then(|it| it.observed_generation);
-    let asked = approved
+    let is_approved = approved
         || is_reconcile_requested(etcd)
         || observed.is_none()
-        // What was followed once is kept so: drift heals.
+        // An applied spec stays approved, so that drift is corrected.
         || observed == etcd.metadata.generation
-        || status.is_some_and(|it| it.observed_spec.is_some() && it.observed_spec == written(&etcd.spec).ok());
+        || status.is_some_and(|it| it.observed_spec.is_some() && it.observed_spec == observed_spec(&etcd.spec).ok());
     let newest = Spec::parse(etcd);
     let problems = match &newest {
         Ok(spec) => spec.pods.as_ref().err().cloned(),
         Err(problems) => Some(problems.clone()),
     };
     let problems = problems.map(|it| it.0).unwrap_or_default();
-    if (!asked || !problems.is_empty())
-        && let Some((etcd, spec)) = before(etcd)
+    if (!is_approved || !problems.is_empty())
+        && let Some((etcd, spec)) = last_applied(etcd)
     {
         return Ok(EffectiveSpec {
             etcd,
             spec,
             applies: true,
             newest: false,
-            fewer: None,
+            after_scale_in: None,
             problems,
         });
     }
     Ok(EffectiveSpec {
         etcd: etcd.clone(),
         spec: newest?,
-        applies: asked,
+        applies: is_approved,
         newest: true,
-        fewer: None,
-        // Whoever makes the objects finds them.
+        after_scale_in: None,
+        // Rendering reports these problems.
         problems: Vec::new(),
     })
 }
 
 impl EffectiveSpec {
-    /// Keeps all members of a cluster that is to have fewer, until those that have to go have left: the last spec
-    /// that was followed still is. Where none is known, there are as many as the StatefulSet has, and all is left
-    /// as it is.
+    /// Keeps the last applied spec, with all its members, until a scale-in has removed the surplus members from etcd.
+    /// If that spec is unknown, keeps the StatefulSet's replica count `in_set` and suspends all other changes.
     #[must_use]
     pub fn with_all_members(self, in_set: u16) -> Self {
         let replicas = self.spec.replicas;
-        let known = before(&self.etcd);
+        let known = last_applied(&self.etcd);
         let members = known.as_ref().map_or(in_set, |(_, it)| it.replicas);
-        // Members that share their cluster leave it before they sleep: the others would lose their quorum.
-        let sleeps = replicas == 0 && self.spec.source.kept.is_empty();
-        if sleeps || replicas >= members || !self.spec.has_pods() {
+        // Members of a shared cluster must be removed before they hibernate, or the other members could lose quorum.
+        let hibernates = replicas == 0 && self.spec.source.kept.is_empty();
+        if hibernates || replicas >= members || !self.spec.has_pods() {
             return self;
         }
         let (etcd, spec) = known.unwrap_or_else(|| {
@@ -91,26 +88,26 @@ impl EffectiveSpec {
             applies: self.applies,
             newest: false,
             problems: self.problems.clone(),
-            fewer: Some(Box::new(self)),
+            after_scale_in: Some(Box::new(self)),
         }
     }
 }
 
-/// Whether the Etcd has the annotation that asks for a reconcile.
+/// Returns whether the Etcd has the reconcile annotation.
 pub fn is_reconcile_requested(etcd: &Etcd) -> bool {
     let annotations = etcd.metadata.annotations.as_ref();
-    let asks = |name: &str| {
+    let is_set = |name: &str| {
         let value = annotations.and_then(|all| all.get(name));
         value.is_some_and(|it| it == names::OPERATION_RECONCILE)
     };
     [names::OPERATION, names::LEGACY_OPERATION]
         .into_iter()
-        .any(asks)
+        .any(is_set)
 }
 
-/// The Etcd with the spec that was followed last. How it takes part in upgrades is what is asked for now:
-/// nobody waits for approval to pause one.
-fn before(etcd: &Etcd) -> Option<(Etcd, Spec)> {
+/// Returns the Etcd with its last applied spec. `spec.upgrade` is always the latest, because pausing an upgrade must
+/// not wait for approval.
+fn last_applied(etcd: &Etcd) -> Option<(Etcd, Spec)> {
     let stored = etcd.status.as_ref()?.observed_spec.clone()?;
     let mut spec: EtcdSpec = serde_json::from_value(stored).ok()?;
     spec.upgrade.clone_from(&etcd.spec.upgrade);
@@ -122,22 +119,22 @@ fn before(etcd: &Etcd) -> Option<(Etcd, Spec)> {
     Some((etcd, read))
 }
 
-/// Notes that this spec is followed.
+/// Records `spec` in the status as applied.
 ///
 /// # Errors
-/// If it cannot be written as JSON.
-pub fn note(
+/// Fails if the spec cannot be serialized.
+pub fn record_applied_spec(
     status: &mut EtcdStatus,
     spec: &EtcdSpec,
     generation: Option<i64>,
 ) -> Result<(), serde_json::Error> {
     status.observed_generation = generation;
-    status.observed_spec = Some(written(spec)?);
+    status.observed_spec = Some(observed_spec(spec)?);
     Ok(())
 }
 
-/// A spec as it is noted: without how it takes part in upgrades, which nobody has to approve.
-fn written(spec: &EtcdSpec) -> Result<Value, serde_json::Error> {
+/// Serializes a spec for `status.observedSpec`, without `spec.upgrade`, which requires no approval.
+fn observed_spec(spec: &EtcdSpec) -> Result<Value, serde_json::Error> {
     let mut spec = serde_json::to_value(spec)?;
     if let Value::Object(fields) = &mut spec {
         fields.remove("upgrade");
@@ -146,7 +143,7 @@ fn written(spec: &EtcdSpec) -> Result<Value, serde_json::Error> {
     Ok(spec)
 }
 
-/// The API server keeps none.
+/// Removes null fields, as the API server does when it stores the status.
 fn without_null(value: &mut Value) {
     match value {
         Value::Object(object) => {
@@ -175,7 +172,7 @@ mod tests {
     fn edited(quota: &str) -> Etcd {
         let before = etcd("8Gi", 1);
         let mut status = EtcdStatus::default();
-        note(&mut status, &before.spec, before.metadata.generation).unwrap();
+        record_applied_spec(&mut status, &before.spec, before.metadata.generation).unwrap();
         Etcd {
             status: Some(status),
             ..etcd(quota, 2)
@@ -187,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_one_is_followed_and_an_edit_when_somebody_approves_it() {
+    fn a_new_etcd_is_applied_and_an_edit_requires_approval() {
         let new = effective_spec(&etcd("8Gi", 1), false).unwrap();
         assert!(new.applies && new.newest);
         let waits = effective_spec(&edited("9Gi"), false).unwrap();
@@ -196,15 +193,15 @@ mod tests {
             (8, true, false)
         );
         assert_eq!(quota(&effective_spec(&edited("9Gi"), true).unwrap()), 9);
-        let mut asked = edited("9Gi");
+        let mut annotated = edited("9Gi");
         let reconcile = names::OPERATION_RECONCILE.to_owned();
-        asked.metadata.annotations = Some([(names::OPERATION.to_owned(), reconcile)].into());
-        let asked = effective_spec(&asked, false).unwrap();
-        assert_eq!((quota(&asked), asked.newest), (9, true));
+        annotated.metadata.annotations = Some([(names::OPERATION.to_owned(), reconcile)].into());
+        let annotated = effective_spec(&annotated, false).unwrap();
+        assert_eq!((quota(&annotated), annotated.newest), (9, true));
     }
 
     #[test]
-    fn what_cannot_be_followed_leaves_the_last_one_that_could() {
+    fn an_invalid_spec_falls_back_to_the_last_applied_spec() {
         let held = effective_spec(&edited("-1"), true).unwrap();
         assert_eq!((quota(&held), held.newest), (8, false));
         assert_eq!(held.problems.len(), 1);
@@ -221,27 +218,27 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_keeps_its_members_and_what_it_was_until_the_others_have_left() {
+    fn a_scale_in_keeps_the_last_applied_spec() {
         let newest = effective_spec(&scaled(true, 1), true).unwrap();
-        // Whoever asks for one while three go to sleep has three.
+        // Scaling to one member while three are hibernating still starts from three.
         for in_set in [3, 0] {
             let fewer = newest.clone().with_all_members(in_set);
             assert_eq!((quota(&fewer), fewer.spec.replicas), (8, 3));
             assert!(fewer.applies && !fewer.newest && !fewer.spec.suspended);
-            assert_eq!(fewer.fewer, Some(Box::new(newest.clone())));
+            assert_eq!(fewer.after_scale_in, Some(Box::new(newest.clone())));
         }
-        // As etcd-druid leaves it: nobody knows what it was.
+        // After a takeover from etcd-druid, the last applied spec is unknown.
         let unknown = effective_spec(&scaled(false, 1), true)
             .unwrap()
             .with_all_members(3);
         assert_eq!((unknown.spec.replicas, unknown.spec.suspended), (3, true));
-        assert!(!unknown.fewer.unwrap().spec.suspended);
+        assert!(!unknown.after_scale_in.unwrap().spec.suspended);
 
         for (known, replicas, in_set) in [
             (true, 5, 3),
             (true, 0, 3),
             (false, 1, 0),
-            // Somebody has given the StatefulSet more.
+            // The StatefulSet was scaled manually.
             (true, 3, 5),
             (false, 3, 3),
         ] {
@@ -255,19 +252,19 @@ mod tests {
     }
 
     #[test]
-    fn nobody_approves_a_pause() {
+    fn a_pause_requires_no_approval() {
         let mut paused = edited("9Gi");
         paused.spec.upgrade = serde_json::from_value(json!({ "paused": true })).unwrap();
         assert!(effective_spec(&paused, false).unwrap().spec.upgrade.paused);
-        // If nothing else has changed, all is followed.
+        // If nothing else has changed, the latest spec is effective.
         let mut alone = edited("8Gi");
         alone.spec.upgrade = paused.spec.upgrade;
         assert!(effective_spec(&alone, false).unwrap().newest);
     }
 
-    /// As an earlier release left it.
+    /// Earlier druid versions did not store the applied spec.
     #[test]
-    fn an_edit_that_nobody_approved_is_not_applied_if_the_spec_before_is_not_known() {
+    fn an_unapproved_edit_is_not_applied_without_an_earlier_spec() {
         let mut unknown = edited("9Gi");
         unknown.status.as_mut().unwrap().observed_spec = None;
         let found = effective_spec(&unknown, false).unwrap();

@@ -1,12 +1,12 @@
-//! How many members a hibernated Etcd has.
+//! Counts the members of a hibernated Etcd.
 
 use k8s_openapi::api::coordination::v1::Lease;
 
 use crate::operator::render::Spec;
 use crate::sidecar::lease::Membership;
 
-/// The number of members that have registered in their Leases, which stay while a cluster is
-/// hibernated: a quorum of them has to start together. The Lease of one that has left stays until its pod is gone.
+/// Returns the cluster size according to the member Leases, which survive hibernation. A quorum of these members must
+/// start together. The Lease of a removed member stays until its pod is gone, but does not count.
 pub fn registered_members(spec: &Spec, leases: &[Lease]) -> u16 {
     let number = |lease: &Lease| {
         let name = lease.metadata.name.as_deref()?;

@@ -25,7 +25,7 @@ const USAGE_ERROR: i32 = 2;
 pub enum Verdict {
     /// The images ran, and etcd reported the expected version.
     Passed,
-    /// The same, but for the images that admission has put in their place.
+    /// The check passed, but admission replaced the images.
     Rewritten,
     /// The images ran, but cannot report their version.
     Unverified(String),
@@ -54,13 +54,13 @@ impl Verdict {
         match pod {
             None if had_pod => Self::Lost,
             None if age > POD_TIMEOUT => {
-                Self::NotRun(format!("Job {name} gets no pod; see its Events"))
+                Self::NotRun(format!("Job {name} has no pod; see its Events"))
             }
             // kubelet terminates no pod during a pull. A member would hang in the same pull, and could not be reverted.
             Some(pod) if age >= CHECK_TIMEOUT && is_being_created(pod) => {
                 let node = pod.spec.as_ref().and_then(|it| it.node_name.as_deref());
                 Self::Stalled(format!(
-                    "Job {name} has been pulling the new images for more than {limit} s; see why node {} does not get them",
+                    "Job {name} has been pulling the new images for more than {limit} s; check image pulls on node {}",
                     node.unwrap_or_default()
                 ))
             }
@@ -71,12 +71,12 @@ impl Verdict {
         }
     }
 
-    /// Whether the Job has to be deleted, so that the check runs again.
+    /// Returns whether the Job has to be deleted, so that the check runs again.
     pub fn needs_retry(&self, job: &Job, now: Timestamp) -> bool {
         matches!(self, Self::Lost | Self::Unusable(_)) && age(job, now) >= CHECK_TIMEOUT
     }
 
-    /// This verdict, given the previous one. Only a run of the images overrides evidence against them.
+    /// Returns this verdict, given the previous one. Only a run of the images overrides evidence against them.
     #[must_use]
     pub fn after(self, previous: Option<&Self>) -> Self {
         let has_run = matches!(
@@ -89,17 +89,17 @@ impl Verdict {
         }
     }
 
-    /// Whether a verdict of this age is too old to act on. Evidence against an image does not expire.
+    /// Returns whether a verdict of this age is too old to act on. Evidence against an image does not expire.
     pub fn is_expired(&self, age: SignedDuration) -> bool {
         age >= VALIDITY && !matches!(self, Self::Unusable(_))
     }
 
-    /// Whether the images may enter the pod template.
+    /// Returns whether the images may enter the pod template.
     pub fn accepts(&self) -> bool {
         combine([Some(self)]) == ImageCheck::NoObjection
     }
 
-    /// Whether a pod on this node can be restarted in place, which needs proof that the images run there.
+    /// Returns whether a pod on this node can be restarted in place, which needs proof that the images run there.
     pub fn patchability(&self) -> Patchability {
         match self {
             Self::Passed => Patchability::Ready,
@@ -143,7 +143,7 @@ fn is_being_created(pod: &Pod) -> bool {
     waiting.any(|it| it.reason.as_deref() == Some("ContainerCreating"))
 }
 
-/// `None` while the pod has no result. Containers that a webhook has added do not count.
+/// Returns `None` while the pod has no result. Containers that a webhook has added do not count.
 fn judge_pod(job: &Job, pod: &Pod, version: Version) -> Option<Verdict> {
     let template = &job.spec.as_ref()?.template;
     let ours = &template.spec.as_ref()?.containers;

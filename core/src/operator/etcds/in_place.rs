@@ -1,8 +1,8 @@
-//! Restarting a member in its pod, with other images: node, address and volume stay.
+//! In-place restarts: a pod's images are patched, so the member keeps its node, address and volume.
 //!
-//! kubelet stops a container first and pulls its next image afterwards, and it does not wait for a ConfigMap that has
-//! changed. So a pod is patched only once its node has run the images (`image_check`) and its sidecar reads the new
-//! configuration (`config`). Whatever stands against it is a [`Fallback`]: the pod is replaced.
+//! kubelet stops a container before it pulls the new image, and does not wait for an updated ConfigMap. A pod is
+//! therefore patched only after its node has run the images (`image_check`) and its sidecar sees the new configuration
+//! (`config`). Any blocker is a [`Fallback`], and the pod is replaced instead.
 
 pub mod budget;
 pub mod config;

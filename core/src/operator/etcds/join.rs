@@ -1,5 +1,5 @@
-//! Whether an Etcd may join a running cluster. It gets no pods before: a learner that is added and cannot start keeps
-//! every other member from being added.
+//! Decides whether an Etcd may join a running cluster. The Etcd gets no pods until then, because a learner that cannot
+//! start blocks the addition of any other member.
 
 use std::collections::BTreeSet;
 
@@ -9,35 +9,33 @@ use crate::api::JoinedMember;
 use crate::etcd::cluster::{Answer, Answered, ClusterState};
 use crate::etcd::version::{Minor, Version};
 
-/// Why not. It is reconciled again by itself.
+/// Why the Etcd may not join. The check is retried automatically.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Refusal {
-    /// The source says nothing, or has no quorum.
+    /// The source does not respond, or has no quorum.
     #[error(
-        "SourceUnreachable: the cluster to join does not answer ({0}); see that the operator reaches its \
+        "SourceUnreachable: the source cluster does not respond ({0}); check that the operator can reach its \
          clientEndpoints, and that both sides trust each other's certificates"
     )]
     Unreachable(String),
-    /// It is not the cluster that the spec describes.
     #[error(
-        "SourceDiffers: only one of the spec and the cluster to join has {0}; create the Etcd anew with all of the \
-         cluster's members and their peer URLs"
+        "SourceDiffers: {0} is in either the spec or the source cluster, but not in both; recreate the Etcd with all \
+         of the source cluster's members and their peer URLs"
     )]
     Differs(String),
-    /// It is in the middle of something.
     #[error(
-        "SourceChanges: the cluster to join has a learner, or is being upgraded; wait until that is over"
+        "SourceChanges: the source cluster has a learner or is being upgraded; wait until that change is complete"
     )]
     Changes,
-    /// Its series cannot be run here.
     #[error(
-        "SourceVersion: the cluster to join runs etcd {0}, and this Etcd cannot; add an image of that series to the \
-         image vector, or name one in spec.etcd.image"
+        "SourceVersion: the source cluster runs etcd {0}, for which this Etcd has no image; add an image of that \
+         minor version to the image vector, or set spec.etcd.image"
     )]
     Version(Minor),
 }
 
-/// The release that the source runs. `listed`: its member list. `can_run`: whether there is an image of that series.
+/// Checks the source cluster, and returns its etcd version. `listed` is its member list, and `can_run` reports whether
+/// an image of a minor version is available.
 pub fn check(
     expected: &[JoinedMember],
     source: &ClusterState,
@@ -53,10 +51,10 @@ pub fn check(
         });
         return Err(Refusal::Unreachable(why.collect::<Vec<_>>().join("; ")));
     };
-    let series = first.version.minor;
+    let minor = first.version.minor;
     let settled = source
         .answers()
-        .all(|(_, it)| it.version.minor == series && it.cluster_version == Some(series));
+        .all(|(_, it)| it.version.minor == minor && it.cluster_version == Some(minor));
     if !settled || members.iter().any(|it| it.learner) {
         return Err(Refusal::Changes);
     }
@@ -72,6 +70,6 @@ pub fn check(
     if can_run(first.version) {
         Ok(first.version)
     } else {
-        Err(Refusal::Version(series))
+        Err(Refusal::Version(minor))
     }
 }

@@ -1,4 +1,4 @@
-//! When something is written, and when to reconcile again.
+//! Decides when to write the status, and when to reconcile again.
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -7,24 +7,23 @@ use crate::api::conditions::{Kind, find};
 use crate::upgrade::refusal::Refusal;
 use crate::upgrade::{Step, Wait, WaitReason};
 
-/// For so long what changes is gathered during a roll: a member goes and comes back within it, and
-/// people are to hear of a fact within 5 s.
-const GATHERED: SignedDuration = SignedDuration::from_millis(4200);
+/// How long status changes are batched during a rolling update. A member restart fits into this window, and every
+/// change is still visible within 5 s.
+const BATCH_WINDOW: SignedDuration = SignedDuration::from_millis(4200);
 
-/// What is written, and when.
+/// When to write the status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StatusWrite {
     /// Nothing has changed.
     Nothing,
-    /// Now.
     Now,
-    /// Not before then: more is about to change.
+    /// At this time, because more changes are expected.
     At(Timestamp),
 }
 
 impl StatusWrite {
-    /// Whether a status is to be written that has differed from what people see since `since`.
-    /// Outside of a roll, and if it is of importance, at once.
+    /// Decides when to write a status that has differed from the stored status since `since`. Only non-urgent changes
+    /// during a rolling update are delayed.
     pub fn of(
         before: Option<&EtcdStatus>,
         after: &EtcdStatus,
@@ -35,8 +34,8 @@ impl StatusWrite {
         if before == Some(after) {
             return Self::Nothing;
         }
-        let until = since.checked_add(GATHERED).unwrap_or(Timestamp::MAX);
-        if !rolling || now >= until || important(before, after) {
+        let until = since.checked_add(BATCH_WINDOW).unwrap_or(Timestamp::MAX);
+        if !rolling || now >= until || is_urgent(before, after) {
             Self::Now
         } else {
             Self::At(until)
@@ -44,37 +43,37 @@ impl StatusWrite {
     }
 }
 
-/// Whether a quorum is lost or back, or an upgrade has come to another phase.
-fn important(before: Option<&EtcdStatus>, after: &EtcdStatus) -> bool {
+/// Returns whether quorum was lost or regained, or an upgrade entered or left one of the [`FINAL_PHASES`].
+fn is_urgent(before: Option<&EtcdStatus>, after: &EtcdStatus) -> bool {
     let Some(before) = before else { return true };
     let quorum = |of: &EtcdStatus| find(of, Kind::Ready).map(|it| it.status.clone());
     let phase = |of: &EtcdStatus| {
         let phase = of.upgrade.as_ref().and_then(|it| it.phase.clone());
-        phase.filter(|it| ENDS.contains(&it.as_str()))
+        phase.filter(|it| FINAL_PHASES.contains(&it.as_str()))
     };
     quorum(before) != quorum(after) || phase(before) != phase(after)
 }
 
-/// Phases that somebody waits for.
-const ENDS: [&str; 4] = ["Succeeded", "Blocked", "RolledBack", "Refused"];
+/// The phases that users and scripts wait for.
+const FINAL_PHASES: [&str; 4] = ["Succeeded", "Blocked", "RolledBack", "Refused"];
 
 /// When to reconcile again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pace {
-    /// In a moment: a member is on its way.
+    /// A member is restarting or being removed.
     Soon,
-    /// Every second or so: something is not as it should be, and may be any moment.
+    /// The cluster is unsettled, and may recover at any moment.
     Often,
-    /// Every few seconds: somebody has to do something.
+    /// Progress depends on an external action.
     Seldom,
-    /// Every minute: to see whether it is over, all data are read.
+    /// Checking again reads all data.
     Rarely,
-    /// When something happens.
+    /// Only when a watch reports a change.
     Idle,
 }
 
 impl Pace {
-    /// After this step of a roll.
+    /// Returns the pace after a step of a rolling update.
     pub fn of(step: &Step) -> Self {
         match step {
             Step::Done => Self::Idle,
@@ -87,8 +86,8 @@ impl Pace {
         }
     }
 
-    /// The same while a pod is not ready. No wait is over before it is, and a watch tells of that.
-    pub fn with_a_pod_away(step: &Step) -> Self {
+    /// Like [`Self::of`], while a pod is not ready. No wait can end before the pod is ready, and a watch reports that.
+    pub fn with_unready_pod(step: &Step) -> Self {
         match (step, Self::of(step)) {
             (Step::Wait(_), Self::Soon) => Self::Often,
             (_, pace) => pace,
@@ -106,7 +105,7 @@ impl Pace {
                 _,
             ) => Self::Seldom,
             (WaitReason::PreflightUnknown(_) | WaitReason::NotComparable(_), true) => Self::Rarely,
-            // A watch tells when the task of a snapshot is over.
+            // A watch reports the end of the snapshot task.
             (
                 WaitReason::PreflightUnknown(_)
                 | WaitReason::NotComparable(_)
@@ -135,7 +134,7 @@ impl Pace {
         }
     }
 
-    /// After how long; `None` for never.
+    /// Returns the delay, or `None` if no timer is needed.
     pub fn after(self) -> Option<SignedDuration> {
         match self {
             Self::Soon => Some(SignedDuration::from_millis(200)),
@@ -146,7 +145,7 @@ impl Pace {
         }
     }
 
-    /// The faster one.
+    /// Returns the faster of two paces.
     #[must_use]
     pub fn or(self, other: Self) -> Self {
         let number = |it| match it {
@@ -194,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_the_same_is_not_written() {
+    fn an_unchanged_status_is_not_written() {
         let same = status_with("True", "Rolling", 3);
         for rolling in [true, false] {
             let writing = StatusWrite::of(Some(&same), &same, rolling, at(0), at(60_000));
@@ -203,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn during_a_roll_changes_are_gathered_for_less_than_five_seconds() {
+    fn a_rolling_update_batches_changes_for_less_than_five_seconds() {
         let (before, after) = (
             status_with("True", "Rolling", 3),
             status_with("True", "Rolling", 2),
@@ -219,12 +218,12 @@ mod tests {
     }
 
     #[test]
-    fn a_quorum_that_is_lost_or_back_and_an_end_are_told_at_once() {
+    fn quorum_changes_and_final_phases_are_written_at_once() {
         let before = status_with("True", "Rolling", 3);
         let of = |before: &EtcdStatus, after: &EtcdStatus| {
             StatusWrite::of(Some(before), after, true, at(0), at(0))
         };
-        for phase in ENDS {
+        for phase in FINAL_PHASES {
             assert_eq!(
                 of(&before, &status_with("True", phase, 3)),
                 StatusWrite::Now,
@@ -250,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_watch_tells_of_is_not_asked_for_five_times_a_second() {
+    fn watched_state_is_polled_less_often() {
         let wait = |why| {
             Step::Wait(Wait {
                 why,
@@ -261,13 +260,13 @@ mod tests {
         };
         let no_leader = wait(WaitReason::NoLeader);
         assert_eq!(Pace::of(&no_leader), Pace::Soon);
-        assert_eq!(Pace::with_a_pod_away(&no_leader), Pace::Often);
+        assert_eq!(Pace::with_unready_pod(&no_leader), Pace::Often);
         assert_eq!(
-            Pace::with_a_pod_away(&wait(WaitReason::Paused)),
+            Pace::with_unready_pod(&wait(WaitReason::Paused)),
             Pace::Seldom
         );
         let observe = Step::Observe(crate::upgrade::Needs::Data);
-        assert_eq!(Pace::with_a_pod_away(&observe), Pace::Soon);
+        assert_eq!(Pace::with_unready_pod(&observe), Pace::Soon);
         assert_eq!(
             Pace::of(&wait(WaitReason::SnapshotTaking("s".to_owned()))),
             Pace::Often

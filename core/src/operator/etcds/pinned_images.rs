@@ -18,17 +18,17 @@ use crate::upgrade::Record;
 pub struct PinnedImages(BTreeMap<Version, String>);
 
 impl PinnedImages {
-    /// Whether the Etcd is new, or has not been reconciled by an operator that pins images.
+    /// Returns whether the Etcd is new, or has not been reconciled by an operator that pins images.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The image that is pinned for a version.
+    /// Returns the image that is pinned for a version.
     pub fn get(&self, version: Version) -> Option<&str> {
         self.0.get(&version).map(String::as_str)
     }
 
-    /// The version that an image is pinned for. A webhook may have moved the image to another registry.
+    /// Returns the version that an image is pinned for. A webhook may have moved the image to another registry.
     pub(super) fn version_of(&self, image: &str) -> Option<Version> {
         let exact = self.0.iter().find(|(_, it)| *it == image);
         let mirrored = || only(self.0.iter().filter(|(_, it)| is_same_name(it, image)));
@@ -51,12 +51,12 @@ impl PinnedImages {
     }
 }
 
-/// Whether two image references differ at most in their registry and path.
+/// Returns whether two image references differ at most in their registry and path.
 pub(super) fn is_same_name(one: &str, other: &str) -> bool {
     one.rsplit('/').next() == other.rsplit('/').next()
 }
 
-/// The item, if there is exactly one.
+/// Returns the item, if there is exactly one.
 pub(super) fn only<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
     items.next().filter(|_| items.next().is_none())
 }

@@ -1,4 +1,4 @@
-//! Pods, as the engine of upgrades sees them.
+//! Converts a pod's status into the upgrade engine's [`Process`].
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ContainerState, ContainerStatus, Pod, PodSpec};
@@ -9,11 +9,11 @@ pub use crate::etcd::cluster::Process;
 use crate::etcd::member_template::{MemberTemplate, TemplateHash};
 use crate::etcd::version::Version;
 
-/// The container of etcd.
+/// The name of the etcd container.
 const ETCD: &str = "etcd";
 
-/// Why a container waits, if that does not pass by itself.
-const HOPELESS: [&str; 6] = [
+/// The reasons for a waiting container that do not resolve by themselves.
+const FATAL_REASONS: [&str; 6] = [
     "CreateContainerConfigError",
     "CreateContainerError",
     "ErrImagePull",
@@ -22,13 +22,12 @@ const HOPELESS: [&str; 6] = [
     "RunContainerError",
 ];
 
-/// Those of them that are about the image.
+/// The subset of those reasons that concern the image.
 pub(super) const NO_IMAGE: [&str; 3] = ["ErrImagePull", "ImagePullBackOff", "InvalidImageName"];
 
-/// It was started again and again.
-const LOOPS: &str = "CrashLoopBackOff";
+const CRASH_LOOP: &str = "CrashLoopBackOff";
 
-/// A number that is another once a pod is created anew, or patched.
+/// Returns a number that changes whenever the pod is recreated or patched.
 pub fn incarnation(pod: &Pod) -> u64 {
     let uid = pod.metadata.uid.as_deref().unwrap_or_default();
     let digest = Sha256::digest(uid.as_bytes());
@@ -36,14 +35,14 @@ pub fn incarnation(pod: &Pod) -> u64 {
     first.fold(0, |number, byte| number << 8 | u64::from(*byte)) ^ u64::from(Patched::of(pod).count)
 }
 
-/// The address of a pod, once it has one.
+/// Returns the pod's IP address, once it has one.
 pub fn endpoint(pod: &Pod) -> Option<&str> {
     pod.status.as_ref()?.pod_ip.as_deref()
 }
 
-/// One pod, and what it was made from. `enough`: so many exits are a failure; an image that cannot be
-/// had counts as so many.
-pub fn process(pod: Option<&Pod>, member_template: MemberTemplate, enough: u32) -> Process {
+/// Classifies a pod. `max_exits` is the number of exits that counts as a failed start. A fatal error, such as a failed
+/// image pull, counts as that many exits.
+pub fn process(pod: Option<&Pod>, member_template: MemberTemplate, max_exits: u32) -> Process {
     let Some(pod) = pod else {
         return Process::Absent;
     };
@@ -53,13 +52,13 @@ pub fn process(pod: Option<&Pod>, member_template: MemberTemplate, enough: u32) 
         status.and_then(|it| it.container_statuses.as_ref()),
         status.and_then(|it| it.init_container_statuses.as_ref()),
     ];
-    // etcd first: what it says is what people look for.
+    // Check etcd first, because its error is the most useful one.
     let mut containers: Vec<_> = all.into_iter().flatten().flatten().collect();
     containers.sort_by_key(|it| it.name != ETCD);
     let patched = Patched::of(pod);
     let failed = containers
         .into_iter()
-        .find_map(|it| failed(it, &patched, enough));
+        .find_map(|it| failed(it, &patched, max_exits));
     match failed {
         Some((exits, last_words)) if pod.metadata.deletion_timestamp.is_none() => {
             Process::Failing {
@@ -69,7 +68,7 @@ pub fn process(pod: Option<&Pod>, member_template: MemberTemplate, enough: u32) 
                 last_words,
             }
         }
-        Some(_) | None => match awaits(pod) {
+        Some(_) | None => match start_blocker(pod) {
             Some(why) => Process::NotStarted {
                 incarnation,
                 member_template,
@@ -83,13 +82,13 @@ pub fn process(pod: Option<&Pod>, member_template: MemberTemplate, enough: u32) 
     }
 }
 
-/// For what a pod waits whose etcd has not been started with its image; nothing if it was, or if the pod leaves.
-fn awaits(pod: &Pod) -> Option<String> {
+/// Returns why etcd has not started with its current image. Returns `None` if it has, or if the pod is terminating.
+fn start_blocker(pod: &Pod) -> Option<String> {
     if pod.metadata.deletion_timestamp.is_some() {
         return None;
     }
     if Patched::of(pod).is_pending(pod) {
-        return Some("kubelet restarts its containers with their new images".to_owned());
+        return Some("kubelet is restarting its containers with their new images".to_owned());
     }
     let status = pod.status.as_ref();
     let containers = status.and_then(|it| it.container_statuses.as_ref());
@@ -107,14 +106,13 @@ fn awaits(pod: &Pod) -> Option<String> {
         .flatten()
         .find(|it| it.type_ == "PodScheduled" && it.status == "False");
     Some(match unscheduled.and_then(|it| it.message.clone()) {
-        Some(why) => format!("no node takes its pod: {why}"),
-        None => "its node prepares volumes and images".to_owned(),
+        Some(why) => format!("its pod cannot be scheduled: {why}"),
+        None => "its node is preparing volumes and images".to_owned(),
     })
 }
 
-/// Whether a pod waits for an image that cannot be had, of a container that has never run in it. Such a
-/// member has not started: etcd waits for its sidecar, and both for the init containers. Another pod in
-/// its place takes nothing from anybody.
+/// Returns whether a pod cannot pull the image of a container that has never run. Replacing such a pod is safe, because
+/// its member has not started: etcd waits for the sidecar, and both wait for the init containers.
 pub fn stranded(pod: &Pod) -> bool {
     let status = pod.status.as_ref();
     let all = [
@@ -134,7 +132,8 @@ fn was_restarted(container: &ContainerStatus) -> bool {
     container.restart_count > 0 || before.is_some_and(|it| it.terminated.is_some())
 }
 
-/// Whether the etcd container may have had another image before. Pods have a generation from Kubernetes 1.33 on.
+/// Returns whether the etcd container may have had another image before. Pods have a generation from Kubernetes 1.33
+/// on.
 fn may_have_been_edited(pod: &Pod) -> bool {
     match pod.metadata.generation {
         Some(generation) if generation > 0 => generation > 1,
@@ -142,20 +141,20 @@ fn may_have_been_edited(pod: &Pod) -> bool {
     }
 }
 
-/// The template of a pod whose etcd image was changed manually: the pod runs another version than `created`, or cannot
-/// pull its image. An image that admission set when the pod was created is no manual change, because a new pod would
-/// get the same one. `set` is `None` if the pod has an older revision. `says` is the version that the member reports.
-pub fn changed_by_hand(
+/// Returns the template of a pod whose etcd image was changed manually: the pod runs another version than `created`, or
+/// cannot pull its image. An image that admission set at creation is not a manual change, because a new pod would get
+/// it too. `set` is `None` if the pod has an older revision. `reported` is the version that the member reports.
+pub fn manually_changed_template(
     pod: &Pod,
     set: Option<&StatefulSet>,
     created: Version,
-    says: Option<Version>,
+    reported: Option<Version>,
 ) -> Option<MemberTemplate> {
     if set.is_some() && !may_have_been_edited(pod) {
         return None;
     }
-    let says = says.filter(|_| !Patched::of(pod).is_pending(pod));
-    let another = says.is_some_and(|it| it != created);
+    let reported = reported.filter(|_| !Patched::of(pod).is_pending(pod));
+    let another = reported.is_some_and(|it| it != created);
     let etcd = |spec: Option<&PodSpec>| {
         let container = spec?.containers.iter().find(|it| it.name == ETCD)?;
         container.image.clone()
@@ -171,42 +170,42 @@ pub fn changed_by_hand(
     let missing = || set.is_some() && containers.into_iter().flatten().any(no_image);
     let changed = (another || missing()) && etcd(pod.spec.as_ref()) != etcd(template);
     changed.then(|| MemberTemplate {
-        version: says.unwrap_or(created),
+        version: reported.unwrap_or(created),
         template: TemplateHash::changed_by_hand(),
     })
 }
 
-fn failed(container: &ContainerStatus, patched: &Patched, enough: u32) -> Option<(u32, String)> {
+fn failed(container: &ContainerStatus, patched: &Patched, max_exits: u32) -> Option<(u32, String)> {
     let state = container.state.as_ref()?;
     let restarts = patched.restarts(container);
-    // How the container of before a patch has ended says nothing of the new image.
+    // An exit of the container from before the patch is no evidence about the new image.
     let counts = !patched.is_old(container);
     let name = &container.name;
     if let Some(waiting) = &state.waiting {
         let reason = waiting.reason.as_deref().unwrap_or_default();
         let message = waiting.message.as_deref().unwrap_or_default();
-        if HOPELESS.contains(&reason) {
-            return Some((enough, format!("{name}: {reason}: {message}")));
+        if FATAL_REASONS.contains(&reason) {
+            return Some((max_exits, format!("{name}: {reason}: {message}")));
         }
-        if reason == LOOPS && counts {
-            let last = container.last_state.as_ref().and_then(ended);
+        if reason == CRASH_LOOP && counts {
+            let last = container.last_state.as_ref().and_then(termination);
             let last = last.map_or_else(|| message.to_owned(), |(_, words)| words);
             return Some((restarts.max(1), format!("{name}: {last}")));
         }
         return None;
     }
-    let (failed, words) = ended(state)?;
-    // An init container that is done has ended as it should.
+    let (failed, words) = termination(state)?;
+    // A completed init container is not a failure.
     (failed && counts).then(|| (restarts + 1, format!("{name}: {words}")))
 }
 
-/// Whether it failed, and its last words.
-fn ended(state: &ContainerState) -> Option<(bool, String)> {
-    let ended = state.terminated.as_ref()?;
-    let reason = ended.reason.as_deref().unwrap_or("ended");
-    let words = match ended.message.as_deref().map(str::trim) {
+/// Returns whether a terminated container failed, and its termination message.
+fn termination(state: &ContainerState) -> Option<(bool, String)> {
+    let termination = state.terminated.as_ref()?;
+    let reason = termination.reason.as_deref().unwrap_or("terminated");
+    let words = match termination.message.as_deref().map(str::trim) {
         Some(message) if !message.is_empty() => message.to_owned(),
-        Some(_) | None => format!("{reason}, exit code {}", ended.exit_code),
+        Some(_) | None => format!("{reason}, exit code {}", termination.exit_code),
     };
     Some((reason != "Completed", words))
 }
@@ -249,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn only_one_that_never_ran_for_want_of_an_image_is_stranded() {
+    fn only_a_failed_pull_before_the_first_start_strands_a_pod() {
         let waits = |reason: &str| json!({ "waiting": { "reason": reason } });
         let never = |state: &Value| {
             let mut container = container("backup-restore", 0, state);
@@ -283,22 +282,22 @@ mod tests {
     }
 
     #[test]
-    fn an_image_that_somebody_changed_is_known_by_what_comes_of_it() {
+    fn a_manual_image_change_is_detected_by_its_effect() {
         let (old, new) = (Version::new(3, 4, 34), Version::new(3, 5, 27));
         let spec = |image: &str| json!({ "containers": [{ "name": "etcd", "image": image }] });
         let set: StatefulSet = serde_json::from_value(json!({ "spec": {
             "selector": {}, "serviceName": "s", "template": { "spec": spec("ours:1") },
         } }))
         .unwrap();
-        let of = |image: &str, reason: &str, says| {
+        let of = |image: &str, reason: &str, reported| {
             let state = json!({ "waiting": { "reason": reason } });
             let mut pod = pod(&json!({ "containerStatuses": [container("etcd", 0, &state)] }));
             pod.spec = serde_json::from_value(spec(image)).unwrap();
-            let of_old = changed_by_hand(&pod, None, old, says).map(|it| it.version);
-            assert_eq!(of_old, says.filter(|it| *it != old));
-            let changed = changed_by_hand(&pod, Some(&set), old, says);
+            let of_old = manually_changed_template(&pod, None, old, reported).map(|it| it.version);
+            assert_eq!(of_old, reported.filter(|it| *it != old));
+            let changed = manually_changed_template(&pod, Some(&set), old, reported);
             pod.metadata.generation = Some(1);
-            let as_admitted = changed_by_hand(&pod, Some(&set), old, says);
+            let as_admitted = manually_changed_template(&pod, Some(&set), old, reported);
             assert_eq!(as_admitted, None, "admission has set the image");
             changed.map(|it| it.version)
         };
@@ -307,7 +306,7 @@ mod tests {
         // A webhook takes all images from a mirror.
         assert_eq!(of("mirror/ours:1", "", Some(old)), None);
         assert_eq!(of("mirror/ours:1", "", None), None);
-        // The image vector says of an image what is not in it.
+        // The image vector declares the wrong version.
         assert_eq!(of("ours:1", "", Some(new)), None);
     }
 
@@ -324,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn one_whose_etcd_was_never_started_says_for_what_it_waits() {
+    fn a_pending_pod_reports_its_blocker() {
         let why = |status: &Value| {
             let pod = pod(status);
             match process(Some(&pod), MemberTemplate::plain(Version::new(3, 4, 34)), 2) {
@@ -337,14 +336,14 @@ mod tests {
             etcd["lastState"] = json!({});
             json!({ "containerStatuses": [etcd] })
         };
-        let node = "its node prepares volumes and images".to_owned();
+        let node = "its node is preparing volumes and images".to_owned();
         let creating = json!({ "waiting": { "reason": "ContainerCreating" } });
         assert_eq!(why(&never(&creating)), Some(node.clone()));
         assert_eq!(why(&json!({})), Some(node));
         let full = json!({ "conditions": [{
             "type": "PodScheduled", "status": "False", "message": "0/1 nodes are available",
         }] });
-        let message = "no node takes its pod: 0/1 nodes are available".to_owned();
+        let message = "its pod cannot be scheduled: 0/1 nodes are available".to_owned();
         assert_eq!(why(&full), Some(message));
         assert_eq!(why(&never(&json!({ "running": {} }))), None);
         // It ran before.
@@ -353,19 +352,19 @@ mod tests {
     }
 
     #[test]
-    fn one_that_keeps_ending_says_how_often_and_its_last_words() {
+    fn a_crash_loop_reports_its_exits_and_message() {
         let loops = json!({ "waiting": { "reason": "CrashLoopBackOff", "message": "back-off" } });
         let process = of(&json!([container("etcd", 1, &loops)]));
         assert_eq!(failing(&process), Some((1, "etcd: panic: no")));
-        let ended = json!({ "terminated": { "exitCode": 1, "reason": "Error" } });
-        let process = of(&json!([container("etcd", 1, &ended)]));
+        let termination = json!({ "terminated": { "exitCode": 1, "reason": "Error" } });
+        let process = of(&json!([container("etcd", 1, &termination)]));
         assert_eq!(failing(&process), Some((2, "etcd: Error, exit code 1")));
         let done = json!({ "terminated": { "exitCode": 0, "reason": "Completed" } });
         assert_eq!(failing(&of(&json!([container("init", 0, &done)]))), None);
     }
 
     #[test]
-    fn an_image_that_cannot_be_had_is_a_failure_at_once() {
+    fn a_failed_pull_is_an_immediate_failure() {
         let pull = json!({ "waiting": { "reason": "ErrImagePull", "message": "not found" } });
         let running = json!({ "running": {} });
         let both = json!([
@@ -377,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_goes_does_not_fail_and_is_not_ready() {
+    fn a_terminating_pod_is_neither_failing_nor_ready() {
         let loops = json!({ "waiting": { "reason": "CrashLoopBackOff" } });
         let mut pod = pod(&json!({
             "containerStatuses": [container("etcd", 3, &loops)],

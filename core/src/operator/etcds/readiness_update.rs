@@ -1,7 +1,7 @@
 //! A rolling update on one etcd version, guarded only by pod readiness and member Leases.
 //!
 //! It applies when the operator cannot reach the members and a sidecar cannot relay calls, as right after a takeover
-//! from etcd-druid under Gardener's `NetworkPolicies`. The upgrade engine would then wait for ever, and only this update
+//! from etcd-druid under Gardener's `NetworkPolicies`. The upgrade engine would then wait forever, and only this update
 //! can bring a sidecar that relays. It offers what etcd-druid offers, one member at a time while all others are ready,
 //! and it restarts the leader last. It keeps no record: the pods and the Leases show how far it is.
 
@@ -16,13 +16,10 @@ use crate::sidecar::relay;
 /// One member, as the API server shows it.
 #[derive(Clone, Debug)]
 pub struct MemberObjects<'a> {
-    /// The member's name.
     pub name: String,
-    /// The member's pod.
     pub pod: Option<&'a Pod>,
     /// The state of the pod's containers, and the template that the pod was created from.
     pub process: Process,
-    /// The member's Lease.
     pub lease: Option<&'a Lease>,
 }
 
@@ -87,7 +84,7 @@ impl MemberObjects<'_> {
         Some(self.lease?.spec.as_ref()?.renew_time.as_ref()?.0)
     }
 
-    /// Whether the sidecar that renewed the Lease last is one without the relay.
+    /// Returns whether the sidecar that renewed the Lease last is one without the relay.
     fn cannot_relay(&self) -> bool {
         let annotations = self.lease.and_then(|it| it.metadata.annotations.as_ref());
         self.renewed().is_some()
@@ -107,7 +104,7 @@ impl MemberObjects<'_> {
         )
     }
 
-    /// Why the member does not count towards the quorum. A Lease outlives its pod, so only a renewal after the
+    /// Returns why the member does not count towards the quorum. A Lease outlives its pod, so only a renewal after the
     /// pod's creation counts.
     fn problem(&self, lease_age: SignedDuration, now: Timestamp) -> Option<&'static str> {
         let Some(pod) = self.pod.filter(|it| ready(it)) else {

@@ -10,19 +10,18 @@ use crate::etcd::version::{Minor, Version};
 use crate::operator::images::{BASE, ImageVector, ImageVectorError, NEXT};
 use crate::operator::render::{Images, Release, checksum};
 
-/// The releases that the operator knows, with their images.
+/// The available etcd versions, with their images.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Releases {
-    /// That of today.
+    /// The default version.
     pub base: (Version, Images),
-    /// The next one.
+    /// The version that the feature gate `UpgradeEtcdVersion` selects.
     pub next: (Version, Images),
-    /// Those after it, in order.
+    /// The versions after `next`, in ascending order.
     later: Vec<(Version, Images)>,
 }
 
 impl Releases {
-    /// Those of an image vector.
     pub fn new(vector: &ImageVector) -> Result<Self, ImageVectorError> {
         let of = |release, otherwise| {
             let images = vector.images(release)?;
@@ -41,13 +40,13 @@ impl Releases {
         })
     }
 
-    /// All of them, in order.
+    /// Returns all entries in ascending order.
     pub fn all(&self) -> impl DoubleEndedIterator<Item = Release> {
         let later = self.later.iter().map(|it| Release::Later(it.0));
         [Release::Base, Release::Next].into_iter().chain(later)
     }
 
-    /// One of [`Self::all`].
+    /// Returns the version and images of an entry.
     pub fn of(&self, release: Release) -> &(Version, Images) {
         match release {
             Release::Base => &self.base,
@@ -60,7 +59,7 @@ impl Releases {
         }
     }
 
-    /// The entry with this version, or with the closest patch of its minor version, preferring a later patch.
+    /// Returns the entry with this version, or with the closest patch of its minor version, preferring a later patch.
     pub fn with(&self, version: Version) -> Option<Release> {
         let mut patches = self
             .all()
@@ -69,7 +68,7 @@ impl Releases {
         later.or_else(|| self.latest(version.minor))
     }
 
-    /// The entry whose sidecar image and etcd configuration go with this version.
+    /// Returns the entry whose sidecar image and etcd configuration go with this version.
     pub fn release_for(&self, version: Version) -> Release {
         self.with(version).unwrap_or(if version > self.next.0 {
             Release::Later(version)
@@ -78,26 +77,26 @@ impl Releases {
         })
     }
 
-    /// The etcd image of exactly this version.
+    /// Returns the etcd image of exactly this version.
     pub fn etcd_image(&self, version: Version) -> Option<&str> {
         let (found, images) = self.of(self.with(version)?);
         (*found == version).then_some(images.etcd.as_str())
     }
 
-    /// The latest of a series.
-    pub fn latest(&self, series: Minor) -> Option<Release> {
-        self.all().rfind(|it| self.of(*it).0.minor == series)
+    /// Returns the latest patch of a minor version.
+    pub fn latest(&self, minor: Minor) -> Option<Release> {
+        self.all().rfind(|it| self.of(*it).0.minor == minor)
     }
 
-    /// The version of etcd in an image that is not from the image vector: one of ours from another
-    /// registry, or one whose tag says it, as `v3.5.27`, `3.5.27-r1` or `etcd-3.5.27`.
+    /// Infers the etcd version from an image reference: a mirror of an image in the vector, or a tag such as `v3.5.27`,
+    /// `3.5.27-r1` or `etcd-3.5.27`.
     pub fn version_in(&self, image: &str) -> Option<Version> {
         let mut entries = self.all().map(|it| self.of(it));
         let entry = entries.find(|it| is_same_name(&it.1.etcd, image));
         entry.map(|it| it.0).or_else(|| tagged_version(image))
     }
 
-    /// The etcd version in a StatefulSet that etcd-druid wrote, for a takeover of members that cannot be asked.
+    /// The etcd version in a StatefulSet that etcd-druid wrote, for a takeover of members that are unreachable.
     /// `None` unless the pod template was rendered with this ConfigMap.
     ///
     /// etcd-druid sets `backend-bbolt-freelist-type` only while its feature gate is on, and etcd-wrapper has
@@ -139,31 +138,28 @@ fn tagged_version(image: &str) -> Option<Version> {
     (version.minor.major == 3).then_some(version)
 }
 
-/// The image of a container in the pod template.
+/// Returns the image of a container in the pod template.
 pub fn template_image<'a>(set: &'a StatefulSet, container: &str) -> Option<&'a str> {
     let pod = set.spec.as_ref()?.template.spec.as_ref()?;
     let container = pod.containers.iter().find(|it| it.name == container)?;
     container.image.as_deref()
 }
 
-/// Nobody asks for a release of etcd, and nothing tells which one the members run. Pods of the wrong one
-/// could not read their data, or would be upgraded without a snapshot.
+/// No version is requested, and the running version cannot be determined. With a wrong guess, the members could not
+/// read their data, or would be upgraded without a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
-    "it is not known which release of etcd is in the image {image}, and no member answers; set \
+    "the etcd version of image {image} is unknown, and no member responds; set \
      spec.upgrade.enabled to true if it is {next}, and to false if it is {base}"
 )]
 pub struct UnknownRelease {
-    /// The image that is there.
     pub image: String,
-    /// The release before.
     pub base: Version,
-    /// The next one.
     pub next: Version,
 }
 
 impl Releases {
-    /// That the release of this template is not known.
+    /// Returns the error for a StatefulSet of an unknown version.
     pub fn unknown(&self, set: &StatefulSet) -> UnknownRelease {
         UnknownRelease {
             image: template_image(set, "etcd").unwrap_or_default().to_owned(),

@@ -1,4 +1,4 @@
-//! What members are made from, by the revision of the StatefulSet that their pods are of.
+//! Maps StatefulSet revisions to member templates, which identifies what each pod was created from.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use crate::etcd::version::{Version, takes_downgrade_job};
 pub struct RevisionHistory(pub BTreeMap<String, MemberTemplate>);
 
 impl RevisionHistory {
-    /// As they are stored. What cannot be read is not known.
+    /// Parses the stored records, skipping invalid ones.
     pub fn read(stored: Option<&[RevisionRecord]>) -> Self {
         let read = |it: &RevisionRecord| {
             let version = it.version.parse().ok()?;
@@ -23,7 +23,7 @@ impl RevisionHistory {
         Self(stored.unwrap_or_default().iter().filter_map(read).collect())
     }
 
-    /// To be stored.
+    /// Returns the records to store.
     pub fn written(&self) -> Vec<RevisionRecord> {
         let written = self.0.iter().map(|(name, member_template)| RevisionRecord {
             name: name.clone(),
@@ -56,13 +56,13 @@ impl RevisionHistory {
         }
     }
 
-    /// The template of this spec: its fingerprint, followed by the number of requested restarts if there were any.
-    /// The history keeps that number, because it always has the newest revision.
+    /// Returns the template of this spec: its fingerprint, followed by the number of requested restarts if there were
+    /// any. The history keeps that number, because it always has the newest revision.
     pub fn template_hash(&self, spec: &EtcdSpec) -> Result<TemplateHash, serde_json::Error> {
         Self::numbered(spec, self.restarts())
     }
 
-    /// The template that restarts all members although the spec is unchanged.
+    /// Returns the template that restarts all members although the spec is unchanged.
     pub fn restart_hash(&self, spec: &EtcdSpec) -> Result<TemplateHash, serde_json::Error> {
         Self::numbered(spec, self.restarts().saturating_add(1))
     }
@@ -80,8 +80,8 @@ impl RevisionHistory {
         self.0.values().filter_map(number).max().unwrap_or_default()
     }
 
-    /// Whether a pod counts as updated although its pod spec differs from that of the `newest` revision, for example
-    /// by an image or by its placement. `pod_specs` has the fingerprints by revision; an unknown one differs.
+    /// Returns whether a pod counts as updated although its pod spec differs from that of the `newest` revision, for
+    /// example by an image or by its placement. `pod_specs` has the fingerprints by revision; an unknown one differs.
     pub fn hides_changes<'a>(
         &self,
         newest: &str,
@@ -94,10 +94,10 @@ impl RevisionHistory {
         })
     }
 
-    /// The release of members of which no StatefulSet tells any more. Of two it is the earlier one: the
-    /// way up from it has guards, and members that were ahead can go back to it. But not where their data may be
-    /// in a format that only the later one reads.
-    pub fn ran(&self) -> Option<Version> {
+    /// Returns the version to use when the StatefulSet is gone. Of two versions it returns the earlier: the upgrade
+    /// from there is guarded, and upgraded members can revert. It returns the later version if the data may already be
+    /// in a format that the earlier cannot read.
+    pub fn last_known_version(&self) -> Option<Version> {
         let all = || self.0.values().map(|it| it.version);
         let (earlier, later) = (all().min()?, all().max()?);
         Some(if takes_downgrade_job(later.minor, earlier.minor) {
@@ -107,7 +107,7 @@ impl RevisionHistory {
         })
     }
 
-    /// Whether nothing is known yet: the cluster was made by somebody else, or is new.
+    /// Returns whether no revision is recorded: the cluster is new, or another operator created it.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -120,15 +120,15 @@ mod tests {
     #[test]
     fn without_a_stateful_set_the_earlier_release_counts() {
         let mut revisions = RevisionHistory::default();
-        assert_eq!(revisions.ran(), None);
+        assert_eq!(revisions.last_known_version(), None);
         let (old, new) = (Version::new(3, 4, 34), Version::new(3, 5, 27));
         revisions.note("b", MemberTemplate::plain(new), ["a", "b"].into_iter());
-        assert_eq!(revisions.ran(), Some(new));
+        assert_eq!(revisions.last_known_version(), Some(new));
         revisions.note("a", MemberTemplate::plain(old), ["a", "b"].into_iter());
-        assert_eq!(revisions.ran(), Some(old));
+        assert_eq!(revisions.last_known_version(), Some(old));
         let later = Version::new(3, 6, 15);
         revisions.note("c", MemberTemplate::plain(later), ["b"].into_iter());
-        assert_eq!(revisions.ran(), Some(later));
+        assert_eq!(revisions.last_known_version(), Some(later));
     }
 
     #[test]

@@ -112,8 +112,8 @@ impl RollInputs<'_> {
         self.pods.iter().any(|it| it != self.template)
     }
 
-    /// Whether a spec change overtakes the version change. Normally one restart applies both. But if the version
-    /// change is blocked, the spec change may be the remedy, or urgent in itself.
+    /// Returns whether a spec change overtakes the version change. Normally one restart applies both. But if the
+    /// version change is blocked, the spec change may be the remedy, or urgent in itself.
     fn is_spec_first(&self, now: Timestamp) -> bool {
         let (record, version) = (self.record, self.template.version);
         let has_one_version = self.pods.iter().all(|it| it.version == version);

@@ -1,6 +1,8 @@
-//! Which member leaves a cluster that is to have fewer: [`decide`] looks at the cluster as it is and names the one
-//! thing to do now. A member leaves etcd before its pod goes, so whoever is left always has a quorum. `model`
-//! searches everything that can happen meanwhile.
+//! Decides the next step of a scale-in.
+//!
+//! Members are removed one at a time, and each is removed from etcd before its pod is deleted, so the remaining members
+//! always have a quorum. No progress is stored: [`decide`] derives every step from the observed cluster. The test
+//! module `model` searches all interleavings with pod failures and spec changes.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -10,55 +12,59 @@ use crate::etcd::cluster::{Answered, DeepReads, Hashes, Listed, Observation, Sna
 use crate::etcd::member::{MemberId, MemberName};
 pub use crate::operator::status::scale_in_blocker::ScaleInBlocker;
 
-/// A cluster that is to have fewer members.
+/// The observed cluster and its desired membership.
 #[derive(Clone, Debug)]
 pub struct ScaleInInputs<'a> {
-    /// The cluster. Its `snapshot` is the one that is taken before the first member leaves, and `deep_reads` compares
-    /// the data of the members that answer.
+    /// The observation. Its `snapshot` is the snapshot before the first removal, and `deep_reads` holds the hash
+    /// comparison of the responding members.
     pub seen: &'a Observation,
-    /// The members that stay.
+    /// The members that remain.
     pub stay: &'a BTreeSet<MemberName>,
-    /// Those of which none may be left. Whoever is neither is somebody else's.
+    /// The members to remove. A member in neither set is not managed by this Etcd: it is never removed, but counts for
+    /// quorum.
     pub leave: &'a BTreeSet<MemberName>,
-    /// Whether somebody wants the Etcd to be left as it is.
+    /// Whether reconciliation of the spec is suspended.
     pub suspended: bool,
-    /// The `EtcdOpsTask` that works on the members now, a recovery for example.
+    /// The `EtcdOpsTask` that is running on the members, such as a recovery.
     pub task: Option<&'a str>,
-    /// Whether an upgrade or another roll has begun to restart members and is not done.
+    /// Whether a rolling update has restarted members and is unfinished.
     pub rolling: bool,
-    /// Whether a snapshot is to be there first.
+    /// Whether a full snapshot is required before the first removal.
     pub snapshot: bool,
 }
 
-/// The one thing to do now.
+/// The next step of a scale-in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Nothing: no member has to leave any more.
+    /// No member remains to be removed.
     Done,
-    /// Nothing can be done now.
     Wait(ScaleInBlocker),
-    /// Take the snapshot.
     TakeSnapshot,
-    /// Compare the data of the members that answer, and decide again.
+    /// Compare the data hashes of the responding members, and decide again.
     Compare,
-    /// Hand the leadership over to a member that stays.
+    /// Transfer leadership to a remaining member.
     MoveLeader {
-        /// Who leads now.
         from: MemberName,
-        /// Who is to lead.
         to: MemberName,
     },
-    /// Remove this member.
+    /// Remove this member from etcd's member list.
     Remove(Listed),
 }
 
-/// A rule decides, or leaves it to the next one.
+/// A precondition for removing a member. Returns `None` if it holds, and otherwise the step to take instead.
 type Rule = fn(&ScaleInInputs<'_>, &[Listed]) -> Option<Step>;
 
-/// Every rule but the first and the last, the most cautious first.
-const RULES: [Rule; 5] = [named, agreed, well, snapshotted, compared];
+/// The preconditions, in order. Checks without side effects come first, and the hash comparison, which reads all data,
+/// comes last.
+const RULES: [Rule; 5] = [
+    require_named_members,
+    require_no_alarms,
+    require_healthy_remaining_members,
+    require_snapshot,
+    require_matching_hashes,
+];
 
-/// Decides. The same values always give the same decision.
+/// Returns the next step of the scale-in.
 pub fn decide(inputs: &ScaleInInputs<'_>) -> Step {
     if inputs.suspended {
         return Step::Wait(ScaleInBlocker::Suspended);
@@ -67,8 +73,11 @@ pub fn decide(inputs: &ScaleInInputs<'_>) -> Step {
         return Step::Wait(ScaleInBlocker::Task(task.to_owned()));
     }
     let listed = match &inputs.seen.etcd.membership {
-        // Whatever a roll does: it may be waiting for a member that is wanted back, which joins once this is done.
-        Answered::Known(listed) if listed.iter().all(|it| !goes(inputs, it)) => return Step::Done,
+        // This takes precedence over a rolling update, which may be waiting for a re-added member. That member can join
+        // only after the scale-in is done.
+        Answered::Known(listed) if listed.iter().all(|it| !may_be_leaving(inputs, it)) => {
+            return Step::Done;
+        }
         Answered::Known(_) | Answered::Unknown(_) if inputs.rolling => {
             return Step::Wait(ScaleInBlocker::Roll);
         }
@@ -76,22 +85,24 @@ pub fn decide(inputs: &ScaleInInputs<'_>) -> Step {
         Answered::Known(listed) => listed,
     };
     let decided = RULES.iter().find_map(|rule| rule(inputs, listed));
-    decided.unwrap_or_else(|| next(inputs, listed))
+    decided.unwrap_or_else(|| remove_next_member(inputs, listed))
 }
 
-/// Whether a member has to leave. One without a name has never started, and may yet be one of those.
-fn goes(inputs: &ScaleInInputs<'_>, member: &Listed) -> bool {
+/// Returns whether a member may have to be removed. An unnamed member counts, because it could be in `leave`.
+fn may_be_leaving(inputs: &ScaleInInputs<'_>, member: &Listed) -> bool {
     member.name.0.is_empty() || inputs.leave.contains(&member.name)
 }
 
-/// It is not known whose a member without a name is.
-fn named(_: &ScaleInInputs<'_>, listed: &[Listed]) -> Option<Step> {
-    let nameless = listed.iter().find(|it| it.name.0.is_empty())?;
-    Some(Step::Wait(ScaleInBlocker::Nameless(nameless.id)))
+/// Waits while a member has no name. etcd learns the name when the member first starts; until then it is unknown
+/// whether the member stays or leaves.
+fn require_named_members(_: &ScaleInInputs<'_>, listed: &[Listed]) -> Option<Step> {
+    let unnamed = listed.iter().find(|it| it.name.0.is_empty())?;
+    Some(Step::Wait(ScaleInBlocker::Nameless(unnamed.id)))
 }
 
-/// Alarms are for a person: members that differ must all stay.
-fn agreed(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<Step> {
+/// Waits while an alarm is active. Alarms need manual intervention, and after a corruption alarm any member could hold
+/// the only intact copy.
+fn require_no_alarms(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<Step> {
     match &inputs.seen.etcd.alarms {
         Answered::Unknown(why) => Some(Step::Wait(ScaleInBlocker::MembersUnknown(why.clone()))),
         Answered::Known(alarms) => {
@@ -101,14 +112,15 @@ fn agreed(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<Step> {
     }
 }
 
-/// Whoever stays has to be well: all that is written is in their hands then.
-fn well(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<Step> {
+/// Waits until every remaining member is healthy, because these members will hold the only copies of the data.
+fn require_healthy_remaining_members(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<Step> {
     let problem = |name: &MemberName| Some((name.clone(), inputs.seen.problem(name)?));
     let (member, problem) = inputs.stay.iter().find_map(problem)?;
     Some(Step::Wait(ScaleInBlocker::Unwell { member, problem }))
 }
 
-fn snapshotted(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<Step> {
+/// Takes a full snapshot before redundancy is reduced. Unlike an upgrade, a scale-in does not wait for verification.
+fn require_snapshot(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<Step> {
     if !inputs.snapshot {
         return None;
     }
@@ -126,8 +138,9 @@ fn snapshotted(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<Step> {
     }
 }
 
-/// With fewer members there are fewer copies, and which is the right one cannot be told later.
-fn compared(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<Step> {
+/// Requires identical data on all responding members. After a removal, too few copies may remain to determine which is
+/// correct.
+fn require_matching_hashes(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<Step> {
     match &inputs.seen.deep_reads {
         DeepReads::Data(Hashes::Equal { .. }) => None,
         DeepReads::Data(Hashes::Different { revision, .. }) => {
@@ -142,52 +155,52 @@ fn compared(inputs: &ScaleInInputs<'_>, _: &[Listed]) -> Option<Step> {
     }
 }
 
-/// Who serves nobody leaves first, and the leader last. Whoever is left has a quorum of members that are well.
-fn next(inputs: &ScaleInInputs<'_>, listed: &[Listed]) -> Step {
-    let well = |it: &Listed| inputs.seen.problem(&it.name).is_none();
-    let rank = |it: &&Listed| {
+/// Selects the member to remove: learners first, then unhealthy voters, then healthy followers, and the leader last. A
+/// voter is removed only if a majority of the other voters is healthy.
+fn remove_next_member(inputs: &ScaleInInputs<'_>, listed: &[Listed]) -> Step {
+    let is_healthy = |it: &Listed| inputs.seen.problem(&it.name).is_none();
+    let removal_order = |it: &&Listed| {
         let name = Reverse(it.name.clone());
-        (leads(inputs, it.id), !it.learner, well(it), name)
+        (is_leader(inputs, it.id), !it.learner, is_healthy(it), name)
     };
-    let leaving = listed.iter().filter(|it| goes(inputs, it));
-    let Some(member) = leaving.min_by_key(rank) else {
+    let leaving = listed.iter().filter(|it| may_be_leaving(inputs, it));
+    let Some(member) = leaving.min_by_key(removal_order) else {
         return Step::Done;
     };
-    if leads(inputs, member.id)
+    if is_leader(inputs, member.id)
         && let Some(to) = inputs.stay.first()
     {
-        // Only the leader itself can be asked for it.
+        // Only the leader can transfer leadership.
         if inputs.seen.etcd.answers().all(|(_, it)| it.id != member.id) {
             return Step::Wait(ScaleInBlocker::MembersUnknown(format!(
-                "{} leads, and the operator does not reach it",
+                "the operator cannot reach the leader, {}",
                 member.name
             )));
         }
         let (from, to) = (member.name.clone(), to.clone());
         return Step::MoveLeader { from, to };
     }
-    let left = listed.iter().filter(|it| !it.learner && it.id != member.id);
-    let left: Vec<_> = left.collect();
-    let serve = left.iter().filter(|it| well(it)).count();
-    if !member.learner && serve * 2 <= left.len() {
-        let (member, voters) = (member.name.clone(), left.len());
+    let other_voters = listed.iter().filter(|it| !it.learner && it.id != member.id);
+    let voters = other_voters.clone().count();
+    let healthy = other_voters.filter(|it| is_healthy(it)).count();
+    if !member.learner && healthy * 2 <= voters {
         return Step::Wait(ScaleInBlocker::Quorum {
-            member,
-            serve,
+            member: member.name.clone(),
+            serve: healthy,
             voters,
         });
     }
     Step::Remove(member.clone())
 }
 
-/// Whether anybody takes it for the leader.
-fn leads(inputs: &ScaleInInputs<'_>, member: MemberId) -> bool {
+/// Returns whether any responding member reports `member` as the leader.
+fn is_leader(inputs: &ScaleInInputs<'_>, member: MemberId) -> bool {
     let mut answers = inputs.seen.etcd.answers();
     answers.any(|(_, status)| status.leader == member)
 }
 
 impl ScaleInBlocker {
-    /// When to reconcile again: some take a read of all data.
+    /// Returns how soon to check again. Differing data is rechecked rarely, because the comparison reads all data.
     pub fn pace(&self) -> Pace {
         match self {
             Self::DataDiffers(_) => Pace::Rarely,

@@ -86,7 +86,7 @@ mod tests {
 
     use super::*;
 
-    /// The number of members while scaling out from one to three members with peer TLS waits.
+    /// Returns the number of members while scaling out from one to three members with peer TLS waits.
     fn deferred(running: u16, pod: Option<&str>, is_replacing: bool, tls: &str) -> Option<u16> {
         let secret = json!({ "name": "s" });
         let etcd = json!({

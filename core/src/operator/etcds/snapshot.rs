@@ -8,16 +8,16 @@ use crate::api::{
 use crate::etcd::cluster::SnapshotWork;
 use crate::operator::render::Identity;
 
-/// How long a task is kept after its end, seconds. What an upgrade needs of it is in its own record.
-pub const SNAPSHOT_KEPT: i64 = 3600;
+/// The task's TTL after it has finished, in seconds. The upgrade record keeps everything that is needed later.
+pub const SNAPSHOT_TASK_TTL_SECONDS: i64 = 3600;
 
-/// The name of the task, from that of the Etcd and that of the snapshot. Names of Etcds differ within
-/// a namespace, and those of snapshots within the life of an Etcd.
+/// Returns the task's name. It is unique because Etcd names are unique within a namespace, and snapshot names within
+/// the lifetime of an Etcd.
 pub fn task_name(etcd: &str, snapshot: &str) -> String {
     format!("{etcd}-{snapshot}")
 }
 
-/// The task. It goes with its Etcd. It has its finalizer from the beginning, which saves a write.
+/// Builds the task, which the Etcd owns. Setting the finalizer here saves a write.
 pub fn snapshot_task(identity: &Identity, snapshot: &str) -> EtcdOpsTask {
     EtcdOpsTask {
         metadata: ObjectMeta {
@@ -44,15 +44,15 @@ pub fn snapshot_task(identity: &Identity, snapshot: &str) -> EtcdOpsTask {
                 }),
                 ..EtcdOpsTaskConfig::default()
             },
-            ttl_seconds_after_finished: Int32(SNAPSHOT_KEPT),
+            ttl_seconds_after_finished: Int32(SNAPSHOT_TASK_TTL_SECONDS),
             etcd_name: Some(identity.name.clone()),
         },
         status: None,
     }
 }
 
-/// How far the snapshot is, and what it is called in the store. A task of that name which belongs to
-/// another Etcd, one that was there before of the same name, is none of ours.
+/// Returns the progress of the snapshot, and its object in the backup store. A task of an earlier Etcd with the same
+/// name is rejected.
 pub fn snapshot_work(
     task: Option<&EtcdOpsTask>,
     uid: &str,
@@ -64,7 +64,8 @@ pub fn snapshot_work(
     let ours = owners.unwrap_or_default().iter().any(|it| it.uid == uid);
     if !ours {
         let name = task.metadata.name.as_deref().unwrap_or_default();
-        let why = format!("EtcdOpsTask {name} is there and belongs to somebody else: delete it");
+        let why =
+            format!("EtcdOpsTask {name} already exists and is not owned by this Etcd; delete it");
         return (SnapshotWork::Rejected(why), None);
     }
     let status = task.status.as_ref();
@@ -72,21 +73,21 @@ pub fn snapshot_work(
     let why = || {
         let error = status.and_then(|it| it.last_errors.as_ref()?.last());
         error.map_or_else(
-            || "the task does not say why".to_owned(),
+            || "the task reports no reason".to_owned(),
             |it| it.description.clone(),
         )
     };
     let work = match status.and_then(|it| it.state.as_deref()) {
         Some("Succeeded") if snapshot.is_some() => SnapshotWork::Taken,
-        Some("Succeeded") => SnapshotWork::Failed("the task names no snapshot".to_owned()),
+        Some("Succeeded") => SnapshotWork::Failed("the task reports no snapshot".to_owned()),
         Some("Failed") => SnapshotWork::Failed(why()),
         Some("Rejected") => SnapshotWork::Rejected(why()),
         Some(_) | None if task.metadata.deletion_timestamp.is_some() => {
-            SnapshotWork::Failed("the task was deleted before it was done".to_owned())
+            SnapshotWork::Failed("the task was deleted before it finished".to_owned())
         }
         Some("Pending") => {
             let operation = status.and_then(|it| it.last_operation.as_ref());
-            let what = operation.map_or("others are at work", |it| it.description.as_str());
+            let what = operation.map_or("other tasks are running", |it| it.description.as_str());
             SnapshotWork::Queued(what.to_owned())
         }
         Some(_) | None => SnapshotWork::Taking,

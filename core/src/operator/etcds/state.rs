@@ -22,7 +22,7 @@ pub const COMPONENT: &str = "etcd-operator-state";
 /// The ConfigMap's only key.
 const KEY: &str = "state.json";
 
-/// The name of the ConfigMap that holds the state of this Etcd.
+/// Returns the name of the ConfigMap that holds the state of this Etcd.
 pub fn config_map_name(etcd_name: &str) -> String {
     format!("{etcd_name}-druid-state")
 }
@@ -135,7 +135,7 @@ impl State {
         }
     }
 
-    /// This state with the durable parts of `status` and of the annotations of `etcd`.
+    /// Returns this state with the durable parts of `status` and of the annotations of `etcd`.
     #[must_use]
     pub fn updated(&self, etcd: &Etcd, status: Option<&EtcdStatus>) -> Self {
         let annotation = valid_upgrade_annotation(etcd);
@@ -150,7 +150,7 @@ impl State {
         }
     }
 
-    /// The ConfigMap that holds this state. `etcd` must be as the API server returned it.
+    /// Returns the ConfigMap that holds this state. `etcd` must be as the API server returned it.
     pub fn config_map(
         &self,
         identity: &Identity,
@@ -188,7 +188,7 @@ impl Document {
         })
     }
 
-    /// Whether another operator wrote `mirrored` into the status after this document was stored.
+    /// Returns whether another operator wrote `mirrored` into the status after this document was stored.
     fn predates(&self, mirrored: &UpgradeRecord) -> bool {
         let own = self.state.record();
         own != Some(mirrored)

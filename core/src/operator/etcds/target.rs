@@ -1,4 +1,5 @@
-//! Which release an Etcd is to run in the end, and which one next: a cluster goes one series at a time.
+//! Determines the requested version and the next version on the path to it. A cluster moves one minor version at a
+//! time.
 
 use super::catalog::Catalog;
 use super::releases::Releases;
@@ -8,14 +9,14 @@ use crate::operator::render::{Release, SpecError, UpgradeSpec};
 use crate::upgrade::{Phase, Record};
 
 impl Releases {
-    /// The release that somebody asks for. `series`: what the operator's configuration says. `has`: the release of the
-    /// pods' template, if there is one.
-    pub fn asked(
+    /// Returns the requested entry of the image vector. `series` is the minor version in the operator's configuration,
+    /// and `current` the entry in the pod template.
+    pub fn requested_release(
         &self,
         requested: UpgradeSpec,
         series: Option<Minor>,
         gates: Gates,
-        has: Option<Release>,
+        current: Option<Release>,
     ) -> Result<Option<Release>, SpecError> {
         let next = self.next.0.minor;
         let follows = |series: &Minor| requested.enabled.is_none_or(|on| on && *series >= next);
@@ -25,16 +26,18 @@ impl Releases {
                 .map(Some)
                 .ok_or(SpecError::NoImage { series });
         }
-        // The gate is about the step between its two series, and takes nobody back who has gone further.
-        Ok(gates.release(requested.enabled).filter(|asked| match has {
-            Some(Release::Later(has)) => has.minor == next && *asked == Release::Base,
-            Some(Release::Base | Release::Next) | None => true,
-        }))
+        // The gate covers only its own two minor versions, and never rolls back a cluster that is beyond them.
+        Ok(gates
+            .release(requested.enabled)
+            .filter(|asked| match current {
+                Some(Release::Later(version)) => version.minor == next && *asked == Release::Base,
+                Some(Release::Base | Release::Next) | None => true,
+            }))
     }
 }
 
 impl Catalog<'_> {
-    /// The target of the next rolling update, on the path from the version in the pod template to `target`.
+    /// Returns the target of the next rolling update, on the path from the version in the pod template to `target`.
     pub fn next_version(self, template: Version, target: Version, record: &Record) -> Version {
         let (from, to) = (record.from.version, record.to.version);
         let has_started = record.touched || record.inherited() || to == template;
@@ -84,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn the_etcd_goes_before_the_operator_and_a_series_before_the_gate() {
+    fn the_spec_overrides_the_operator_and_a_minor_version_overrides_the_gate() {
         let asked = |version: Option<u16>, enabled, operator: Option<u16>, has| {
             let [version, operator] = [version, operator].map(|it| it.map(|it| Minor::new(3, it)));
             let requested = UpgradeSpec {
@@ -92,7 +95,7 @@ mod tests {
                 version,
                 ..UpgradeSpec::default()
             };
-            releases().asked(requested, operator, Gates::default(), Some(has))
+            releases().requested_release(requested, operator, Gates::default(), Some(has))
         };
         for (version, enabled, operator, has, expected) in [
             (Some(6), Some(false), Some(7), Base, Some(SIX)),
@@ -116,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn every_way_has_allowed_steps_and_no_roll_is_left_for_a_third_release() {
+    fn every_path_has_valid_steps_and_never_mixes_three_versions() {
         let (releases, pinned) = (&releases(), &PinnedImages::default());
         let catalog = Catalog {
             releases,

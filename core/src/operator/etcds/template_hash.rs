@@ -1,4 +1,4 @@
-//! The fingerprint of what a person asks of the pods of an Etcd.
+//! Fingerprints the parts of an Etcd's spec that affect its pods.
 
 use std::fmt::Write as _;
 
@@ -9,9 +9,8 @@ use sha2::{Digest as _, Sha256};
 use crate::api::EtcdSpec;
 use crate::etcd::member_template::TemplateHash;
 
-/// What is not asked of pods that run: it is about other objects, about how many pods there are, or
-/// cannot be changed.
-const ELSEWHERE: [&[&str]; 9] = [
+/// Spec fields that require no restart: they concern other objects or the replica count, or are immutable.
+const IGNORED_FIELDS: [&[&str]; 9] = [
     &["replicas"],
     &["persistentVolumeClaimRetentionPolicy"],
     &["upgrade"],
@@ -23,24 +22,25 @@ const ELSEWHERE: [&[&str]; 9] = [
     &["backup", "snapshotCompaction"],
 ];
 
-/// So many digits tell one from another.
+/// The length of a fingerprint, in hexadecimal digits.
 const DIGITS: usize = 16;
 
-/// The fingerprint of what a person asks of the pods. It is made from the spec alone, and not from
-/// what is rendered: by itself, another image vector or another version of druid must restart no member.
+/// Returns the fingerprint of the spec fields that affect pods. It ignores the rendered objects, because a new image
+/// vector or druid version alone must not restart members.
 ///
 /// # Errors
-/// If the spec cannot be written as JSON.
+/// Fails if the spec cannot be serialized.
 pub fn template_hash(spec: &EtcdSpec) -> Result<TemplateHash, serde_json::Error> {
     let mut spec = serde_json::to_value(spec)?;
-    for path in ELSEWHERE {
+    for path in IGNORED_FIELDS {
         remove(&mut spec, path);
     }
     Ok(TemplateHash(fingerprint(&spec)))
 }
 
-/// The fingerprint of the pod spec in a StatefulSet as the API server stores it, with its images and with whatever
-/// mutating webhooks have added. It ignores the configuration checksum, which changes with the number of members.
+/// Returns the fingerprint of the pod spec in a StatefulSet as the API server stores it, with its images and with
+/// whatever mutating webhooks have added. It ignores the configuration checksum, which changes with the number of
+/// members.
 pub fn pod_spec_hash(set: &StatefulSet) -> Result<String, serde_json::Error> {
     let pod = set.spec.as_ref().map(|it| &it.template.spec);
     Ok(fingerprint(&serde_json::to_value(pod)?))
@@ -52,7 +52,7 @@ fn fingerprint(value: &Value) -> String {
     let digest = digest.finalize();
     let mut text = String::new();
     for byte in digest.iter().take(DIGITS / 2) {
-        // Writing to a text cannot fail.
+        // Writing to a `String` cannot fail.
         let _ = write!(text, "{byte:02x}");
     }
     text
@@ -70,7 +70,7 @@ fn remove(value: &mut Value, path: &[&str]) {
     }
 }
 
-/// In the order of the keys, whatever the order that they are in.
+/// Hashes a value with its keys sorted.
 fn feed(value: &Value, digest: &mut Sha256) {
     match value {
         Value::Object(object) => {
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_asked_of_pods_changes_nothing() {
+    fn ignored_fields_keep_the_hash() {
         let base = of(plain());
         assert_eq!(base.0.len(), DIGITS);
         for (path, value) in [
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_asked_of_pods_is_another_wish() {
+    fn pod_settings_change_the_hash() {
         let base = of(plain());
         for (path, value) in [
             ("/labels/a", json!("c")),

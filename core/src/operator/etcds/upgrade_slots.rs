@@ -1,65 +1,65 @@
-//! Limits how many upgrades run at once. One that does not progress gives its slot to another.
+//! Limits the number of concurrent upgrades. An upgrade that makes no progress releases its slot.
 
 use std::collections::VecDeque;
 
 use crate::upgrade::Step;
 
-/// The upgrades that are under way, and those that wait for one of them to be over.
+/// The running upgrades, and the queue for a slot.
 #[derive(Clone, Debug)]
 pub struct UpgradeSlots<K> {
-    most: usize,
-    under_way: Vec<K>,
+    limit: usize,
+    running: Vec<K>,
     waiting: VecDeque<K>,
 }
 
-/// How far the upgrade that asks for a slot is.
+/// The progress of an upgrade that requests a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UpgradeProgress {
-    /// None of its members was touched.
+    /// No member has been restarted.
     Nothing,
-    /// Some members run another release than others.
+    /// The members run mixed versions, so the upgrade goes to the front of the queue.
     Halfway,
-    /// A member is being replaced: it cannot wait.
+    /// A member is restarting, so the upgrade continues even beyond the limit.
     Replacing,
 }
 
 impl<K: Clone + PartialEq> UpgradeSlots<K> {
-    /// So many at once.
-    pub fn new(most: usize) -> Self {
+    pub fn new(limit: usize) -> Self {
         Self {
-            most,
-            under_way: Vec::new(),
+            limit,
+            running: Vec::new(),
             waiting: VecDeque::new(),
         }
     }
 
-    /// Whether this one may go on now. If not, [`UpgradeSlots::leave`] names it when it may.
-    pub fn enter(&mut self, who: &K, begun: UpgradeProgress) -> bool {
-        if self.under_way.contains(who) {
+    /// Returns whether `etcd` holds a slot now. Otherwise it is queued, and [`Self::release`] returns it when a slot is
+    /// free.
+    pub fn acquire(&mut self, etcd: &K, progress: UpgradeProgress) -> bool {
+        if self.running.contains(etcd) {
             return true;
         }
-        if begun == UpgradeProgress::Replacing || self.under_way.len() < self.most {
-            self.waiting.retain(|it| it != who);
-            self.under_way.push(who.clone());
+        if progress == UpgradeProgress::Replacing || self.running.len() < self.limit {
+            self.waiting.retain(|it| it != etcd);
+            self.running.push(etcd.clone());
             return true;
         }
-        if !self.waiting.contains(who) {
-            match begun {
-                UpgradeProgress::Halfway => self.waiting.push_front(who.clone()),
+        if !self.waiting.contains(etcd) {
+            match progress {
+                UpgradeProgress::Halfway => self.waiting.push_front(etcd.clone()),
                 UpgradeProgress::Nothing | UpgradeProgress::Replacing => {
-                    self.waiting.push_back(who.clone());
+                    self.waiting.push_back(etcd.clone());
                 }
             }
         }
         false
     }
 
-    /// This one does not move, or has arrived. Returns who may go on instead.
+    /// Releases the slot or queue position of `etcd`. Returns the next Etcd in the queue if a slot is free.
     #[must_use = "nobody else tells it"]
-    pub fn leave(&mut self, who: &K) -> Option<K> {
-        self.under_way.retain(|it| it != who);
-        self.waiting.retain(|it| it != who);
-        if self.under_way.len() < self.most {
+    pub fn release(&mut self, etcd: &K) -> Option<K> {
+        self.running.retain(|it| it != etcd);
+        self.waiting.retain(|it| it != etcd);
+        if self.running.len() < self.limit {
             self.waiting.pop_front()
         } else {
             None
@@ -67,8 +67,8 @@ impl<K: Clone + PartialEq> UpgradeSlots<K> {
     }
 }
 
-/// Whether an upgrade moves, and so needs its place. `is_replacing`: a member is.
-pub fn moves(step: &Step, is_replacing: bool) -> bool {
+/// Returns whether an upgrade is progressing, and so keeps its slot. `is_replacing` is set while a member restarts.
+pub fn is_progressing(step: &Step, is_replacing: bool) -> bool {
     match step {
         Step::Observe(_) | Step::Act(_) => true,
         Step::Wait(wait) => is_replacing || !wait.overdue && !wait.why.is_for_a_person(),
@@ -81,30 +81,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_waits_is_named_when_another_leaves_and_one_that_is_halfway_first() {
+    fn a_released_slot_goes_to_a_half_finished_upgrade_first() {
         let mut slots = UpgradeSlots::new(1);
-        assert!(slots.enter(&'a', UpgradeProgress::Nothing));
-        assert!(slots.enter(&'a', UpgradeProgress::Nothing));
-        for who in ['b', 'c', 'b'] {
-            assert!(!slots.enter(&who, UpgradeProgress::Nothing));
+        assert!(slots.acquire(&'a', UpgradeProgress::Nothing));
+        assert!(slots.acquire(&'a', UpgradeProgress::Nothing));
+        for etcd in ['b', 'c', 'b'] {
+            assert!(!slots.acquire(&etcd, UpgradeProgress::Nothing));
         }
-        assert!(!slots.enter(&'d', UpgradeProgress::Halfway));
+        assert!(!slots.acquire(&'d', UpgradeProgress::Halfway));
         // A member that is down cannot wait.
-        assert!(slots.enter(&'e', UpgradeProgress::Replacing));
-        assert_eq!(slots.leave(&'e'), None);
-        assert_eq!(slots.leave(&'a'), Some('d'));
-        assert!(slots.enter(&'d', UpgradeProgress::Halfway));
-        // One that is gone is not named.
-        assert_eq!(slots.leave(&'b'), None);
-        assert_eq!(slots.leave(&'d'), Some('c'));
-        assert_eq!(slots.leave(&'d'), None);
+        assert!(slots.acquire(&'e', UpgradeProgress::Replacing));
+        assert_eq!(slots.release(&'e'), None);
+        assert_eq!(slots.release(&'a'), Some('d'));
+        assert!(slots.acquire(&'d', UpgradeProgress::Halfway));
+        // An Etcd that has left the queue is skipped.
+        assert_eq!(slots.release(&'b'), None);
+        assert_eq!(slots.release(&'d'), Some('c'));
+        assert_eq!(slots.release(&'d'), None);
     }
 
     #[test]
-    fn none_begins_where_none_may() {
+    fn a_limit_of_zero_starts_no_upgrade() {
         let mut slots = UpgradeSlots::new(0);
-        assert!(!slots.enter(&'a', UpgradeProgress::Nothing));
-        assert_eq!(slots.leave(&'b'), None);
-        assert!(slots.enter(&'a', UpgradeProgress::Replacing));
+        assert!(!slots.acquire(&'a', UpgradeProgress::Nothing));
+        assert_eq!(slots.release(&'b'), None);
+        assert!(slots.acquire(&'a', UpgradeProgress::Replacing));
     }
 }

@@ -1,11 +1,11 @@
-//! Are snapshots taken as planned? Their leases say when the newest ones were.
+//! Checks that snapshots are taken on schedule. The snapshot Leases record the times of the latest snapshots.
 
 use super::inputs::Backup;
 use super::timing::Timing;
 use crate::api::conditions::{Finding, Kind, Truth};
 use crate::duration::later;
 
-/// The condition `BackupReady`.
+/// Computes the condition `BackupReady`.
 pub(super) fn backup_ready(backup: &Backup, timing: &mut Timing) -> Finding {
     let found =
         |truth, reason, message: &str| Finding::new(Kind::BackupReady, truth, reason, message);
@@ -20,7 +20,7 @@ pub(super) fn backup_ready(backup: &Backup, timing: &mut Timing) -> Finding {
         return match full.renewed {
             None => unknown(undecided),
             Some(_) if timing.passed(backup.due) => {
-                failed("The full snapshot that was due was not taken")
+                failed("The scheduled full snapshot is overdue")
             }
             Some(_) => succeeded("Snapshot backup succeeded"),
         };

@@ -1,4 +1,4 @@
-//! Do members belong to several clusters?
+//! Detects members that report different cluster IDs.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use super::inputs::StatusInputs;
 use super::members::{Member, State};
 use crate::api::conditions::{Finding, Kind, Truth};
 
-/// The condition `ClusterIDMismatch`. Members of whom nobody can tell how they are do not count.
+/// Computes the condition `ClusterIDMismatch`, ignoring members whose state is unknown.
 pub(super) fn mismatch(inputs: &StatusInputs, members: &[Member]) -> Finding {
     let found = |truth, reason, message: &str| {
         Finding::new(Kind::ClusterIdMismatch, truth, reason, message)

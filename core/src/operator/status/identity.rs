@@ -1,26 +1,21 @@
-//! What a member's lease says of it: `ID:ROLE`, or `ID:CLUSTER:ROLE`.
+//! Parses the holder identity of a member Lease: `ID:ROLE` or `ID:CLUSTER:ROLE`.
 
 use thiserror::Error;
 
 use super::inputs::MemberLease;
 
-/// A member, as it has written itself into its lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Identity<'a> {
-    /// Its number, in hexadecimal.
+    /// The member ID, in hexadecimal.
     pub(super) id: &'a str,
-    /// The cluster's number, in hexadecimal.
+    /// The cluster ID, in hexadecimal.
     pub(super) cluster: Option<&'a str>,
-    /// Whether it leads.
     pub(super) role: Option<Role>,
 }
 
-/// Whether a member leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
-    /// It does.
     Leader,
-    /// It does not.
     Member,
 }
 
@@ -39,20 +34,18 @@ impl Role {
     }
 }
 
-/// A lease that names nobody.
+/// Why a Lease identifies no member.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(super) enum IdentityError {
-    /// Nobody has held it yet.
     #[error("lease holder identity is nil")]
-    Nobody,
-    /// It says something else.
+    NoHolder,
     #[error("unexpected lease holder identity format: {0}")]
     Format(String),
 }
 
 impl<'a> Identity<'a> {
     pub(super) fn of(lease: &'a MemberLease) -> Result<Self, IdentityError> {
-        let text = lease.holder.as_deref().ok_or(IdentityError::Nobody)?;
+        let text = lease.holder.as_deref().ok_or(IdentityError::NoHolder)?;
         let parts: Vec<_> = text.split(':').collect();
         match parts[..] {
             [id, role] => Ok(Self {
@@ -103,7 +96,7 @@ mod tests {
         }
         assert_eq!(
             Identity::of(&MemberLease::default()),
-            Err(IdentityError::Nobody)
+            Err(IdentityError::NoHolder)
         );
     }
 }

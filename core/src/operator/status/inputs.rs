@@ -1,4 +1,4 @@
-//! What a status is made from.
+//! The inputs from which the status of an Etcd is computed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,19 +13,19 @@ use crate::etcd::cluster::ClusterState;
 use crate::etcd::member::MemberName;
 use crate::problem::Diagnostic as _;
 
-/// Members that are leaving for good, or have to.
+/// A scale-in that is in progress or blocked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScaleIn {
-    /// How many are asked for.
+    /// The desired number of members.
     pub members: u16,
-    /// Whether members of the cluster that was joined are among those that leave.
+    /// Whether members of the source cluster are being removed.
     pub of_source: bool,
-    /// Why none leaves now, if that is so.
+    /// Set while the scale-in is blocked.
     pub waits: Option<ScaleInBlocker>,
 }
 
 impl ScaleIn {
-    /// Why there are not yet as many as are asked for, as a word.
+    /// Returns the reason for the condition `ScaleOperationComplete`.
     pub fn reason(&self) -> &'static str {
         let leaving = if self.of_source {
             "BootstrapMembersRemoval"
@@ -39,22 +39,22 @@ impl ScaleIn {
 impl fmt::Display for ScaleIn {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let members = self.members;
+        let noun = if members == 1 { "member" } else { "members" };
         match &self.waits {
-            None if self.of_source => write!(f, "Members of the cluster that was joined leave"),
-            None => write!(f, "Members leave until there are {members}"),
+            None if self.of_source => write!(f, "Removing the members of the source cluster"),
+            None => write!(f, "Scaling in to {members} {noun}"),
             Some(why) => write!(
                 f,
-                "{members} members are asked for, and none leaves now: {why}; {}",
+                "Scaling in to {members} {noun} is blocked: {why}; {}",
                 why.remedy()
             ),
         }
     }
 }
 
-/// Everything that is known of an Etcd when its status is made.
+/// Everything that determines the status.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StatusInputs {
-    /// The namespace.
     pub namespace: String,
     /// The name of the Etcd.
     pub name: String,
@@ -62,64 +62,57 @@ pub struct StatusInputs {
     pub generation: i64,
     /// `spec.replicas`; 0 is hibernation.
     pub replicas: u16,
-    /// Whether members are leaving for good, or have to.
     pub scale_in: Option<ScaleIn>,
     /// `spec.memberNamePrefix`.
     pub member_prefix: Option<String>,
-    /// Where its members are, if somebody else runs them.
+    /// The addresses of externally managed members.
     pub addresses: Vec<String>,
-    /// The members of the cluster that it joins, as the spec lists them.
+    /// The members of the source cluster, as the spec lists them.
     pub source: Vec<JoinedMember>,
-    /// What keeps members from joining that cluster.
+    /// What blocks the members from joining the source cluster.
     pub held: Option<String>,
     /// Whether an approved change of the etcd version is unfinished. The pod template gets the new version only after
     /// the preflight and the snapshot, so the pods alone do not show that.
     pub version_change_pending: bool,
-    /// Whether anything but the `ConfigMap` and a StatefulSet without replicas is wanted. If not,
-    /// the status stays as it is.
+    /// False if only the ConfigMap and a StatefulSet without replicas are created. The status then stays unchanged.
     pub runtime_components: bool,
     /// The backups; `None` without a store that has a provider.
     pub backup: Option<Backup>,
-    /// The leases of members, by the member. One that does not exist is not in it.
+    /// The existing member Leases.
     pub leases: BTreeMap<MemberName, MemberLease>,
-    /// The StatefulSet; one that belongs to somebody else counts as missing.
+    /// A StatefulSet that the Etcd does not own counts as missing.
     pub stateful_set: Lookup<StatefulSet>,
     /// The pods of the StatefulSet, by name.
     pub pods: BTreeMap<String, Pod>,
-    /// The claims of the StatefulSet that are not bound, by name, with the warnings about them.
-    /// `Missing` is as good as none.
+    /// The warnings of each unbound PVC. `Missing` is equivalent to an empty map.
     pub claims: Lookup<BTreeMap<String, Vec<ClaimWarning>>>,
-    /// What the members answered just now, if they were asked. Its names are those of members.
+    /// The members' responses by member name, if they were queried.
     pub live: Option<ClusterState>,
-    /// When a lease counts as old.
     pub thresholds: Thresholds,
-    /// The status as it is.
+    /// The stored status.
     pub previous: EtcdStatus,
 }
 
-/// The result of looking something up.
+/// The result of reading an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Lookup<T> {
-    /// Here it is.
     Found(T),
-    /// It does not exist.
     Missing,
-    /// Nobody can tell, and why.
+    /// The read failed with this error.
     Unknown(String),
 }
 
-/// A member's lease.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberLease {
     /// `spec.holderIdentity`.
     pub holder: Option<String>,
     /// `spec.renewTime`.
     pub renewed: Option<Timestamp>,
-    /// What its sidecar says of its start, as long as it has not started.
+    /// The sidecar's report on why the member has not started yet.
     pub start: Option<String>,
 }
 
-/// The lease that tells of full, or of delta snapshots.
+/// The Lease that records the latest full snapshot or delta snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotLease {
     /// `metadata.creationTimestamp`.
@@ -128,32 +121,32 @@ pub struct SnapshotLease {
     pub renewed: Option<Timestamp>,
 }
 
-/// The backups of an Etcd. Made by [`Backup::new`].
+/// The backup state of an Etcd.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Backup {
     pub(super) full: Option<SnapshotLease>,
     pub(super) delta: Option<SnapshotLease>,
     pub(super) delta_period: Option<SignedDuration>,
-    /// When the next full snapshot has to be there.
+    /// The deadline of the next full snapshot.
     pub(super) due: Timestamp,
 }
 
-/// How the backups of an Etcd are taken.
+/// The backup schedule of an Etcd.
 #[derive(Clone, Copy)]
 pub struct BackupPlan<'a> {
-    /// `deltaSnapshotPeriod`. Without it, the sidecar's own. Less than a second: no deltas.
+    /// `deltaSnapshotPeriod`. Default: the sidecar's default. Less than a second disables delta snapshots.
     pub delta_period: Option<SignedDuration>,
-    /// `fullSnapshotSchedule`; without it, once a day.
+    /// `fullSnapshotSchedule`. Default: every 24 hours.
     pub schedule: Option<&'a dyn Schedule>,
     /// `etcdSnapshotTimeout`: how long a full snapshot may take.
     pub timeout: SignedDuration,
 }
 
-/// The sidecar's own `--delta-snapshot-period`.
-const DELTA_PERIOD: SignedDuration = SignedDuration::from_secs(20);
+/// The default of the sidecar's `--delta-snapshot-period`.
+const DEFAULT_DELTA_PERIOD: SignedDuration = SignedDuration::from_secs(20);
 
 impl Backup {
-    /// From the two leases, as far as they exist.
+    /// Derives the state from the schedule and the two snapshot Leases.
     pub fn new(
         plan: &BackupPlan<'_>,
         full: Option<SnapshotLease>,
@@ -166,7 +159,7 @@ impl Backup {
                 None => later(last, SignedDuration::from_hours(24)),
             }
         });
-        let period = plan.delta_period.unwrap_or(DELTA_PERIOD);
+        let period = plan.delta_period.unwrap_or(DEFAULT_DELTA_PERIOD);
         Self {
             full,
             delta,
@@ -176,7 +169,6 @@ impl Backup {
     }
 }
 
-/// A StatefulSet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StatefulSet {
     /// `metadata.generation`.
@@ -189,15 +181,14 @@ pub struct StatefulSet {
     pub existing: u16,
     /// `status.readyReplicas`.
     pub ready: u16,
-    /// `status.updateRevision`: what a pod gets that is created now.
+    /// `status.updateRevision`: the revision of new pods.
     pub update_revision: String,
-    /// Other revisions that need no update: they differ from the newest one only in what nobody
-    /// asked for.
+    /// Older revisions that need no update, because they differ only in changes that no user requested.
     pub good_revisions: BTreeSet<String>,
 }
 
 impl StatefulSet {
-    /// Whether a pod of this revision needs no update.
+    /// Returns whether a pod of this revision needs no update.
     pub fn is_current(&self, revision: &str) -> bool {
         revision == self.update_revision || self.good_revisions.contains(revision)
     }
@@ -212,23 +203,22 @@ pub struct Pod {
     pub containers_ready: bool,
 }
 
-/// A warning about a volume claim.
+/// A warning Event about a PVC.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClaimWarning {
-    /// Who reported it.
+    /// The reporting component.
     pub source: String,
-    /// What was reported.
     pub message: String,
-    /// When it was reported for the first time.
+    /// The time of the first occurrence.
     pub first: Timestamp,
 }
 
-/// When a lease counts as old.
+/// The Lease ages at which a member's state changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Thresholds {
-    /// So long after it was renewed, nobody can tell how the member is.
+    /// The time from the last renewal until the member is `Unknown`.
     pub unknown: SignedDuration,
-    /// So long after that, the member is not ready.
+    /// The additional time until the member is `NotReady`.
     pub not_ready: SignedDuration,
 }
 
@@ -242,7 +232,7 @@ impl Default for Thresholds {
 }
 
 impl StatusInputs {
-    /// The members that there are to be, with the names of their pods.
+    /// Returns the desired members, with the names of their pods.
     pub(super) fn expected(&self) -> impl Iterator<Item = (MemberName, String)> {
         (0..self.replicas).map(|ordinal| {
             let address = self.addresses.get(usize::from(ordinal)).cloned();
@@ -259,7 +249,7 @@ impl StatusInputs {
         })
     }
 
-    /// Whether the containers of a pod are ready.
+    /// Returns whether the containers of a pod are ready.
     pub(super) fn containers_ready(&self, pod: &str) -> bool {
         self.pods.get(pod).is_some_and(|pod| pod.containers_ready)
     }

@@ -1,13 +1,13 @@
-//! The condition `BootstrappedWithExistingCluster`, and which members of the cluster that was joined are left.
+//! Computes the condition `BootstrappedWithExistingCluster`, and tracks the remaining members of the source cluster.
 
 use jiff::Timestamp;
 
-use super::{StatusInputs, starts};
+use super::{StatusInputs, start_reports};
 use crate::api::conditions::{Finding, Kind, Truth, put};
 use crate::api::{EtcdStatus, JoinedCluster, Time};
 use crate::etcd::cluster::Answered;
 
-/// A member that the spec no longer lists is remembered until the cluster itself says that it is gone.
+/// Updates the status. A member that the spec no longer lists is kept until it is gone from etcd's member list.
 pub(super) fn note(
     inputs: &StatusInputs,
     all_ready: bool,
@@ -49,7 +49,7 @@ pub(super) fn note(
         let why = inputs
             .held
             .as_ref()
-            .map_or_else(|| starts(inputs), |it| format!(": {it}"));
+            .map_or_else(|| start_reports(inputs), |it| format!(": {it}"));
         vec![Finding::new(
             kind,
             Truth::False,

@@ -1,4 +1,4 @@
-//! The members: what each one's lease says of it, and what it answers.
+//! Computes `status.members` from the members' Leases and responses.
 
 use super::identity::{Identity, Role};
 use super::inputs::{MemberLease, StatusInputs};
@@ -17,24 +17,22 @@ pub(super) struct Member {
     pub(super) why: MemberReason,
 }
 
-/// How a member is, and from what that is known.
+/// The reason for a member's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum MemberReason {
-    /// Its lease is renewed, and if it was asked, it serves.
+    /// The Lease is current, and the member serves if it was queried.
     LeaseSucceeded,
-    /// It serves, and has not written itself into its lease yet.
+    /// The member serves, but does not hold its Lease yet.
     Serving,
-    /// Its lease has not been renewed for a while.
+    /// The Lease is older than the `unknown` threshold.
     LeaseExpired,
-    /// The same, and its containers are not ready.
+    /// The Lease has expired, and the containers are not ready.
     ContainersNotReady,
-    /// Its lease has not been renewed for long.
+    /// The Lease has been expired for longer than the `not_ready` threshold.
     UnknownGracePeriodExceeded,
-    /// It does not answer.
     NotAnswering,
-    /// It answers and does not serve.
+    /// The member responds, but does not serve clients.
     NotServing,
-    /// It does not vote yet.
     Learner,
 }
 
@@ -83,8 +81,8 @@ impl MemberReason {
     }
 }
 
-/// What the members answered, if one of them did. If none did, that says nothing of them: it may
-/// be the network between them and the operator.
+/// Returns the responses if any member responded. Total silence is no evidence about the members, because the
+/// operator's network may be at fault.
 pub(super) fn live_state(inputs: &StatusInputs) -> Option<&ClusterState> {
     inputs.live.as_ref().filter(|live| {
         let mut expected = inputs.expected();
@@ -92,7 +90,7 @@ pub(super) fn live_state(inputs: &StatusInputs) -> Option<&ClusterState> {
     })
 }
 
-/// The members that are known of, by name.
+/// Returns the members that respond or hold a Lease, sorted by name.
 pub(super) fn members(inputs: &StatusInputs, timing: &mut Timing) -> Vec<Member> {
     let live = live_state(inputs);
     let mut members: Vec<_> = inputs
@@ -113,7 +111,7 @@ pub(super) fn members(inputs: &StatusInputs, timing: &mut Timing) -> Vec<Member>
     members
 }
 
-/// What a lease says of a member; nothing if it has not written itself into it.
+/// Evaluates a member's Lease. Returns `None` if the member has not registered in it.
 fn registered<'a>(
     lease: &'a MemberLease,
     pod: &str,
@@ -135,7 +133,7 @@ fn registered<'a>(
     Some((identity, why))
 }
 
-/// The role that was told last.
+/// Returns the member's role in the previous status.
 fn role_before(inputs: &StatusInputs, name: &MemberName) -> Option<Role> {
     let mut before = inputs.previous.members.iter().flatten();
     let before = before.find(|it| it.name == name.0)?;
@@ -152,7 +150,7 @@ fn answering(
     let role = match live.leader() {
         Some(leader) if *leader == name => Some(Role::Leader),
         Some(_) => Some(Role::Member),
-        // An election is no reason to say of two members that they are another thing now.
+        // Keep the roles during an election, to avoid needless status changes.
         None => before.or(registered.and_then(|(identity, _)| identity.role)),
     };
     let why = match live.unhealthy(status) {
@@ -172,7 +170,7 @@ fn answering(
     }
 }
 
-/// One that did not answer, or was not asked. Nothing is known of one that has no lease.
+/// Evaluates a registered member that did not respond or was not queried.
 fn silent(
     name: MemberName,
     pod: &str,
@@ -180,8 +178,8 @@ fn silent(
     (identity, lease): (Identity<'_>, MemberReason),
 ) -> Member {
     let live = inputs.live.as_ref();
-    let asked = live.is_some_and(|live| live.members.contains_key(&name));
-    let down = asked && (live_state(inputs).is_some() || !inputs.containers_ready(pod));
+    let was_queried = live.is_some_and(|live| live.members.contains_key(&name));
+    let down = was_queried && (live_state(inputs).is_some() || !inputs.containers_ready(pod));
     Member {
         id: identity.id.to_owned(),
         role: identity.role,

@@ -1,8 +1,8 @@
-//! `lastOperation` and `lastErrors`: what the operator last did for an Etcd, or is doing.
+//! Computes `status.lastOperation` and `status.lastErrors`.
 //!
-//! Types, states and codes are those of etcd-druid. `Succeeded` is said when the last member is as
-//! it is wanted, not when a template was written. A description is about something: etcd-druid's
-//! own of an error is ` Operation will be retried.`.
+//! Types, states and codes follow etcd-druid. `Succeeded` is reported when the last member is updated, not when the pod
+//! template is written. The description of an error names its codes, where etcd-druid's has only ` Operation will be
+//! retried.`.
 
 use std::fmt;
 
@@ -11,35 +11,30 @@ use jiff::Timestamp;
 use crate::api::{EtcdStatus, LastError, LastOperation, Time};
 use crate::upgrade::{ShownPhase, UpgradeSummary};
 
-/// What is being done.
+/// The values of `lastOperation.type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OperationKind {
-    /// Never written by us; others may have.
+    /// druid never writes this value, but etcd-druid may have.
     Create,
-    /// The Etcd is brought to what its spec asks for.
     Reconcile,
-    /// What belongs to it is removed.
     Delete,
 }
 
-/// How it is going.
+/// The values of `lastOperation.state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OperationState {
-    /// It is under way.
     Processing,
-    /// It is done.
     Succeeded,
-    /// It failed, and is tried again.
+    /// The operation failed, and will be retried.
     Error,
-    /// It waits for something, and is tried again.
+    /// The operation is waiting, and will be retried.
     Requeue,
 }
 
 impl OperationKind {
-    /// All of them.
     pub const ALL: [Self; 3] = [Self::Create, Self::Reconcile, Self::Delete];
 
-    /// As `lastOperation.type` has it.
+    /// Returns the value for `lastOperation.type`.
     pub fn word(self) -> &'static str {
         match self {
             Self::Create => "Create",
@@ -66,7 +61,6 @@ impl OperationKind {
 }
 
 impl OperationState {
-    /// All of them.
     pub const ALL: [Self; 4] = [
         Self::Processing,
         Self::Succeeded,
@@ -74,7 +68,7 @@ impl OperationState {
         Self::Requeue,
     ];
 
-    /// As `lastOperation.state` has it.
+    /// Returns the value for `lastOperation.state`.
     pub fn word(self) -> &'static str {
         match self {
             Self::Processing => "Processing",
@@ -85,7 +79,7 @@ impl OperationState {
     }
 }
 
-/// What a status says of the last operation; nothing if there is none or it says other words.
+/// Parses `lastOperation`. Returns `None` if it is absent or has unknown values.
 pub fn last(status: &EtcdStatus) -> Option<(OperationKind, OperationState)> {
     let last = status.last_operation.as_ref()?;
     let mut kinds = OperationKind::ALL.into_iter();
@@ -96,33 +90,22 @@ pub fn last(status: &EtcdStatus) -> Option<(OperationKind, OperationState)> {
     ))
 }
 
-/// An object of an Etcd, in the order in which they are made.
+/// The objects that an Etcd owns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Component {
-    /// The account of the pods.
     ServiceAccount,
-    /// What it may do.
     Role,
-    /// That it may.
     RoleBinding,
-    /// The leases of members.
     MemberLease,
-    /// The leases of snapshots.
     SnapshotLease,
-    /// How many pods may be evicted.
     PodDisruptionBudget,
-    /// The Service for clients.
     ClientService,
-    /// The Service for peers.
     PeerService,
-    /// The configuration.
     ConfigMap,
-    /// The pods.
     StatefulSet,
 }
 
 impl Component {
-    /// All of them.
     pub const ALL: [Self; 10] = [
         Self::ServiceAccount,
         Self::Role,
@@ -136,7 +119,6 @@ impl Component {
         Self::StatefulSet,
     ];
 
-    /// Its name in sentences.
     pub fn word(self) -> &'static str {
         match self {
             Self::ServiceAccount => "ServiceAccount",
@@ -173,7 +155,7 @@ impl Component {
 pub enum Code {
     /// An object could not be read.
     Get(Component),
-    /// An object could not be made, or brought to what it should be.
+    /// An object could not be created or updated.
     Sync(Component),
     /// An object could not be removed.
     Delete(Component),
@@ -186,7 +168,7 @@ pub enum Code {
 }
 
 impl Code {
-    /// The operation that failed, as etcd-druid calls it.
+    /// Returns the operation that failed, as etcd-druid calls it.
     fn operation(self) -> &'static str {
         match self {
             Self::Get(_) => "GetExistingResourceNames",
@@ -212,14 +194,12 @@ impl fmt::Display for Code {
     }
 }
 
-/// Something that failed.
+/// An entry of `status.lastErrors`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// What.
     pub code: Code,
-    /// What it was about.
+    /// The affected object or field.
     pub message: String,
-    /// Why.
     pub cause: String,
 }
 
@@ -238,33 +218,29 @@ impl fmt::Display for Failure {
     }
 }
 
-/// An operation, as it is told.
+/// The content of `status.lastOperation`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
-    /// What is being done.
     pub kind: OperationKind,
-    /// How it is going.
     pub outcome: Outcome,
 }
 
-/// How an operation is going.
+/// The state of an operation, with its details.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It is under way; at what, if there is something to say.
+    /// In progress, optionally with the current activity.
     Processing(Option<String>),
-    /// It is done.
     Succeeded,
-    /// It is done, as far as people have approved it; and what waits for that.
+    /// All approved changes are complete. The message describes the change that awaits approval.
     Approved(String),
-    /// It failed. Said without errors if they have been told of elsewhere.
+    /// The list is empty if the errors are reported elsewhere.
     Failed(Vec<Failure>),
-    /// It waits, and for what.
+    /// The message describes what the operation is waiting for.
     Waiting(String),
 }
 
 impl Outcome {
-    /// How a reconciliation is going: all objects were applied but for `failures`; `behind` says
-    /// what pods are not yet as they are wanted, if there are any.
+    /// Returns the outcome of a reconcile. `behind` describes why the pods do not match the spec yet.
     pub fn reconciled(
         failures: Vec<Failure>,
         upgrade: Option<&UpgradeSummary>,
@@ -297,7 +273,6 @@ impl Outcome {
         }
     }
 
-    /// How it is going, as a word.
     pub fn state(&self) -> OperationState {
         match self {
             Self::Processing(_) => OperationState::Processing,
@@ -309,7 +284,7 @@ impl Outcome {
 }
 
 impl Operation {
-    /// A sentence about it.
+    /// Returns the value for `lastOperation.description`.
     pub fn description(&self) -> String {
         let noun = self.kind.noun();
         match &self.outcome {
@@ -337,8 +312,7 @@ impl Operation {
         }
     }
 
-    /// Puts it into a status. What was said before stays as it was, times and all. `run`: joins
-    /// what is logged of this pass.
+    /// Writes the operation into a status, with `run` as its `runID`. Unchanged entries keep their timestamps.
     pub fn apply(&self, status: &mut EtcdStatus, run: &str, now: Timestamp) {
         let message = LastOperation {
             kind: self.kind.word().to_owned(),

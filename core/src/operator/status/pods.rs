@@ -1,14 +1,13 @@
-//! What the StatefulSet, its pods and their volumes say.
+//! Computes the conditions and counters that depend on the StatefulSet, its pods and their PVCs.
 
 use super::inputs::{ClaimWarning, Lookup, StatefulSet, StatusInputs};
 use crate::api::conditions::{Finding, Kind, Truth};
 use crate::api::{CrossVersionObjectReference, EtcdStatus, Int32};
 use crate::lines::Line;
 
-/// So many warnings are shown of each claim.
-const WARNINGS: usize = 2;
+const MAX_WARNINGS_PER_PVC: usize = 2;
 
-/// The condition `AllMembersUpdated`.
+/// Computes the condition `AllMembersUpdated`.
 pub(super) fn all_updated(inputs: &StatusInputs) -> Finding {
     let found = |truth, reason, message: &str| {
         Finding::new(Kind::AllMembersUpdated, truth, reason, message)
@@ -34,7 +33,7 @@ pub(super) fn all_updated(inputs: &StatusInputs) -> Finding {
     }
 }
 
-/// The condition `DataVolumesReady`.
+/// Computes the condition `DataVolumesReady`.
 pub(super) fn volumes_ready(inputs: &StatusInputs) -> Finding {
     let kind = Kind::DataVolumesReady;
     let unknown = |reason: &str, message: &str| Finding::new(kind, Truth::Unknown, reason, message);
@@ -61,7 +60,7 @@ pub(super) fn volumes_ready(inputs: &StatusInputs) -> Finding {
         Finding::new(kind, Truth::True, "NoWarningsFoundForDataVolumes", message)
     } else {
         let reason = "FoundWarningsForDataVolumes";
-        // As etcd-druid has it: several lines.
+        // The message has several lines, as in etcd-druid.
         Finding {
             message: warned.join("; "),
             ..Finding::new(kind, Truth::False, reason, "")
@@ -69,8 +68,8 @@ pub(super) fn volumes_ready(inputs: &StatusInputs) -> Finding {
     }
 }
 
-/// The warnings that began last. When they were repeated, and how often, is left out: they would
-/// say something new every few seconds.
+/// Formats the warnings that started last. Repeat counts and times are omitted, because they would change the status
+/// every few seconds.
 fn warning(namespace: &str, claim: &str, warnings: &[ClaimWarning]) -> String {
     let mut sorted: Vec<_> = warnings
         .iter()
@@ -80,7 +79,7 @@ fn warning(namespace: &str, claim: &str, warnings: &[ClaimWarning]) -> String {
     let mut lines = vec![format!("Warning for PVC {namespace}/{claim}: -> Events:")];
     for (_, source, message) in sorted.into_iter().rev() {
         let line = String::from(Line::new(format_args!("* {source} reported: {message}")));
-        if lines.len() <= WARNINGS && !lines.contains(&line) {
+        if lines.len() <= MAX_WARNINGS_PER_PVC && !lines.contains(&line) {
             lines.push(line);
         }
     }
@@ -91,12 +90,12 @@ fn not_found(inputs: &StatusInputs) -> String {
     format!("StatefulSet {} not found for etcd", inputs.name)
 }
 
-/// Whether what the StatefulSet says is about its newest spec.
+/// Returns whether the StatefulSet's status reflects its latest spec.
 fn observed(set: &StatefulSet) -> bool {
     set.observed_generation >= set.generation
 }
 
-/// How many of the pods that there are to be need no update.
+/// Counts the desired pods that need no update.
 fn updated(inputs: &StatusInputs, set: &StatefulSet) -> u16 {
     inputs
         .expected()
@@ -104,7 +103,7 @@ fn updated(inputs: &StatusInputs, set: &StatefulSet) -> u16 {
         .sum()
 }
 
-/// 1 if the pod needs no update.
+/// Returns 1 if the pod needs no update, and otherwise 0.
 fn current(inputs: &StatusInputs, set: &StatefulSet, pod: &str) -> u16 {
     let revision = inputs.pods.get(pod).and_then(|pod| pod.revision.as_deref());
     revision
@@ -132,7 +131,7 @@ pub(super) fn count(inputs: &StatusInputs, status: &mut EtcdStatus) {
         .keys()
         .map(|pod| current(inputs, set, pod))
         .sum::<u16>();
-    // What the Etcd asks for counts once the StatefulSet was told.
+    // The Etcd's replica count applies only once it has been written to the StatefulSet.
     let is_observed = inputs.previous.observed_generation == Some(inputs.generation);
     let expected = if is_observed {
         inputs.replicas

@@ -1,4 +1,5 @@
-//! Is there a quorum? If members answer, from what they say; else from their leases.
+//! Determines whether the cluster has quorum: from the members' responses if there are any, and otherwise from their
+//! Leases.
 
 use jiff::SignedDuration;
 
@@ -10,21 +11,21 @@ use crate::duration::later;
 use crate::etcd::cluster::{Answered, ClusterState};
 use crate::etcd::member::MemberId;
 
-/// How long an election may take until it counts as a loss. etcd's own timeout is a second.
-const ELECTION: SignedDuration = SignedDuration::from_secs(5);
+/// How long an election may take before it counts as quorum loss. etcd's election timeout is one second.
+const ELECTION_GRACE: SignedDuration = SignedDuration::from_secs(5);
 
 const NO_LEADER: &str = "NoLeader";
 const NOT_FORMED: &str = "QuorumNotFormed";
 const LOST: &str = "QuorumLost";
 pub(crate) const NOT_CHECKED: &str = "NotChecked";
 
-/// Nothing is known of any member.
+/// Returns the condition for a status without members.
 pub(super) fn no_members(kind: Kind) -> Finding {
     let message = "Cannot determine readiness since status has no members";
     Finding::new(kind, Truth::Unknown, "NoMembersInStatus", message)
 }
 
-/// The condition `Ready`.
+/// Computes the condition `Ready`.
 pub(super) fn ready(inputs: &StatusInputs, members: &[Member], timing: &mut Timing) -> Finding {
     if members.is_empty() {
         return no_members(Kind::Ready);
@@ -53,7 +54,7 @@ fn not_formed() -> Finding {
     unknown(NOT_FORMED, "The ETCD members have not formed a quorum yet")
 }
 
-/// Whether this was the reason before.
+/// Returns whether `Ready` had this reason in the previous status.
 fn had_reason(inputs: &StatusInputs, reason: &str) -> bool {
     find(&inputs.previous, Kind::Ready).is_some_and(|it| it.reason == reason)
 }
@@ -68,7 +69,7 @@ fn by_leases(inputs: &StatusInputs, members: &[Member]) -> Finding {
     if members.len() - down >= quorum {
         quorate()
     } else if all - down >= quorum {
-        let message = "Too few members are known to tell whether the majority is ready";
+        let message = "Too few members are known to determine whether the majority is ready";
         unknown("TooFewMembersInStatus", message)
     } else if had_reason(inputs, NOT_CHECKED) || had_reason(inputs, NOT_FORMED) {
         // The leases are from before the cluster was hibernated.
@@ -78,15 +79,15 @@ fn by_leases(inputs: &StatusInputs, members: &[Member]) -> Finding {
     }
 }
 
-/// A member that serves has read from a quorum. If none does, it may be an election.
+/// A serving member has completed a quorum read. If no member serves, an election may be in progress.
 fn by_answers(inputs: &StatusInputs, live: &ClusterState, timing: &mut Timing) -> Finding {
     let read = matches!(live.membership, Answered::Known(_));
     if read || live.answers().any(|(_, status)| status.serves()) {
         return quorate();
     }
     let before = find(&inputs.previous, Kind::Ready);
-    let was_there = before.is_some_and(|it| it.status == Truth::True.word());
-    if !(was_there && !had_reason(inputs, NOT_CHECKED)
+    let had_quorum = before.is_some_and(|it| it.status == Truth::True.word());
+    if !(had_quorum && !had_reason(inputs, NOT_CHECKED)
         || had_reason(inputs, LOST)
         || had_reason(inputs, NO_LEADER))
     {
@@ -100,8 +101,8 @@ fn by_answers(inputs: &StatusInputs, live: &ClusterState, timing: &mut Timing) -
     }
     let since = before.filter(|_| had_reason(inputs, NO_LEADER));
     let since = since.and_then(|it| it.last_transition_time.at());
-    if timing.passed(later(since.unwrap_or(timing.now), ELECTION)) {
+    if timing.passed(later(since.unwrap_or(timing.now), ELECTION_GRACE)) {
         return lost();
     }
-    unknown(NO_LEADER, "No ETCD member serves at the moment")
+    unknown(NO_LEADER, "No ETCD member is currently serving requests")
 }

@@ -1,4 +1,4 @@
-//! What keeps a member from leaving.
+//! The reasons why a scale-in is blocked, with their codes and remedies.
 
 use thiserror::Error;
 
@@ -8,48 +8,39 @@ use crate::etcd::member::{MemberId, MemberName};
 use crate::problem::Diagnostic;
 use crate::upgrade::MemberProblem;
 
-/// Why no member leaves now. It is reconciled again by itself.
+/// Why no member can be removed now. The operator retries automatically.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ScaleInBlocker {
-    /// The Etcd is left as it is.
-    #[error("reconciliation of its spec is suspended")]
+    #[error("reconciliation of the spec is suspended")]
     Suspended,
-    /// Somebody else works on the members.
-    #[error("EtcdOpsTask {0} is at work on the members")]
+    #[error("EtcdOpsTask {0} is running on the members")]
     Task(String),
-    /// Members are being restarted.
-    #[error("an upgrade or another change of the pods is under way")]
+    #[error("an upgrade or another rolling update is in progress")]
     Roll,
-    /// The cluster does not say who its members are, or what is wrong with it.
-    #[error("the cluster does not tell of its members: {0}")]
+    /// The member list, the alarms or the leader cannot be queried.
+    #[error("cannot query the cluster's members: {0}")]
     MembersUnknown(String),
-    /// A member was added and has never started.
-    #[error("member {0} was added and has never started")]
+    #[error("member {0} was added but has never started")]
     Nameless(MemberId),
-    /// An alarm is raised.
-    #[error("the alarm {0} is raised")]
+    #[error("alarm {0} is active")]
     Alarm(AlarmKind),
-    /// A member that stays is not well.
-    #[error("{member}, which stays, {problem}")]
+    /// A remaining member is unhealthy.
+    #[error("remaining member {member} {problem}")]
     Unwell {
         member: MemberName,
-        /// What is wrong with it.
         problem: MemberProblem,
     },
-    /// The snapshot before it is not there yet.
-    #[error("the snapshot {0} is being taken")]
+    #[error("snapshot {0} is in progress")]
     SnapshotTaking(String),
-    /// The snapshot before it could not be taken.
-    #[error("the snapshot {name} failed: {why}")]
+    #[error("snapshot {name} failed: {why}")]
     SnapshotFailed { name: String, why: String },
-    /// Members do not hold the same data.
     #[error("members hold different data at revision {0}")]
     DataDiffers(i64),
-    /// It is not known whether they do.
     #[error("the data of the members could not be compared: {0}")]
     NotComparable(String),
-    /// Too few members would be left that serve.
-    #[error("without {member}, {serve} of {voters} members would serve, which is no majority")]
+    #[error(
+        "without {member}, only {serve} of {voters} voting members would be healthy, which is not a quorum"
+    )]
     Quorum {
         member: MemberName,
         serve: usize,
@@ -78,32 +69,33 @@ impl Diagnostic for ScaleInBlocker {
     fn remedy(&self) -> String {
         match self {
             Self::Suspended => format!("remove the annotation {}", names::SUSPEND_RECONCILE),
-            Self::Task(_) => "wait until it is done, or delete it".to_owned(),
+            Self::Task(_) => "wait for the task to finish, or delete it".to_owned(),
             Self::Roll => {
-                "wait until it is done; `kubectl druid upgrade status` says how far it is".to_owned()
+                "wait for it to finish; `kubectl druid upgrade status` shows its progress".to_owned()
             }
             Self::MembersUnknown(_) => {
-                "see that a majority of the members runs; if it is lost: kubectl druid recover".to_owned()
+                "check that a majority of the members is running; after quorum loss, run `kubectl druid recover`"
+                    .to_owned()
             }
             Self::Nameless(member) => format!(
-                "see that its pod starts, or remove it: etcdctl member remove {member}"
+                "check why its pod does not start, or run `etcdctl member remove {member}`"
             ),
-            Self::Alarm(_) => "`kubectl druid doctor` says what to do about it".to_owned(),
+            Self::Alarm(_) => "run `kubectl druid doctor` to see how to clear the alarm".to_owned(),
             Self::Unwell { .. } => {
-                "see that its pod runs, or set spec.replicas back".to_owned()
+                "check that its pod is running, or restore the previous spec.replicas".to_owned()
             }
-            Self::SnapshotTaking(_) => "wait until it is there".to_owned(),
+            Self::SnapshotTaking(_) => "wait for the snapshot to finish".to_owned(),
             Self::SnapshotFailed { name, .. } => format!(
-                "delete the EtcdOpsTask whose name ends with {name} to try again, or go on without: annotate the \
+                "to retry, delete the EtcdOpsTask whose name ends with {name}; to skip the snapshot, annotate the \
                  Etcd with {}=",
                 names::SKIP_UPDATE_SNAPSHOT
             ),
             Self::DataDiffers(_) => {
-                "set spec.replicas back and find out which member is wrong; `kubectl druid doctor` helps"
+                "restore the previous spec.replicas, and investigate the mismatch with `kubectl druid doctor`"
                     .to_owned()
             }
-            Self::NotComparable(_) => "see that all members answer".to_owned(),
-            Self::Quorum { .. } => "see that the pods of the other members run".to_owned(),
+            Self::NotComparable(_) => "check that all members respond".to_owned(),
+            Self::Quorum { .. } => "check that the other members' pods are running".to_owned(),
         }
     }
 }

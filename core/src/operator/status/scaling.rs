@@ -1,12 +1,11 @@
-//! The condition `ScaleOperationComplete`: whether there are as many members as are asked for. There is none
-//! as long as nobody has changed their number. Members that sleep, or wake up, are no change of it.
+//! Computes the condition `ScaleOperationComplete`. The condition is absent until the replica count first changes.
+//! Hibernating and resuming do not count as scaling.
 
 use super::{Lookup, StatusInputs};
 use crate::api::conditions::{Finding, Kind, Truth, find};
 
-/// What is found, if there is anything to say. The API server holds up other changes of the number for the
-/// reasons `ScalingOut` and `ScalingIn`, and not while members have to leave and cannot: that is taken back by
-/// such a change.
+/// Returns the new condition, or `None` to leave it unchanged. The API server rejects conflicting replica changes while
+/// the reason is `ScalingOut` or `ScalingIn`. A blocked scale-in has another reason, so that the user can revert it.
 pub(super) fn complete(inputs: &StatusInputs, all_ready: bool) -> Option<Finding> {
     let kind = Kind::ScaleOperationComplete;
     if let Some(leave) = &inputs.scale_in {
@@ -25,10 +24,10 @@ pub(super) fn complete(inputs: &StatusInputs, all_ready: bool) -> Option<Finding
     let was = |reason: &str| before.is_some_and(|it| it.reason == reason);
     let have_left = was("ScalingIn") || was("BootstrapMembersRemoval") || inputs.replicas == 0;
     if adds || before.is_some() && !have_left && !all_ready {
-        let message = format!("The cluster is to have {} members", inputs.replicas);
+        let message = format!("Scaling out to {} members", inputs.replicas);
         Some(Finding::new(kind, Truth::False, "ScalingOut", message))
     } else if before.is_some() {
-        let message = "All members that are asked for are there";
+        let message = "The cluster has the desired number of members";
         Some(Finding::new(kind, Truth::True, "NoScaleOperation", message))
     } else {
         None

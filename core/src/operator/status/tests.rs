@@ -21,7 +21,7 @@ fn secs(seconds: i64) -> SignedDuration {
     SignedDuration::from_secs(seconds)
 }
 
-/// Three members, registered at second 0, all well.
+/// Three healthy members, registered at second 0.
 fn inputs() -> StatusInputs {
     let pod = || Pod {
         revision: Some("r1".to_owned()),
@@ -138,7 +138,7 @@ fn reasons(status: &EtcdStatus) -> Vec<(&str, &str)> {
 }
 
 #[test]
-fn a_member_that_may_not_start_is_told_of_with_the_reason() {
+fn a_blocked_start_is_reported_with_its_reason() {
     let mut inputs = inputs();
     let lease = inputs.leases.get_mut(&MemberName("e-1".to_owned()));
     lease.unwrap().start = Some("the disk is full".to_owned());
@@ -149,7 +149,7 @@ fn a_member_that_may_not_start_is_told_of_with_the_reason() {
 }
 
 #[test]
-fn a_lease_runs_out_in_two_steps_and_the_pod_says_what_the_first_means() {
+fn a_lease_expires_in_two_steps_and_the_first_depends_on_the_pod() {
     let mut inputs = inputs();
     inputs.pods.get_mut("e-1").unwrap().containers_ready = false;
     inputs.pods.remove("e-2");
@@ -172,7 +172,7 @@ fn a_lease_runs_out_in_two_steps_and_the_pod_says_what_the_first_means() {
 }
 
 #[test]
-fn a_quorum_is_one_of_all_members_that_there_are_to_be() {
+fn quorum_is_based_on_the_desired_members() {
     for (registered, down, all_ready, ready) in [
         (3, 0, "AllMembersReady", ("True", "Quorate")),
         (2, 0, "NotAllMembersReady", ("True", "Quorate")),
@@ -270,7 +270,7 @@ fn pods_are_updated_if_their_own_revision_says_so() {
     for (change, expected) in cases {
         assert_eq!(of(change), expected);
     }
-    // A scale-out that the StatefulSet has not been told of.
+    // A scale-out that has not reached the StatefulSet.
     let mut inputs = inputs();
     inputs.replicas = 5;
     inputs.generation = 2;
@@ -290,7 +290,7 @@ fn pods_are_updated_if_their_own_revision_says_so() {
 }
 
 #[test]
-fn warnings_about_volumes_do_not_say_something_new_each_time() {
+fn repeated_volume_warnings_do_not_change_the_status() {
     let mut inputs = inputs();
     let warn = |first, message: &str| ClaimWarning {
         source: "pvc".to_owned(),
@@ -318,7 +318,7 @@ fn warnings_about_volumes_do_not_say_something_new_each_time() {
 }
 
 #[test]
-fn members_of_which_nobody_can_tell_do_not_count_for_the_cluster() {
+fn unknown_members_do_not_count_for_the_cluster_id() {
     let mut inputs = inputs();
     let other = inputs.leases.get_mut(&MemberName::from("e-2")).unwrap();
     other.holder = Some("a2:c2:Member".to_owned());
@@ -355,7 +355,7 @@ fn names_of_members_have_the_prefix_and_names_of_pods_have_not() {
 }
 
 #[test]
-fn a_hibernated_cluster_keeps_what_was_said_and_when() {
+fn a_hibernated_cluster_keeps_its_conditions_and_times() {
     let mut inputs = inputs();
     let awake = status(&inputs, at(0)).status;
     inputs.previous = awake.clone();
@@ -380,7 +380,7 @@ fn a_hibernated_cluster_keeps_what_was_said_and_when() {
 }
 
 #[test]
-fn a_woken_cluster_has_not_lost_its_quorum() {
+fn a_resumed_cluster_has_not_lost_its_quorum() {
     let mut inputs = inputs();
     inputs.previous = status(&inputs, at(0)).status;
     inputs.replicas = 0;
@@ -415,7 +415,7 @@ fn scaling_is_over_when_the_new_members_are_ready() {
     let message = |status: &str, reason: &str| Some((status.to_owned(), reason.to_owned()));
     let mut inputs = inputs();
     assert_eq!(reported(&inputs).1, None);
-    // From none: they wake up.
+    // Resuming from hibernation.
     set(&mut inputs).wanted = 0;
     assert_eq!(reported(&inputs).1, None);
     set(&mut inputs).wanted = 1;
@@ -435,7 +435,7 @@ fn scaling_is_over_when_the_new_members_are_ready() {
     assert_eq!(done, message("True", "NoScaleOperation"));
     inputs.previous = status;
     assert_eq!(reported(&inputs).1, done);
-    // Members have to leave, and cannot yet: who asks for more again holds up nothing.
+    // A blocked scale-in does not forbid a scale-out.
     let blocker = ScaleInBlocker::Task("t".to_owned());
     inputs.scale_in = Some(ScaleIn {
         members: 1,
@@ -447,7 +447,7 @@ fn scaling_is_over_when_the_new_members_are_ready() {
     inputs.previous = status;
     let before = inputs.scale_in.take();
     assert_eq!(reported(&inputs).1, done);
-    // They do, and whoever stays may restart at the end of it.
+    // During a scale-in, the remaining members may restart at the end.
     inputs.scale_in = before.map(|it| ScaleIn { waits: None, ..it });
     let (status, leave) = reported(&inputs);
     assert_eq!(leave, message("False", "ScalingIn"));
@@ -456,7 +456,7 @@ fn scaling_is_over_when_the_new_members_are_ready() {
     inputs.leases.clear();
     let (status, left) = reported(&inputs);
     assert_eq!(left, done);
-    // So do those of a cluster that was joined.
+    // The same applies to the members of a source cluster.
     inputs.previous = status;
     inputs.scale_in = Some(ScaleIn {
         members: 1,
@@ -470,7 +470,7 @@ fn scaling_is_over_when_the_new_members_are_ready() {
 }
 
 #[test]
-fn without_runtime_components_nothing_is_said() {
+fn without_runtime_components_the_status_is_unchanged() {
     let mut inputs = inputs();
     inputs.runtime_components = false;
     let reported = status(&inputs, at(1000));

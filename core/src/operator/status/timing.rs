@@ -1,8 +1,8 @@
-//! The time, as far as anything was compared with it.
+//! Tracks the deadlines that a status depends on.
 
 use jiff::Timestamp;
 
-/// The time, and the first moment at which a comparison with it would come out otherwise.
+/// The current time, and the earliest future deadline that was compared with it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Timing {
     pub(super) now: Timestamp,
@@ -14,7 +14,7 @@ impl Timing {
         Self { now, next: None }
     }
 
-    /// Whether this moment has come.
+    /// Returns whether `moment` has passed, and otherwise records it as a deadline.
     pub(super) fn passed(&mut self, moment: Timestamp) -> bool {
         let passed = self.now >= moment;
         if !passed && moment < Timestamp::MAX {

@@ -1,4 +1,4 @@
-//! Against a real API server.
+//! Tests leader election against a real API server.
 
 use std::time::Duration;
 

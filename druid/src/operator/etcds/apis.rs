@@ -1,4 +1,4 @@
-//! The API server, as far as Etcds need it. Each request has a deadline.
+//! The Etcd controller's requests to the API server. Every request has a timeout.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -31,7 +31,7 @@ use crate::operator::object_key::ObjectKey;
 use crate::operator::request::{ApiError, gone_is_fine, within};
 use crate::operator::watch::without_managed_fields;
 
-/// Who owns the fields that are applied.
+/// The field manager for server-side apply.
 pub(super) const MANAGER: &str = "druid";
 
 /// How long an optional permission counts as denied before the request is retried.
@@ -47,7 +47,7 @@ pub(in crate::operator) struct Apis {
 }
 
 impl Apis {
-    /// `controller`: who reports. `instance`: which one of those that run, if it has a name.
+    /// `controller` and `instance` identify the reporter of Events.
     pub(in crate::operator) fn new(
         client: Client,
         controller: &str,
@@ -67,7 +67,7 @@ impl Apis {
         Api::namespaced(self.client.clone(), namespace)
     }
 
-    /// One object as it is now; `None` if there is none.
+    /// Reads an object from the API server. Returns `None` if it does not exist.
     async fn get<K>(
         &self,
         what: &'static str,
@@ -82,7 +82,6 @@ impl Apis {
         Ok(found.map(without_managed_fields))
     }
 
-    /// The Etcd as it is now; `None` if there is none.
     pub(in crate::operator) async fn etcd(
         &self,
         key: &ObjectKey,
@@ -90,7 +89,8 @@ impl Apis {
         self.get("get the Etcd", &key.namespace, &key.name).await
     }
 
-    /// The same, with the fields that its CRD may have pruned, for callers that do not write the operator's state.
+    /// Reads an Etcd and fills in the fields that its CRD may have pruned, for callers that do not write the operator's
+    /// state.
     pub(in crate::operator) async fn restored_etcd(
         &self,
         key: &ObjectKey,
@@ -157,7 +157,6 @@ impl Apis {
             .await
     }
 
-    /// What was reported about a claim.
     pub(super) async fn events_of_claim(
         &self,
         namespace: &str,
@@ -179,7 +178,7 @@ impl Apis {
         Ok(task.map(EtcdOpsTask::restored))
     }
 
-    /// The tasks of a namespace; what cannot be read as one is none.
+    /// Lists the tasks of a namespace, skipping those that cannot be parsed.
     pub(in crate::operator) async fn tasks(&self, namespace: &str) -> Result<Vec<Task>, ApiError> {
         let api = self.of::<DeserializeGuard<EtcdOpsTask>>(namespace);
         let found = within("list the EtcdOpsTasks", api.list(&ListParams::default())).await?;
@@ -195,7 +194,7 @@ impl Apis {
         self.owned("list the Leases", etcd).await
     }
 
-    /// Everything of a kind that is labelled to be of an Etcd.
+    /// Lists the objects of a kind that have the Etcd's owner labels.
     async fn owned<K>(&self, what: &'static str, etcd: &ObjectKey) -> Result<Vec<K>, ApiError>
     where
         K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
@@ -209,8 +208,8 @@ impl Apis {
         Ok(found.into_iter().map(without_managed_fields).collect())
     }
 
-    /// The ready addresses of a Service, from its `EndpointSlices` or, if RBAC denies those, from its Endpoints.
-    /// `None` if neither is available.
+    /// Returns the ready addresses of a Service, from its `EndpointSlices` or, if RBAC denies those, from its
+    /// Endpoints. `None` if neither is available.
     pub(super) async fn ready_addresses(
         &self,
         namespace: &str,
@@ -267,19 +266,18 @@ impl Apis {
         within("get an object", self.any(namespace, kind).get_opt(name)).await
     }
 
-    /// Makes an object what it is rendered to be, if it is the one that was seen (`there`: its uid), or if there
-    /// is none and none was.
+    /// Applies an object with a precondition: it must still have `existing_uid`, or not exist if that is `None`.
     pub(super) async fn apply(
         &self,
         namespace: &str,
         kind: &ApiResource,
         name: &str,
         mut rendered: Value,
-        there: Option<&str>,
+        existing_uid: Option<&str>,
     ) -> Result<(), ApiError> {
-        let (field, only) = match there {
+        let (field, only) = match existing_uid {
             Some(uid) => ("uid", uid),
-            // The version is not looked at when an object is made, and none that is there has this one.
+            // The API server ignores the resource version on creation, and no existing object has this value.
             None => ("resourceVersion", "1"),
         };
         rendered["metadata"][field] = only.into();
@@ -290,7 +288,7 @@ impl Apis {
         within("apply an object", applied).await.map(drop)
     }
 
-    /// Changes an object by a merge patch, which says which version of it is meant.
+    /// Sends a merge patch. A resource version in the patch acts as a precondition.
     pub(super) async fn change(
         &self,
         namespace: &str,
@@ -305,10 +303,10 @@ impl Apis {
         let api = self.any(namespace, kind);
         let patch = Patch::Merge(patch);
         let changed = api.patch(name, &params, &patch);
-        within("change an object", changed).await.map(drop)
+        within("patch an object", changed).await.map(drop)
     }
 
-    /// Deletes an object, and no other of its name.
+    /// Deletes an object. The UID precondition protects a newer object of the same name.
     pub(super) async fn delete_child(
         &self,
         namespace: &str,
@@ -326,7 +324,7 @@ impl Apis {
         gone_is_fine(deleted.map(drop))
     }
 
-    /// The same for one of a known kind.
+    /// Deletes a typed object, like [`Self::delete_child`].
     pub(super) async fn delete<K: Resource<DynamicType = ()>>(
         &self,
         object: &K,
@@ -353,7 +351,7 @@ impl Apis {
         }
     }
 
-    /// Changes a pod by a strategic merge patch. Returns what admission has made of it.
+    /// Sends a strategic merge patch, and returns the pod as admission has mutated it.
     pub(super) async fn patch_pod(
         &self,
         pod: &Pod,
@@ -384,7 +382,7 @@ impl Apis {
         .await
     }
 
-    /// Creates a Job unless it is there. Returns it as it is stored, and its pod.
+    /// Creates a Job unless it exists. Returns the stored Job and its pod.
     pub(super) async fn run_job(&self, job: &Job) -> Result<(Job, Option<Pod>), ApiError> {
         let namespace = job.namespace().unwrap_or_default();
         let Some(job) = self
@@ -399,20 +397,20 @@ impl Apis {
             .await?;
             return Ok((created, None));
         };
-        let its = format!(
+        let selector = format!(
             "batch.kubernetes.io/controller-uid={}",
             job.uid().unwrap_or_default()
         );
         let pods = within(
             "list the pods",
             self.of::<Pod>(&namespace)
-                .list(&ListParams::default().labels(&its)),
+                .list(&ListParams::default().labels(&selector)),
         )
         .await?;
         Ok((job, pods.items.into_iter().next()))
     }
 
-    /// Makes a task; one of that name may be there already.
+    /// Creates a task unless it exists.
     pub(super) async fn create_task(&self, task: &EtcdOpsTask) -> Result<(), ApiError> {
         let namespace = task.metadata.namespace.as_deref().unwrap_or_default();
         let api = self.of::<EtcdOpsTask>(namespace);
@@ -420,14 +418,13 @@ impl Apis {
             field_manager: Some(MANAGER.to_owned()),
             ..PostParams::default()
         };
-        match within("make the EtcdOpsTask", api.create(&params, task)).await {
+        match within("create the EtcdOpsTask", api.create(&params, task)).await {
             Err(error) if error.status() == Some(409) => Ok(()),
             created => created.map(drop),
         }
     }
 
-    /// Writes what has changed in the status, if the Etcd is as it was seen. What others have
-    /// written stays.
+    /// Patches the changed status fields, and leaves all others alone. Fails with a conflict if the Etcd has changed.
     pub(in crate::operator) async fn write_status(
         &self,
         etcd: &Etcd,
@@ -446,7 +443,7 @@ impl Apis {
         written.map(without_managed_fields)
     }
 
-    /// Writes finalizers and annotations, if the Etcd is as it was seen. `null` removes.
+    /// Patches finalizers and annotations; `null` removes a key. Fails with a conflict if the Etcd has changed.
     pub(super) async fn write_metadata(
         &self,
         etcd: &Etcd,
@@ -464,14 +461,14 @@ impl Apis {
         .map(without_managed_fields)
     }
 
-    /// Publishes an Event. A failure changes nothing.
+    /// Publishes an Event with the action `Upgrade`. A failure is only logged.
     pub(super) async fn publish_event(&self, etcd: &Etcd, event: &druid_core::upgrade::Event) {
         let kind = warning(event.warning);
         self.report(etcd, "Upgrade", kind, &event.reason, &event.message)
             .await;
     }
 
-    /// Tells people of what was done: `action`.
+    /// Publishes an Event about the Etcd.
     pub(in crate::operator) async fn report(
         &self,
         etcd: &Etcd,
@@ -491,16 +488,16 @@ impl Apis {
     }
 }
 
-/// How an Event that warns, or does not, is called.
-pub(in crate::operator) fn warning(so: bool) -> EventType {
-    if so {
+/// Returns the Event type: `Warning` or `Normal`.
+pub(in crate::operator) fn warning(is_warning: bool) -> EventType {
+    if is_warning {
         EventType::Warning
     } else {
         EventType::Normal
     }
 }
 
-/// The merge patch from one to the other.
+/// Returns the merge patch that turns `before` into `after`.
 pub(in crate::operator) fn changes(before: &Value, after: &Value) -> Value {
     let (Value::Object(before), Value::Object(after)) = (before, after) else {
         return after.clone();

@@ -1,4 +1,4 @@
-//! What is remembered of an Etcd between two reconciles.
+//! The in-memory state of an Etcd between reconciles.
 
 use druid_core::api;
 use druid_core::etcd::cluster::{ForcedSnapshots, Listed};
@@ -13,21 +13,19 @@ use std::collections::BTreeMap;
 use super::members::Clients;
 use super::write_gap::WriteGap;
 
-/// What is remembered of an Etcd between two reconciles. All of it can be lost. There is one for each Etcd, so what
-/// is large and mostly absent is boxed.
+/// Losing this cache is always safe. Every Etcd has one, so large fields that are usually absent are boxed.
 #[derive(Debug, Default)]
 pub(super) struct ReconcileCache {
-    /// Set during a reconcile. If it is set at the beginning of one, the last one ended in the
-    /// middle.
+    /// Set during a reconcile. If it is still set when the next one starts, the previous reconcile panicked.
     pub(super) unfinished: bool,
-    /// That of the Etcd: another one of the same name inherits nothing.
+    /// The Etcd's UID. A recreated Etcd of the same name starts with an empty cache.
     uid: Option<String>,
-    /// Only while a roll moves: each holds connections, and there may be tens of thousands of members.
+    /// Kept only during a rolling update: each client holds connections, and there can be tens of thousands of members.
     pub(super) clients: Clients,
     pub(super) record: Option<Box<UnwrittenRecord>>,
-    /// The last snapshot that was taken, by the name that the engine gave it. Its task will say nothing else.
+    /// The last snapshot taken, with the engine's name for it. Its task has finished, and need not be read again.
     pub(super) taken: Option<(String, api::TaskSnapshot)>,
-    /// The last snapshot that was verified, by the name that the engine gave it.
+    /// The last verification, with the engine's name for the snapshot.
     pub(super) verified: Option<(String, Verified)>,
     pub(super) prepared: Prepared,
     pub(super) wal_preparation: Option<Box<WalPreparation>>,
@@ -37,27 +35,27 @@ pub(super) struct ReconcileCache {
     pub(super) write_gap: Option<WriteGap>,
     /// The generation of the Etcd for which the StatefulSet was rewritten, while a reconcile annotation is pending.
     pub(super) rewritten: Option<i64>,
-    /// What the next round needs to know.
+    /// The extra reads that the engine has requested for its next round.
     pub(super) needs: Needs,
-    /// Set if all was well, and as people are told.
+    /// Set if the last reconcile found nothing to do and the status is up to date.
     pub(super) idle: Option<Idle>,
-    /// What was last logged of an upgrade.
+    /// The last upgrade message that was logged, to suppress repeats.
     pub(super) logged: String,
-    /// Since when the status says something else than what is so.
+    /// Since when a status change has been waiting to be written.
     pub(super) unwritten: Option<Timestamp>,
-    /// The volumes that have the size which is asked for: which size, and whose.
+    /// The size, replica count and StatefulSet for which all PVCs were found to have the requested size.
     pub(super) volumes: Option<String>,
-    /// Whether a Lease said, when they were last read, that its member leaves. The condition forgets that while the
-    /// cluster sleeps or has no StatefulSet.
+    /// Whether a Lease marked its member as leaving when the Leases were last read. The condition loses that fact while
+    /// the cluster is hibernated or has no StatefulSet.
     pub(super) has_leaving_members: bool,
-    /// Why no member could leave when all data were compared last, and until when they are not compared again.
-    pub(super) incomparable: Option<(Timestamp, ScaleInBlocker)>,
-    /// Why members could not be restarted when all data were read last.
+    /// When the hash comparison of a scale-in may be repeated, and the blocker that it found.
+    pub(super) hash_blocker: Option<(Timestamp, ScaleInBlocker)>,
+    /// The last refusal that required reading all data.
     pub(super) refused: Option<Box<Refused>>,
 }
 
 impl ReconcileCache {
-    /// The record that goes on from the stored one, if there is one.
+    /// Returns the cached record, provided that it is based on the currently stored record.
     pub(super) fn unwritten_record(&self, etcd: &api::Etcd) -> Option<&UnwrittenRecord> {
         let upgrade = etcd.status.as_ref().and_then(|it| it.upgrade.as_ref());
         let stored = upgrade.and_then(|it| it.record.as_ref());
@@ -66,7 +64,7 @@ impl ReconcileCache {
             .filter(|it| it.base.as_ref() == stored)
     }
 
-    /// Makes it that of the Etcd with this uid.
+    /// Clears the cache if it belongs to an Etcd with another UID.
     pub(super) fn reset_unless_for(&mut self, uid: Option<&String>) {
         if self.uid.as_ref() != uid {
             *self = Self {
@@ -78,34 +76,34 @@ impl ReconcileCache {
     }
 }
 
-/// The record, where it may be further than the stored one.
+/// An upgrade record that may be ahead of the stored record.
 #[derive(Debug)]
 pub(super) struct UnwrittenRecord {
-    /// The stored one that it goes on from.
+    /// The stored record that this record is based on.
     pub(super) base: Option<api::UpgradeRecord>,
     pub(super) record: Record,
-    /// As they were when the record was made. Older ones would name a release that it has left behind.
+    /// The revisions that match `record`. The stored revisions could name a version that it has already left.
     pub(super) revisions: RevisionHistory,
 }
 
-/// Why no member may be restarted. To find out takes a read of all data.
+/// A cached refusal. Evaluating it again would read all data of the members.
 #[derive(Debug)]
 pub(super) struct Refused {
-    /// Until when it is not asked again.
+    /// When the refusal is evaluated again.
     pub(super) until: Timestamp,
     pub(super) want: DesiredState,
     pub(super) step: Step,
     pub(super) shown: Option<UpgradeSummary>,
 }
 
-/// How far the verification of a snapshot is, which runs in the background.
+/// The progress of a background snapshot verification.
 pub(super) type Verified = tokio::sync::watch::Receiver<druid_core::etcd::cluster::SnapshotWork>;
 
 /// An idle Etcd: only its Leases change.
 #[derive(Clone, Debug)]
 pub(super) struct Idle {
     pub(super) leases: Vec<String>,
-    /// When something else is due.
+    /// When the next reconcile is due even if all Leases are renewed.
     pub(super) until: Option<Timestamp>,
 }
 
@@ -118,10 +116,10 @@ pub(super) struct WalPreparation {
     pub(super) forced_snapshots: ForcedSnapshots,
 }
 
-/// Which pods can be patched.
+/// Which pods can be restarted in place.
 #[derive(Debug, Default)]
 pub(super) struct Prepared {
-    /// The generation of the StatefulSet that it holds for.
+    /// The StatefulSet generation for which the results are valid.
     pub(super) generation: Option<i64>,
     /// By incarnation.
     pub(super) pods: BTreeMap<u64, Patchability>,

@@ -1,4 +1,4 @@
-//! The objects of an Etcd: made, and kept, what they are rendered to be.
+//! Creates the objects that an Etcd owns, and corrects their drift from the rendered state.
 
 use druid_core::operator::render::{
     Difference, Identity, Objects, applicable, before_apply, is_its_own, stored,
@@ -41,7 +41,7 @@ where
     })
 }
 
-/// All of them, as they are rendered, the pods last.
+/// Lists the rendered objects, with the StatefulSet last.
 pub(super) fn children(objects: &Objects) -> Result<Vec<Child>, serde_json::Error> {
     let mut all = Vec::new();
     if let Some(runtime) = &objects.runtime {
@@ -70,7 +70,7 @@ pub(super) fn children(objects: &Objects) -> Result<Vec<Child>, serde_json::Erro
     Ok(all)
 }
 
-/// The kinds that an Etcd has objects of.
+/// Returns the kinds of objects that an Etcd owns.
 pub(super) fn kinds() -> [(Component, ApiResource); 8] {
     [
         (
@@ -96,12 +96,12 @@ pub(super) fn kinds() -> [(Component, ApiResource); 8] {
     ]
 }
 
-/// What has to be there before an object: a binding wants its Role, and pods want all that they read
-/// when they start. What is written or looked at while they run comes after them.
+/// Returns the stage in which a component is applied. A binding requires its Role, and pods require everything that
+/// they read at startup. Objects that only running pods use come last.
 fn stage(component: Component) -> u8 {
     match component {
         Component::MemberLease | Component::SnapshotLease | Component::PodDisruptionBudget => 3,
-        Component::StatefulSet => PODS,
+        Component::StatefulSet => STATEFUL_SET_STAGE,
         Component::RoleBinding => 1,
         Component::ServiceAccount
         | Component::Role
@@ -111,42 +111,40 @@ fn stage(component: Component) -> u8 {
     }
 }
 
-/// The stage of the pods.
-const PODS: u8 = 2;
-/// So many requests at once, as in an observation. Each takes a connection to the API server, which then stays.
-const AT_ONCE: usize = 3;
+const STATEFUL_SET_STAGE: u8 = 2;
+/// The same concurrency as an observation. Each concurrent request opens a connection, which then stays open.
+const CONCURRENT_REQUESTS: usize = 3;
 
-/// The Etcd whose objects they are, as a reconcile has seen it.
+/// The owning Etcd, and its StatefulSet as this reconcile observed it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Owner<'a> {
     pub(super) etcd: &'a Identity,
     pub(super) set: Option<&'a StatefulSet>,
 }
 
-/// The StatefulSet has changed since it was observed, and is not written. It says which release and how many members
-/// there are: what an operator writes late, after another one has taken over, would take those back.
+/// The StatefulSet has changed since it was observed, so the write is skipped. A late write by a former leader would
+/// otherwise revert the etcd version or the replica count.
 #[derive(Debug, Error, PartialEq, Eq)]
-#[error("the StatefulSet has changed meanwhile")]
+#[error("the StatefulSet has changed since it was read")]
 pub(super) struct Outdated;
 
-/// Makes all of them what they are rendered to be, the pods only if what they need is there. Returns
-/// what failed.
+/// Applies all objects in stages, and stops after a stage that fails. Returns the failures.
 pub(super) async fn sync(
     apis: &Apis,
     owner: Owner<'_>,
     all: &[Child],
 ) -> Result<Vec<Failure>, Outdated> {
-    staged(all, 3, |it| one(apis, owner, it)).await
+    staged(all, 3, |it| sync_one(apis, owner, it)).await
 }
 
-/// Makes the pods of an Etcd that has none yet, and what they need, with as few requests as that takes:
-/// the sooner they start when many Etcds are made at once. Nothing else is done. Returns what failed.
-pub(super) async fn begin(
+/// Creates only the StatefulSet and its prerequisites, with as few requests as possible, so that pods start sooner when
+/// many Etcds are created at once. Returns the failures.
+pub(super) async fn bootstrap(
     apis: &Apis,
     owner: Owner<'_>,
     all: &[Child],
 ) -> Result<Vec<Failure>, Outdated> {
-    staged(all, PODS, |it| new(apis, owner, it)).await
+    staged(all, STATEFUL_SET_STAGE, |it| create_one(apis, owner, it)).await
 }
 
 async fn staged<'a, F>(
@@ -161,7 +159,7 @@ where
     for number in 0..=last {
         let these = all.iter().filter(|it| stage(it.component) == number);
         let these: Vec<_> = these.collect();
-        for some in these.chunks(AT_ONCE) {
+        for some in these.chunks(CONCURRENT_REQUESTS) {
             for result in join_all(some.iter().copied().map(&each)).await {
                 failures.extend(result?);
             }
@@ -173,37 +171,42 @@ where
     Ok(failures)
 }
 
-/// Makes one of them that is most probably not there. What is there is looked at first.
-async fn new(apis: &Apis, owner: Owner<'_>, child: &Child) -> Result<Option<Failure>, Outdated> {
+/// Creates an object without reading it first. Falls back to [`sync_one`] if that fails, as it does if the object
+/// exists.
+async fn create_one(
+    apis: &Apis,
+    owner: Owner<'_>,
+    child: &Child,
+) -> Result<Option<Failure>, Outdated> {
     let (kind, name, rendered) = (&child.kind, &child.name, child.rendered.clone());
     let applied = apis.apply(&owner.etcd.namespace, kind, name, rendered, None);
     match applied.await {
         Ok(()) => Ok(None),
-        Err(_) => one(apis, owner, child).await,
+        Err(_) => sync_one(apis, owner, child).await,
     }
 }
 
-/// Makes one of them what it is rendered to be. No request if it is.
-pub(super) async fn one(
+/// Reads an object, and applies it if it has drifted or must be rewritten.
+pub(super) async fn sync_one(
     apis: &Apis,
     owner: Owner<'_>,
     child: &Child,
 ) -> Result<Option<Failure>, Outdated> {
     let (namespace, kind, name) = (&owner.etcd.namespace, &child.kind, &child.name);
     let failed = |cause| Ok(Some(child.failure(namespace, Code::Sync, cause)));
-    let there = match apis.child(namespace, kind, name).await {
-        Ok(there) => there,
+    let existing = match apis.child(namespace, kind, name).await {
+        Ok(existing) => existing,
         Err(error) => return Ok(Some(child.failure(namespace, Code::Get, error.to_string()))),
     };
     let (mut first, mut rendered) = (None, child.rendered.clone());
-    if let Some(there) = &there {
-        if let Err(foreign) = is_its_own(&there.metadata, owner.etcd) {
+    if let Some(existing) = &existing {
+        if let Err(foreign) = is_its_own(&existing.metadata, owner.etcd) {
             return failed(foreign.to_string());
         }
-        if there.metadata.deletion_timestamp.is_some() {
+        if existing.metadata.deletion_timestamp.is_some() {
             return failed("it is being deleted".to_owned());
         }
-        match drift(rendered, there) {
+        match drift(rendered, existing) {
             Ok(Drift { differences, .. }) if differences.is_empty() && !child.rewrite => {
                 return Ok(None);
             }
@@ -213,34 +216,28 @@ pub(super) async fn one(
                 ..
             }) if differences.is_empty() => rendered = applied,
             Ok(Drift {
-                there,
+                existing,
                 applied,
                 differences: drift,
             }) => {
-                first = before_apply(&applied, &there, &drift);
+                first = before_apply(&applied, &existing, &drift);
                 rendered = applied;
                 let what: Vec<_> = drift.iter().take(5).map(|it| it.path.as_str()).collect();
                 let (kind, fields) = (&kind.kind, what.join(" "));
-                tracing::info!(
-                    namespace,
-                    name,
-                    kind,
-                    fields,
-                    "brought to what it should be"
-                );
+                tracing::info!(namespace, name, kind, fields, "correcting drift");
             }
             Err(error) => return failed(error.to_string()),
         }
     }
-    let there = there.map(|it| it.metadata);
+    let existing = existing.map(|it| it.metadata);
     let is_set = child.component == Component::StatefulSet;
     if is_set {
         let version = |it: &ObjectMeta| (it.uid.clone(), it.generation);
-        if there.as_ref().map(version) != owner.set.map(|it| version(&it.metadata)) {
+        if existing.as_ref().map(version) != owner.set.map(|it| version(&it.metadata)) {
             return Err(Outdated);
         }
-        if let Some(there) = &there {
-            rendered["metadata"]["resourceVersion"] = there.resource_version.clone().into();
+        if let Some(existing) = &existing {
+            rendered["metadata"]["resourceVersion"] = existing.resource_version.clone().into();
         }
     }
     if let Some(patch) = first
@@ -248,7 +245,7 @@ pub(super) async fn one(
     {
         return failed(error.to_string());
     }
-    let uid = there.and_then(|it| it.uid);
+    let uid = existing.and_then(|it| it.uid);
     let applied = apis.apply(namespace, kind, name, rendered, uid.as_deref());
     match applied.await {
         Ok(()) => Ok(None),
@@ -260,13 +257,7 @@ pub(super) async fn one(
 impl Child {
     fn failure(&self, namespace: &str, code: fn(Component) -> Code, cause: String) -> Failure {
         let (kind, name) = (&self.kind.kind, &self.name);
-        tracing::warn!(
-            namespace,
-            name,
-            kind,
-            cause,
-            "an object is not as it should be"
-        );
+        tracing::warn!(namespace, name, kind, cause, "failed to sync an object");
         Failure {
             code: code(self.component),
             message: format!("{kind} {namespace}/{name}"),
@@ -275,20 +266,20 @@ impl Child {
     }
 }
 
-/// How an object differs from what it is to be.
+/// The differences between an existing object and its rendered state.
 struct Drift {
-    there: Value,
-    /// What is to be applied.
+    existing: Value,
+    /// The object to apply.
     applied: Value,
     differences: Vec<Difference>,
 }
 
-fn drift(rendered: Value, there: &DynamicObject) -> Result<Drift, serde_json::Error> {
-    let there = serde_json::to_value(there)?;
-    let applied = applicable(rendered, &there);
-    let differences = stored::drift(&applied, &there, MANAGER)?;
+fn drift(rendered: Value, existing: &DynamicObject) -> Result<Drift, serde_json::Error> {
+    let existing = serde_json::to_value(existing)?;
+    let applied = applicable(rendered, &existing);
+    let differences = stored::drift(&applied, &existing, MANAGER)?;
     Ok(Drift {
-        there,
+        existing,
         applied,
         differences,
     })
@@ -352,7 +343,7 @@ mod tests {
         }
     }
 
-    /// A client of a real API server, in which these namespaces are made.
+    /// Creates these namespaces in a real API server, and returns a client.
     async fn client_with(namespaces: &[&str]) -> Client {
         // Another test may have done so.
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
@@ -367,7 +358,7 @@ mod tests {
         Owner { etcd, set: None }
     }
 
-    /// All objects of an Etcd.
+    /// Returns all objects of an Etcd.
     fn all_of(etcd: &Identity) -> Vec<Child> {
         let etcd = serde_json::from_value(json!({
             "metadata": { "name": etcd.name, "namespace": etcd.namespace, "uid": etcd.uid },
@@ -388,7 +379,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn an_object_of_somebody_else_stays_as_it_is_whatever_its_kind() {
+    async fn a_foreign_object_of_any_kind_is_left_unchanged() {
         let client = client_with(&["foreign", "free"]).await;
         let apis = Apis::new(client.clone(), "test", None);
         let etcd = identity("foreign", "default");
@@ -404,24 +395,24 @@ mod tests {
             (theirs.metadata.labels, theirs.metadata.owner_references) = (None, None);
             let theirs = api.create(&<_>::default(), &theirs).await.unwrap();
             for applied in [
-                new(&apis, without_set(&etcd), child).await,
-                one(&apis, without_set(&etcd), child).await,
+                create_one(&apis, without_set(&etcd), child).await,
+                sync_one(&apis, without_set(&etcd), child).await,
             ] {
                 let failed = applied.unwrap().unwrap();
                 assert_eq!(failed.code, Code::Sync(child.component));
                 assert!(
-                    failed.cause.starts_with("somebody else made it"),
+                    failed.cause.starts_with("it was not created for this Etcd"),
                     "{failed:?}"
                 );
             }
             assert_eq!(api.get(&child.name).await.unwrap(), theirs);
         }
-        // Where nobody has anything, all of them are made, and are then its own.
+        // In an empty namespace all objects are created, and then count as owned.
         let etcd = identity("free", "default");
         let all = all_of(&etcd);
         for _ in 0..2 {
             assert!(
-                begin(&apis, without_set(&etcd), &all)
+                bootstrap(&apis, without_set(&etcd), &all)
                     .await
                     .unwrap()
                     .is_empty()
@@ -433,7 +424,7 @@ mod tests {
                     .is_empty()
             );
         }
-        // Who manages which field is held in memory only while an object is compared.
+        // `managedFields` are held in memory only during the comparison.
         let key = ObjectKey {
             namespace: etcd.namespace,
             name: etcd.name,
@@ -444,7 +435,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_stateful_set_is_written_only_by_who_has_seen_it_as_it_is() {
+    async fn a_stateful_set_write_requires_a_current_observation() {
         let client = client_with(&["late"]).await;
         let apis = Apis::new(client.clone(), "test", None);
         let etcd = identity("late", "main");
@@ -452,7 +443,7 @@ mod tests {
         let write = async |replicas: u8, set: Option<&StatefulSet>| {
             let mut child = child.clone();
             child.rendered["spec"]["replicas"] = json!(replicas);
-            let written = one(&apis, Owner { etcd: &etcd, set }, &child).await;
+            let written = sync_one(&apis, Owner { etcd: &etcd, set }, &child).await;
             written.map(|failed| assert!(failed.is_none(), "{failed:?}"))
         };
         let api = Api::<StatefulSet>::namespaced(client, "late");
@@ -460,7 +451,7 @@ mod tests {
         let first = api.get("main").await.unwrap();
         assert_eq!(write(3, None).await, Err(Outdated));
 
-        // What its controller says of it changes nothing that was decided by.
+        // A status update does not invalidate the observation.
         let status = Patch::Merge(json!({ "status": { "replicas": 1 } }));
         let params = PatchParams::default();
         api.patch_status("main", &params, &status).await.unwrap();
@@ -475,13 +466,13 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn ports_and_selector_of_a_service_are_put_right_whatever_somebody_did() {
+    async fn drift_in_service_ports_and_selector_is_corrected() {
         let client = client_with(&[SPACE]).await;
         let apis = Apis::new(client.clone(), "test", None);
         let etcd = identity(SPACE, "main");
         for (name, headless) in [("main-client", false), ("main-peer", true)] {
             let wanted = service(name, headless);
-            let heal = async || one(&apis, without_set(&etcd), &wanted).await.unwrap();
+            let heal = async || sync_one(&apis, without_set(&etcd), &wanted).await.unwrap();
             assert_eq!(heal().await.map(|it| it.cause), None);
             let first = read(&client, name).await;
             let ports = |list: Value| Patch::Merge(json!({ "spec": { "ports": list } }));

@@ -1,4 +1,4 @@
-//! The objects of an Etcd at one moment, and what its members answer.
+//! Reads an Etcd's StatefulSet, pods and Service endpoints, and queries its members.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use druid_core::etcd::cluster::{Answer, Answered, ClusterState, Process};
 use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_template::{MemberTemplate, TemplateHash};
 use druid_core::etcd::version::Version;
-use druid_core::operator::etcds::{self, RevisionHistory, changed_by_hand, process};
+use druid_core::operator::etcds::{self, RevisionHistory, manually_changed_template, process};
 use druid_core::operator::render::Spec;
 use druid_core::operator::render::is_its_own;
 use druid_core::quantity::Quantity;
@@ -23,19 +23,18 @@ use crate::operator::object_key::ObjectKey;
 use crate::operator::relay::Relay;
 use crate::operator::request::ApiError;
 
-/// What the API server has.
+/// The objects as the API server returned them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ClusterObjects {
-    /// The StatefulSet, if there is one and it is ours.
+    /// The StatefulSet, if it exists and belongs to the Etcd.
     pub(super) set: Option<StatefulSet>,
     pub(super) pods: BTreeMap<String, Pod>,
-    /// Whether pods with its labels run that are not of that StatefulSet, such as those that are yet to be adopted.
+    /// Whether pods with the Etcd's labels run outside that StatefulSet, for example before it adopts them.
     pub(super) has_orphans: bool,
     /// The ready addresses of the client Service. `None` if they are not available: pod readiness then decides alone.
     ready_addresses: Option<Vec<String>>,
 }
 
-/// Reads it from the API server.
 pub(super) async fn cluster_objects(
     apis: &Apis,
     key: &ObjectKey,
@@ -64,53 +63,55 @@ pub(super) async fn cluster_objects(
     })
 }
 
-/// Of which revision a pod is.
+/// Returns the StatefulSet revision of a pod.
 pub(super) fn revision(pod: &Pod) -> Option<&str> {
     pod.labels().get(names::REVISION).map(String::as_str)
 }
 
 impl ClusterObjects {
-    /// The revision that pods get that are created now; `None` as long as the StatefulSet's
-    /// controller has not seen its newest template.
-    pub(super) fn newest(&self) -> Option<&str> {
+    /// Returns the revision of new pods, or `None` until the StatefulSet controller has observed the latest template.
+    pub(super) fn update_revision(&self) -> Option<&str> {
         let set = self.set.as_ref()?;
         let status = set.status.as_ref()?;
         let seen = status.observed_generation >= set.metadata.generation;
         status.update_revision.as_deref().filter(|_| seen)
     }
 
-    /// How many pods the StatefulSet is to have.
-    pub(super) fn wanted(&self) -> u16 {
+    /// Returns `spec.replicas` of the StatefulSet, or 0 if it does not exist.
+    pub(super) fn replicas(&self) -> u16 {
         let spec = self.set.as_ref().and_then(|it| it.spec.as_ref());
         let replicas = spec.and_then(|it| it.replicas).unwrap_or_default();
         u16::try_from(replicas).unwrap_or_default()
     }
 
-    /// What a pod is made from. One whose image somebody has changed by hand has no template that is asked
-    /// for. `says`: the release that its member runs.
+    /// Returns the template that a pod effectively runs. A pod whose image was changed manually matches no desired
+    /// template. `reported` is the version that its member reports.
     pub(super) fn effective_template(
         &self,
         pod: &Pod,
         revisions: &RevisionHistory,
         template: &MemberTemplate,
-        says: Option<Version>,
+        reported: Option<Version>,
     ) -> MemberTemplate {
-        let of_revision = self.revision_template(pod, revisions, template, says);
-        let newest = self.set.as_ref().filter(|_| self.newest() == revision(pod));
-        changed_by_hand(pod, newest, of_revision.version, says).unwrap_or(of_revision)
+        let of_revision = self.revision_template(pod, revisions, template, reported);
+        let newest = self
+            .set
+            .as_ref()
+            .filter(|_| self.update_revision() == revision(pod));
+        manually_changed_template(pod, newest, of_revision.version, reported).unwrap_or(of_revision)
     }
 
-    /// What a pod was made from. `template`: what the newest revision makes. Of a revision that
-    /// nobody knows, the member says which release it runs, and the rest is another than is wanted.
+    /// Returns the template that a pod was created from. `template` belongs to the update revision. A pod of an unknown
+    /// revision has the reported version, and counts as outdated.
     pub(super) fn revision_template(
         &self,
         pod: &Pod,
         revisions: &RevisionHistory,
         template: &MemberTemplate,
-        says: Option<Version>,
+        reported: Option<Version>,
     ) -> MemberTemplate {
         let revision = revision(pod).unwrap_or_default();
-        if self.newest() == Some(revision) {
+        if self.update_revision() == Some(revision) {
             return template.clone();
         }
         revisions
@@ -118,34 +119,34 @@ impl ClusterObjects {
             .get(revision)
             .cloned()
             .unwrap_or_else(|| MemberTemplate {
-                version: says.unwrap_or(template.version),
+                version: reported.unwrap_or(template.version),
                 template: TemplateHash("unknown".to_owned()),
             })
     }
 
-    /// The pods, as the engine sees them.
+    /// Converts the pods into the engine's processes.
     pub(super) fn processes(
         &self,
         spec: &Spec,
         etcd: &ClusterState,
         revisions: &RevisionHistory,
         template: &MemberTemplate,
-        enough: u32,
+        max_exits: u32,
     ) -> BTreeMap<MemberName, Process> {
         let all = (0..spec.replicas).map(|ordinal| {
             let name = MemberName(spec.member(ordinal));
             let pod = self.pods.get(&spec.pod(ordinal));
-            let says = etcd.members.get(&name).and_then(Answer::status);
-            let says = says.map(|it| it.version);
+            let reported = etcd.members.get(&name).and_then(Answer::status);
+            let reported = reported.map(|it| it.version);
             let member_template =
-                pod.map(|it| self.effective_template(it, revisions, template, says));
+                pod.map(|it| self.effective_template(it, revisions, template, reported));
             let member_template = member_template.unwrap_or_else(|| template.clone());
-            (name, process(pod, member_template, enough))
+            (name, process(pod, member_template, max_exits))
         });
         all.collect()
     }
 
-    /// Asks the members. One whose pod takes no traffic serves nobody, whatever it says.
+    /// Queries the members. A member whose pod receives no traffic counts as not ready, whatever it reports.
     pub(super) async fn survey(
         &self,
         network: &Network,
@@ -193,7 +194,7 @@ impl ClusterObjects {
         Ok(survey)
     }
 
-    /// The size of the volumes that the StatefulSet makes, bytes.
+    /// Returns the size in the StatefulSet's volume claim template, in bytes.
     pub(super) fn capacity(&self) -> Option<i64> {
         let spec = self.set.as_ref()?.spec.as_ref()?;
         let template = spec.volume_claim_templates.as_ref()?.first()?;
@@ -202,7 +203,7 @@ impl ClusterObjects {
         storage.0.parse::<Quantity>().ok().map(Quantity::value)
     }
 
-    /// The claim of a pod, by the name that its StatefulSet gives it.
+    /// Returns the name of a pod's PVC.
     pub(super) fn claim_of(&self, pod: &str) -> Option<String> {
         let spec = self.set.as_ref()?.spec.as_ref()?;
         let template = spec.volume_claim_templates.as_ref()?.first()?;
@@ -217,7 +218,7 @@ impl ClusterObjects {
         if ready.is_none_or(|all| all.iter().any(|it| etcds::has_address(pod, it))) {
             Ok(())
         } else {
-            Err("its pod is not behind the Service for clients yet".to_owned())
+            Err("its pod is not yet an endpoint of the client Service".to_owned())
         }
     }
 }

@@ -33,7 +33,7 @@ impl Reconcile<'_> {
             .await
     }
 
-    /// `minAvailable` of the budget, if it must stay tightened.
+    /// Returns `minAvailable` of the budget, if it must stay tightened.
     pub(super) fn tightened_budget(&self) -> Option<i32> {
         let is_needed = self
             .observed

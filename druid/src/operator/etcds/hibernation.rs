@@ -1,4 +1,4 @@
-//! The full snapshot before a cluster goes to sleep.
+//! Takes a full snapshot before a cluster hibernates.
 
 use druid_core::etcd::cluster::SnapshotWork;
 use druid_core::operator::etcds::{EffectiveSpec, ready, snapshot_task, snapshot_work, task_name};
@@ -7,17 +7,17 @@ use super::Context;
 use super::cluster_objects::ClusterObjects;
 use crate::operator::request::ApiError;
 
-/// Takes it, if the operator is configured so. Until it is there, says why all members stay. Where none is ready, nobody
-/// could take one.
-pub(super) async fn why_awake(
+/// Starts the snapshot if the configuration requires one, and returns why hibernation has to wait. The snapshot is
+/// skipped if no member is ready to take it.
+pub(super) async fn await_snapshot(
     context: &Context,
     desired: &EffectiveSpec,
     objects: &ClusterObjects,
 ) -> Result<Option<String>, ApiError> {
     let (apis, identity) = (&context.apis, &desired.spec.identity);
-    let asks = context.config.snapshot_before_hibernation && desired.spec.has_store;
-    let falls_asleep = desired.applies && desired.spec.running() == 0 && objects.wanted() > 0;
-    if !asks || !falls_asleep || !objects.pods.values().any(ready) {
+    let needs_snapshot = context.config.snapshot_before_hibernation && desired.spec.has_store;
+    let is_hibernating = desired.applies && desired.spec.running() == 0 && objects.replicas() > 0;
+    if !needs_snapshot || !is_hibernating || !objects.pods.values().any(ready) {
         return Ok(None);
     }
     let generation = desired.etcd.metadata.generation.unwrap_or_default();
@@ -28,16 +28,16 @@ pub(super) async fn why_awake(
         SnapshotWork::Taken => return Ok(None),
         SnapshotWork::Absent => {
             apis.create_task(&snapshot_task(identity, &name)).await?;
-            "is being taken".to_owned()
+            "is in progress".to_owned()
         }
         SnapshotWork::Failed(why) | SnapshotWork::Rejected(why) => {
-            format!("failed ({why}); delete EtcdOpsTask {task} to try again")
+            format!("failed ({why}); delete EtcdOpsTask {task} to retry")
         }
         SnapshotWork::Queued(_)
         | SnapshotWork::Taking
         | SnapshotWork::Verifying
         | SnapshotWork::Verified { .. }
-        | SnapshotWork::Damaged(_) => "is being taken".to_owned(),
+        | SnapshotWork::Damaged(_) => "is in progress".to_owned(),
     };
-    Ok(Some(format!("the snapshot before it is hibernated {why}")))
+    Ok(Some(format!("the snapshot before hibernation {why}")))
 }

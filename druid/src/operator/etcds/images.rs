@@ -28,7 +28,7 @@ impl Reconcile<'_> {
         let pods = &self.observed.objects.pods;
         let is_stuck = pods.values().any(stranded)
             && !pods.values().any(ready)
-            && self.stored().is_none()
+            && self.stored_record().is_none()
             && self.catalog().offered(self.template_version()).is_none();
         if is_stuck {
             let leases = self.context.apis.leases(self.key).await?;
@@ -75,7 +75,7 @@ impl Reconcile<'_> {
             if is_custom {
                 progress.refuse(self.key, [problem.with_remedy()]);
             } else {
-                progress.impossible.push(problem);
+                progress.spec_errors.push(problem);
             }
         } else if let ImageCheck::Pending(what) = combine([Some(&verdict)]) {
             progress.image_check = Some(what);
@@ -101,13 +101,13 @@ impl Reconcile<'_> {
         Ok(())
     }
 
-    /// What is known about the images of `version` on the nodes that still need them. Makes no request.
+    /// Returns the cached result for the images of `version` on the nodes that still need them.
     pub(super) fn image_check(&self, version: Version) -> ImageCheck {
         let jobs = self.upgrade_check_jobs(version);
         combine(jobs.iter().map(|it| self.verdict(it)))
     }
 
-    /// Starts or polls those checks.
+    /// Starts or polls the image checks for `version`.
     pub(super) async fn advance_image_check(&mut self, version: Version) -> Result<(), ApiError> {
         for job in self.upgrade_check_jobs(version) {
             Box::pin(self.run_check(&job, version)).await?;
@@ -115,13 +115,13 @@ impl Reconcile<'_> {
         Ok(())
     }
 
-    /// The verdict on the template's images for the node of this pod.
+    /// Returns the verdict on the template's images for the node of this pod.
     pub(super) fn node_verdict(&self, pod: &Pod) -> Option<&Verdict> {
         let jobs = self.check_jobs(self.template.version, self.attempt(), [Some(pod)]);
         self.verdict(jobs.first()?)
     }
 
-    /// The ready pods that were created on another version.
+    /// Returns the ready pods that were created on another version.
     pub(super) fn serving_other_version(&self, version: Version) -> impl Iterator<Item = &Pod> {
         let objects = &self.observed.objects;
         objects.pods.values().filter(move |pod| {
@@ -143,7 +143,8 @@ impl Reconcile<'_> {
         self.check_jobs(version, self.attempt(), members)
     }
 
-    /// One Job per node. None if the template cannot be rendered, which fails any write of it too.
+    /// Returns one Job per node, or none if the template cannot be rendered, which also fails any write of the
+    /// template.
     fn check_jobs<'a>(
         &self,
         version: Version,

@@ -1,5 +1,5 @@
-//! Which Etcds have all their objects as they are rendered. During a roll an Etcd is reconciled five times a second,
-//! and to read a dozen objects each time would be most of what the operator asks of the API server.
+//! Tracks which Etcds have no drift. An Etcd is reconciled five times a second during a rolling update, and reading its
+//! dozen objects every time would dominate the operator's API traffic.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -8,28 +8,28 @@ use jiff::{SignedDuration, Timestamp};
 
 use crate::operator::object_key::ObjectKey;
 
-/// For so long the watches are relied on: one that is broken tells nothing.
-const TRUSTED: SignedDuration = SignedDuration::from_mins(5);
+/// Objects are compared again after this time, because a broken watch reports no changes.
+const RESYNC_INTERVAL: SignedDuration = SignedDuration::from_mins(5);
 
-/// By Etcd: a fingerprint of what its objects were rendered from, and when they were compared with that.
+/// For each Etcd, a fingerprint of the render inputs and the time of the last comparison.
 #[derive(Debug, Default)]
 pub(super) struct InSync(Mutex<HashMap<ObjectKey, (u64, Timestamp)>>);
 
 impl InSync {
-    /// Whether the objects have to be compared. They count as compared from now on, so that a change which a watch
-    /// tells of meanwhile is not lost; whoever fails to bring them in order calls [`Self::forget`].
+    /// Returns whether the objects must be compared, and marks them as compared at once so that a concurrent watch
+    /// event is not lost. The caller must call [`Self::forget`] if the sync fails.
     pub(super) fn is_due(&self, etcd: &ObjectKey, inputs: u64, now: Timestamp) -> bool {
         let mut all = self.all();
-        let holds = all
+        let is_current = all
             .get(etcd)
-            .is_some_and(|(of, at)| *of == inputs && now.duration_since(*at) < TRUSTED);
-        if !holds {
+            .is_some_and(|(of, at)| *of == inputs && now.duration_since(*at) < RESYNC_INTERVAL);
+        if !is_current {
             all.insert(etcd.clone(), (inputs, now));
         }
-        !holds
+        !is_current
     }
 
-    /// One of its objects may have changed.
+    /// Forces a comparison in the Etcd's next reconcile.
     pub(super) fn forget(&self, etcd: &ObjectKey) {
         self.all().remove(etcd);
     }

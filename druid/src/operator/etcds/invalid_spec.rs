@@ -13,8 +13,8 @@ use crate::operator::object_key::ObjectKey;
 use crate::operator::request::ApiError;
 use crate::operator::workqueue::Next;
 
-/// Says of an Etcd that nothing can be made from it why that is so. What runs goes on.
-pub(super) async fn unusable(
+/// Reports an invalid spec in the status. Running members are not affected.
+pub(super) async fn report_invalid(
     context: &Context,
     etcd: &api::Etcd,
     problems: &SpecErrors,
@@ -37,7 +37,7 @@ pub(super) async fn report_failure(context: &Context, key: &ObjectKey, failure: 
     }
 }
 
-/// The failure for a denied request. `cause` names the verb and the resource.
+/// Returns the failure for a denied request. `cause` names the verb and the resource.
 pub(super) fn forbidden(cause: String) -> Failure {
     Failure {
         code: Code::Forbidden,

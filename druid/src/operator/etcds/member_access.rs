@@ -31,7 +31,7 @@ use crate::operator::relay::{MemberClient, is_serving};
 /// be serving, whatever its pod's readiness.
 const FRESH_LEASE: SignedDuration = SignedDuration::from_secs(30);
 
-/// An Etcd that is asked again and again.
+/// A handle to an Etcd's members that keeps its connections between queries.
 pub(in crate::operator) struct Cluster {
     apis: Apis,
     key: ObjectKey,
@@ -41,12 +41,11 @@ pub(in crate::operator) struct Cluster {
 }
 
 impl Cluster {
-    /// The one whose sidecars these are.
+    /// Creates a handle for the Etcd that the sidecar belongs to.
     pub(in crate::operator) fn new(client: kube::Client, of: &Sidecar) -> Self {
         Self::named(client, &of.namespace, &of.etcd)
     }
 
-    /// The one of that name.
     pub(in crate::operator) fn named(client: kube::Client, namespace: &str, name: &str) -> Self {
         Self {
             apis: Apis::new(client, super::CONTROLLER, None),
@@ -59,10 +58,10 @@ impl Cluster {
         }
     }
 
-    /// Its members as they are now, and what they answer.
+    /// Queries the members, and returns their clients and the cluster state.
     ///
     /// # Errors
-    /// If they cannot be asked, or are being restarted for an upgrade.
+    /// Fails if the Etcd or its objects cannot be read, or during a rolling update.
     pub(in crate::operator) async fn ask(
         &mut self,
     ) -> Result<(Vec<(MemberName, MemberClient)>, ClusterState), TaskFailure> {
@@ -74,8 +73,8 @@ impl Cluster {
         Box::pin(self.reach(&spec, &objects, false)).await
     }
 
-    /// The members that have an address, and what all of them answer. They are called through their Leases if none
-    /// answers directly although one may be serving.
+    /// Queries the members that have an address. Falls back to the relay if none responds directly although one may be
+    /// serving.
     async fn reach(
         &mut self,
         spec: &Spec,
@@ -102,10 +101,10 @@ impl Cluster {
         Ok((reached.members, survey.etcd))
     }
 
-    /// The places of its members as they are now, and what they answer.
+    /// Reads each member's pod, PVC and Lease, and queries the members.
     ///
     /// # Errors
-    /// If the API server does not tell.
+    /// Fails if an object cannot be read.
     pub(in crate::operator) async fn survivors(&mut self) -> Result<Survivors, TaskFailure> {
         let etcd = self.etcd().await?;
         let (spec, objects) = self.objects(&etcd).await?;
@@ -138,11 +137,11 @@ impl Cluster {
         })
     }
 
-    /// Writes what members are told into their leases, or takes it away. `found`: as they were when that was
-    /// decided.
+    /// Writes recovery instructions into the member Leases, or removes them. `found` is the observation that the
+    /// instructions are based on.
     ///
     /// # Errors
-    /// If the API server does not take it, or a lease has changed since.
+    /// Fails if a patch is rejected, for example because its Lease has changed since the observation.
     pub(in crate::operator) async fn instruct(
         &self,
         found: &Survivors,
@@ -164,7 +163,9 @@ impl Cluster {
             let newer = newer.iter().find(|it| it.name_any() == member.0);
             let newer = newer.map(|it| MemberResources::of(None, None, Some(it)));
             let newer = newer.filter(|new| {
-                owned.is_some_and(|old| old.instruction == new.instruction && old.says == new.says)
+                owned.is_some_and(|old| {
+                    old.instruction == new.instruction && old.report == new.report
+                })
             });
             let version = newer
                 .as_ref()
@@ -173,17 +174,17 @@ impl Cluster {
             let patch = Instruction::patch(instruction.as_ref(), version);
             let changed = self.apis.change(namespace, &lease, &member.0, &patch);
             changed.await.map_err(|error| TaskFailure::Object {
-                what: format!("changing Lease {member}"),
+                what: format!("patching Lease {member}"),
                 why: error.to_string(),
             })?;
         }
         Ok(())
     }
 
-    /// Deletes the pod or the claim of a member, and no other of its name.
+    /// Deletes a member's pod or PVC. The UID protects a newer object of the same name.
     ///
     /// # Errors
-    /// If the API server does not.
+    /// Fails if an API request fails.
     pub(in crate::operator) async fn delete(&self, what: &Deletion) -> Result<(), TaskFailure> {
         let etcd = self.etcd().await?;
         let (spec, objects) = self.objects(&etcd).await?;
@@ -207,10 +208,10 @@ impl Cluster {
         })
     }
 
-    /// What the status of a task says of its result; `None` if there is no such task any more.
+    /// Returns the result in a task's status, or `None` if the task no longer exists.
     ///
     /// # Errors
-    /// If the API server does not tell.
+    /// Fails if the task cannot be read.
     pub(in crate::operator) async fn result(
         &self,
         task: &Owner,
@@ -221,10 +222,10 @@ impl Cluster {
         Ok(found.map(|it| it.status.and_then(|it| it.result).unwrap_or_default()))
     }
 
-    /// The Job that compacts its snapshots. It belongs to the Etcd. `paths`: where Local stores may be.
+    /// Renders the compaction Job, which the Etcd owns. `paths` restricts the host paths of Local backup stores.
     ///
     /// # Errors
-    /// If it cannot be made of the Etcd as it is.
+    /// Fails if the Etcd's objects cannot be read, or the Job cannot be rendered from them.
     pub(in crate::operator) async fn compaction_job(
         &self,
         settings: &Settings,
@@ -257,7 +258,7 @@ impl Cluster {
     }
 
     async fn objects(&self, etcd: &api::Etcd) -> Result<(Spec, ClusterObjects), TaskFailure> {
-        // Its members are as it was followed last.
+        // The members run the last approved spec.
         let found = effective_spec(etcd, false);
         let found = found.map_err(|it| TaskFailure::EtcdUnreadable(it.to_string()))?;
         let objects = Box::pin(cluster_objects::cluster_objects(
@@ -267,17 +268,15 @@ impl Cluster {
         ))
         .await;
         let objects = objects.map_err(|error| failed(&error))?;
-        Ok((found.with_all_members(objects.wanted()).spec, objects))
+        Ok((found.with_all_members(objects.replicas()).spec, objects))
     }
 }
 
-/// What is there while a cluster is recovered.
+/// The observed state of a cluster during recovery.
 pub(in crate::operator) struct Survivors {
-    /// By member.
     pub(in crate::operator) resources: BTreeMap<MemberName, MemberResources>,
-    /// Those that have an address.
+    /// The members that have an address.
     pub(in crate::operator) members: Vec<(MemberName, MemberClient)>,
-    /// What they answer.
     pub(in crate::operator) etcd: ClusterState,
     /// The members whose Leases were renewed within [`FRESH_LEASE`].
     fresh: BTreeSet<MemberName>,

@@ -1,4 +1,5 @@
-//! How members are reached: at the addresses of their pods, as those were made, and as whom their Secrets say.
+//! Creates clients for members. Each client uses the address, port and TLS Secrets of the member's pod, which can
+//! differ from the current spec.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -16,31 +17,31 @@ use crate::operator::request::ApiError;
 
 const KEY: &str = "tls.key";
 
-/// Why a member cannot be asked.
+/// Why the client certificates are unavailable.
 #[derive(Debug, Error)]
 enum MembersError {
     #[error(transparent)]
     Api(#[from] ApiError),
-    #[error("Secret {0} is missing: create it")]
+    #[error("Secret {0} does not exist; create it")]
     Missing(String),
-    #[error("Secret {secret} has no `{key}`: add it")]
+    #[error("Secret {secret} has no key `{key}`; add it")]
     NoKey { secret: String, key: String },
 }
 
-/// Certificates to reach members with, by the Secrets that they are in, or why there are none.
+/// The client certificates, or the error from reading them, by the Secrets that hold them.
 #[derive(Default)]
 pub(super) struct Certificates(BTreeMap<ClientTls, Result<Pair, String>>);
 
-/// PEM.
+/// A CA, a client certificate and its key, in PEM format.
 struct Pair {
     ca: Vec<u8>,
     certificate: Vec<u8>,
     key: Vec<u8>,
-    /// Another number when any of them is renewed.
+    /// Changes when any of the three is renewed.
     fingerprint: u64,
 }
 
-/// Reads the certificates that these pods are reached with. No request if none speaks TLS.
+/// Reads the client certificates for these pods. Makes no request if no pod uses TLS.
 pub(super) async fn certificates(
     apis: &Apis,
     namespace: &str,
@@ -55,7 +56,7 @@ pub(super) async fn certificates(
     Certificates(all)
 }
 
-/// What members elsewhere are reached with: the certificates that the Etcd's own sidecars have.
+/// Returns the TLS configuration for members of a source cluster, using the certificates of the Etcd's own sidecars.
 pub(super) async fn client_tls(apis: &Apis, spec: &Spec) -> Result<Option<TlsConfig>, String> {
     let Some(tls) = spec.pods.iter().find_map(|it| it.client_tls.clone()) else {
         return Ok(None);
@@ -75,15 +76,15 @@ pub(super) async fn client_tls(apis: &Apis, spec: &Spec) -> Result<Option<TlsCon
 }
 
 async fn pair(apis: &Apis, namespace: &str, tls: &ClientTls) -> Result<Pair, MembersError> {
-    let signer = secret(apis, namespace, &tls.ca).await?;
+    let ca_secret = secret(apis, namespace, &tls.ca).await?;
     let own = secret(apis, namespace, &tls.client).await?;
-    Pair::read(tls, &signer, &own)
+    Pair::read(tls, &ca_secret, &own)
 }
 
 impl Pair {
-    fn read(tls: &ClientTls, signer: &Secret, own: &Secret) -> Result<Self, MembersError> {
+    fn read(tls: &ClientTls, ca_secret: &Secret, own: &Secret) -> Result<Self, MembersError> {
         let [ca, certificate, key] = [
-            value(signer, &tls.ca, &tls.ca_key)?,
+            value(ca_secret, &tls.ca, &tls.ca_key)?,
             value(own, &tls.client, TLS_CERTIFICATE)?,
             value(own, &tls.client, KEY)?,
         ];
@@ -125,7 +126,7 @@ fn value(secret: &Secret, name: &str, key: &str) -> Result<Vec<u8>, MembersError
         })
 }
 
-/// Clients of the members, kept as long as their pods are the same ones and the certificates stay.
+/// Cached clients. A client is replaced when its pod or its certificates change.
 #[derive(Debug, Default)]
 pub(super) struct Clients {
     known: BTreeMap<MemberName, CachedClient>,
@@ -135,9 +136,9 @@ pub(super) struct Clients {
 
 #[derive(Debug)]
 struct CachedClient {
-    /// The pod, its address, and how it is reached there.
+    /// The pod's UID, address and connection settings.
     of: (String, String, Connection),
-    /// That of the certificates.
+    /// The fingerprint of the certificates.
     fingerprint: Option<u64>,
     client: Client,
 }
@@ -146,7 +147,7 @@ struct CachedClient {
 #[derive(Debug, Default)]
 pub(super) struct ReachableMembers {
     pub(super) members: Vec<(MemberName, MemberClient)>,
-    /// Why not, of all others.
+    /// The reason for each member that has no client.
     pub(super) others: BTreeMap<MemberName, String>,
 }
 
@@ -155,7 +156,7 @@ impl Clients {
         self.known.is_empty()
     }
 
-    /// Those of the pods that have an address.
+    /// Returns a client for each member whose pod has an address.
     pub(super) fn of(
         &mut self,
         spec: &Spec,
@@ -207,7 +208,7 @@ fn reach(
         None => None,
         Some(tls) => match certificates.0.get(tls) {
             Some(Ok(pair)) => Some((tls, pair)),
-            // Those that it was reached with are good until they are known to be renewed.
+            // Keep the cached client until its certificates are known to have changed.
             Some(Err(why)) => return before.ok_or_else(|| why.clone()),
             None => return before.ok_or_else(|| "its certificates were not read".to_owned()),
         },
@@ -293,7 +294,7 @@ mod tests {
         assert_eq!(made_with(&old), first);
         let second = made_with(&new);
         assert_ne!(second, first);
-        // Nobody could read them: those that it was reached with may be good.
+        // The cached client stays if the Secrets cannot be read.
         assert_eq!(made_with(&Certificates::default()), second);
     }
 }

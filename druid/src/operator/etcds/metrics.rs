@@ -1,4 +1,4 @@
-//! The metrics of the controller of Etcds.
+//! The Etcd controller's metrics.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -7,7 +7,7 @@ use druid_core::operator::status::metrics::{EtcdMetrics, EtcdSeries, Expiries};
 
 use crate::operator::object_key::ObjectKey;
 
-/// Numbers that are counted here and shown elsewhere. Cheap to clone.
+/// The metrics, shared between the reconciles and the HTTP server. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Counts(Arc<Mutex<EtcdMetrics>>);
 
@@ -20,7 +20,7 @@ impl Counts {
         self.metrics().reconciled(failed);
     }
 
-    /// This is so of an Etcd now. `certificates`: nothing if they were not looked at.
+    /// Updates the series of an Etcd. If `certificates` is `None`, the previous expiry times are kept.
     pub(super) fn set_etcd(
         &self,
         key: &ObjectKey,

@@ -1,4 +1,4 @@
-//! An Etcd's cluster at one moment: its objects, and what its members answer.
+//! The observed state of an Etcd: its Kubernetes objects and the responses of its members.
 
 use std::collections::BTreeMap;
 
@@ -16,25 +16,25 @@ use crate::etcd::observe::Survey;
 use crate::operator::relay::is_serving;
 use crate::operator::request::ApiError;
 
-/// All of it was read live: watches only say that there is something to see.
+/// Everything here is read live. Watches only trigger reconciles.
 pub(super) struct ObservedCluster {
     pub(super) objects: ClusterObjects,
-    /// The volumes that its pods wait for.
+    /// The unbound PVCs of unscheduled pods, with their warnings.
     pub(super) claims: Lookup<BTreeMap<String, Vec<ClaimWarning>>>,
     pub(super) certificates: Certificates,
     pub(super) survey: Survey,
     /// Whether the survey went through the members' Leases.
     is_relayed: bool,
-    /// Whether nothing was decided by it yet, and nothing changed since.
+    /// Whether no decision has used this observation, and no object has been applied since.
     pub(super) fresh: bool,
-    /// The task that takes the snapshot before a roll, once it was looked for.
+    /// The task that takes the pre-upgrade snapshot, once it has been looked up.
     pub(super) snapshot_task: Option<SnapshotTask>,
-    /// What that task has taken.
+    /// The snapshot that the task has taken.
     pub(super) snapshot: Option<TaskSnapshot>,
 }
 
 impl ObservedCluster {
-    /// Whether no member answered over the direct route, or that route is known to be blocked.
+    /// Returns whether no member responded over the direct route, or that route is known to be blocked.
     pub(super) fn is_unreachable(&self) -> bool {
         self.is_relayed || self.survey.etcd.answers().next().is_none()
     }
@@ -75,7 +75,7 @@ impl ObservedCluster {
         Ok(())
     }
 
-    /// Asks the members in these objects, if there are any.
+    /// Completes the observation of `objects` by querying the members.
     pub(super) async fn of(
         context: &Context,
         spec: &Spec,
@@ -97,7 +97,7 @@ impl ObservedCluster {
         let survey = if let Some(survey) = relayed {
             survey
         } else {
-            // Connections take much memory, so only a roll keeps them beyond one survey.
+            // Connections use much memory, so only a rolling update keeps them beyond one survey.
             let reached = if cache.clients.is_empty() {
                 Clients::default().of(spec, &objects.pods, &certificates)
             } else {

@@ -1,4 +1,4 @@
-//! Pods, as what the engine of upgrades runs on.
+//! Implements the upgrade engine's [`Platform`] for Kubernetes pods.
 
 use std::collections::BTreeMap;
 
@@ -45,10 +45,10 @@ impl Platform for PodPlatform<'_, '_> {
         Ok(observation)
     }
 
-    /// What is lost before the next act is found out again; it is written before every act.
+    /// Only caches the record. It is persisted before every action, and anything lost earlier is observed again.
     async fn record(&mut self, record: &Record) -> Result<(), ReconcileError> {
         self.reconcile.cache.record = Some(Box::new(UnwrittenRecord {
-            base: self.reconcile.stored(),
+            base: self.reconcile.stored_record(),
             record: record.clone(),
             revisions: self.reconcile.revisions.clone(),
         }));
@@ -100,7 +100,7 @@ impl Platform for PodPlatform<'_, '_> {
 }
 
 impl Reconcile<'_> {
-    /// What the engine decides by. Each observation serves one decision.
+    /// Returns the engine's input. Each observation is used for only one decision.
     pub(super) async fn observation(
         &mut self,
         snapshot: &str,
@@ -110,7 +110,7 @@ impl Reconcile<'_> {
             self.observe_again().await?;
         }
         self.observed.fresh = false;
-        if self.observed.objects.newest().is_none() {
+        if self.observed.objects.update_revision().is_none() {
             return Err(ReconcileError::Behind);
         }
         let (spec, cache) = (&self.desired.spec, &mut *self.cache);
@@ -162,7 +162,12 @@ impl Reconcile<'_> {
         };
         self.cache.clients.relay = None;
         let (namespace, name) = (&self.key.namespace, &self.key.name);
-        tracing::warn!(namespace, name, why, "the members were not observed");
+        tracing::warn!(
+            namespace,
+            name,
+            why,
+            "relayed call failed; discarding the observation"
+        );
         Err(ReconcileError::Unobserved(why))
     }
 
@@ -176,7 +181,7 @@ impl Reconcile<'_> {
         let record = self.cache.record.as_ref();
         let is_replacing = record.is_some_and(|it| it.record.current.is_some());
         if matches!(act, Act::SetTemplate(_)) && !self.desired.applies && !is_replacing {
-            progress.refuse(self.key, [self.unapproved()]);
+            progress.refuse(self.key, [self.unapproved_message()]);
             return Ok(());
         }
         let is_direct = self.cache.clients.relay.is_none();
@@ -197,9 +202,9 @@ impl Reconcile<'_> {
             }
             Act::VerifySnapshot(name) => {
                 if let Some(snapshot) = self.observed.snapshot.clone() {
-                    let asked = Cluster::of(&self.desired.etcd).sidecar;
+                    let sidecar = Cluster::of(&self.desired.etcd).sidecar;
                     let client = &self.context.apis.client;
-                    let receiver = network.verify(client, asked, snapshot);
+                    let receiver = network.verify(client, sidecar, snapshot);
                     self.cache.verified = Some((name.clone(), receiver));
                 }
             }
@@ -229,7 +234,7 @@ impl Reconcile<'_> {
         Ok(())
     }
 
-    /// Whether it was done is seen in the next observation.
+    /// Requests a leadership transfer. The next observation shows whether it succeeded.
     pub(super) async fn move_leader(
         &self,
         members: &Members<MemberClient>,
@@ -245,11 +250,11 @@ impl Reconcile<'_> {
             answered.map(|it| it.id).or(successor.map(|it| it.id)),
         ) && let Err(error) = self.context.network.move_leader(client, id).await
         {
-            tracing::warn!(%error, "the leadership was not handed over");
+            tracing::warn!(%error, "leadership transfer failed");
         }
     }
 
-    /// Those in the pods that were observed last.
+    /// Returns the sidecars in the last observed pods.
     pub(super) fn sidecars(&self) -> EtcdSidecars<'_> {
         let objects = &self.observed.objects;
         let pods = objects.pods.values().cloned().collect();
@@ -261,7 +266,7 @@ impl Reconcile<'_> {
         }
     }
 
-    /// Whether the snapshot of an upgrade could be verified; nothing if none would be taken.
+    /// Checks whether the pre-upgrade snapshot can be verified. Returns `None` if no snapshot will be taken.
     async fn verifier(&self) -> Option<Answered<Verifier>> {
         if !self.desired.spec.takes_snapshot_first() {
             return None;
@@ -269,7 +274,7 @@ impl Reconcile<'_> {
         Some(self.context.network.verifier(&self.sidecars()).await)
     }
 
-    /// What the members' data directories say, if the step depends on it.
+    /// Inspects the members' data directories, if this version change depends on their content.
     async fn member_files(&self) -> BTreeMap<MemberName, Answered<MemberFiles>> {
         if !self
             .current_record()
@@ -315,9 +320,8 @@ impl Reconcile<'_> {
         })
     }
 
-    /// Makes the template one of another release: the pods, then the configuration. Which release the
-    /// template is of is known by the pods', so whoever finds only half of it done does the other
-    /// half. Each release takes the configuration of the other.
+    /// Applies `version` to the StatefulSet and then to the ConfigMap. The StatefulSet determines the version, so the
+    /// next reconcile completes an interrupted change. In between, each version accepts the other's configuration.
     async fn set_template(
         &mut self,
         version: Version,
@@ -333,7 +337,7 @@ impl Reconcile<'_> {
         let apis = &self.context.apis;
         for component in [Component::StatefulSet, Component::ConfigMap] {
             for child in all.iter().filter(|it| it.component == component) {
-                let failed = children::one(apis, self.owner(), child).await?;
+                let failed = children::sync_one(apis, self.owner(), child).await?;
                 progress.failures.extend(failed);
             }
         }

@@ -1,4 +1,5 @@
-//! How far a reconcile has come. Each step takes it and returns the next; the status is made of the last one.
+//! The progress of a reconcile. Each step takes a [`Progress`] and returns the next; the status is derived from the
+//! last.
 
 use druid_core::operator::etcds::DeferredScaleOut;
 use druid_core::operator::render::SpecError;
@@ -9,43 +10,43 @@ use druid_core::upgrade::{Step, UpgradeSummary};
 
 use crate::operator::object_key::ObjectKey;
 
-/// What the steps so far have done, and what stood in their way.
+/// The results and blockers of the steps so far.
 #[derive(Default)]
 pub(super) struct Progress {
-    /// Whether members are leaving for good, or have to.
-    pub(super) scales: Option<ScaleIn>,
+    /// Set while a scale-in is in progress or blocked.
+    pub(super) scale_in: Option<ScaleIn>,
     /// Set while new members wait for an update of the existing ones.
     pub(super) deferred_scale_out: Option<DeferredScaleOut>,
-    /// Whether all objects are as this generation of the Etcd asks for.
-    pub(super) followed: bool,
-    /// When certificates expire, once the Secrets were read.
+    /// Whether all objects match the current generation of the Etcd.
+    pub(super) is_spec_applied: bool,
+    /// The certificate expiry times, once the Secrets have been read.
     pub(super) expiries: Option<Expiries>,
-    /// What keeps pods from being touched.
+    /// Errors that block all changes to pods.
     pub(super) failures: Vec<Failure>,
-    /// What of the spec cannot be. All else goes on.
-    pub(super) impossible: Vec<SpecError>,
+    /// Parts of the spec that cannot be applied. They do not block the rest of the reconcile.
+    pub(super) spec_errors: Vec<SpecError>,
     /// Set while the objects wait for the check of a replacement image.
     pub(super) image_check: Option<String>,
     /// The conflict that ended the previous reconciles, until this one gets past it.
     pub(super) conflict: Option<Failure>,
-    /// The last step of a roll.
+    /// The engine's last step.
     pub(super) step: Option<Step>,
-    /// What the status says of that roll.
+    /// The summary of the rolling update for the status.
     pub(super) shown: Option<UpgradeSummary>,
     pub(super) waiting_for: Option<WaitingFor>,
 }
 
-/// What an Etcd waits for that has nothing to do with itself.
+/// An external event that the Etcd is waiting for, with the message for its status.
 #[derive(Clone, Debug)]
 pub(super) enum WaitingFor {
-    /// A free slot for its upgrade; whoever frees one wakes it.
+    /// An upgrade slot, or its turn in the rollout. Either triggers a reconcile, so no polling is needed.
     Turn(String),
-    /// Something else, in these words.
+    /// Any other event, which requires polling.
     Others(String),
 }
 
 impl Progress {
-    /// Keeps the pods of an Etcd from being touched, for these reasons.
+    /// Records failures that block changes to the Etcd's pods.
     pub(super) fn refuse(&mut self, etcd: &ObjectKey, causes: impl IntoIterator<Item = String>) {
         let message = format!("StatefulSet {}/{}", etcd.namespace, etcd.name);
         self.failures

@@ -20,7 +20,7 @@ impl Reconcile<'_> {
         &mut self,
         progress: &mut Progress,
     ) -> Result<ReadinessUpdate, ReconcileError> {
-        if !self.observed.is_unreachable() || self.is_halfway() {
+        if !self.observed.is_unreachable() || self.is_update_unfinished() {
             return Ok(ReadinessUpdate::NotApplicable);
         }
         let leases = self.context.apis.leases(self.key).await?;
@@ -48,7 +48,7 @@ impl Reconcile<'_> {
             Some(ReadinessStep::Restart(_)) if spec.upgrade.paused => {
                 progress.waiting_for = wait("the update is paused");
             }
-            Some(ReadinessStep::Restart(_)) if self.others_work(false, progress).await? => {}
+            Some(ReadinessStep::Restart(_)) if self.is_blocked_by_task(false, progress).await? => {}
             Some(ReadinessStep::Restart(pod)) => {
                 let (pod, action) = (pod.clone(), format!("replacing pod {}", pod.name_any()));
                 progress.waiting_for = wait(&action);

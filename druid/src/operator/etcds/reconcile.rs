@@ -1,4 +1,10 @@
-//! One reconcile of one Etcd: observe, decide, act, report.
+//! One reconcile of one Etcd.
+//!
+//! [`reconcile`] is the entry point, and turns errors into retries. [`Reconcile::begin`] observes the cluster and
+//! selects the spec to apply. [`Reconcile::run`] then scales in, applies the Etcd's objects, runs the rolling update
+//! and writes the status. Each of these steps has its own module.
+//!
+//! A reconcile can stop after any write. The next reconcile continues from what it observes.
 
 use std::ops::ControlFlow::{Break, Continue};
 use std::time::Duration;
@@ -20,7 +26,7 @@ use super::cluster_objects::{cluster_objects, revision};
 use super::members::ReachableMembers;
 use super::observed::ObservedCluster;
 use super::progress::{Progress, WaitingFor};
-use super::removal::{leaves_first, remove};
+use super::removal::{must_leave_source_first, remove};
 use super::state::{StateError, StateStore};
 use super::{Context, hibernation, invalid_spec, scale_out};
 use crate::operator::object_key::ObjectKey;
@@ -32,12 +38,10 @@ use crate::operator::workqueue::Next;
 pub(super) enum ReconcileError {
     #[error(transparent)]
     Api(#[from] ApiError),
-    /// The StatefulSet's controller has not seen the newest template.
-    #[error("the StatefulSet's controller is behind")]
+    #[error("the StatefulSet controller has not observed the latest pod template")]
     Behind,
     #[error(transparent)]
     Outdated(#[from] Outdated),
-    /// Something cannot be written as JSON.
     #[error(transparent)]
     Json(#[from] serde_json::Error),
     #[error(transparent)]
@@ -60,13 +64,13 @@ impl From<StateError> for ReconcileError {
 }
 
 impl ReconcileError {
-    /// Whether an object changed between the read and the write.
+    /// Returns whether an object changed between the read and the write.
     fn is_conflict(&self) -> bool {
         matches!(self, Self::Api(error) if error.status() == Some(409))
             || matches!(self, Self::Outdated(_) | Self::State(StateError::Outdated))
     }
 
-    /// The entry for `status.lastErrors`, if retries alone cannot fix this error.
+    /// Returns the entry for `status.lastErrors`, if retries alone cannot fix this error.
     fn failure(&self) -> Option<Failure> {
         let (code, message) = match self {
             Self::Api(error) if error.status() == Some(403) => {
@@ -87,9 +91,9 @@ impl ReconcileError {
     }
 }
 
-/// Reconciles once. What is remembered is kept however that ends.
+/// Reconciles an Etcd once, and returns when to reconcile it again. The Etcd's cache survives an error.
 pub(super) async fn reconcile(context: &Context, key: &ObjectKey) -> Next {
-    let mut cache = context.cache(key);
+    let mut cache = context.take_cache(key);
     let result = Box::pin(try_reconcile(context, key, &mut cache)).await;
     let endless_conflict = match &result {
         Err(error) if error.is_conflict() => {
@@ -105,7 +109,7 @@ pub(super) async fn reconcile(context: &Context, key: &ObjectKey) -> Next {
     if let Ok(None) = result {
         context.forget(key);
     } else {
-        context.keep(key, cache);
+        context.store_cache(key, cache);
     }
     match result {
         Ok(next) => {
@@ -119,7 +123,7 @@ pub(super) async fn reconcile(context: &Context, key: &ObjectKey) -> Next {
         Err(ReconcileError::Behind) => Next::RequeueAfter(Duration::from_millis(100)),
         Err(error) => {
             context.metrics.reconciled(true);
-            tracing::warn!(%error, namespace = key.namespace, name = key.name, "a reconcile failed");
+            tracing::warn!(%error, namespace = key.namespace, name = key.name, "reconcile failed");
             if let Some(failure) = endless_conflict.or_else(|| error.failure()) {
                 Box::pin(invalid_spec::report_failure(context, key, failure)).await;
             }
@@ -128,7 +132,7 @@ pub(super) async fn reconcile(context: &Context, key: &ObjectKey) -> Next {
     }
 }
 
-/// Nothing if there is no such Etcd.
+/// Loads the Etcd and its state, handles deletion, and runs the reconcile. Returns `None` if the Etcd does not exist.
 async fn try_reconcile(
     context: &Context,
     key: &ObjectKey,
@@ -146,10 +150,10 @@ async fn try_reconcile(
     let deleted = metadata.deletion_timestamp.is_some();
     if let Ok(etcd) = &mut etcd
         && deleted
-        && leaves_first(&context.apis, key, etcd).await?
+        && must_leave_source_first(&context.apis, key, etcd).await?
     {
         etcd.spec.replicas.0 = 0;
-        // They may name no member beyond `replicas`.
+        // These lists are invalid if they name a member beyond `replicas`.
         (
             etcd.spec.etcd.additional_advertised_urls,
             etcd.spec.etcd.additional_advertise_peer_urls,
@@ -165,7 +169,7 @@ async fn try_reconcile(
     let etcd = match etcd {
         Ok(etcd) => etcd,
         Err(error) => {
-            tracing::warn!(name = key.name, error, "no Etcd can be read from it");
+            tracing::warn!(name = key.name, error, "cannot parse the Etcd");
             return Ok(Some(Next::AwaitChange));
         }
     };
@@ -174,19 +178,17 @@ async fn try_reconcile(
         let event = druid_core::upgrade::Event {
             warning: true,
             reason: "ReconciliationBroke".to_owned(),
-            message:
-                "A fault of the operator ended the last reconciliation in the middle; its log says \
-                      where. It is tried again"
-                    .to_owned(),
+            message: "The last reconcile was aborted by an internal error and is being retried; see the operator's log"
+                .to_owned(),
         };
         context.apis.publish_event(&etcd, &event).await;
     }
-    let is_new = !guarded(&etcd);
+    let is_new = !has_finalizer(&etcd);
     let mut etcd = with_finalizer(context, etcd).await?;
     let state = Box::pin(StateStore::load(&context.apis, &mut etcd)).await?;
     match effective_spec(&etcd, context.config.auto_reconcile || deleted) {
         Err(problems) => {
-            let next = invalid_spec::unusable(context, &etcd, &problems).await;
+            let next = invalid_spec::report_invalid(context, &etcd, &problems).await;
             Ok(Some(next?))
         }
         Ok(desired) => {
@@ -197,14 +199,14 @@ async fn try_reconcile(
     }
 }
 
-/// Whether it has our finalizer: the first thing that is written of an Etcd.
-fn guarded(etcd: &api::Etcd) -> bool {
+/// Adding the finalizer is the operator's first write, so an Etcd without it has never been reconciled.
+fn has_finalizer(etcd: &api::Etcd) -> bool {
     let finalizers = etcd.metadata.finalizers.as_deref().unwrap_or_default();
     finalizers.iter().any(|it| it == names::FINALIZER)
 }
 
 async fn with_finalizer(context: &Context, etcd: api::Etcd) -> Result<api::Etcd, ApiError> {
-    if guarded(&etcd) {
+    if has_finalizer(&etcd) {
         return Ok(etcd);
     }
     let mut finalizers = etcd.metadata.finalizers.clone().unwrap_or_default();
@@ -213,16 +215,16 @@ async fn with_finalizer(context: &Context, etcd: api::Etcd) -> Result<api::Etcd,
     context.apis.write_metadata(&etcd, metadata).await
 }
 
-/// What a reconcile knows.
+/// The desired and observed state of an Etcd during one reconcile.
 pub(super) struct Reconcile<'a> {
     pub(super) context: &'a Context,
     pub(super) key: &'a ObjectKey,
     pub(super) cache: &'a mut ReconcileCache,
-    /// The Etcd as it was last read or written, with the spec that is followed.
+    /// The Etcd as it was last read or written, with the effective spec.
     pub(super) desired: EffectiveSpec,
     pub(super) state: StateStore,
     pub(super) observed: ObservedCluster,
-    /// Where on nodes its Local store is, once its Secrets were read.
+    /// The host path of the Local backup store, once the Secrets have been read.
     pub(super) host_paths: HostPaths,
     pub(super) revisions: RevisionHistory,
     /// The template of the newest revision.
@@ -234,7 +236,8 @@ pub(super) struct Reconcile<'a> {
 }
 
 impl<'a> Reconcile<'a> {
-    /// Observes, and settles which spec is followed.
+    /// Observes the cluster, and determines the effective spec. The replica count stays unchanged while a scale-in, a
+    /// scale-out or a hibernation has to wait.
     async fn begin(
         context: &'a Context,
         key: &'a ObjectKey,
@@ -243,10 +246,10 @@ impl<'a> Reconcile<'a> {
         cache: &'a mut ReconcileCache,
     ) -> Result<(Self, Progress), ReconcileError> {
         let objects = cluster_objects(&context.apis, key, &desired.spec).await?;
-        let mut desired = desired.with_all_members(objects.wanted());
-        let awake = hibernation::why_awake(context, &desired, &objects).await?;
-        if awake.is_some() {
-            (desired.spec.replicas, desired.newest) = (objects.wanted(), false);
+        let mut desired = desired.with_all_members(objects.replicas());
+        let hibernation_blocker = hibernation::await_snapshot(context, &desired, &objects).await?;
+        if hibernation_blocker.is_some() {
+            (desired.spec.replicas, desired.newest) = (objects.replicas(), false);
         }
         let upgrade = desired
             .etcd
@@ -262,7 +265,7 @@ impl<'a> Reconcile<'a> {
                 .pods
                 .values()
                 .filter_map(revision)
-                .chain(objects.newest()),
+                .chain(objects.update_revision()),
         );
         let deferred_scale_out = if scale_out::adds_members(&desired, &objects) {
             let (apis, template) = (&context.apis, revisions.template_hash(&desired.etcd.spec)?);
@@ -293,7 +296,7 @@ impl<'a> Reconcile<'a> {
         reconcile.template = reconcile.template()?;
         reconcile.note_approval();
         let progress = Progress {
-            waiting_for: awake.map(WaitingFor::Others),
+            waiting_for: hibernation_blocker.map(WaitingFor::Others),
             deferred_scale_out,
             conflict: reconcile
                 .cache
@@ -305,7 +308,7 @@ impl<'a> Reconcile<'a> {
         Ok((reconcile, progress))
     }
 
-    /// Members leave, objects are applied, members are restarted, and the status tells of it.
+    /// Scales in, applies the Etcd's objects, runs the rolling update, and writes the status.
     async fn run(&mut self, progress: Progress, is_new: bool) -> Result<Next, ReconcileError> {
         let progress = match Box::pin(self.scale_in(progress)).await? {
             Continue(progress) => progress,
@@ -322,7 +325,7 @@ impl<'a> Reconcile<'a> {
         Ok(self.requeue(&progress, reported))
     }
 
-    /// Reads the objects and asks the members once more.
+    /// Reads the objects and queries the members again.
     pub(super) async fn observe_again(&mut self) -> Result<(), ReconcileError> {
         let spec = &self.desired.spec;
         let objects = cluster_objects(&self.context.apis, self.key, spec).await?;
@@ -341,24 +344,25 @@ impl<'a> Reconcile<'a> {
             .of(&self.desired.spec, &objects.pods, certificates)
     }
 
-    /// Keeps the Etcd as it was written, and goes on with the spec that is followed.
-    pub(super) fn written(&mut self, mut etcd: api::Etcd) {
+    /// Continues with the Etcd that a write returned, which has the new resource version. The effective spec is kept.
+    pub(super) fn refresh_etcd(&mut self, mut etcd: api::Etcd) {
         self.state.fill(&mut etcd);
         std::mem::swap(&mut etcd.spec, &mut self.desired.etcd.spec);
         self.desired.etcd = etcd;
     }
 
-    /// Removes the annotation that asked for this reconcile, once it is done.
+    /// Removes the reconcile annotation once the requested spec has been applied.
     async fn acknowledge_request(&mut self, progress: &Progress) -> Result<(), ReconcileError> {
-        if !progress.followed || !is_reconcile_requested(&self.desired.etcd) {
+        if !progress.is_spec_applied || !is_reconcile_requested(&self.desired.etcd) {
             return Ok(());
         }
         // Whether the rewritten template restarts members is known once the StatefulSet's controller has seen it.
         let objects = &self.observed.objects;
-        if objects.newest().is_none() && !objects.pods.is_empty() {
+        if objects.update_revision().is_none() && !objects.pods.is_empty() {
             return Ok(());
         }
-        // During a roll the status is written late, and without the annotation only the status knows of the approval.
+        // Status writes are batched during a rolling update. The approval must be stored before its annotation is
+        // removed.
         self.write_status(progress).await?;
         let annotations = self
             .desired
@@ -367,20 +371,20 @@ impl<'a> Reconcile<'a> {
             .annotations
             .clone()
             .unwrap_or_default();
-        let asked = [names::OPERATION, names::LEGACY_OPERATION]
+        let requests = [names::OPERATION, names::LEGACY_OPERATION]
             .into_iter()
             .filter(|it| {
                 annotations
                     .get(*it)
                     .is_some_and(|it| it == names::OPERATION_RECONCILE)
             });
-        let gone: serde_json::Map<_, _> = asked
+        let gone: serde_json::Map<_, _> = requests
             .map(|it| (it.to_owned(), serde_json::Value::Null))
             .collect();
         let metadata = json!({ "annotations": gone });
         let apis = &self.context.apis;
         let written = apis.write_metadata(&self.desired.etcd, metadata).await?;
-        self.written(written);
+        self.refresh_etcd(written);
         self.cache.rewritten = None;
         Ok(())
     }

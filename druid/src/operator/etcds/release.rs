@@ -1,4 +1,4 @@
-//! The etcd version that an Etcd runs and is to run, and what its pods were created from.
+//! Determines the current and the target etcd version, and tracks the template that each pod was created from.
 
 use druid_core::etcd::member_template::{MemberTemplate, TemplateHash};
 use druid_core::etcd::version::Version;
@@ -53,7 +53,7 @@ impl Reconcile<'_> {
         })
     }
 
-    /// The version that the Etcd is to run in the end.
+    /// Returns the final target, which can be several upgrades away.
     pub(super) fn target_version(&self) -> Version {
         self.target().approved
     }
@@ -63,7 +63,7 @@ impl Reconcile<'_> {
         self.state.current.approved_version = Some(self.target_version());
     }
 
-    /// The version that the operator's configuration specifies, if it waits for the reconcile annotation.
+    /// Returns the version in the operator's configuration, if that version waits for the reconcile annotation.
     pub(super) fn unapproved_version(&self) -> Option<Version> {
         let target = self.target();
         (target.configured != target.approved).then_some(target.configured)
@@ -85,7 +85,7 @@ impl Reconcile<'_> {
         Ok(config.and_then(|it| self.context.releases.rendered_by_etcd_druid(set, &it)))
     }
 
-    /// The version in the pod template. Only the engine changes it once members have started.
+    /// Returns the version in the pod template. Only the engine changes it once members have started.
     pub(super) fn template_version(&self) -> Version {
         let Some(known) = self.known_version() else {
             return self.target_version();
@@ -103,7 +103,7 @@ impl Reconcile<'_> {
         }
     }
 
-    /// The same, if anything shows it.
+    /// Returns the version in the pod template, or `None` if there is no evidence of it.
     pub(super) fn known_version(&self) -> Option<Version> {
         if self.is_bootstrapping_again {
             return None;
@@ -122,7 +122,7 @@ impl Reconcile<'_> {
         };
         let set = &self.observed.objects.set;
         let why = match (self.known_version(), self.target().requested, set) {
-            (Some(_), Err(problem), _) => return progress.impossible.push(problem),
+            (Some(_), Err(problem), _) => return progress.spec_errors.push(problem),
             (None, Err(problem), _) => problem.with_remedy(),
             (None, Ok(requested), Some(set)) if is_guess(requested) => {
                 releases.unknown(set).to_string()
@@ -141,12 +141,12 @@ impl Reconcile<'_> {
         versions
     }
 
-    /// What the newest revision makes, as far as that is known before the spec is followed.
+    /// Returns the template of the update revision, as far as it is known before the spec is applied.
     pub(super) fn template(&self) -> Result<MemberTemplate, ReconcileError> {
         let known = self
             .observed
             .objects
-            .newest()
+            .update_revision()
             .and_then(|it| self.revisions.0.get(it));
         let observed = self
             .desired
@@ -156,7 +156,7 @@ impl Reconcile<'_> {
             .and_then(|it| it.observed_generation);
         let template = match known {
             Some(member_template) => member_template.template.clone(),
-            // Taken over: what was there followed the spec, or nobody knows.
+            // After a takeover, the StatefulSet matches the spec only if this generation was reconciled.
             None if observed == self.desired.etcd.metadata.generation => {
                 self.revisions.template_hash(&self.desired.etcd.spec)?
             }
@@ -168,9 +168,9 @@ impl Reconcile<'_> {
         })
     }
 
-    /// Remembers what pods were made from before their template changes.
+    /// Records the template of the pods of a cluster that is taken over, before the StatefulSet changes.
     pub(super) async fn adopt(&mut self, progress: &Progress) -> Result<(), ReconcileError> {
-        let Some(newest) = self.observed.objects.newest().map(str::to_owned) else {
+        let Some(newest) = self.observed.objects.update_revision().map(str::to_owned) else {
             return Ok(());
         };
         if !self.revisions.is_empty() || self.observed.objects.pods.is_empty() {
@@ -194,7 +194,7 @@ impl Reconcile<'_> {
     /// Without a request those changes restart no member.
     pub(super) fn restart_outdated_pods(&mut self) -> Result<(), ReconcileError> {
         let objects = &self.observed.objects;
-        let Some(newest) = objects.newest() else {
+        let Some(newest) = objects.update_revision() else {
             return Ok(());
         };
         let pod_specs = &self.state.current.pod_specs;
@@ -208,9 +208,9 @@ impl Reconcile<'_> {
         Ok(())
     }
 
-    /// Notes what the newest revision makes.
+    /// Records the template of the update revision, and drops revisions and pinned images that are no longer used.
     pub(super) fn note_revision(&mut self) {
-        if let Some(newest) = self.observed.objects.newest().map(str::to_owned) {
+        if let Some(newest) = self.observed.objects.update_revision().map(str::to_owned) {
             let pods = self
                 .observed
                 .objects

@@ -1,4 +1,4 @@
-//! The end of an Etcd: what belongs to it goes, then it goes itself. Volumes stay: they are data.
+//! Deletes an Etcd: first the objects that it owns, then its finalizer. PVCs are kept, because they hold the data.
 
 use druid_core::api::{Etcd, names};
 use druid_core::operator::render::{Spec, owner_labels};
@@ -13,14 +13,14 @@ use crate::clock::now;
 use crate::operator::object_key::ObjectKey;
 use crate::operator::request::{ApiError, gone_is_fine, within};
 
-/// With this finalizer Kubernetes leaves alone what belongs to an object that is deleted.
+/// With this finalizer, Kubernetes keeps the dependents of a deleted object.
 const ORPHAN: &str = "orphan";
 
-/// With this one it deletes all of that itself, at once.
+/// With this finalizer, Kubernetes deletes all dependents at once.
 const FOREGROUND: &str = "foregroundDeletion";
 
-/// Whether its members have yet to leave a cluster that they have joined, which would lose its quorum with them.
-pub(super) async fn leaves_first(
+/// Returns whether the members must first leave a cluster that they have joined, which would otherwise lose quorum.
+pub(super) async fn must_leave_source_first(
     apis: &Apis,
     key: &ObjectKey,
     etcd: &Etcd,
@@ -36,8 +36,8 @@ pub(super) async fn leaves_first(
         .is_some_and(|it| it > 0))
 }
 
-/// Removes what belongs to it, unless that is to stay. `etcd`: nothing if it cannot be read. True once all is
-/// gone and our finalizer with it.
+/// Deletes the Etcd's objects, unless they are to be orphaned. `etcd` is `None` if it cannot be parsed. Returns `true`
+/// once the operator's finalizer is removed.
 pub(super) async fn remove(
     apis: &Apis,
     key: &ObjectKey,
@@ -48,9 +48,9 @@ pub(super) async fn remove(
     if !finalizers.iter().any(|it| it == names::FINALIZER) {
         return Ok(true);
     }
-    let stays = finalizers.iter().any(|it| it == ORPHAN);
+    let orphans = finalizers.iter().any(|it| it == ORPHAN);
     let uid = metadata.uid.as_deref().unwrap_or_default();
-    if !stays && remove_children(apis, key, uid).await? > 0 {
+    if !orphans && remove_children(apis, key, uid).await? > 0 {
         if let Some(etcd) = etcd {
             let mut status = etcd.status.clone().unwrap_or_default();
             let operation = Operation {
@@ -76,7 +76,7 @@ pub(super) async fn remove(
     gone_is_fine(changed.await).map(|()| true)
 }
 
-/// Removes what belongs to it. Returns how many objects are left.
+/// Deletes the objects that the Etcd owns. Returns how many still existed.
 async fn remove_children(apis: &Apis, key: &ObjectKey, uid: &str) -> Result<usize, ApiError> {
     let labels = owner_labels(&key.name);
     let labels: Vec<_> = labels.iter().map(|(k, v)| format!("{k}={v}")).collect();

@@ -1,4 +1,4 @@
-//! What is written into the status of an Etcd, and told of it.
+//! Writes the status of an Etcd, and publishes its Events and metrics.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -8,7 +8,7 @@ use druid_core::backup::snapshotter::Schedule;
 use druid_core::certificate;
 use druid_core::etcd::cluster::Answered;
 use druid_core::etcd::member::MemberName;
-use druid_core::operator::etcds::{Process, StatusWrite, note, process, ready};
+use druid_core::operator::etcds::{Process, StatusWrite, process, ready, record_applied_spec};
 use druid_core::operator::render::SpecError;
 use druid_core::operator::rollout::record_history;
 use druid_core::operator::status::metrics::EtcdSeries;
@@ -26,34 +26,34 @@ use super::cluster_objects;
 use super::invalid_spec::{failures, forbidden, run_id};
 use super::progress::{Progress, WaitingFor};
 use super::reconcile::{Reconcile, ReconcileError};
-use super::scale_in::leaves;
+use super::scale_in::is_leaving;
 use crate::backup::schedule::CronSchedule;
 use crate::clock::now;
 
-/// The sidecar's own `--etcd-snapshot-timeout`.
-const SNAPSHOT: SignedDuration = SignedDuration::from_mins(15);
+/// The default of the sidecar's `--etcd-snapshot-timeout`.
+const DEFAULT_SNAPSHOT_TIMEOUT: SignedDuration = SignedDuration::from_mins(15);
 
-/// What came of a report, and for how long it holds.
+/// Whether the status was written, and how long it stays valid.
 #[derive(Clone, Copy)]
 pub(super) struct Reported {
     pub(super) writing: StatusWrite,
     /// When time alone changes the status.
     pub(super) until: Option<Timestamp>,
-    /// The same if members go on renewing their Leases.
+    /// Like `until`, but assuming that the members keep renewing their Leases.
     pub(super) idle_until: Option<Timestamp>,
 }
 
 impl Reconcile<'_> {
-    /// Writes what there is to write, if it is time to.
+    /// Computes the status and updates the metrics. Writes the status unless it is unchanged or the write is batched.
     pub(super) async fn report(&mut self, progress: &Progress) -> Result<Reported, ReconcileError> {
         let leases = self.context.apis.leases(self.key).await?;
-        self.cache.has_leaving_members = leases.iter().any(leaves);
+        self.cache.has_leaving_members = leases.iter().any(is_leaving);
         let inputs = self.status_inputs(&leases, progress);
         drop(leases);
         let (status, until) = self.status(&inputs, progress)?;
         let shown_until = progress.shown.as_ref().and_then(|it| it.next_change);
         let at = now();
-        // Nothing tells of a certificate that was renewed.
+        // This controller does not watch Secrets, so it polls for renewed certificates.
         let first_expiry = progress.expiries.iter().flat_map(|it| it.values()).min();
         let renewed = first_expiry.map(|it| certificate::recheck_at(*it, at));
         let first =
@@ -83,7 +83,7 @@ impl Reconcile<'_> {
         };
         match writing {
             StatusWrite::Nothing => self.cache.unwritten = None,
-            StatusWrite::Now => Box::pin(self.put(&status, progress)).await?,
+            StatusWrite::Now => Box::pin(self.persist(&status, progress)).await?,
             StatusWrite::At(_) => {}
         }
         Ok(Reported {
@@ -93,17 +93,17 @@ impl Reconcile<'_> {
         })
     }
 
-    /// Writes everything now: what follows must not be done before it is known.
+    /// Writes the state and the status now. Call this before an action that must not happen unrecorded.
     pub(super) async fn write_status(&mut self, progress: &Progress) -> Result<(), ReconcileError> {
         let inputs = self.status_inputs(&self.context.apis.leases(self.key).await?, progress);
         let (status, _) = self.status(&inputs, progress)?;
         if !self.is_written(&status) {
-            Box::pin(self.put(&status, progress)).await?;
+            Box::pin(self.persist(&status, progress)).await?;
         }
         Ok(())
     }
 
-    /// Whether the state ConfigMap and the status already hold this status, as far as the CRD allows.
+    /// Returns whether the state ConfigMap and the status already hold `status`, as far as the CRD allows.
     fn is_written(&self, status: &EtcdStatus) -> bool {
         let etcd = &self.desired.etcd;
         etcd.status.as_ref() == Some(status)
@@ -111,28 +111,28 @@ impl Reconcile<'_> {
             && (self.state.is_mirrored(status) || self.context.status_is_pruned())
     }
 
-    async fn put(
+    async fn persist(
         &mut self,
         status: &EtcdStatus,
         progress: &Progress,
     ) -> Result<(), ReconcileError> {
         let before = self.desired.etcd.status.as_ref();
-        let kept_back = before.and_then(not_started).map(str::to_owned);
+        let previous_start_problem = before.and_then(not_started).map(str::to_owned);
         let before = before.and_then(|it| it.upgrade.clone());
         let observed = |it: Option<&EtcdStatus>| it.and_then(|it| it.observed_generation);
         let is_new = observed(self.desired.etcd.status.as_ref()) != observed(Some(status));
         let (apis, identity) = (&self.context.apis, &self.desired.spec.identity);
         let written = self.state.write(apis, identity, &self.desired.etcd, status);
         let written = written.await?;
-        self.written(written);
+        self.refresh_etcd(written);
         if status.observed_spec.is_some() || status.upgrade.is_some() {
             let is_pruned = !self.state.is_mirrored(status);
             let flag = &self.context.status_is_pruned;
             flag.store(is_pruned, Ordering::Relaxed);
         }
         self.cache.unwritten = None;
-        // The record that was written is what is gone on from.
-        let stored = self.stored();
+        // The cached record is now based on the record that was just written.
+        let stored = self.stored_record();
         if let Some(unwritten) = &mut self.cache.record {
             unwritten.base = stored;
             unwritten.revisions.clone_from(&self.revisions);
@@ -147,12 +147,14 @@ impl Reconcile<'_> {
                 .publish_event(&self.desired.etcd, &event)
                 .await;
         }
-        if let Some(why) = not_started(status).filter(|it| kept_back.as_deref() != Some(it)) {
+        if let Some(why) =
+            not_started(status).filter(|it| previous_start_problem.as_deref() != Some(it))
+        {
             let (apis, kind) = (&self.context.apis, super::warning(true));
             apis.report(&self.desired.etcd, "Start", kind, "MemberNotStarted", why)
                 .await;
         }
-        // Once of each spec: what is hardly meant.
+        // Warn about suspicious settings once per generation.
         for notice in self.desired.spec.notices.iter().filter(|_| is_new) {
             let event = druid_core::upgrade::Event {
                 warning: true,
@@ -167,7 +169,7 @@ impl Reconcile<'_> {
         Ok(())
     }
 
-    /// The status of now, and until when it holds.
+    /// Computes the status, and the time until which it is valid.
     fn status(
         &self,
         inputs: &StatusInputs,
@@ -184,8 +186,8 @@ impl Reconcile<'_> {
             outcome: self.outcome(progress),
         };
         operation.apply(&mut after, &run_id(&self.desired.etcd), at);
-        if progress.followed {
-            note(
+        if progress.is_spec_applied {
+            record_applied_spec(
                 &mut after,
                 &self.desired.etcd.spec,
                 self.desired.etcd.metadata.generation,
@@ -209,23 +211,25 @@ impl Reconcile<'_> {
         Ok((after, computed.next_change))
     }
 
-    /// What of the spec cannot be.
-    pub(super) fn impossible<'a>(
+    /// Returns the parts of the spec that cannot be applied.
+    pub(super) fn spec_errors<'a>(
         &'a self,
         progress: &'a Progress,
     ) -> impl Iterator<Item = &'a SpecError> {
-        self.desired.problems.iter().chain(&progress.impossible)
+        self.desired.problems.iter().chain(&progress.spec_errors)
     }
 
-    /// How it is going.
+    /// Returns the outcome for `status.lastOperation`.
     pub(super) fn outcome(&self, progress: &Progress) -> Outcome {
         let denied = self.context.permissions.missing(&self.key.namespace);
         let denied = denied
             .into_iter()
             .map(forbidden)
             .chain(progress.conflict.clone());
-        let mut impossible = failures(self.impossible(progress)).chain(denied).peekable();
-        let going = match &progress.waiting_for {
+        let mut spec_errors = failures(self.spec_errors(progress))
+            .chain(denied)
+            .peekable();
+        let outcome = match &progress.waiting_for {
             Some(WaitingFor::Turn(why) | WaitingFor::Others(why))
                 if progress.failures.is_empty() =>
             {
@@ -233,30 +237,34 @@ impl Reconcile<'_> {
             }
             Some(_) | None => {
                 let failures = progress.failures.clone();
-                Outcome::reconciled(failures, progress.shown.as_ref(), self.behind(progress))
+                Outcome::reconciled(
+                    failures,
+                    progress.shown.as_ref(),
+                    self.pending_work(progress),
+                )
             }
         };
         let approved = self.desired.spec.suspended || self.desired.newest && self.desired.applies;
-        match going {
+        match outcome {
             Outcome::Failed(mut all) => {
-                all.extend(impossible);
+                all.extend(spec_errors);
                 Outcome::Failed(all)
             }
             Outcome::Processing(_)
             | Outcome::Succeeded
             | Outcome::Approved(_)
             | Outcome::Waiting(_)
-                if impossible.peek().is_some() =>
+                if spec_errors.peek().is_some() =>
             {
-                Outcome::Failed(impossible.collect())
+                Outcome::Failed(spec_errors.collect())
             }
-            Outcome::Succeeded if !approved => Outcome::Approved(self.unapproved()),
-            Outcome::Succeeded => self.withheld_version().map_or(going, Outcome::Approved),
-            Outcome::Processing(_) | Outcome::Approved(_) | Outcome::Waiting(_) => going,
+            Outcome::Succeeded if !approved => Outcome::Approved(self.unapproved_message()),
+            Outcome::Succeeded => self.withheld_version().map_or(outcome, Outcome::Approved),
+            Outcome::Processing(_) | Outcome::Approved(_) | Outcome::Waiting(_) => outcome,
         }
     }
 
-    /// Why the members do not get the etcd version that the operator's configuration specifies, and the remedy.
+    /// Explains why the members do not get the configured etcd version, with the remedy.
     fn withheld_version(&self) -> Option<String> {
         if let Some(version) = self.pending_version().filter(|_| self.state.is_pruned()) {
             return Some(format!(
@@ -271,19 +279,19 @@ impl Reconcile<'_> {
         ))
     }
 
-    /// What nobody has approved, and how that is done.
-    pub(super) fn unapproved(&self) -> String {
+    /// Returns the message for an unapproved spec change.
+    pub(super) fn unapproved_message(&self) -> String {
         let generation = self.desired.etcd.metadata.generation.unwrap_or_default();
         let (name, value) = (names::OPERATION, names::OPERATION_RECONCILE);
         format!(
-            "generation {generation} of its spec is not approved: annotate it with {name}={value}"
+            "generation {generation} of the spec is not approved; annotate the Etcd with {name}={value}"
         )
     }
 
-    /// What pods are not yet as they are wanted.
-    fn behind(&self, progress: &Progress) -> Option<String> {
-        if let Some(scales) = &progress.scales {
-            return Some(scales.to_string());
+    /// Describes why the pods do not match the spec yet.
+    fn pending_work(&self, progress: &Progress) -> Option<String> {
+        if let Some(scale_in) = &progress.scale_in {
+            return Some(scale_in.to_string());
         }
         if let Some(deferred) = progress.deferred_scale_out {
             return Some(deferred.to_string());
@@ -305,9 +313,9 @@ impl Reconcile<'_> {
         if ready < wanted {
             return Some(format!("{ready} of {wanted} members are ready"));
         }
-        // Whether members have to go is known once the StatefulSet's controller has seen the template.
-        if self.observed.objects.newest().is_none() {
-            return Some("the template of its pods has just changed".to_owned());
+        // Whether members must restart is known only after the StatefulSet controller has observed the template.
+        if self.observed.objects.update_revision().is_none() {
+            return Some("the pod template has just changed".to_owned());
         }
         let old = self.templates_of_pods().filter(|it| *it != self.template);
         let old = if self.desired.spec.suspended {
@@ -315,14 +323,15 @@ impl Reconcile<'_> {
         } else {
             old.count()
         };
-        (old > 0).then(|| format!("{old} of {wanted} members are not yet as the spec asks for"))
+        (old > 0).then(|| format!("{old} of {wanted} members are not yet updated"))
     }
 
-    /// The number of members, without those that have left already.
-    fn present(&self) -> u16 {
+    /// Returns the number of members, excluding those that a scale-in has already removed.
+    fn remaining_members(&self) -> u16 {
         let all = self.desired.spec.replicas;
         let membership = &self.observed.survey.etcd.membership;
-        let (Some(newest), Answered::Known(listed)) = (&self.desired.fewer, membership) else {
+        let (Some(newest), Answered::Known(listed)) = (&self.desired.after_scale_in, membership)
+        else {
             return all;
         };
         let stays = newest.spec.replicas;
@@ -338,7 +347,7 @@ impl Reconcile<'_> {
     }
 
     fn status_inputs(&self, leases: &[Lease], progress: &Progress) -> StatusInputs {
-        let (spec, replicas) = (&self.desired.spec, self.present());
+        let (spec, replicas) = (&self.desired.spec, self.remaining_members());
         let find = |name: &str| leases.iter().find(|it| it.name_any() == name);
         let members = (0..replicas).filter_map(|ordinal| {
             let name = spec.member(ordinal);
@@ -373,14 +382,15 @@ impl Reconcile<'_> {
             schedule: schedule.as_ref().map(|it| it as &dyn Schedule),
             timeout: sidecar
                 .and_then(|it| it.snapshot_timeout)
-                .map_or(SNAPSHOT, duration),
+                .map_or(DEFAULT_SNAPSHOT_TIMEOUT, duration),
         };
         let store = spec.pods.as_ref().ok().and_then(|it| it.store.as_ref());
         let backup = store.map(|_| {
             let full = snapshot(spec.identity.full_snapshot_lease());
             Backup::new(&plan, full, snapshot(spec.identity.delta_snapshot_lease()))
         });
-        // A Lease outlives its pod by a minute. Leases alone count only for members that run where we do not ask.
+        // A Lease outlives its pod by a minute, so Leases alone decide only for members that the operator does not
+        // query.
         let objects = &self.observed.objects;
         let is_surveyed = !objects.pods.is_empty() || spec.has_pods() && !objects.has_orphans;
         StatusInputs {
@@ -388,11 +398,11 @@ impl Reconcile<'_> {
             name: self.key.name.clone(),
             generation: self.desired.etcd.metadata.generation.unwrap_or_default(),
             replicas,
-            scale_in: progress.scales.clone(),
+            scale_in: progress.scale_in.clone(),
             member_prefix: spec.member_prefix.clone(),
             addresses: spec.addresses.clone(),
             source: spec.source.kept.clone(),
-            held: self.held(progress),
+            held: self.join_blocker(progress),
             version_change_pending: self.is_changing_version(),
             runtime_components: spec.runtime_components,
             backup,
@@ -406,16 +416,16 @@ impl Reconcile<'_> {
         }
     }
 
-    /// What keeps members from joining another cluster.
-    fn held(&self, progress: &Progress) -> Option<String> {
-        let ends = |(name, pod)| match process(Some(pod), self.template.clone(), 1) {
+    /// Returns what blocks the members from joining the source cluster.
+    fn join_blocker(&self, progress: &Progress) -> Option<String> {
+        let failure_of = |(name, pod)| match process(Some(pod), self.template.clone(), 1) {
             Process::Failing { last_words, .. } => Some(format!(
-                "{name} ends ({last_words}); see that the peers of both sides reach and trust each other"
+                "{name} is failing ({last_words}); check that the peers on both sides can reach and trust each other"
             )),
             Process::Absent | Process::NotStarted { .. } | Process::Running { .. } => None,
         };
         let refused = progress.failures.first().map(|it| it.cause.clone());
-        refused.or_else(|| self.observed.objects.pods.iter().find_map(ends))
+        refused.or_else(|| self.observed.objects.pods.iter().find_map(failure_of))
     }
 
     fn stateful_set_inputs(&self) -> Lookup<StatefulSet> {
@@ -431,7 +441,7 @@ impl Reconcile<'_> {
         Lookup::Found(StatefulSet {
             generation: set.metadata.generation.unwrap_or_default(),
             observed_generation: status.observed_generation.unwrap_or_default(),
-            wanted: self.observed.objects.wanted(),
+            wanted: self.observed.objects.replicas(),
             existing: count(Some(status.replicas)),
             ready: count(status.ready_replicas),
             update_revision: status.update_revision.unwrap_or_default(),
@@ -454,7 +464,7 @@ impl Reconcile<'_> {
     }
 }
 
-/// When time alone changes the status, if members go on renewing their Leases.
+/// Returns when time alone changes the status, assuming that the members keep renewing their Leases.
 fn next_change_if_renewed(mut inputs: StatusInputs) -> Option<Timestamp> {
     for lease in inputs.leases.values_mut() {
         lease.renewed = Some(Timestamp::MAX);

@@ -1,10 +1,10 @@
-//! When an Etcd is reconciled again if nothing changes.
+//! Decides when an Etcd is reconciled again if no watch reports a change.
 
 use std::time::Duration;
 
 use druid_core::api::conditions::{Kind, find};
 use druid_core::operator::etcds::scale_in::ScaleInBlocker;
-use druid_core::operator::etcds::{Pace, StatusWrite, moves, ready};
+use druid_core::operator::etcds::{Pace, StatusWrite, is_progressing, ready};
 use druid_core::operator::status::operation::Outcome;
 use druid_core::upgrade::Step;
 use jiff::{SignedDuration, Timestamp};
@@ -19,11 +19,11 @@ use crate::clock::now;
 use crate::operator::object_key::ObjectKey;
 use crate::operator::workqueue::Next;
 
-/// For so long something that has changed is reconciled often.
-const NEWS: SignedDuration = SignedDuration::from_mins(1);
+/// How long an unsettled Etcd is polled frequently after its readiness has changed.
+const RECENT_CHANGE: SignedDuration = SignedDuration::from_mins(1);
 
-/// When to reconcile again, if the members of an idle Etcd have renewed their Leases and nothing
-/// else is due. This is all that an idle Etcd costs. `renewed`: when a Lease was, as its watch knows.
+/// Skips the reconcile of an idle Etcd whose members have renewed their Leases, and returns when to check again.
+/// Returns `None` if a reconcile is due. `renewed` reads the watch cache, so an idle Etcd causes no request.
 pub(super) fn stay_idle(
     context: &Context,
     key: &ObjectKey,
@@ -33,10 +33,10 @@ pub(super) fn stay_idle(
     let at = now();
     let mut first = idle.until;
     for name in idle.leases {
-        let old = renewed(&key.sibling(&name))?
+        let expires = renewed(&key.sibling(&name))?
             .checked_add(context.config.thresholds.unknown)
             .ok()?;
-        first = Some(first.map_or(old, |first| first.min(old)));
+        first = Some(first.map_or(expires, |first| first.min(expires)));
     }
     let wait = first?.duration_since(at);
     wait.is_positive()
@@ -44,19 +44,21 @@ pub(super) fn stay_idle(
 }
 
 impl Reconcile<'_> {
-    /// Whether all members that there are to be are ready, as people are told.
-    fn is_well(&self) -> bool {
-        self.desired.spec.replicas == 0 || !self.desired.spec.runtime_components || self.ready().0
+    /// Returns whether the status reports all desired members as ready.
+    fn is_healthy(&self) -> bool {
+        self.desired.spec.replicas == 0
+            || !self.desired.spec.runtime_components
+            || self.readiness().0
     }
 
-    /// Whether it was otherwise a while ago: what changed may soon change again.
-    fn is_news(&self) -> bool {
-        let since = self.ready().1;
-        since.is_none_or(|since| now().duration_since(since) < NEWS)
+    /// A recent change of readiness makes another change likely.
+    fn has_changed_recently(&self) -> bool {
+        let since = self.readiness().1;
+        since.is_none_or(|since| now().duration_since(since) < RECENT_CHANGE)
     }
 
-    /// Whether all members are ready, and since when it is so.
-    fn ready(&self) -> (bool, Option<Timestamp>) {
+    /// Returns whether `AllMembersReady` is true, and its last transition time.
+    fn readiness(&self) -> (bool, Option<Timestamp>) {
         let status = self.desired.etcd.status.as_ref();
         let condition = status.and_then(|it| find(it, Kind::AllMembersReady));
         let since = condition.and_then(|it| it.last_transition_time.0.parse().ok());
@@ -68,7 +70,7 @@ impl Reconcile<'_> {
         let mut pace = match &progress.step {
             None => Pace::Idle,
             Some(step) if serving.count() < self.desired.spec.replicas.into() => {
-                Pace::with_a_pod_away(step)
+                Pace::with_unready_pod(step)
             }
             Some(step) => Pace::of(step),
         };
@@ -84,24 +86,24 @@ impl Reconcile<'_> {
         if progress.image_check.is_some() {
             pace = pace.or(Pace::Often);
         }
-        if self.impossible(progress).next().is_some() {
+        if self.spec_errors(progress).next().is_some() {
             pace = pace.or(Pace::Rarely);
         }
-        if let Some(scales) = &progress.scales {
-            pace = pace.or(scales
+        if let Some(scale_in) = &progress.scale_in {
+            pace = pace.or(scale_in
                 .waits
                 .as_ref()
                 .map_or(Pace::Often, ScaleInBlocker::pace));
         }
         let is_settled = match self.outcome(progress) {
             Outcome::Succeeded | Outcome::Approved(_) => true,
-            // Whoever waits for its turn is told when it comes, and what cannot be was looked at above.
+            // An Etcd is queued when its turn comes, and spec errors are handled above.
             Outcome::Waiting(_) => matches!(progress.waiting_for, Some(WaitingFor::Turn(_))),
             Outcome::Failed(_) => progress.failures.is_empty() && progress.shown.is_none(),
             Outcome::Processing(_) => false,
         };
-        if !(is_settled && self.is_well()) && progress.step.is_none() {
-            pace = pace.or(if self.is_news() {
+        if !(is_settled && self.is_healthy()) && progress.step.is_none() {
+            pace = pace.or(if self.has_changed_recently() {
                 Pace::Often
             } else {
                 Pace::Seldom
@@ -121,7 +123,7 @@ impl Reconcile<'_> {
         if progress
             .step
             .as_ref()
-            .map_or(pace != Pace::Often, |it| !moves(it, false))
+            .map_or(pace != Pace::Often, |it| !is_progressing(it, false))
         {
             self.cache.write_gap = None;
         }

@@ -1,4 +1,4 @@
-//! How a member is restarted: by a patch of its pod's images where that was prepared, else by deleting the pod.
+//! Restarts a member: in place by patching its pod's images if that was prepared, and otherwise by deleting the pod.
 
 use std::collections::BTreeMap;
 
@@ -22,11 +22,11 @@ use super::reconcile::Reconcile;
 use crate::clock::now;
 use crate::operator::request::ApiError;
 
-/// For so long an image that was seen on a node is taken to be there.
-const TRUSTED: SignedDuration = SignedDuration::from_mins(5);
+/// How long a checked image is assumed to stay on its node.
+const PREPARATION_TTL: SignedDuration = SignedDuration::from_mins(5);
 
 impl Reconcile<'_> {
-    /// The pods that serve, and are of another release than the template.
+    /// Returns the candidates for an in-place restart: the ready pods whose version differs from the template's.
     pub(super) fn patchable(&self) -> impl Iterator<Item = &Pod> {
         self.serving_other_version(self.template.version)
             .filter(|_| !self.desired.spec.upgrade.replace_pods)
@@ -38,22 +38,22 @@ impl Reconcile<'_> {
             pods,
             since,
         } = &self.cache.prepared;
-        let holds = *generation == self.observed.objects.set.as_ref()?.metadata.generation
-            && now().duration_since(*since) < TRUSTED;
-        pods.get(&incarnation(pod)).filter(|_| holds)
+        let is_valid = *generation == self.observed.objects.set.as_ref()?.metadata.generation
+            && now().duration_since(*since) < PREPARATION_TTL;
+        pods.get(&incarnation(pod)).filter(|_| is_valid)
     }
 
-    /// What is still to be found out before any member is restarted.
+    /// Returns the check that must finish before any member restarts.
     pub(super) fn preparing(&self) -> Option<String> {
         self.patchable()
             .find_map(|pod| match self.patchability(pod) {
-                None => Some("its pods are compared with their new template".to_owned()),
+                None => Some("comparing the pods with the new pod template".to_owned()),
                 Some(Patchability::Pending(what)) => Some(what.clone()),
                 Some(Patchability::Ready | Patchability::Never(_)) => None,
             })
     }
 
-    /// Takes the preparation of each pod a step further.
+    /// Advances each pod's preparation for an in-place restart.
     pub(super) async fn prepare(&mut self) -> Result<(), ApiError> {
         let pods: Vec<_> = self.patchable().collect();
         let names: Vec<_> = pods.iter().map(|it| it.name_any()).collect();
@@ -88,7 +88,7 @@ impl Reconcile<'_> {
         pod: &Pod,
         mounted: &Answered<String>,
     ) -> Result<Patchability, ApiError> {
-        let never = |it| refusal(it).map(Patchability::Never);
+        let never = |it| fallback_if_rejected(it).map(Patchability::Never);
         let of_pod = self.check_pod(pod, mounted).await.or_else(never)?;
         let of_images = self
             .node_verdict(pod)
@@ -97,7 +97,7 @@ impl Reconcile<'_> {
         Ok(of_pod.with_images(of_images))
     }
 
-    /// Compares it with its new template, and has kubelet mount the new configuration.
+    /// Compares the pod with its new template, and makes kubelet mount the new configuration.
     async fn check_pod(
         &self,
         pod: &Pod,
@@ -134,7 +134,7 @@ impl Reconcile<'_> {
             .get(&self.desired.spec.pod(ordinal))
     }
 
-    /// Restarts a member, if its process is the one that was seen.
+    /// Restarts a member, provided that it still has the observed incarnation.
     pub(super) async fn restart(&self, member: &MemberName, seen: u64) -> Result<(), ApiError> {
         let Some(pod) = self.pod_of(member).filter(|it| incarnation(it) == seen) else {
             return Ok(());
@@ -143,9 +143,10 @@ impl Reconcile<'_> {
             .patchability(pod)
             .filter(|_| ready(pod) && !self.desired.spec.upgrade.replace_pods)
         {
-            Some(Patchability::Ready) => {
-                self.patch(pod).await.or_else(|it| refusal(it).map(Some))?
-            }
+            Some(Patchability::Ready) => self
+                .patch(pod)
+                .await
+                .or_else(|it| fallback_if_rejected(it).map(Some))?,
             Some(Patchability::Never(why)) => Some(why.clone()),
             Some(Patchability::Pending(_)) | None => {
                 return self.context.apis.delete_pod(pod).await.map(drop);
@@ -157,9 +158,11 @@ impl Reconcile<'_> {
         }
     }
 
-    /// Patches its images, or says why not.
+    /// Patches the pod's images, or returns why the pod must be replaced instead.
     async fn patch(&self, pod: &Pod) -> Result<Option<Fallback>, ApiError> {
-        let Some((template, newest)) = self.pod_template().zip(self.observed.objects.newest())
+        let Some((template, newest)) = self
+            .pod_template()
+            .zip(self.observed.objects.update_revision())
         else {
             return Ok(Some(Fallback::TemplateDiffers));
         };
@@ -178,7 +181,7 @@ impl Reconcile<'_> {
         Ok(None)
     }
 
-    /// Replaces the pod of the member that is being replaced if kubelet does not get on with its patch.
+    /// Replaces the member's pod if kubelet has not acted on the patch in time.
     pub(super) async fn replace_overdue(&self, member: &MemberName) -> Result<(), ApiError> {
         match self
             .pod_of(member)
@@ -192,8 +195,9 @@ impl Reconcile<'_> {
     async fn replace(&self, pod: &Pod, why: &Fallback) -> Result<(), ApiError> {
         if self.context.apis.delete_pod(pod).await? {
             let (name, code, remedy) = (pod.name_any(), why.code(), why.remedy());
-            let message =
-                format!("{name} is not upgraded in place ({code}): {why}; for that, {remedy}");
+            let message = format!(
+                "{name} is not upgraded in place ({code}): {why}; to upgrade in place, {remedy}"
+            );
             tracing::info!(
                 namespace = self.key.namespace,
                 name = self.key.name,
@@ -213,8 +217,8 @@ impl Reconcile<'_> {
     }
 }
 
-/// A no of the API server that will stand. Any other error may pass, and stays one.
-fn refusal(error: ApiError) -> Result<Fallback, ApiError> {
+/// Converts a permanent rejection by the API server into a fallback. Transient errors remain errors.
+fn fallback_if_rejected(error: ApiError) -> Result<Fallback, ApiError> {
     if error.is_rejection() {
         Ok(Fallback::Refused(error.to_string()))
     } else {

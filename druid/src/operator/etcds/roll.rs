@@ -1,4 +1,5 @@
-//! Which member of an Etcd may go: the engine goes on, if there is anything to do and it is its turn.
+//! The rolling update step of a reconcile: gathers the inputs of [`RollPlan`], and runs the upgrade engine if the plan
+//! calls for it.
 
 use druid_core::api::{self, names};
 use druid_core::etcd::cluster::{Answer, ImageCheck};
@@ -6,7 +7,7 @@ use druid_core::etcd::member::MemberName;
 use druid_core::etcd::member_template::MemberTemplate;
 use druid_core::etcd::version::{Direction, Version};
 use druid_core::operator::etcds::{
-    Pace, ReadinessUpdate, RollInputs, RollPlan, UpgradeProgress, moves, stranded,
+    Pace, ReadinessUpdate, RollInputs, RollPlan, UpgradeProgress, is_progressing, stranded,
 };
 use druid_core::operator::ops_task::{at_work, recovering};
 use druid_core::operator::rollout::{Permit, Turn};
@@ -28,17 +29,17 @@ use super::{cluster_objects, warning};
 use crate::clock::now;
 use crate::upgrade::engine;
 
-/// So many rounds of the engine in one reconcile at most: what people are told must not wait for long.
-const ROUNDS: usize = 6;
+/// Limits the engine's rounds per reconcile, so that the status stays current.
+const MAX_ROUNDS: usize = 6;
 
 impl Reconcile<'_> {
-    /// The release that the next roll would lead to.
+    /// Returns the target of the next rolling update.
     fn next_version(&self, record: &Record) -> Version {
         self.catalog()
             .next_version(self.template_version(), self.target_version(), record)
     }
 
-    /// How far the rollout lets the engine go.
+    /// Returns what the rollout permits for this Etcd.
     fn permit(&self, record: &Record) -> Permit {
         let rollout = self
             .context
@@ -56,13 +57,13 @@ impl Reconcile<'_> {
         })
     }
 
-    /// The release that it waits for its turn to go to.
+    /// Returns the target version, if the Etcd is waiting for its turn in the rollout.
     pub(super) fn pending_version(&self) -> Option<Version> {
         let record = self.current_record().ok()?;
         (self.permit(&record) != Permit::Roll).then(|| self.target_version())
     }
 
-    /// Whether an approved change of the etcd version is unfinished, and does not wait for its turn in a rollout.
+    /// Returns whether an approved version change is unfinished and is not waiting for its turn in a rollout.
     pub(super) fn is_changing_version(&self) -> bool {
         let is_unfinished =
             |it: Record| it.phase != Phase::Done && it.direction() != Direction::Same;
@@ -72,19 +73,22 @@ impl Reconcile<'_> {
             && (differs || self.current_record().is_ok_and(is_unfinished))
     }
 
-    /// Begins to measure the longest write gap of an upgrade, if the rollout has a limit for it. A single member is
-    /// away whenever it is restarted.
+    /// Starts measuring the longest write gap of an upgrade, if the rollout limits it. A single-member cluster is
+    /// exempt, because every restart makes it unavailable.
     pub(super) fn measure_write_gap(&mut self) {
         let limited = self
             .context
             .rollout
             .as_ref()
             .is_some_and(|it| it.policy.max_write_gap.is_some());
-        let goes_up = || {
+        let is_upgrade = || {
             self.current_record()
                 .is_ok_and(|it| it.direction() == Direction::Upgrade)
         };
-        if limited && self.desired.spec.replicas > 1 && self.cache.write_gap.is_none() && goes_up()
+        if limited
+            && self.desired.spec.replicas > 1
+            && self.cache.write_gap.is_none()
+            && is_upgrade()
         {
             let upgrade = self
                 .desired
@@ -92,18 +96,18 @@ impl Reconcile<'_> {
                 .status
                 .as_ref()
                 .and_then(|it| it.upgrade.as_ref());
-            let begun = upgrade.filter(|it| {
+            let in_progress = upgrade.filter(|it| {
                 it.finished_at.is_none() && it.record.as_ref().is_some_and(|it| it.touched)
             });
-            let so_far = begun
+            let so_far = in_progress
                 .and_then(|it| it.longest_write_gap_milliseconds)
                 .unwrap_or_default();
             self.cache.write_gap = Some(WriteGap::start(self.members().members, so_far));
         }
     }
 
-    /// What is wanted of the engine.
-    fn want(&self, version: Version, pause_after: Option<usize>) -> DesiredState {
+    /// Builds the engine's desired state.
+    fn desired_state(&self, version: Version, pause_after: Option<usize>) -> DesiredState {
         DesiredState {
             target: MemberTemplate {
                 version,
@@ -120,7 +124,7 @@ impl Reconcile<'_> {
         }
     }
 
-    /// The number of the attempt whose halt is acknowledged; 0 for none.
+    /// Returns the number of the attempt whose halt is acknowledged, or 0.
     fn acknowledged(&self) -> u32 {
         let value = self.desired.etcd.annotations().get(names::ACKNOWLEDGE_HALT);
         value.and_then(|it| it.parse().ok()).unwrap_or_default()
@@ -131,23 +135,23 @@ impl Reconcile<'_> {
         &mut self,
         mut progress: Progress,
     ) -> Result<Progress, ReconcileError> {
-        Box::pin(self.roll_to_next_release(&mut progress)).await?;
+        Box::pin(self.roll_to_next_version(&mut progress)).await?;
         // The next step of a longer path starts at once, so that the status never reports success in between.
         if progress.step == Some(Step::Done) && self.template_version() != self.target_version() {
-            Box::pin(self.roll_to_next_release(&mut progress)).await?;
+            Box::pin(self.roll_to_next_version(&mut progress)).await?;
         }
         Ok(progress)
     }
 
     /// Carries out the [`RollPlan`].
-    async fn roll_to_next_release(
+    async fn roll_to_next_version(
         &mut self,
         progress: &mut Progress,
     ) -> Result<(), ReconcileError> {
         let record = match self.current_record() {
             Ok(record) => record,
             Err(cause) => {
-                self.context.leave(self.key);
+                self.context.release_upgrade_slot(self.key);
                 progress.refuse(self.key, [cause]);
                 return Ok(());
             }
@@ -158,7 +162,7 @@ impl Reconcile<'_> {
             plan = self.plan(&record, Some(readiness), progress);
         }
         if !matches!(plan, RollPlan::ChangeVersion(_) | RollPlan::Prepare(_)) {
-            self.context.leave(self.key);
+            self.context.release_upgrade_slot(self.key);
         }
         let mut wait = |what| {
             progress.waiting_for = Some(what);
@@ -169,22 +173,26 @@ impl Reconcile<'_> {
             RollPlan::UpToDate => return self.replace_stranded(progress).await,
             RollPlan::WaitForMove => {
                 let why =
-                    "members are restarted once those of the cluster that was joined have left";
+                    "the rolling update waits until the source cluster's members have been removed";
                 return wait(WaitingFor::Others(why.to_owned()));
             }
             RollPlan::WaitForRollout => {
-                let why = "it waits for its turn in the rollout (kubectl druid upgrade plan)";
+                let why = "the Etcd waits for its turn in the rollout (kubectl druid upgrade plan)";
                 return wait(WaitingFor::Turn(why.to_owned()));
             }
-            RollPlan::UpdateSpec => self.want(self.template.version, None),
-            RollPlan::Prepare(version) => self.want(version, Some(0)),
-            RollPlan::ChangeVersion(version) if self.context.enter(self.key, begun(&record)) => {
-                self.want(version, None)
+            RollPlan::UpdateSpec => self.desired_state(self.template.version, None),
+            RollPlan::Prepare(version) => self.desired_state(version, Some(0)),
+            RollPlan::ChangeVersion(version)
+                if self
+                    .context
+                    .acquire_upgrade_slot(self.key, upgrade_progress(&record)) =>
+            {
+                self.desired_state(version, None)
             }
             RollPlan::ChangeVersion(_) => {
                 let limit = self.context.config.max_upgrades;
                 return wait(WaitingFor::Turn(format!(
-                    "{limit} upgrades are under way, and no more at once (controllers.etcd.maxConcurrentUpgrades)"
+                    "the limit of {limit} concurrent upgrades is reached (controllers.etcd.maxConcurrentUpgrades)"
                 )));
             }
         };
@@ -203,8 +211,8 @@ impl Reconcile<'_> {
             spec,
             is_applied: progress.failures.is_empty()
                 && progress.image_check.is_none()
-                && objects.newest().is_some()
-                && objects.wanted() == spec.replicas,
+                && objects.update_revision().is_some()
+                && objects.replicas() == spec.replicas,
             template: &self.template,
             pods: &self.templates_of_pods().collect::<Vec<_>>(),
             record,
@@ -223,15 +231,15 @@ impl Reconcile<'_> {
         record: Record,
         progress: &mut Progress,
     ) -> Result<(), ReconcileError> {
-        // A member that is being replaced comes first, unless all of them are held; the next one waits.
+        // A restart in progress waits only for a recovery. A new restart waits for any task that acts on the members.
         let is_replacing = record.current.is_some();
-        if self.others_work(is_replacing, progress).await? {
+        if self.is_blocked_by_task(is_replacing, progress).await? {
             if !is_replacing {
-                self.context.leave(self.key);
+                self.context.release_upgrade_slot(self.key);
             }
             return Ok(());
         }
-        match Box::pin(self.rounds(want, record, progress)).await {
+        match Box::pin(self.run_rounds(want, record, progress)).await {
             Err(error @ ReconcileError::Unobserved(_)) => {
                 progress.waiting_for = Some(WaitingFor::Others(error.to_string()));
                 Ok(())
@@ -240,8 +248,8 @@ impl Reconcile<'_> {
         }
     }
 
-    /// Lets it go on for a few rounds, unless what stood against it was found out a moment ago.
-    async fn rounds(
+    /// Runs up to [`MAX_ROUNDS`] rounds of the engine, unless a cached refusal is still valid.
+    async fn run_rounds(
         &mut self,
         want: &DesiredState,
         mut record: Record,
@@ -251,14 +259,14 @@ impl Reconcile<'_> {
         let refused = self.cache.refused.take().filter(|_| !repairs);
         if let Some(refused) = refused.filter(|it| it.want == *want && now() < it.until) {
             if record.current.is_none() {
-                self.context.leave(self.key);
+                self.context.release_upgrade_slot(self.key);
             }
             progress.step = Some(refused.step.clone());
             progress.shown.clone_from(&refused.shown);
             self.cache.refused = Some(refused);
             return Ok(());
         }
-        for _ in 0..ROUNDS {
+        for _ in 0..MAX_ROUNDS {
             let needs = std::mem::take(&mut self.cache.needs);
             let attempt = record.attempt;
             let step = engine::round(
@@ -276,10 +284,10 @@ impl Reconcile<'_> {
             if let Step::Observe(needs) = &step {
                 self.cache.needs.clone_from(needs);
             }
-            if !moves(&step, record.current.is_some()) {
-                self.context.leave(self.key);
+            if !is_progressing(&step, record.current.is_some()) {
+                self.context.release_upgrade_slot(self.key);
             }
-            // What stands against it does not pass in a moment.
+            // An immediate retry would fail in the same way.
             if !progress.failures.is_empty() {
                 break;
             }
@@ -289,8 +297,8 @@ impl Reconcile<'_> {
                 progress.step = Some(Step::Observe(Needs::Nothing));
                 return Box::pin(self.repair(refusals)).await;
             }
-            let seldom = Pace::of(&step) == Pace::Rarely;
-            if let Some(wait) = Pace::Rarely.after().filter(|_| seldom) {
+            let is_expensive = Pace::of(&step) == Pace::Rarely;
+            if let Some(wait) = Pace::Rarely.after().filter(|_| is_expensive) {
                 self.cache.refused = Some(Box::new(Refused {
                     until: now() + wait,
                     want: want.clone(),
@@ -306,7 +314,7 @@ impl Reconcile<'_> {
         Ok(())
     }
 
-    /// Does for pods what a step waits for. Returns whether the next round can begin at once.
+    /// Does the Kubernetes work that a step is waiting for. Returns whether the next round can start at once.
     async fn follow_up(
         &mut self,
         step: &Step,
@@ -356,17 +364,17 @@ impl Reconcile<'_> {
         }
     }
 
-    /// Repairs what was found a moment ago, once: the annotation that asks for it goes first.
+    /// Repairs what the preflight has just found. The annotation is removed first, so a repair runs at most once.
     async fn repair(&mut self, refusals: &[Refusal]) -> Result<(), ReconcileError> {
         let apis = &self.context.apis;
         let done = json!({ "annotations": { names::REPAIR: null } });
         let written = apis.write_metadata(&self.desired.etcd, done).await?;
-        self.written(written);
+        self.refresh_etcd(written);
         let members = self.members().members;
         let etcd = &self.desired.etcd;
         let all = member_files::repairs(refusals);
         if all.is_empty() {
-            let why = "what refuses the upgrade is nothing that druid repairs";
+            let why = "druid cannot repair the problems that block the upgrade";
             apis.report(etcd, "Upgrade", warning(true), "RepairFailed", why)
                 .await;
         }
@@ -391,7 +399,7 @@ impl Reconcile<'_> {
         Ok(())
     }
 
-    /// What each pod is made from.
+    /// Returns the effective template of each existing pod.
     pub(super) fn templates_of_pods(&self) -> impl Iterator<Item = MemberTemplate> {
         (0..self.desired.spec.replicas).filter_map(|ordinal| {
             let pod = self
@@ -400,26 +408,26 @@ impl Reconcile<'_> {
                 .pods
                 .get(&self.desired.spec.pod(ordinal))?;
             let name = MemberName(self.desired.spec.member(ordinal));
-            let says = self
+            let reported = self
                 .observed
                 .survey
                 .etcd
                 .members
                 .get(&name)
                 .and_then(Answer::status);
-            let says = says.map(|it| it.version);
+            let reported = reported.map(|it| it.version);
             Some(self.observed.objects.effective_template(
                 pod,
                 &self.revisions,
                 &self.template,
-                says,
+                reported,
             ))
         })
     }
 
-    /// Whether a task works on the members: no member is restarted meanwhile. With one being replaced, whether
-    /// that task is a recovery.
-    pub(super) async fn others_work(
+    /// Returns whether a running task blocks member restarts, and records that in `progress`. With `is_replacing`, only
+    /// a recovery blocks them.
+    pub(super) async fn is_blocked_by_task(
         &self,
         is_replacing: bool,
         progress: &mut Progress,
@@ -431,42 +439,42 @@ impl Reconcile<'_> {
             at_work(&self.key.name, &tasks)
         };
         let Some(task) = task else { return Ok(false) };
-        let why = format!("EtcdOpsTask {task} is at work on the members");
+        let why = format!("EtcdOpsTask {task} is running on the members");
         progress.waiting_for = Some(WaitingFor::Others(why));
         Ok(true)
     }
 
-    /// Lets pods be made anew that wait for an image which the newest template names no more: where only
-    /// images differ there is no roll, and nobody else would ever replace them.
+    /// Deletes pods that cannot pull an image which the template no longer uses. A change of images alone starts no
+    /// rolling update, so nothing else would replace these pods.
     async fn replace_stranded(&self, progress: &mut Progress) -> Result<(), ReconcileError> {
         let objects = &self.observed.objects;
         let old = objects
             .pods
             .values()
-            .filter(|it| cluster_objects::revision(it) != objects.newest());
+            .filter(|it| cluster_objects::revision(it) != objects.update_revision());
         let all: Vec<_> = old.filter(|it| stranded(it)).cloned().collect();
-        if all.is_empty() || self.others_work(true, progress).await? {
+        if all.is_empty() || self.is_blocked_by_task(true, progress).await? {
             return Ok(());
         }
         for pod in &all {
             tracing::info!(
                 namespace = self.key.namespace,
                 pod = pod.name_any(),
-                "it waits for an image that is asked for no more, and is made anew"
+                "replacing a pod that cannot pull an outdated image"
             );
             self.context.apis.delete_pod(pod).await?;
         }
         Ok(())
     }
 
-    /// Whether a roll has restarted members and is not done, or nobody can tell.
-    pub(super) fn is_halfway(&self) -> bool {
+    /// Returns whether a rolling update has restarted members and is unfinished. An unreadable record counts as such.
+    pub(super) fn is_update_unfinished(&self) -> bool {
         self.current_record().map_or(true, |it| {
             it.current.is_some() || it.touched && it.phase != Phase::Done
         })
     }
 
-    pub(super) fn stored(&self) -> Option<api::UpgradeRecord> {
+    pub(super) fn stored_record(&self) -> Option<api::UpgradeRecord> {
         let upgrade = self
             .desired
             .etcd
@@ -476,21 +484,21 @@ impl Reconcile<'_> {
         upgrade.and_then(|it| it.record.clone())
     }
 
-    /// How far the engine is.
+    /// Returns the engine's latest record: the cached one, the stored one, or else a new one.
     pub(super) fn current_record(&self) -> Result<Record, String> {
         if let Some(unwritten) = self.cache.unwritten_record(&self.desired.etcd) {
             return Ok(unwritten.record.clone());
         }
-        match self.stored() {
+        match self.stored_record() {
             Some(stored) => stored
                 .read(&self.template.template)
                 .map_err(|it| it.to_string()),
-            None => Ok(Record::new(self.begun_from(), now())),
+            None => Ok(Record::new(self.initial_template(), now())),
         }
     }
 
-    /// What the members were made from before the first roll of their life.
-    fn begun_from(&self) -> MemberTemplate {
+    /// Returns the template of the members before their first rolling update.
+    fn initial_template(&self) -> MemberTemplate {
         let mut pods = self.observed.objects.pods.values();
         let of = |pod: &Pod| {
             self.observed
@@ -501,8 +509,7 @@ impl Reconcile<'_> {
     }
 }
 
-/// How far an attempt is.
-fn begun(record: &Record) -> UpgradeProgress {
+fn upgrade_progress(record: &Record) -> UpgradeProgress {
     if record.current.is_some() {
         UpgradeProgress::Replacing
     } else if record.touched {

@@ -1,4 +1,4 @@
-//! Tells Etcds when their turn in the rollout comes, or is over.
+//! Keeps the rollout schedule, and reports which Etcds have gained or lost their turn.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,12 +10,12 @@ use druid_core::operator::rollout::{Entry, Policy, Schedule, Target, Turn};
 use crate::clock::now;
 use crate::operator::object_key::ObjectKey;
 
-/// The rollout as the operator is configured, and as it stands.
+/// The rollout's policy and its current schedule.
 #[derive(Debug)]
 pub(super) struct Rollout {
     pub(super) policy: Policy,
     target: Target,
-    /// Until all Etcds are listed, it is nobody's turn.
+    /// Empty until all Etcds are listed, so that no upgrade starts early.
     schedule: Mutex<Schedule<ObjectKey>>,
 }
 
@@ -33,7 +33,7 @@ impl Rollout {
         Entry::of(etcd, &self.policy, self.target)
     }
 
-    /// Whether an Etcd has to wait for its turn.
+    /// Returns whether the rollout schedules this Etcd.
     pub(super) fn governs(&self, etcd: &Etcd) -> bool {
         self.target.of(etcd).is_some()
     }
@@ -48,11 +48,15 @@ impl Rollout {
     }
 
     /// Recomputes the schedule. Returns the Etcds that need a reconcile.
-    pub(super) fn advance(&self, fleet: &BTreeMap<ObjectKey, Entry>, most: u32) -> Vec<ObjectKey> {
+    pub(super) fn advance(
+        &self,
+        fleet: &BTreeMap<ObjectKey, Entry>,
+        max_upgrades: u32,
+    ) -> Vec<ObjectKey> {
         let next = Schedule::of(
             &self.policy,
             fleet,
-            usize::try_from(most).unwrap_or(usize::MAX),
+            usize::try_from(max_upgrades).unwrap_or(usize::MAX),
             now(),
         );
         let before = std::mem::replace(&mut *self.schedule(), next.clone());
@@ -79,7 +83,7 @@ impl Rollout {
                 let failed = next.problems.len();
                 tracing::info!(failed, "rollout: no Etcd waits for its turn");
             }
-            (Some(wave), None) => tracing::info!(wave, "rollout: under way"),
+            (Some(wave), None) => tracing::info!(wave, "rollout: in progress"),
             (Some(wave), Some(hold)) => {
                 let message = Line::new(hold.to_string());
                 tracing::info!(wave, reason = hold.code(), "rollout: {message}");

@@ -1,5 +1,5 @@
-//! Members leave a cluster that is to have fewer: each etcd first, its pod after it, its Lease and maybe its volume
-//! last. `druid_core::operator::etcds::scale_in` decides.
+//! The scale-in step of a reconcile. A member is first removed from etcd. Then its pod is deleted, then its PVC if the
+//! retention policy says so, and finally its Lease. [`druid_core::operator::etcds::scale_in`] decides.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow::{self, Break, Continue};
@@ -27,12 +27,12 @@ use crate::operator::relay::MemberClient;
 use crate::operator::workqueue::Next;
 
 impl Reconcile<'_> {
-    /// Lets members leave that are asked for no more. While one is on its way nothing else is done.
+    /// Advances a scale-in. Ends the reconcile early while a member is being removed.
     pub(super) async fn scale_in(
         &mut self,
         mut progress: Progress,
     ) -> Result<ControlFlow<Next, Progress>, ReconcileError> {
-        let Some(pace) = self.let_one_leave(&mut progress).await? else {
+        let Some(pace) = self.advance_scale_in(&mut progress).await? else {
             return Ok(Continue(progress));
         };
         self.report(&progress).await?;
@@ -40,28 +40,29 @@ impl Reconcile<'_> {
         Ok(Break(Next::RequeueAfter(wait.unsigned_abs())))
     }
 
-    /// When to go on with it, if one is on its way.
-    async fn let_one_leave(
+    /// Takes one step. Returns when to continue, or `None` if the rest of the reconcile may run.
+    async fn advance_scale_in(
         &mut self,
         progress: &mut Progress,
     ) -> Result<Option<Pace>, ReconcileError> {
-        let begun = self.cache.has_leaving_members
-            || scaling(&self.desired.etcd).is_some_and(|it| it != "ScalingOut");
-        let newest = self.desired.fewer.as_deref();
+        let has_started = self.cache.has_leaving_members
+            || scaling_reason(&self.desired.etcd).is_some_and(|it| it != "ScalingOut");
+        let newest = self.desired.after_scale_in.as_deref();
         let (members, applies) = newest
             .map_or((self.desired.spec.replicas, self.desired.applies), |it| {
                 (it.spec.replicas, it.applies)
             });
         let source = &newest.map_or(&self.desired.spec, |it| &it.spec).source;
-        let sleeps = members == 0 && source.kept.is_empty();
+        let hibernates = members == 0 && source.kept.is_empty();
         let of_source = members > 0 && !source.dropped.is_empty();
-        let asked =
-            (newest.is_some() || begun || of_source) && applies && self.desired.spec.has_pods();
-        // A StatefulSet that is not there is made first.
-        if !asked || sleeps || self.observed.objects.set.is_none() {
+        let is_requested = (newest.is_some() || has_started || of_source)
+            && applies
+            && self.desired.spec.has_pods();
+        // A missing StatefulSet must be recreated first.
+        if !is_requested || hibernates || self.observed.objects.set.is_none() {
             return Ok(None);
         }
-        let (step, clients) = match self.departure(members).await {
+        let (step, clients) = match self.decide_scale_in(members).await {
             Err(error @ ReconcileError::Unobserved(_)) => {
                 let unknown = ScaleInBlocker::MembersUnknown(error.to_string());
                 (Step::Wait(unknown), Vec::new())
@@ -75,19 +76,20 @@ impl Reconcile<'_> {
                 waits,
             })
         };
-        progress.scales = waits(None);
+        progress.scale_in = waits(None);
         match step {
-            Step::Done => return self.have_left(members, progress).await,
-            Step::Wait(why) => progress.scales = waits(Some(why)),
+            Step::Done => return self.finish_scale_in(members, progress).await,
+            Step::Wait(why) => progress.scale_in = waits(Some(why)),
             Step::TakeSnapshot => {
                 let name = self.snapshot_name();
                 let task = snapshot_task(&self.desired.spec.identity, &name);
                 self.context.apis.create_task(&task).await?;
-                progress.scales = waits(Some(ScaleInBlocker::SnapshotTaking(name)));
+                progress.scale_in = waits(Some(ScaleInBlocker::SnapshotTaking(name)));
             }
-            // From here on nobody may ask for more again; then it is looked at once more.
+            // Write the condition first, which makes the API server reject a scale-out. Then decide again.
             Step::Compare | Step::MoveLeader { .. } | Step::Remove(_)
-                if scaling(&self.desired.etcd) != progress.scales.as_ref().map(ScaleIn::reason) =>
+                if scaling_reason(&self.desired.etcd)
+                    != progress.scale_in.as_ref().map(ScaleIn::reason) =>
             {
                 self.write_status(progress).await?;
                 return Ok(Some(Pace::Soon));
@@ -109,11 +111,12 @@ impl Reconcile<'_> {
         )
     }
 
-    /// Who stays and who leaves. An Etcd that keeps no member leaves the cluster to those that it has joined.
-    fn sides(&self, members: u16) -> (BTreeSet<MemberName>, BTreeSet<MemberName>) {
+    /// Returns the members that stay and the members that leave. An Etcd that scales to 0 leaves the cluster to the
+    /// source's members.
+    fn partition_members(&self, members: u16) -> (BTreeSet<MemberName>, BTreeSet<MemberName>) {
         let source = &self
             .desired
-            .fewer
+            .after_scale_in
             .as_deref()
             .map_or(&self.desired.spec, |it| &it.spec)
             .source;
@@ -134,8 +137,8 @@ impl Reconcile<'_> {
         )
     }
 
-    /// What comes next, by what is seen now, and the members to do it with: those that stay first.
-    async fn departure(
+    /// Observes the cluster and decides the next step. Also returns the clients, with the remaining members first.
+    async fn decide_scale_in(
         &mut self,
         members: u16,
     ) -> Result<(Step, Vec<(MemberName, MemberClient)>), ReconcileError> {
@@ -144,12 +147,12 @@ impl Reconcile<'_> {
         let name = self.snapshot_name();
         let mut seen = self.observation(&name, &Needs::Nothing).await?;
         let mut clients = Box::pin(self.with_source(&mut seen)).await;
-        self.name_members(&mut seen);
-        let (stay, leave) = self.sides(members);
+        self.name_unstarted_members(&mut seen);
+        let (stay, leave) = self.partition_members(members);
         clients.sort_by_key(|(name, _)| !stay.contains(name));
-        let rolling = self.is_halfway();
-        let newest = self.desired.fewer.as_deref().map(|it| &it.spec);
-        // In a shared cluster the sidecar that could take it may be the source's.
+        let rolling = self.is_update_unfinished();
+        let newest = self.desired.after_scale_in.as_deref().map(|it| &it.spec);
+        // In a shared cluster the leader's sidecar, which takes snapshots, may belong to the source.
         let snapshot =
             newest.is_some_and(Spec::takes_snapshot_first) && self.desired.spec.source.is_empty();
         let suspended = newest.unwrap_or(&self.desired.spec).suspended;
@@ -167,21 +170,21 @@ impl Reconcile<'_> {
         if next(&seen) != Step::Compare {
             return Ok((next(&seen), clients));
         }
-        if let Some((until, why)) = &self.cache.incomparable
+        if let Some((until, why)) = &self.cache.hash_blocker
             && now() < *until
         {
             return Ok((Step::Wait(why.clone()), clients));
         }
-        let listed = members_of(&seen);
-        let votes = |name: &MemberName| {
+        let listed = member_ids(&seen);
+        let is_listed = |name: &MemberName| {
             let status = seen.etcd.members.get(name).and_then(Answer::status);
             status.is_some_and(|it| listed.contains(&it.id))
         };
-        clients.retain(|(name, _)| votes(name));
+        clients.retain(|(name, _)| is_listed(name));
         let hashes = self.context.network.hashes(&clients, &seen.etcd).await;
         seen.deep_reads = DeepReads::Data(hashes);
         let step = next(&seen);
-        self.cache.incomparable = if let Step::Wait(why) = &step {
+        self.cache.hash_blocker = if let Step::Wait(why) = &step {
             why.pace().after().map(|it| (now() + it, why.clone()))
         } else {
             None
@@ -189,8 +192,8 @@ impl Reconcile<'_> {
         Ok((step, clients))
     }
 
-    /// A member that has never started has no name, and the address of its pod.
-    fn name_members(&self, seen: &mut Observation) {
+    /// Identifies members by their peer URLs if they have never started, because etcd lists those without a name.
+    fn name_unstarted_members(&self, seen: &mut Observation) {
         let Answered::Known(listed) = &mut seen.etcd.membership else {
             return;
         };
@@ -217,7 +220,7 @@ impl Reconcile<'_> {
         }
     }
 
-    /// Removes a member from its cluster, once it is told not to join again.
+    /// Removes a member from etcd, after marking its Lease so that its sidecar does not rejoin.
     async fn remove(
         &self,
         member: &Listed,
@@ -225,10 +228,10 @@ impl Reconcile<'_> {
     ) -> Result<Option<Pace>, ReconcileError> {
         let leases = self.member_leases().await?;
         match leases.values().find(|it| it.name_any() == member.name.0) {
-            Some(lease) if leaves(lease) => {}
+            Some(lease) if is_leaving(lease) => {}
             Some(lease) => self.mark(lease, Membership::Leaves).await?,
-            // Somebody has deleted it: it is made first.
-            None if self.desired.fewer.is_some()
+            // The Lease was deleted. The sync must recreate it before it can be marked.
+            None if self.desired.after_scale_in.is_some()
                 && self.desired.spec.members().any(|it| it == member.name.0) =>
             {
                 return Ok(None);
@@ -244,14 +247,14 @@ impl Reconcile<'_> {
             member = member.name.0,
             id = %member.id,
             %through,
-            "it leaves the cluster"
+            "removing member"
         );
-        // Whether it was done is seen in the next reconcile. etcd refuses while members have just found each other.
+        // The next reconcile observes the result. etcd rejects a removal shortly after members have connected.
         let removed = self.context.network.remove(client, member.id).await;
         Ok(Some(match removed {
             Ok(()) => Pace::Soon,
             Err(error) => {
-                tracing::warn!(%error, "the member was not removed");
+                tracing::warn!(%error, "member removal failed");
                 Pace::Often
             }
         }))
@@ -266,49 +269,51 @@ impl Reconcile<'_> {
             .await?)
     }
 
-    /// Follows what is asked for now, once no member is left that it does not have. Then their pods go, and what
-    /// was theirs.
-    async fn have_left(
+    /// Finishes a scale-in after all surplus members have left etcd. Switches to the new spec, which deletes their
+    /// pods, and cleans up after those pods in later reconciles.
+    async fn finish_scale_in(
         &mut self,
         members: u16,
         progress: &mut Progress,
     ) -> Result<Option<Pace>, ReconcileError> {
         let leases = self.member_leases().await?;
         let gone = leases.range(members..).map(|(_, it)| it);
-        // One that was wanted back for a moment may be about to join.
-        let untold: Vec<_> = gone.clone().filter(|it| !leaves(it)).collect();
-        if self.desired.fewer.is_some() && !untold.is_empty() {
-            for lease in untold {
+        // If the scale-in was briefly reverted, a member with an unmarked Lease may be about to rejoin.
+        let unmarked: Vec<_> = gone.clone().filter(|it| !is_leaving(it)).collect();
+        if self.desired.after_scale_in.is_some() && !unmarked.is_empty() {
+            for lease in unmarked {
                 self.mark(lease, Membership::Leaves).await?;
             }
             return Ok(Some(Pace::Soon));
         }
-        if let Some(newest) = self.desired.fewer.take() {
-            // Should the pods go before these Leases do, no member is left to say how many there are.
+        if let Some(newest) = self.desired.after_scale_in.take() {
+            // A cluster without pods is counted by its Leases, so they must record the removal before the pods are
+            // deleted.
             for lease in gone.filter(|it| Membership::of(it.annotations()) != Membership::Left) {
                 self.mark(lease, Membership::Left).await?;
             }
             let written = std::mem::replace(&mut self.desired, *newest).etcd;
-            self.written(written);
+            self.refresh_etcd(written);
             self.observe_again().await?;
             self.template = self.template()?;
             return Ok(None);
         }
-        let leaving: Vec<_> = leases.iter().filter(|(_, it)| leaves(it)).collect();
+        let leaving: Vec<_> = leases.iter().filter(|(_, it)| is_leaving(it)).collect();
         if leaving.is_empty() {
-            progress.scales = None;
+            progress.scale_in = None;
         }
         for (ordinal, lease) in leaving {
             if *ordinal < members {
                 self.mark(lease, Membership::Stays).await?;
-            } else if *ordinal >= self.observed.objects.wanted() {
-                self.clear(lease, &self.desired.spec.pod(*ordinal)).await?;
+            } else if *ordinal >= self.observed.objects.replicas() {
+                self.clean_up_member(lease, &self.desired.spec.pod(*ordinal))
+                    .await?;
             }
         }
         Ok(None)
     }
 
-    /// The Leases of members, by their numbers.
+    /// Returns the member Leases by ordinal.
     async fn member_leases(&self) -> Result<BTreeMap<u16, Lease>, ReconcileError> {
         let mut all = BTreeMap::new();
         for lease in self.context.apis.leases(self.key).await? {
@@ -319,8 +324,8 @@ impl Reconcile<'_> {
         Ok(all)
     }
 
-    /// Deletes what was a member's, once its pod is gone.
-    async fn clear(&self, lease: &Lease, pod: &str) -> Result<(), ReconcileError> {
+    /// Deletes a removed member's Lease, and its PVC if the retention policy says so, once its pod is gone.
+    async fn clean_up_member(&self, lease: &Lease, pod: &str) -> Result<(), ReconcileError> {
         if self.observed.objects.pods.contains_key(pod) {
             return Ok(());
         }
@@ -332,32 +337,28 @@ impl Reconcile<'_> {
             .filter(|_| self.desired.spec.deletes_volumes)
             && let Some(claim) = apis.claim(namespace, &name).await?
         {
-            // This changes nothing, and fails unless the Lease is as it was seen: else the claim may be a new member's.
+            // This no-op patch fails if the Lease has changed, in which case the PVC may belong to a new member.
             self.mark(lease, Membership::of(lease.annotations()))
                 .await?;
-            tracing::info!(
-                namespace,
-                name,
-                "the volume of a member that has left is deleted"
-            );
+            tracing::info!(namespace, name, "deleting the PVC of a removed member");
             apis.delete(&claim).await?;
         }
         Ok(apis.delete(lease).await?)
     }
 }
 
-/// What the condition says of the number of members, as long as that is not what it is to be.
-fn scaling(etcd: &api::Etcd) -> Option<&str> {
+/// Returns the reason of `ScaleOperationComplete` while that condition is false.
+fn scaling_reason(etcd: &api::Etcd) -> Option<&str> {
     let condition = find(etcd.status.as_ref()?, Kind::ScaleOperationComplete)?;
     (condition.status == "False").then_some(condition.reason.as_str())
 }
 
-/// Whether a member is told to leave.
-pub(super) fn leaves(lease: &Lease) -> bool {
+/// Returns whether a Lease marks its member as leaving or removed.
+pub(super) fn is_leaving(lease: &Lease) -> bool {
     Membership::of(lease.annotations()) != Membership::Stays
 }
 
-fn members_of(seen: &Observation) -> BTreeSet<MemberId> {
+fn member_ids(seen: &Observation) -> BTreeSet<MemberId> {
     match &seen.etcd.membership {
         Answered::Known(listed) => listed.iter().map(|it| it.id).collect(),
         Answered::Unknown(_) => BTreeSet::new(),

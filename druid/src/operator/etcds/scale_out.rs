@@ -1,4 +1,4 @@
-//! Observes what [`druid_core::operator::etcds::defer_scale_out`] decides from.
+//! Gathers the inputs of [`druid_core::operator::etcds::defer_scale_out`].
 
 use druid_core::etcd::member_template::TemplateHash;
 use druid_core::operator::etcds::{
@@ -10,16 +10,16 @@ use super::cluster_objects::{ClusterObjects, revision};
 use crate::operator::object_key::ObjectKey;
 use crate::operator::request::ApiError;
 
-/// Whether the spec adds members to a cluster that exists and shares no members with another one.
+/// Returns whether the spec adds members to an existing cluster that has no source cluster.
 pub(super) fn adds_members(desired: &EffectiveSpec, objects: &ClusterObjects) -> bool {
     // Until its controller has seen the StatefulSet, no member exists.
     let set = objects.set.as_ref().and_then(|it| it.status.as_ref());
     let exists = set.is_some_and(|it| it.update_revision.is_some());
     let spec = &desired.spec;
-    exists && desired.applies && spec.running() > objects.wanted() && spec.source.is_empty()
+    exists && desired.applies && spec.running() > objects.replicas() && spec.source.is_empty()
 }
 
-/// Whether the added members have to wait for an update of the existing ones.
+/// Decides whether the new members must wait for an update of the existing members.
 pub(super) async fn deferred(
     apis: &Apis,
     key: &ObjectKey,
@@ -28,7 +28,7 @@ pub(super) async fn deferred(
     revisions: &RevisionHistory,
     template: &TemplateHash,
 ) -> Result<Option<DeferredScaleOut>, ApiError> {
-    let (spec, running) = (&desired.spec, objects.wanted());
+    let (spec, running) = (&desired.spec, objects.replicas());
     let pods = (0..running).map(|ordinal| {
         let pod = objects.pods.get(&spec.pod(ordinal))?;
         Some(&revisions.0.get(revision(pod)?)?.template)

@@ -1,4 +1,4 @@
-//! The sidecars, as far as an upgrade needs them: they read a snapshot again, and their members' files.
+//! The sidecar requests of an upgrade: snapshot verification, data directory inspection and the mounted configuration.
 
 use std::fmt;
 use std::time::Duration;
@@ -17,15 +17,14 @@ use tokio::time::Instant;
 
 use crate::operator::leading::{self, Sidecars};
 
-/// For a snapshot to be read again; the largest take minutes.
-const READ: Duration = Duration::from_mins(15);
+/// Verifying the largest snapshots takes minutes.
+const VERIFY_TIMEOUT: Duration = Duration::from_mins(15);
 
-/// Before a sidecar that reads another one is asked again.
-const BUSY: Duration = Duration::from_secs(10);
-/// For an answer that costs nothing.
-const ANSWER: Duration = Duration::from_secs(5);
-/// For a member's write-ahead log to be read.
-const LOG: Duration = Duration::from_mins(1);
+/// The retry interval while the sidecar is verifying another snapshot.
+const BUSY_RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// The timeout of cheap requests.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const WAL_READ_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The sidecars of one Etcd, and where they are.
 pub(super) struct EtcdSidecars<'a> {
@@ -34,7 +33,7 @@ pub(super) struct EtcdSidecars<'a> {
     pub(super) sidecar: Sidecar,
 }
 
-/// Whether the leading sidecar can read a snapshot again. Nothing is read.
+/// Checks whether the leader's sidecar supports verification, without reading a snapshot.
 pub(super) async fn verifier(
     client: &Client,
     sidecars: &Sidecars,
@@ -44,35 +43,52 @@ pub(super) async fn verifier(
         Ok(leading) => leading,
         Err(problem) => return Answered::Unknown(problem.to_string()),
     };
-    match leading.request(SidecarRequest::Verify(None), ANSWER).await {
+    match leading
+        .request(SidecarRequest::Verify(None), REQUEST_TIMEOUT)
+        .await
+    {
         Ok(answer) => Verifier::of(answer.status.as_u16()),
         Err(error) => Answered::Unknown(TaskFailure::from(error).to_string()),
     }
 }
 
-/// What the sidecar in each of these pods finds in its member's data directory.
+/// Has the sidecar in each pod inspect its member's data directory.
 pub(super) async fn member_files(
-    asked: &EtcdSidecars<'_>,
+    target: &EtcdSidecars<'_>,
     pods: &[String],
 ) -> Vec<Answered<MemberFiles>> {
     let read = |body: &[u8]| serde_json::from_slice(body).map_err(|it| it.to_string());
-    ask_each(asked, pods, &SidecarRequest::MemberFiles, LOG, read).await
+    query_each(
+        target,
+        pods,
+        &SidecarRequest::MemberFiles,
+        WAL_READ_TIMEOUT,
+        read,
+    )
+    .await
 }
 
-/// etcd's configuration as it is mounted in each of these pods.
+/// Returns the etcd configuration that is mounted in each pod.
 pub(super) async fn mounted_configs(
-    asked: &EtcdSidecars<'_>,
+    target: &EtcdSidecars<'_>,
     pods: &[String],
 ) -> Vec<Answered<String>> {
     let read = |body: &[u8]| Ok(String::from_utf8_lossy(body).into_owned());
-    ask_each(asked, pods, &SidecarRequest::MountedConfig, ANSWER, read).await
+    query_each(
+        target,
+        pods,
+        &SidecarRequest::MountedConfig,
+        REQUEST_TIMEOUT,
+        read,
+    )
+    .await
 }
 
-/// Lets the sidecars ask their members now who leads, and not within 5 s. Until then that of the former leader keeps
-/// a watch open, for which an etcd that is asked to stop waits 7 s.
-pub(super) async fn refresh_leadership(asked: &EtcdSidecars<'_>, pods: &[String]) {
-    ask_each(
-        asked,
+/// Makes the sidecars check leadership now instead of within 5 s. Until then the former leader's sidecar keeps a watch
+/// open, which delays that member's shutdown by 7 s.
+pub(super) async fn refresh_leadership(target: &EtcdSidecars<'_>, pods: &[String]) {
+    query_each(
+        target,
         pods,
         &SidecarRequest::Health,
         Duration::from_secs(1),
@@ -81,14 +97,14 @@ pub(super) async fn refresh_leadership(asked: &EtcdSidecars<'_>, pods: &[String]
     .await;
 }
 
-async fn ask_each<T>(
-    asked: &EtcdSidecars<'_>,
+async fn query_each<T>(
+    target: &EtcdSidecars<'_>,
     pods: &[String],
     request: &SidecarRequest,
     deadline: Duration,
     read: fn(&[u8]) -> Result<T, String>,
 ) -> Vec<Answered<T>> {
-    let all = &leading::all(asked.client, &asked.at, &asked.sidecar).await;
+    let all = &leading::all(target.client, &target.at, &target.sidecar).await;
     let answers = pods.iter().map(|pod| async move {
         let all = all.as_ref().map_err(ToString::to_string)?;
         let sidecar = all
@@ -100,7 +116,7 @@ async fn ask_each<T>(
         match answer.status.as_u16() {
             200 => read(&answer.body),
             404 => Err(
-                "its sidecar cannot read it: restart the members with this druid's sidecar"
+                "its sidecar does not support the request; restart the members with this druid version as the sidecar"
                     .to_owned(),
             ),
             status => Err(format!("{status}: {}", answer.text())),
@@ -114,26 +130,34 @@ async fn ask_each<T>(
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Read {
+struct Verification {
     last_revision: i64,
     size_bytes: u64,
     sha256: String,
 }
 
-/// Lets the sidecar read the snapshot again, all of it. It is whole if its own digest is right, and
-/// the same as when it was written.
+/// Has the sidecar read the whole snapshot back. The snapshot is intact if its embedded digest is correct and its
+/// SHA-256 equals the value from the upload.
 pub(super) async fn verify(
     client: &Client,
     sidecar: &Sidecar,
     snapshot: &TaskSnapshot,
 ) -> SnapshotWork {
-    match read(client, &Sidecars::Pods, sidecar, &snapshot.name, BUSY).await {
+    match read(
+        client,
+        &Sidecars::Pods,
+        sidecar,
+        &snapshot.name,
+        BUSY_RETRY_INTERVAL,
+    )
+    .await
+    {
         Err(why) => {
             SnapshotWork::Damaged(format!("{} could not be verified: {why}", snapshot.name))
         }
         Ok(read) => match &snapshot.sha256 {
             Some(written) if *written != read.sha256 => SnapshotWork::Damaged(format!(
-                "{} has SHA-256 {}, and {written} when it was written",
+                "{} has SHA-256 {}, but had {written} when it was written",
                 snapshot.name, read.sha256
             )),
             Some(_) | None => SnapshotWork::Verified {
@@ -145,55 +169,53 @@ pub(super) async fn verify(
     }
 }
 
-/// Why it was not read.
+/// Why a verification has no result.
 enum VerifyError {
-    /// The sidecar was not reached, or does not know where it is wanted.
-    Trouble(TaskFailure),
-    /// It says no.
-    Says(u16, String),
-    /// It says yes, and something else.
-    Odd(String),
+    /// The leader's sidecar was not found or did not respond.
+    Unreachable(TaskFailure),
+    Status(u16, String),
+    InvalidResponse(String),
 }
 
 impl fmt::Display for VerifyError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Trouble(problem) => write!(f, "{problem}"),
-            Self::Says(404, _) => write!(f, "{}", Refusal::SidecarCannotVerify),
-            Self::Says(status, text) => write!(f, "{status}: {text}"),
-            Self::Odd(why) => f.write_str(why),
+            Self::Unreachable(problem) => write!(f, "{problem}"),
+            Self::Status(404, _) => write!(f, "{}", Refusal::SidecarCannotVerify),
+            Self::Status(status, text) => write!(f, "{status}: {text}"),
+            Self::InvalidResponse(why) => f.write_str(why),
         }
     }
 }
 
 impl VerifyError {
-    /// It reads something else.
+    /// Returns whether the sidecar is verifying another snapshot.
     fn is_busy(&self) -> bool {
-        matches!(self, Self::Says(503, _))
+        matches!(self, Self::Status(503, _))
     }
 
-    fn may_pass(&self) -> bool {
+    fn is_transient(&self) -> bool {
         match self {
-            Self::Trouble(problem) => problem.may_pass(),
-            Self::Says(status, _) => no_may_pass(*status),
-            Self::Odd(_) => false,
+            Self::Unreachable(problem) => problem.may_pass(),
+            Self::Status(status, _) => no_may_pass(*status),
+            Self::InvalidResponse(_) => false,
         }
     }
 }
 
-/// As often as a snapshot is asked for, and all of it within the time for one reading: who leads may
-/// have to be found out again. One that is busy is asked every `busy`.
+/// Requests the verification with the retry limits of a snapshot task, all within [`VERIFY_TIMEOUT`]. Each attempt
+/// finds the leader again. A busy sidecar is polled every `busy`, which does not count as a failure.
 async fn read(
     client: &Client,
     sidecars: &Sidecars,
     sidecar: &Sidecar,
     name: &str,
     busy: Duration,
-) -> Result<Read, VerifyError> {
+) -> Result<Verification, VerifyError> {
     let limits = Limits::default();
     let (began, mut failed) = (Instant::now(), 0);
     loop {
-        let left = READ.saturating_sub(began.elapsed());
+        let left = VERIFY_TIMEOUT.saturating_sub(began.elapsed());
         let why = match read_once(client, sidecars, sidecar, name, left).await {
             Ok(read) => return Ok(read),
             Err(why) => why,
@@ -202,12 +224,12 @@ async fn read(
             Some(busy)
         } else {
             failed += 1;
-            let again = limits.again(failed, 0).filter(|_| why.may_pass());
+            let again = limits.again(failed, 0).filter(|_| why.is_transient());
             again.map(SignedDuration::unsigned_abs)
         };
-        let wait = wait.filter(|it| began.elapsed() + *it < READ);
+        let wait = wait.filter(|it| began.elapsed() + *it < VERIFY_TIMEOUT);
         let Some(wait) = wait else { return Err(why) };
-        tracing::info!(%why, name, "the snapshot is read again later");
+        tracing::info!(%why, name, "snapshot verification failed; retrying");
         tokio::time::sleep(wait).await;
     }
 }
@@ -218,16 +240,16 @@ async fn read_once(
     sidecar: &Sidecar,
     name: &str,
     left: Duration,
-) -> Result<Read, VerifyError> {
+) -> Result<Verification, VerifyError> {
     let leading = leading::find(client, sidecars, sidecar).await;
-    let leading = leading.map_err(VerifyError::Trouble)?;
+    let leading = leading.map_err(VerifyError::Unreachable)?;
     let request = SidecarRequest::Verify(Some(name.to_owned()));
     let answer = leading.request(request, left).await;
-    let answer = answer.map_err(|error| VerifyError::Trouble(error.into()))?;
+    let answer = answer.map_err(|error| VerifyError::Unreachable(error.into()))?;
     match answer.status.as_u16() {
         200 => serde_json::from_slice(&answer.body)
-            .map_err(|error| VerifyError::Odd(format!("{error}: {}", answer.text()))),
-        status => Err(VerifyError::Says(status, answer.text())),
+            .map_err(|error| VerifyError::InvalidResponse(format!("{error}: {}", answer.text()))),
+        status => Err(VerifyError::Status(status, answer.text())),
     }
 }
 
@@ -240,7 +262,7 @@ mod tests {
     use crate::operator::ops_task::tests::Ports;
     use crate::operator::ops_task::tests::scripted::{Scripted, SnapshotBehavior};
 
-    fn asked() -> (Client, Sidecar) {
+    fn target() -> (Client, Sidecar) {
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let etcd = json!({
             "metadata": { "namespace": "n", "name": "e" },
@@ -253,7 +275,7 @@ mod tests {
 
     /// What a sidecar that answers so is taken for.
     async fn taken_for(does: SnapshotBehavior, leads: bool) -> Answered<Verifier> {
-        let (client, sidecar) = asked();
+        let (client, sidecar) = target();
         let scripted = Scripted::new(&[does]).await;
         scripted.leads(leads);
         let sidecars = Sidecars::Loopback(Ports::one("n", "e", scripted.port));
@@ -262,7 +284,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_sidecar_that_reads_another_snapshot_is_waited_for() {
-        let (client, sidecar) = asked();
+        let (client, sidecar) = target();
         let mut does = vec![SnapshotBehavior::Says(503, "a backup is being unpacked"); 20];
         let read_again = r#"{"lastRevision":7,"sizeBytes":1,"sha256":"ab"}"#;
         does.push(SnapshotBehavior::Says(200, read_again));

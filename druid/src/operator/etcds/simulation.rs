@@ -1,7 +1,9 @@
-//! The whole controller of Etcds under a simulated API server, run from seeds: watches that are lost, a death
-//! after any write, conflicts and refusals, slow volumes, edits and deletions by people at any moment, sleep
-//! and wake, two operators at a hand-over. What is in `server.rs` and `cluster.rs` does all that it may; here is
-//! what must never follow. A seed that fails prints the shortest sequence that fails as well.
+//! Seeded simulation of the whole Etcd controller against an in-memory API server. Faults include lost watches, a crash
+//! after any write, conflicts, rejected requests, slow volumes, user edits and deletions at any moment, hibernation and
+//! resumption, and two operators during a failover.
+//!
+//! `server.rs` and `cluster.rs` model the environment, and this module checks the invariants. A failing seed prints a
+//! minimized sequence that also fails.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "all of it is a test")]
 
 mod cases;
@@ -41,11 +43,11 @@ use crate::clock::SIMULATED;
 use crate::operator::object_key::ObjectKey;
 use crate::operator::workqueue::{self, BACKOFF, Next};
 
-/// The Etcds, with their members. Of upgrades one may be under way at once.
+/// The Etcds and their member counts. Only one upgrade may run at a time.
 const ETCDS: [(&str, u16); 2] = [("a", 3), ("b", 1)];
-/// Whatever can go on has come to its end by then.
+/// The time within which all unblocked work must finish.
 const BOUND: SignedDuration = SignedDuration::from_mins(20);
-/// What is so for this long is told.
+/// The status must report any state that lasts this long.
 const STATUS_LAG: SignedDuration = SignedDuration::from_secs(20);
 
 /// The requests of the operator that Gardener's role denies.
@@ -71,23 +73,23 @@ fn trace(now: Timestamp, what: std::fmt::Arguments<'_>) {
     }
 }
 
-/// What people and machines do.
+/// A user action or an injected fault.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Action {
-    /// Asks for the next release, or the old one.
+    /// Requests the next version, or the old one.
     Upgrade(usize, bool),
-    /// Asks for 3.4, 3.5 and so on.
+    /// Requests a minor version.
     Series(usize, u16),
     Pause(usize, bool),
-    /// Another quota of the database.
+    /// Changes the database quota.
     Edit(usize),
-    /// A quota that cannot be.
+    /// Sets an invalid quota.
     EditWrong(usize),
     Tls(usize),
     Sleep(usize),
-    /// With one member, whatever slept.
+    /// Resumes with one member, regardless of the hibernated size.
     Wake(usize),
-    /// To one member, whatever runs.
+    /// Scales in to one member.
     Shrink(usize),
     Grow(usize),
     DeleteSet(usize),
@@ -97,21 +99,21 @@ enum Action {
     Fail(usize, u16),
     /// For so many seconds.
     SlowVolumes(u16),
-    /// So long no snapshot begins.
+    /// Delays all snapshots for this long.
     Busy(u16),
-    /// Somebody switches authentication on: then nobody may go up.
+    /// Enables authentication, which blocks upgrades.
     Auth,
-    /// The gate takes all up, in two waves: this one first. With a pause of so many seconds.
+    /// Enables the gate with a rollout of two waves, this Etcd first, and this soak time in seconds.
     Rollout(usize, u16),
-    /// Something stands against restarts in place.
+    /// Blocks in-place restarts.
     Node(Node),
-    /// No watch tells anything.
+    /// The watches deliver no events.
     WatchOutage(u16),
-    /// So many requests are refused.
+    /// The API server rejects this many requests.
     ApiErrors(u8),
     /// After so many writes.
     Die(u8),
-    /// It hangs after so many requests while another takes over, and then makes so many more.
+    /// The operator stalls after some requests while another takes over, and then sends some more.
     Hang(u8, u8),
     /// etcd-druid's CRDs are installed, or ours again.
     PruneFields(bool),
@@ -260,7 +262,7 @@ struct Operator {
     changes: workqueue::Receiver,
     connection: Arc<ApiConnection>,
     due: BTreeMap<String, Timestamp>,
-    /// Those that a watch has told of since their last reconcile.
+    /// The Etcds with a watch event since their last reconcile.
     changed: BTreeSet<String>,
     /// The consecutive failed reconciles of each Etcd that is backing off.
     failures: BTreeMap<String, u32>,
@@ -348,19 +350,19 @@ struct Simulation {
     cluster: Arc<Mutex<FakeCluster>>,
     now: Timestamp,
     operator: Operator,
-    /// One that hangs in the middle of a reconcile, until when.
+    /// An operator that is stalled during a reconcile, and when it resumes.
     old_leader: Option<(Reconciling, Arc<ApiConnection>, Timestamp, u8)>,
     approved: bool,
     deployment: Deployment,
-    /// Until when no watch tells anything.
+    /// Until when the watches deliver no events.
     watch_outage: Timestamp,
-    /// Since when each Etcd has a quorum, or has none, and the operator could have told.
+    /// Since when the operator could have reported each Etcd's current quorum state.
     quorum: BTreeMap<&'static str, (bool, Timestamp)>,
     reconciles: BTreeMap<String, u32>,
 }
 
 impl Simulation {
-    /// `approved`: whether the operator follows changes by itself.
+    /// `approved` enables automatic reconciliation.
     fn new(seed: u64, approved: bool) -> Self {
         static SECRETS: OnceLock<[(&str, Value); 3]> = OnceLock::new();
         let now = Timestamp::from_second(1_800_000_000).unwrap();
@@ -534,10 +536,10 @@ impl Simulation {
         self.restart();
     }
 
-    /// Asks for so many members, if the API server takes that: not for more while some are leaving. Pods that
-    /// stay keep their template.
+    /// Sets the replica count, unless that is a scale-out during a scale-in, which the API server rejects. The
+    /// remaining pods keep their template.
     fn scale(&self, of: usize, many: u16) {
-        // The operator may never see a sleep that ends at once.
+        // The operator may miss a very short hibernation.
         let set = self
             .cluster()
             .server
@@ -562,7 +564,7 @@ impl Simulation {
         }
     }
 
-    /// All troubles end, and people want what can be.
+    /// Ends all faults, and makes all specs valid.
     fn end_faults(&mut self) {
         for of in 0..ETCDS.len() {
             self.edit(of, |it| {
@@ -654,7 +656,7 @@ impl Simulation {
         self.reconciles.get(etcd).copied().unwrap_or_default()
     }
 
-    /// Another operator takes over, and knows nothing.
+    /// Fails over to a new operator with empty caches.
     fn restart(&mut self) {
         self.operator = Operator::start(&self.cluster, self.approved, self.deployment);
     }
@@ -713,7 +715,7 @@ impl Simulation {
         self.operator.due.insert(etcd.to_owned(), at);
     }
 
-    /// The one that hung wakes up, and does a little before it knows that others have taken over.
+    /// The stalled operator resumes, and acts briefly before it notices the failover.
     async fn old_leader_acts(&mut self) {
         if let Some((reconciling, connection, _, more)) =
             self.old_leader.take_if(|it| it.2 <= self.now)
@@ -729,7 +731,7 @@ impl Simulation {
 
     fn check(&mut self) -> Result<(), String> {
         let now = self.now;
-        // Who is refused tries again later and later.
+        // Failed reconciles back off.
         let watch_outage = now < self.watch_outage || !self.operator.failures.is_empty();
         let mut cluster = self.cluster.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(broken) = cluster.broken.take() {
@@ -762,7 +764,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// What is not as it should be in the end; nothing if all is.
+    /// Returns how the final state differs from the desired state.
     fn open(&self) -> Option<String> {
         let cluster = self.cluster();
         for (etcd, replicas) in ETCDS {
@@ -812,7 +814,7 @@ impl Simulation {
     }
 }
 
-/// How many reconciles it took, or what was broken.
+/// Returns the number of reconciles, or the violated invariant.
 async fn play(seed: u64, events: &[Event]) -> Result<u32, String> {
     let mut it = Simulation::new(seed, !seed.is_multiple_of(3));
     let mut at = it.now + seconds(5);
@@ -851,7 +853,7 @@ async fn play(seed: u64, events: &[Event]) -> Result<u32, String> {
         }
         it.advance(bound).await?;
     }
-    // What was gathered is written, and then nothing is.
+    // Batched changes are written, and then writes must stop.
     let quiet = it.now + seconds(70);
     while it.now < quiet {
         it.advance(quiet).await?;
@@ -862,7 +864,7 @@ async fn play(seed: u64, events: &[Event]) -> Result<u32, String> {
         while it.now < idle {
             it.advance(idle).await?;
         }
-        // Idle Etcds are not reconciled, but a watch may tell of something that changes nothing.
+        // Idle Etcds are not reconciled, but a watch may report an irrelevant change.
         for (etcd, _) in ETCDS {
             it.operator.changed.insert(etcd.to_owned());
             it.reconcile(etcd).await;

@@ -1,4 +1,5 @@
-//! The cluster that an Etcd joins: it is asked before the Etcd gets pods, and whenever members of either side leave.
+//! Queries the source cluster, which an Etcd joins: before the Etcd gets pods, and whenever members of either side are
+//! removed.
 
 use druid_core::api::JoinedMember;
 use druid_core::etcd::cluster::{Answer, Observation, Process};
@@ -15,11 +16,11 @@ use crate::etcd::observe::Survey;
 use crate::etcd::{Client, Endpoint};
 use crate::operator::relay::MemberClient;
 
-/// So many URLs are tried for one answer: as many as `clientEndpoints` may have.
-const MOST_URLS: usize = 10;
+/// The maximum length of `clientEndpoints`.
+const MAX_URLS: usize = 10;
 
 impl Reconcile<'_> {
-    /// Holds the first pods back until the source is as the spec says. They get the series that it runs.
+    /// Blocks the first pods until the source cluster matches the spec. They then start on the source's minor version.
     pub(super) async fn check_source(
         &mut self,
         progress: &mut Progress,
@@ -38,7 +39,7 @@ impl Reconcile<'_> {
         {
             return Ok(());
         }
-        let (_, survey) = self.ask_at(&source.client_endpoints).await;
+        let (_, survey) = self.survey_urls(&source.client_endpoints).await;
         let listed = survey.listed.into_iter().map(|it| JoinedMember {
             name: it.name.0,
             peer_urls: it.peer_urls,
@@ -61,7 +62,7 @@ impl Reconcile<'_> {
                 let version = own_version(version).unwrap_or(version);
                 self.revisions
                     .note("source", MemberTemplate::plain(version), std::iter::empty());
-                // The condition has to be there before a pod is: it keeps the source in the spec.
+                // The condition must exist before any pod does, because it prevents removing the source from the spec.
                 self.write_status(progress).await?;
             }
             Err(why) => progress.refuse(self.key, [why.to_string()]),
@@ -69,7 +70,7 @@ impl Reconcile<'_> {
         Ok(())
     }
 
-    /// Adds the members of the source to what was seen of the Etcd's own. Returns all that can be asked.
+    /// Adds the source's members to the observation. Returns the clients of all reachable members.
     pub(super) async fn with_source(
         &mut self,
         seen: &mut Observation,
@@ -81,7 +82,7 @@ impl Reconcile<'_> {
         let mut listed = self.observed.survey.listed.clone();
         if listed.is_empty() {
             listed = self
-                .ask_at(&self.desired.spec.source.client_endpoints)
+                .survey_urls(&self.desired.spec.source.client_endpoints)
                 .await
                 .1
                 .listed;
@@ -90,10 +91,10 @@ impl Reconcile<'_> {
         let of_source: Vec<_> = source
             .filter_map(|source| listed.iter().find(|it| it.name.0 == source.name))
             .collect();
-        // All at once: each one that hangs would add its own deadline.
-        let answers = join_all(of_source.iter().map(|it| self.ask_at(&it.client_urls))).await;
+        // Query concurrently, so that the timeouts of unresponsive members do not add up.
+        let answers = join_all(of_source.iter().map(|it| self.survey_urls(&it.client_urls))).await;
         for (member, (clients, survey)) in of_source.into_iter().zip(answers) {
-            // The same name may lead to somebody else here.
+            // Match by member ID: from the operator's network, the URL may resolve to another server.
             let answers = survey.etcd.answers().find(|(_, it)| it.id == member.id);
             let found = clients
                 .into_iter()
@@ -114,15 +115,15 @@ impl Reconcile<'_> {
         members
     }
 
-    /// What answers at each of these URLs, by the URL.
-    async fn ask_at(&self, urls: &[String]) -> (Vec<(MemberName, MemberClient)>, Survey) {
+    /// Queries each URL. The results use the URL as the member name.
+    async fn survey_urls(&self, urls: &[String]) -> (Vec<(MemberName, MemberClient)>, Survey) {
         let tls = client_tls(&self.context.apis, &self.desired.spec).await;
         let client = |url: &str| {
             let endpoint = url.parse::<Endpoint>().map_err(|it| it.to_string())?;
             Client::new(endpoint, tls.as_ref()?.as_ref()).map_err(|it| it.to_string())
         };
         let (mut clients, mut unusable) = (Vec::new(), Vec::new());
-        for url in urls.iter().take(MOST_URLS) {
+        for url in urls.iter().take(MAX_URLS) {
             match client(url) {
                 Ok(client) => clients.push((MemberName(url.clone()), client.into())),
                 Err(why) => unusable.push((MemberName(url.clone()), Answer::Silent(why))),

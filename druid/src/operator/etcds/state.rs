@@ -68,17 +68,17 @@ impl StateStore {
         self.current.fill(etcd);
     }
 
-    /// Whether the ConfigMap holds the state that goes with `status`.
+    /// Returns whether the ConfigMap holds the state that goes with `status`.
     pub(super) fn is_stored(&self, etcd: &Etcd, status: &EtcdStatus) -> bool {
         self.current.updated(etcd, Some(status)) == self.stored
     }
 
-    /// Whether the API server has all of `status`, including the mirror of the state.
+    /// Returns whether the API server has all of `status`, including the mirror of the state.
     pub(super) fn is_mirrored(&self, status: &EtcdStatus) -> bool {
         self.stored_status.as_ref() == Some(status)
     }
 
-    /// Whether the status lacks the mirror of the stored state, as it does with etcd-druid's CRDs.
+    /// Returns whether the status lacks the mirror of the stored state, as it does with etcd-druid's CRDs.
     pub(super) fn is_pruned(&self) -> bool {
         let status = self.stored_status.as_ref();
         self.config_map.is_some()

@@ -1,4 +1,4 @@
-//! What there is to be of an Etcd: its objects, on the release that it runs, and its volumes.
+//! The sync step of a reconcile: applies the Etcd's objects on its current etcd version, and expands its PVCs.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -27,19 +27,20 @@ use crate::clock::now;
 use crate::operator::expiry::expiry;
 use crate::operator::workqueue::Next;
 
-/// What was brought to what it should be.
+/// Which objects were applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Applied {
-    /// The pods, and what they need. The next reconcile does the rest.
+    /// Only the StatefulSet and its prerequisites. The next reconcile applies the rest.
     Pods,
-    /// All, as far as that went.
+    /// All objects, except for the failures in [`Progress`].
     All,
 }
 
 impl Reconcile<'_> {
-    /// Says that members are added before any is: meanwhile, the API server lets nobody take some away.
+    /// Writes the `ScalingOut` condition before any member is added, so that the API server rejects a scale-in
+    /// meanwhile.
     async fn report_scaling(&mut self, progress: &Progress) -> Result<(), ReconcileError> {
-        let has = self.observed.objects.wanted();
+        let has = self.observed.objects.replicas();
         if has > 0 && self.desired.spec.running() > has {
             self.write_status(progress).await?;
         }
@@ -74,8 +75,8 @@ impl Reconcile<'_> {
         Ok(render::objects(&spec, &self.render_inputs(version)))
     }
 
-    /// Makes all that belongs to it what its spec asks for, on the release that its template is of. `is_new`: whether
-    /// this is its first reconcile ever.
+    /// Applies the effective spec, keeping the etcd version of the pod template. `is_new` marks the Etcd's first
+    /// reconcile.
     pub(super) async fn sync(
         &mut self,
         mut progress: Progress,
@@ -86,15 +87,15 @@ impl Reconcile<'_> {
         }
         self.adopt(&progress).await?;
         self.report_scaling(&progress).await?;
-        self.secrets(&mut progress).await?;
+        self.read_secrets(&mut progress).await?;
         if !is_new {
-            self.wake(&mut progress).await?;
+            self.require_all_members(&mut progress).await?;
         }
         Box::pin(self.check_source(&mut progress)).await?;
         self.check_version(&mut progress);
         let invalid = upgrade_annotation_error(&self.desired.etcd);
         let invalid = invalid.map(|cause| SpecError::InvalidUpgradeAnnotation { cause });
-        progress.impossible.extend(invalid);
+        progress.spec_errors.extend(invalid);
         let version = self.template_version();
         if progress.failures.is_empty() {
             self.pin_template_image(version);
@@ -104,7 +105,8 @@ impl Reconcile<'_> {
             }
         }
         let in_sync = &self.context.in_sync;
-        if in_sync.is_due(self.key, self.inputs(version), now()) || self.must_rewrite() {
+        if in_sync.is_due(self.key, self.render_fingerprint(version), now()) || self.must_rewrite()
+        {
             let applied = Box::pin(self.apply(version, &mut progress, is_new)).await;
             if !matches!(applied, Ok(Applied::All)) || !progress.failures.is_empty() {
                 in_sync.forget(self.key);
@@ -114,7 +116,7 @@ impl Reconcile<'_> {
             }
         }
         if progress.failures.is_empty() {
-            progress.followed = self.desired.newest;
+            progress.is_spec_applied = self.desired.newest;
             let before = self.template.clone();
             self.template = MemberTemplate {
                 version,
@@ -132,27 +134,28 @@ impl Reconcile<'_> {
             }
             self.note_revision();
             self.restart_outdated_pods()?;
-            progress.impossible.extend(self.grow().await?);
+            progress.spec_errors.extend(self.expand_volumes().await?);
         }
         Ok(Continue(progress))
     }
 
-    /// Whether the StatefulSet has yet to be rewritten for a requested reconcile. Gardener's webhook sets zones and
-    /// tolerations only when the StatefulSet is written.
+    /// Returns whether the StatefulSet must still be rewritten for a requested reconcile. Gardener's webhook sets zones
+    /// and tolerations only when the StatefulSet is written.
     fn must_rewrite(&self) -> bool {
         let etcd = &self.desired.etcd;
         is_reconcile_requested(etcd) && self.cache.rewritten != etcd.metadata.generation
     }
 
-    /// A fingerprint of all that its objects are rendered from, and of the StatefulSet as it is.
-    fn inputs(&self, version: Version) -> u64 {
+    /// Returns a fingerprint of all render inputs and of the observed StatefulSet.
+    fn render_fingerprint(&self, version: Version) -> u64 {
         let mut hasher = DefaultHasher::new();
         let set = self.observed.objects.set.iter().map(|it| &it.metadata);
         for it in set.chain([&self.desired.etcd.metadata]) {
             (&it.uid, it.generation, &it.labels, &it.annotations).hash(&mut hasher);
             it.owner_references.as_ref().map(Vec::len).hash(&mut hasher);
         }
-        // One generation stands for two specs, the newest and the one before, and for members that have yet to leave.
+        // The generation is not enough: the effective spec can be the previous one, or include members that are
+        // leaving.
         (
             self.desired.newest,
             self.desired.spec.replicas,
@@ -189,15 +192,15 @@ impl Reconcile<'_> {
         }
         // Rendered objects are large, and many reconciles wait for the API server at once.
         drop(objects);
-        let held = !progress.failures.is_empty();
+        let is_blocked = !progress.failures.is_empty();
         let all: Vec<_> = all
             .into_iter()
-            .filter(|it| !held || it.component != Component::StatefulSet)
+            .filter(|it| !is_blocked || it.component != Component::StatefulSet)
             .collect();
         let apis = &self.context.apis;
-        // Only the first reconcile hopes that nothing is there: one that ended early left something.
-        if !held && is_new && self.observed.objects.set.is_none() {
-            progress.failures = children::begin(apis, self.owner(), &all).await?;
+        // Only the first reconcile assumes that no object exists. An interrupted reconcile may have created some.
+        if !is_blocked && is_new && self.observed.objects.set.is_none() {
+            progress.failures = children::bootstrap(apis, self.owner(), &all).await?;
             if progress.failures.is_empty() {
                 return Ok(Applied::Pods);
             }
@@ -209,7 +212,7 @@ impl Reconcile<'_> {
         if progress.failures.is_empty() {
             self.observed.objects =
                 cluster_objects(&self.context.apis, self.key, &self.desired.spec).await?;
-            self.forget_addresses().await?;
+            self.delete_stale_leases().await?;
             self.observed.fresh = false;
             let etcd = &self.desired.etcd;
             self.cache.rewritten = etcd
@@ -220,8 +223,8 @@ impl Reconcile<'_> {
         Ok(Applied::All)
     }
 
-    /// Deletes the Leases of members that somebody else ran, and that the spec lists no more.
-    async fn forget_addresses(&self) -> Result<(), ReconcileError> {
+    /// Deletes the Leases of externally managed members that the spec no longer lists.
+    async fn delete_stale_leases(&self) -> Result<(), ReconcileError> {
         if self.desired.spec.addresses.is_empty() {
             return Ok(());
         }
@@ -245,22 +248,22 @@ impl Reconcile<'_> {
         Ok(())
     }
 
-    /// Looks at the Secrets that it refers to: those that a Local store needs, when certificates expire,
-    /// and which are missing. With one missing, no pod could start again, so none is touched.
-    async fn secrets(&mut self, progress: &mut Progress) -> Result<(), ReconcileError> {
-        let mut there = BTreeSet::new();
+    /// Reads the referenced Secrets for the host path of a Local backup store and for certificate expiry times. A
+    /// missing Secret blocks all changes to pods, because a restarted pod could not start.
+    async fn read_secrets(&mut self, progress: &mut Progress) -> Result<(), ReconcileError> {
+        let mut existing = BTreeSet::new();
         let pods = self.desired.spec.pods.as_ref();
         let certificates = pods.map(render::certificates).unwrap_or_default();
         let mut expiries = Expiries::new();
         for reference in render::secret_references(&self.desired.etcd) {
             let name = &reference.name;
-            if there.contains(name) {
+            if existing.contains(name) {
                 continue;
             }
             let Some(secret) = self.context.apis.secret(&self.key.namespace, name).await? else {
                 continue;
             };
-            there.insert(name.clone());
+            existing.insert(name.clone());
             for of in certificates.iter().filter(|it| it.secret == name) {
                 if let Some(expires) = expiry(&secret, of) {
                     expiries.insert((name.clone(), of.key.to_owned()), expires);
@@ -282,22 +285,22 @@ impl Reconcile<'_> {
             }
         }
         progress.expiries = Some(expiries);
-        let missing = render::missing_secrets(&self.desired.etcd, &there);
+        let missing = render::missing_secrets(&self.desired.etcd, &existing);
         progress.refuse(self.key, missing.iter().map(Diagnostic::with_remedy));
         Ok(())
     }
 
-    /// Sees that no fewer members run than the cluster has: they may have no quorum. Whoever goes from three
-    /// to none and on to one may be reported only when it is one.
-    async fn wake(&self, progress: &mut Progress) -> Result<(), ReconcileError> {
-        let scales = self.observed.objects.wanted() != self.desired.spec.replicas;
-        let wakes = scales || self.observed.objects.pods.is_empty();
-        // The cluster itself says that it has no other members any more.
-        let left = progress
-            .scales
+    /// Refuses to run fewer pods than the cluster has members, because they may have no quorum. Scaling from 3 to 0 and
+    /// then to 1 can be detected only at the second step.
+    async fn require_all_members(&self, progress: &mut Progress) -> Result<(), ReconcileError> {
+        let is_scaling = self.observed.objects.replicas() != self.desired.spec.replicas;
+        let starts_pods = is_scaling || self.observed.objects.pods.is_empty();
+        // The member list has confirmed that the surplus members were removed.
+        let has_scaled_in = progress
+            .scale_in
             .as_ref()
             .is_some_and(|it| it.waits.is_none());
-        if !wakes || left || self.desired.spec.running() == 0 {
+        if !starts_pods || has_scaled_in || self.desired.spec.running() == 0 {
             return Ok(());
         }
         let leases = self.context.apis.leases(self.key).await?;
@@ -312,9 +315,9 @@ impl Reconcile<'_> {
         Ok(())
     }
 
-    /// Lets volumes grow to what is asked for. A StatefulSet keeps what it once said of them. Returns why some
-    /// stay as they are.
-    async fn grow(&mut self) -> Result<Vec<SpecError>, ReconcileError> {
+    /// Expands the PVCs directly, because a StatefulSet's volume claim template is immutable. Returns an error for each
+    /// PVC that cannot be resized.
+    async fn expand_volumes(&mut self) -> Result<Vec<SpecError>, ReconcileError> {
         let Ok(pods) = &self.desired.spec.pods else {
             return Ok(Vec::new());
         };
@@ -348,9 +351,9 @@ impl Reconcile<'_> {
                 continue;
             };
             let problem = match growth(&claim, wanted) {
-                Growth::Enough => continue,
-                Growth::Not(problem) => problem,
-                Growth::Grows(patch) => match apis.change(namespace, &kind, &name, &patch).await {
+                Growth::Unchanged => continue,
+                Growth::CannotShrink(problem) => problem,
+                Growth::Expand(patch) => match apis.change(namespace, &kind, &name, &patch).await {
                     Ok(()) => continue,
                     Err(error) if error.status().is_some_and(|it| it != 409 && it < 500) => {
                         SpecError::VolumeStays {

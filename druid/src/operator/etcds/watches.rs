@@ -1,5 +1,4 @@
-//! The watches of the controller: of each object they keep only what says whether its Etcd has to
-//! be reconciled.
+//! The Etcd controller's watches. They cache only enough of each object to detect that its Etcd needs a reconcile.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
@@ -27,7 +26,7 @@ use crate::operator::store::{CachedObject, Store, listen, part_of};
 use crate::operator::watch::{Trimmed, map_event, watch, watch_config};
 use crate::operator::workqueue::{self, Cause, Urgency};
 
-/// So many objects are listed at once that are parsed into mere JSON, which takes several times the memory.
+/// The page size for untyped objects, which take several times the memory of typed ones.
 const UNTYPED_PAGE: u32 = 50;
 
 /// Watches Etcds, and returns their cache.
@@ -96,7 +95,7 @@ pub(super) fn watch_children(context: &Arc<Context>) -> Store<WatchedLease> {
     listen(leases, drifted)
 }
 
-/// The status of a disruption budget changes with every pod, and says nothing that the pods do not.
+/// Drops the status. A disruption budget's status changes with every pod, which the pod watch already reports.
 fn without_status(mut object: DynamicObject) -> DynamicObject {
     if let Some(fields) = object.data.as_object_mut() {
         fields.remove("status");
@@ -104,7 +103,7 @@ fn without_status(mut object: DynamicObject) -> DynamicObject {
     object
 }
 
-/// Whom to tell of an Etcd whose objects may no longer be as they are rendered.
+/// Returns a sender that marks an Etcd's objects as possibly drifted, and then queues the Etcd.
 fn drift(context: Arc<Context>) -> workqueue::Sender {
     let (drifted, mut all) = workqueue::channel();
     tokio::spawn(async move {
@@ -120,7 +119,7 @@ fn drift(context: Arc<Context>) -> workqueue::Sender {
     drifted
 }
 
-/// Of an Etcd: what a person writes, and how urgent its reconciles are.
+/// A fingerprint of an Etcd's user-controlled fields, and the urgency of its reconciles.
 #[derive(Clone, Debug)]
 pub(super) struct WatchedEtcd {
     written: (Box<str>, i64, u64),
@@ -159,12 +158,12 @@ impl CachedObject for WatchedEtcd {
     }
 }
 
-/// A member that is being replaced comes first: it is down, maybe. Then what somebody waits for.
+/// Ranks an Etcd with a restarting member first, because that member may be down. Pending user requests come next.
 fn urgency(etcd: &Etcd) -> Urgency {
     let status = etcd.status.as_ref();
     let upgrade = status.and_then(|it| it.upgrade.as_ref());
-    let followed = status.is_some_and(|it| it.observed_generation == etcd.metadata.generation);
-    let asked = is_reconcile_requested(etcd) || etcd.metadata.deletion_timestamp.is_some();
+    let is_observed = status.is_some_and(|it| it.observed_generation == etcd.metadata.generation);
+    let is_requested = is_reconcile_requested(etcd) || etcd.metadata.deletion_timestamp.is_some();
     let is_not = |kind| {
         status
             .and_then(|it| find(it, kind))
@@ -172,14 +171,14 @@ fn urgency(etcd: &Etcd) -> Urgency {
     };
     if upgrade.is_some_and(|it| it.record.as_ref().is_some_and(|it| it.current.is_some())) {
         Urgency::Disrupted
-    } else if !followed || asked || is_not(Kind::UpgradeComplete) {
+    } else if !is_observed || is_requested || is_not(Kind::UpgradeComplete) {
         Urgency::Awaited
     } else {
         Urgency::Routine
     }
 }
 
-/// Of what belongs to an Etcd: whether it is as it was.
+/// The fingerprint of an object that an Etcd owns.
 #[derive(Clone, Debug, PartialEq)]
 struct WatchedChild {
     etcd: Box<str>,
@@ -207,7 +206,7 @@ impl CachedObject for WatchedChild {
     }
 }
 
-/// The fingerprint of an object, but for what changes by itself. In one run of the program.
+/// Hashes an object without its volatile fields. The value is stable only within one process.
 fn content(object: &DynamicObject) -> u64 {
     let mut hasher = DefaultHasher::new();
     (ownership(&object.metadata), &object.metadata.annotations).hash(&mut hasher);
@@ -215,7 +214,7 @@ fn content(object: &DynamicObject) -> u64 {
     hasher.finish()
 }
 
-/// The fingerprint of which object it is, whose, and whether it stays.
+/// Hashes an object's UID, labels, owners and deletion state.
 fn ownership(metadata: &ObjectMeta) -> u64 {
     let mut hasher = DefaultHasher::new();
     (&metadata.uid, &metadata.labels).hash(&mut hasher);
@@ -232,7 +231,7 @@ fn hash(value: &Value, hasher: &mut DefaultHasher) {
             object.len().hash(hasher);
             for (name, value) in object {
                 name.hash(hasher);
-                // A probe that is asked again and again says the same.
+                // A repeated probe is not a change.
                 if name != "lastProbeTime" {
                     hash(value, hasher);
                 }
@@ -251,11 +250,11 @@ fn hash(value: &Value, hasher: &mut DefaultHasher) {
     }
 }
 
-/// Of a lease: who holds it. When it was renewed matters only after a pause.
+/// The summary of a Lease. A renewal triggers a reconcile only after a long pause.
 #[derive(Clone, Debug)]
 pub(super) struct WatchedLease {
     etcd: Box<str>,
-    /// All that the operator renders of it.
+    /// Covers all fields that the operator renders.
     ownership: u64,
     held: u64,
     pub(super) renewed: Option<Timestamp>,
@@ -294,7 +293,7 @@ impl CachedObject for WatchedLease {
 
     fn matters(&self, next: &Self) -> bool {
         let paused = match (self.renewed, next.renewed) {
-            // A little less than that: the renewal took its time to arrive.
+            // Slightly below the threshold, to allow for the latency of the renewal.
             (Some(before), Some(after)) => after.duration_since(before) > self.unknown / 12 * 11,
             (before, after) => before.is_some() != after.is_some(),
         };
@@ -306,7 +305,7 @@ impl CachedObject for WatchedLease {
     }
 }
 
-/// Of a task that belongs to an Etcd: how far it is.
+/// The state of a task that an Etcd owns.
 #[derive(Clone, Debug, PartialEq)]
 struct WatchedTask {
     etcd: Box<str>,

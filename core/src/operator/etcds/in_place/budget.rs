@@ -15,20 +15,20 @@ use crate::upgrade::Replacement;
 /// A restart that was decided longer ago has been abandoned, for example by a pause.
 const PATCH_TIMEOUT: SignedDuration = SignedDuration::from_secs(30);
 
-/// `minAvailable` while a member restarts in place. `None` for a single member, which has no quorum to protect.
+/// Returns `minAvailable` while a member restarts in place. `None` for a single member, which has no quorum to protect.
 pub fn min_available(spec: &Spec) -> Option<i32> {
     (spec.replicas > 1).then(|| i32::from(spec.quorum()) + 1)
 }
 
-/// Whether the patch of this outdated pod is about to follow. An operator that resumes after a crash must not restore
-/// the budget only to tighten it again.
+/// Returns whether the patch of this outdated pod is about to follow. An operator that resumes after a crash must not
+/// restore the budget only to tighten it again.
 pub fn is_patch_due(pod: &Pod, replacement: &Replacement, now: Timestamp) -> bool {
     pod.metadata.deletion_timestamp.is_none()
         && replacement.failed.is_none()
         && now.duration_since(replacement.since) < PATCH_TIMEOUT
 }
 
-/// Whether the budget may count this pod as available although its etcd is stopping.
+/// Returns whether the budget may count this pod as available although its etcd is stopping.
 pub fn is_restarting(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_none() && Patched::of(pod).is_pending(pod)
 }

@@ -1,5 +1,5 @@
-//! Whether a running pod has the configuration of the new release. kubelet brings a mounted ConfigMap up to date once
-//! a minute, or when the pod changes.
+//! Checks that a running pod has mounted the new version's configuration. kubelet refreshes a mounted ConfigMap once a
+//! minute, or when the pod changes.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
@@ -11,10 +11,11 @@ use crate::api::names;
 use crate::etcd::cluster::Answered;
 use crate::operator::render::file_checksum;
 
-/// From the change of the pod until the file is there.
-const REFRESH: SignedDuration = SignedDuration::from_secs(15);
+/// How long kubelet may take to refresh the file after the pod has changed.
+const REFRESH_TIMEOUT: SignedDuration = SignedDuration::from_secs(15);
 
-/// Judges the file that the pod's sidecar shows. The patch, if there is one, makes kubelet look at the pod.
+/// Compares the mounted configuration with the template's checksum. The returned patch, if any, makes kubelet refresh
+/// the mount.
 pub fn judge(
     pod: &Pod,
     mounted: &Answered<String>,
@@ -35,16 +36,17 @@ pub fn judge(
         }
         Answered::Known(_) => {}
     }
-    let pending = Patchability::Pending("kubelet mounts the new configuration".to_owned());
-    let asked = pod
+    let pending = Patchability::Pending("kubelet is mounting the new configuration".to_owned());
+    let requested_at = pod
         .metadata
         .annotations
         .as_ref()
         .and_then(|it| it.get(names::CONFIG_REFRESH));
-    let asked = asked.and_then(|it| it.strip_prefix(wanted)?.trim().parse::<Timestamp>().ok());
+    let requested_at =
+        requested_at.and_then(|it| it.strip_prefix(wanted)?.trim().parse::<Timestamp>().ok());
     // A much older request is from before a pause or a revert, which restored the old configuration.
-    match asked.filter(|at| now.duration_since(*at).abs() <= REFRESH * 2) {
-        Some(at) if now.duration_since(at).abs() > REFRESH => {
+    match requested_at.filter(|at| now.duration_since(*at).abs() <= REFRESH_TIMEOUT * 2) {
+        Some(at) if now.duration_since(at).abs() > REFRESH_TIMEOUT => {
             never("kubelet has not mounted it in time")
         }
         Some(_) => (pending, None),

@@ -7,16 +7,15 @@ use crate::problem::Diagnostic;
 /// Whether a pod can be patched.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Patchability {
-    /// It can.
     Ready,
-    /// Not yet, for this reason. A deadline ends it, or the end of a pull.
+    /// Undecided for this reason, until a timeout expires or an image pull ends.
     Pending(String),
-    /// It cannot.
     Never(Fallback),
 }
 
 impl Patchability {
-    /// That of a pod, and that of the images on its node. A pod that is to be replaced waits for the pull, too.
+    /// Combines a pod's result with the result for the images on its node. A pod that will be replaced also waits for
+    /// the pull.
     #[must_use]
     pub fn with_images(self, images: Self) -> Self {
         match (self, images) {
@@ -26,31 +25,29 @@ impl Patchability {
     }
 }
 
-/// Why a pod is replaced instead of patched. The upgrade goes on all the same.
+/// Why a pod is replaced instead of patched. The upgrade continues in either case.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Fallback {
     /// The StatefulSet's controller would delete other pods meanwhile.
     #[error("the update strategy of its StatefulSet is not OnDelete")]
     UpdateStrategy,
-    /// Nothing else of a pod can be patched.
-    #[error("its template has changed in more than the images of the release")]
+    /// The rest of a pod's spec is immutable.
+    #[error("the pod template has changes other than the new version's images")]
     TemplateDiffers,
-    /// By a webhook, or by hand.
-    #[error("somebody changes the images of pods")]
+    #[error("an admission webhook or a manual edit has changed the pod's images")]
     ImagesRewritten,
-    /// The registry would be asked while etcd is stopped.
-    #[error("its images are pulled at every start")]
+    /// kubelet would contact the registry while etcd is stopped.
+    #[error("its imagePullPolicy is Always")]
     PullsAlways,
     /// The image check found no evidence for or against the images.
     #[error("the new images could not be checked on its node: {0}")]
     ImageCheckFailed(String),
-    /// What the sidecar has said.
-    #[error("its sidecar does not show the new configuration: {0}")]
+    #[error("its sidecar does not report the new configuration: {0}")]
     ConfigNotMounted(String),
-    /// It was patched, to no effect.
+    /// The patch had no effect.
     #[error("kubelet has not started its containers with their new images in time")]
     NotRestarted,
-    /// What the API server has said.
+    /// The API server rejected a request.
     #[error("{0}")]
     Refused(String),
 }
@@ -71,17 +68,17 @@ impl Diagnostic for Fallback {
 
     fn remedy(&self) -> String {
         match self {
-            Self::UpdateStrategy => "leave the strategy to the operator",
-            Self::TemplateDiffers => "change the spec and the release one after the other",
-            Self::ImagesRewritten => "name the mirror in the operator's image vector",
-            Self::PullsAlways => "exempt members from the admission that sets imagePullPolicy",
+            Self::UpdateStrategy => "let the operator manage the update strategy",
+            Self::TemplateDiffers => "change the spec and the etcd version in separate steps",
+            Self::ImagesRewritten => "specify the registry mirror in the operator's image vector",
+            Self::PullsAlways => "exempt the member pods from the admission controller that sets imagePullPolicy",
             Self::ImageCheckFailed(_) => {
-                "use druid's images, and leave room for the Job on the node and in the ResourceQuota"
+                "use druid's images, and leave capacity for the Job on the node and in the ResourceQuota"
             }
-            Self::ConfigNotMounted(_) => "run the sidecar of this druid",
-            Self::NotRestarted => "see to the kubelet of its node",
+            Self::ConfigNotMounted(_) => "run this version of druid as the sidecar",
+            Self::NotRestarted => "check kubelet on the pod's node",
             Self::Refused(_) => {
-                "let the operator read ControllerRevisions, create Jobs and patch pods"
+                "grant the operator RBAC permissions to read ControllerRevisions, create Jobs and patch pods"
             }
         }
         .to_owned()

@@ -1,4 +1,4 @@
-//! The patch of a pod's images, and how far kubelet is with it.
+//! Builds the patch of a pod's images, and tracks kubelet's progress with it.
 
 use std::collections::BTreeMap;
 
@@ -14,15 +14,15 @@ use crate::api::names;
 use crate::operator::render::deviations::UPDATE_STRATEGY;
 
 /// kubelet gives each of two containers 30 s to stop, one after the other.
-const RESTART: SignedDuration = SignedDuration::from_secs(90);
+const RESTART_TIMEOUT: SignedDuration = SignedDuration::from_secs(90);
 
-/// What a pod was like when it was last patched. It is written into the pod by that very patch.
+/// The state of a pod at its last patch. The same patch stores this value in an annotation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Patched {
-    /// How often it was; 0 for never.
+    /// How many times the pod has been patched.
     pub count: u32,
     at: Timestamp,
-    /// Those that got another image, by name.
+    /// The containers whose image changed, by name.
     containers: BTreeMap<String, OldContainer>,
 }
 
@@ -33,7 +33,7 @@ struct OldContainer {
 }
 
 impl Patched {
-    /// That of a pod.
+    /// Reads the pod's annotation.
     pub fn of(pod: &Pod) -> Self {
         let annotations = pod.metadata.annotations.as_ref();
         let text = annotations.and_then(|it| it.get(names::PATCHED));
@@ -41,8 +41,8 @@ impl Patched {
             .unwrap_or_default()
     }
 
-    /// Whether this is still the container of before the patch. The image in a status proves nothing: it may be any
-    /// name of the same digest.
+    /// Returns whether this is still the container from before the patch. The image in a container status is no
+    /// evidence: it can be any name with the same digest.
     pub fn is_old(&self, status: &ContainerStatus) -> bool {
         self.containers
             .get(&status.name)
@@ -52,18 +52,18 @@ impl Patched {
             })
     }
 
-    /// Whether kubelet has yet to start a container with its new image. The old etcd may still answer.
+    /// Returns whether kubelet has yet to start a container with its new image. The old etcd may still respond.
     pub fn is_pending(&self, pod: &Pod) -> bool {
         statuses(pod).any(|it| self.is_old(it))
     }
 
-    /// Whether that has taken so long that another pod is the better hope.
+    /// Returns whether the restart has timed out, so that the pod should be replaced.
     pub fn is_overdue(&self, pod: &Pod, now: Timestamp) -> bool {
         let stays = pod.metadata.deletion_timestamp.is_none();
-        stays && self.is_pending(pod) && now.duration_since(self.at) > RESTART
+        stays && self.is_pending(pod) && now.duration_since(self.at) > RESTART_TIMEOUT
     }
 
-    /// How often a container was started again with the image that it has now.
+    /// Returns how often a container has restarted with its current image.
     pub fn restarts(&self, status: &ContainerStatus) -> u32 {
         let before = self
             .containers
@@ -94,19 +94,18 @@ pub(super) fn image<'a>(spec: Option<&'a PodSpec>, container: &str) -> Option<&'
         .as_deref()
 }
 
-/// The template of a StatefulSet's pods.
 pub fn template_of(set: &StatefulSet) -> Option<&PodTemplateSpec> {
     set.spec.as_ref().map(|it| &it.template)
 }
 
-/// Whether a pod has the images of a template. It may have more containers: webhooks add some.
+/// Returns whether a pod has the images of a template, ignoring containers that webhooks have added.
 pub fn has_images(pod: &Pod, template: &PodTemplateSpec) -> bool {
     containers(template.spec.as_ref())
         .all(|it| image(pod.spec.as_ref(), &it.name) == it.image.as_deref())
 }
 
-/// Whether a patch makes of a pod all that the StatefulSet's template asks for. Template is compared with template:
-/// what admission has added to the pod stays in it.
+/// Checks that patching the images is enough to update the pod. The old and new templates are compared, so anything
+/// that admission added to the pod is ignored and kept.
 pub fn check(pod: &Pod, revision: &ControllerRevision, set: &StatefulSet) -> Result<(), Fallback> {
     let strategy = set
         .spec
@@ -135,7 +134,7 @@ pub fn check(pod: &Pod, revision: &ControllerRevision, set: &StatefulSet) -> Res
     Ok(())
 }
 
-/// A template without what [`patch`] writes.
+/// Returns the template without the fields that [`patch`] writes.
 fn unpatchable(template: &PodTemplateSpec, pod: &Pod) -> PodTemplateSpec {
     let mut rest = template.clone();
     let annotations = &mut rest.metadata.get_or_insert_default().annotations;
@@ -168,8 +167,8 @@ fn evictable_volumes(metadata: &ObjectMeta) -> Option<&String> {
     metadata.annotations.as_ref()?.get(names::EVICTABLE_VOLUMES)
 }
 
-/// The strategic merge patch that makes a pod one of `revision`, if it still is as it was seen. Images and label
-/// change in one write, so no crash leaves a pod whose label names other images than it has.
+/// Returns the strategic merge patch that moves a pod to `revision`, provided that the pod is unchanged. Images and
+/// revision label change in one write, so a crash cannot leave them inconsistent.
 pub fn patch(pod: &Pod, template: &PodTemplateSpec, revision: &str, now: Timestamp) -> Value {
     let wanted = template.spec.clone().unwrap_or_default();
     let changes = |name: &str| {
@@ -193,7 +192,7 @@ pub fn patch(pod: &Pod, template: &PodTemplateSpec, revision: &str, now: Timesta
             .collect()
     };
     let mut spec = json!({ "containers": images(&wanted.containers) });
-    // They run again when the node is restarted.
+    // Init containers run again after a node restart.
     if let Some(init) = &wanted.init_containers {
         spec["initContainers"] = images(init);
     }

@@ -1,6 +1,6 @@
-//! The life of the members of a cluster that is to have fewer, and more again, within small bounds: pods die and
-//! come back at any moment, a volume is lost, a sidecar does not reach the API server, and people change their
-//! minds. The operator decides by [`decide`], and each member before it starts by the rules of the sidecar.
+//! A bounded state search of scaling in and out. At any moment a pod can crash or restart, a volume can be lost, a
+//! sidecar can lose the API server, and the user can change the replica count. The model uses the real [`decide`] and
+//! the sidecar's real start decision.
 
 mod moving;
 
@@ -15,21 +15,21 @@ use crate::sidecar::history::PeerHistory;
 use crate::sidecar::initialize::{self as start, Action, Cluster, Decision, OnDemand};
 use crate::sidecar::lease::RunHistory;
 
-/// What is relied on. Without any of them the search has to find a fault.
+/// The guard to disable. The search must find a violation without any one of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum DisabledGuard {
     Nothing,
-    /// Every member passes for well.
+    /// Every member counts as healthy.
     Health,
-    /// It is not known who leads.
+    /// The leader is unknown.
     Leader,
-    /// Members are not told that they have left.
+    /// The Leases of removed members are not marked.
     Telling,
-    /// A member whose Lease cannot be read passes for one that was told nothing.
+    /// An unreadable Lease counts as unmarked.
     Lease,
     /// Members that join are configured as those of a new cluster.
     Origin,
-    /// Members join whoever else is in the cluster.
+    /// Members join regardless of the current member list.
     UnknownMembers,
 }
 
@@ -43,7 +43,7 @@ enum MemberRole {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Disk {
     Empty,
-    /// It lacks the last write.
+    /// The data lacks the last write.
     Behind,
     Whole,
 }
@@ -53,7 +53,7 @@ struct Member {
     runs: bool,
     disk: Disk,
     role: MemberRole,
-    /// Whether its Lease says that it has left.
+    /// Whether the member's Lease marks it as leaving.
     is_leaving: bool,
 }
 
@@ -63,14 +63,13 @@ const MEMBERS: usize = 3;
 struct ModelState {
     members: [Member; MEMBERS],
     leader: Option<usize>,
-    /// How many members people want, how many the last spec that was followed had, and how many pods there are
-    /// to be.
+    /// The replica counts of the latest spec, the last applied spec and the StatefulSet.
     wanted: usize,
     followed: usize,
     pods: usize,
-    /// Whether the condition says `ScalingIn`: then nobody may ask for more.
+    /// Whether the condition has the reason `ScalingIn`, which forbids a scale-out.
     announced: bool,
-    /// Whether the operator has seen that all have left, and is about to let their pods go.
+    /// Whether the operator has observed all removals, and is about to delete the pods.
     left: bool,
     /// How many volumes may still be lost.
     losses: u8,
@@ -113,7 +112,7 @@ impl ModelState {
         running * 2 > all
     }
 
-    /// What the cluster does by itself.
+    /// Applies the transitions that need no operator.
     fn settle(mut self) -> Result<Self, Fault> {
         let votes = |it: &Member| it.runs && it.role == MemberRole::Voter;
         if !self.serves() {
@@ -207,7 +206,7 @@ impl ModelState {
         }
     }
 
-    /// The next thing that the operator does.
+    /// Applies the operator's next step.
     fn operates(mut self, without: DisabledGuard) -> Result<Self, Fault> {
         if self.left {
             if (self.wanted..MEMBERS).any(|it| self.members[it].role == MemberRole::Voter) {
@@ -238,7 +237,7 @@ impl ModelState {
         match step {
             Step::Wait(_) => self.announced = false,
             Step::Done if self.wanted < self.followed => {
-                // One that was wanted back for a moment may be about to join.
+                // If the scale-in was briefly reverted, a member may be about to rejoin.
                 let leaving = &mut self.members[self.wanted..];
                 self.left =
                     without == DisabledGuard::Telling || leaving.iter().all(|it| it.is_leaving);
@@ -253,7 +252,7 @@ impl ModelState {
                 self.tidies();
                 self.announced = self.members.iter().any(|it| it.is_leaving);
             }
-            // Nobody may ask for more from here on.
+            // The API server rejects a scale-out from here on.
             Step::MoveLeader { .. } | Step::Remove(_) if !self.announced => self.announced = true,
             Step::MoveLeader { to, .. } => {
                 self.leader = (0..MEMBERS).find(|it| name(*it) == to);
@@ -279,7 +278,7 @@ impl ModelState {
         Ok(self)
     }
 
-    /// Takes back what members are told that stay, or whose pods are gone.
+    /// Clears the marks of members that stay, or whose pods are gone.
     fn tidies(&mut self) {
         for (at, member) in self.members.iter_mut().enumerate() {
             let gone = at >= self.pods && !member.runs && member.role == MemberRole::None;
@@ -289,7 +288,7 @@ impl ModelState {
         }
     }
 
-    /// What a member finds before it starts. `api`: whether it can read its Lease.
+    /// Models a member's view before it starts. `api` is whether it can read its Lease.
     fn inputs(&self, at: usize, api: bool, without: DisabledGuard) -> start::StartInputs {
         let member = self.members[at];
         let unread = !api && without != DisabledGuard::Lease;
@@ -348,11 +347,11 @@ impl ModelState {
         self
     }
 
-    /// Everything that can happen next.
+    /// Returns all successor states.
     fn next(self, without: DisabledGuard) -> Result<Vec<Self>, Fault> {
         let mut next = vec![self.operates(without)?];
         for wanted in [1, MEMBERS] {
-            // What the API server lets people ask for.
+            // The replica changes that the API server accepts.
             if wanted <= self.wanted || !self.announced {
                 next.push(Self { wanted, ..self });
             }
@@ -402,7 +401,7 @@ impl ModelState {
         seated && !self.announced && (self.pods, self.followed) == (self.wanted, self.wanted)
     }
 
-    /// Nothing goes wrong any more, and nobody changes his mind: the members are as many as are asked for.
+    /// Checks convergence: without further faults or spec changes, the cluster reaches the desired size.
     fn ends(mut self, without: DisabledGuard) -> Result<(), Fault> {
         for _ in 0..30 {
             if self.is_done() {
@@ -430,7 +429,7 @@ impl ModelState {
     }
 }
 
-/// Goes everywhere. `Err`: the first fault; else how many states there are.
+/// Explores all states. Returns their number, or the first violation.
 fn search(without: DisabledGuard) -> Result<usize, String> {
     let start = ModelState::new();
     let (mut seen, mut todo) = (HashSet::from([start]), vec![start]);
@@ -447,14 +446,14 @@ fn search(without: DisabledGuard) -> Result<usize, String> {
 }
 
 #[test]
-fn members_leave_and_come_back_and_those_that_are_left_always_have_a_quorum() {
+fn scaling_in_and_out_never_loses_quorum() {
     let states = search(DisabledGuard::Nothing).unwrap();
     println!("{states} states");
     assert!(states > 1000, "{states}");
 }
 
 #[test]
-fn the_search_finds_what_each_guard_is_for() {
+fn the_search_finds_a_violation_without_each_guard() {
     for (without, fault) in [
         (DisabledGuard::Health, "the quorum is lost"),
         (DisabledGuard::Leader, "the leader is removed"),

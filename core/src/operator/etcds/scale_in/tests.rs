@@ -3,7 +3,7 @@ use crate::etcd::cluster::AlarmKind;
 use crate::problem::Diagnostic as _;
 use druid_upgrade::examples::{self, Changed as _, OLD, name};
 
-/// What a comparison of all data finds.
+/// Returns the result of a hash comparison.
 pub(super) fn hashes(same: bool) -> DeepReads {
     DeepReads::Data(if same {
         Hashes::Equal {
@@ -18,7 +18,7 @@ pub(super) fn hashes(same: bool) -> DeepReads {
     })
 }
 
-/// Three members that are well, of which `m1` leads, and the data was compared.
+/// Returns three healthy members with matching hashes. `m1` is the leader.
 fn seen() -> Observation {
     Observation {
         deep_reads: hashes(true),
@@ -27,7 +27,7 @@ fn seen() -> Observation {
     }
 }
 
-/// What comes next if these stay.
+/// Returns the next step if the members in `stay` remain.
 fn next(seen: &Observation, stay: &[u64]) -> Step {
     let (stay, leave): (BTreeSet<_>, _) = (1..=5).partition(|it| stay.contains(it));
     decide(&ScaleInInputs {
@@ -41,14 +41,14 @@ fn next(seen: &Observation, stay: &[u64]) -> Step {
     })
 }
 
-fn leaves(step: Step) -> Option<MemberName> {
+fn removed_member(step: Step) -> Option<MemberName> {
     let Step::Remove(member) = step else {
         return None;
     };
     Some(member.name)
 }
 
-fn waits(step: Step) -> &'static str {
+fn blocker_code(step: Step) -> &'static str {
     let Step::Wait(why) = step else {
         panic!("{step:?}");
     };
@@ -57,10 +57,10 @@ fn waits(step: Step) -> &'static str {
 }
 
 #[test]
-fn the_last_follower_leaves_first_and_the_leader_last_after_it_has_handed_over() {
+fn followers_are_removed_first_and_the_leader_after_a_leadership_transfer() {
     let mut seen = seen();
-    assert_eq!(leaves(next(&seen, &[1])), Some(name(3)));
-    assert_eq!(leaves(next(&seen, &[2])), Some(name(3)));
+    assert_eq!(removed_member(next(&seen, &[1])), Some(name(3)));
+    assert_eq!(removed_member(next(&seen, &[2])), Some(name(3)));
     assert_eq!(next(&seen, &[1, 2, 3]), Step::Done);
     let Answered::Known(listed) = &mut seen.etcd.membership else {
         panic!()
@@ -68,23 +68,23 @@ fn the_last_follower_leaves_first_and_the_leader_last_after_it_has_handed_over()
     listed.pop();
     let (from, to) = (name(1), name(2));
     assert_eq!(next(&seen, &[2]), Step::MoveLeader { from, to });
-    // A learner, and who serves nobody, leave before all.
+    // Learners and unhealthy members are removed first.
     let mut seen = self::seen();
     seen.silent(2);
-    assert_eq!(leaves(next(&seen, &[1])), Some(name(2)));
+    assert_eq!(removed_member(next(&seen, &[1])), Some(name(2)));
     let Answered::Known(listed) = &mut seen.etcd.membership else {
         panic!()
     };
     listed[2].learner = true;
-    assert_eq!(leaves(next(&seen, &[1])), Some(name(3)));
+    assert_eq!(removed_member(next(&seen, &[1])), Some(name(3)));
 }
 
 #[test]
-fn nobody_leaves_as_long_as_anything_stands_against_it() {
+fn every_blocker_prevents_a_removal() {
     let of = |change: &dyn Fn(&mut Observation)| {
         let mut seen = seen();
         change(&mut seen);
-        waits(next(&seen, &[1]))
+        blocker_code(next(&seen, &[1]))
     };
     let no = || "no".to_owned();
     assert_eq!(of(&|it| it.silent(1)), "MemberUnwell");
@@ -119,7 +119,7 @@ fn nobody_leaves_as_long_as_anything_stands_against_it() {
     seen.snapshot = SnapshotWork::Taken;
     seen.deep_reads = DeepReads::Nothing;
     assert_eq!(next(&seen, &[1]), Step::Compare);
-    // One that is silent, and stays no more, would leave a quorum of one of two.
+    // With an unresponsive member that is in neither set, only one of two voters would be healthy.
     let (stay, leave) = ([name(1)].into(), [name(3)].into());
     seen.deep_reads = hashes(true);
     seen.silent(2);
@@ -132,16 +132,16 @@ fn nobody_leaves_as_long_as_anything_stands_against_it() {
         rolling: false,
         snapshot: false,
     };
-    assert_eq!(waits(decide(&inputs)), "NoMajorityLeft");
+    assert_eq!(blocker_code(decide(&inputs)), "NoMajorityLeft");
     inputs.rolling = true;
-    assert_eq!(waits(decide(&inputs)), "PodsChange");
+    assert_eq!(blocker_code(decide(&inputs)), "PodsChange");
     let nobody_leaves = ScaleInInputs {
         leave: &BTreeSet::new(),
         ..inputs
     };
     assert_eq!(decide(&nobody_leaves), Step::Done);
     inputs.task = Some("recover");
-    assert_eq!(waits(decide(&inputs)), "TaskAtWork");
+    assert_eq!(blocker_code(decide(&inputs)), "TaskAtWork");
     inputs.suspended = true;
-    assert_eq!(waits(decide(&inputs)), "Suspended");
+    assert_eq!(blocker_code(decide(&inputs)), "Suspended");
 }

@@ -21,7 +21,7 @@ fn failure(cause: &str) -> Failure {
 }
 
 #[test]
-fn what_etcd_druid_says_is_said_in_its_words() {
+fn descriptions_match_etcd_druid() {
     let describe = |outcome| reconcile(outcome).description();
     let progress = "Etcd cluster reconciliation is in progress";
     assert_eq!(describe(Outcome::Processing(None)), progress);
@@ -64,7 +64,7 @@ fn no_two_codes_are_the_same() {
 }
 
 #[test]
-fn what_is_said_again_is_the_same_to_the_second() {
+fn unchanged_entries_keep_their_timestamps() {
     let mut status = EtcdStatus::default();
     let failed = reconcile(Outcome::Failed(vec![failure("a")]));
     failed.apply(&mut status, "run 1", at(1));
@@ -93,7 +93,7 @@ fn what_is_said_again_is_the_same_to_the_second() {
 }
 
 #[test]
-fn words_of_others_are_not_guessed_at() {
+fn unknown_values_are_not_parsed() {
     let mut status = EtcdStatus::default();
     assert_eq!(last(&status), None);
     let operation = Operation {
@@ -115,7 +115,7 @@ fn words_of_others_are_not_guessed_at() {
 }
 
 #[test]
-fn success_is_said_when_the_last_member_is_there() {
+fn success_is_reported_after_the_last_member_is_updated() {
     let shown = |phase| UpgradeSummary::example(phase, "m");
     let behind = || Some("e-0 has to be updated".to_owned());
     let of = |upgrade: Option<ShownPhase>, behind| {

@@ -1,4 +1,4 @@
-//! `BackupReady`.
+//! Tests the condition `BackupReady`.
 
 use super::*;
 use crate::backup::snapshotter::Schedule;

@@ -1,4 +1,4 @@
-//! As long as no fact changes, no status does.
+//! Tests that the status stays the same while its inputs do.
 
 use proptest::collection::vec;
 use proptest::option;

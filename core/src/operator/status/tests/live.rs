@@ -1,4 +1,4 @@
-//! What members answer counts for more than their leases.
+//! Tests that the members' responses take precedence over their Leases.
 
 use super::*;
 
@@ -33,7 +33,7 @@ fn was_ready() -> StatusInputs {
     inputs
 }
 
-/// What is said of `Ready` at once, after four seconds and after five.
+/// Returns `Ready` immediately, after four seconds and after five.
 fn in_time(answers: [Answer; 3]) -> [(String, String); 3] {
     let mut inputs = was_ready();
     inputs.live = Some(live(answers));
@@ -45,14 +45,14 @@ fn in_time(answers: [Answer; 3]) -> [(String, String); 3] {
 }
 
 #[test]
-fn a_lost_quorum_is_told_at_once_and_an_election_is_none() {
+fn quorum_loss_is_reported_at_once_but_an_election_is_not() {
     let quorate = ("True", "Quorate");
     let lost = ("False", "QuorumLost");
     let election = ("Unknown", "NoLeader");
     for (answers, expected) in [
         ([serving(0), serving(1), serving(2)], [quorate; 3]),
         ([serving(0), serving(1), silent()], [quorate; 3]),
-        // Whoever serves has read from a quorum, whether we reach the others or not.
+        // A serving member has read from a quorum, even if the operator cannot reach the others.
         ([serving(0), silent(), silent()], [quorate; 3]),
         ([serving(0), leaderless(1), leaderless(2)], [quorate; 3]),
         ([leaderless(0), silent(), silent()], [lost; 3]),
@@ -64,7 +64,7 @@ fn a_lost_quorum_is_told_at_once_and_an_election_is_none() {
             [leaderless(0), leaderless(1), leaderless(2)],
             [election, election, lost],
         ),
-        // One that names a leader may be slow, and those that are silent may be well.
+        // A member that reports a leader may be slow, and unresponsive members may be healthy.
         ([stuck(0), silent(), silent()], [election, election, lost]),
         ([stuck(0), stuck(1), stuck(2)], [election, election, lost]),
     ] {
@@ -168,7 +168,7 @@ fn a_member_whose_sidecar_is_gone_is_not_ready_though_it_serves() {
 }
 
 #[test]
-fn if_nobody_answers_the_pods_tell_whether_it_is_the_network() {
+fn pod_readiness_decides_if_no_member_responds() {
     let mut inputs = was_ready();
     inputs.live = Some(live([silent(), silent(), silent()]));
     let reported = status(&inputs, at(1)).status;

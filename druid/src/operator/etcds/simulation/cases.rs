@@ -1,4 +1,4 @@
-//! What went wrong once, step by step. Each case fails if what mends it is taken out.
+//! Scripted regression tests. Each case fails if its fix is removed.
 
 mod gardener;
 mod images;
@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::{Action, Event, Node, Simulation, object_key, rustls_provider, seconds};
 
-/// Plays a case with an operator that follows changes by itself, or with one that waits for approval.
+/// Runs a case with automatic or with manual reconciliation.
 fn case(approved: bool, steps: impl AsyncFnOnce(&mut Simulation)) {
     rustls_provider();
     super::TRACES.set(std::env::var_os("DRUID_TRACE").is_some());
@@ -40,7 +40,7 @@ impl Simulation {
         }
     }
 
-    /// The releases of the members that are up.
+    /// Returns the versions of the running members.
     fn versions(&self, etcd: &str) -> Vec<Version> {
         let cluster = self.cluster();
         let pods = cluster.members.iter().filter(|(pod, _)| cluster.up(pod));
@@ -134,7 +134,7 @@ impl Simulation {
 }
 
 #[test]
-fn members_that_wake_up_run_what_they_ran_until_the_upgrade_may_go_on() {
+fn resumed_members_keep_their_version_until_the_upgrade_is_allowed() {
     case(true, async |it| {
         it.perform(Action::Pause(0, true));
         it.perform(Action::Upgrade(0, true));
@@ -188,7 +188,7 @@ fn members_whose_stateful_set_was_orphaned_are_ready_by_their_leases() {
 }
 
 #[test]
-fn a_cluster_does_not_wake_up_without_its_quorum() {
+fn a_cluster_does_not_resume_without_its_quorum() {
     case(true, async |it| {
         it.perform(Action::Sleep(0));
         it.wait(30).await;
@@ -203,7 +203,7 @@ fn a_cluster_does_not_wake_up_without_its_quorum() {
     });
 }
 
-/// What is said of the number of the members of `b`.
+/// Returns the scaling condition of `b`.
 fn scaled(it: &Simulation) -> String {
     let condition = it.condition("b", "ScaleOperationComplete");
     format!("{} {}", condition["status"], condition["reason"]).replace('"', "")
@@ -251,7 +251,7 @@ fn members_are_added_and_leave_again() {
 }
 
 #[test]
-fn members_leave_when_nothing_else_is_under_way_and_may_be_wanted_back() {
+fn a_scale_in_waits_for_other_work_and_can_be_reverted() {
     case(true, async |it| {
         it.scale(1, 3);
         it.wait(60).await;
@@ -268,7 +268,7 @@ fn members_leave_when_nothing_else_is_under_way_and_may_be_wanted_back() {
         it.wait(60).await;
         assert_eq!(scaled(it), "True NoScaleOperation");
         assert_eq!(it.versions("b"), [NEXT; 3]);
-        // Whoever stays has to be well.
+        // The remaining members must be healthy.
         it.perform(Action::Fail(1, 0));
         it.scale(1, 1);
         it.wait(20).await;
@@ -280,7 +280,7 @@ fn members_leave_when_nothing_else_is_under_way_and_may_be_wanted_back() {
 }
 
 #[test]
-fn what_etcd_druid_made_goes_on_as_it_is() {
+fn a_takeover_from_etcd_druid_restarts_no_member() {
     case(true, async |it| {
         it.perform(Action::Upgrade(0, true));
         it.edit(0, |it| {
@@ -300,7 +300,7 @@ fn what_etcd_druid_made_goes_on_as_it_is() {
         assert_eq!(it.operation("a")["state"], "Succeeded");
         let set = it.get("statefulsets", "a");
         assert_eq!(set["spec"]["updateStrategy"]["type"], "OnDelete");
-        // Its own template comes with the next restart that somebody wants.
+        // The new template takes effect with the next requested restart.
         it.perform(Action::Edit(0));
         it.wait(60).await;
         assert!(it.members("a").1.iter().all(|pod| !before.1.contains(pod)));
@@ -326,10 +326,10 @@ fn an_etcd_that_shares_its_cluster_keeps_its_members_as_they_are() {
         assert!(
             message
                 .to_string()
-                .contains("cluster that was joined have left"),
+                .contains("source cluster's members have been removed"),
             "{message}"
         );
-        // They are looked at all the same.
+        // The members are still monitored.
         for member in 0..2 {
             it.perform(Action::Fail(0, member));
         }
@@ -339,7 +339,7 @@ fn an_etcd_that_shares_its_cluster_keeps_its_members_as_they_are() {
 }
 
 #[test]
-fn a_volume_that_takes_minutes_is_no_failed_release() {
+fn a_slow_volume_does_not_fail_an_upgrade() {
     case(true, async |it| {
         let until = it.now + seconds(400);
         it.cluster().volumes_from = until;
@@ -348,7 +348,10 @@ fn a_volume_that_takes_minutes_is_no_failed_release() {
         it.wait(300).await;
         let upgrade = it.get("etcds", "a")["status"]["upgrade"].clone();
         let message = upgrade["message"].as_str().unwrap();
-        assert!(message.contains("its node prepares volumes"), "{upgrade}");
+        assert!(
+            message.contains("its node is preparing volumes"),
+            "{upgrade}"
+        );
         it.wait(200).await;
         assert_eq!(it.versions("a"), [NEXT; 3]);
         assert_eq!(it.operation("a")["state"], "Succeeded");
@@ -356,7 +359,7 @@ fn a_volume_that_takes_minutes_is_no_failed_release() {
 }
 
 #[test]
-fn tls_is_switched_on_whoever_goes_on_with_it() {
+fn enabling_tls_survives_a_failover() {
     case(true, async |it| {
         it.perform(Action::Tls(0));
         for _ in 0..8 {
@@ -370,7 +373,7 @@ fn tls_is_switched_on_whoever_goes_on_with_it() {
 }
 
 #[test]
-fn an_etcd_whose_spec_cannot_be_is_looked_at_all_the_same() {
+fn an_etcd_with_an_invalid_spec_is_still_reconciled() {
     case(true, async |it| {
         it.perform(Action::EditWrong(0));
         it.wait(5).await;
@@ -378,7 +381,7 @@ fn an_etcd_whose_spec_cannot_be_is_looked_at_all_the_same() {
         for member in 0..2 {
             it.perform(Action::Fail(0, member));
         }
-        // That the loss of the quorum is told is looked after with every step.
+        // Every step checks that quorum loss is reported.
         it.wait(45).await;
         let object = it.get("etcds", "a");
         let conditions = object["status"]["conditions"].as_array().unwrap();
@@ -388,7 +391,7 @@ fn an_etcd_whose_spec_cannot_be_is_looked_at_all_the_same() {
 }
 
 #[test]
-fn nobody_gets_what_was_not_approved_and_what_was_heals() {
+fn unapproved_changes_wait_while_drift_is_corrected() {
     let quota = |it: &Simulation| {
         let config = it.get("configmaps", "a-config")["data"]["etcd.conf.yaml"].clone();
         let connection = config.as_str().map(str::to_owned).unwrap_or_default();
@@ -449,7 +452,7 @@ fn what_is_orphaned_stays() {
 }
 
 #[test]
-fn one_that_is_paused_holds_up_nobody() {
+fn a_paused_upgrade_releases_its_slot() {
     case(true, async |it| {
         it.perform(Action::Pause(0, true));
         it.perform(Action::Upgrade(0, true));
@@ -492,7 +495,7 @@ fn a_snapshot_is_read_once_although_requests_fail() {
 }
 
 #[test]
-fn one_that_cannot_be_read_can_be_deleted() {
+fn an_unparsable_etcd_can_be_deleted() {
     case(true, async |it| {
         it.edit(0, |it| it["spec"] = json!("nothing"));
         it.delete("etcds", "a".to_owned());
@@ -503,7 +506,7 @@ fn one_that_cannot_be_read_can_be_deleted() {
 }
 
 #[test]
-fn an_image_that_somebody_changed_is_told_and_put_back() {
+fn a_manual_image_change_is_reported_and_reverted() {
     case(true, async |it| {
         it.perform(Action::Upgrade(0, true));
         it.wait(60).await;
@@ -524,7 +527,7 @@ fn an_image_that_somebody_changed_is_told_and_put_back() {
 }
 
 #[test]
-fn a_changed_member_that_does_not_come_back_opens_no_way_up_for_the_others() {
+fn a_manually_changed_member_that_stays_down_upgrades_no_other() {
     for upgrade in [false, true] {
         case(true, async |it| {
             it.perform(Action::ChangeImage(0, 1));
@@ -551,7 +554,7 @@ fn a_changed_member_that_does_not_come_back_opens_no_way_up_for_the_others() {
 }
 
 #[test]
-fn a_snapshot_is_taken_before_it_sleeps() {
+fn a_snapshot_is_taken_before_hibernation() {
     case(true, async |it| {
         let until = it.now + seconds(20);
         it.cluster().snapshots_from = until;
@@ -559,7 +562,10 @@ fn a_snapshot_is_taken_before_it_sleeps() {
         it.wait(15).await;
         assert_eq!(it.versions("a"), [BASE; 3]);
         let message = it.operation("a");
-        assert!(message.to_string().contains("hibernated"), "{message}");
+        assert!(
+            message.to_string().contains("snapshot before hibernation"),
+            "{message}"
+        );
         it.wait(30).await;
         assert!(it.versions("a").is_empty());
         let cluster = it.cluster();
@@ -582,7 +588,7 @@ fn a_refused_upgrade_seldom_reads_all_data() {
 }
 
 #[test]
-fn one_that_waits_for_its_turn_costs_next_to_nothing() {
+fn a_queued_upgrade_causes_few_requests() {
     case(true, async |it| {
         it.perform(Action::Upgrade(0, true));
         it.wait(1).await;
@@ -611,7 +617,7 @@ impl Simulation {
 }
 
 #[test]
-fn no_pod_is_made_while_the_cluster_to_join_is_silent_nor_when_it_is_named_no_more() {
+fn no_pod_is_created_while_the_source_is_unreachable_or_removed_from_the_spec() {
     case(true, async |it| {
         let source = json!({
             "clientEndpoints": ["http://source:2379"],
@@ -637,7 +643,7 @@ fn no_pod_is_made_while_the_cluster_to_join_is_silent_nor_when_it_is_named_no_mo
 }
 
 #[test]
-fn members_that_somebody_else_runs_are_known_by_their_leases() {
+fn externally_managed_members_are_tracked_by_their_leases() {
     case(true, async |it| {
         it.create(
             "c",
@@ -665,7 +671,7 @@ fn members_that_somebody_else_runs_are_known_by_their_leases() {
 }
 
 #[test]
-fn the_way_to_3_7_stops_before_3_6_until_a_repair_is_asked_for_and_leads_back() {
+fn an_upgrade_to_3_7_waits_for_a_repair_before_3_6_and_rolls_back() {
     case(true, async |it| {
         it.cluster().v2_data = true;
         it.perform(Action::Series(1, 7));
@@ -691,7 +697,7 @@ fn the_way_to_3_7_stops_before_3_6_until_a_repair_is_asked_for_and_leads_back() 
 }
 
 #[test]
-fn members_keep_their_pods_on_the_way_up_and_back_unless_somebody_asks_for_new_ones() {
+fn upgrade_and_rollback_are_in_place_unless_replace_pods_is_set() {
     case(true, async |it| {
         let (_, pods) = it.members("a");
         for (up, release) in [(true, NEXT), (false, BASE)] {
@@ -710,7 +716,7 @@ fn members_keep_their_pods_on_the_way_up_and_back_unless_somebody_asks_for_new_o
 }
 
 #[test]
-fn a_pod_that_cannot_be_patched_is_replaced_and_people_are_told_why() {
+fn an_unpatchable_pod_is_replaced_with_an_event() {
     for (fault, code) in Node::FAULTS {
         case(true, async |it| {
             let (_, pods) = it.members("b");
@@ -729,7 +735,7 @@ fn a_pod_that_cannot_be_patched_is_replaced_and_people_are_told_why() {
 }
 
 #[test]
-fn nobody_is_patched_or_replaced_while_a_pull_does_not_end() {
+fn no_member_restarts_during_a_stalled_pull() {
     for differs in [false, true] {
         case(true, async |it| {
             it.perform(Action::Node(Node::StallsPulls));
@@ -742,7 +748,7 @@ fn nobody_is_patched_or_replaced_while_a_pull_does_not_end() {
             it.wait(20).await;
             assert_eq!(it.versions("b"), [BASE]);
             let why = it.operation("b")["description"].to_string();
-            assert!(why.contains("see why node node does not get them"), "{why}");
+            assert!(why.contains("check image pulls on node node"), "{why}");
             it.perform(Action::Node(Node::Well));
             it.wait(10).await;
             assert_eq!(it.versions("b"), [NEXT]);
@@ -812,7 +818,7 @@ fn an_approval_in_the_middle_of_a_roll_is_not_lost() {
 }
 
 #[test]
-fn connections_to_members_are_kept_only_while_a_roll_moves() {
+fn connections_are_kept_only_during_a_rolling_update() {
     case(true, async |it| {
         let kept = |it: &Simulation| {
             let caches = it.operator.context.caches.lock().unwrap();
@@ -851,7 +857,7 @@ fn an_etcd_inherits_no_snapshot_of_another_of_its_name() {
         it.perform(Action::Upgrade(1, true));
         it.wait(10).await;
         assert_eq!(reads(it), [1]);
-        // Between two reconciles all of it goes, and it is made again.
+        // The Etcd is deleted and recreated between two reconciles.
         let (key, now) = (("etcds".to_owned(), "b".to_owned()), it.now);
         let mut again = it.get("etcds", "b");
         (again["metadata"], again["status"]) = (json!({}), Value::Null);
@@ -867,7 +873,7 @@ fn an_etcd_inherits_no_snapshot_of_another_of_its_name() {
     });
 }
 
-/// What a search found, without the events that have no part in it.
+/// Replays a minimized failing sequence from the seed search.
 fn replay(seed: u64, events: &[Event]) {
     rustls_provider();
     super::run(seed, events).unwrap();
@@ -882,7 +888,7 @@ fn a_stateful_set_that_is_deleted_just_after_members_have_left_is_made_again() {
 }
 
 #[test]
-fn members_that_have_left_just_before_a_sleep_join_when_they_are_wanted_back() {
+fn members_removed_just_before_hibernation_can_rejoin() {
     replay(7172, &[(1000, Action::Shrink(0)), (1000, Action::Sleep(0))]);
 }
 
@@ -896,7 +902,7 @@ fn a_stateful_set_that_is_deleted_between_two_rolls_is_made_with_the_release_of_
 }
 
 #[test]
-fn an_image_that_somebody_changed_is_put_back_when_the_upgrade_is_called_off() {
+fn a_manual_image_change_is_reverted_when_the_upgrade_is_canceled() {
     let [up, back] = [true, false].map(|it| Action::Upgrade(0, it));
     replay(
         10_985,
@@ -916,7 +922,7 @@ fn members_that_are_wanted_back_join_although_a_roll_has_begun_since_they_left()
 }
 
 #[test]
-fn a_changed_image_that_is_being_put_back_opens_no_way_around_the_snapshot() {
+fn reverting_a_manual_image_change_does_not_bypass_the_snapshot() {
     let (changed, up) = (Action::ChangeImage(0, 0), Action::Upgrade(0, true));
     replay(14_806, &[(1807, changed), (1071, up)]);
 }

@@ -1,5 +1,4 @@
-//! What Kubernetes and etcd do: pods are made and started, members come up, elect a leader and agree on a
-//! version, snapshots are taken.
+//! Simulates Kubernetes and etcd: pod creation, member startup, leader election, the cluster version and snapshots.
 
 mod kubelet;
 mod registry;
@@ -106,20 +105,20 @@ pub(super) struct FakeCluster {
     pub(super) rollout: Option<Policy>,
     /// By pod.
     pub(super) members: BTreeMap<String, Member>,
-    /// What is on each volume: the release that wrote last.
+    /// The etcd version that last wrote to each volume.
     pub(super) data: BTreeMap<String, Version>,
     leaders: BTreeMap<String, String>,
     agreed: BTreeMap<String, Minor>,
     /// Where etcd's downgrade job leads, of Etcds that have one.
     jobs: BTreeMap<String, Minor>,
-    /// Whether the members' logs have requests of the v2 API.
+    /// Whether the members' WALs contain v2 API requests.
     pub(super) v2_data: bool,
     pub(super) wal: wal::Wal,
     /// Etcds with a verified snapshot, since all of their members ran the old release, and which release it is of.
     verified: BTreeMap<String, Version>,
     /// How often all data of an etcd were read.
     pub(super) deep_reads: u32,
-    /// How often each snapshot was read again.
+    /// How often each snapshot was verified.
     pub(super) reads: BTreeMap<String, u32>,
     reading: Vec<(Timestamp, watch::Sender<SnapshotWork>, SnapshotWork, String)>,
     /// Volumes come no earlier.
@@ -128,14 +127,13 @@ pub(super) struct FakeCluster {
     pub(super) snapshots_from: Timestamp,
     /// Since when authentication is on.
     pub(super) auth: Option<Timestamp>,
-    /// Etcds whose template has changed in what nobody asks of pods that run, which stay: those of etcd-druid, and
-    /// those that got more members or fewer.
+    /// Etcds whose template changed without requiring a restart: by a takeover from etcd-druid, or by scaling.
     pub(super) older_pods_stay: BTreeSet<String>,
-    /// By pod: when the operator first told it to restart, until it has.
+    /// The time of the operator's first pending restart request, by pod.
     restart_began: BTreeMap<String, Timestamp>,
     /// When the operator last asked members.
     pub(super) asked: Timestamp,
-    /// The first promise that was broken.
+    /// The first violated invariant.
     pub(super) broken: Option<String>,
 }
 
@@ -211,7 +209,7 @@ impl FakeCluster {
         }
     }
 
-    /// Sees that nobody is disturbed out of turn. Called before the operator deletes a pod, or patches its images.
+    /// Checks that a restart is safe. Called before the operator deletes a pod or patches its images.
     pub(super) fn check_restart(&mut self, pod: &str) {
         let stale = self.now.duration_since(self.asked) > millis(500);
         let Some((etcd, _)) = pod.rsplit_once('-') else {
@@ -231,7 +229,7 @@ impl FakeCluster {
         self.restart_began.entry(pod.to_owned()).or_insert(self.now);
     }
 
-    /// Sees that success is said when it is there. Called when the operator has written a status.
+    /// Checks that reported success is real. Called after each status write.
     pub(super) fn check_status(&mut self, etcd: &Value) {
         let (metadata, status) = (&etcd["metadata"], &etcd["status"]);
         let newest = status["observedGeneration"] == metadata["generation"];
@@ -263,7 +261,7 @@ impl FakeCluster {
         }
     }
 
-    /// Somebody puts an image of the other release into a pod.
+    /// Manually changes a pod's image to the other version.
     pub(super) fn change_image(&mut self, pod: &str) {
         let now = self.now;
         let Some(member) = self.members.get_mut(pod).filter(|it| it.up <= now) else {
@@ -467,7 +465,7 @@ impl FakeCluster {
         }
     }
 
-    /// Whether a member is told not to join again.
+    /// Returns whether a member's Lease forbids it to rejoin.
     fn is_marked_as_leaving(&self, pod: &str) -> bool {
         let lease = self.server.get("leases", pod);
         lease.is_some_and(|it| !it["metadata"]["annotations"][LEAVES].is_null())
@@ -855,7 +853,7 @@ impl Members {
         cluster.leaders.extend(found);
     }
 
-    /// A member leaves. Its pod stays, and what is on its volume is nobody's.
+    /// Removes a member from etcd. Its pod stays, and its data becomes stale.
     pub(in super::super) fn remove(&self, member: MemberId) {
         let mut cluster = self.cluster();
         let found = cluster.members.iter().find(|(_, it)| it.number == member.0);

@@ -1,4 +1,4 @@
-//! What is between an operator and the API server: it dies, hangs, and is refused.
+//! The connection between an operator and the API server, which injects crashes, stalls and rejected requests.
 
 use std::convert::Infallible;
 use std::pin::Pin;

@@ -1,4 +1,4 @@
-//! An API server of one namespace, as far as the operator needs it.
+//! An in-memory API server for one namespace, with the features that the operator uses.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,9 +17,9 @@ pub(super) struct Server {
     /// The same as JSON, as far as they were asked for since they changed.
     texts: BTreeMap<Key, String>,
     pub(super) version: u64,
-    /// What people were told.
+    /// The published Events.
     pub(super) events: Vec<String>,
-    /// The Etcds that a watch would tell of.
+    /// The Etcds with a pending watch event.
     pub(super) changed: BTreeSet<String>,
     /// Those of them whose change is of an object that a reconcile does not always read.
     pub(super) drifted: BTreeSet<String>,
@@ -76,7 +76,7 @@ impl Request {
     }
 }
 
-/// A no, with its status.
+/// An error response.
 pub(super) type Rejection = (u16, &'static str);
 
 impl Server {
@@ -182,7 +182,7 @@ impl Server {
             {
                 object["spec"]["template"]["spec"]["tolerations"] = tolerations.clone();
             }
-            // What a StatefulSet keeps for ever.
+            // The immutable fields of a StatefulSet.
             let claims = |it: &Value| it["spec"]["volumeClaimTemplates"].clone();
             if there.is_some_and(|it| claims(&it) != claims(&object)) {
                 return Err((422, "Invalid"));

@@ -1,5 +1,6 @@
-//! A cluster moves: the first members are those of an Etcd that joins, the others are its source. Pods of both die and
-//! come back at any moment, and the source may be out of reach. A person then lets the source go, or goes back.
+//! A state search of a cluster migration. The first members belong to the joining Etcd, and the others to its source.
+//! Pods on both sides can crash and restart at any moment, and the source can be unreachable. The user then removes the
+//! source's members, or rolls the migration back.
 
 use super::*;
 
@@ -47,7 +48,7 @@ impl Move {
     fn starts(mut self, at: usize, reached: bool, without: DisabledGuard) -> Result<Self, Fault> {
         let mut inputs = self.model.inputs(at, true, without);
         if at < self.own {
-            // The worst that it can find: nothing says that anybody ever ran.
+            // The worst case: no evidence that any member has ever run.
             (inputs.ran, inputs.others) = (RunHistory::Never, PeerHistory::NeverRan);
             if without != DisabledGuard::Origin {
                 inputs.origin = start::Origin::Existing;
@@ -102,7 +103,7 @@ impl Move {
         Ok(self)
     }
 
-    /// What a member does by itself: it starts, is promoted, or ends because it was removed.
+    /// Applies a member's own transitions: it starts, is promoted, or exits after its removal.
     fn goes_on(mut self, at: usize, without: DisabledGuard) -> Result<Self, Fault> {
         let serves = self.model.serves();
         let member = &mut self.model.members[at];
@@ -139,7 +140,7 @@ impl Move {
         next.into_iter().map(Self::settle).collect()
     }
 
-    /// Nothing goes wrong any more: those that stay vote, and the others are gone for good.
+    /// Checks convergence: without further faults, the remaining members vote and all others stay removed.
     fn ends(mut self, without: DisabledGuard) -> Result<(), Fault> {
         for _ in 0..12 {
             self = self.operates(without)?.settle()?;
@@ -178,7 +179,7 @@ fn search(without: DisabledGuard) -> Result<usize, Fault> {
 }
 
 #[test]
-fn a_cluster_moves_or_comes_back_and_is_always_one() {
+fn a_migration_or_its_rollback_never_splits_the_cluster() {
     let states = search(DisabledGuard::Nothing).unwrap();
     assert!(states > 300, "{states}");
     for (without, fault) in [

@@ -1,4 +1,4 @@
-//! What a node does for a restart in place: it runs Jobs, mounts the configuration, and restarts containers.
+//! Simulates kubelet for in-place restarts: runs Jobs, mounts the configuration and restarts containers.
 
 use jiff::Timestamp;
 use rand::Rng as _;
