@@ -1,5 +1,5 @@
-//! Backups: [`snapshots`] of a live etcd are put into a [`store`], and [`restore`] makes a database of what
-//! is there. What is decided is in [`druid_core::backup`]; here it is done.
+//! Backup I/O: [`snapshots`] writes snapshots of a running etcd to a [`store`], and [`restore`] builds a database from
+//! them. The decisions are in [`druid_core::backup`].
 
 pub(crate) mod capture;
 pub(crate) mod codec;

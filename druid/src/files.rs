@@ -1,4 +1,4 @@
-//! Files: whose they are, whether they changed, and how a part of one is read.
+//! File helpers: ownership, change detection and positional reads.
 
 pub(crate) mod chown;
 pub(crate) mod read_at;

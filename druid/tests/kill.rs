@@ -1,5 +1,6 @@
-//! `kill -9` at every step of what changes a store or a data directory: both stay whole, and the same
-//! command does the rest. The steps are the system calls that change a file; see `ptrace`.
+//! Crash safety: sends `SIGKILL` at every step of each command that modifies a store or a data directory. Both must
+//! stay intact, and rerunning the command must complete the work. A step is a system call that modifies a file; see
+//! `ptrace`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -12,7 +13,7 @@ use test_support::ptrace::{Call, Continuation, Step, Traced, assert_synced, each
 use test_support::snapshotter::Live;
 use test_support::workdir::{Workdir, druid, files, json, large, run, succeed, tree};
 
-/// The objects of a store by their names, without uploads that did not end.
+/// Returns a store's objects by name, without incomplete uploads.
 type Objects = BTreeMap<PathBuf, Vec<u8>>;
 
 fn is_upload(path: &Path) -> bool {
@@ -22,7 +23,7 @@ fn is_upload(path: &Path) -> bool {
 
 fn objects(store: &Path) -> Objects {
     let mut objects = files(store);
-    // The list of what was copied is none.
+    // The copy manifest is not a snapshot.
     objects.retain(|path, _| !is_upload(path) && !path.starts_with("copied"));
     objects
 }
@@ -32,7 +33,7 @@ fn uploads(store: &Path) -> Vec<PathBuf> {
     paths.map(|it| store.join(it)).collect()
 }
 
-/// Makes a store what it was.
+/// Resets a store to its earlier content.
 fn put_back(store: &Path, objects: &Objects) {
     if store.exists() {
         fs::remove_dir_all(store).unwrap();
@@ -44,7 +45,7 @@ fn put_back(store: &Path, objects: &Objects) {
     }
 }
 
-/// Everything that was there is there, and everything that is there is whole; returns what is new.
+/// Asserts that no object was lost and all objects are intact. Returns the new objects.
 fn assert_whole(store: &Path, before: &Objects, revision: i64, after: &str) -> BTreeSet<PathBuf> {
     let mut there = objects(store);
     for (name, bytes) in before {
@@ -67,7 +68,7 @@ fn assert_whole(store: &Path, before: &Objects, revision: i64, after: &str) -> B
     there.into_keys().collect()
 }
 
-/// What a program that was killed left behind was not touched for long.
+/// Backdates the files that a killed process left behind.
 fn age(uploads: &[PathBuf]) {
     for path in uploads {
         let file = File::options().write(true).open(path).unwrap();
@@ -85,7 +86,7 @@ fn count(steps: &[Step], call: Call) -> usize {
 }
 
 #[test]
-fn restore_leaves_the_old_or_the_new_directory_whole() {
+fn restore_leaves_the_old_or_the_new_directory_intact() {
     let workdir = Workdir::genuine();
     let (volume, data, kept) = (
         workdir.path("volume"),
@@ -134,7 +135,7 @@ fn restore_leaves_the_old_or_the_new_directory_whole() {
 }
 
 #[test]
-fn compact_leaves_the_store_whole() {
+fn compact_leaves_the_store_intact() {
     let workdir = Workdir::new();
     large(&workdir, 700);
     let store = workdir.path("store");
@@ -157,7 +158,7 @@ fn compact_leaves_the_store_whole() {
     println!("{} changes", steps.len());
 }
 
-/// The same command once more does it all, and removes what was left.
+/// Asserts that a rerun completes the work and removes leftovers.
 fn finish(store: &Path, command: &mut Command, traced: &Traced) {
     let left = uploads(store);
     assert!(traced.killed || left.is_empty(), "{left:?}");
@@ -172,7 +173,7 @@ fn finish(store: &Path, command: &mut Command, traced: &Traced) {
 }
 
 #[test]
-fn copy_leaves_both_stores_whole() {
+fn copy_leaves_both_stores_intact() {
     let workdir = Workdir::genuine();
     large(&workdir, 400);
     let (from, to) = (workdir.path("store"), workdir.path("copy/below"));
@@ -228,7 +229,7 @@ fn copy(from: &Path, to: &Path) -> Command {
 }
 
 #[test]
-fn a_full_snapshot_leaves_the_store_whole() {
+fn a_full_snapshot_leaves_the_store_intact() {
     let live = Live::start(Release::V3_5_27);
     let store = live.store();
     live.once("full");
@@ -257,7 +258,7 @@ fn a_full_snapshot_leaves_the_store_whole() {
 }
 
 #[test]
-fn a_delta_leaves_the_store_whole() {
+fn a_delta_leaves_the_store_intact() {
     let live = Live::start(Release::V3_5_27);
     let store = live.store();
     live.once("full");
@@ -299,7 +300,7 @@ fn finish_delta(store: &Path, command: &mut Command, traced: &Traced) {
 }
 
 #[test]
-fn garbage_collection_leaves_the_newest_chain_whole() {
+fn garbage_collection_leaves_the_newest_chain_intact() {
     let live = Live::start(Release::V3_5_27);
     let store = live.store();
     for _ in 0..3 {

@@ -1,4 +1,4 @@
-//! A backup through every provider, from a genuine etcd to a genuine etcd, with a real server between.
+//! Backs up and restores a real etcd through a server for each storage provider.
 
 use std::fs::File;
 use std::path::Path;
@@ -15,12 +15,12 @@ use test_support::stores::{
 use test_support::tcp_proxy::{Mode, Relay, relay};
 use test_support::workdir::{druid, json, refused, stderr, succeed, value};
 
-/// How a store is reached at a server, or at what stands before it.
+/// The settings for reaching a server, directly or through a proxy.
 struct StoreAccess {
     scheme: &'static str,
     flags: Vec<String>,
     variables: Vec<(String, String)>,
-    /// Variables with another secret, and what is said of it. `None` where the server asks for none.
+    /// Variables with a wrong secret, and the expected error. `None` if the server requires no authentication.
     denied: Option<(Vec<(String, String)>, &'static str)>,
 }
 
@@ -138,7 +138,7 @@ impl Server for Alibaba {
     }
 }
 
-/// S3, as each of those has it that speak it.
+/// Starts a server for an S3-compatible provider.
 enum S3Dialect {
     Amazon,
     OpenShift,
@@ -236,7 +236,7 @@ impl StoreAccess {
     }
 }
 
-/// Puts values that do not pack, half a MiB each. Returns the revision.
+/// Writes incompressible values of half a MiB each. Returns the revision.
 fn write(url: &str, name: &str, values: i64) -> i64 {
     let large = |n: i64| {
         (0..512)
@@ -247,7 +247,7 @@ fn write(url: &str, name: &str, values: i64) -> i64 {
     (0..values).map(put).max().unwrap()
 }
 
-/// Everything that a store is for, through one provider.
+/// Exercises every use of a backup store through one provider.
 fn goes_there_and_back(server: &dyn Server, release: Release) {
     let etcd = Cluster::start(&[release]);
     let url = etcd.nodes[0].client_url.clone();
@@ -295,7 +295,7 @@ fn goes_there_and_back(server: &dyn Server, release: Release) {
     assert_eq!(store.verified()["restore"]["revision"], last);
 }
 
-/// A store that is busy, and then says nothing, before it answers.
+/// Simulates a store that is busy, then hangs, and finally responds.
 fn is_patient(store: &StoreAccess, relay: &Relay) {
     relay.become_so(Mode::Busy);
     let verify = begin(store.druid(&["verify"]));
@@ -307,7 +307,7 @@ fn is_patient(store: &StoreAccess, relay: &Relay) {
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
 }
 
-/// A full snapshot more than are to be kept, and the rest goes. Returns the revision of the one.
+/// Takes one full snapshot more than retention allows and waits for garbage collection. Returns its revision.
 fn collects(store: &StoreAccess, url: &str, log: &Path) -> i64 {
     let last = gateway::put(url, "d", b"last");
     let mut snapshot = store.druid(&["snapshot", "--endpoints", url]);
@@ -317,7 +317,9 @@ fn collects(store: &StoreAccess, url: &str, log: &Path) -> i64 {
         .stderr(File::create(log).unwrap());
     store.once("full", url);
     let mut running = KillOnDrop(snapshot.spawn().unwrap());
-    until("what is too much is gone", || store.listed().len() == 1);
+    until("expired snapshots are deleted", || {
+        store.listed().len() == 1
+    });
     assert_eq!(running.0.try_wait().unwrap(), None);
     last
 }
@@ -338,19 +340,19 @@ impl Drop for KillOnDrop {
 }
 
 #[test]
-fn azure_brings_back_what_it_was_given() {
+fn azure_backup_round_trips() {
     if let Some(server) = AzureServer::start() {
         goes_there_and_back(&Azure(server), V3_4_34);
     }
 }
 
 #[test]
-fn google_brings_back_what_it_was_given() {
+fn google_backup_round_trips() {
     goes_there_and_back(&Google(GoogleServer::start()), V3_5_27);
 }
 
 #[test]
-fn swift_takes_an_application_as_it_takes_a_user_and_brings_back_what_it_was_given() {
+fn swift_backup_round_trips_with_user_and_application_credentials() {
     if let Some(server) = OpenStack::start() {
         takes_an_application(&server);
         goes_there_and_back(&Swift(server), V3_5_27);
@@ -373,24 +375,24 @@ fn takes_an_application(server: &OpenStack) {
 }
 
 #[test]
-fn amazon_brings_back_what_it_was_given() {
+fn amazon_backup_round_trips() {
     goes_there_and_back(&S3(S3Server::start(), S3Dialect::Amazon), V3_4_34);
 }
 
 #[test]
-fn openshift_brings_back_what_it_was_given() {
+fn openshift_backup_round_trips() {
     goes_there_and_back(&S3(S3Server::start(), S3Dialect::OpenShift), V3_5_27);
 }
 
 #[test]
-fn ecs_brings_back_what_it_was_given() {
+fn ecs_backup_round_trips() {
     // The region that requests to ECS are signed for.
     let server = S3Server::start_in("US-Standard");
     goes_there_and_back(&S3(server, S3Dialect::Ecs), V3_4_34);
 }
 
 #[test]
-fn alibaba_brings_back_what_it_was_given() {
+fn alibaba_backup_round_trips() {
     let server = AlibabaServer::start(AlibabaServer::REGION);
     goes_there_and_back(&Alibaba(server), V3_5_27);
 }

@@ -1,5 +1,4 @@
-//! `druid verify`, `inspect` and `restore` as programs: exit codes, what they print, and what a full
-//! disk leaves behind.
+//! End-to-end tests of `druid verify`, `inspect` and `restore`: exit codes, output and behavior on a full disk.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -17,7 +16,7 @@ use test_support::workdir::{
 };
 
 #[test]
-fn a_whole_store_is_verified_inspected_and_restored() {
+fn intact_store_is_verified_inspected_and_restored() {
     let workdir = Workdir::genuine();
     let verified = workdir.verify(&[]);
     assert_eq!(verified.status.code(), Some(0), "{verified:?}");
@@ -74,7 +73,7 @@ fn a_changed_byte_is_named_by_both_commands_and_nothing_is_left() {
             let verified = workdir.verify(&[]);
             assert_eq!(verified.status.code(), Some(2), "{name} {at}: {verified:?}");
             assert!(
-                stdout(&verified).contains(&format!("damaged: v2/{name}")),
+                stdout(&verified).contains(&format!("corrupt: v2/{name}")),
                 "{verified:?}"
             );
             let restored = workdir.restore(&[]);
@@ -88,7 +87,7 @@ fn a_changed_byte_is_named_by_both_commands_and_nothing_is_left() {
 }
 
 #[test]
-fn what_programs_read_of_the_store_tools_stays() {
+fn json_output_fields_are_stable() {
     const SNAPSHOT: &str = "snapshots/0/key snapshots/0/kind snapshots/0/start snapshots/0/last \
         snapshots/0/created snapshots/0/bytes snapshots/0/codec snapshots/0/final snapshots/0/state \
         snapshots/0/restored foreign parts warnings restore/possible restore/revision restore/base \
@@ -127,7 +126,7 @@ fn what_programs_read_of_the_store_tools_stays() {
 }
 
 #[test]
-fn a_base_is_named_by_whatever_our_own_output_prints() {
+fn base_accepts_every_form_that_the_commands_print() {
     let workdir = Workdir::genuine();
     let store = workdir.text("store");
     let inspected = json(&run(&["inspect", &store, "--output=json"]));
@@ -160,7 +159,7 @@ fn a_store_may_be_named_by_its_v2() {
     assert_eq!(files(&workdir.path("store")), before);
 }
 
-/// With its digest at the end, and packed, as people keep it.
+/// Covers both the plain file with its checksum and a compressed copy.
 #[test]
 fn the_file_of_etcdctl_snapshot_save_is_restored() {
     let workdir = Workdir::new();
@@ -183,7 +182,7 @@ fn the_file_of_etcdctl_snapshot_save_is_restored() {
         assert_eq!(restored.status.code(), Some(0), "{name}: {restored:?}");
         assert_eq!(json(&restored)["revision"], 101);
     }
-    // A copy of a stopped member's database has no digest, and is taken if that is said.
+    // A copy of a stopped member's database has no checksum and requires `--skip-hash-check`.
     let copied = workdir.text("db");
     fs::write(&copied, &snapshot[..snapshot.len() - 32]).unwrap();
     let restore = ["restore", &copied, "--data-dir", &data, "-o=json"];
@@ -223,7 +222,7 @@ fn initialize_restores_a_member_without_data_and_leaves_one_that_has_it() {
     let container = format!("--store-container={}", workdir.text("store"));
     let data = format!("--data-dir={}", workdir.text("volume/data"));
     let spool = format!("--restoration-temp-snapshots-dir={}", workdir.text("spool"));
-    // Nobody is there, as before a start.
+    // No etcd is listening, as before a member starts.
     let ports = free_ports(2);
     let endpoints = format!("--endpoints=http://127.0.0.1:{}", ports[0]);
     let cluster = format!("--initial-cluster=default=http://127.0.0.1:{}", ports[1]);
@@ -315,7 +314,7 @@ fn the_name_of_an_object_moves_no_cursor_and_forges_no_line() {
 }
 
 #[test]
-fn loss_is_accepted_only_when_asked_for() {
+fn data_loss_requires_accept_loss() {
     let workdir = Workdir::genuine();
     workdir.put(DELTA, b"");
     assert_eq!(workdir.verify(&[]).status.code(), Some(2));
@@ -329,15 +328,15 @@ fn loss_is_accepted_only_when_asked_for() {
 }
 
 #[test]
-fn what_cannot_be_found_out_is_exit_code_1_and_one_line() {
+fn operational_errors_exit_with_code_1_and_one_line() {
     let workdir = Workdir::genuine();
     let store = workdir.text("store");
     let missing = workdir.text("nothing");
     let file = workdir.text("notes.txt");
     fs::write(&file, "no snapshot").unwrap();
     for (args, expected) in [
-        (vec!["verify", "ftp://x/y"], "ftp:// is no store"),
-        (vec!["inspect", "s3://"], "names no container"),
+        (vec!["verify", "ftp://x/y"], "unknown store scheme ftp://"),
+        (vec!["inspect", "s3://"], "has no container"),
         (vec!["verify", &missing], "nothing"),
         (vec!["inspect", &missing], "nothing"),
         (
@@ -345,7 +344,7 @@ fn what_cannot_be_found_out_is_exit_code_1_and_one_line() {
             "nothing",
         ),
         (vec!["verify", &file], "notes.txt"),
-        (vec!["verify"], "no store is given"),
+        (vec!["verify"], "no backup store specified"),
         (
             vec!["restore", &store, "--data-dir", "/proc/x/y"],
             "/proc/x",
@@ -386,7 +385,7 @@ fn what_cannot_be_found_out_is_exit_code_1_and_one_line() {
 }
 
 #[test]
-fn an_empty_store_is_not_whole_and_not_restored() {
+fn empty_store_fails_verify_and_restore() {
     let workdir = Workdir::new();
     let verified = workdir.verify(&[]);
     assert_eq!(verified.status.code(), Some(2), "{verified:?}");
@@ -395,7 +394,7 @@ fn an_empty_store_is_not_whole_and_not_restored() {
 }
 
 #[test]
-fn what_may_not_be_read_is_not_damage() {
+fn permission_error_is_not_reported_as_corruption() {
     let workdir = Workdir::genuine();
     let closed = fs::Permissions::from_mode(0o000);
     fs::set_permissions(workdir.path("store/v2").join(FULL), closed).unwrap();
@@ -434,7 +433,7 @@ fn a_file_that_may_not_grow_replaces_nothing() {
         ));
         limited.arg(restore.get_program()).args(restore.get_args());
         let output = limited.output().unwrap();
-        nothing_was_replaced(&workdir, &output, &["too large", "free some space"]);
+        nothing_was_replaced(&workdir, &output, &["too large", "free disk space"]);
         assert_eq!(tree(&workdir.path("volume/data")), old);
     }
 }
@@ -462,12 +461,12 @@ fn a_full_disk_replaces_nothing() {
     let script = "mkdir -p \"$VOLUME\"/data/member && echo old > \"$VOLUME\"/data/member/x && \
                   \"$0\" restore \"$1\" --data-dir \"$VOLUME\"/data; echo $?; ls \"$VOLUME\"; \
                   cat \"$VOLUME\"/data/member/x";
-    // No room for the base, none for the database, none for the log.
+    // The disk is too small for the base, then for the database, then for the WAL.
     for size in ["1m", "4m", "9m"] {
         let output = isolated(size, script).unwrap();
         assert_eq!(stdout(&output), "1\ndata\nold\n", "{size}: {output:?}");
         let text = stderr(&output);
-        assert!(text.contains("free some space"), "{size}: {text}");
+        assert!(text.contains("free disk space"), "{size}: {text}");
         assert_eq!(text.trim_end().lines().count(), 1, "{text}");
     }
 }
@@ -515,7 +514,7 @@ fn three_members_restored_apart_by_the_command_form_a_cluster() {
     cluster.await_health();
 }
 
-/// What etcd says that its revision is.
+/// Returns etcd's current revision.
 fn revision(node: &Node) -> i64 {
     let body = serde_json::json!({"key": "YQ=="});
     let answer = test_support::etcd_gateway::call(&node.client_url, "/v3/kv/range", &body);
@@ -571,7 +570,7 @@ fn an_etcd_that_is_behind_the_store_is_not_backed_up_into_it() {
     for once in ["--once=full", "--once=delta"] {
         let refused = run(&["snapshot", &workdir.text("store"), once, "--endpoints", url]);
         assert_eq!(refused.status.code(), Some(1), "{once}: {refused:?}");
-        let says = "etcd is at revision 1 and the store has 102";
+        let says = "etcd is at revision 1, but the backup store has revision 102";
         assert!(stderr(&refused).contains(says), "{refused:?}");
     }
     assert!(tree(&workdir.path("store")) == before);

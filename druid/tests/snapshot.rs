@@ -1,5 +1,4 @@
-//! `druid snapshot` as a program on genuine etcd: exit codes, what it prints and what it leaves in a
-//! store.
+//! End-to-end tests of `druid snapshot` with a real etcd: exit codes, output and the resulting store.
 
 use std::fs;
 use std::path::Path;
@@ -31,7 +30,7 @@ fn a_snapshot_and_a_delta_of_a_live_etcd_restore_to_what_it_has() {
             (object, taken["last"].as_i64())
         };
         let nothing = (None, None);
-        // There is nothing that a delta could begin with.
+        // There is no base for a delta yet.
         let (full, last) = once("delta");
         assert!(full.unwrap().starts_with("v2/Full-"));
         assert_eq!(last, Some(301));
@@ -42,14 +41,14 @@ fn a_snapshot_and_a_delta_of_a_live_etcd_restore_to_what_it_has() {
         assert!(delta.as_ref().unwrap().starts_with(&expected), "{delta:?}");
         assert_eq!(covered, Some(last));
         let text = stdout(&succeed(&mut live.snapshot(&["--once", "delta"])));
-        assert_eq!(text, "nothing happened\n");
+        assert_eq!(text, "no changes\n");
 
         let (full, covered) = once("full");
         let expected = format!("v2/Full-00000000-{last:08}-");
         assert!(full.unwrap().starts_with(&expected));
         assert_eq!(covered, Some(last));
         let last = gateway::delete(live.url(), "k7");
-        // Also where none is taken by the clock.
+        // This also works with periodic deltas disabled.
         let asked_for = ["--once", "delta", "--delta-snapshot-period=0s"];
         let text = stdout(&succeed(&mut live.snapshot(&asked_for)));
         let object = text.trim_end();
@@ -95,7 +94,7 @@ fn every_codec_that_is_written_is_read() {
 }
 
 #[test]
-fn snapshots_are_taken_until_it_is_asked_to_end() {
+fn snapshots_are_taken_until_shutdown() {
     let live = Live::start(Release::V3_4_34);
     let covers = |last: i64| {
         let ending = format!("-{last:08}-");
@@ -109,7 +108,7 @@ fn snapshots_are_taken_until_it_is_asked_to_end() {
     running.stop();
     let running = live.running(&["--delta-snapshot-period=1h"]);
     let last = live.write(3);
-    // It is told to end as soon as it may have seen that.
+    // Request shutdown as soon as the write may have been observed.
     std::thread::sleep(Duration::from_millis(500));
     running.stop();
     assert!(covers(last), "what was seen is stored at the end");
@@ -152,7 +151,7 @@ fn the_flags_of_etcdbrctl_are_taken_and_those_without_an_effect_named() {
 
 /// What etcd would send at once, if it were not asked for parts.
 #[test]
-fn a_backlog_of_large_values_is_never_held_whole() {
+fn backlog_of_large_values_uses_bounded_memory() {
     /// kB. 100 MB are asked for; what is read of the program itself does not count.
     const MOST: u64 = 32 << 10;
     let live = Live::start(Release::V3_5_27);
@@ -216,7 +215,7 @@ fn a_user_of_etcd_is_logged_in() {
 }
 
 #[test]
-fn a_snapshot_that_cannot_be_taken_is_said_in_one_line() {
+fn snapshot_failure_is_reported_in_one_line() {
     let live = Live::start(Release::V3_5_27);
     let store = live.workdir.text("store");
     for (more, expected) in [
@@ -239,17 +238,17 @@ fn a_snapshot_that_cannot_be_taken_is_said_in_one_line() {
         misused(&[&["snapshot", store.as_str()], misuse].concat());
     }
 
-    // Nobody listens; a store that cannot be made. It is tried again as long as it may take.
+    // An unreachable etcd and a store that cannot be created. Both are retried until the timeout.
     let port = test_support::etcd::free_ports(1)[0];
     let nobody = format!("http://127.0.0.1:{port}");
     fs::write(live.workdir.path("file"), "").unwrap();
     let file = live.workdir.text("file");
-    let blocked = "/file/v2 cannot be made";
+    let blocked = format!("cannot create the directory {file}/v2 (");
     for (kind, url, store, expected) in [
         ("full", nobody.as_str(), &store, "cannot connect"),
         ("delta", nobody.as_str(), &store, "cannot connect"),
-        ("full", live.url(), &file, blocked),
-        ("delta", live.url(), &file, blocked),
+        ("full", live.url(), &file, blocked.as_str()),
+        ("delta", live.url(), &file, blocked.as_str()),
     ] {
         let began = Instant::now();
         let mut command = druid(&["snapshot", store, "--endpoints", url, "--once", kind]);

@@ -1,5 +1,4 @@
-//! `druid compact` and `copy` as programs: exit codes, what they print and what they leave in a
-//! store.
+//! End-to-end tests of `druid compact` and `druid copy`: exit codes, output and the resulting stores.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -23,7 +22,7 @@ fn compact(workdir: &Workdir) -> Command {
 }
 
 #[test]
-fn what_is_compacted_restores_to_what_a_compacted_cluster_has() {
+fn compacted_snapshot_matches_a_compacted_cluster() {
     for release in [
         Release::V3_4_34,
         Release::V3_5_27,
@@ -76,7 +75,7 @@ fn what_is_compacted_restores_to_what_a_compacted_cluster_has() {
 }
 
 #[test]
-fn compact_says_what_it_made_and_writes_over_nothing() {
+fn compact_reports_its_result_and_overwrites_nothing() {
     let workdir = Workdir::genuine();
     let store = workdir.path("store");
     let mut before = files(&store);
@@ -84,7 +83,7 @@ fn compact_says_what_it_made_and_writes_over_nothing() {
     let expected = format!("Compacted {FULL} and 1 delta into v2/Full-00000000-00000102-");
     assert!(text.starts_with(&expected), "{text}");
     assert!(
-        text.contains(": revision 102, 101 of 101 rows are left, "),
+        text.contains(": revision 102, 101 of 101 rows kept, "),
         "{text}"
     );
     // Within a second, too, each is another one, and begins with the one before.
@@ -121,9 +120,9 @@ fn a_final_snapshot_is_still_final_when_it_is_compacted() {
 }
 
 #[test]
-fn what_cannot_be_compacted_is_left_as_it_is() {
+fn failed_compaction_leaves_the_store_unchanged() {
     let workdir = Workdir::new();
-    refused(&mut compact(&workdir), "no snapshot is listed");
+    refused(&mut compact(&workdir), "no snapshots found");
     workdir.put(FULL, &genuine(FULL));
     let mut damaged = genuine(DELTA);
     damaged[60] ^= 1;
@@ -133,13 +132,22 @@ fn what_cannot_be_compacted_is_left_as_it_is() {
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     let text = stderr(&output);
     let last = text.lines().last().unwrap();
-    assert!(last.contains(DELTA) && last.contains("only 101"), "{text}");
-    assert!(last.ends_with("restore with --accept-loss"), "{text}");
+    assert!(
+        last.contains(DELTA) && last.contains("only revision 101"),
+        "{text}"
+    );
+    assert!(
+        last.ends_with("use --accept-loss to accept the data loss"),
+        "{text}"
+    );
     workdir.put(DELTA, &genuine(DELTA));
     for (args, expected) in [
-        (vec!["compact", &workdir.text("nothing")], "is no directory"),
-        (vec!["compact", "ftp://x/y"], "ftp:// is no store"),
-        (vec!["compact"], "no store is given"),
+        (
+            vec!["compact", &workdir.text("nothing")],
+            "is not a directory",
+        ),
+        (vec!["compact", "ftp://x/y"], "unknown store scheme ftp://"),
+        (vec!["compact"], "no backup store specified"),
         (
             vec!["compact", &workdir.text("store"), "--temp-dir=/proc/x"],
             "--temp-dir",
@@ -197,7 +205,7 @@ fn copied(report: &Value) -> Vec<&str> {
     copied.iter().map(|it| it.as_str().unwrap()).collect()
 }
 
-/// The files of a store but the list of what was copied there.
+/// Returns a store's files without the copy manifest.
 fn objects(root: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut files = files(root);
     files.retain(|path, _| !path.starts_with("copied"));
@@ -219,7 +227,7 @@ fn a_store_is_copied_as_it_is_and_nothing_twice() {
     let text = stdout(&succeed(&mut copy(&from, &to, &[])));
     assert_eq!(
         text,
-        "Copied 2 objects, 4.8 kB; 0 there already, 0 left out.\n"
+        "Copied 2 objects, 4.8 kB; 0 already present, 0 skipped.\n"
     );
     assert!(objects(&to) == files(&from));
     let first = inodes(&to);
@@ -245,7 +253,7 @@ fn a_store_is_copied_as_it_is_and_nothing_twice() {
 }
 
 #[test]
-fn a_store_that_a_cluster_uses_is_no_destination() {
+fn destination_in_use_is_refused() {
     let workdir = Workdir::genuine();
     let (from, to) = (workdir.path("store"), workdir.path("to"));
     succeed(&mut copy(&from, &to, &[]));
@@ -277,7 +285,7 @@ fn a_store_that_a_cluster_uses_is_no_destination() {
 }
 
 #[test]
-fn a_copy_goes_on_after_the_source_has_deleted_what_was_copied() {
+fn copy_resumes_after_garbage_collection_at_the_source() {
     let workdir = Workdir::genuine();
     let (from, to) = (workdir.path("store"), workdir.path("to"));
     succeed(&mut copy(&from, &to, &[]));
@@ -296,7 +304,7 @@ fn a_copy_goes_on_after_the_source_has_deleted_what_was_copied() {
 }
 
 #[test]
-fn what_is_damaged_is_not_copied_and_all_else_is() {
+fn only_corrupt_objects_are_skipped() {
     let workdir = Workdir::genuine();
     large(&workdir, 150);
     let (from, to) = (workdir.path("store"), workdir.path("to"));
@@ -354,7 +362,7 @@ fn limits_and_the_wait_for_a_final_snapshot_are_kept() {
     let there = workdir.path("there");
     let text = stdout(&succeed(&mut copy(&from, &there, &wait)));
     assert!(
-        text.contains("no final full snapshot after 500ms"),
+        text.contains("no final full snapshot appeared within 500ms"),
         "{text}"
     );
     assert!(objects(&there) == files(&from));
@@ -382,7 +390,7 @@ fn limits_and_the_wait_for_a_final_snapshot_are_kept() {
         (copied(&report).len(), &report["warning"]),
         (2, &Value::Null)
     );
-    // At its new place it is not the last one.
+    // The copy is not marked as final.
     let finals = objects(&to)
         .into_keys()
         .filter(|it| it.extension() == Some("final".as_ref()));
@@ -390,12 +398,12 @@ fn limits_and_the_wait_for_a_final_snapshot_are_kept() {
 }
 
 #[test]
-fn what_cannot_be_copied_is_said_with_a_remedy() {
+fn copy_errors_include_a_remedy() {
     let workdir = Workdir::genuine();
     let (from, to) = (workdir.path("store"), workdir.path("to"));
     fs::write(workdir.path("file"), "").unwrap();
     let none = workdir.path("nothing");
-    refused(&mut copy(&none, &to, &[]), "nothing is no directory");
+    refused(&mut copy(&none, &to, &[]), "nothing is not a directory");
     refused(
         &mut copy(&from, &to, &["--max-parallel-copy-operations=0"]),
         "--max-parallel-copy-operations",
@@ -403,7 +411,7 @@ fn what_cannot_be_copied_is_said_with_a_remedy() {
     refused(&mut druid(&["copy"]), "--source-storage-provider");
     let mut one_sided = druid(&["copy", "--source-storage-provider=Local"]);
     one_sided.args([Path::new("--source-store-container"), &from]);
-    refused(&mut one_sided, "destination: no store is given");
+    refused(&mut one_sided, "destination: no backup store specified");
     assert!(!to.exists() && !none.exists());
     misused(&["copy", "--storage-provider=Tape"]);
     misused(&["copy", "--max-backup-age=old"]);
@@ -415,7 +423,7 @@ fn what_cannot_be_copied_is_said_with_a_remedy() {
         let text = stdout(&output);
         let failed = text.lines().filter(|it| it.starts_with("NOT COPIED: "));
         assert_eq!(failed.count(), 2, "{text}");
-        let why = format!("the directory {}/copied cannot be made", blocked.display());
+        let why = format!("cannot create the directory {}/copied (", blocked.display());
         assert!(
             text.contains(&why) && text.contains("--store-container"),
             "{text}"

@@ -1,6 +1,5 @@
-//! From a watch on all keys to deltas in temporary files. A delta is encoded and packed as its
-//! events come, so that memory holds one message of the watch and no more; the files have no name
-//! and go with the process.
+//! Captures a watch on all keys into delta snapshots. Events are encoded and compressed as they arrive, so only one
+//! watch response is held in memory. The spool files are unnamed and disappear with the process.
 
 pub(super) mod history;
 mod leases;
@@ -24,50 +23,44 @@ use leases::Leases;
 pub(crate) use spool::SealedFile;
 use spool::{Spool, SpoolError};
 
-/// How to spool.
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
     /// `--snapstore-temp-directory`.
     pub(crate) directory: PathBuf,
-    /// How deltas are packed.
     pub(crate) packing: Packing,
 }
 
-/// What a capture reports.
 #[derive(Debug)]
 pub(crate) enum CaptureEvent {
-    /// This is in the spool.
+    /// The spool has grown.
     Spooled(Spooled),
-    /// The answer to [`Command::Seal`].
+    /// The result of [`Command::Seal`].
     Sealed(Option<SealedFile>),
-    /// Cut because of [`Command::SplitAfter`].
+    /// The spool was sealed because of [`Command::SplitAfter`].
     Split(SealedFile),
-    /// The watch is over.
     Ended(WatchEnd),
     /// The spool is lost.
     SpoolFailed(String),
 }
 
-/// What to do.
 #[derive(Debug)]
 pub(crate) enum Command {
-    /// Watch from this revision, if etcd says the same of the one before as was seen or is given.
+    /// Watch from this revision, if etcd's previous revision matches the observed or given fingerprint.
     Open(Revision, Option<Fingerprint>),
-    /// Read no more for now.
+    /// Stop reading the watch until [`Command::Resume`].
     Pause,
-    /// Read on.
     Resume,
-    /// Read no more until [`Command::SplitAfter`] or [`Command::Release`], and say when that is so.
+    /// Stop reading until [`Command::SplitAfter`] or [`Command::Release`], and acknowledge on the channel.
     Hold(oneshot::Sender<()>),
-    /// Cut as soon as this revision is there.
+    /// Release the hold, and seal as soon as the spool reaches this revision.
     SplitAfter(Revision),
-    /// Read on.
+    /// Release the hold.
     Release,
-    /// Cut the spool that begins here, if it is still that one.
+    /// Seal the spool if it still starts at this revision.
     Seal(Option<Revision>),
 }
 
-/// A capture under way. Dropped, it ends, and its spool with it.
+/// A running capture. Dropping it stops the task and discards the spool.
 #[derive(Debug)]
 pub(crate) struct Capture {
     commands: mpsc::UnboundedSender<Command>,
@@ -75,7 +68,7 @@ pub(crate) struct Capture {
 }
 
 impl Capture {
-    /// One that waits for commands and tells on a channel what happens, each with `number`.
+    /// Starts a task that waits for commands and reports events tagged with `number`.
     pub(crate) fn start(
         options: Options,
         etcd: Etcd,
@@ -83,7 +76,7 @@ impl Capture {
         event_sender: mpsc::Sender<(u64, CaptureEvent)>,
     ) -> Self {
         let (commands, received) = mpsc::unbounded_channel();
-        let work = Work {
+        let work = CaptureTask {
             options,
             etcd,
             number,
@@ -94,18 +87,18 @@ impl Capture {
             next: Revision::FIRST,
             split: None,
             before: None,
-            bench: SpoolState::default(),
+            state: SpoolState::default(),
         };
         let task = tokio::spawn(work.run(received));
         Self { commands, task }
     }
 
-    /// Sends a command. One to a capture that has ended does nothing; it has said that it ended.
+    /// Sends a command. A capture that has ended ignores it.
     pub(crate) fn send(&self, command: Command) {
         let _ = self.commands.send(command);
     }
 
-    /// Holds it back. Returns when nothing more is read.
+    /// Puts the watch on hold. The receiver resolves when reading has stopped.
     pub(crate) fn hold(&self) -> oneshot::Receiver<()> {
         let (held, is_held) = oneshot::channel();
         self.send(Command::Hold(held));
@@ -119,7 +112,7 @@ impl Drop for Capture {
     }
 }
 
-struct Work {
+struct CaptureTask {
     options: Options,
     etcd: Etcd,
     number: u64,
@@ -127,15 +120,15 @@ struct Work {
     watch: Option<Watch>,
     paused: bool,
     held: bool,
-    /// The revision of the next event, or of the one that goes on.
+    /// The next expected revision.
     next: Revision,
     split: Option<Revision>,
-    /// What etcd said of the revision before the watch was opened.
+    /// etcd's fingerprint of the revision that precedes the watch.
     before: Option<Fingerprint>,
-    bench: SpoolState,
+    state: SpoolState,
 }
 
-/// What goes to a thread and comes back.
+/// State that moves to a blocking thread for each append.
 #[derive(Default)]
 struct SpoolState {
     spool: Option<Spool>,
@@ -144,19 +137,18 @@ struct SpoolState {
     last: Vec<Change>,
 }
 
-/// How long etcd may take to open a watch.
-const OPEN: Duration = Duration::from_secs(10);
-/// Without a message for so long the wait begins anew. A connection that is dead is found by its
-/// keep-alive, and a watch that hangs by the snapshotter.
-const QUIET: Duration = Duration::from_mins(1);
+const WATCH_OPEN_TIMEOUT: Duration = Duration::from_secs(10);
+/// The wait for a watch response restarts after this time. Keep-alives detect a dead connection, and the snapshotter
+/// detects a stalled watch.
+const WATCH_POLL_TIMEOUT: Duration = Duration::from_mins(1);
 
-impl Work {
+impl CaptureTask {
     async fn run(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
         loop {
             let reads = !self.paused && !self.held;
             let batch = async {
                 match self.watch.as_mut().filter(|_| reads) {
-                    Some(watch) => watch.next(QUIET).await,
+                    Some(watch) => watch.next(WATCH_POLL_TIMEOUT).await,
                     None => std::future::pending().await,
                 }
             };
@@ -164,7 +156,7 @@ impl Work {
                 biased;
                 command = commands.recv() => {
                     let Some(command) = command else { return };
-                    self.obey(command).await;
+                    self.execute(command).await;
                     continue;
                 }
                 batch = batch => batch,
@@ -177,14 +169,14 @@ impl Work {
         }
     }
 
-    async fn obey(&mut self, command: Command) {
+    async fn execute(&mut self, command: Command) {
         match command {
             Command::Open(from, before) => self.open(from, before).await,
             Command::Pause => self.paused = true,
             Command::Resume => self.paused = false,
             Command::Hold(held) => {
                 self.held = true;
-                // Who asked may be gone; then a release follows.
+                // If the requester is gone, a release follows.
                 let _ = held.send(());
             }
             Command::SplitAfter(revision) => {
@@ -194,7 +186,7 @@ impl Work {
             }
             Command::Release => self.held = false,
             Command::Seal(start) => {
-                if self.bench.spool.as_ref().map(|it| it.has.start) != start {
+                if self.state.spool.as_ref().map(|it| it.has.start) != start {
                     self.send_event(CaptureEvent::Sealed(None)).await;
                 } else if let Some(sealed) = self.seal().await {
                     self.send_event(CaptureEvent::Sealed(sealed)).await;
@@ -208,7 +200,7 @@ impl Work {
         self.paused = false;
         self.next = from;
         let client = (self.etcd)();
-        let end = match self.goes_on(&client, from, before).await {
+        let end = match self.compare_history(&client, from, before).await {
             Ok(History::Same) => None,
             Ok(History::Other) => Some(WatchEnd::OtherHistory),
             Ok(History::Unknown) => Some(WatchEnd::Compacted),
@@ -217,15 +209,15 @@ impl Work {
         if let Some(end) = end {
             return self.send_event(CaptureEvent::Ended(end)).await;
         }
-        match client.watch(b"", from.get(), OPEN).await {
+        match client.watch(b"", from.get(), WATCH_OPEN_TIMEOUT).await {
             Ok(watch) => self.watch = Some(watch),
             Err(error) => self.ended(&error).await,
         }
     }
 
-    /// Whether etcd says the same of the revision before `from` as it did, or as is given. What nobody
-    /// knows yet is remembered.
-    async fn goes_on(
+    /// Compares etcd's revision before `from` with the observed or given fingerprint. If there is none, etcd's
+    /// fingerprint is accepted and recorded.
+    async fn compare_history(
         &mut self,
         client: &Client,
         from: Revision,
@@ -236,7 +228,7 @@ impl Work {
             return Ok(History::Same);
         };
         let etcd = of_etcd(client, before).await?;
-        let known = [fingerprint(&self.bench.last), self.before, given];
+        let known = [fingerprint(&self.state.last), self.before, given];
         let known = known.iter().flatten().find(|it| it.revision == before);
         let history = known.map_or(History::Same, |it| it.compare(etcd));
         self.before = etcd;
@@ -267,18 +259,18 @@ impl Work {
         self.send_event(CaptureEvent::Ended(end)).await;
     }
 
-    async fn send_event(&mut self, event_sender: CaptureEvent) {
-        // Nobody listens any more when all of it is dropped.
-        let _ = self.event_sender.send((self.number, event_sender)).await;
+    async fn send_event(&mut self, event: CaptureEvent) {
+        // The receiver is gone only if the driver has been dropped.
+        let _ = self.event_sender.send((self.number, event)).await;
     }
 
-    /// Takes events in, cutting after the revision that may not be spanned.
+    /// Appends events, and seals at the split revision so that no delta spans it.
     async fn spool(&mut self, mut events: Vec<Change>) {
         if events.is_empty() {
             return;
         }
         let client = (self.etcd)();
-        self.bench.leases.learn(&client, &events).await;
+        self.state.leases.learn(&client, &events).await;
         while !events.is_empty() {
             let split = self.split.map_or(i64::MAX, Revision::get);
             let below = events.partition_point(|it| it.mod_revision() <= split);
@@ -294,9 +286,9 @@ impl Work {
         }
     }
 
-    /// Cuts if the spool ends where it is to be cut. `false` if that did not work, which is told.
+    /// Seals the spool if it has reached the split revision. Reports a failure and then returns `false`.
     async fn split(&mut self) -> bool {
-        let end = self.bench.spool.as_ref().map(|it| it.has.to);
+        let end = self.state.spool.as_ref().map(|it| it.has.to);
         if end.is_none() || end != self.split {
             return true;
         }
@@ -309,73 +301,72 @@ impl Work {
         true
     }
 
-    /// Adds events to the spool. `false` if that did not work, which is told.
+    /// Appends events to the spool. Reports a failure and then returns `false`.
     async fn append(&mut self, events: Vec<Change>) -> bool {
-        let mut bench = std::mem::take(&mut self.bench);
+        let mut state = std::mem::take(&mut self.state);
         let (options, next, now) = (self.options.clone(), self.next, crate::clock::now());
         let done = tokio::task::spawn_blocking(move || {
-            let next = bench.append(&options, next, &events, now);
-            (bench, next)
+            let next = state.append(&options, next, &events, now);
+            (state, next)
         });
         match done.await {
-            Ok((bench, Ok(next))) => {
-                self.bench = bench;
+            Ok((state, Ok(next))) => {
+                self.state = state;
                 self.next = next;
-                if let Some(has) = self.bench.spool.as_ref().map(|it| it.has) {
+                if let Some(has) = self.state.spool.as_ref().map(|it| it.has) {
                     self.send_event(CaptureEvent::Spooled(has)).await;
                 }
                 true
             }
-            Ok((bench, Err(AppendError::Gap { after, found }))) => {
-                self.bench = bench;
+            Ok((state, Err(AppendError::Gap { after, found }))) => {
+                self.state = state;
                 self.watch = None;
-                if let Some(has) = self.bench.spool.as_ref().map(|it| it.has) {
+                if let Some(has) = self.state.spool.as_ref().map(|it| it.has) {
                     self.send_event(CaptureEvent::Spooled(has)).await;
                 }
                 self.send_event(CaptureEvent::Ended(WatchEnd::Gap { after, found }))
                     .await;
                 false
             }
-            Ok((_, Err(AppendError::Spool(error)))) => self.lost(error.to_string()).await,
-            Err(error) => self.lost(error.to_string()).await,
+            Ok((_, Err(AppendError::Spool(error)))) => self.fail_spool(error.to_string()).await,
+            Err(error) => self.fail_spool(error.to_string()).await,
         }
     }
 
-    async fn lost(&mut self, why: String) -> bool {
+    async fn fail_spool(&mut self, why: String) -> bool {
         self.watch = None;
-        self.bench = SpoolState::default();
+        self.state = SpoolState::default();
         self.send_event(CaptureEvent::SpoolFailed(why)).await;
         false
     }
 
-    /// Cuts. `None` if that did not work, which is told.
+    /// Seals the spool. Reports a failure and then returns `None`.
     async fn seal(&mut self) -> Option<Option<SealedFile>> {
-        let Some(spool) = self.bench.spool.take() else {
+        let Some(spool) = self.state.spool.take() else {
             return Some(None);
         };
-        let end = fingerprint(&self.bench.last);
+        let end = fingerprint(&self.state.last);
         match tokio::task::spawn_blocking(move || spool.seal(end)).await {
             Ok(Ok(sealed)) => Some(Some(sealed)),
             Ok(Err(error)) => {
-                self.lost(error.to_string()).await;
+                self.fail_spool(error.to_string()).await;
                 None
             }
             Err(error) => {
-                self.lost(error.to_string()).await;
+                self.fail_spool(error.to_string()).await;
                 None
             }
         }
     }
 }
 
-/// Why events were not added.
 enum AppendError {
     Gap { after: Revision, found: Revision },
     Spool(SpoolError),
 }
 
 impl SpoolState {
-    /// Adds events. Returns which revision comes next, or goes on.
+    /// Appends events and returns the next expected revision.
     fn append(
         &mut self,
         options: &Options,
@@ -386,8 +377,8 @@ impl SpoolState {
         for event in events {
             let found = Revision::new(event.mod_revision())
                 .ok_or_else(|| AppendError::Spool(SpoolError::Revision(event.mod_revision())))?;
-            let goes_on = self.spool.as_ref().is_some_and(|it| it.has.to == found);
-            if found != next && !goes_on {
+            let same_revision = self.spool.as_ref().is_some_and(|it| it.has.to == found);
+            if found != next && !same_revision {
                 let after = Revision::new(next.get() - 1).unwrap_or(Revision::FIRST);
                 return Err(AppendError::Gap { after, found });
             }
@@ -411,5 +402,5 @@ impl SpoolState {
     }
 }
 
-/// Gives the client of the member beside us. Asked for each time, as certificates are renewed.
+/// Returns a client for the local member. Called for each use, because certificates are rotated.
 pub(crate) type Etcd = Arc<dyn Fn() -> Client + Send + Sync>;

@@ -1,5 +1,4 @@
-//! Packing and unpacking, in a stream and in bounded memory. Both block; they belong on threads
-//! that may.
+//! Streaming compression and decompression in bounded memory. Both must run on threads that may block.
 
 mod pack;
 mod unpack;

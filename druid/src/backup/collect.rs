@@ -1,5 +1,5 @@
-//! Deleting what is no longer to be kept. What that is, is decided in
-//! [`druid_core::backup::retention`] and [`druid_core::backup::leftovers`].
+//! Garbage collection: deletes the objects that [`druid_core::backup::retention`] and [`druid_core::backup::leftovers`]
+//! select.
 
 use std::collections::BTreeMap;
 
@@ -11,32 +11,30 @@ use jiff::Timestamp;
 
 use crate::backup::store::{ErrorKind, Listed, Store, StoreError};
 
-/// What is counted: the label `kind` of `etcdbr_snapshot_gc_total`.
+/// The `kind` label of `etcdbr_snapshot_gc_total`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum CollectedKind {
-    /// A full snapshot.
     Full,
     Delta,
     /// A part of an upload.
     Part,
 }
 
-/// What a round did.
+/// The result of a garbage collection run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Round {
     pub(crate) deleted: BTreeMap<CollectedKind, u64>,
-    /// How many could not be.
     pub(crate) failed: BTreeMap<CollectedKind, u64>,
-    /// How many may not be yet.
+    /// Number of objects skipped because they are still immutable.
     pub(crate) immutable: u64,
     /// The last error.
     pub(crate) error: Option<StoreError>,
 }
 
-/// After so many errors a round ends: the next one finds the rest.
-const ERRORS: u64 = 5;
+/// A run stops after this many errors. The next run handles the remaining objects.
+const MAX_ERRORS: u64 = 5;
 
-/// A round. A listing that fails deletes nothing.
+/// Runs garbage collection once. Nothing is deleted if the listing fails.
 pub(crate) async fn collect(
     store: &dyn Store,
     prefix: &Prefix,
@@ -64,15 +62,15 @@ pub(crate) async fn collect(
         }
         match store.delete(&key).await {
             Ok(()) => {
-                tracing::info!(%key, "deleted");
+                tracing::info!(%key, "garbage collection deleted an object");
                 *round.deleted.entry(counted).or_default() += 1;
             }
             Err(error) if matches!(error.kind, ErrorKind::Immutable(_)) => round.immutable += 1,
             Err(error) => {
-                tracing::warn!(%error, "not deleted");
+                tracing::warn!(%error, "garbage collection failed to delete an object");
                 *round.failed.entry(counted).or_default() += 1;
                 round.error = Some(error);
-                if round.failed.values().sum::<u64>() >= ERRORS {
+                if round.failed.values().sum::<u64>() >= MAX_ERRORS {
                     break;
                 }
             }

@@ -1,4 +1,4 @@
-//! The commands that work on a store: what is in it, is it whole, restore it, shrink it, copy it.
+//! The commands that operate on a backup store: `inspect`, `verify`, `snapshot`, `restore` and `copy`.
 
 pub(crate) mod copy;
 pub(crate) mod inspect;

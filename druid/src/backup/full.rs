@@ -1,5 +1,5 @@
-//! A full snapshot, from etcd to the store in one stream: checked, packed and uploaded as it comes.
-//! Nothing is kept on a disk, and little in memory.
+//! Streams a full snapshot from etcd to the backup store, verifying and compressing it in transit. Uses no disk space
+//! and little memory.
 
 use std::io::{self, Write as _};
 use std::sync::Arc;
@@ -21,19 +21,17 @@ use crate::backup::store::upload::Sink;
 use crate::backup::store::{Store, StoreError};
 use crate::etcd::{Client, Error as EtcdError, Snapshot};
 
-/// What to take.
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
-    /// Where it goes.
     pub(crate) prefix: Prefix,
     pub(crate) packing: Packing,
-    /// By how many threads.
+    /// Number of compression threads.
     pub(crate) threads: usize,
-    /// Whether its name says that it is final.
+    /// Whether the name gets the `.final` suffix.
     pub(crate) is_final: bool,
-    /// At this revision it is not needed.
+    /// The snapshot is skipped if etcd is still at this revision.
     pub(crate) unless: Option<Revision>,
-    /// How long it may take in all: `--etcd-snapshot-timeout`.
+    /// The overall timeout: `--etcd-snapshot-timeout`.
     pub(crate) timeout: Duration,
 }
 
@@ -43,30 +41,26 @@ pub(crate) enum FullError {
     Etcd(#[from] EtcdError),
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// It is not what etcd sent.
-    #[error("the snapshot of {endpoint} does not match its digest; nothing was uploaded")]
+    #[error("checksum mismatch in the snapshot from {endpoint}; nothing was uploaded")]
     Digest { endpoint: String },
-    /// The stream is too short.
-    #[error("the snapshot of {endpoint} ended after {bytes} bytes; nothing was uploaded")]
+    #[error("the snapshot from {endpoint} is truncated after {bytes} bytes; nothing was uploaded")]
     Short { endpoint: String, bytes: u64 },
-    #[error("the snapshot cannot be packed: {0}")]
+    #[error("cannot compress the snapshot: {0}")]
     Pack(io::Error),
-    /// It took too long.
     #[error(
-        "the full snapshot took longer than {0:?}; raise --etcd-snapshot-timeout, or see why etcd or \
-         the store are slow"
+        "the full snapshot timed out after {0:?}; increase --etcd-snapshot-timeout, or check why etcd or the backup \
+         store is slow"
     )]
     TimedOut(Duration),
-    /// The clock is before 1970, or etcd says that its revision is not above 0.
-    #[error("{0} cannot be part of a snapshot's name")]
+    /// The clock is before 1970, or etcd reports a revision below 1.
+    #[error("{0} is not valid in a snapshot name")]
     Unnameable(String),
-    /// It is no longer wanted.
-    #[error("the full snapshot was given up")]
+    #[error("the full snapshot was canceled")]
     Cancelled,
 }
 
 impl FullError {
-    /// What it is counted as.
+    /// Returns the failure class for metrics.
     pub(crate) fn class(&self) -> Failure {
         match self {
             Self::Etcd(_) | Self::Digest { .. } | Self::Short { .. } | Self::TimedOut(_) => {
@@ -80,26 +74,27 @@ impl FullError {
     }
 }
 
-/// How long etcd may take for a call, or for the next bytes.
-const CALL: Duration = Duration::from_secs(30);
-/// How long the store may take to drop what is not to be.
-const CLEAN_UP: Duration = Duration::from_secs(10);
-/// Chunks of 32 KiB between stream and packer.
-const CHUNKS: usize = 16;
+/// Timeout for an etcd call or for the next chunk of the stream.
+const ETCD_CALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Extra time for the store to abort an upload.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Number of 32 KiB chunks buffered between the stream and the compressor.
+const BUFFERED_CHUNKS: usize = 16;
 
-/// What goes to the packer. An end that is not said is none.
+/// Input for the compressor. A channel that closes without `End` cancels the snapshot.
 enum Chunk {
     Bytes(Bytes),
     End,
 }
 
-/// Takes one. Says [`Event::FullBegan`] and [`Event::FullBound`] on the way; `None` if it was not
-/// needed. It is to be run to its end: to stop it, send or drop `cancel`.
+/// Takes a full snapshot and sends [`Event::FullNamed`] and [`Event::FullStreamStarted`] as it progresses. Returns
+/// `None` if the snapshot was skipped. The future must run to completion; to stop it, signal `cancel` or drop its
+/// sender.
 pub(crate) async fn take(
     request: &Request,
     client: &Client,
     store: &Arc<dyn Store>,
-    say: &mpsc::Sender<Event>,
+    events: &mpsc::Sender<Event>,
     cancel: oneshot::Receiver<()>,
 ) -> Result<Option<Object>, FullError> {
     let until = Instant::now() + request.timeout;
@@ -108,12 +103,12 @@ pub(crate) async fn take(
         if request.unless == Some(named) {
             return Ok(None);
         }
-        say_so(say, Event::FullBegan { named }).await;
-        let mut stream = client.snapshot(CALL).await?;
-        let first = stream.next(CALL).await?;
-        // Asked after the first bytes: the content was fixed before they were sent.
-        let upper = revision(client).await?;
-        say_so(say, Event::FullBound { upper }).await;
+        send_event(events, Event::FullNamed { named }).await;
+        let mut stream = client.snapshot(ETCD_CALL_TIMEOUT).await?;
+        let first = stream.next(ETCD_CALL_TIMEOUT).await?;
+        // The content is fixed before the first bytes are sent, so this revision is an upper bound.
+        let upper_bound = revision(client).await?;
+        send_event(events, Event::FullStreamStarted { upper_bound }).await;
         Ok::<_, FullError>(Some((named, stream, first)))
     };
     let named = timeout_at(until, begin).await;
@@ -125,7 +120,7 @@ pub(crate) async fn take(
     let name = name(request, named)?;
     let key = Key::new(&request.prefix, name);
     let first = first.unwrap_or_default();
-    let bytes = carry(request, stream, first, store, &key, until, cancel).await?;
+    let bytes = stream_to_store(request, stream, first, store, &key, until, cancel).await?;
     Ok(Some(Object {
         key,
         bytes: Some(bytes),
@@ -139,20 +134,18 @@ fn name(request: &Request, named: Revision) -> Result<Name, FullError> {
     Ok(Name::full(named, created, codec, request.is_final))
 }
 
-/// etcd's revision now.
 async fn revision(client: &Client) -> Result<Revision, FullError> {
-    let revision = client.revision(CALL).await?;
+    let revision = client.revision(ETCD_CALL_TIMEOUT).await?;
     Revision::new(revision).ok_or_else(|| FullError::Unnameable(format!("revision {revision}")))
 }
 
-async fn say_so(say: &mpsc::Sender<Event>, event: Event) {
-    // Nobody listens only if it is cancelled, too.
-    let _ = say.send(event).await;
+async fn send_event(events: &mpsc::Sender<Event>, event: Event) {
+    // The receiver is gone only if the snapshot is canceled too.
+    let _ = events.send(event).await;
 }
 
-/// The three parts of the way, each in its own place: the stream here, the packer on a thread, and
-/// the store.
-async fn carry(
+/// Runs three stages concurrently: reading the stream, compression on a blocking thread, and the upload.
+async fn stream_to_store(
     request: &Request,
     stream: Snapshot,
     first: Bytes,
@@ -163,10 +156,10 @@ async fn carry(
 ) -> Result<u64, FullError> {
     let endpoint = stream.endpoint().to_string();
     let total = first.len() as u64 + stream.remaining();
-    // A block that cannot be packed grows by a few bytes.
+    // Incompressible blocks grow by a few bytes.
     let at_most = total + total / 1000 + 4096;
     let (sink, body) = Sink::new(Some(at_most));
-    let (chunks, received) = mpsc::channel(CHUNKS);
+    let (chunks, received) = mpsc::channel(BUFFERED_CHUNKS);
     let packing = (request.packing, request.threads);
     let work = tokio::task::spawn_blocking(move || pack(received, packing, sink, endpoint));
     let key = key.to_string();
@@ -178,21 +171,21 @@ async fn carry(
             () = tokio::time::sleep_until(until) => Err(FullError::TimedOut(request.timeout)),
         };
         if fed.is_ok() {
-            // If nobody takes it, they say why.
+            // If the compressor has stopped, it reports its own error.
             let _ = chunks.send(Chunk::End).await;
         }
         drop(chunks);
         fed
     };
-    // Where feeding ends early, the others see an end that was not said, and clean up.
+    // If reading stops early, the other stages see their channels close without `End` and clean up.
     let all = async { tokio::join!(feeding, work, put) };
-    let (fed, packed, written) = timeout_at(until + CLEAN_UP, all)
+    let (fed, packed, written) = timeout_at(until + CLEANUP_TIMEOUT, all)
         .await
         .map_err(|_| FullError::TimedOut(request.timeout))?;
     let packed = packed.map_err(|it| FullError::Pack(io::Error::other(it)))?;
     match (fed, packed, written) {
         (Ok(()), Ok(()), Ok(written)) => Ok(written),
-        // A store that reads no more says why.
+        // A failed upload also breaks the compressor, so the store's error is the cause.
         (Ok(()), Ok(()) | Err(FullError::Pack(_)), Err(error)) => Err(error.into()),
         (Err(error), _, _) | (Ok(()), Err(error), _) => Err(error),
     }
@@ -208,12 +201,12 @@ async fn feed(
         if chunks.send(Chunk::Bytes(chunk)).await.is_err() {
             return Ok(());
         }
-        next = stream.next(CALL).await?;
+        next = stream.next(ETCD_CALL_TIMEOUT).await?;
     }
     Ok(())
 }
 
-/// Checks and packs. The last 32 bytes are the digest of all before.
+/// Verifies and compresses the stream. Its last 32 bytes are the SHA-256 of the preceding bytes.
 fn pack(
     mut chunks: mpsc::Receiver<Chunk>,
     (packing, threads): (Packing, usize),

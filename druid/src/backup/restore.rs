@@ -1,9 +1,9 @@
-//! From a store to a database: [`read`] is one object, [`survey`] reads all of them, [`database`]
-//! replays the newest chain into a file, [`data_dir`] makes the data directory of a member of it,
-//! [`compact`] a smaller full snapshot.
+//! Restores from a backup store. [`read`] verifies one object and [`survey`] all objects. [`database`] replays the
+//! newest chain into a file, which [`data_dir`] turns into a data directory and [`compact`] into a smaller full
+//! snapshot.
 //!
-//! Everything here is for threads that may block. Which object comes next, and what may be lost, is
-//! decided in `druid_core::backup::restorable`.
+//! All functions block. `druid_core::backup::restorable` decides which object to read next and which data loss is
+//! acceptable.
 
 pub(crate) mod carry;
 pub(crate) mod compact;

@@ -1,8 +1,7 @@
-//! When something is due: five fields of cron as robfig's standard parser has them, which is
-//! etcd-backup-restore's, or `@every 1h`.
+//! Schedules: five-field cron expressions in the syntax of robfig/cron, which etcd-backup-restore uses, or intervals
+//! such as `@every 1h`.
 //!
-//! etcd-backup-restore goes by the local time of its container, which is UTC in every image of it. So full
-//! snapshots are due in UTC.
+//! Full snapshots are scheduled in UTC. etcd-backup-restore uses local time, which is UTC in all of its images.
 
 use croner::parser::{CronParser, Seconds, Year};
 use druid_core::backup::snapshotter::Schedule;
@@ -11,17 +10,15 @@ use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 
-/// Slots that come again and again.
+/// A recurring schedule.
 #[derive(Clone, Debug)]
 pub(crate) enum Cron {
-    /// By the fields.
     Fields(Box<croner::Cron>),
-    /// So many seconds apart, counted from 1970: a restart moves none.
+    /// An interval in seconds, aligned to the Unix epoch so that restarts do not shift it.
     Every(i64),
 }
 
 impl Cron {
-    /// Fails with what is wrong.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let text = without_zone(text)?;
         if let Some(length) = text.strip_prefix("@every") {
@@ -30,7 +27,7 @@ impl Cron {
             return if seconds > 0 {
                 Ok(Self::Every(seconds))
             } else {
-                Err("it is less than a second".to_owned())
+                Err("the interval is less than a second".to_owned())
             };
         }
         let parser = CronParser::builder()
@@ -41,7 +38,7 @@ impl Cron {
         Ok(Self::Fields(Box::new(cron)))
     }
 
-    /// The first slot after a time; `None` if there is none.
+    /// Returns the first scheduled time after `time`, if any.
     pub(crate) fn next_after(&self, time: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
         match self {
             Self::Fields(cron) => {
@@ -56,7 +53,7 @@ impl Cron {
     }
 }
 
-/// A schedule may say of which time zone it is.
+/// Strips an optional time zone prefix, which must be UTC.
 fn without_zone(text: &str) -> Result<&str, String> {
     let text = text.trim();
     let zone = ["CRON_TZ=", "TZ="]
@@ -66,30 +63,27 @@ fn without_zone(text: &str) -> Result<&str, String> {
         None => Ok(text),
         Some(("UTC" | "Etc/UTC", rest)) => Ok(rest.trim_start()),
         Some((zone, _)) => Err(format!(
-            "{zone} is not UTC, the only time zone that is known"
+            "unsupported time zone {zone}: only UTC is supported"
         )),
     }
 }
 
-/// A schedule that has a slot to come.
+/// A schedule with at least one future occurrence.
 #[derive(Clone, Debug)]
 pub(crate) struct CronSchedule {
     cron: Cron,
     window: SignedDuration,
 }
 
-/// A text that is no schedule.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error(
-    "--schedule {text:?} cannot be used: {why}; write five fields, for example \"0 */1 * * *\""
-)]
+#[error("invalid --schedule {text:?}: {why}; use five cron fields, for example \"0 */1 * * *\"")]
 pub(crate) struct ScheduleError {
     text: String,
     why: String,
 }
 
 impl CronSchedule {
-    /// Reads the flag. One without a slot after `now` is refused.
+    /// Parses `--schedule`. Rejects a schedule without an occurrence after `now`.
     pub(crate) fn parse(text: &str, now: Timestamp) -> Result<Self, ScheduleError> {
         let fail = |why: String| ScheduleError {
             text: text.to_owned(),
@@ -102,7 +96,7 @@ impl CronSchedule {
         };
         let schedule = Self { cron, window };
         if schedule.next_after(now).is_none() {
-            return Err(fail("it has no slot to come".to_owned()));
+            return Err(fail("the schedule never triggers".to_owned()));
         }
         Ok(schedule)
     }
@@ -118,8 +112,8 @@ impl Schedule for CronSchedule {
     }
 }
 
-/// How old a full snapshot may be at a start: the hours of `*/N`, a week if there are days of the
-/// week, else a day.
+/// Returns the maximum age of the newest full snapshot at startup: N hours if the hour field is `*/N`, a week if
+/// weekdays are specified, and otherwise a day.
 fn window(text: &str) -> SignedDuration {
     let fields: Vec<&str> = text.split_whitespace().collect();
     let hours = fields.get(1).and_then(|it| it.strip_prefix("*/"));
@@ -161,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_schedule_or_never_comes_is_refused() {
+    fn invalid_or_impossible_schedule_is_rejected() {
         let now = "2026-03-01T10:20:30Z".parse().unwrap();
         for text in [
             "",

@@ -1,4 +1,4 @@
-//! The flags of taking snapshots and of keeping them.
+//! Command-line flags for snapshots and retention.
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use clap::ValueEnum;
 use druid_core::backoff::Backoff;
 use druid_core::backup::leftovers::Parts;
 use druid_core::backup::names::Prefix;
-use druid_core::backup::retention::{self, Fulls};
+use druid_core::backup::retention::{self, FullSnapshotPolicy};
 use druid_core::backup::snapshotter::Config;
 use druid_core::duration::GoDuration;
 use druid_core::quantity::{SizeError, bytes};
@@ -22,17 +22,17 @@ use crate::backup::schedule::{CronSchedule, ScheduleError};
 use crate::backup::snapshots::Options;
 use crate::backup::store::flags::Provider;
 
-/// How backups are taken and kept.
+/// Snapshot and retention settings.
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Snapshots")]
 pub(crate) struct SnapshotArgs {
-    /// When to take full snapshots, as five fields of cron, UTC
+    /// Schedule for full snapshots, as a five-field cron expression in UTC
     #[arg(short, long, default_value = "0 */1 * * *", value_name = "CRON")]
     pub(crate) schedule: String,
-    /// Between two deltas; less than 1s takes none
+    /// Interval between delta snapshots; less than 1s disables them
     #[arg(long, default_value = "20s", value_name = "DURATION")]
     pub(crate) delta_snapshot_period: GoDuration,
-    /// A delta of so many bytes, unpacked, is not waited for
+    /// Uncompressed size at which a delta snapshot is taken before its interval ends
     #[arg(
         long,
         default_value_t = 10_485_760,
@@ -41,29 +41,29 @@ pub(crate) struct SnapshotArgs {
         value_name = "BYTES"
     )]
     pub(crate) delta_snapshot_memory_limit: i64,
-    /// How long deltas are kept after a newer full snapshot
+    /// Minimum age at which delta snapshots that precede the newest full snapshot are deleted
     #[arg(long, default_value = "0s", value_name = "DURATION")]
     pub(crate) delta_snapshot_retention_period: GoDuration,
-    /// Between two rounds of garbage collection; 1s or less collects nothing
+    /// Interval between garbage collection runs; 1s or less disables garbage collection
     #[arg(long, default_value = "1m", value_name = "DURATION")]
     pub(crate) garbage_collection_period: GoDuration,
-    /// Which full snapshots are kept
+    /// Retention policy for full snapshots
     #[arg(long, value_enum, default_value = "Exponential", value_name = "POLICY")]
     pub(crate) garbage_collection_policy: Policy,
-    /// How many full snapshots are kept, with `LimitBased`
+    /// Number of full snapshots that the `LimitBased` policy keeps
     #[arg(short, long, default_value_t = 7, value_name = "COUNT")]
     pub(crate) max_backups: u32,
-    /// Whether snapshots are compressed
+    /// Compress snapshots
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = true,
         default_missing_value = "true", action = Set, value_parser = crate::text::boolean, value_name = "BOOL")]
     pub(crate) compress_snapshots: bool,
-    /// How; lzw is only read, and gzip is written for it
+    /// Compression format; lzw is only supported for reading, so selecting it writes gzip
     #[arg(long, default_value = "gzip", value_parser = ["gzip", "lzw", "zlib"], value_name = "CODEC")]
     pub(crate) compression_policy: String,
-    /// How long a full snapshot may take
+    /// Timeout for a full snapshot
     #[arg(long, default_value = "15m", value_name = "DURATION")]
     pub(crate) etcd_snapshot_timeout: GoDuration,
-    /// Where a restore unpacks a full snapshot, in a file without a name
+    /// Directory in which a restore decompresses the full snapshot, as an unnamed temporary file
     #[arg(
         long,
         default_value = "default.restoration.tmp",
@@ -75,34 +75,34 @@ pub(crate) struct SnapshotArgs {
 /// `--garbage-collection-policy`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Policy {
-    /// All of the last hour, then one an hour, a day, a week
+    /// Keep all full snapshots of the current hour, then one per hour, day and week
     #[value(name = "Exponential")]
     Exponential,
-    /// The newest so many
+    /// Keep the newest --max-backups full snapshots
     #[value(name = "LimitBased")]
     LimitBased,
 }
 
-/// Why they cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum SnapshotArgsError {
     #[error(transparent)]
     Schedule(#[from] ScheduleError),
-    /// Nothing would be kept.
-    #[error("--max-backups is 0: give 1 or more, or --garbage-collection-policy=Exponential")]
+    #[error(
+        "--max-backups is 0: specify at least 1, or use --garbage-collection-policy=Exponential"
+    )]
     NoBackups,
 }
 
-/// A size, or a number below zero for none.
+/// Parses a size. Zero and negative numbers select the default.
 fn limit(text: &str) -> Result<i64, SizeError> {
     text.parse()
         .or_else(|_| Ok(i64::try_from(bytes(text)?).unwrap_or(i64::MAX)))
 }
 
-/// What parts of uploads are in a provider's stores.
+/// Returns how upload parts relate to the finished object at this provider.
 pub(crate) fn parts_of(provider: Provider) -> Parts {
     match provider {
-        // The object of Swift is a list of its segments.
+        // A Swift object is a manifest that references its segments.
         Provider::Swift => Parts::Content,
         Provider::Local
         | Provider::S3
@@ -114,48 +114,48 @@ pub(crate) fn parts_of(provider: Provider) -> Parts {
     }
 }
 
-/// Periods below it, or up to it, are "off".
-const SECOND: Duration = Duration::from_secs(1);
-/// A full snapshot is packed by so many threads at most: the store and etcd need the rest.
-const THREADS: usize = 4;
-/// What a limit that is none stands for, as for etcd-backup-restore.
-const DELTA_LIMIT: u64 = 10 << 20;
+/// Shorter periods disable delta snapshots. Garbage collection is also disabled at exactly this period.
+const MIN_PERIOD: Duration = Duration::from_secs(1);
+/// Leaves the remaining CPUs to etcd and the upload.
+const MAX_COMPRESSION_THREADS: usize = 4;
+/// Applies if the limit is not positive, as in etcd-backup-restore.
+const DEFAULT_DELTA_LIMIT: u64 = 10 << 20;
 
 impl SnapshotArgs {
-    /// What new snapshots are written in. Reading takes every codec.
+    /// Returns the compression for new snapshots. Reading supports every codec.
     pub(crate) fn packing(&self) -> Packing {
         match (self.compress_snapshots, self.compression_policy.as_str()) {
             (false, _) => Packing::Plain,
             (true, "zlib") => Packing::Zlib,
             (true, "lzw") => {
-                tracing::warn!("--compression-policy lzw is only read: gzip is written instead");
+                tracing::warn!(
+                    "--compression-policy lzw is only supported for reading; writing gzip instead"
+                );
                 Packing::Gzip
             }
             (true, _) => Packing::Gzip,
         }
     }
 
-    /// Periods and limits.
     pub(crate) fn config(&self) -> Config {
         let delta = self.delta_snapshot_period.0;
         let collection = self.garbage_collection_period.0;
         let limit = u64::try_from(self.delta_snapshot_memory_limit).ok();
         Config {
-            delta_period: (delta >= SECOND).then(|| signed(delta)),
-            delta_limit: limit.filter(|it| *it > 0).unwrap_or(DELTA_LIMIT),
-            collection_period: (collection > SECOND).then(|| signed(collection)),
+            delta_period: (delta >= MIN_PERIOD).then(|| signed(delta)),
+            delta_limit: limit.filter(|it| *it > 0).unwrap_or(DEFAULT_DELTA_LIMIT),
+            collection_period: (collection > MIN_PERIOD).then(|| signed(collection)),
             backoff: Backoff::default(),
         }
     }
 
-    /// What is kept.
     pub(crate) fn retention(&self) -> Result<retention::Policy, SnapshotArgsError> {
         let fulls = match self.garbage_collection_policy {
-            Policy::Exponential => Fulls::Exponential,
+            Policy::Exponential => FullSnapshotPolicy::Exponential,
             Policy::LimitBased => {
                 let limit = usize::try_from(self.max_backups).ok();
                 let limit = limit.and_then(NonZeroUsize::new);
-                Fulls::LimitBased(limit.ok_or(SnapshotArgsError::NoBackups)?)
+                FullSnapshotPolicy::LimitBased(limit.ok_or(SnapshotArgsError::NoBackups)?)
             }
         };
         Ok(retention::Policy {
@@ -164,7 +164,6 @@ impl SnapshotArgs {
         })
     }
 
-    /// Everything that the snapshotter has to know.
     pub(crate) fn options(
         &self,
         provider: Provider,
@@ -177,7 +176,7 @@ impl SnapshotArgs {
             schedule: self.schedule(now)?,
             prefix,
             packing: self.packing(),
-            threads: available_parallelism().map_or(1, |it| it.get().min(THREADS)),
+            threads: available_parallelism().map_or(1, |it| it.get().min(MAX_COMPRESSION_THREADS)),
             temporary,
             snapshot_timeout: self.etcd_snapshot_timeout.0,
             retention: self.retention()?,
@@ -185,7 +184,6 @@ impl SnapshotArgs {
         })
     }
 
-    /// When full snapshots are due.
     pub(crate) fn schedule(&self, now: Timestamp) -> Result<CronSchedule, SnapshotArgsError> {
         Ok(CronSchedule::parse(&self.schedule, now)?)
     }
@@ -223,7 +221,10 @@ mod tests {
         };
         assert_eq!(args.config(), expected);
         assert_eq!(args.packing(), Packing::Gzip);
-        assert_eq!(args.retention().unwrap().fulls, Fulls::Exponential);
+        assert_eq!(
+            args.retention().unwrap().fulls,
+            FullSnapshotPolicy::Exponential
+        );
         assert!(
             args.schedule("2026-03-01T00:00:00Z".parse().unwrap())
                 .is_ok()
@@ -254,7 +255,7 @@ mod tests {
         let limited = ["--garbage-collection-policy=LimitBased", "--max-backups=2"];
         let limit = NonZeroUsize::new(2).unwrap();
         let policy = read(&limited).retention().unwrap();
-        assert_eq!(policy.fulls, Fulls::LimitBased(limit));
+        assert_eq!(policy.fulls, FullSnapshotPolicy::LimitBased(limit));
         let none = ["--garbage-collection-policy=LimitBased", "-m", "0"];
         let refused = read(&none).retention().unwrap_err();
         assert!(refused.to_string().contains("--max-backups"), "{refused}");

@@ -1,5 +1,4 @@
-//! The driver of the snapshotter: feeds it what happens, and does what it says. No choice is made
-//! here.
+//! Runs the snapshotter: feeds events to the state machine and executes its actions. No decisions are made here.
 
 mod driver;
 
@@ -26,40 +25,34 @@ use super::schedule::CronSchedule;
 use crate::backup::store::{Listed, Store, StoreError};
 use driver::Driver;
 
-/// How to take snapshots, and of what.
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
-    /// Periods and limits.
     pub(crate) config: Config,
-    /// When full snapshots are due.
     pub(crate) schedule: CronSchedule,
-    /// Where they go.
     pub(crate) prefix: Prefix,
     pub(crate) packing: Packing,
-    /// By how many threads full snapshots are packed.
+    /// Number of compression threads for full snapshots.
     pub(crate) threads: usize,
     /// `--snapstore-temp-directory`.
     pub(crate) temporary: PathBuf,
     /// `--etcd-snapshot-timeout`.
     pub(crate) snapshot_timeout: Duration,
-    /// What is kept.
     pub(crate) retention: Policy,
-    /// What parts of uploads are in this store.
     pub(crate) parts: Parts,
 }
 
-/// Who leads, as far as this member knows.
+/// The local member's view of the leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Leadership {
-    /// This member.
+    /// This member is the leader.
     Led,
-    /// Another.
+    /// Another member is the leader.
     Deposed,
-    /// Nobody, or etcd does not answer.
+    /// There is no leader, or etcd does not respond.
     Unknown,
 }
 
-/// What leases are to say. The newest counts; whoever renews them tries again by themselves.
+/// The desired content of the snapshot Leases. Only the latest value matters; the consumer retries failed updates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Leases {
     /// `holderIdentity` and `renewTime` of the full lease.
@@ -68,37 +61,34 @@ pub(crate) struct Leases {
     pub(crate) delta: Option<(Option<Revision>, Timestamp)>,
 }
 
-/// What happened, for metrics.
+/// An event for metrics.
 #[derive(Clone, Debug)]
 pub(crate) enum Notice {
-    /// What the store has was found out.
+    /// The store was listed.
     Surveyed {
         /// The newest full snapshot.
         full: Option<Object>,
         /// The deltas after it.
         deltas: Vec<Object>,
     },
-    /// Events have to be read again, as the disk did not keep them.
+    /// Writing the spool failed, so its events must be read from etcd again.
     SpoolLost,
-    /// A full snapshot is over.
+    /// A full snapshot attempt has ended.
     Full {
-        /// What came of it; `None` if it was not needed.
+        /// `Ok(None)` if the snapshot was skipped.
         outcome: Result<Option<Object>, Failure>,
-        /// How long it took.
         took: Duration,
     },
-    /// An upload of a delta is over.
+    /// A delta upload has ended.
     Delta {
-        /// Whether it is in the store.
         outcome: Result<Object, Failure>,
-        /// How long it took.
         took: Duration,
     },
-    /// A round of garbage collection is over.
+    /// A garbage collection run has ended.
     Collected(Result<Round, StoreError>),
 }
 
-/// Talks to the snapshotter.
+/// Controls and observes a running snapshotter.
 #[derive(Clone, Debug)]
 pub(crate) struct Handle {
     orders: mpsc::Sender<Order>,
@@ -122,10 +112,10 @@ enum Order {
     },
 }
 
-/// Notices that may wait for a reader.
+/// Capacity of the notice channel.
 const NOTICES: usize = 64;
 
-/// Starts it. The task ends after [`Handle::stop`], or when every handle is gone.
+/// Starts the snapshotter. The task ends after [`Handle::stop`] or when all handles are dropped.
 pub(crate) fn start(
     options: Options,
     etcd: Etcd,
@@ -150,29 +140,29 @@ pub(crate) fn start(
 }
 
 impl Handle {
-    /// Says who leads.
+    /// Reports the current leadership.
     pub(crate) async fn lead(&self, leadership: Leadership) {
         self.order(Order::Lead(leadership)).await;
     }
 
-    /// Wants a full snapshot. Answered within the time.
+    /// Requests a full snapshot with a timeout.
     pub(crate) async fn full(&self, is_final: bool, within: Duration) -> Answer {
         self.ask(RequestedSnapshot::Full { is_final }, within).await
     }
 
-    /// Wants a delta. Answered within the time.
+    /// Requests a delta snapshot with a timeout.
     pub(crate) async fn delta(&self, within: Duration) -> Answer {
         self.ask(RequestedSnapshot::Delta, within).await
     }
 
-    /// What is in the store now.
+    /// Lists the store.
     pub(crate) async fn latest(&self) -> Result<(Listing, Vec<Listed>), StoreError> {
         let listed = self.store.list(&self.prefix.to_list()).await?;
         let objects = listed.iter().map(|it| (it.key.as_str(), it.bytes));
         Ok((Listing::read(&self.prefix, objects), listed))
     }
 
-    /// Who may do more with the store than is needed, as the newest full snapshot shows.
+    /// Probes the store for excessive access, using the newest full snapshot.
     pub(crate) async fn access(&self) -> Result<Access, StoreError> {
         let (listing, _) = self.latest().await?;
         match listing.tail().0 {
@@ -181,7 +171,7 @@ impl Handle {
         }
     }
 
-    /// Until when one object cannot be deleted, if the store says so.
+    /// Returns the end of an object's immutability period, if the store reports it.
     pub(crate) async fn immutable_until(
         &self,
         object: &Object,
@@ -190,22 +180,22 @@ impl Handle {
         Ok(found.and_then(|it| it.immutable_until))
     }
 
-    /// Where it is, now and after each change.
+    /// Subscribes to the snapshotter's state.
     pub(crate) fn state(&self) -> watch::Receiver<State> {
         self.state.clone()
     }
 
-    /// What leases are to say, now and after each change.
+    /// Subscribes to the desired content of the snapshot Leases.
     pub(crate) fn leases(&self) -> watch::Receiver<Leases> {
         self.leases.clone()
     }
 
-    /// What happens from now on. A reader that is too slow misses the oldest.
+    /// Subscribes to future notices. A slow receiver loses the oldest.
     pub(crate) fn notices(&self) -> broadcast::Receiver<Notice> {
         self.notices.subscribe()
     }
 
-    /// Uploads what was seen, and ends, within the time. The task is over then.
+    /// Requests shutdown. The task uploads pending events and ends within the timeout.
     pub(crate) async fn stop(&self, within: Duration) {
         self.order(Order::Stop { within }).await;
     }
@@ -222,7 +212,7 @@ impl Handle {
             answer,
         };
         self.order(order).await;
-        // One that has ended drops the sender.
+        // A driver that has stopped drops the sender.
         answered.await.unwrap_or(Answer::Refused(Denial::Stopping))
     }
 }

@@ -1,11 +1,10 @@
-//! Where backups are kept: five verbs, whatever the provider.
+//! The provider-independent interface to a backup store.
 //!
-//! A key is the whole path of an object, `<prefix>/v2/<name>`; only `druid_core::backup::names` knows
-//! what a key means. Every implementation puts a deadline on each request, retries what can succeed
-//! when tried again, and never shows an object that was not written to its end.
+//! A key is the full path of an object, `<prefix>/v2/<name>`. Only `druid_core::backup::names` interprets keys. Every
+//! implementation applies timeouts, retries transient failures, and never exposes a partially written object.
 //!
-//! [`flags`] and [`credentials`] say which store, [`location`] opens it; [`read`] and [`upload`] are
-//! the ways in and out for code that blocks.
+//! [`flags`] and [`credentials`] configure a store, and [`location`] opens it. [`read`] and [`upload`] are adapters for
+//! blocking code.
 
 pub(crate) mod at;
 pub(crate) mod credentials;
@@ -43,122 +42,111 @@ use jiff::Timestamp;
 use thiserror::Error;
 use tokio::sync::mpsc;
 
-/// What a store answers, some time.
+/// The future that store operations return.
 pub(crate) type Answer<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>> + Send + 'a>>;
 
 pub(crate) trait Store: fmt::Debug + Send + Sync {
-    /// Every object whose key begins with these bytes, in any order. One page or many: all of it or
-    /// an error, never a part. A directory that is not there is an empty store, as it is for
-    /// etcd-backup-restore; a bucket that is not there is [`ErrorKind::NoContainer`].
+    /// Lists all objects under `prefix`, in any order, and never returns a partial result. A missing directory is an
+    /// empty store, as in etcd-backup-restore. A missing bucket is [`ErrorKind::NoContainer`].
     fn list<'a>(&'a self, prefix: &'a str) -> Answer<'a, Vec<Listed>>;
 
-    /// The same objects, and of each whether it is marked as not to be restored from. Some stores say so only when
-    /// they are asked, which takes more requests.
+    /// Sets [`Listed::excluded`] on the listed objects. Some providers require additional requests for this.
     fn marked<'a>(&'a self, prefix: &'a str, listed: Vec<Listed>) -> Answer<'a, Vec<Listed>>;
 
-    /// What is known of an object; `None` if there is none, or no bucket.
+    /// Returns an object's metadata, or `None` if the object or the bucket does not exist.
     fn head<'a>(&'a self, key: &'a str) -> Answer<'a, Option<Listed>>;
 
-    /// Bytes of an object. Fewer than asked for only if it ends before.
+    /// Reads a byte range. The result is shorter only if the object ends within the range.
     fn get<'a>(&'a self, key: &'a str, range: Range<u64>) -> Answer<'a, Bytes>;
 
-    /// Writes an object as its bytes come. It is there, whole, when this has succeeded, and not at
-    /// all when the body did not come to [`Piece::End`]. Returns how many bytes it has.
+    /// Streams an object into the store atomically and returns its size. Nothing is written unless the body reaches
+    /// [`Piece::End`].
     fn put<'a>(&'a self, key: &'a str, body: Body) -> Answer<'a, u64>;
 
-    /// Removes an object. That there is none is no error.
+    /// Deletes an object. A missing object is not an error.
     fn delete<'a>(&'a self, key: &'a str) -> Answer<'a, ()>;
 
-    /// Who else may read this object, and whether the credentials are for more. It has been listed before.
+    /// Probes whether an object is public and whether the credentials reach other buckets. Requires a prior listing.
     fn access<'a>(&'a self, _key: &'a str) -> Answer<'a, Access> {
         Box::pin(async { Ok(Access::default()) })
     }
 }
 
-/// What a store says of an object.
+/// The metadata of an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Listed {
     pub(crate) key: String,
-    /// Its size. `None` where the store does not say.
+    /// `None` if the store does not report the size.
     pub(crate) bytes: Option<u64>,
-    /// Until when it cannot be deleted, if the store says so.
+    /// The end of the immutability period, if the store reports it.
     pub(crate) immutable_until: Option<Timestamp>,
-    /// Whether somebody has marked it as not to be restored from, as [`Store::marked`] finds out.
+    /// Whether the object is excluded from restores. See [`Store::marked`].
     pub(crate) excluded: bool,
 }
 
-/// The bytes of an object to come.
+/// The streamed content of an upload.
 #[derive(Debug)]
 pub(crate) struct Body {
-    /// In order. A channel that closes before [`Piece::End`] is a writer that gave up.
+    /// Closing the channel before [`Piece::End`] aborts the upload.
     pub(crate) pieces: mpsc::Receiver<Piece>,
-    /// How many bytes there will be at most, where that is known: some stores allow only so many
-    /// parts, so that the size of a part follows from it.
+    /// An upper bound for the size, if known. It determines the part size, because providers limit the part count.
     pub(crate) at_most: Option<u64>,
 }
 
-/// A piece of a body. The end is said, so that a writer that dies is not taken for one that is done.
+/// A piece of a body. The explicit end distinguishes a finished writer from a crashed writer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Piece {
-    /// The next bytes.
     Bytes(Bytes),
-    /// There are no more.
     End,
 }
 
-/// Why a store did not do what it was asked for.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("cannot {verb} {object}: {kind}")]
 pub(crate) struct StoreError {
-    /// What was asked for: `list`, `read`, `write`, `delete`.
+    /// The operation: `list`, `read`, `write` or `delete`.
     pub(crate) verb: &'static str,
-    /// The object, or what was listed, with the store's own address in front.
+    /// The object or listed prefix, including the store's address.
     pub(crate) object: String,
     pub(crate) kind: ErrorKind,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum ErrorKind {
-    #[error("there is no such object")]
+    #[error("the object does not exist")]
     NotFound,
     /// There is no such bucket, container or directory.
     #[error("the container {0:?} does not exist; create it, or check --store-container")]
     NoContainer(String),
-    /// The credentials are wrong or do not suffice.
-    #[error("access denied ({0}); check the store's credentials and what they allow")]
+    /// The credentials are invalid or lack permissions.
+    #[error("access denied ({0}); check the backup store's credentials and permissions")]
     Denied(String),
-    /// It may not be deleted or overwritten yet.
-    #[error("it is immutable ({0}); it can be deleted when its retention ends")]
+    /// The object cannot be deleted or overwritten yet.
+    #[error("the object is immutable ({0}); it can be deleted when its retention period ends")]
     Immutable(String),
-    /// The store did not answer in time, tried as often as is sensible.
-    #[error("no answer within {seconds} s, tries: {tries}; check the endpoint and the network")]
+    /// All attempts failed, the last with a timeout.
+    #[error("timed out after {seconds} s (attempts: {tries}); check the endpoint and the network")]
     TimedOut {
-        /// How long each try was given.
+        /// The timeout of each attempt.
         seconds: u64,
-        /// How often it was tried.
         tries: u32,
     },
-    /// The store answered that it cannot now, or could not be reached.
-    #[error("the store is not available ({why}), tries: {tries}; it may be later")]
-    Unavailable {
-        why: String,
-        /// How often it was tried.
-        tries: u32,
-    },
-    /// What it answers is no list of objects, or has no end. It is not taken for an empty store.
-    #[error("it lists no objects ({0}); see what answers at the store's endpoint")]
+    /// The store is unreachable or reports a transient error.
+    #[error("the backup store is unavailable ({why}; attempts: {tries}); retry later")]
+    Unavailable { why: String, tries: u32 },
+    /// The response is not a listing, or pagination does not end. This must not be treated as an empty store.
+    #[error("invalid object listing ({0}); check that the endpoint is the backup store")]
     NoListing(String),
-    #[error("the disk is full; free some space")]
+    #[error("the disk is full; free disk space")]
     Full,
-    /// Whoever was to give the bytes gave up; nothing was written.
-    #[error("the writer gave up before its end; nothing was written")]
+    /// The body ended without [`Piece::End`].
+    #[error("the upload was aborted; nothing was written")]
     Abandoned,
     #[error("{0}")]
     Other(String),
 }
 
 impl StoreError {
-    /// Whether the same may succeed later without anybody changing anything.
+    /// Returns whether a retry may succeed without a configuration change.
     #[cfg(test)]
     pub(crate) fn is_temporary(&self) -> bool {
         match self.kind {

@@ -16,7 +16,7 @@ use druid_core::backup::delta::{Change, Decoder};
 use druid_core::backup::leftovers::Parts;
 use druid_core::backup::listing::Listing;
 use druid_core::backup::names::{Key, Kind, Prefix};
-use druid_core::backup::retention::{Fulls, Policy};
+use druid_core::backup::retention::{FullSnapshotPolicy, Policy};
 use druid_core::backup::snapshotter::{Answer, Config, Denial, Health};
 use druid_core::etcd::Revision;
 use druid_core::etcd::snapshot_file;
@@ -64,7 +64,7 @@ pub(crate) fn options(temporary: &Path) -> Options {
         temporary: temporary.to_owned(),
         snapshot_timeout: Duration::from_mins(1),
         retention: Policy {
-            fulls: Fulls::Exponential,
+            fulls: FullSnapshotPolicy::Exponential,
             deltas: SignedDuration::ZERO,
         },
         parts: Parts::Copied,
@@ -245,7 +245,7 @@ async fn everything_acknowledged_is_in_the_chain_on_3_5() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_written_last_is_uploaded_at_the_end() {
+async fn last_writes_are_uploaded_at_shutdown() {
     let fixture = Fixture::new(Release::V3_5_27, |_| {}).await;
     fixture.based().await;
     let mut last = 0;
@@ -292,7 +292,7 @@ async fn a_store_that_fails_loses_nothing_and_is_not_hammered() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_snapshot_that_fails_is_tried_again_later_and_leaves_nothing() {
+async fn failed_full_snapshot_leaves_nothing_and_is_retried() {
     let fixture = Fixture::new(Release::V3_5_27, |_| {}).await;
     fixture.based().await;
     put(&fixture.etcd, "a", "1").await;
@@ -349,7 +349,7 @@ async fn a_watch_that_was_compacted_away_is_followed_by_a_full_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn etcd_that_restarts_is_watched_on_without_a_hole() {
+async fn watch_resumes_without_a_gap_after_an_etcd_restart() {
     let mut fixture = Fixture::new(Release::V3_5_27, |_| {}).await;
     fixture.based().await;
     put(&fixture.etcd, "a", "1").await;
@@ -377,7 +377,7 @@ async fn etcd_that_restarts_is_watched_on_without_a_hole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_etcd_that_is_behind_the_store_writes_nothing_and_says_why() {
+async fn etcd_behind_the_store_is_reported_and_not_backed_up() {
     let fixture = Fixture::new(Release::V3_5_27, |_| {}).await;
     fixture.based().await;
     for _ in 0..5 {
@@ -399,7 +399,7 @@ async fn an_etcd_that_is_behind_the_store_writes_nothing_and_says_why() {
             Answer::Refused(denial @ Denial::Diverged(_)) => {
                 let text = denial.to_string();
                 assert!(
-                    text.contains("etcd is at revision 1 and the store has 6"),
+                    text.contains("etcd is at revision 1, but the backup store has revision 6"),
                     "{text}"
                 );
             }
@@ -417,7 +417,7 @@ async fn a_follower_takes_nothing() {
     fixture.based().await;
     fixture.handle.lead(Leadership::Deposed).await;
     let answer = fixture.handle.full(false, TIMEOUT).await;
-    assert_eq!(answer, Answer::Refused(Denial::NotLeading));
+    assert_eq!(answer, Answer::Refused(Denial::NotLeader));
     let (_cluster, _root, listing) = fixture.stop().await;
     assert_eq!(listing.snapshots().len(), 1);
 }
@@ -439,7 +439,7 @@ async fn etcd_with_users_is_backed_up_with_name_and_password() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_waits_is_cut_where_a_full_snapshot_begins() {
+async fn spool_is_split_at_a_full_snapshot() {
     let fixture = Fixture::new(Release::V3_5_27, |_| {}).await;
     fixture.based().await;
     put(&fixture.etcd, "a", "1").await;
@@ -458,7 +458,7 @@ async fn what_waits_is_cut_where_a_full_snapshot_begins() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_chain_is_continued_by_the_etcd_that_it_is_of_and_by_no_other() {
+async fn chain_is_extended_only_by_the_same_history() {
     let fixture = Fixture::new(Release::V3_5_27, |_| {}).await;
     fixture.based().await;
     for i in 0..5 {

@@ -1,4 +1,4 @@
-//! A file as the body of an object.
+//! Uploads a local file as an object.
 
 use std::fs::File;
 use std::io;
@@ -10,12 +10,11 @@ use tokio::sync::mpsc;
 
 use crate::backup::store::{Body, ErrorKind, Piece, Store, StoreError};
 
-/// The size of a piece.
 const PIECE: usize = 256 << 10;
-/// Pieces between the two sides.
+/// Number of pieces buffered between the reader and the store.
 const PIECES: usize = 4;
 
-/// Uploads a file that has `bytes` bytes. It can be done again.
+/// Uploads the first `bytes` bytes of a file. Reads are positional, so the upload can be retried.
 pub(crate) async fn upload(
     store: &dyn Store,
     key: &str,
@@ -37,7 +36,7 @@ pub(crate) async fn upload(
     match (written, read) {
         (Ok(written), _) => Ok(written),
         (Err(error), Err(why)) if error.kind == ErrorKind::Abandoned => Err(StoreError {
-            kind: ErrorKind::Other(format!("its temporary file cannot be read: {why}")),
+            kind: ErrorKind::Other(format!("cannot read the temporary file: {why}")),
             ..error
         }),
         (Err(error), Ok(()) | Err(_)) => Err(error),

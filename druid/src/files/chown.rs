@@ -1,5 +1,5 @@
-//! `chown -R USER:GROUP PATH...`: what the init container of a member with a Local store runs, in an
-//! image that has no other program for it.
+//! Implements `chown -R USER:GROUP PATH...` for the init container of a member with a Local store, because the image
+//! has no `chown` binary.
 
 use std::ffi::OsString;
 use std::io;
@@ -12,24 +12,23 @@ use thiserror::Error;
 /// The name under which `main` calls [`chown`].
 pub(crate) const NAME: &str = "chown";
 
-/// Why not everything was given away.
 #[derive(Debug, Error)]
 enum ChownError {
-    #[error("only -R USER:GROUP PATH... is understood, with numbers for USER and GROUP")]
+    #[error("only -R USER:GROUP PATH... is supported, with numeric USER and GROUP")]
     Usage,
     #[error("{}: {source}", path.display())]
     File { path: PathBuf, source: io::Error },
 }
 
-/// Gives the paths, and everything under them, to a user and a group. Links are not followed.
+/// Changes the ownership of the paths recursively, without following symlinks.
 pub(crate) fn chown(args: impl Iterator<Item = OsString>) -> ExitCode {
-    match give(args) {
+    match run(args) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => crate::exit::fail(format_args!("chown: {error}")),
     }
 }
 
-fn give(mut args: impl Iterator<Item = OsString>) -> Result<(), ChownError> {
+fn run(mut args: impl Iterator<Item = OsString>) -> Result<(), ChownError> {
     let recursive = args.next().is_some_and(|it| it == "-R");
     let owner = args.next().as_deref().and_then(|it| owner(it.to_str()?));
     let paths: Vec<PathBuf> = args.map(PathBuf::from).collect();
@@ -42,11 +41,11 @@ fn give(mut args: impl Iterator<Item = OsString>) -> Result<(), ChownError> {
     Ok(())
 }
 
-/// Gives a path, and everything under it, to a user and a group. If that fails, says on which path.
+/// Changes the ownership of a path recursively. An error includes the path that failed.
 pub(crate) fn all(path: PathBuf, owner: (u32, u32)) -> Result<(), (PathBuf, io::Error)> {
     let mut left = vec![path];
     while let Some(path) = left.pop() {
-        one(&path, owner, &mut left).map_err(|error| (path, error))?;
+        chown_entry(&path, owner, &mut left).map_err(|error| (path, error))?;
     }
     Ok(())
 }
@@ -56,7 +55,7 @@ fn owner(text: &str) -> Option<(u32, u32)> {
     Some((user.parse().ok()?, group.parse().ok()?))
 }
 
-fn one(path: &Path, (user, group): (u32, u32), left: &mut Vec<PathBuf>) -> io::Result<()> {
+fn chown_entry(path: &Path, (user, group): (u32, u32), left: &mut Vec<PathBuf>) -> io::Result<()> {
     lchown(path, Some(user), Some(group))?;
     if path.symlink_metadata()?.is_dir() {
         for entry in path.read_dir()? {
@@ -80,7 +79,7 @@ mod tests {
             .into_iter()
     }
 
-    /// As root to another user, otherwise to ourselves: only root gives away.
+    /// Only root can change the owner, so other users keep their own IDs.
     #[test]
     fn everything_under_a_path_changes_hands_and_no_link_is_followed() {
         let dir = tempfile::tempdir().unwrap();
@@ -96,7 +95,7 @@ mod tests {
             0 => (65532, 65532),
             uid => (uid, before.gid()),
         };
-        give(args(&["-R", &format!("{}:{}", to.0, to.1)], &root)).unwrap();
+        run(args(&["-R", &format!("{}:{}", to.0, to.1)], &root)).unwrap();
         for path in ["", "a", "a/b", "a/b/c", "link", "up"] {
             let now = root.join(path).symlink_metadata().unwrap();
             assert_eq!((now.uid(), now.gid()), to, "{path}");
@@ -114,9 +113,9 @@ mod tests {
             &["-R", "nonroot:nonroot"],
             &["-v", "1:1"],
         ] {
-            assert!(matches!(give(args(words, nowhere)), Err(ChownError::Usage)));
+            assert!(matches!(run(args(words, nowhere)), Err(ChownError::Usage)));
         }
-        let error = give(args(&["-R", "1:1"], nowhere)).unwrap_err();
+        let error = run(args(&["-R", "1:1"], nowhere)).unwrap_err();
         assert!(
             error.to_string().starts_with("/nowhere/at/all: "),
             "{error}"

@@ -1,4 +1,4 @@
-//! Files as the core reads databases: at any place, and never as a whole.
+//! Positional file reads, which let the core read a database without loading it into memory.
 
 use std::fs::File;
 use std::io;
@@ -7,7 +7,7 @@ use std::path::Path;
 
 use druid_core::etcd::bolt::ReadAt;
 
-/// An open file and how long it was then.
+/// An open file and its size at the time it was opened.
 #[derive(Debug)]
 pub(crate) struct FileAt {
     file: File,
@@ -15,12 +15,10 @@ pub(crate) struct FileAt {
 }
 
 impl FileAt {
-    /// Opens it to read.
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         Self::new(File::open(path)?)
     }
 
-    /// Reads a file that is open already.
     pub(crate) fn new(file: File) -> io::Result<Self> {
         let size = file.metadata()?.len();
         Ok(Self { file, size })

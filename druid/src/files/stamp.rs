@@ -1,10 +1,10 @@
-//! Whether a file is still the one that was read.
+//! Detects changes to a file.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-/// What changes when a file does, or is replaced.
+/// Metadata that changes when a file is modified or replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stamp {
     inode: u64,
@@ -14,7 +14,7 @@ pub(crate) struct Stamp {
 }
 
 impl Stamp {
-    /// `None` if there is no such file.
+    /// Returns `None` if the file's metadata cannot be read.
     pub(crate) fn of(path: &Path) -> Option<Self> {
         let it = fs::metadata(path).ok()?;
         Some(Self {

@@ -1,4 +1,4 @@
-//! What etcd says of a revision that somebody else has something to say of, too.
+//! Reads the fingerprint of a revision from etcd, for comparison with the backups.
 
 use std::time::Duration;
 
@@ -10,21 +10,21 @@ use super::leases::Leases;
 use super::spool;
 use crate::etcd::{Client, Error, Event, Kind};
 
-/// How long etcd may take for each step. It sends what it has at once.
-const CALL: Duration = Duration::from_secs(5);
+/// The timeout is short because etcd sends past events immediately.
+const ETCD_CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What happened at a revision that etcd has come to; `None` if it does not tell any more.
+/// Returns the fingerprint of a past revision, or `None` if etcd no longer has its events.
 pub(crate) async fn of_etcd(
     client: &Client,
     revision: Revision,
 ) -> Result<Option<Fingerprint>, Error> {
-    let mut watch = match client.watch(b"", revision.get(), CALL).await {
+    let mut watch = match client.watch(b"", revision.get(), ETCD_CALL_TIMEOUT).await {
         Err(error) if matches!(error.kind, Kind::Compacted(_)) => return Ok(None),
         watch => watch?,
     };
     loop {
-        let batch = match watch.next(CALL).await {
-            // A deletion at the revision up to which it was compacted is in no watch of older releases.
+        let batch = match watch.next(ETCD_CALL_TIMEOUT).await {
+            // Older etcd versions never deliver a deletion at the compaction revision.
             Err(error) if matches!(error.kind, Kind::Compacted(_) | Kind::DeadlineExceeded(_)) => {
                 return Ok(None);
             }
@@ -39,7 +39,7 @@ pub(crate) async fn of_etcd(
     }
 }
 
-/// What happened at the last revision of these.
+/// Returns the fingerprint of the last revision in `events`.
 pub(super) fn fingerprint(events: &[Event]) -> Option<Fingerprint> {
     let (mut last, leases) = (LastRevision::default(), Leases::default());
     for event in events {

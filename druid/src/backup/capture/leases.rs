@@ -1,4 +1,4 @@
-//! For how long leases were granted.
+//! Caches the granted TTLs of etcd leases.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,49 +7,46 @@ use tokio::time::Instant;
 
 use crate::etcd::{Client, Event};
 
-/// What is known. etcd is asked once for each lease, when it is first seen.
+/// etcd is queried once per lease, when the lease first appears.
 #[derive(Debug, Default)]
 pub(super) struct Leases {
     known: BTreeMap<i64, Option<i64>>,
-    /// Not asked again before, because asking failed.
-    again: Option<Instant>,
+    /// After a failure, queries are suspended until this time.
+    retry_at: Option<Instant>,
 }
 
-/// So many are remembered.
-const MOST: usize = 100_000;
-/// How long the watch waits for the answers about one message.
-const BUDGET: Duration = Duration::from_secs(2);
-/// How long nobody is asked after a failure.
-const REST: Duration = Duration::from_secs(10);
+const MAX_CACHED_LEASES: usize = 100_000;
+/// Total time for the queries of one watch response, during which the watch waits.
+const QUERY_BUDGET: Duration = Duration::from_secs(2);
+const FAILURE_BACKOFF: Duration = Duration::from_secs(10);
 
 impl Leases {
-    /// Asks for those that are new. What cannot be found out is left out: a lease without a time is
-    /// better than no backup.
+    /// Queries the TTLs of new leases. Failures are tolerated: a missing TTL is better than a missing backup.
     pub(super) async fn learn(&mut self, client: &Client, events: &[Event]) {
-        let until = Instant::now() + BUDGET;
+        let until = Instant::now() + QUERY_BUDGET;
         for event in events {
             let Event::Put(kv) = event else { continue };
-            let rest = self.again.is_some_and(|it| Instant::now() < it);
-            if kv.lease == 0 || rest || self.known.contains_key(&kv.lease) {
+            let backing_off = self.retry_at.is_some_and(|it| Instant::now() < it);
+            if kv.lease == 0 || backing_off || self.known.contains_key(&kv.lease) {
                 continue;
             }
             let budget = until.saturating_duration_since(Instant::now());
             match client.lease_granted_ttl(kv.lease, budget).await {
                 Ok(granted) => {
-                    if self.known.len() >= MOST {
+                    if self.known.len() >= MAX_CACHED_LEASES {
                         self.known.clear();
                     }
                     self.known.insert(kv.lease, granted);
                 }
                 Err(error) => {
-                    tracing::warn!(lease = kv.lease, %error, "the lease's TTL is not known");
-                    self.again = Some(Instant::now() + REST);
+                    tracing::warn!(lease = kv.lease, %error, "lease TTL query failed");
+                    self.retry_at = Some(Instant::now() + FAILURE_BACKOFF);
                 }
             }
         }
     }
 
-    /// The granted seconds, if known.
+    /// Returns the granted TTL in seconds, if known.
     pub(super) fn granted(&self, lease: i64) -> Option<i64> {
         self.known.get(&lease).copied().flatten()
     }

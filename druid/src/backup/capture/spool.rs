@@ -1,4 +1,4 @@
-//! A delta on its way into a file. Blocks.
+//! Writes a delta snapshot to a temporary file. All functions block.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -20,45 +20,43 @@ use crate::etcd::Event as Seen;
 /// A delta, ready to upload.
 #[derive(Clone, Debug)]
 pub(crate) struct SealedFile {
-    /// Its bytes. The file has no name.
+    /// An unnamed temporary file.
     pub(crate) file: Arc<File>,
     pub(crate) bytes: u64,
-    /// Its first revision.
     pub(crate) start: Revision,
     pub(crate) last: Revision,
-    /// What happened then.
+    /// The fingerprint of the last revision.
     pub(crate) end: Option<Fingerprint>,
 }
 
-/// Why a spool is lost.
 #[derive(Debug, Error)]
 pub(super) enum SpoolError {
     #[error(
-        "the temporary file of a delta cannot be written: {0}; free some space, or set \
-         --snapstore-temp-directory to another disk"
+        "cannot write the temporary file of a delta snapshot: {0}; free disk space, or set --snapstore-temp-directory \
+         to another disk"
     )]
     Disk(#[from] io::Error),
-    #[error("etcd sent an event that is not one: {0}")]
+    #[error("etcd sent an invalid event: {0}")]
     Event(#[from] DeltaDamage),
     /// A revision below 1.
-    #[error("etcd sent an event of revision {0}")]
+    #[error("etcd sent an event with invalid revision {0}")]
     Revision(i64),
 }
 
-/// One that is being written.
+/// A delta that is being written.
 pub(super) struct Spool {
     encoder: Encoder,
     packer: Packer<File>,
-    /// What was encoded and not yet packed.
+    /// Encoded bytes that are not yet compressed.
     text: Vec<u8>,
     pub(super) has: Spooled,
 }
 
-/// Encoded bytes that are packed at once.
-const PORTION: usize = 64 << 10;
+/// Number of encoded bytes to buffer before compressing.
+const BUFFER_BYTES: usize = 64 << 10;
 
 impl Spool {
-    /// An empty one, which `start` is to be the first revision of.
+    /// Creates an empty spool whose first revision will be `start`.
     pub(super) fn create(
         directory: &Path,
         packing: Packing,
@@ -77,7 +75,7 @@ impl Spool {
         })
     }
 
-    /// Adds an event, of the last revision or the next.
+    /// Appends an event of the current or the next revision.
     pub(super) fn push(
         &mut self,
         seen: &Seen,
@@ -89,7 +87,7 @@ impl Spool {
         self.encoder.push(&event, &mut self.text)?;
         self.has.to = event.revision;
         self.has.bytes += (self.text.len() - before) as u64;
-        if self.text.len() >= PORTION {
+        if self.text.len() >= BUFFER_BYTES {
             self.packer.write_all(&self.text)?;
             self.text.clear();
         }
@@ -111,7 +109,7 @@ impl Spool {
     }
 }
 
-/// An event as a delta has it.
+/// Converts a watch event into a delta event.
 pub(super) fn event<'a>(
     seen: &'a Seen,
     time: Timestamp,

@@ -1,5 +1,5 @@
-//! Packing. Gzip is packed in blocks by several threads and is one member all the same (RFC 1952):
-//! every block is deflate that ends at a byte, and the checksums of the blocks are combined.
+//! Compression. Parallel gzip compresses blocks on several threads but produces a single gzip member (RFC 1952): each
+//! block is byte-aligned deflate, and the block checksums are combined.
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
@@ -11,24 +11,22 @@ use druid_core::backup::codec::Codec;
 use flate2::write::{GzEncoder, ZlibEncoder};
 use flate2::{Compress, Compression, Crc, FlushCompress};
 
-/// What can be written. Lzw is only read.
+/// The formats that can be written. LZW is only supported for reading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Packing {
     Plain,
-    /// What etcd-backup-restore writes by default.
+    /// The default of etcd-backup-restore.
     Gzip,
-    /// What it reads, too.
     Zlib,
 }
 
-/// The level. What random base64 gives is the same from 2 to 9, and level 1 gives nothing at all;
-/// 2 is the fastest of them.
+/// Levels 2 to 9 compress random base64 equally well, and level 1 not at all. Level 2 is the fastest that works.
 const LEVEL: Compression = Compression::new(2);
-/// What is packed at once. A smaller one gives away more of what repeats.
+/// Block size for parallel gzip. Smaller blocks compress worse.
 const BLOCK: usize = 256 << 10;
 
 impl Packing {
-    /// What names say.
+    /// Returns the codec for the object's name.
     pub(crate) fn codec(self) -> Codec {
         match self {
             Self::Plain => Codec::Plain,
@@ -38,19 +36,17 @@ impl Packing {
     }
 }
 
-/// Packs what is written to it. What is not finished is cut, and every reader sees that.
+/// A compressing writer. Without `finish`, the output is truncated, which every reader detects.
 pub(crate) enum Packer<W: Write> {
     Plain(W),
-    /// On this thread.
     Gzip(GzEncoder<W>),
-    /// On others.
+    /// Gzip on worker threads.
     Parallel(Box<Parallel<W>>),
-    /// On this thread.
     Zlib(ZlibEncoder<W>),
 }
 
 impl<W: Write> Packer<W> {
-    /// With `threads` more than none, gzip is packed by so many.
+    /// Uses `threads` worker threads for gzip, or the calling thread if `threads` is 0.
     pub(crate) fn new(packing: Packing, threads: usize, sink: W) -> io::Result<Self> {
         Ok(match packing {
             Packing::Plain => Self::Plain(sink),
@@ -60,7 +56,6 @@ impl<W: Write> Packer<W> {
         })
     }
 
-    /// Ends it.
     pub(crate) fn finish(self) -> io::Result<W> {
         match self {
             Self::Plain(sink) => Ok(sink),
@@ -81,19 +76,19 @@ impl<W: Write> Write for Packer<W> {
         }
     }
 
-    /// Does nothing: only the end is a point to read up to.
+    /// Does nothing, because only a finished stream is ever read.
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
 }
 
-/// Gzip by several threads. Holds two blocks and what was made of them for each thread.
+/// Multi-threaded gzip. Holds two blocks and their compressed output per thread.
 pub(crate) struct Parallel<W> {
     sink: W,
     block: Vec<u8>,
     jobs: Option<SyncSender<Job>>,
-    under_way: VecDeque<Receiver<io::Result<Packed>>>,
-    most: usize,
+    in_flight: VecDeque<Receiver<io::Result<Packed>>>,
+    max_in_flight: usize,
     spare: Vec<Vec<u8>>,
     crc: Crc,
     threads: Vec<JoinHandle<()>>,
@@ -111,7 +106,7 @@ struct Packed {
     crc: Crc,
 }
 
-/// No name, no time, no system.
+/// A gzip header without file name, timestamp or operating system.
 const HEADER: [u8; 10] = [0x1F, 0x8B, 8, 0, 0, 0, 0, 0, 0, 0xFF];
 
 impl<W: Write> Parallel<W> {
@@ -128,8 +123,8 @@ impl<W: Write> Parallel<W> {
             sink,
             block: Vec::with_capacity(BLOCK),
             jobs: Some(jobs),
-            under_way: VecDeque::new(),
-            most: threads * 2,
+            in_flight: VecDeque::new(),
+            max_in_flight: threads * 2,
             spare: Vec::new(),
             crc: Crc::new(),
             threads: (0..threads).map(spawn).collect::<io::Result<_>>()?,
@@ -137,7 +132,7 @@ impl<W: Write> Parallel<W> {
     }
 
     fn send(&mut self, flush: FlushCompress) -> io::Result<()> {
-        if self.under_way.len() >= self.most {
+        if self.in_flight.len() >= self.max_in_flight {
             self.take()?;
         }
         let spare = self
@@ -153,12 +148,12 @@ impl<W: Write> Parallel<W> {
         };
         let jobs = self.jobs.as_ref().ok_or_else(gone)?;
         jobs.send(job).map_err(|_| gone())?;
-        self.under_way.push_back(packed);
+        self.in_flight.push_back(packed);
         Ok(())
     }
 
     fn take(&mut self) -> io::Result<()> {
-        let Some(next) = self.under_way.pop_front() else {
+        let Some(next) = self.in_flight.pop_front() else {
             return Ok(());
         };
         let mut packed = next.recv().map_err(|_| gone())??;
@@ -171,7 +166,7 @@ impl<W: Write> Parallel<W> {
 
     fn finish(mut self) -> io::Result<W> {
         self.send(FlushCompress::Finish)?;
-        while !self.under_way.is_empty() {
+        while !self.in_flight.is_empty() {
             self.take()?;
         }
         self.sink.write_all(&self.crc.sum().to_le_bytes())?;
@@ -206,7 +201,7 @@ fn work(queue: &Mutex<Receiver<Job>>) {
         let next = queue.lock().unwrap_or_else(PoisonError::into_inner).recv();
         let Ok(job) = next else { return };
         let packed = pack(&mut deflate, job.block, job.flush);
-        // Nobody waits for it any more if this fails.
+        // Sending fails only if the writer has been dropped.
         let _ = job.answer.send(packed);
     }
 }
@@ -223,7 +218,7 @@ fn pack(deflate: &mut Compress, block: Vec<u8>, flush: FlushCompress) -> io::Res
             .compress_vec(rest, &mut packed, flush)
             .map_err(io::Error::other)?;
         let all = deflate.total_in() == block.len() as u64;
-        // With room left over, everything that was to come has come.
+        // Spare capacity shows that the compressor has no pending output.
         if all && packed.len() < packed.capacity() {
             break;
         }
@@ -237,5 +232,5 @@ fn pack(deflate: &mut Compress, block: Vec<u8>, flush: FlushCompress) -> io::Res
 }
 
 fn gone() -> io::Error {
-    io::Error::other("a thread that compresses is gone")
+    io::Error::other("a compression thread terminated unexpectedly")
 }

@@ -30,7 +30,7 @@ fn genuine(name: &str) -> Vec<u8> {
 }
 
 #[test]
-fn what_go_packed_is_unpacked() {
+fn go_output_is_decompressed() {
     let plain = genuine("go-delta");
     assert_eq!(read(Codec::Plain, &plain).unwrap(), plain);
     assert_eq!(read(Codec::Zlib, &genuine("go-delta.zlib")).unwrap(), plain);
@@ -44,7 +44,7 @@ fn what_go_packed_is_unpacked() {
 }
 
 #[test]
-fn a_cut_anywhere_is_an_error_and_so_is_what_follows_the_end() {
+fn truncation_and_trailing_bytes_are_errors() {
     let plain = genuine("go-delta");
     for (codec, bytes) in [
         (Codec::Zlib, genuine("go-delta.zlib")),
@@ -56,7 +56,7 @@ fn a_cut_anywhere_is_an_error_and_so_is_what_follows_the_end() {
         for end in 0..bytes.len() {
             let error = read(codec, &bytes[..end]).unwrap_err();
             assert!(
-                error.contains("it ends too early"),
+                error.contains("the compressed data is truncated"),
                 "{codec:?} {end}: {error}"
             );
         }
@@ -68,7 +68,7 @@ fn a_cut_anywhere_is_an_error_and_so_is_what_follows_the_end() {
 }
 
 #[test]
-fn a_flipped_bit_of_packed_data_is_found_where_the_codec_has_a_checksum() {
+fn checksummed_codecs_detect_a_flipped_bit() {
     let plain = genuine("go-delta");
     // The ten bytes of the header carry no content; nor do the unused bits at the end of deflate.
     for (codec, bytes, from) in [
@@ -96,7 +96,7 @@ fn several_members_are_one_object() {
 }
 
 #[test]
-fn what_unpacks_to_too_much_is_stopped() {
+fn decompression_bomb_is_stopped() {
     let zeros = packed(Packing::Gzip, 0, &vec![0; 8 << 20]);
     let small = Limit {
         bytes: 1 << 20,
@@ -129,7 +129,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 40, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_is_packed_is_unpacked(
+    fn compression_round_trips(
         seed in proptest::collection::vec(any::<u8>(), 0..600), times in 0usize..3000,
         threads in 0usize..4
     ) {
@@ -138,7 +138,7 @@ proptest! {
             let packed = packed(packing, threads, &bytes);
             prop_assert_eq!(read(packing.codec(), &packed).unwrap(), bytes.clone());
         }
-        // One member, so that a reader that knows only of one reads all.
+        // The output is one gzip member, so single-member readers get all of it.
         let packed = packed(Packing::Gzip, threads, &bytes);
         let mut one = Vec::new();
         flate2::read::GzDecoder::new(packed.as_slice()).read_to_end(&mut one).unwrap();

@@ -1,4 +1,4 @@
-//! Reading what any version of etcd-backup-restore wrote.
+//! Decompression of every format that etcd-backup-restore has written.
 
 use std::io::{self, BufRead, BufReader, Read};
 
@@ -9,45 +9,40 @@ use thiserror::Error;
 use weezl::decode::Decoder as LzwDecoder;
 use weezl::{BitOrder, LzwStatus};
 
-/// How much may come out.
+/// Limits on the decompressed size, which protect against decompression bombs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Limit {
     pub(crate) bytes: u64,
-    /// Bytes for each byte that goes in, after the first MiB. Deflate can make 1032 of one.
+    /// Maximum expansion ratio after the first MiB. Deflate can reach 1032.
     pub(crate) ratio: u64,
 }
 
-/// Why packed bytes cannot be unpacked. It is inside of the `io::Error`.
+/// A decompression failure. Readers return it wrapped in an `io::Error`.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum UnpackError {
-    /// The stream goes on after the input ends.
-    #[error("it ends too early: it was cut, or its upload did not finish")]
+    #[error("the compressed data is truncated, possibly by an incomplete upload")]
     Cut,
-    /// The input goes on after the stream ends.
-    #[error("there are bytes after its end: it was changed")]
+    #[error("unexpected bytes after the compressed data: the object was modified")]
     Trailing,
-    /// It is not such a stream.
-    #[error("its compression cannot be read ({0}): it is damaged")]
+    #[error("the compressed data is corrupt ({0})")]
     Damaged(String),
-    /// Too much comes out.
     #[error(
-        "it unpacks to more than {limit} bytes, which no snapshot does: it is not read further"
+        "the object decompresses to more than {limit} bytes, which exceeds the limit for a snapshot"
     )]
     Bomb {
-        /// How much is allowed at this point.
+        /// The limit for the input consumed so far.
         limit: u64,
     },
 }
 
-/// What unpacks.
-const BUFFER: usize = 64 << 10;
-/// Below this no ratio is too large.
-const FREE: u64 = 1 << 20;
+const BUFFER_BYTES: usize = 64 << 10;
+/// The ratio limit does not apply below this output size.
+const RATIO_EXEMPT_BYTES: u64 = 1 << 20;
 
-/// Unpacks. An end of the reader is a proof that the stream is whole, as far as the codec can tell.
+/// Returns a decompressing reader. Reaching its end proves that the stream passed the codec's integrity checks.
 pub(crate) fn unpack<R: Read>(codec: Codec, packed: R, limit: Limit) -> Unpack<R> {
-    let packed = BufReader::with_capacity(BUFFER, CountingReader { packed, bytes: 0 });
-    let way = match codec {
+    let packed = BufReader::with_capacity(BUFFER_BYTES, CountingReader { packed, bytes: 0 });
+    let decompressor = match codec {
         Codec::Plain => Decompressor::Plain(packed),
         Codec::Gzip => Decompressor::Gzip(Box::new(MultiGzDecoder::new(packed))),
         Codec::Zlib => Decompressor::Zlib(Box::new(Zlib {
@@ -61,12 +56,16 @@ pub(crate) fn unpack<R: Read>(codec: Codec, packed: R, limit: Limit) -> Unpack<R
             ended: false,
         })),
     };
-    Unpack { way, limit, out: 0 }
+    Unpack {
+        decompressor,
+        limit,
+        out: 0,
+    }
 }
 
-/// The unpacked bytes.
+/// A decompressing reader.
 pub(crate) struct Unpack<R> {
-    way: Decompressor<R>,
+    decompressor: Decompressor<R>,
     limit: Limit,
     out: u64,
 }
@@ -105,14 +104,17 @@ impl<R: Read> Read for CountingReader<R> {
 
 impl<R: Read> Read for Unpack<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let read = match &mut self.way {
+        let read = match &mut self.decompressor {
             Decompressor::Plain(packed) => packed.read(buffer),
             Decompressor::Gzip(gzip) => gzip.read(buffer).map_err(of_gzip),
             Decompressor::Zlib(zlib) => zlib.read(buffer),
             Decompressor::Lzw(lzw) => lzw.read(buffer),
         }?;
         self.out += read as u64;
-        let by_ratio = self.taken().saturating_mul(self.limit.ratio).max(FREE);
+        let by_ratio = self
+            .taken()
+            .saturating_mul(self.limit.ratio)
+            .max(RATIO_EXEMPT_BYTES);
         let limit = self.limit.bytes.min(by_ratio);
         if self.out > limit {
             return Err(UnpackError::Bomb { limit }.into());
@@ -123,7 +125,7 @@ impl<R: Read> Read for Unpack<R> {
 
 impl<R> Unpack<R> {
     fn taken(&self) -> u64 {
-        let packed = match &self.way {
+        let packed = match &self.decompressor {
             Decompressor::Plain(packed) => packed,
             Decompressor::Gzip(gzip) => gzip.get_ref(),
             Decompressor::Zlib(zlib) => &zlib.packed,
@@ -170,7 +172,7 @@ impl<R: Read> Read for Lzw<R> {
         while !self.ended && !buffer.is_empty() {
             let input = self.packed.fill_buf()?;
             let at_end = input.is_empty();
-            // The decoder reads ahead of its end, and what it has read cannot be told from nothing.
+            // Feed one byte at a time: the decoder reads past the end of the stream, which would hide trailing bytes.
             let input = input.get(..1).unwrap_or_default();
             let result = self.decoder.decode_bytes(input, buffer);
             self.packed.consume(result.consumed_in);
@@ -212,7 +214,7 @@ fn of_gzip(error: io::Error) -> io::Error {
     ) {
         UnpackError::Damaged(error.to_string()).into()
     } else {
-        // Of the reader below.
+        // The error comes from the underlying reader.
         error
     }
 }

@@ -1,4 +1,4 @@
-//! `druid copy`: from one store into another, each object checked on its way.
+//! `druid copy`: copies snapshots between backup stores and verifies each object in transit.
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -29,17 +29,17 @@ use crate::backup::store::{Body, Piece, StoreError};
 use crate::clock;
 use crate::units;
 
-/// Copy the snapshots of one store into another.
+/// Copy snapshots from one backup store to another.
 ///
-/// Objects go as they are, packed, and are unpacked on the way to check their digests: what is
-/// damaged is not copied. The newest full snapshot and its deltas go first. What is there already is
-/// left alone, so that an interrupted copy goes on where it was.
+/// Objects are copied unchanged, and their checksums are verified in transit. Corrupt objects are not copied. The
+/// newest full snapshot and its delta snapshots are copied first. Objects that already exist at the destination are
+/// skipped, so an interrupted copy can be resumed.
 ///
-/// Nothing is copied where a cluster keeps backups of its own: with newer ones of another cluster
-/// beside them it would restore those. What was copied is listed in `copied/` below the prefix.
+/// Nothing is copied to a destination that holds a cluster's own backups, because that cluster could then restore the
+/// source's data. Copied objects are recorded in `copied/` under the prefix.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
-Exit codes: 0 all is there, 1 something could not be copied; what was, is whole.
+Exit codes: 0 success, 1 the copy failed or is incomplete (copied objects are intact).
 
 Example:
   druid copy --source-storage-provider=S3 --source-store-container=old --source-store-prefix=etcd-main \\
@@ -49,35 +49,34 @@ pub(crate) struct Args {
     from: SourceStoreArgs,
     #[command(flatten)]
     to: StoreArgs,
-    /// How many full snapshots, with their deltas, the newest first; all if less than 0
+    /// Copy only the newest N full snapshots and their delta snapshots; a negative value copies all
     #[arg(long, value_name = "N", default_value_t = -1, allow_negative_numbers = true)]
     max_backups_to_copy: i64,
-    /// Nothing older than so many days; everything if less than 0
+    /// Skip snapshots older than this number of days; a negative value disables the limit
     #[arg(long, value_name = "DAYS", default_value_t = -1, allow_negative_numbers = true)]
     max_backup_age: i64,
-    /// How many full snapshots, with their deltas, at a time
+    /// Number of full snapshots, each with its delta snapshots, to copy in parallel
     #[arg(long, value_name = "N", default_value_t = 10)]
     max_parallel_copy_operations: usize,
     /// Wait until the source has a final full snapshot
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false,
         default_missing_value = "true", action = clap::ArgAction::Set, value_parser = crate::text::boolean, value_name = "BOOL")]
     wait_for_final_snapshot: bool,
-    /// For how long; 0 is for ever
+    /// Timeout for --wait-for-final-snapshot; 0 waits indefinitely
     #[arg(long, value_name = "DURATION", default_value = "0s")]
     wait_for_final_snapshot_timeout: GoDuration,
-    /// Copy although the destination has backups that the source never had, and may lose them
+    /// Copy even if the destination has backups that the source never had; those backups may be lost
     #[arg(long)]
     accept_loss: bool,
-    /// How to say it
+    /// Output format
     #[arg(long, short, value_enum, default_value_t)]
     output: Format,
 }
 
-/// Why nothing was copied.
 #[derive(Debug, Error)]
 pub(crate) enum Error {
-    #[error("--max-parallel-copy-operations is 0; give 1 or more")]
-    NoneAtATime,
+    #[error("--max-parallel-copy-operations must be at least 1")]
+    ZeroParallelism,
     #[error("source: {0}")]
     OpenSource(StoreAtError),
     #[error("destination: {0}")]
@@ -90,11 +89,11 @@ pub(crate) enum Error {
     InUse(#[from] DestinationInUse),
     #[error(transparent)]
     Read(#[from] ReadError),
-    #[error("whoever copies died: {0}")]
+    #[error("the copy task terminated unexpectedly: {0}")]
     Died(#[from] tokio::task::JoinError),
 }
 
-/// What was done, for programs.
+/// The JSON output.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Report {
     pub(crate) copied: Vec<String>,
@@ -106,19 +105,18 @@ pub(crate) struct Report {
     warning: Option<String>,
 }
 
-/// No list of what was copied is longer, bytes.
-const LIST: u64 = 64 << 20;
-/// Between two checks for a final snapshot.
+/// Maximum size of a copy manifest.
+const MAX_MANIFEST_BYTES: u64 = 64 << 20;
+/// Interval between checks for a final snapshot.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Copies and says what came of it.
 pub(crate) async fn run(args: Args) -> ExitCode {
     match copied(&args).await {
         Err(error) => output::fail("copy", &error),
         Ok(report) => {
             match args.output {
                 Format::Json => output::json(&report),
-                Format::Text => output::say(words(&report)),
+                Format::Text => output::say(render_text(&report)),
             }
             if report.failed.is_empty() {
                 ExitCode::SUCCESS
@@ -131,7 +129,7 @@ pub(crate) async fn run(args: Args) -> ExitCode {
 
 async fn copied(args: &Args) -> Result<Report, Error> {
     if args.max_parallel_copy_operations == 0 {
-        return Err(Error::NoneAtATime);
+        return Err(Error::ZeroParallelism);
     }
     let to_flags = args.to.flags();
     let from = at::to_read(&args.from.flags_beside(&to_flags)).map_err(Error::OpenSource)?;
@@ -144,72 +142,76 @@ async fn copied(args: &Args) -> Result<Report, Error> {
             .ok()
             .map(|days| SignedDuration::from_hours(24 * i64::from(days))),
     };
-    let at_once = args.max_parallel_copy_operations;
-    let mut report = between((from, &source), to, limits, at_once, args.accept_loss).await?;
+    let parallelism = args.max_parallel_copy_operations;
+    let mut report = between((from, &source), to, limits, parallelism, args.accept_loss).await?;
     if source.snapshots().is_empty() {
-        report.warning = Some(EMPTY.to_owned());
+        report.warning = Some(EMPTY_SOURCE_WARNING.to_owned());
     } else if !complete {
         let waited = args.wait_for_final_snapshot_timeout;
         report.warning = Some(format!(
-            "no final full snapshot after {waited}: what there was is copied; copy again if one comes"
+            "no final full snapshot appeared within {waited}; copied the existing snapshots; repeat the copy when the \
+             final snapshot exists"
         ));
     }
     Ok(report)
 }
 
-/// Copies what one store has and the other has not, `at_once` full snapshots with their deltas at a time.
+/// Copies the objects that the destination lacks, with up to `parallelism` streams in parallel.
 pub(crate) async fn between(
     (from, source): (Location, &Listing),
     to: Location,
     limits: Limits,
-    at_once: usize,
+    parallelism: usize,
     accept_loss: bool,
 ) -> Result<Report, Error> {
     let destination = to.listing().await?;
     let stores = Stores {
         source,
-        source_got: &got(&from, source).await?,
+        source_manifest: &read_manifest(&from, source).await?,
         destination: &destination,
-        destination_got: &got(&to, &destination).await?,
+        destination_manifest: &read_manifest(&to, &destination).await?,
     };
     let mut plan = copying::plan(&stores, &to.prefix, limits, clock::now());
     let (from, to) = (Arc::new(from), Arc::new(to));
     if !plan.streams.is_empty() {
-        let own = own(&plan, &to).await?;
+        let own = own_backups(&plan, &to).await?;
         if !accept_loss && let Some(refusal) = DestinationInUse::find(&own) {
             return Err(refusal.into());
         }
-        if let Some(got) = &mut plan.got {
-            got.0.extend(own.into_iter().map(|it| it.name));
-            if let Err(error) = keep(got, &to, destination.copied()).await {
-                return Ok(nothing(&plan, &error));
+        if let Some(manifest) = &mut plan.manifest {
+            manifest.0.extend(own.into_iter().map(|it| it.name));
+            if let Err(error) = write_manifest(manifest, &to, destination.copied()).await {
+                return Ok(all_failed(&plan, &error));
             }
         }
     }
-    all(plan, &from, &to, at_once).await
+    copy_streams(plan, &from, &to, parallelism).await
 }
 
-/// What was once copied into a store.
-async fn got(location: &Location, listing: &Listing) -> Result<Names, StoreError> {
+/// Reads the names of the objects that were previously copied into a store.
+async fn read_manifest(location: &Location, listing: &Listing) -> Result<Names, StoreError> {
     let Some(number) = listing.copied() else {
         return Ok(Names::default());
     };
     let key = number.key(&location.prefix);
-    let text = location.store.get(&key, 0..LIST).await?;
+    let text = location.store.get(&key, 0..MAX_MANIFEST_BYTES).await?;
     Ok(Names::parse(&String::from_utf8_lossy(&text)))
 }
 
-/// Writes the list of what will have been copied. Those before it say nothing more; one that cannot
-/// be deleted does no harm.
-async fn keep(got: &Names, to: &Location, newest: Option<Number>) -> Result<(), StoreError> {
-    let text = got.to_string();
+/// Writes a new copy manifest. It supersedes the previous manifest, so a failure to delete that is harmless.
+async fn write_manifest(
+    manifest: &Names,
+    to: &Location,
+    newest: Option<Number>,
+) -> Result<(), StoreError> {
+    let text = manifest.to_string();
     let (sender, pieces) = mpsc::channel(2);
     let body = Body {
         pieces,
         at_most: Some(text.len() as u64),
     };
     for piece in [Piece::Bytes(text.into()), Piece::End] {
-        // There is room for both, and the receiver is here.
+        // This cannot fail: the channel has capacity for both pieces, and the receiver is alive.
         let _ = sender.try_send(piece);
     }
     let number = Number::after(newest);
@@ -220,8 +222,8 @@ async fn keep(got: &Names, to: &Location, newest: Option<Number>) -> Result<(), 
     Ok(())
 }
 
-/// The report of a copy that could not begin.
-fn nothing(plan: &Plan, error: &StoreError) -> Report {
+/// Reports every planned object as failed, for a copy that could not start.
+fn all_failed(plan: &Plan, error: &StoreError) -> Report {
     let all = plan.streams.iter().flatten();
     Report {
         present: plan.present,
@@ -231,10 +233,9 @@ fn nothing(plan: &Plan, error: &StoreError) -> Report {
     }
 }
 
-/// What the destination has for itself.
-async fn own(plan: &Plan, to: &Arc<Location>) -> Result<Vec<Key>, Error> {
+async fn own_backups(plan: &Plan, to: &Arc<Location>) -> Result<Vec<Key>, Error> {
     let mut own = plan.own.clone();
-    for object in &plan.doubtful {
+    for object in &plan.size_mismatches {
         let (to, looked_at, runtime) = (Arc::clone(to), object.clone(), Handle::current());
         let whole = spawn_blocking(move || is_whole(&runtime, &to, &looked_at));
         if whole.await?? {
@@ -244,11 +245,11 @@ async fn own(plan: &Plan, to: &Arc<Location>) -> Result<Vec<Key>, Error> {
     Ok(own)
 }
 
-/// What a misspelled source looks like, too.
-const EMPTY: &str =
+/// An empty source deserves a warning, because a misspelled source looks the same.
+const EMPTY_SOURCE_WARNING: &str =
     "the source has no snapshots: check --source-store-container and --source-store-prefix";
 
-/// The source, once it has what is waited for, and whether it has.
+/// Lists the source, after waiting for a final snapshot if requested. The flag is `false` if the wait timed out.
 async fn listing(from: &Location, args: &Args) -> Result<(Listing, bool), Error> {
     let began = Instant::now();
     let limit = args.wait_for_final_snapshot_timeout.0;
@@ -267,11 +268,11 @@ async fn listing(from: &Location, args: &Args) -> Result<(Listing, bool), Error>
     }
 }
 
-async fn all(
+async fn copy_streams(
     plan: Plan,
     from: &Arc<Location>,
     to: &Arc<Location>,
-    at_once: usize,
+    parallelism: usize,
 ) -> Result<Report, Error> {
     let mut report = Report {
         present: plan.present,
@@ -281,11 +282,11 @@ async fn all(
     let mut running = JoinSet::new();
     let mut streams = plan.streams.into_iter();
     loop {
-        while running.len() < at_once
+        while running.len() < parallelism
             && let Some(stream) = streams.next()
         {
             let (from, to, runtime) = (Arc::clone(from), Arc::clone(to), Handle::current());
-            running.spawn_blocking(move || one(&runtime, &from, &to, stream));
+            running.spawn_blocking(move || copy_stream(&runtime, &from, &to, stream));
         }
         let Some(done) = running.join_next().await else {
             return Ok(report);
@@ -297,9 +298,9 @@ async fn all(
     }
 }
 
-/// One stream, in its order. What comes after an object that cannot be copied is copied all the
-/// same: it may be needed, and a hole is found by whoever restores.
-fn one(runtime: &Handle, from: &Location, to: &Location, stream: Vec<Copy>) -> Report {
+/// Copies one stream in order. A failed object does not stop the stream: later objects may still be needed, and a
+/// restore detects the gap.
+fn copy_stream(runtime: &Handle, from: &Location, to: &Location, stream: Vec<Copy>) -> Report {
     let mut report = Report::default();
     for copy in stream {
         match carry(runtime, from, &copy.from, to, &copy.to) {
@@ -313,10 +314,10 @@ fn one(runtime: &Handle, from: &Location, to: &Location, stream: Vec<Copy>) -> R
     report
 }
 
-fn words(report: &Report) -> Lines {
+fn render_text(report: &Report) -> Lines {
     let mut text = Lines::default();
     text.add(format_args!(
-        "Copied {}, {}; {} there already, {} left out.",
+        "Copied {}, {}; {} already present, {} skipped.",
         units::counted(report.copied.len() as u64, "object"),
         units::bytes(report.bytes),
         report.present,

@@ -1,4 +1,4 @@
-//! `druid inspect`: what is in a store, by its listing.
+//! `druid inspect`: shows the contents of a backup store, based on its listing.
 
 use std::process::ExitCode;
 
@@ -10,12 +10,12 @@ use super::table;
 use crate::backup::store::at::StoreAt;
 use crate::clock;
 
-/// List what is in a backup store, and what a restore would take.
+/// List the snapshots in a backup store and show which ones a restore would use.
 ///
-/// Reads names and sizes only; `druid verify` reads every byte. Nothing is written.
+/// Reads only names and sizes, and writes nothing. Use `druid verify` to check the contents.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
-Exit codes: 0 the listing was read, 1 it could not be.
+Exit codes: 0 success, 1 the store could not be listed.
 
 Examples:
   druid inspect /backups/etcd-main
@@ -24,12 +24,11 @@ Examples:
 pub(crate) struct Args {
     #[command(flatten)]
     at: StoreAt,
-    /// How to say it.
+    /// Output format.
     #[arg(long, short, value_enum, default_value_t)]
     output: Format,
 }
 
-/// Lists and says what there is.
 pub(crate) async fn run(args: Args) -> ExitCode {
     let location = match args.at.open() {
         Ok(location) => location,

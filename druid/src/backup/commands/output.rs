@@ -1,5 +1,4 @@
-//! How the commands on stores say what they found: text or JSON on standard output, errors in one
-//! line on standard error, a bar while it takes long.
+//! Output of the backup commands: text or JSON on stdout, one-line errors on stderr, and progress bars.
 
 use std::process::ExitCode;
 
@@ -15,37 +14,37 @@ use crate::terminal::Mode;
 /// `--output`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// For programs.
+    /// Machine-readable JSON.
     Json,
 }
 
 /// Prints JSON to standard output.
 pub(crate) fn json(value: &impl Serialize) {
-    // Nobody reads it: the exit code still tells.
+    // If stdout is closed, the exit code still reports the result.
     let _ = output::document(&output::json(value));
 }
 
 /// Prints a line or several to standard output.
 pub(crate) fn say(text: impl Into<Lines>) {
-    // Nobody reads it: the exit code still tells.
+    // If stdout is closed, the exit code still reports the result.
     let _ = output::say(text);
 }
 
-/// Says what somebody should know of a command that did what it was asked for.
+/// Prints a warning for a command that succeeded.
 pub(crate) fn warn(command: &str, what: &str) {
     output::eprint_line(format_args!("druid {command}: {what}"));
 }
 
-/// Says why a command did not do what it was asked for.
+/// Prints an error and returns exit code 1.
 pub(crate) fn fail(command: &str, error: &dyn std::fmt::Display) -> ExitCode {
     output::eprint_line(format_args!("druid {command}: {error}"));
     ExitCode::FAILURE
 }
 
-/// A bar that counts bytes, on a terminal; otherwise nothing.
+/// Returns a progress bar that counts bytes. The bar is only visible on a terminal.
 pub(crate) fn bar(bytes: Option<u64>) -> ProgressBar {
     if Mode::detect() != Mode::Live {
         return ProgressBar::hidden();
@@ -66,7 +65,7 @@ pub(crate) fn bar(bytes: Option<u64>) -> ProgressBar {
     bar
 }
 
-/// A restore as it goes on: a bar on a terminal, a line for what somebody should know.
+/// Shows the progress of a restore and prints a line for each corrupt object.
 #[derive(Debug)]
 pub(crate) struct RestoreProgress(ProgressBar);
 
@@ -83,7 +82,7 @@ impl RestoreProgress {
             }
             Progress::Bytes(more) => self.0.inc(*more),
             Progress::Damaged(key, why) => {
-                let sender = || output::eprint_line(format_args!("passed over: {key}: {why}"));
+                let sender = || output::eprint_line(format_args!("skipped: {key}: {why}"));
                 self.0.suspend(sender);
             }
         }

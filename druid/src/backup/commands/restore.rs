@@ -1,4 +1,4 @@
-//! `druid restore`: the newest chain of a store as the data directory of a member.
+//! `druid restore`: restores the newest snapshot chain into a member's data directory.
 
 use std::num::NonZeroU32;
 use std::path::PathBuf;
@@ -23,67 +23,66 @@ use crate::clock;
 use crate::etcd::data_dir::{DataDir, DataDirError};
 use crate::units;
 
-/// Restore the newest backup of a store into the data directory of an etcd member.
+/// Restore the newest backup into the data directory of an etcd member.
 ///
-/// Reads the newest full snapshot and the deltas after it, checks each, and writes the database and
-/// the write-ahead log that etcd 3.4, 3.5 and 3.6 start from; no etcd is needed. Every member of a
-/// cluster is restored by itself, with the same --initial-cluster and --initial-cluster-token. A
-/// data directory that is there is moved aside, and only when the new one is whole.
+/// Verifies the newest full snapshot and the delta snapshots after it, and writes the database and WAL that etcd starts
+/// from. No etcd binary is required. Restore each member of a cluster separately, with the same --initial-cluster and
+/// --initial-cluster-token. An existing data directory is moved aside, but only after the new one is complete.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
-Exit codes: 0 restored, 1 not, and the data directory is as it was.
+Exit codes: 0 success, 1 failure (the data directory is unchanged).
 
 Examples:
   druid restore /backups/etcd-main --data-dir /var/lib/etcd
   druid restore s3://bucket/etcd-main --data-dir m0.etcd --name m0 \\
       --initial-cluster m0=https://10.0.0.1:2380,m1=https://10.0.0.2:2380,m2=https://10.0.0.3:2380 \\
-      --initial-advertise-peer-urls https://10.0.0.1:2380 --initial-cluster-token after-the-fire")]
+      --initial-advertise-peer-urls https://10.0.0.1:2380 --initial-cluster-token restore-1")]
 pub(crate) struct Args {
     #[command(flatten)]
     at: StoreAt,
-    /// The data directory.
+    /// Data directory to restore into.
     #[arg(short, long, value_name = "DIR", default_value = "default.etcd")]
     data_dir: PathBuf,
-    /// The name of the member.
+    /// Name of the member.
     #[arg(long, value_name = "NAME", default_value = "default")]
     name: String,
-    /// All members of the new cluster, `NAME=PEER_URL`,...
+    /// All members of the new cluster, as comma-separated `NAME=PEER_URL` pairs.
     #[arg(
         long,
         value_name = "LIST",
         default_value = "default=http://localhost:2380"
     )]
     initial_cluster: String,
-    /// A word that members of another cluster do not have; give a new one at each restore.
-    #[arg(long, value_name = "WORD", default_value = "etcd-cluster")]
+    /// Token that distinguishes this cluster from others; use a new token for each restore.
+    #[arg(long, value_name = "TOKEN", default_value = "etcd-cluster")]
     initial_cluster_token: String,
-    /// The peer URLs of this member, as in --initial-cluster.
+    /// Peer URLs of this member, as listed in --initial-cluster.
     #[arg(long, value_name = "LIST", default_value = "http://localhost:2380")]
     initial_advertise_peer_urls: Vec<String>,
-    /// Where there is room for one unpacked full snapshot. Beside the data directory if not given.
+    /// Temporary directory with space for one uncompressed full snapshot. Default: on the data directory's volume.
     #[arg(long, alias = "temp-dir", value_name = "DIR")]
     restoration_temp_snapshots_dir: Option<PathBuf>,
-    /// Raise the revision by so much, so that no client goes on from a revision that was lost.
+    /// Increase the revision by N, so that no client resumes from a lost revision.
     #[arg(long, value_name = "N", requires = "mark_compacted")]
     bump_revision: Option<NonZeroU32>,
-    /// Mark all revisions before as compacted; goes with --bump-revision.
+    /// Mark all earlier revisions as compacted; requires --bump-revision.
     #[arg(long, requires = "bump_revision")]
     mark_compacted: bool,
-    /// How long a lease lives of which the backup does not tell it, seconds.
+    /// TTL in seconds for leases whose TTL is not recorded in the backup.
     #[arg(long, value_name = "SECONDS", default_value_t = Options::default().unknown_ttl)]
     lease_ttl: NonZeroU32,
-    /// Restore as much as there is when something newer is damaged or missing.
+    /// Restore as much as possible if newer snapshots are corrupt or missing.
     #[arg(long)]
     accept_loss: bool,
-    /// Begin with this full snapshot and not with the newest.
+    /// Restore from this full snapshot instead of the newest.
     #[arg(long, value_name = "NAME")]
     base: Option<String>,
-    /// How to say it.
+    /// Output format.
     #[arg(long, short, value_enum, default_value_t)]
     output: Format,
-    /// Also take a file without a digest: a copy of member/snap/db, of an etcd that was stopped.
+    /// Accept a file without a checksum, such as member/snap/db copied from a stopped etcd.
     ///
-    /// A digest that is there is always checked.
+    /// If the file has a checksum, it is always verified.
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false,
         default_missing_value = "true", action = Set, value_parser = crate::text::boolean, value_name = "BOOL")]
     skip_hash_check: bool,
@@ -91,7 +90,7 @@ pub(crate) struct Args {
     embedded: Embedded,
 }
 
-/// Flags of etcdbrctl that tune the etcd inside it; there is none here.
+/// Flags that tune the embedded etcd of etcdbrctl. Accepted for compatibility and ignored.
 #[derive(Clone, Debug, clap::Args)]
 #[expect(clippy::struct_field_names, reason = "flags of another program")]
 pub(crate) struct Embedded {
@@ -111,7 +110,6 @@ pub(crate) struct Embedded {
     auto_compaction_retention: Option<String>,
 }
 
-/// Why nothing was restored.
 #[derive(Debug, Error)]
 enum Error {
     #[error(transparent)]
@@ -124,16 +122,16 @@ enum Error {
     Store(#[from] StoreError),
     #[error(transparent)]
     Restore(#[from] RestoreDirError),
-    #[error("{}: {source}; give another --restoration-temp-snapshots-dir", path.display())]
+    #[error("{}: {source}; specify another --restoration-temp-snapshots-dir", path.display())]
     Temporary {
         path: PathBuf,
         source: std::io::Error,
     },
-    #[error("whoever restores died: {0}")]
+    #[error("the restore task terminated unexpectedly: {0}")]
     Died(#[from] tokio::task::JoinError),
 }
 
-/// What was restored, for programs.
+/// The JSON output.
 #[derive(Serialize)]
 struct Report {
     revision: i64,
@@ -151,7 +149,6 @@ struct Report {
     alarms: Vec<String>,
 }
 
-/// Restores and says what came of it.
 pub(crate) async fn run(args: Args) -> ExitCode {
     let began = Instant::now();
     let output = args.output;
@@ -163,7 +160,7 @@ pub(crate) async fn run(args: Args) -> ExitCode {
             let report = report(data_dir, &restored, took);
             match output {
                 Format::Json => output::json(&report),
-                Format::Text => output::say(words(&report)),
+                Format::Text => output::say(render_text(&report)),
             }
             ExitCode::SUCCESS
         }
@@ -210,7 +207,7 @@ async fn restored(args: Args) -> Result<Restored, Error> {
     work.await?
 }
 
-/// Where the base is unpacked; made if it is not there.
+/// Returns the directory into which the base snapshot is decompressed, creating it if necessary.
 fn spool(args: &Args, dir: &DataDir) -> Result<PathBuf, Error> {
     let given = args.restoration_temp_snapshots_dir.clone();
     let path = given.unwrap_or_else(|| dir.same_volume().to_owned());
@@ -244,7 +241,7 @@ fn report(data_dir: PathBuf, restored: &Restored, milliseconds: u64) -> Report {
     }
 }
 
-fn words(report: &Report) -> Lines {
+fn render_text(report: &Report) -> Lines {
     let mut text = Lines::default();
     text.add(format_args!(
         "Restored revision {} into {}: {} and {}, {}, {}, {}.",
@@ -258,23 +255,23 @@ fn words(report: &Report) -> Lines {
     ));
     if let Some(aside) = &report.moved_aside {
         text.add(format_args!(
-            "The former data directory is {}.",
+            "Moved the previous data directory to {}.",
             aside.display()
         ));
     }
     if report.leases_added > 0 {
         let leases = units::counted(report.leases_added, "lease");
         text.add(format_args!(
-            "{leases} younger than the full snapshot got a record and will expire."
+            "Recreated {leases} granted after the full snapshot, so the attached keys will expire."
         ));
     }
     for alarm in &report.alarms {
         text.add(format_args!(
-            "warning: the backup was taken under an alarm: {alarm}"
+            "warning: the backup was taken while an alarm was active: {alarm}"
         ));
     }
     if let Some(lost) = &report.lost {
-        text.add(format_args!("LOST, as was accepted: {lost}"));
+        text.add(format_args!("DATA LOSS (accepted): {lost}"));
     }
     text
 }

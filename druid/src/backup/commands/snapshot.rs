@@ -1,4 +1,4 @@
-//! `druid snapshot`: backups of a running etcd, once or until it is stopped.
+//! `druid snapshot`: backs up a running etcd, once or continuously.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -26,14 +26,13 @@ use crate::backup::store::location::Location;
 use crate::clock;
 use crate::etcd::{Client, Endpoint, Login, ParseEndpointError, Tls, TlsError};
 
-/// Back up a running etcd into a store: once, or until it is stopped.
+/// Back up a running etcd to a backup store, once or continuously.
 ///
-/// Without --once it takes full snapshots on --schedule and deltas in between, collects what is too
-/// old, and stores what is left when it is told to stop (SIGTERM). Only one such program may write a
-/// store.
+/// Without --once, takes full snapshots on --schedule and delta snapshots in between, deletes expired snapshots, and
+/// uploads pending changes on SIGTERM. Only one process may write to a backup store at a time.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
-Exit codes: 0 done, or stopped in good order, 1 not.
+Exit codes: 0 success or graceful shutdown, 1 failure.
 
 Examples:
   druid snapshot --once full /backups/etcd-main --endpoints http://127.0.0.1:2379
@@ -42,13 +41,13 @@ Examples:
 pub(crate) struct Args {
     #[command(flatten)]
     at: StoreAt,
-    /// Take one, say what it is, and end.
+    /// Take one snapshot, print its key and exit.
     #[arg(long, value_enum, value_name = "KIND")]
     once: Option<Once>,
-    /// Mark a full snapshot as the last one before the cluster moves elsewhere.
+    /// Mark the full snapshot as final: the last one before the cluster is migrated.
     #[arg(long, requires = "once")]
     r#final: bool,
-    /// The client URL of a member; of several the first counts.
+    /// Client URL of a member; only the first URL of a list is used.
     #[arg(
         short,
         long,
@@ -57,22 +56,22 @@ pub(crate) struct Args {
         value_name = "URL"
     )]
     endpoints: Endpoint,
-    /// The CA of the member, PEM.
+    /// CA certificate that verifies the member (PEM).
     #[arg(long, value_name = "FILE")]
     cacert: Option<PathBuf>,
-    /// Our certificate for it, PEM.
+    /// Client certificate (PEM).
     #[arg(long, value_name = "FILE")]
     cert: Option<PathBuf>,
-    /// Its key, PEM.
+    /// Private key of the client certificate (PEM).
     #[arg(long, value_name = "FILE")]
     key: Option<PathBuf>,
-    /// The user of etcd, if authentication is on.
+    /// etcd user name, if authentication is enabled.
     #[arg(long, value_name = "NAME", requires = "etcd_password")]
     etcd_username: Option<String>,
-    /// Its password.
+    /// Password of the etcd user.
     #[arg(
         long,
-        value_name = "WORD",
+        value_name = "PASSWORD",
         requires = "etcd_username",
         env = "ETCD_PASSWORD",
         hide_env_values = true
@@ -80,7 +79,7 @@ pub(crate) struct Args {
     etcd_password: Option<String>,
     #[command(flatten)]
     snapshots: SnapshotArgs,
-    /// How to say it.
+    /// Output format.
     #[arg(long, short, value_enum, default_value_t)]
     output: Format,
 }
@@ -92,9 +91,9 @@ fn first(urls: &str) -> Result<Endpoint, ParseEndpointError> {
 /// `--once`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Once {
-    /// All of it.
+    /// A full snapshot.
     Full,
-    /// What changed since the last snapshot; a full one if there is none.
+    /// The changes since the last snapshot, or a full snapshot if the store has none.
     Delta,
 }
 
@@ -114,18 +113,18 @@ enum Error {
     Full(#[from] FullError),
     #[error("{0}")]
     Denied(#[from] Denial),
-    #[error("no snapshot within {within:?}, see --etcd-snapshot-timeout{last_failure}")]
+    #[error("the snapshot timed out after {within:?} (--etcd-snapshot-timeout){last_failure}")]
     TimedOut {
         within: Duration,
         last_failure: String,
     },
-    #[error("signals cannot be received: {0}")]
+    #[error("cannot install signal handlers: {0}")]
     Signals(std::io::Error),
-    #[error("the snapshotter died: {0}")]
+    #[error("the snapshotter terminated unexpectedly: {0}")]
     Died(#[from] tokio::task::JoinError),
 }
 
-/// What was taken, for programs.
+/// The JSON output.
 #[derive(Serialize)]
 struct SnapshotReport {
     object: Option<String>,
@@ -133,14 +132,13 @@ struct SnapshotReport {
     bytes: Option<u64>,
 }
 
-/// How long the last upload may take after a signal.
-const FLUSH: Duration = Duration::from_mins(1);
+/// Timeout for the last upload after a signal.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Takes them.
 pub(crate) async fn run(args: Args) -> ExitCode {
     let output = args.output;
     let taken = match args.once {
-        Some(once) => one(&args, once).await,
+        Some(once) => take_once(&args, once).await,
         None => match until_stopped(&args).await {
             Ok(()) => return ExitCode::SUCCESS,
             Err(error) => Err(error),
@@ -158,7 +156,7 @@ pub(crate) async fn run(args: Args) -> ExitCode {
                 Format::Json => output::json(&taken),
                 Format::Text => {
                     let object = taken.object.as_deref();
-                    output::say(Line::new(object.unwrap_or("nothing happened")));
+                    output::say(Line::new(object.unwrap_or("no changes")));
                 }
             }
             ExitCode::SUCCESS
@@ -166,8 +164,7 @@ pub(crate) async fn run(args: Args) -> ExitCode {
     }
 }
 
-/// What all of it needs.
-fn parts(args: &Args) -> Result<(Client, Location, Options), Error> {
+fn prepare(args: &Args) -> Result<(Client, Location, Options), Error> {
     let flags = args.at.flags()?;
     let location = flags.open(&Env::of_process()).map_err(StoreAtError::from)?;
     let tls = Tls {
@@ -188,11 +185,11 @@ fn parts(args: &Args) -> Result<(Client, Location, Options), Error> {
     Ok((client, location, options))
 }
 
-async fn one(args: &Args, once: Once) -> Result<Option<Object>, Error> {
-    let (client, location, options) = parts(args)?;
+async fn take_once(args: &Args, once: Once) -> Result<Option<Object>, Error> {
+    let (client, location, options) = prepare(args)?;
     match once {
         Once::Full => {
-            not_behind(&client, &location).await?;
+            require_not_behind_store(&client, &location).await?;
             let request = Request {
                 prefix: options.prefix,
                 packing: options.packing,
@@ -201,7 +198,7 @@ async fn one(args: &Args, once: Once) -> Result<Option<Object>, Error> {
                 unless: None,
                 timeout: options.snapshot_timeout,
             };
-            // Held to the end: what is dropped is a wish to stop.
+            // Dropping the sender would cancel the snapshot.
             let (_stop, cancel) = oneshot::channel();
             let (say, mut answered) = mpsc::channel(4);
             let listener = tokio::spawn(async move { while answered.recv().await.is_some() {} });
@@ -212,15 +209,15 @@ async fn one(args: &Args, once: Once) -> Result<Option<Object>, Error> {
         }
         Once::Delta => {
             let within = options.snapshot_timeout;
-            let (handle, task) = snapshots::start(options, always(client), location.store);
+            let (handle, task) = snapshots::start(options, fixed_client(client), location.store);
             let notices = handle.notices();
             handle.lead(Leadership::Led).await;
             let answer = handle.delta(within).await;
-            handle.stop(FLUSH).await;
+            handle.stop(SHUTDOWN_TIMEOUT).await;
             task.await?;
             match answer {
                 Answer::Taken(object) => Ok(Some(*object)),
-                // It may have been taken before it was asked for.
+                // The snapshotter may have taken the snapshot before it received the request.
                 Answer::Nothing => Ok(last_of(notices)),
                 Answer::Refused(Denial::TimedOut { last_failure }) => Err(Error::TimedOut {
                     within,
@@ -232,7 +229,7 @@ async fn one(args: &Args, once: Once) -> Result<Option<Object>, Error> {
     }
 }
 
-/// The last snapshot that was taken.
+/// Returns the most recent successful snapshot.
 fn last_of(mut notices: broadcast::Receiver<Notice>) -> Option<Object> {
     let notices = std::iter::from_fn(|| notices.try_recv().ok());
     let taken = notices.filter_map(|it| match it {
@@ -243,38 +240,37 @@ fn last_of(mut notices: broadcast::Receiver<Notice>) -> Option<Object> {
     taken.last()
 }
 
-/// An etcd that lacks what the store has is of another history: its snapshot does not belong there.
-async fn not_behind(client: &Client, location: &Location) -> Result<(), Error> {
+/// Fails if etcd is behind the store. The histories have then diverged, and the snapshot does not belong there.
+async fn require_not_behind_store(client: &Client, location: &Location) -> Result<(), Error> {
     let store = StoreView::of(&location.listing().await?);
-    let etcd = Revision::new(client.revision(CALL).await?).unwrap_or(Revision::FIRST);
+    let etcd = Revision::new(client.revision(ETCD_CALL_TIMEOUT).await?).unwrap_or(Revision::FIRST);
     match store.ahead_of(etcd) {
         None => Ok(()),
         Some(diverged) => Err(Denial::Diverged(diverged).into()),
     }
 }
 
-/// How long one call of etcd may take.
-const CALL: Duration = Duration::from_secs(30);
+const ETCD_CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The certificates of a command are those that it began with.
-fn always(client: Client) -> Arc<dyn Fn() -> Client + Send + Sync> {
+/// Returns a factory that always yields the same client: this command does not reload certificates.
+fn fixed_client(client: Client) -> Arc<dyn Fn() -> Client + Send + Sync> {
     Arc::new(move || client.clone())
 }
 
 async fn until_stopped(args: &Args) -> Result<(), Error> {
     crate::logging::start();
-    let (client, location, options) = parts(args)?;
+    let (client, location, options) = prepare(args)?;
     let mut terminate = signal(SignalKind::terminate()).map_err(Error::Signals)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(Error::Signals)?;
-    tracing::info!(store = location.address, "taking snapshots");
-    let (handle, task) = snapshots::start(options, always(client), location.store);
+    tracing::info!(store = location.address, "snapshotter started");
+    let (handle, task) = snapshots::start(options, fixed_client(client), location.store);
     handle.lead(Leadership::Led).await;
     tokio::select! {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
     }
-    tracing::info!("asked to stop");
-    handle.stop(FLUSH).await;
+    tracing::info!("received shutdown signal");
+    handle.stop(SHUTDOWN_TIMEOUT).await;
     task.await?;
     Ok(())
 }

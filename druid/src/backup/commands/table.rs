@@ -1,4 +1,4 @@
-//! A store's inventory, for people.
+//! Renders the inventory of a backup store as text.
 
 use comfy_table::{CellAlignment, Table, presets};
 use druid_core::backup::inventory::{Inventory, Restore, Snapshot, SnapshotKind, State};
@@ -7,7 +7,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use crate::units;
 
-/// The table, what a restore would do, and what somebody should look at.
+/// Renders the snapshot table, the warnings and the outcome of a restore.
 pub(super) fn text(inventory: &Inventory, now: Timestamp) -> Lines {
     let mut out = Lines::default();
     if !inventory.snapshots.is_empty() {
@@ -18,15 +18,15 @@ pub(super) fn text(inventory: &Inventory, now: Timestamp) -> Lines {
     }
     for snapshot in &inventory.snapshots {
         if let Some(damage) = &snapshot.damage {
-            out.add(format_args!("damaged: {}: {damage}", snapshot.key));
+            out.add(format_args!("corrupt: {}: {damage}", snapshot.key));
         }
     }
     for foreign in &inventory.foreign {
-        out.add(format_args!("passed over: {foreign}"));
+        out.add(format_args!("skipped: {foreign}"));
     }
     if inventory.parts > 0 {
         let parts = units::counted(inventory.parts as u64, "part");
-        out.add(format_args!("passed over: {parts} of uploads"));
+        out.add(format_args!("skipped: {parts} of uploads"));
     }
     for warning in &inventory.warnings {
         out.add(format_args!("warning: {warning}"));
@@ -60,8 +60,8 @@ fn row(snapshot: &Snapshot, now: Timestamp) -> [String; 9] {
     };
     let state = match snapshot.state {
         State::Unread => "not read",
-        State::Whole => "whole",
-        State::Damaged => "DAMAGED",
+        State::Whole => "intact",
+        State::Damaged => "CORRUPT",
     };
     [
         if snapshot.restored { "*" } else { "" }.to_owned(),
@@ -76,12 +76,12 @@ fn row(snapshot: &Snapshot, now: Timestamp) -> [String; 9] {
     ]
 }
 
-/// The last component of a key.
+/// Returns the last component of a key.
 fn name(key: &str) -> &str {
     key.rsplit('/').next().unwrap_or(key)
 }
 
-/// `3 d 4 h`, in the two largest units.
+/// Formats an age in at most two units, for example `3 d 4 h`.
 fn age(age: SignedDuration) -> String {
     let seconds = age.as_secs();
     let (sign, seconds) = (if seconds < 0 { "-" } else { "" }, seconds.unsigned_abs());
@@ -107,7 +107,7 @@ fn restore(restore: &Restore, now: Timestamp) -> String {
             name(base),
             units::counted(*deltas as u64, "delta"),
         ),
-        Restore::Partly { why, .. } => format!("NOT WHOLLY RESTORABLE: {why}."),
+        Restore::Partly { why, .. } => format!("ONLY PARTIALLY RESTORABLE: {why}."),
         Restore::No { why } => format!("NOT RESTORABLE: {why}."),
     }
 }
@@ -138,10 +138,10 @@ mod tests {
  *  delta   102  110    900 B     1 d 2 h  gzip   not read  Incr-00000102-00000110-4000.gz
     delta   120  130        ?  2 h 46 min  gzip   not read  Incr-00000120-00000130-90000.gz
 
-passed over: else is no snapshot's name: it does not have four parts
-NOT WHOLLY RESTORABLE: no object has the revisions 111 to 119: the next, \
-p/v2/Incr-00000120-00000130-90000.gz, begins after them; only revision 110 can be restored: to \
-accept that loss, restore with --accept-loss.
+skipped: else is not a snapshot name: expected KIND-START-LAST-TIME
+ONLY PARTIALLY RESTORABLE: revisions 111 to 119 are missing before \
+p/v2/Incr-00000120-00000130-90000.gz; only revision 110 can be restored: use --accept-loss to \
+accept the data loss.
 ";
         assert_eq!(&*shown, expected);
     }

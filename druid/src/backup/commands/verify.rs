@@ -1,4 +1,4 @@
-//! `druid verify`: reads every byte of a store.
+//! `druid verify`: checks the integrity of every snapshot in a backup store.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -15,15 +15,15 @@ use crate::backup::store::StoreError;
 use crate::backup::store::at::{StoreAt, StoreAtError};
 use crate::clock;
 
-/// Read every byte of a backup store: is all of it whole, and up to which revision can it be restored?
+/// Verify the integrity of a backup store and report the latest restorable revision.
 ///
-/// Unpacks every snapshot, checks its digest, every page of the databases and every event of the
-/// deltas, and whether they connect. Nothing is written into the store; one database at a time is
-/// unpacked into a file without a name in --temp-dir.
+/// Decompresses every snapshot and verifies its checksum, every database page and every delta event, and checks that no
+/// revisions are missing. Writes nothing to the store. Databases are decompressed into unnamed temporary files in
+/// --temp-dir, up to two at a time.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
-Exit codes: 0 every object is whole and everything that the store ever had can be restored, 2 an object \
-is damaged or something cannot be restored, 1 it could not be found out.
+Exit codes: 0 every snapshot is intact and the latest revision is restorable, 1 verification could not be \
+completed, 2 a snapshot is corrupt or missing.
 
 Examples:
   druid verify /backups/etcd-main
@@ -32,18 +32,17 @@ Examples:
 pub(crate) struct Args {
     #[command(flatten)]
     at: StoreAt,
-    /// Where there is room for one unpacked database. The system's place for such things if not given.
+    /// Directory with space for two uncompressed databases. Default: the system's temporary directory.
     #[arg(long, value_name = "DIR")]
     temp_dir: Option<PathBuf>,
-    /// Read only what a restore would take, not the older snapshots.
+    /// Verify only the snapshots that a restore would use.
     #[arg(long)]
     newest: bool,
-    /// How to say it.
+    /// Output format.
     #[arg(long, short, value_enum, default_value_t)]
     output: Format,
 }
 
-/// Why it is not known.
 #[derive(Debug, Error)]
 enum VerifyError {
     #[error(transparent)]
@@ -52,14 +51,13 @@ enum VerifyError {
     Store(#[from] StoreError),
     #[error(transparent)]
     Survey(#[from] Box<SurveyError>),
-    #[error("the reader died: {0}")]
+    #[error("the verification task terminated unexpectedly: {0}")]
     Died(#[from] tokio::task::JoinError),
 }
 
-/// The exit code of a store of which something is damaged or lost.
-const NOT_WHOLE: u8 = 2;
+/// Exit code for a store with corrupt or missing snapshots.
+const EXIT_NOT_INTACT: u8 = 2;
 
-/// Reads everything and says what was found.
 pub(crate) async fn run(args: Args) -> ExitCode {
     match verify(&args).await {
         Err(error) => output::fail("verify", &error),
@@ -71,7 +69,7 @@ pub(crate) async fn run(args: Args) -> ExitCode {
             if found.is_whole() {
                 ExitCode::SUCCESS
             } else {
-                NOT_WHOLE.into()
+                EXIT_NOT_INTACT.into()
             }
         }
     }
@@ -89,7 +87,7 @@ async fn verify(args: &Args) -> Result<Inventory, VerifyError> {
         } else {
             listing
         };
-        let bar = output::bar(packed(&listing));
+        let bar = output::bar(stored_bytes(&listing));
         let known = survey(&runtime, &location, &listing, &directory, &|bytes| {
             bar.inc(bytes);
         })?;
@@ -99,7 +97,7 @@ async fn verify(args: &Args) -> Result<Inventory, VerifyError> {
     reading.await?
 }
 
-/// What a restore would take if nothing is damaged, and everything newer.
+/// Returns the newest full snapshot and everything after it.
 fn only_newest(listing: &Listing) -> Listing {
     let Some(base) = listing.bases().next() else {
         return listing.clone();
@@ -108,7 +106,7 @@ fn only_newest(listing: &Listing) -> Listing {
     listing.without(|key| key.name.last() < floor || key.name.last() == floor && *key != base.key)
 }
 
-/// Bytes in the store, where it says so of all.
-fn packed(listing: &Listing) -> Option<u64> {
+/// Returns the total stored size, if the size of every snapshot is known.
+fn stored_bytes(listing: &Listing) -> Option<u64> {
     listing.snapshots().iter().map(|it| it.bytes).sum()
 }

@@ -1,4 +1,4 @@
-//! One object from one store into another, checked as it passes: it appears only if it is whole.
+//! Copies one object between stores and verifies it in transit. Only an intact object appears at the destination.
 
 use std::io::{self, Read, Write as _};
 use std::sync::Arc;
@@ -17,22 +17,21 @@ use crate::backup::store::location::Location;
 use crate::backup::store::read::store_error;
 use crate::backup::store::upload::Upload;
 
-/// Why an object was not copied; nothing of it is at the destination.
+/// A failed copy leaves nothing at the destination.
 #[derive(Debug, Error)]
 pub(crate) enum CarryError {
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// It was not written.
     #[error(transparent)]
     Write(#[from] StoreError),
-    #[error("whoever copies died")]
+    #[error("the copy task terminated unexpectedly")]
     Died,
 }
 
-/// Packed pieces that wait to be checked.
-const WAITING: usize = 4;
+/// Number of compressed pieces buffered for verification.
+const BUFFERED_PIECES: usize = 4;
 
-/// Copies, from a thread that may block. Returns the size.
+/// Copies an object and returns its size. Blocks.
 pub(crate) fn carry(
     runtime: &Handle,
     from: &Location,
@@ -43,18 +42,18 @@ pub(crate) fn carry(
     let (codec, mut packed) = read::open(runtime, &from.store, object)?;
     let store = Arc::clone(&to.store);
     let mut upload = Upload::start(runtime, store, key.to_string(), object.bytes);
-    let (pieces, received) = sync_channel(WAITING);
+    let (pieces, received) = sync_channel(BUFFERED_PIECES);
     let passed = std::thread::scope(|scope| {
         let checker =
             scope.spawn(move || check(object, unpack(codec, Pieces::new(received), LIMIT)));
         let passed = pass(&mut packed, &mut upload, &pieces);
-        // The check sees the end of it.
+        // Closing the channel signals the end of input to the verifier.
         drop(pieces);
         let checked = checker.join().map_err(|_| CarryError::Died)?;
-        // Of what was not passed on the check knows only that it ends too early.
+        // A transfer error takes precedence, because the verifier would only report truncation.
         passed.and(checked.map_err(CarryError::Read))
     });
-    // Only now does the store hear of an end.
+    // The upload is committed only after verification.
     match passed {
         Ok(()) => Ok(upload.finish()?),
         Err(error) => {
@@ -64,7 +63,7 @@ pub(crate) fn carry(
     }
 }
 
-/// Hands every packed piece to the destination and to the check.
+/// Sends each compressed piece to both the destination and the verifier.
 fn pass(
     packed: &mut impl Read,
     upload: &mut Upload,
@@ -84,13 +83,13 @@ fn pass(
                 None => CarryError::Died,
             })?;
         if pieces.send(piece).is_err() {
-            // The check has ended and says why.
+            // The verifier has stopped and reports its own error.
             return Ok(());
         }
     }
 }
 
-/// Whether an object is whole, from a thread that may block. `false` is damage.
+/// Returns whether an object is intact. Blocks.
 pub(crate) fn is_whole(
     runtime: &Handle,
     location: &Location,
@@ -122,7 +121,7 @@ fn check(object: &Object, mut unpacked: impl Read) -> Result<(), ReadError> {
     }
 }
 
-/// What comes through a channel, as a reader.
+/// Adapts a channel of byte buffers to `Read`.
 struct Pieces {
     received: Receiver<Vec<u8>>,
     current: io::Cursor<Vec<u8>>,

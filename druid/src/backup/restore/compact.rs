@@ -1,4 +1,4 @@
-//! The newest chain as one full snapshot, without what a compaction removes and without an etcd.
+//! Snapshot compaction: merges the newest chain into one compacted full snapshot, without running etcd.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -27,39 +27,34 @@ use crate::files::read_at::FileAt;
 /// A new full snapshot in the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Compacted {
-    /// What it was made from.
     pub(crate) replayed: Replayed,
-    /// What was left out.
     pub(crate) report: compaction::Report,
-    /// The snapshot.
     pub(crate) object: Object,
-    /// Its size, unpacked.
+    /// Uncompressed size.
     pub(crate) unpacked: u64,
 }
 
-/// Why there is none; nothing of it is in the store.
+/// Why a snapshot compaction failed.
 #[derive(Debug, Error)]
 pub(crate) enum CompactError {
     #[error(transparent)]
     Restore(#[from] RestoreError),
-    #[error("the database that was replayed cannot be compacted: {0}")]
+    #[error("cannot compact the restored database: {0}")]
     Compaction(String),
-    /// The store did not take it.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// A clock before 1970.
-    #[error("{0} cannot be part of a snapshot's name; set the clock")]
+    #[error("{0} is not valid in a snapshot name; correct the system clock")]
     Unnameable(Timestamp),
-    /// It is in the store, and is not what was written.
-    #[error("{object} does not read back as it was written, and was removed: {why}")]
+    #[error("{object} failed verification after the upload and was deleted: {why}")]
     ReadBack { object: Box<Key>, why: ReadError },
 }
 
-/// Threads that pack.
+/// Number of compression threads.
 const THREADS: usize = 2;
 
-/// Compacts the newest chain into a new full snapshot beside it. It is read back before it counts:
-/// from then on it is what a restore begins with.
+/// Compacts the newest chain into a new full snapshot in the same store. The snapshot is downloaded and verified
+/// afterward, because it becomes the base for restores.
 pub(crate) fn compact(
     source: &Source<'_>,
     now: Timestamp,
@@ -109,7 +104,7 @@ fn shrink(
     Ok((report, bytes))
 }
 
-/// What went wrong here, and not in the store.
+/// Wraps a local I/O error.
 fn disk(source: &Source<'_>, error: io::Error) -> CompactError {
     let path = source.spool.to_owned();
     RestoreError::Disk {
@@ -119,7 +114,7 @@ fn disk(source: &Source<'_>, error: io::Error) -> CompactError {
     .into()
 }
 
-/// The database and its digest, packed.
+/// Compresses and uploads the database, followed by its checksum.
 fn upload(
     source: &Source<'_>,
     key: &Key,
@@ -127,7 +122,7 @@ fn upload(
     bytes: u64,
 ) -> Result<u64, CompactError> {
     let store = Arc::clone(&source.location.store);
-    // Packing may make it larger, by little.
+    // Incompressible data grows slightly.
     let at_most = Some(bytes + bytes / 100 + (1 << 20));
     let mut upload = Upload::start(source.runtime, store, key.to_string(), at_most);
     match pack(database, bytes, &mut upload) {

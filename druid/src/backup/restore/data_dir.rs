@@ -1,4 +1,4 @@
-//! A restored member: the newest chain as a data directory, checked before it replaces anything.
+//! Restores the newest chain into a data directory, which is verified before it replaces the existing directory.
 
 use std::io;
 use std::num::NonZeroU32;
@@ -18,10 +18,9 @@ use super::source::{Progress, Source};
 use crate::etcd::data_dir::{DataDir, DataDirError};
 use crate::files::read_at::FileAt;
 
-/// How the new member differs from the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Options {
-    /// How long a lease lives of which the deltas do not tell it, seconds.
+    /// TTL in seconds for leases whose TTL the deltas do not record.
     pub(crate) unknown_ttl: NonZeroU32,
     /// `--bump-revision`, with `--mark-compacted`.
     pub(crate) bump: Option<NonZeroU32>,
@@ -36,28 +35,26 @@ impl Default for Options {
     }
 }
 
-/// A data directory in its place.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Restored {
-    /// What it was made from.
     pub(crate) replayed: Replayed,
-    /// Where the former data directory is now.
+    /// Where the previous data directory was moved.
     pub(crate) aside: Option<PathBuf>,
 }
 
-/// Why there is none; the former one is as it was.
+/// A failed restore leaves the existing data directory unchanged.
 #[derive(Debug, Error)]
 pub(crate) enum RestoreDirError {
     #[error(transparent)]
     Restore(#[from] RestoreError),
     #[error(transparent)]
     DataDir(#[from] DataDirError),
-    /// What was written is not what was meant. A defect of this program or of the machine.
-    #[error("the new database does not read back as it was written: {0}; nothing was replaced")]
+    /// Indicates a bug or a hardware fault.
+    #[error("the restored database failed verification: {0}; the data directory was not replaced")]
     ReadBack(String),
 }
 
-/// Restores into a data directory. `now` names what is moved aside.
+/// Restores into a data directory. `now` is used to name the directory that is moved aside.
 pub(crate) fn restore(
     source: &Source<'_>,
     identity: &Identity,
@@ -78,7 +75,7 @@ pub(crate) fn restore(
     let copy = building.database().try_clone();
     let copy = copy.map_err(|it| RestoreDirError::ReadBack(it.to_string()))?;
     read_back(copy, &replayed)?;
-    // Or whoever starts on it would restore the rest, too.
+    // Record the revisions that were deliberately omitted, or the sidecar would restore them at startup.
     let newest = claimed(source.listing).map(|it| it.last);
     if let Some(newest) = newest.filter(|it| *it > replayed.report.revision) {
         building.leave_in_store(newest)?;
@@ -88,7 +85,7 @@ pub(crate) fn restore(
     Ok(Restored { replayed, aside })
 }
 
-/// Every page and row once more.
+/// Verifies every page and row of the restored database.
 fn read_back(file: std::fs::File, replayed: &Replayed) -> Result<(), RestoreDirError> {
     let wrong = |why: String| RestoreDirError::ReadBack(why);
     let file = FileAt::new(file).map_err(|it| wrong(it.to_string()))?;
@@ -101,7 +98,7 @@ fn read_back(file: std::fs::File, replayed: &Replayed) -> Result<(), RestoreDirE
         return Ok(());
     }
     Err(wrong(format!(
-        "it is at revision {} and not {expected}",
+        "found revision {}, expected {expected}",
         found.revision
     )))
 }

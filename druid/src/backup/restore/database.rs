@@ -1,4 +1,4 @@
-//! The newest chain of a store as a database: reads what `restorable` says, until it is replayed.
+//! Builds a database from the newest chain by executing the steps that `restorable` returns.
 
 use std::fs::File;
 use std::io;
@@ -15,43 +15,37 @@ use super::replay::{self, Failure};
 use super::source::{Progress, Source};
 use crate::backup::store::StoreError;
 
-/// A database that is written, and not on disk yet.
+/// A database that is written but not yet synced to disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Replayed {
-    /// What it was made from.
     pub(crate) chain: Chain,
-    /// What is lost by it, if that was accepted.
+    /// The accepted data loss, if any.
     pub(crate) lost: Option<Box<Refusal>>,
-    /// What was done.
     pub(crate) report: Report,
-    /// The database of the base, as the member that it was taken from had it.
+    /// The summary of the full snapshot, before replay.
     pub(crate) base: SnapshotSummary,
-    /// Its size, bytes.
+    /// Size of the new database.
     pub(crate) bytes: u64,
 }
 
-/// Why there is no database.
 #[derive(Debug, Error)]
 pub(crate) enum RestoreError {
-    /// The store has not what is needed.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// The store did not give it.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// It could not be kept here.
-    #[error("{}: {source}; free some space, or give another directory", path.display())]
+    #[error("{}: {source}; free disk space, or specify another directory", path.display())]
     Disk {
         path: std::path::PathBuf,
         source: io::Error,
     },
-    /// What is asked for makes no sense with this store.
+    /// The requested restore is impossible with this backup.
     #[error("{0}")]
     Plan(String),
 }
 
-/// Replays the newest chain into a file, which is emptied first. Each object is read to its end and
-/// checked before its part counts; if one turns out damaged, everything is begun again without it.
+/// Replays the newest chain into a file, which is truncated first. Every object is verified. If an object is corrupt,
+/// the replay restarts without it.
 pub(crate) fn replay(
     source: &Source<'_>,
     plan: &Plan,
@@ -64,7 +58,7 @@ pub(crate) fn replay(
         let step = restorable::next(source.listing, &known, &source.begin, source.loss)?;
         match step {
             Step::ReadBase(object) => {
-                // The one before is of no use any more, and neither is its file.
+                // Free the disk space of the previous base first.
                 drop(spooled.take());
                 progress(Progress::Base(&object.key));
                 let bytes = |more| progress(Progress::Bytes(more));
@@ -82,7 +76,7 @@ pub(crate) fn replay(
             Step::Replay { chain, lost } => {
                 let Some((_, base)) = spooled.as_ref().filter(|(key, _)| *key == chain.base.key)
                 else {
-                    // It was read before another one was; what it holds is known, its file is gone.
+                    // Another base has replaced this base's temporary file, so read it again.
                     known.holds.remove(&chain.base.key);
                     continue;
                 };
@@ -110,7 +104,7 @@ pub(crate) fn replay(
     }
 }
 
-/// Notes damage; what is no damage ends the restore.
+/// Records a corrupt object. Any other error aborts the restore.
 fn damaged(
     known: &mut ReadSoFar,
     key: Key,

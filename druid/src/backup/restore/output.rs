@@ -1,4 +1,4 @@
-//! A database on its way into a file: its pages in order, then the two that make it one.
+//! Writes a bbolt database to a file: the data pages in order, then the two meta pages.
 
 use std::fs::File;
 use std::io;
@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt as _;
 
 use druid_core::etcd::bolt::{PageSize, StreamingWriter};
 
-/// Takes rows; their pages go into the file, which has to be empty.
+/// Returns a sink that writes rows to `file`, which must be empty.
 pub(super) fn into_file(
     file: &File,
 ) -> StreamingWriter<impl FnMut(&mut Vec<u8>) -> io::Result<()> + use<'_>> {
@@ -19,7 +19,7 @@ pub(super) fn into_file(
     })
 }
 
-/// After the last row. Returns the size of the database.
+/// Writes the meta pages after the last row, and returns the size of the database.
 pub(super) fn close<F>(sink: StreamingWriter<F>, file: &File) -> io::Result<u64>
 where
     F: FnMut(&mut Vec<u8>) -> io::Result<()>,

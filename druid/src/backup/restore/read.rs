@@ -1,5 +1,5 @@
-//! One object, read to its end: unpacked, its digest checked, its content handed on. Whatever is wrong
-//! with it is either damage, which is the object's, or a failure, which is not.
+//! Reads, decompresses and verifies one object. Errors distinguish a corrupt object from a failure of the store or the
+//! local disk.
 
 use std::fmt::Write as _;
 use std::fs::File;
@@ -26,42 +26,40 @@ use crate::backup::store::read::{ObjectReader, store_error};
 use crate::backup::store::{Store, StoreError};
 use crate::files::read_at::FileAt;
 
-/// How much is unpacked at a time, bytes. The first piece has all that [`Extent`] wants.
+/// Bytes decompressed at a time. The first piece is large enough for [`Extent`].
 pub(super) const PIECE: usize = 2 * Extent::HEAD;
 
-/// Eight times the largest database that etcd's documentation advises. Deflate can make 1032 bytes of
-/// one, and a database of equal values comes near to that.
+/// The size limit is eight times etcd's recommended maximum database size. Deflate can reach a ratio of 1032, and a
+/// database of identical values comes close.
 pub(super) const LIMIT: Limit = Limit {
     bytes: 64 << 30,
     ratio: 1100,
 };
 
-/// Why an object gave less than all of its content.
 #[derive(Debug, Error)]
 pub(crate) enum ReadError {
-    /// Its bytes are not what was written, or were never whole.
+    /// The object is corrupt or incomplete.
     #[error("{0}")]
     Damaged(String),
-    /// The store did not give it.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// What was unpacked could not be kept.
-    #[error("cannot keep what was unpacked: {0}; give a directory with room for the database")]
+    #[error(
+        "cannot write the decompressed snapshot: {0}; specify a directory with enough space for the database"
+    )]
     Spool(io::Error),
 }
 
-/// A full snapshot on this machine's disk, whole.
+/// A verified full snapshot on local disk.
 #[derive(Debug)]
 pub(crate) struct Base {
-    /// The database with its digest; the file has no name any more.
+    /// An unnamed file with the database and its checksum.
     pub(crate) file: FileAt,
     pub(crate) summary: snapshot_file::SnapshotSummary,
-    /// The revision that it holds.
+    /// The revision that the database actually contains.
     pub(crate) holds: Revision,
 }
 
-/// The packed bytes of an object, with what its name says of the codec checked against what it
-/// begins with.
+/// Opens the compressed bytes of an object and checks that their format matches its name.
 pub(super) fn open(
     runtime: &Handle,
     store: &Arc<dyn Store>,
@@ -69,8 +67,8 @@ pub(super) fn open(
 ) -> Result<(Codec, impl Read + Send + use<>), ReadError> {
     let key = object.key.to_string();
     let Some(named) = object.codec() else {
-        let flaw = object.flaw().map(|it| it.to_string());
-        return Err(ReadError::Damaged(flaw.unwrap_or_default()));
+        let defect = object.defect().map(|it| it.to_string());
+        return Err(ReadError::Damaged(defect.unwrap_or_default()));
     };
     let mut packed = ObjectReader::open(runtime, Arc::clone(store), key.clone(), object.bytes);
     let mut head = Vec::with_capacity(HEAD);
@@ -83,7 +81,7 @@ pub(super) fn open(
     Ok((named, io::Cursor::new(head).chain(packed)))
 }
 
-/// What an error of an unpacking reader is: the store's, or the object's.
+/// Attributes an error from a decompressing reader to either the store or the object.
 pub(super) fn classify(error: &io::Error) -> ReadError {
     match store_error(error) {
         Some(failure) => ReadError::Store(failure.clone()),
@@ -91,8 +89,7 @@ pub(super) fn classify(error: &io::Error) -> ReadError {
     }
 }
 
-/// Reads a full snapshot into a file without a name in `directory`, checks its digest on the way and
-/// then every page of it.
+/// Decompresses a full snapshot into an unnamed file in `directory`, and verifies its checksum and every page.
 pub(crate) fn base(
     runtime: &Handle,
     location: &Location,
@@ -130,7 +127,7 @@ fn base_of(
     checked(object, spool, digested)
 }
 
-/// The SHA-256 of an object as it is stored, in hexadecimal.
+/// Returns the hexadecimal SHA-256 of an object's stored bytes.
 pub(crate) fn stored_digest(
     runtime: &Handle,
     location: &Location,
@@ -144,13 +141,13 @@ pub(crate) fn stored_digest(
     })?;
     let mut text = String::new();
     for byte in digest.finalize() {
-        // Writing to a text cannot fail.
+        // Writing to a string cannot fail.
         let _ = write!(text, "{byte:02x}");
     }
     Ok(text)
 }
 
-/// Every page, and whether it is what its name says.
+/// Verifies every page, and that the database reaches the revision in the object's name.
 fn checked(object: &Object, spool: File, digested: Digested) -> Result<Base, ReadError> {
     let file = FileAt::new(spool).map_err(ReadError::Spool)?;
     let summary = snapshot_file::summarize(&file, digested).map_err(|error| match error {
@@ -165,13 +162,13 @@ fn checked(object: &Object, spool: File, digested: Digested) -> Result<Base, Rea
             holds,
         }),
         None => Err(ReadError::Damaged(format!(
-            "it is named for revision {named} and reaches only {}",
+            "the full snapshot is named for revision {named} and reaches only {}",
             summary.revision
         ))),
     }
 }
 
-/// Hands on what is read, to its end. `take` may stop it with an error of its own.
+/// Passes the input to `take` piece by piece, until the input ends or `take` fails.
 pub(super) fn each_piece(
     from: &mut impl Read,
     mut take: impl FnMut(&[u8]) -> Result<(), ReadError>,
@@ -200,8 +197,7 @@ pub(super) fn fill(from: &mut impl Read, piece: &mut [u8]) -> io::Result<usize> 
     Ok(length)
 }
 
-/// Takes the pieces of an unpacked delta and hands its events on; at the end it is certain that
-/// they were all, and as written.
+/// Decodes the events of an uncompressed delta. The events are unverified until `finish` succeeds.
 #[derive(Debug)]
 pub(super) struct Events {
     decoder: Decoder,
@@ -214,7 +210,7 @@ impl Events {
         }
     }
 
-    /// Every event that is whole with this piece. `each` may stop it with an error of its own.
+    /// Passes every event that this piece completes to `each`, stopping at the first error.
     pub(super) fn take<E: From<ReadError>>(
         &mut self,
         piece: &[u8],
@@ -230,7 +226,7 @@ impl Events {
         }
     }
 
-    /// Whether it came to its end, and covers what its name says.
+    /// Verifies the checksum, and that the delta covers the revisions in its name.
     pub(super) fn finish(self, object: &Object) -> Result<Summary, ReadError> {
         let damaged =
             |it: druid_core::backup::delta::DeltaDamage| ReadError::Damaged(it.to_string());
@@ -244,7 +240,7 @@ impl Events {
     }
 }
 
-/// Reads a delta to its end and keeps nothing of it.
+/// Verifies a delta and discards its events.
 pub(crate) fn delta(
     runtime: &Handle,
     location: &Location,
@@ -255,8 +251,8 @@ pub(crate) fn delta(
     drain(&mut unpack(codec, packed, LIMIT), object, progress)
 }
 
-/// Reads an object to its end, and says what happened at a revision, or at its last one, if it still tells.
-/// A full snapshot needs room in `directory`.
+/// Verifies an object and returns the fingerprint of revision `at`, by default its last revision. Returns `None` if the
+/// object lacks those events. A full snapshot requires space in `directory`.
 pub(crate) fn happened(
     runtime: &Handle,
     store: &Arc<dyn Store>,
@@ -284,7 +280,7 @@ pub(crate) fn happened(
     Ok(fingerprint.filter(|it| at.is_none_or(|at| it.revision == at)))
 }
 
-/// Reads an unpacked delta to its end and keeps nothing of it.
+/// Verifies an uncompressed delta and discards its events.
 pub(super) fn drain(
     unpacked: &mut impl Read,
     object: &Object,

@@ -1,4 +1,4 @@
-//! One chain into one file. Unpacking is half of the work, and is done on a thread of its own.
+//! Replays one chain into a file. Decompression is half of the work, so it runs on a separate thread.
 
 use std::fs::File;
 use std::io;
@@ -17,28 +17,28 @@ use super::source::{Progress, Source};
 use crate::backup::codec::unpack;
 use crate::files::read_at::FileAt;
 
-/// Pieces that wait for the one who replays; with their size of 256 KiB no delta is ever in memory.
-const WAITING: usize = 8;
+/// Number of 256 KiB pieces buffered for replay. This bounds memory regardless of delta size.
+const BUFFERED_PIECES: usize = 8;
 
 /// Why a chain was not replayed.
 #[derive(Debug)]
 pub(super) enum Failure {
-    /// Because of this object.
+    /// This object is corrupt or unreadable.
     Object(Box<Key>, ReadError),
     /// The file could not be written.
     Output(io::Error),
-    /// What is asked for cannot be.
+    /// The requested restore is impossible with this backup.
     Plan(String),
 }
 
-/// What comes from the thread that unpacks.
+/// A message from the decompression thread.
 enum Piece {
     Bytes(Vec<u8>),
     End,
     Failed(ReadError),
 }
 
-/// Replays a base and its deltas. Returns what was done and the size of the database.
+/// Replays a base and its deltas. Returns the report and the size of the database.
 pub(super) fn chain(
     source: &Source<'_>,
     base: &Base,
@@ -59,7 +59,7 @@ pub(super) fn chain(
     Ok((report, bytes))
 }
 
-/// The deltas of a chain, unpacked on one thread and replayed on this one.
+/// Replays the deltas on this thread while another thread decompresses them.
 fn deltas<K: Sink<Error = DrainError<io::Error>>>(
     source: &Source<'_>,
     chain: &Chain,
@@ -67,22 +67,22 @@ fn deltas<K: Sink<Error = DrainError<io::Error>>>(
     sink: &mut K,
     progress: &mut dyn FnMut(Progress<'_>),
 ) -> Result<(), Failure> {
-    let (pieces, received) = sync_channel(WAITING);
+    let (pieces, received) = sync_channel(BUFFERED_PIECES);
     std::thread::scope(|scope| {
         scope.spawn(move || unpack_all(source, &chain.deltas, &pieces));
         for (number, delta) in (1..).zip(&chain.deltas) {
             let key = &delta.object.key;
             progress(Progress::Delta(key, number, chain.deltas.len()));
             replay.delta();
-            one(&delta.object, &received, replay, sink, progress)?;
+            replay_delta(&delta.object, &received, replay, sink, progress)?;
         }
-        // Given back here, so that a thread that still waits for room ends.
+        // Moving the receiver into the scope unblocks the decompression thread on every exit path.
         drop(received);
         Ok(())
     })
 }
 
-fn one<K: Sink<Error = DrainError<io::Error>>>(
+fn replay_delta<K: Sink<Error = DrainError<io::Error>>>(
     object: &Object,
     received: &Receiver<Piece>,
     replay: &mut Replay<Database<&FileAt>>,
@@ -110,14 +110,14 @@ fn one<K: Sink<Error = DrainError<io::Error>>>(
             Ok(Piece::End) => return events.finish(object).map(drop).map_err(of_object),
             Ok(Piece::Failed(error)) => return Err(of_object(error)),
             Err(_) => {
-                let died = io::Error::other("the thread that unpacks died");
+                let died = io::Error::other("the decompression thread terminated unexpectedly");
                 return Err(Failure::Output(died));
             }
         }
     }
 }
 
-/// Sends the pieces of each delta and its end, as long as somebody takes them.
+/// Sends the pieces of each delta and an end marker, until the receiver is dropped.
 fn unpack_all(source: &Source<'_>, deltas: &[Delta], pieces: &SyncSender<Piece>) {
     for delta in deltas {
         let end = match unpack_one(source, &delta.object, pieces) {
@@ -132,7 +132,7 @@ fn unpack_all(source: &Source<'_>, deltas: &[Delta], pieces: &SyncSender<Piece>)
     }
 }
 
-/// `false` if nobody listens any more.
+/// Returns `false` if the receiver was dropped.
 fn unpack_one(
     source: &Source<'_>,
     object: &Object,
@@ -171,7 +171,7 @@ fn of_copy(key: &Key, error: CopyError<io::Error, DrainError<io::Error>>) -> Fai
         CopyError::Write(DrainError::Row(error)) => {
             of_object(ReadError::Damaged(error.to_string()))
         }
-        CopyError::UnknownSeries(_) => Failure::Plan(error.to_string()),
+        CopyError::UnknownMinorVersion(_) => Failure::Plan(error.to_string()),
         CopyError::Damage(_)
         | CopyError::NotEtcd
         | CopyError::NotARevision { .. }

@@ -1,4 +1,4 @@
-//! What a database is restored from, and how far that is.
+//! The input and the progress events of a restore.
 
 use std::path::Path;
 
@@ -9,31 +9,26 @@ use tokio::runtime::Handle;
 
 use crate::backup::store::location::Location;
 
-/// What to restore from, and how.
 #[derive(Clone, Debug)]
 pub(crate) struct Source<'a> {
-    /// Runs what the store does.
+    /// The runtime for store requests.
     pub(crate) runtime: &'a Handle,
-    /// The store.
     pub(crate) location: &'a Location,
     pub(crate) listing: &'a Listing,
-    /// With which full snapshot to begin.
     pub(crate) begin: BaseChoice,
-    /// Whether less than all may be restored.
     pub(crate) loss: Loss,
-    /// Where one unpacked full snapshot has room, in a file without a name.
+    /// A directory with space for one uncompressed full snapshot.
     pub(crate) spool: &'a Path,
 }
 
-/// What is said meanwhile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Progress<'a> {
-    /// A full snapshot is unpacked.
+    /// A full snapshot is being decompressed.
     Base(&'a Key),
-    /// A delta is replayed: the number of it, and how many there are.
+    /// A delta is being replayed: its position and the total number of deltas.
     Delta(&'a Key, usize, usize),
-    /// It is damaged, and others may have what it had.
+    /// An object is corrupt. Other objects may cover its revisions.
     Damaged(&'a Key, &'a str),
-    /// So many bytes more were unpacked.
+    /// This many additional bytes were decompressed.
     Bytes(u64),
 }

@@ -1,4 +1,4 @@
-//! Reads every object of a listing and says of each whether it is whole.
+//! Verifies every snapshot in a listing.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,27 +14,24 @@ use tokio::runtime::Handle;
 use super::read::{self, ReadError};
 use crate::backup::store::location::Location;
 
-/// Why nothing is known of an object.
+/// A failure that leaves the integrity of an object unknown.
 #[derive(Debug, Error)]
 pub(crate) enum SurveyError {
-    /// It could not be read.
     #[error("{object}: {error}")]
     Object { object: Key, error: ReadError },
-    /// What was unpacked could not be kept.
-    #[error("{}: {source}; give another --temp-dir, with room for the database", path.display())]
+    #[error("{}: {source}; specify a --temp-dir with enough space for the database", path.display())]
     Directory { path: PathBuf, source: io::Error },
 }
 
-/// So many objects are read at once: unpacking one is the work of one core.
-const AT_ONCE: usize = 2;
+/// Each object occupies one CPU core while it is decompressed.
+const PARALLEL_READS: usize = 2;
 
-/// What one object turned out to be.
 enum ObjectCheck {
     Whole(Option<Revision>),
     Damaged(String),
 }
 
-/// Reads them all, from a thread that may block. `progress` is told the size of each when it is done.
+/// Verifies all snapshots and calls `progress` with the stored size of each. Blocks.
 pub(crate) fn survey(
     runtime: &Handle,
     location: &Location,
@@ -58,7 +55,7 @@ pub(crate) fn survey(
         }
     };
     std::thread::scope(|scope| {
-        for _ in 0..AT_ONCE {
+        for _ in 0..PARALLEL_READS {
             scope.spawn(work);
         }
     });

@@ -1,4 +1,4 @@
-//! Stores on disk, made by hand or by genuine etcd, and what becomes of them.
+//! Restore tests on local stores, both synthetic and written from a real etcd.
 
 mod carrying;
 mod cases;
@@ -276,7 +276,7 @@ impl History {
         rows
     }
 
-    /// A full snapshot, not packed.
+    /// Returns an uncompressed full snapshot.
     fn full(&self, to: i64, leases: &[Lease]) -> Vec<u8> {
         let mut buckets = BTreeMap::from([(bucket::KEY, self.rows(to))]);
         let leases = leases.iter().map(|lease| {
@@ -301,7 +301,7 @@ impl History {
         file
     }
 
-    /// A delta, not packed.
+    /// Returns an uncompressed delta.
     fn delta(&self, from: i64, to: i64) -> Vec<u8> {
         let (mut encoder, mut out) = (Encoder::new(), Vec::new());
         self.events(from, to, |_, event| encoder.push(event, &mut out).unwrap());

@@ -1,4 +1,4 @@
-//! The task.
+//! The task that executes the snapshotter's actions.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -34,13 +34,12 @@ use crate::backup::upload::upload;
 use crate::clock::now;
 use crate::etcd::Client;
 
-/// How long etcd may take to tell its revision.
-const REVISION: Duration = Duration::from_secs(5);
-/// How long an upload of a delta, a listing or a round of garbage collection may take in all. The
-/// store has a deadline of its own on each request; this is for one that breaks its word.
-const STORE: Duration = Duration::from_mins(10);
-/// How long the watch may take to be held back.
-const HOLD: Duration = Duration::from_secs(30);
+const REVISION_TIMEOUT: Duration = Duration::from_secs(5);
+/// Overall timeout for a delta upload, a listing or a garbage collection run. This is a backstop: the store already
+/// applies a timeout to each request.
+const STORE_TIMEOUT: Duration = Duration::from_mins(10);
+/// Timeout for the capture to acknowledge a hold.
+const HOLD_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct Driver {
     machine: Snapshotter<CronSchedule>,
@@ -50,26 +49,26 @@ pub(super) struct Driver {
     state: watch::Sender<State>,
     leases: watch::Sender<Leases>,
     notices: broadcast::Sender<Notice>,
-    work: mpsc::Sender<(Number, Completion)>,
-    done: mpsc::Receiver<(Number, Completion)>,
+    work: mpsc::Sender<(TaskId, Completion)>,
+    done: mpsc::Receiver<(TaskId, Completion)>,
     event_sender: mpsc::Sender<(u64, CaptureEvent)>,
     capture_events: mpsc::Receiver<(u64, CaptureEvent)>,
     numbers: u64,
     capture: Option<(u64, Capture)>,
-    /// Where the spool begins that was told of last.
+    /// The first revision of the most recently reported spool.
     spooled: Option<Revision>,
     files: BTreeMap<u64, SealedFile>,
-    /// What happened at the last revision that was cut, or is in the store.
+    /// The fingerprint of the last sealed or stored revision.
     end: Option<Fingerprint>,
     tasks: BTreeMap<Task, Running>,
     requests: BTreeMap<u64, oneshot::Sender<Answer>>,
-    /// Whether deltas are taken, or were asked for: then it matters whose history the store has.
-    continues: bool,
+    /// Whether deltas are enabled or were requested. Only then does a survey compare histories.
+    compares_history: bool,
     finished: bool,
     chance: SmallRng,
 }
 
-/// What goes on one at a time.
+/// A kind of background task. At most one task of each kind runs at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Task {
     Survey,
@@ -79,18 +78,18 @@ enum Task {
     Collect,
 }
 
-/// A task and its number: what an older one says does not count.
-type Number = (Task, u64);
+/// Identifies a task instance, so that results of superseded tasks can be ignored.
+type TaskId = (Task, u64);
 
 #[derive(Debug)]
 struct Running {
     number: u64,
     handle: JoinHandle<()>,
-    /// Dropped, it ends by itself and cleans up.
+    /// Dropping this sender makes the task clean up and end.
     cancel: Option<oneshot::Sender<()>>,
 }
 
-/// What a task says.
+/// A message from a background task.
 #[derive(Debug)]
 enum Completion {
     Event(Event),
@@ -112,7 +111,7 @@ impl Driver {
         let state = watch::Sender::new(machine.state(now()));
         let (work, done) = mpsc::channel(16);
         let (event_sender, capture_events) = mpsc::channel(4);
-        let continues = options.config.delta_period.is_some();
+        let compares_history = options.config.delta_period.is_some();
         Self {
             machine,
             options,
@@ -132,7 +131,7 @@ impl Driver {
             end: None,
             tasks: BTreeMap::new(),
             requests: BTreeMap::new(),
-            continues,
+            compares_history,
             finished: false,
             chance: SmallRng::seed_from_u64(now().subsec_nanosecond().unsigned_abs().into()),
         }
@@ -146,7 +145,7 @@ impl Driver {
         while !self.finished {
             let sleep = self.machine.next_wakeup().map(|it| {
                 let wait = it.duration_since(now()).max(SignedDuration::ZERO);
-                // A clock that jumps is noticed within a minute.
+                // Wake at least once a minute to detect clock jumps.
                 wait.unsigned_abs().min(Duration::from_mins(1)) + Duration::from_millis(1)
             });
             let sleep = tokio::time::sleep(sleep.unwrap_or(Duration::from_mins(1)));
@@ -156,8 +155,8 @@ impl Driver {
                     self.order(order)
                 }
                 done = self.done.recv() => done.and_then(|(number, done)| self.done(number, done)),
-                event_sender = self.capture_events.recv() => {
-                    event_sender.and_then(|(number, event_sender)| self.on_capture(number, event_sender))
+                received = self.capture_events.recv() => {
+                    received.and_then(|(number, event)| self.on_capture(number, event))
                 }
                 () = sleep => Some(Event::Tick),
             };
@@ -170,29 +169,33 @@ impl Driver {
     fn feed(&mut self, event: Event) {
         let chance = self.chance.random_range(0..1000);
         for action in self.machine.on(event, now(), chance) {
-            tracing::debug!(?action, "snapshotter");
+            tracing::debug!(?action, "executing snapshotter action");
             self.act(action);
         }
     }
 
     fn order(&mut self, order: Order) -> Option<Event> {
         Some(match order {
-            Order::Lead(Leadership::Led) => Event::Led,
-            Order::Lead(Leadership::Deposed) => Event::Deposed,
+            Order::Lead(Leadership::Led) => Event::BecameLeader,
+            Order::Lead(Leadership::Deposed) => Event::BecameFollower,
             Order::Lead(Leadership::Unknown) => Event::LeaderUnknown,
             Order::Ask {
                 wanted,
                 within,
                 answer,
             } => {
-                self.continues |= wanted == RequestedSnapshot::Delta;
+                self.compares_history |= wanted == RequestedSnapshot::Delta;
                 let id = self.number();
                 self.requests.insert(id, answer);
-                let by = now().saturating_add(within).ok()?;
-                Event::Asked { id, wanted, by }
+                let deadline = now().saturating_add(within).ok()?;
+                Event::Requested {
+                    id,
+                    wanted,
+                    deadline,
+                }
             }
             Order::Stop { within } => Event::Stop {
-                by: now().saturating_add(within).ok()?,
+                deadline: now().saturating_add(within).ok()?,
             },
         })
     }
@@ -205,37 +208,37 @@ impl Driver {
     fn act(&mut self, action: Action) {
         match action {
             Action::Survey => self.survey(),
-            Action::AskRevision => self.ask_revision(),
+            Action::QueryRevision => self.query_revision(),
             Action::OpenWatch { from } => self.open(from),
             Action::CloseWatch => self.capture = None,
-            Action::Pause => self.command(Command::Pause),
-            Action::Resume => self.command(Command::Resume),
+            Action::PauseWatch => self.command(Command::Pause),
+            Action::ResumeWatch => self.command(Command::Resume),
             Action::SplitAfter(revision) => self.command(Command::SplitAfter(revision)),
-            Action::Release => self.command(Command::Release),
+            Action::ReleaseWatch => self.command(Command::Release),
             Action::Seal => self.command(Command::Seal(self.spooled)),
             Action::Discard { id } => drop(self.files.remove(&id)),
             Action::Upload { id, created } => self.upload(id, created),
             Action::TakeFull {
                 why,
                 is_final,
-                unless,
+                skip_at_revision,
             } => {
                 tracing::info!(%why, is_final, "taking a full snapshot");
-                self.take_full(is_final, unless);
+                self.take_full(is_final, skip_at_revision);
             }
             Action::CancelFull => self.cancel_full(),
-            Action::Renew(lease) => self.leases.send_modify(|leases| match lease {
+            Action::RenewLease(lease) => self.leases.send_modify(|leases| match lease {
                 Lease::Full { last, created } => leases.full = Some((last, created)),
                 Lease::Delta { last } => leases.delta = Some((last, now())),
             }),
-            Action::Collect => self.collect(),
+            Action::CollectGarbage => self.collect(),
             Action::Answer { id, answer } => {
                 if let Some(request) = self.requests.remove(&id) {
-                    // Who asked may be gone.
+                    // The requester may be gone.
                     let _ = request.send(answer);
                 }
             }
-            Action::Abandon => self.abandon(),
+            Action::CancelAll => self.abandon(),
             Action::Finish => self.finished = true,
         }
     }
@@ -253,11 +256,11 @@ impl Driver {
         work: impl Future<Output = Completion> + Send + 'static,
     ) {
         let number = self.number();
-        let say = self.work.clone();
+        let sender = self.work.clone();
         let handle = tokio::spawn(async move {
             let done = work.await;
-            // Nobody listens any more when all of it is dropped.
-            let _ = say.send(((task, number), done)).await;
+            // The receiver is gone only if the driver has been dropped.
+            let _ = sender.send(((task, number), done)).await;
         });
         let running = Running {
             number,
@@ -269,8 +272,10 @@ impl Driver {
         }
     }
 
-    fn done(&mut self, (task, number): Number, done: Completion) -> Option<Event> {
-        if let Completion::Event(event @ (Event::FullBegan { .. } | Event::FullBound { .. })) = done
+    fn done(&mut self, (task, number): TaskId, done: Completion) -> Option<Event> {
+        if let Completion::Event(
+            event @ (Event::FullNamed { .. } | Event::FullStreamStarted { .. }),
+        ) = done
         {
             let current = self.tasks.get(&task).is_some_and(|it| it.number == number);
             return current.then_some(event);
@@ -286,12 +291,12 @@ impl Driver {
                 event
             }
             Completion::Full(outcome, took) => {
-                let event_sender = match &outcome {
+                let classified = match &outcome {
                     Ok(object) => Ok(object.clone()),
                     Err(error) => Err(error.class()),
                 };
                 self.notice(Notice::Full {
-                    outcome: event_sender,
+                    outcome: classified,
                     took,
                 });
                 match outcome.map_err(|it| it.to_string()) {
@@ -299,27 +304,27 @@ impl Driver {
                         tracing::info!(object = %object.key, ?took, "full snapshot taken");
                         Event::FullDone(object)
                     }
-                    Ok(None) => Event::FullUnneeded,
+                    Ok(None) => Event::FullSkipped,
                     Err(why) => {
-                        tracing::warn!(%why, "no full snapshot");
+                        tracing::warn!(%why, "full snapshot failed");
                         Event::FullFailed(why)
                     }
                 }
             }
             Completion::Delta(id, outcome, took) => {
-                let event_sender = outcome.clone().map_err(|_| Failure::Store);
+                let classified = outcome.clone().map_err(|_| Failure::Store);
                 self.notice(Notice::Delta {
-                    outcome: event_sender,
+                    outcome: classified,
                     took,
                 });
                 match outcome {
                     Ok(object) => {
-                        tracing::info!(object = %object.key, ?took, "delta uploaded");
+                        tracing::info!(object = %object.key, ?took, "delta snapshot uploaded");
                         self.files.remove(&id);
                         Event::DeltaDone { id, object }
                     }
                     Err(why) => {
-                        tracing::warn!(%why, "delta not uploaded; it is kept and tried again");
+                        tracing::warn!(%why, "delta snapshot upload failed; will retry");
                         Event::DeltaFailed { id, why }
                     }
                 }
@@ -336,12 +341,12 @@ impl Driver {
         let _ = self.notices.send(notice);
     }
 
-    fn on_capture(&mut self, number: u64, event_sender: CaptureEvent) -> Option<Event> {
+    fn on_capture(&mut self, number: u64, event: CaptureEvent) -> Option<Event> {
         let current = self.capture.as_ref().is_some_and(|it| it.0 == number);
         if !current {
             return None;
         }
-        Some(match event_sender {
+        Some(match event {
             CaptureEvent::Spooled(spool) => {
                 self.spooled = Some(spool.start);
                 Event::Spooled(spool)
@@ -349,11 +354,11 @@ impl Driver {
             CaptureEvent::Sealed(file) => Event::Sealed(file.map(|it| self.keep(it))),
             CaptureEvent::Split(file) => Event::Split(self.keep(file)),
             CaptureEvent::Ended(end) => {
-                tracing::warn!(?end, "the watch ended");
+                tracing::warn!(?end, "watch for delta snapshots ended");
                 Event::WatchEnded(end)
             }
             CaptureEvent::SpoolFailed(why) => {
-                tracing::warn!(%why, "events are read again");
+                tracing::warn!(%why, "spooling failed; events will be read from etcd again");
                 self.notice(Notice::SpoolLost);
                 Event::SpoolFailed(why)
             }
@@ -377,18 +382,22 @@ impl Driver {
         let prefix = self.options.prefix.clone();
         let notices = self.notices.clone();
         let temporary = self.options.temporary.clone();
-        let continues = self.continues;
+        let compares_history = self.compares_history;
         self.spawn(Task::Survey, None, async move {
-            let listed = tokio::time::timeout(STORE, store.list(&prefix.to_list())).await;
+            let listed = tokio::time::timeout(STORE_TIMEOUT, store.list(&prefix.to_list())).await;
             let listed = match listed {
                 Ok(Ok(listed)) => listed,
                 Ok(Err(error)) => return Completion::Event(Event::SurveyFailed(error.to_string())),
-                Err(_) => return Completion::Event(Event::SurveyFailed(slow("the listing"))),
+                Err(_) => {
+                    return Completion::Event(Event::SurveyFailed(timeout_message(
+                        "listing the snapshots",
+                    )));
+                }
             };
             let of_listed = listed.iter().map(|it| (it.key.as_str(), it.bytes));
             let listing = Listing::read(&prefix, of_listed);
             for foreign in listing.foreign() {
-                tracing::debug!(%foreign, "passed over");
+                tracing::debug!(%foreign, "skipped an object that is not a snapshot");
             }
             let (full, deltas) = listing.tail();
             // There may be no reader.
@@ -399,7 +408,7 @@ impl Driver {
             let view = Box::new(StoreView::of(&listing));
             let surveyed = async {
                 let etcd = revision(&client).await?;
-                let (history, end) = if continues {
+                let (history, end) = if compares_history {
                     history(&client, &store, &view, etcd, temporary).await?
                 } else {
                     (History::Unknown, None)
@@ -416,11 +425,11 @@ impl Driver {
         });
     }
 
-    fn ask_revision(&mut self) {
+    fn query_revision(&mut self) {
         let client = (self.etcd)();
         self.spawn(Task::Revision, None, async move {
             Completion::Event(match revision(&client).await {
-                Ok(revision) => Event::AtRevision(revision),
+                Ok(revision) => Event::RevisionReceived(revision),
                 Err(why) => Event::RevisionFailed(why),
             })
         });
@@ -456,35 +465,35 @@ impl Driver {
                     let key = Key::new(&prefix, name);
                     put(store.as_ref(), key, &sealed.file, sealed.bytes).await
                 }
-                None => Err("the clock is before 1970; set it".to_owned()),
+                None => Err("the system clock is before 1970; correct it".to_owned()),
             };
             Completion::Delta(id, outcome, began.elapsed())
         });
     }
 
-    fn take_full(&mut self, is_final: bool, unless: Option<Revision>) {
+    fn take_full(&mut self, is_final: bool, skip_at_revision: Option<Revision>) {
         let request = full::Request {
             prefix: self.options.prefix.clone(),
             packing: self.options.packing,
             threads: self.options.threads,
             is_final,
-            unless,
+            unless: skip_at_revision,
             timeout: self.options.snapshot_timeout,
         };
         let held = self.capture.as_ref().map(|(_, capture)| capture.hold());
         let (client, store) = ((self.etcd)(), Arc::clone(&self.store));
         let (cancel, cancelled) = oneshot::channel();
         let began = Instant::now();
-        let (say, mut message) = mpsc::channel(2);
+        let (sender, mut message) = mpsc::channel(2);
         // The number of the task that is spawned next.
         let number = (Task::Full, self.numbers + 1);
         let work = self.work.clone();
         self.spawn(Task::Full, Some(cancel), async move {
             if let Some(held) = held {
-                // One that has ended reads nothing, too.
-                let _ = tokio::time::timeout(HOLD, held).await;
+                // A capture that has ended does not read either, so an error is harmless.
+                let _ = tokio::time::timeout(HOLD_TIMEOUT, held).await;
             }
-            // A token that has run out is noticed here, and not in the middle.
+            // Detect an expired auth token now instead of during the stream.
             if let Err(why) = revision(&client).await {
                 return Completion::Event(Event::FullFailed(why));
             }
@@ -494,8 +503,8 @@ impl Driver {
                 }
             };
             let take = async {
-                let taken = full::take(&request, &client, &store, &say, cancelled).await;
-                drop(say);
+                let taken = full::take(&request, &client, &store, &sender, cancelled).await;
+                drop(sender);
                 taken
             };
             let (taken, ()) = tokio::join!(take, pass_on);
@@ -503,7 +512,7 @@ impl Driver {
         });
     }
 
-    /// Lets it end by itself, so that the store can clean up; what it says no longer counts.
+    /// Cancels cooperatively, so that the store can abort the upload. The task's result is ignored.
     fn cancel_full(&mut self) {
         if let Some(mut running) = self.tasks.remove(&Task::Full) {
             drop(running.cancel.take());
@@ -516,10 +525,10 @@ impl Driver {
         let (policy, parts) = (self.options.retention, self.options.parts);
         self.spawn(Task::Collect, None, async move {
             let round = collect::collect(store.as_ref(), &prefix, &policy, parts, now());
-            if let Ok(round) = tokio::time::timeout(STORE, round).await {
+            if let Ok(round) = tokio::time::timeout(STORE_TIMEOUT, round).await {
                 return Completion::Collected(round);
             }
-            tracing::warn!("{}", slow("garbage collection"));
+            tracing::warn!("{}", timeout_message("garbage collection"));
             Completion::Collected(Ok(Round::default()))
         });
     }
@@ -541,8 +550,7 @@ impl Drop for Driver {
     }
 }
 
-/// Compares what the end of the store's chain and etcd say of its revision. With what happened then,
-/// if it is the same.
+/// Compares the last revision of the store's chain with etcd. Also returns the fingerprint if they match.
 async fn history(
     client: &Client,
     store: &Arc<dyn Store>,
@@ -556,16 +564,16 @@ async fn history(
     };
     let (runtime, store, object) = (Handle::current(), Arc::clone(store), end.clone());
     let read = spawn_blocking(move || happened(&runtime, &store, &object, None, &directory));
-    let fingerprint = match tokio::time::timeout(STORE, read).await {
+    let fingerprint = match tokio::time::timeout(STORE_TIMEOUT, read).await {
         Ok(Ok(Ok(fingerprint))) => fingerprint,
         Ok(Ok(Err(ReadError::Store(error)))) => return Err(error.to_string()),
         Ok(Ok(Err(error))) => {
-            tracing::warn!(object = %end.key, %error, "the end of the store's chain is not known");
+            tracing::warn!(object = %end.key, %error, "cannot read the last snapshot to compare histories");
             None
         }
         Ok(Err(died)) => return Err(died.to_string()),
         Err(_) => {
-            tracing::warn!(object = %end.key, "{}", slow("reading it"));
+            tracing::warn!(object = %end.key, "{}", timeout_message("reading the last snapshot"));
             None
         }
     };
@@ -577,21 +585,20 @@ async fn history(
     Ok((history, Some(end).filter(|_| history == History::Same)))
 }
 
-/// etcd's revision.
 async fn revision(client: &Client) -> Result<Revision, String> {
-    let revision = client.revision(REVISION).await;
+    let revision = client.revision(REVISION_TIMEOUT).await;
     let revision = revision.map_err(|it| it.to_string())?;
-    Revision::new(revision).ok_or_else(|| format!("etcd says that its revision is {revision}"))
+    Revision::new(revision).ok_or_else(|| format!("etcd reported invalid revision {revision}"))
 }
 
 async fn put(store: &dyn Store, key: Key, file: &Arc<File>, bytes: u64) -> Result<Object, String> {
     let text = key.to_string();
-    match tokio::time::timeout(STORE, upload(store, &text, file, bytes)).await {
+    match tokio::time::timeout(STORE_TIMEOUT, upload(store, &text, file, bytes)).await {
         Ok(Ok(bytes)) => Ok(Object {
             key,
             bytes: Some(bytes),
         }),
-        // A try of which nobody heard the answer may have written it, and a lock keeps it so.
+        // An attempt whose response was lost may have written the object, and immutability rejects the retry.
         Ok(Err(error)) if matches!(error.kind, ErrorKind::Immutable(_)) => {
             match store.head(&text).await {
                 Ok(Some(there)) if there.bytes == Some(bytes) => Ok(Object {
@@ -602,13 +609,13 @@ async fn put(store: &dyn Store, key: Key, file: &Arc<File>, bytes: u64) -> Resul
             }
         }
         Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(slow("the upload of a delta")),
+        Err(_) => Err(timeout_message("the delta snapshot upload")),
     }
 }
 
-fn slow(what: &str) -> String {
+fn timeout_message(what: &str) -> String {
     format!(
-        "{what} took longer than {} s; check the store",
-        STORE.as_secs()
+        "{what} timed out after {} s; check the backup store",
+        STORE_TIMEOUT.as_secs()
     )
 }

@@ -1,4 +1,4 @@
-//! Which store: named in one word, or by etcd-backup-restore's flags.
+//! Selects a backup store from the `STORE` argument or from the flags of etcd-backup-restore.
 
 use std::path::Path;
 
@@ -12,10 +12,10 @@ use super::one_file::{NoSnapshot, OneFile};
 /// `STORE`, or the flags.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct StoreAt {
-    /// The store: the directory that v2/ is in, `PROVIDER://CONTAINER/PREFIX`, or one snapshot's file
+    /// Backup store: the directory that contains v2/, `PROVIDER://CONTAINER/PREFIX`, or a snapshot file
     ///
-    /// For example /backups/etcd-main or `s3://bucket/etcd-main`. The flags below say the same;
-    /// credentials come from the environment as for etcd-backup-restore, for example
+    /// For example, /backups/etcd-main or `s3://bucket/etcd-main`. The store flags are an alternative to this argument.
+    /// Credentials are read from the same environment variables as in etcd-backup-restore, for example
     /// `AWS_APPLICATION_CREDENTIALS=DIRECTORY`.
     #[arg(value_name = "STORE", conflicts_with_all = ["storage-provider", "store-container", "store-prefix"])]
     store: Option<String>,
@@ -23,29 +23,27 @@ pub(crate) struct StoreAt {
     flags: StoreArgs,
 }
 
-/// Why it is not known which store is meant.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum StoreAtError {
-    /// Neither the one nor the other.
-    #[error("no store is given: name one, /backups/etcd-main or s3://bucket/etcd-main for example")]
+    #[error(
+        "no backup store specified: pass a path or URL, for example /backups/etcd-main or s3://bucket/etcd-main"
+    )]
     Missing,
     #[error(
-        "{scheme}:// is no store; there are s3, abs, gcs, swift, oss, ecs and ocs, and directories"
+        "unknown store scheme {scheme}://; use s3, abs, gcs, swift, oss, ecs, ocs or a directory"
     )]
     Scheme { scheme: String },
-    /// A provider and nothing more.
-    #[error("{store} names no container: write {scheme}://CONTAINER/PREFIX")]
+    #[error("{store} has no container: use {scheme}://CONTAINER/PREFIX")]
     Container { store: String, scheme: String },
-    /// A store that is to be read, and is not there: a misspelled path is no empty store.
+    /// The path is neither a directory nor a snapshot. A misspelled path must not be read as an empty store.
     #[error("{path} {why}")]
     NoSnapshot { path: String, why: NoSnapshot },
-    /// It is known and cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
 }
 
 impl StoreAt {
-    /// The flags that say the same.
+    /// Returns the equivalent store flags.
     pub(crate) fn flags(&self) -> Result<StoreFlags, StoreAtError> {
         let mut flags = self.flags.flags();
         match &self.store {
@@ -61,12 +59,12 @@ impl StoreAt {
         self.flags.temporary()
     }
 
-    /// Opens it, to read what is there. Nothing is sent yet.
+    /// Opens the store for reading. Sends no request.
     pub(crate) fn open(&self) -> Result<Location, StoreAtError> {
         to_read(&self.flags()?)
     }
 
-    /// The same. A member's database that was copied is taken as it is, though it has no digest.
+    /// Opens like [`Self::open`], but also accepts a copy of a member's database, which has no checksum.
     pub(crate) fn open_or_copied(&self) -> Result<Location, StoreAtError> {
         let flags = self.flags()?;
         let path = Path::new(&flags.container);
@@ -81,7 +79,7 @@ fn is_path(flags: &StoreFlags) -> bool {
     flags.provider == Some(Provider::Local) && flags.container.starts_with('/')
 }
 
-/// Opens a store, to read what is there. Nothing is sent yet.
+/// Opens a store for reading. Sends no request.
 pub(crate) fn to_read(flags: &StoreFlags) -> Result<Location, StoreAtError> {
     let path = Path::new(&flags.container);
     if is_path(flags) && !path.is_dir() {
@@ -94,7 +92,7 @@ pub(crate) fn to_read(flags: &StoreFlags) -> Result<Location, StoreAtError> {
     Ok(flags.open(&Env::of_process())?)
 }
 
-/// Reads `STORE` into the flags that say the same.
+/// Parses `STORE` into the equivalent flags.
 pub(crate) fn name(store: &str, flags: &mut StoreFlags) -> Result<(), StoreAtError> {
     if store.trim().is_empty() {
         return Err(StoreAtError::Missing);
@@ -135,7 +133,7 @@ pub(crate) fn name(store: &str, flags: &mut StoreFlags) -> Result<(), StoreAtErr
     Ok(())
 }
 
-/// A relative container would be looked for below HOME.
+/// Makes a path absolute, because a relative container would be resolved against `HOME`.
 fn absolute(path: &str) -> String {
     let absolute = std::path::absolute(path);
     absolute.map_or_else(|_| path.to_owned(), |it| it.to_string_lossy().into_owned())
@@ -185,12 +183,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_store_is_said_with_a_remedy() {
+    fn invalid_store_is_reported_with_a_remedy() {
         for (words, expected) in [
-            (&[][..], "no store is given"),
-            (&[""], "no store is given"),
-            (&["ftp://x/y"], "ftp:// is no store"),
-            (&["s3:///y"], "names no container"),
+            (&[][..], "no backup store specified"),
+            (&[""], "no backup store specified"),
+            (&["ftp://x/y"], "unknown store scheme ftp://"),
+            (&["s3:///y"], "has no container"),
             (&["/b", "--store-container=c"], "cannot be used with"),
         ] {
             let error = flags(words).unwrap_err();

@@ -1,9 +1,9 @@
-//! The credentials of each provider, where etcd-backup-restore looks for them.
+//! Loads provider credentials from the same locations as etcd-backup-restore.
 //!
-//! `<P>X_JSON` names a file; else `<P>X` names a directory, of which the first `*.json` file counts,
-//! else one file for each field. Either may name what the other one does. `<P>` is empty or `SOURCE_`.
-//! Spaces, line ends and quotes around a value are cut off: editors and people put them there, and no key has
-//! any. Where a provider's variables are not set, its own programs' places count: see [`usual`].
+//! `<P>X_JSON` names a file and takes precedence. `<P>X` names a directory, from which the first `*.json` file is used,
+//! or else one file per field. Both variables accept either form. `<P>` is empty, `SOURCE_` or `SECONDARY_`. Whitespace
+//! and quotes around values are trimmed, because they are often added by accident and are never part of a key. If
+//! neither variable is set, the provider's default locations apply: see [`usual`].
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,12 +15,12 @@ use thiserror::Error;
 
 use crate::text;
 
-/// The environment, as a value.
+/// A copy of the environment variables.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Env(BTreeMap<String, String>);
 
 impl Env {
-    /// That of this process. What is not UTF-8 is none of ours.
+    /// Reads the process environment, ignoring variables that are not UTF-8.
     pub(crate) fn of_process() -> Self {
         let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
@@ -28,13 +28,13 @@ impl Env {
         std::env::vars_os().filter_map(text).collect()
     }
 
-    /// A variable, if it is set and not empty. What is made of a file often ends with the file's line end.
+    /// Returns a trimmed, non-empty variable. Values that come from files often end with a newline.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         let value = self.0.get(name).map(|it| it.trim());
         value.filter(|it| !it.is_empty())
     }
 
-    /// Somebody's own password, in which a space may count.
+    /// Returns a password. Spaces may be significant, so only the line ending is trimmed.
     fn password(&self, name: &str) -> Option<Secret> {
         self.get(name)?;
         self.0.get(name).map(|it| Secret(without_line_end(it)))
@@ -48,17 +48,15 @@ impl<N: Into<String>, V: Into<String>> FromIterator<(N, V)> for Env {
     }
 }
 
-/// What must not be printed.
+/// A string that is redacted in debug output.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Secret(String);
 
 impl Secret {
-    /// Hides a text.
     pub(crate) fn new(text: String) -> Self {
         Self(text)
     }
 
-    /// The text.
     pub(crate) fn reveal(&self) -> &str {
         &self.0
     }
@@ -70,7 +68,7 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// Whose credentials: those of the store, of the source of a copy, or of the store that gets one.
+/// Which of the configured stores a setting applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum StoreRole {
     /// `--storage-provider` and so on.
@@ -82,7 +80,7 @@ pub(crate) enum StoreRole {
 }
 
 impl StoreRole {
-    /// What its environment variables begin with.
+    /// Returns the prefix of this role's environment variables.
     pub(crate) fn variables(self) -> &'static str {
         match self {
             Self::Main => "",
@@ -91,7 +89,7 @@ impl StoreRole {
         }
     }
 
-    /// What its flags begin with, after the two dashes.
+    /// Returns the prefix of this role's flags, without the leading dashes.
     pub(crate) fn flags(self) -> &'static str {
         match self {
             Self::Main => "",
@@ -101,37 +99,34 @@ impl StoreRole {
     }
 }
 
-/// Why there are no credentials.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum CredentialError {
-    /// No variable says where they are.
-    #[error("no credentials: set {0} to the directory that holds them, or {0}_JSON to a file")]
+    /// The variable that locates the credentials is not set.
+    #[error("no credentials: set {0} to a credentials directory, or {0}_JSON to a file")]
     NotSet(String),
-    /// A variable that holds a part of them is not set.
+    /// A variable that holds part of the credentials is not set.
     #[error("no credentials: set {0}")]
     Variable(String),
-    /// A file or directory cannot be read.
     #[error("{variable}: {} cannot be read: {why}", path.display())]
     Unreadable {
         variable: String,
         path: PathBuf,
         why: String,
     },
-    /// A file is not a JSON object.
-    #[error("{variable}: {} is no JSON object: {why}", path.display())]
+    #[error("{variable}: {} is not a JSON object: {why}", path.display())]
     NotJson {
         variable: String,
         path: PathBuf,
         why: String,
     },
-    #[error("{variable}: {} does not have {field:?}; add it", path.display())]
+    #[error("{variable}: {} is missing the required field {field:?}", path.display())]
     Missing {
         variable: String,
         path: PathBuf,
         field: &'static str,
     },
-    /// A field has a value that makes no sense. It is not shown: it may be that of a secret one.
-    #[error("{variable}: {} has a {field} that cannot be used: {remedy}", path.display())]
+    /// The invalid value is not printed, because it may be a secret.
+    #[error("{variable}: {} has an invalid {field}: {remedy}", path.display())]
     Bad {
         variable: String,
         path: PathBuf,
@@ -140,13 +135,12 @@ pub(crate) enum CredentialError {
     },
 }
 
-/// Fields of one provider, and where they are from.
+/// The credential fields of a provider and their origin.
 struct Fields {
     variable: String,
     path: PathBuf,
     in_one_file: bool,
-    /// Of a file that cannot be read, why. That matters only if somebody asks for it: beside the fields lie
-    /// things that programs left there.
+    /// Read errors are deferred until a field is used, because the directory may contain unrelated files.
     values: BTreeMap<String, Result<String, String>>,
 }
 
@@ -172,7 +166,7 @@ impl Fields {
             return Self::directory(variable, path);
         }
         let text = slurp(&variable, &path)?;
-        // Lines of `NAME=VALUE`, with `[default]` above them or not, as the providers' programs have them.
+        // Provider CLIs use `NAME=VALUE` lines, optionally in a `[default]` section.
         let is_json = text.trim_start().starts_with('{') || !text.contains('=');
         let lines = if is_json {
             None
@@ -232,7 +226,7 @@ impl Fields {
         for entry in std::fs::read_dir(&path).map_err(unreadable)? {
             let file = entry.map_err(unreadable)?.path();
             let name = file.file_name().unwrap_or_default().to_string_lossy();
-            // Links are followed: a mounted secret is made of them.
+            // Symlinks are followed, because a mounted Secret consists of them.
             if !is_leftover(&name) && file.is_file() {
                 files.push(file);
             }
@@ -259,11 +253,10 @@ impl Fields {
         })
     }
 
-    /// What is written in a field, if there is one. Another spelling of its name counts where its own is not
-    /// there.
+    /// Returns the untrimmed value of a field. The exact name takes precedence over alternative spellings.
     fn written(&self, field: &str) -> Result<Option<&str>, CredentialError> {
         let mut others = self.values.iter();
-        let other = || others.find(|(name, _)| plain(name) == plain(field));
+        let other = || others.find(|(name, _)| normalize_name(name) == normalize_name(field));
         let found = self.values.get_key_value(field).or_else(other);
         match found {
             None => Ok(None),
@@ -276,7 +269,7 @@ impl Fields {
         }
     }
 
-    /// A field that may be missing; an empty one is.
+    /// Returns an optional field. An empty value counts as absent.
     fn get(&self, field: &str) -> Result<Option<String>, CredentialError> {
         let value = self.written(field)?.unwrap_or_default().trim();
         let quoted = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote);
@@ -284,7 +277,7 @@ impl Fields {
         Ok((!value.is_empty()).then(|| value.to_owned()))
     }
 
-    /// Somebody's own, in which a space or a quote may count.
+    /// Returns a password. Spaces and quotes may be significant, so only the line ending is trimmed.
     fn password(&self, field: &'static str) -> Result<Secret, CredentialError> {
         self.need(field)?;
         let value = self.written(field)?.unwrap_or_default();
@@ -303,7 +296,7 @@ impl Fields {
         self.need(field).map(Secret)
     }
 
-    /// What a field says, out of a few words.
+    /// Parses a field that has a fixed set of values.
     fn one_of<T: Copy>(
         &self,
         field: &'static str,
@@ -333,11 +326,11 @@ impl Fields {
         let Some(value) = self.get(field)? else {
             return Ok(false);
         };
-        boolean(&value).ok_or_else(|| self.bad(field, "it is true or false"))
+        boolean(&value).ok_or_else(|| self.bad(field, "must be true or false"))
     }
 
-    /// A file that is not read now: that of the field, or the one that a JSON field names, beside
-    /// the JSON file unless absolute.
+    /// Returns the path of a file-valued field without reading it. In a directory, this is the field's own file. In a
+    /// JSON file, the field holds a path that is absolute or relative to that file.
     fn file(&self, field: &str) -> Result<PathBuf, CredentialError> {
         Ok(if self.in_one_file {
             self.beside(self.get(field)?.as_deref().unwrap_or(field))
@@ -346,7 +339,7 @@ impl Fields {
         })
     }
 
-    /// A path that a field says, from where the fields are.
+    /// Resolves a path against the credentials directory.
     fn beside(&self, path: &str) -> PathBuf {
         let directory = match self.path.parent() {
             Some(parent) if self.in_one_file => parent,
@@ -356,9 +349,8 @@ impl Fields {
     }
 }
 
-/// A field's name without what programs and people add to it, or write in another way: `accessKeyID` is
-/// `AWS_ACCESS_KEY_ID` to Amazon's programs, and `accessKeyID.txt` to Notepad.
-fn plain(name: &str) -> String {
+/// Normalizes a field name, so that `accessKeyID`, `AWS_ACCESS_KEY_ID` and `accessKeyID.txt` are equivalent.
+fn normalize_name(name: &str) -> String {
     let name = name.strip_suffix(".txt").unwrap_or(name);
     let letters = name.chars().filter(char::is_ascii_alphanumeric);
     let letters = letters.collect::<String>().to_ascii_lowercase();

@@ -1,5 +1,5 @@
-//! A store that remembers the digests of what was written through it last: whoever asked for an
-//! object can be told what to expect of it. Nothing is read for that.
+//! A store wrapper that computes the SHA-256 of recent uploads, so that a snapshot request can return the checksum
+//! without downloading the object.
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
@@ -12,12 +12,10 @@ use tokio::sync::mpsc;
 
 use super::{Answer, Body, Listed, Piece, Store};
 
-/// How many digests are remembered.
-const KNOWN: usize = 8;
-/// Pieces between whoever writes and the store.
+const MAX_CACHED_DIGESTS: usize = 8;
+/// Number of pieces buffered between the writer and the store.
 const PIECES: usize = 4;
 
-/// Around another store.
 #[derive(Debug)]
 pub(crate) struct Digests {
     inner: Arc<dyn Store>,
@@ -26,7 +24,6 @@ pub(crate) struct Digests {
 }
 
 impl Digests {
-    /// Around this one.
     pub(crate) fn new(inner: Arc<dyn Store>) -> Self {
         Self {
             inner,
@@ -34,7 +31,7 @@ impl Digests {
         }
     }
 
-    /// The SHA-256 of the bytes of an object, in hexadecimal, if it was one of the last.
+    /// Returns the hexadecimal SHA-256 of a recently uploaded object.
     pub(crate) fn of(&self, key: &str) -> Option<String> {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let newest = known.iter().rev().find(|(it, _)| it == key);
@@ -43,7 +40,7 @@ impl Digests {
 
     fn remember(&self, key: &str, digest: String) {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        if known.len() == KNOWN {
+        if known.len() == MAX_CACHED_DIGESTS {
             known.pop_front();
         }
         known.push_back((key.to_owned(), digest));
@@ -86,7 +83,7 @@ impl Store for Digests {
     }
 }
 
-/// Hands pieces on. The digest, if the end was said and taken.
+/// Forwards pieces and returns their digest if [`Piece::End`] was delivered.
 async fn pass(mut from: mpsc::Receiver<Piece>, to: mpsc::Sender<Piece>) -> Option<String> {
     let mut digest = Sha256::new();
     while let Some(piece) = from.recv().await {
@@ -105,7 +102,6 @@ async fn pass(mut from: mpsc::Receiver<Piece>, to: mpsc::Sender<Piece>) -> Optio
     None
 }
 
-/// In hexadecimal.
 pub(crate) fn hex(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(2 * bytes.len());
     for byte in bytes {
@@ -153,7 +149,7 @@ mod tests {
         assert_eq!(cut, Err(ErrorKind::Abandoned));
         assert_eq!(store.of("p/b"), None);
 
-        for other in 0..KNOWN {
+        for other in 0..MAX_CACHED_DIGESTS {
             let key = format!("p/{other}");
             assert_eq!(put(&store, &key, vec![Piece::End]).await, Ok(0));
         }

@@ -1,4 +1,4 @@
-//! The flags of a store, named as etcd-backup-restore names them.
+//! Backup store flags, with the same names as in etcd-backup-restore.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,12 +10,12 @@ use thiserror::Error;
 use super::credentials::StoreRole;
 use super::parts::SMALLEST_PART;
 
-/// Who keeps the objects.
+/// A storage provider.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Provider {
     /// A directory.
     Local,
-    /// Amazon S3, or what speaks as it does.
+    /// Amazon S3 or a compatible service.
     S3,
     /// Azure Blob Storage.
     Abs,
@@ -67,9 +67,8 @@ impl fmt::Display for Provider {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ProviderFlag(pub(crate) Option<Provider>);
 
-/// A provider that nobody knows.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("{0:?} is no storage provider; there are Local, S3, ABS, GCS, Swift, OSS, ECS and OCS")]
+#[error("unknown storage provider {0:?}; use Local, S3, ABS, GCS, Swift, OSS, ECS or OCS")]
 pub(crate) struct UnknownProvider(String);
 
 impl FromStr for ProviderFlag {
@@ -85,18 +84,17 @@ impl FromStr for ProviderFlag {
     }
 }
 
-/// The flags of one store, whatever they are called.
+/// The flag values of one store, independent of the flag prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct StoreFlags {
-    /// Which of the stores.
     pub(crate) store_role: StoreRole,
     /// `--storage-provider`; `None` for no store at all.
     pub(crate) provider: Option<Provider>,
-    /// `--store-container`; empty for the environment's, or the default.
+    /// `--store-container`. If empty, the environment or the default applies.
     pub(crate) container: String,
     /// `--store-prefix`.
     pub(crate) prefix: String,
-    /// `--store-endpoint-override`; empty for the usual one.
+    /// `--store-endpoint-override`. If empty, the account's endpoint applies.
     pub(crate) endpoint: String,
     /// `--max-parallel-chunk-uploads`.
     pub(crate) parallel: usize,
@@ -105,7 +103,7 @@ pub(crate) struct StoreFlags {
 }
 
 impl StoreFlags {
-    /// As if no flag were given.
+    /// Returns the defaults for a role.
     pub(crate) fn named(store_role: StoreRole) -> Self {
         Self {
             store_role,
@@ -126,37 +124,38 @@ macro_rules! store_args {
         #[command(next_help_heading = $heading)]
         #[group(id = stringify!($name))]
         pub(crate) struct $name {
-            /// Who keeps the backups: Local, S3, ABS, GCS, Swift, OSS, ECS or OCS; empty for nobody
+            /// Storage provider: Local, S3, ABS, GCS, Swift, OSS, ECS or OCS; empty for none
             #[arg(id = concat!($dash, "storage-provider"), long = concat!($dash, "storage-provider"),
                 default_value = "", value_name = "NAME", hide_default_value = true)]
             provider: Option<ProviderFlag>,
-            /// Bucket or container; a directory below $HOME, or anywhere, for Local
+            /// Bucket or container; for Local, a directory that is absolute or relative to $HOME
             ///
-            /// If left out: `STORAGE_CONTAINER` of the environment, then default.bkp for Local.
+            /// Default: the environment variable `STORAGE_CONTAINER` (prefixed with `SOURCE_` or `SECONDARY_` for those
+            /// stores), then default.bkp for Local.
             #[arg(id = concat!($dash, "store-container"), long = concat!($dash, "store-container"),
                 default_value = "", value_name = "NAME", hide_default_value = true)]
             container: String,
-            /// What the keys of this cluster's objects begin with; /v2 follows
+            /// Key prefix of this cluster's backups; /v2 is appended
             #[arg(id = concat!($dash, "store-prefix"), long = concat!($dash, "store-prefix"),
                 default_value = "", value_name = "PATH", hide_default_value = true)]
             prefix: String,
-            /// Another address of the provider: S3, ABS and GCS
+            /// Custom endpoint for S3, ABS or GCS
             #[arg(id = concat!($dash, "store-endpoint-override"),
                 long = concat!($dash, "store-endpoint-override"),
                 default_value = "", value_name = "URL", hide_default_value = true)]
             endpoint: String,
-            /// How many parts of an upload may be on their way at once
+            /// Maximum number of parts to upload in parallel
             ///
-            /// Fewer are, if memory needs it.
+            /// The actual number may be lower, to limit memory use.
             #[arg(id = concat!($dash, "max-parallel-chunk-uploads"),
                 long = concat!($dash, "max-parallel-chunk-uploads"),
                 default_value_t = 5, value_name = "N")]
             parallel: usize,
-            /// The smallest part of an upload, bytes; 5 MiB or more
+            /// Minimum size of an upload part in bytes; at least 5 MiB
             #[arg(id = concat!($dash, "min-chunk-size"), long = concat!($dash, "min-chunk-size"),
                 default_value_t = SMALLEST_PART, value_parser = bytes, value_name = "BYTES")]
             min_chunk: u64,
-            /// Where deltas wait to be uploaded, in files without a name
+            /// Directory for delta snapshots that await upload, stored as unnamed temporary files
             #[arg(id = concat!($dash, "snapstore-temp-directory"),
                 long = concat!($dash, "snapstore-temp-directory"),
                 default_value = "/tmp", value_name = "DIR", hide = !$dash.is_empty())]
@@ -164,7 +163,7 @@ macro_rules! store_args {
         }
 
         impl $name {
-            /// The same, under no particular names.
+            /// Returns the values independent of the flag prefix.
             pub(crate) fn flags(&self) -> StoreFlags {
                 StoreFlags {
                     store_role: $store_role,
@@ -188,7 +187,7 @@ store_args!(
     "Store"
 );
 store_args!(
-    /// The flags of the store that is copied from. What is left out is as in the other one.
+    /// The flags of the source store of a copy. Provider and prefix default to the destination's.
     SourceStoreArgs,
     StoreRole::Source,
     "source-",
@@ -196,7 +195,7 @@ store_args!(
 );
 
 store_args!(
-    /// The flags of the store that gets a copy of each snapshot.
+    /// The flags of the secondary store, which receives a copy of each snapshot.
     SecondaryStoreArgs,
     StoreRole::Secondary,
     "secondary-",
@@ -204,15 +203,14 @@ store_args!(
 );
 
 impl StoreArgs {
-    /// `--snapstore-temp-directory`. The others' has no effect: uploads need no files.
+    /// Returns `--snapstore-temp-directory`. The source and secondary variants are ignored: uploads need no files.
     pub(crate) fn temporary(&self) -> &std::path::Path {
         &self.temp_directory
     }
 }
 
 impl SourceStoreArgs {
-    /// Provider and prefix are the destination's where they are left out, as for
-    /// etcd-backup-restore.
+    /// Returns the flags with provider and prefix defaulting to the destination's, as in etcd-backup-restore.
     pub(crate) fn flags_beside(&self, destination: &StoreFlags) -> StoreFlags {
         let mut flags = self.flags();
         flags.provider = flags.provider.or(destination.provider);

@@ -1,9 +1,8 @@
-//! A store in a directory.
+//! A backup store in a local directory.
 //!
-//! No library has what an object needs here: its file is written under another name, brought to the
-//! disk, renamed, and the directory brought to the disk too. So a file with a snapshot's name is
-//! whole, after a crash as well. A root that is not there is an empty store, as for
-//! etcd-backup-restore; the first object makes it.
+//! This is hand-written because no library provides the required durability: each object is written to a temporary
+//! file, synced and renamed, and then the directory is synced. A file with a snapshot name is therefore complete, even
+//! after a crash. A missing root is an empty store, as in etcd-backup-restore, and the first upload creates it.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
@@ -22,20 +21,18 @@ use super::timeouts;
 use super::{Answer, Body, ErrorKind, Listed, Piece, Store, StoreError};
 use crate::clock;
 
-/// What the name of a file begins with that is being written. Without a `-`, no program takes it for
-/// a snapshot.
+/// Name prefix of temporary files. It contains no `-`, so no tool mistakes such a file for a snapshot.
 const UPLOAD: &str = ".upload~";
 
-/// What follows: so many hexadecimal digits.
+/// Number of random hexadecimal digits after the prefix.
 const UPLOAD_DIGITS: usize = 16;
 
-/// An upload that was not touched for so long is one of a process that died.
+/// A temporary file that is unmodified for this long was left by a crashed process.
 const DEAD_UPLOAD: Duration = Duration::from_hours(1);
 
-/// How long one answer of a file system may take.
+/// Timeout for a file system operation.
 const DEADLINE: Duration = Duration::from_mins(1);
 
-/// A directory.
 #[derive(Clone, Debug)]
 pub(crate) struct Local {
     root: PathBuf,
@@ -43,7 +40,7 @@ pub(crate) struct Local {
 }
 
 impl Local {
-    /// Everything below `root`. Nothing is made or read yet.
+    /// Creates a store under `root` without accessing the file system.
     pub(crate) fn new(root: PathBuf) -> Self {
         Self {
             root,
@@ -63,18 +60,18 @@ impl Local {
         }
     }
 
-    /// Where an object is. A key that would mean another file as a path is none of ours.
+    /// Returns the path of an object. Rejects keys that would resolve to another file.
     fn path(&self, verb: &'static str, key: &str) -> Result<PathBuf, StoreError> {
         let relative = key.trim_start_matches('/');
         let odd = |it: &str| matches!(it, "" | "." | "..") || it.contains('\0') || is_upload(it);
         if relative.split('/').any(odd) {
-            let why = format!("the key {key:?} is not the name of a file");
+            let why = format!("the key {key:?} is not a valid file name");
             return Err(self.failed(verb, key, ErrorKind::Other(why)));
         }
         Ok(self.root.join(relative))
     }
 
-    /// Runs what blocks on a thread that may.
+    /// Runs a file system operation on a blocking thread, with a timeout.
     async fn run<T: Send + 'static>(
         &self,
         verb: &'static str,
@@ -134,8 +131,8 @@ impl Store for Local {
             let given_up = CancelOnDrop(Arc::new(AtomicBool::new(false)));
             let flag = Arc::clone(&given_up.0);
             let work = tokio::task::spawn_blocking(move || write(&root, &path, body.pieces, &flag));
-            // No deadline: a write and a sync of the kernel cannot be called off, and how long the
-            // bytes take to come is their writer's affair.
+            // There is no timeout: writes and syncs cannot be canceled, and the producer controls how fast data
+            // arrives.
             match work.await {
                 Ok(Ok(bytes)) => Ok(bytes),
                 Ok(Err(kind)) => Err(self.failed("write", key, kind)),
@@ -159,7 +156,7 @@ impl Store for Local {
     }
 }
 
-/// Tells the thread that writes when nobody waits for it any more.
+/// Signals the writing thread when the caller drops the future.
 struct CancelOnDrop(Arc<AtomicBool>);
 
 impl Drop for CancelOnDrop {
@@ -191,20 +188,20 @@ fn of_io(error: &io::Error) -> ErrorKind {
     }
 }
 
-/// Of a directory that is not there and cannot be.
+/// Converts a failure to create a directory.
 fn create_error(directory: &Path, error: &io::Error) -> ErrorKind {
     let kind = of_io(error);
     if matches!(kind, ErrorKind::NotFound | ErrorKind::Other(_)) {
         let directory = directory.display();
         return ErrorKind::Other(format!(
-            "the directory {directory} cannot be made ({error}); check --store-container"
+            "cannot create the directory {directory} ({error}); check --store-container"
         ));
     }
     kind
 }
 
-/// Every file whose key begins with `prefix`. Links are not followed: what is behind one may be
-/// anywhere, and listed twice.
+/// Lists the files whose keys start with `prefix`. Symlinks are not followed, because they could leave the store or
+/// list a file twice.
 fn walk(root: &Path, prefix: &str) -> io::Result<Vec<Listed>> {
     let slash = if prefix.starts_with('/') { "/" } else { "" };
     let relative = prefix.trim_start_matches('/');
@@ -220,7 +217,7 @@ fn walk(root: &Path, prefix: &str) -> io::Result<Vec<Listed>> {
     while let Some(directory) = to_do.pop() {
         let entries = match fs::read_dir(root.join(&directory)) {
             Ok(entries) => entries,
-            // Gone since it was listed, or never there: an empty store.
+            // A directory that never existed or was just removed is empty.
             Err(error) if of_io(&error) == ErrorKind::NotFound => continue,
             Err(error) => return Err(error),
         };
@@ -262,7 +259,7 @@ fn read(path: &Path, range: Range<u64>) -> io::Result<Bytes> {
     Ok(bytes.into())
 }
 
-/// Writes the whole object beside its name, then gives it the name.
+/// Writes the object to a temporary file, then renames it.
 fn write(
     root: &Path,
     path: &Path,
@@ -271,7 +268,7 @@ fn write(
 ) -> Result<u64, ErrorKind> {
     let directory = path.parent().unwrap_or(root);
     create_dir(directory).map_err(|error| create_error(directory, &error))?;
-    // Tidying is for later runs too; that it failed says nothing about this object.
+    // Cleanup is best effort. A later upload retries it.
     let _ = remove_dead_uploads(directory, clock::now().into());
     let beside = directory.join(format!(
         "{UPLOAD}{:0width$x}",
@@ -284,7 +281,7 @@ fn write(
         Ok(bytes)
     });
     if written.is_err() {
-        // The error to tell is the first one.
+        // Report the original error, not a cleanup failure.
         let _ = fs::remove_file(&beside);
     }
     written
@@ -316,7 +313,7 @@ fn write_to(
     Ok(bytes)
 }
 
-/// Makes a directory and those above it, each on the disk before it is used.
+/// Creates a directory and its parents, syncing each before it is used.
 fn create_dir(directory: &Path) -> io::Result<()> {
     match fs::metadata(directory) {
         Ok(it) if it.is_dir() => return Ok(()),
@@ -334,19 +331,19 @@ fn create_dir(directory: &Path) -> io::Result<()> {
     }
 }
 
-/// Brings what a directory says of its files to the disk.
+/// Syncs a directory's entries to disk.
 fn sync(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
 
-/// Whether a file is one that is being written, or was: exactly our pattern and nothing else.
+/// Returns whether a name matches the pattern of temporary files exactly.
 fn is_upload(name: &str) -> bool {
     let digit = |it: char| it.is_ascii_digit() || ('a'..='f').contains(&it);
     name.strip_prefix(UPLOAD)
         .is_some_and(|it| it.len() == UPLOAD_DIGITS && it.chars().all(digit))
 }
 
-/// Removes what processes that died left in a directory.
+/// Removes temporary files left by crashed processes.
 fn remove_dead_uploads(directory: &Path, now: SystemTime) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
         let entry = entry?;

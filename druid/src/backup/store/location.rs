@@ -1,4 +1,4 @@
-//! From flags and environment to an open store.
+//! Opens a backup store from flags and environment variables.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,39 +23,29 @@ use super::{ErrorKind, Store, StoreError};
 /// Why a store cannot be opened.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum OpenError {
-    #[error("no store is given: set --{0}storage-provider")]
+    #[error("no backup store specified: set --{0}storage-provider")]
     NoProvider(&'static str),
-    #[error("no container is given: set --{flag}store-container or {variable}")]
+    #[error("no container specified: set --{flag}store-container or {variable}")]
     NoContainer {
-        /// What the flag begins with.
+        /// The flag prefix of the store's role.
         flag: &'static str,
         variable: String,
     },
-    /// A relative directory, and nothing that it is relative to.
-    #[error("HOME is not set: give --{flag}store-container as an absolute path, not {container:?}")]
+    #[error("HOME is not set: --{flag}store-container must be an absolute path, not {container:?}")]
     NoHome {
-        /// What the flag begins with.
         flag: &'static str,
         container: String,
     },
-    /// The prefix is no path.
     #[error(transparent)]
     Prefix(#[from] NameError),
-    /// A key of a bucket that begins with a slash.
-    #[error("--{flag}store-prefix {prefix:?} begins with a slash: leave it out, or use Local")]
-    AbsolutePrefix {
-        /// What the flag begins with.
-        flag: &'static str,
-        prefix: String,
-    },
-    /// Parts that S3 would refuse.
-    #[error("--{flag}min-chunk-size {bytes} is too small: give {SMALLEST_PART} or more")]
-    SmallChunks {
-        /// What the flag begins with.
-        flag: &'static str,
-        bytes: u64,
-    },
-    /// The credentials are not there, or not whole.
+    #[error(
+        "--{flag}store-prefix {prefix:?} starts with a slash, which only Local supports: remove the slash"
+    )]
+    AbsolutePrefix { flag: &'static str, prefix: String },
+    /// S3 would reject parts of this size.
+    #[error("--{flag}min-chunk-size {bytes} is too small: the minimum is {SMALLEST_PART}")]
+    SmallChunks { flag: &'static str, bytes: u64 },
+    /// The credentials are missing or invalid.
     #[error("{provider}: {error}")]
     Credentials {
         provider: Provider,
@@ -69,18 +59,17 @@ pub(crate) enum OpenError {
     },
 }
 
-/// An open store, and where in it this cluster's objects are.
+/// An open store and the prefix of one cluster's objects.
 #[derive(Clone, Debug)]
 pub(crate) struct Location {
     pub(crate) store: Arc<dyn Store>,
-    /// What the keys begin with.
     pub(crate) prefix: Prefix,
     /// The store's address, for messages.
     pub(crate) address: String,
 }
 
 impl Location {
-    /// One snapshot, which has no prefix.
+    /// Wraps a single snapshot file, which has no prefix.
     pub(crate) fn one_file(file: OneFile, path: &Path) -> Self {
         Self {
             store: Arc::new(file),
@@ -89,7 +78,7 @@ impl Location {
         }
     }
 
-    /// Everything of this cluster, and nothing of a neighbour's.
+    /// Lists this cluster's objects, omitting snapshots that are excluded from restores.
     pub(crate) async fn listing(&self) -> Result<Listing, StoreError> {
         let below = self.prefix.to_list();
         let listed = self.store.list(&below).await?;
@@ -97,12 +86,12 @@ impl Location {
         let objects = listed.iter().map(|it| (it.key.as_str(), it.bytes));
         let excluded = listed.iter().filter(|it| it.excluded);
         let excluded = excluded.map(|it| it.key.as_str());
-        let listing = Listing::read(&self.prefix, objects).leaving_out(excluded);
+        let listing = Listing::read(&self.prefix, objects).excluding(excluded);
         if listing.snapshots().is_empty()
             && let Some(above) = self.prefix.above_v2()
             && (listed.iter()).any(|it| Name::parse(it.key.trim_start_matches(&below)).is_ok())
         {
-            let why = format!("it is the v2/ of a store: give --store-prefix={above}");
+            let why = format!("the prefix must not include v2/: use --store-prefix={above}");
             return Err(StoreError {
                 verb: "use",
                 object: format!("{}/{}", self.address, self.prefix),
@@ -113,8 +102,7 @@ impl Location {
     }
 }
 
-/// What a store is, with everything read that it needs: two that are equal reach the same objects
-/// with the same credentials.
+/// A store configuration with its credentials loaded. Equal values access the same objects with the same credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum ResolvedStore {
     Local(PathBuf),
@@ -155,7 +143,7 @@ impl StoreFlags {
         let account = account.map_err(|error| OpenError::Credentials { provider, error })?;
         let overridden = match provider {
             Provider::S3 | Provider::Abs => endpoint,
-            // Google's is in its account.
+            // The GCS override is already part of the account.
             Provider::Gcs
             | Provider::Local
             | Provider::Ecs
@@ -171,12 +159,12 @@ impl StoreFlags {
         })))
     }
 
-    /// Opens the store. Nothing is sent; whether it answers is seen when it is used.
+    /// Opens the store. Sends no request, so connection errors appear on first use.
     pub(crate) fn open(&self, env: &Env) -> Result<Location, OpenError> {
         self.open_with(env, Timeouts::default())
     }
 
-    /// Opens the store, with so much patience for its answers.
+    /// Opens the store with custom timeouts.
     pub(crate) fn open_with(&self, env: &Env, timeouts: Timeouts) -> Result<Location, OpenError> {
         self.open_found(&self.find(env)?, timeouts)
     }
@@ -211,7 +199,7 @@ impl StoreFlags {
                 let limits = Limits {
                     min_part: self.min_chunk,
                     parallel: self.parallel,
-                    parts: site.most_parts(),
+                    parts: site.max_parts(),
                 };
                 let store = connect(site, timeouts, limits);
                 let store = store.map_err(|error| OpenError::Site { provider, error })?;
@@ -231,7 +219,7 @@ fn connect(_: &Site, _: Timeouts, _: Limits) -> Result<Arc<dyn Store>, SiteError
     Err(SiteError::NotBuilt)
 }
 
-/// The store that a directory is the `v2/` of, if it holds snapshots itself: people name what they see.
+/// Returns the parent if the path is a `v2/` directory with snapshots, which users often specify by mistake.
 fn above_v2(root: &Path, prefix: &Prefix) -> (PathBuf, Prefix) {
     let given = || (root.to_owned(), prefix.clone());
     let path = root.join(prefix.to_list().trim_matches('/'));
@@ -249,7 +237,7 @@ fn above_v2(root: &Path, prefix: &Prefix) -> (PathBuf, Prefix) {
     }
 }
 
-/// A store whose credentials may be exchanged while the program runs.
+/// A store whose credentials can be rotated at runtime.
 #[derive(Debug)]
 pub(crate) struct Reopening {
     flags: StoreFlags,
@@ -259,7 +247,6 @@ pub(crate) struct Reopening {
 }
 
 impl Reopening {
-    /// Opens it for the first time.
     pub(crate) fn open(flags: StoreFlags, env: Env) -> Result<Self, OpenError> {
         let found = flags.find(&env)?;
         let location = flags.open_found(&found, Timeouts::default())?;
@@ -271,8 +258,8 @@ impl Reopening {
         })
     }
 
-    /// The store as the credentials are now: asked for before each snapshot. Their files are small
-    /// and are compared, not only their times; an error leaves the former client for a later try.
+    /// Returns the store, reopened if the credentials have changed. The files are small, so their content is compared
+    /// instead of their timestamps. After an error, the previous client is kept.
     pub(crate) fn current(&mut self) -> Result<Location, OpenError> {
         let found = self.flags.find(&self.env)?;
         if found != self.found {

@@ -1,5 +1,4 @@
-//! One snapshot that is a file by itself, as `etcdctl snapshot save` makes it: a store of one object,
-//! which is only read.
+//! Presents a single snapshot file, such as the output of `etcdctl snapshot save`, as a read-only store.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};
@@ -7,7 +6,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use druid_core::backup::codec::{Codec, HEAD, Magic, sniff, unpacked_with};
+use druid_core::backup::codec::{Codec, HEAD, Magic, extraction_command, sniff};
 use druid_core::backup::names::{Key, Name, Prefix, UnixSeconds};
 use druid_core::etcd::Revision;
 use druid_core::etcd::bolt::{Reader, WalkError};
@@ -23,48 +22,46 @@ use super::{Answer, Body, ErrorKind, Listed, Store, StoreError};
 use crate::backup::codec::{Limit, unpack};
 use crate::files::read_at::FileAt;
 
-/// The file, and what its object is called.
 #[derive(Debug)]
 pub(crate) struct OneFile {
     directory: Local,
     file: String,
     object: Listed,
-    /// What a copy of a member's database lacks.
+    /// Set for a copy of a member's database, which lacks the trailing checksum.
     digest: Option<Digest>,
 }
 
-/// What etcd sends after a database, of one that was copied: made when it is asked for.
+/// The checksum that etcd would append to the database, computed on first use.
 #[derive(Debug)]
 struct Digest {
     path: PathBuf,
-    /// Where it would be.
+    /// The offset of the checksum.
     at: u64,
     cached: OnceCell<Bytes>,
 }
 
-/// A file that is no snapshot.
+/// Why a path is not a snapshot. The messages are printed after the path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub(crate) enum NoSnapshot {
-    /// Nothing that is known, or nothing at all.
+    /// The file does not exist or has an unknown format.
     #[error(
-        "is no directory: name the directory that v2/ is in, or a file that `etcdctl snapshot save` made"
+        "is not a directory or a snapshot: specify the directory that contains v2/, or a file created by `etcdctl \
+         snapshot save`"
     )]
     Unknown,
-    /// A copy that failed, for example.
     #[error("is empty: copy it again")]
     Empty,
-    /// In an archive, as k3s keeps them, or packed by hand.
-    #[error("is packed: unpack it with `{0}`, and name the file that comes out")]
+    /// An archive, as k3s creates, or a manually compressed file.
+    #[error("is an archive: extract it with `{0}` and specify the extracted file")]
     Packed(&'static str),
 }
 
-/// So much of a file tells a tar archive.
+/// Number of bytes required to recognize a tar archive.
 const ARCHIVE: u64 = 512;
-/// So much is read at a time.
 const PIECE: usize = 1 << 18;
 
 impl OneFile {
-    /// Fails if there is no file that begins like a snapshot.
+    /// Fails unless the file starts like a snapshot.
     pub(crate) fn open(path: &Path) -> Result<Self, NoSnapshot> {
         if !path.is_file() {
             return Err(NoSnapshot::Unknown);
@@ -74,7 +71,7 @@ impl OneFile {
         read.ok_or(NoSnapshot::Unknown)
     }
 
-    /// The same file, which needs no digest if it is a database that was copied from a member.
+    /// Appends a computed checksum if the file is a copy of a member's database.
     #[must_use]
     pub(crate) fn or_copied(mut self, path: &Path) -> Self {
         let bytes = self.object.bytes.unwrap_or_default();
@@ -101,7 +98,7 @@ impl OneFile {
         let name = match (Name::parse(&file_name), saved) {
             (Ok(name), _) => name,
             (Err(_), None) => return Ok(None),
-            // What is packed or damaged tells its revision when it is read.
+            // The revision of a compressed or corrupt file is only known after a full read.
             (Err(_), Some(saved)) => {
                 let revision = revision(file).unwrap_or(Revision::FIRST);
                 Name::full(revision, saved, codec, false)
@@ -125,31 +122,31 @@ impl OneFile {
             verb,
             object: self.file.clone(),
             kind: ErrorKind::Other(
-                "it is one snapshot and no store: name a directory to write into".to_owned(),
+                "a snapshot file is read-only: specify a directory as the backup store".to_owned(),
             ),
         };
         Box::pin(async { Err(error) })
     }
 }
 
-/// How a snapshot is packed.
+/// Detects the compression format of a snapshot file.
 fn codec(path: &Path) -> Result<Codec, NoSnapshot> {
     let beginning = |from: &mut dyn io::Read| {
         let mut head = Vec::new();
-        // What cannot be read, or unpacked, has no beginning.
+        // A read or decompression error leaves the header short.
         let _ = from.take(ARCHIVE).read_to_end(&mut head);
         head
     };
     let open = || File::open(path).map_err(|_| NoSnapshot::Unknown);
     let head = beginning(&mut open()?);
-    if let Some(tool) = unpacked_with(&head) {
+    if let Some(tool) = extraction_command(&head) {
         return Err(NoSnapshot::Packed(tool));
     }
     match sniff(head.get(..HEAD).unwrap_or(&head)) {
         Magic::Packed(codec) => {
             let (bytes, ratio) = (u64::MAX, u64::MAX);
             let unpacked = beginning(&mut unpack(codec, open()?, Limit { bytes, ratio }));
-            let tool = unpacked_with(&unpacked);
+            let tool = extraction_command(&unpacked);
             tool.map_or(Ok(codec), |tool| Err(NoSnapshot::Packed(tool)))
         }
         Magic::Database | Magic::Events => Ok(Codec::Plain),
@@ -178,7 +175,7 @@ impl Digest {
     }
 }
 
-/// The revision of the last row.
+/// Returns the revision of the last row.
 fn revision(file: File) -> Option<Revision> {
     let database = Database::of(FileAt::new(file).ok()?);
     let mut reader = Reader::open::<io::Error>(database).ok()?;

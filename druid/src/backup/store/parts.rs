@@ -1,41 +1,40 @@
-//! How an upload is cut into parts: large enough that the provider takes so many, small enough that
-//! few bytes are held.
+//! Sizes the parts of an upload: large enough for the provider's part count limit, small enough to bound memory.
 
-/// The smallest part of a multipart upload that S3 takes, and the default of `--min-chunk-size`.
+/// The minimum part size of S3, and the default of `--min-chunk-size`.
 pub(crate) const SMALLEST_PART: u64 = 5 << 20;
 
-/// How many bytes of an upload are held at most, while parts have their smallest size.
-const HELD: u64 = 16 << 20;
+/// Memory budget of an upload at the minimum part size.
+const MEMORY_BUDGET: u64 = 16 << 20;
 
-/// Besides the parts on their way there are one that waits and one that is being filled.
-const AROUND: u64 = 2;
+/// In addition to the parts in flight, one part is queued and one is being filled.
+const BUFFERED_PARTS: u64 = 2;
 
-/// What `--min-chunk-size` and `--max-parallel-chunk-uploads` allow.
+/// Limits from `--min-chunk-size`, `--max-parallel-chunk-uploads` and the provider.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Limits {
-    /// The smallest part, bytes.
+    /// Minimum part size in bytes.
     pub(crate) min_part: u64,
-    /// The most parts on their way at once.
+    /// Maximum number of parts in flight.
     pub(crate) parallel: usize,
-    /// The most parts of one object that the provider takes.
+    /// The provider's maximum number of parts per object.
     pub(crate) parts: u64,
 }
 
 /// How one object is uploaded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
-    /// The size of each part but the last, bytes. What is smaller goes up in one request.
+    /// Size in bytes of each part except the last. A smaller object is uploaded in one request.
     pub(crate) part: usize,
-    /// How many parts are on their way at once.
+    /// Number of parts in flight.
     pub(crate) parallel: usize,
 }
 
 impl Limits {
-    /// For an object of at most so many bytes.
+    /// Plans the upload of an object of up to `at_most` bytes.
     pub(crate) fn plan(&self, at_most: Option<u64>) -> Plan {
         let needed = at_most.unwrap_or(0).div_ceil(self.parts.max(1));
         let part = self.min_part.max(SMALLEST_PART).max(needed);
-        let fit = (HELD / part).saturating_sub(AROUND).max(1);
+        let fit = (MEMORY_BUDGET / part).saturating_sub(BUFFERED_PARTS).max(1);
         Plan {
             part: usize::try_from(part).unwrap_or(usize::MAX),
             parallel: self
@@ -78,8 +77,8 @@ mod tests {
             prop_assert!(at_most.div_ceil(plan.part as u64) <= parts);
             prop_assert!(plan.part as u64 >= SMALLEST_PART.max(min_part));
             prop_assert!(plan.parallel >= 1 && plan.parallel <= parallel.max(1));
-            let held = (plan.parallel as u64 + AROUND) * plan.part as u64;
-            prop_assert!(plan.parallel == 1 || held <= HELD);
+            let held = (plan.parallel as u64 + BUFFERED_PARTS) * plan.part as u64;
+            prop_assert!(plan.parallel == 1 || held <= MEMORY_BUDGET);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! An object as a blocking reader, for code that decompresses and parses on a thread of its own.
+//! A blocking reader for objects, used by threads that decompress and parse.
 
 use std::io::{self, Read};
 use std::ops::Range;
@@ -11,14 +11,13 @@ use tokio::task::JoinHandle;
 
 use super::{ErrorKind, Store, StoreError};
 
-/// How much is asked for at once, bytes. A connection that is cut costs this much.
+/// Bytes per range request. A dropped connection wastes at most this much.
 const RANGE: u64 = 4 << 20;
 
-/// An object from its start to its end. Ranges are asked for ahead: two are on their way while one
-/// is read, so that it holds 12 MiB at most. Each is tried again as the store does it, so a
-/// connection that is cut is taken up where it stopped.
+/// Reads an object sequentially. Two ranges are prefetched while one is consumed, which uses at most 12 MiB. The store
+/// retries each range, so a dropped connection does not restart the download.
 ///
-/// Only for threads that may block.
+/// Use only on threads that may block.
 #[derive(Debug)]
 pub(crate) struct ObjectReader {
     current: Bytes,
@@ -28,7 +27,7 @@ pub(crate) struct ObjectReader {
 }
 
 impl ObjectReader {
-    /// Begins to read. `bytes` is the size that the listing gave; without one the object is asked.
+    /// Starts reading. `bytes` is the size from the listing; if it is `None`, the size is queried.
     pub(crate) fn open(
         runtime: &Handle,
         store: Arc<dyn Store>,
@@ -46,7 +45,7 @@ impl ObjectReader {
         range: u64,
     ) -> Self {
         let (sender, ranges) = mpsc::channel(1);
-        let task = runtime.spawn(ask(store, key, bytes, range, sender));
+        let task = runtime.spawn(prefetch(store, key, bytes, range, sender));
         Self {
             current: Bytes::new(),
             ranges,
@@ -64,7 +63,7 @@ impl ObjectReader {
             Err(StoreError {
                 verb: "read",
                 object: "the object".to_owned(),
-                kind: ErrorKind::Other("the program is stopping".to_owned()),
+                kind: ErrorKind::Other("the process is shutting down".to_owned()),
             })
         })?;
         Ok(true)
@@ -81,7 +80,7 @@ impl Read for ObjectReader {
                 Ok(true) => {}
                 Ok(false) => return Ok(0),
                 Err(error) => {
-                    // What comes after a range that is missing must not be taken for the next bytes.
+                    // The failure is permanent, so that later ranges are not mistaken for the missing bytes.
                     self.failed = Some(error.clone());
                     self.task.abort();
                     return Err(io::Error::other(error));
@@ -100,13 +99,13 @@ impl Drop for ObjectReader {
     }
 }
 
-/// The error of a store inside an error of [`ObjectReader`] or [`super::upload::Upload`].
+/// Extracts the store error from an error of [`ObjectReader`] or [`super::upload::Upload`].
 pub(crate) fn store_error(error: &io::Error) -> Option<&StoreError> {
     error.get_ref()?.downcast_ref()
 }
 
-/// Asks for one range after the other, not waiting for the answers.
-async fn ask(
+/// Requests the ranges in order without waiting for the responses.
+async fn prefetch(
     store: Arc<dyn Store>,
     key: String,
     bytes: Option<u64>,
@@ -121,7 +120,7 @@ async fn ask(
         Ok(size) => size,
         Err(error) => {
             let (answer, ready) = oneshot::channel();
-            // That nobody listens any more is all that can fail.
+            // Sending fails only if the reader has been dropped.
             let _ = answer.send(Err(error));
             let _ = ranges.send(ready).await;
             return;
@@ -138,7 +137,7 @@ async fn ask(
         tokio::spawn(async move {
             let mut answer = answer;
             tokio::select! {
-                got = whole(&*store, &key, start..end, size) => {
+                got = read_exact_range(&*store, &key, start..end, size) => {
                     let _ = answer.send(got);
                 }
                 () = answer.closed() => {}
@@ -159,13 +158,13 @@ async fn size(store: &dyn Store, key: &str) -> Result<u64, StoreError> {
     let no_size = || StoreError {
         verb: "read",
         object: key.to_owned(),
-        kind: ErrorKind::Other("the store does not say how large it is".to_owned()),
+        kind: ErrorKind::Other("the store does not report the object's size".to_owned()),
     };
     found.bytes.ok_or_else(no_size)
 }
 
-/// A range, all of it.
-async fn whole(
+/// Reads a range and fails if the result is short.
+async fn read_exact_range(
     store: &dyn Store,
     key: &str,
     range: Range<u64>,
@@ -180,7 +179,7 @@ async fn whole(
         verb: "read",
         object: key.to_owned(),
         kind: ErrorKind::Other(format!(
-            "it has {size} bytes in the listing, and byte {end} cannot be read"
+            "the object has {size} bytes in the listing, but byte {end} cannot be read"
         )),
     })
 }

@@ -1,21 +1,18 @@
-//! A store that is reached over HTTP.
+//! Object stores accessed over HTTP.
 //!
-//! The library knows the dialects and the signatures of the providers; deadlines and retries are in
-//! [`self::http`]. What it does with an upload was read in its source (opendal 0.59): parts are
-//! sent as they are given, the object appears with the last request, `abort` removes the parts, and
-//! dropping a writer does not, which is why uploads run in a task of their own here. A listing goes
-//! on until the provider says that there is no further page.
+//! opendal implements the provider protocols and request signing; [`self::http`] adds timeouts and retries. This module
+//! relies on the following behavior of opendal 0.59, taken from its source. Parts are sent as they are written, and the
+//! object appears with the last request. `abort` removes the parts but dropping a writer does not, so uploads run in
+//! their own task. A listing continues until the provider reports the last page.
 //!
-//! Retention: a store says why it keeps an object when it is to be deleted, and that becomes
-//! [`ErrorKind::Immutable`]. Until when it says of one object that is asked for; listings do not tell.
+//! A deletion that a retention policy rejects becomes [`ErrorKind::Immutable`]. The end of the retention period is only
+//! available per object, not in listings.
 //!
-//! A bucket of S3 with versions, which object lock needs, is listed with them, and the oldest version of
-//! an object is the object: see [`druid_core::backup::versions`]. A deletion deletes that version. Where
-//! versions are not to be had, because the server or the permissions lack them, the bucket is what it
-//! shows, and is asked again after a while.
+//! S3 buckets are listed with versions, which object lock requires. Reads and deletions address the oldest version: see
+//! [`druid_core::backup::versions`]. If the server or the permissions do not allow listing versions, the current
+//! objects are used, and version listing is retried later.
 //!
-//! What a killed process leaves of an upload is invisible, but paid for: a lifecycle rule for
-//! incomplete uploads removes it.
+//! Parts left by a killed process are invisible but billed. A lifecycle rule for incomplete uploads removes them.
 
 mod access;
 mod alibaba;
@@ -54,10 +51,10 @@ use super::site::{Site, SiteError};
 use super::timeouts::Timeouts;
 use super::{Answer, Body, ErrorKind, Listed, Piece, Store, StoreError};
 
-/// How long a server is given to notice that a connection was cut.
-const SETTLE: Duration = Duration::from_millis(500);
+/// Time for the server to notice a dropped connection.
+const ABORT_DELAY: Duration = Duration::from_millis(500);
 
-/// A client of it. Nothing is sent yet.
+/// Creates a client. Sends no request.
 pub(super) fn connect(
     site: &Site,
     timeouts: Timeouts,
@@ -79,12 +76,11 @@ struct Remote {
     versions: Option<Arc<Versions>>,
     tags: Option<Tags>,
     anonymous: Option<AnonymousClient>,
-    /// Where it was listed last.
+    /// The bucket URL of the most recent listing.
     listed: Arc<Mutex<String>>,
 }
 
 impl Remote {
-    /// A bucket of a site, through a client of it.
     fn new(site: &Site, client: ProviderClients, limits: Limits) -> Self {
         Self {
             operator: client.operator,
@@ -108,17 +104,17 @@ impl Remote {
         }
     }
 
-    fn library(&self, verb: &'static str, key: &str, error: &opendal::Error) -> StoreError {
+    fn opendal_error(&self, verb: &'static str, key: &str, error: &opendal::Error) -> StoreError {
         self.failed(verb, key, kind_of(error, &self.container))
     }
 
-    /// The library cleans paths; an object whose key is not clean would be another one to it.
-    fn clean(&self, verb: &'static str, key: &str) -> Result<(), StoreError> {
+    /// Rejects keys that opendal would normalize, because they would address a different object.
+    fn require_normalized_key(&self, verb: &'static str, key: &str) -> Result<(), StoreError> {
         let odd = |it: &str| matches!(it, "" | "." | "..");
         if key.trim() == key && !key.split('/').any(odd) {
             return Ok(());
         }
-        let why = format!("the key {key:?} begins or ends with a space, or has an empty component");
+        let why = format!("the key {key:?} starts or ends with a space, or has an empty component");
         Err(self.failed(verb, key, ErrorKind::Other(why)))
     }
 
@@ -128,8 +124,8 @@ impl Remote {
         {
             match self.list_versions(prefix, versions).await {
                 Err(error) if refuses_versions(&error.kind) => {
-                    if versions.are_not_listed(Instant::now()) {
-                        tracing::info!(%error, "the bucket is read without versions for now");
+                    if versions.record_refusal(Instant::now()) {
+                        tracing::info!(%error, "cannot list object versions; using current objects for now");
                     }
                 }
                 answer => return answer,
@@ -139,10 +135,10 @@ impl Remote {
             recursive: true,
             ..ListOptions::default()
         };
-        // The library takes "" for a directory; what it lists is cut to the prefix below.
+        // opendal treats "" as a directory, so the result is filtered by prefix below.
         let (entries, noted) =
             response_metadata::recording(self.operator.list_options(prefix, options)).await;
-        let entries = entries.map_err(|error| self.library("list", prefix, &error))?;
+        let entries = entries.map_err(|error| self.opendal_error("list", prefix, &error))?;
         self.listed_at(noted.listed);
         Ok(entries
             .into_iter()
@@ -161,7 +157,7 @@ impl Remote {
     }
 }
 
-/// Whether the rest of a bucket may be had without versions, or tags.
+/// Returns whether an error may affect only versions or tags, so that the bucket is usable without them.
 fn refuses_versions(kind: &ErrorKind) -> bool {
     match kind {
         ErrorKind::Denied(_) | ErrorKind::Other(_) | ErrorKind::NotFound => true,
@@ -187,7 +183,7 @@ impl Store for Remote {
                     .iter_mut()
                     .for_each(|it| it.excluded |= tagged.contains(&it.key)),
                 Err(why) if refuses_versions(&why) => {
-                    tracing::warn!(%why, "whether snapshots are marked x-etcd-snapshot-exclude is not known");
+                    tracing::warn!(%why, "cannot check snapshots for the x-etcd-snapshot-exclude tag");
                 }
                 Err(kind) => return Err(self.failed("list the tags of", prefix, kind)),
             }
@@ -197,7 +193,7 @@ impl Store for Remote {
 
     fn head<'a>(&'a self, key: &'a str) -> Answer<'a, Option<Listed>> {
         Box::pin(async move {
-            self.clean("read", key)?;
+            self.require_normalized_key("read", key)?;
             let options = StatOptions {
                 version: self.version(key),
                 ..StatOptions::default()
@@ -211,7 +207,7 @@ impl Store for Remote {
                     immutable_until: noted.until,
                     excluded: false,
                 })),
-                Err(error) => match self.library("read", key, &error) {
+                Err(error) => match self.opendal_error("read", key, &error) {
                     error if error.kind == ErrorKind::NotFound => Ok(None),
                     error => Err(error),
                 },
@@ -221,7 +217,7 @@ impl Store for Remote {
 
     fn get<'a>(&'a self, key: &'a str, range: Range<u64>) -> Answer<'a, Bytes> {
         Box::pin(async move {
-            self.clean("read", key)?;
+            self.require_normalized_key("read", key)?;
             if range.is_empty() {
                 return Ok(Bytes::new());
             }
@@ -229,7 +225,7 @@ impl Store for Remote {
                 Err(error) if matches!(error.kind, ErrorKind::Other(_)) => error,
                 answer => return answer,
             };
-            // Providers differ in what they say of a range that goes beyond the end of an object.
+            // Providers respond differently to a range that extends past the end of an object.
             match self.head(key).await?.and_then(|it| it.bytes) {
                 Some(bytes) if bytes <= range.start => Ok(Bytes::new()),
                 Some(bytes) if bytes < range.end => self.range(key, range.start..bytes).await,
@@ -240,9 +236,9 @@ impl Store for Remote {
 
     fn put<'a>(&'a self, key: &'a str, body: Body) -> Answer<'a, u64> {
         Box::pin(async move {
-            self.clean("write", key)?;
+            self.require_normalized_key("write", key)?;
             let plan = self.limits.plan(body.at_most);
-            // Whoever waits here may go away; then the upload is still aborted, by its own task.
+            // The upload runs in its own task, so it is aborted properly even if the caller drops this future.
             let (waits, gone) = oneshot::channel();
             let store = self.clone();
             let name = key.to_owned();
@@ -259,7 +255,7 @@ impl Store for Remote {
 
     fn delete<'a>(&'a self, key: &'a str) -> Answer<'a, ()> {
         Box::pin(async move {
-            self.clean("delete", key)?;
+            self.require_normalized_key("delete", key)?;
             match &self.deletes {
                 Some(deletes) => {
                     let gone = deletes.delete(key).await;
@@ -281,7 +277,7 @@ impl Store for Remote {
 }
 
 impl Remote {
-    /// Every object in its oldest version.
+    /// Lists the oldest version of every object.
     async fn list_versions(
         &self,
         prefix: &str,
@@ -295,7 +291,7 @@ impl Remote {
         };
         let (entries, noted) =
             response_metadata::recording(self.operator.list_options(prefix, options)).await;
-        let entries = entries.map_err(|error| self.library("list", prefix, &error))?;
+        let entries = entries.map_err(|error| self.opendal_error("list", prefix, &error))?;
         self.listed_at(noted.listed);
         let entries = entries.into_iter();
         let (hidden, entries): (Vec<_>, Vec<_>) = entries
@@ -330,7 +326,8 @@ impl Remote {
         }
     }
 
-    /// Those that have the tag. At S3 it counts only for what was deleted, too, as for etcd-backup-restore.
+    /// Returns the keys with the exclude tag. On S3, the tag applies only to objects with a delete marker, as in
+    /// etcd-backup-restore.
     async fn tagged(&self, prefix: &str, listed: &[Listed]) -> Result<BTreeSet<String>, ErrorKind> {
         let Some(tags) = &self.tags else {
             return Ok(BTreeSet::new());
@@ -350,19 +347,19 @@ impl Remote {
         Ok(marked)
     }
 
-    /// The version of an object that counts, if it has a name.
+    /// Returns the ID of the object's oldest version, if it is versioned.
     fn version(&self, key: &str) -> Option<String> {
         self.versions.as_ref()?.of(key)
     }
 
-    /// The version that counts. To delete an object without saying which would only hide it.
+    /// Deletes the oldest version. A deletion without a version ID would only add a delete marker.
     async fn delete_version(&self, key: &str) -> Result<(), StoreError> {
         let options = DeleteOptions {
             version: self.version(key),
             ..DeleteOptions::default()
         };
         let gone = self.operator.delete_options(key, options).await;
-        gone.map_err(|error| self.library("delete", key, &error))
+        gone.map_err(|error| self.opendal_error("delete", key, &error))
     }
 
     async fn range(&self, key: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
@@ -372,7 +369,7 @@ impl Remote {
             ..ReadOptions::default()
         };
         let bytes = self.operator.read_options(key, options).await;
-        let bytes = bytes.map_err(|error| self.library("read", key, &error))?;
+        let bytes = bytes.map_err(|error| self.opendal_error("read", key, &error))?;
         Ok(bytes.to_bytes())
     }
 
@@ -386,7 +383,7 @@ impl Remote {
         let writer = self.operator.writer_with(key).concurrent(plan.parallel);
         let mut writer = writer
             .await
-            .map_err(|error| self.library("write", key, &error))?;
+            .map_err(|error| self.opendal_error("write", key, &error))?;
         let container = &self.container;
         let sending = async {
             let bytes = send(&mut writer, pieces, plan.part, container).await?;
@@ -395,8 +392,7 @@ impl Remote {
                 return Ok(bytes);
             };
             let kind = kind_of(&error, container);
-            // The answer to an earlier try was lost: the upload is not there any more because it
-            // has become the object.
+            // If the response to an earlier attempt was lost, the upload no longer exists because it has completed.
             if kind == ErrorKind::NotFound && self.is_there(key, bytes).await {
                 return Ok(bytes);
             }
@@ -411,15 +407,15 @@ impl Remote {
             Ok(bytes) => return Ok(bytes),
             Err(kind) => kind,
         };
-        // A part whose connection was cut may still be put away by the server, and an upload that
-        // is aborted before is there again.
-        tokio::time::sleep(SETTLE).await;
+        // The server may still store a part whose connection was dropped, which would revive an upload that is aborted
+        // too early.
+        tokio::time::sleep(ABORT_DELAY).await;
         if let Err(error) = writer.abort().await {
             let why = kind_of(&error, &self.container);
             tracing::warn!(
                 object = %format!("{}/{key}", self.address),
                 %why,
-                "the parts of an upload that failed could not be removed"
+                "failed to delete the parts of an aborted upload"
             );
         }
         Err(self.failed("write", key, kind))
@@ -430,8 +426,7 @@ impl Remote {
     }
 }
 
-/// Sends everything but what closing sends. One part is filled while others
-/// are on their way.
+/// Writes all parts without closing the writer. The next part is filled while others are in flight.
 async fn send(
     writer: &mut Writer,
     mut pieces: mpsc::Receiver<Piece>,
@@ -456,7 +451,7 @@ async fn send(
     Ok(bytes)
 }
 
-/// The next part, without copying: full, or the last. `rest` is what of a piece did not fit.
+/// Collects the next part without copying. Only the last part is short. `rest` carries over the excess bytes.
 async fn fill(
     pieces: &mut mpsc::Receiver<Piece>,
     rest: &mut Bytes,
@@ -484,7 +479,7 @@ async fn fill(
     }
 }
 
-/// What an error of the library is to us. Ours are inside of it.
+/// Converts an opendal error, preferring an [`ErrorKind`] that the transport wrapped in it.
 fn kind_of(error: &opendal::Error, container: &str) -> ErrorKind {
     let mut cause = error.source();
     while let Some(inner) = cause {
@@ -505,7 +500,7 @@ fn kind_of(error: &opendal::Error, container: &str) -> ErrorKind {
     }
 }
 
-/// On one line, without the headers of the answer.
+/// Formats an error on one line, without the response headers.
 fn describe(error: &opendal::Error) -> String {
     let mut text = format!("{}: {}", error.kind(), error.message());
     if let Some(cause) = error.source() {

@@ -1,4 +1,4 @@
-//! A store whose credentials are exchanged while the program runs.
+//! A store wrapper that supports credential rotation.
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,8 +11,7 @@ use super::flags::StoreFlags;
 use super::location::{Location, OpenError, Reopening};
 use super::{Answer, Body, Listed, Store};
 
-/// Reads the credentials again before each request. Their files are few and small, and a request
-/// costs far more.
+/// Reloads the credentials before each request. Reading a few small files is cheap compared with a request.
 #[derive(Debug)]
 struct Renewing {
     state: Mutex<State>,
@@ -21,13 +20,13 @@ struct Renewing {
 #[derive(Debug)]
 struct State {
     reopening: Reopening,
-    /// The one that was opened last.
+    /// The most recently opened store.
     store: Arc<dyn Store>,
-    /// Why the credentials of now are not used. Told once.
+    /// The last reload error, kept so that it is logged only once.
     problem: Option<OpenError>,
 }
 
-/// Opens a store that follows its credentials.
+/// Opens a store that picks up rotated credentials.
 pub(crate) fn open(flags: StoreFlags, env: Env) -> Result<Location, OpenError> {
     let mut reopening = Reopening::open(flags, env)?;
     let first = reopening.current()?;
@@ -45,7 +44,7 @@ pub(crate) fn open(flags: StoreFlags, env: Env) -> Result<Location, OpenError> {
 }
 
 impl Renewing {
-    /// With the credentials of now; with the former ones while those cannot be read.
+    /// Returns a store with the current credentials, or the previous store if they cannot be loaded.
     fn current(&self) -> Arc<dyn Store> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         match state.reopening.current() {
@@ -55,7 +54,7 @@ impl Renewing {
             }
             Err(error) => {
                 if state.problem.as_ref() != Some(&error) {
-                    tracing::warn!(%error, "the store's credentials are not read again");
+                    tracing::warn!(%error, "failed to reload backup store credentials; using the previous ones");
                 }
                 state.problem = Some(error);
             }
@@ -144,7 +143,10 @@ mod tests {
         };
         assert!(Arc::ptr_eq(&store.current(), &first), "nothing changed");
         fs::remove_file(directory.join("secretAccessKey")).unwrap();
-        assert!(Arc::ptr_eq(&store.current(), &first), "they are not whole");
+        assert!(
+            Arc::ptr_eq(&store.current(), &first),
+            "the credentials are incomplete"
+        );
         write(directory, "secretAccessKey", "c");
         let second = store.current();
         assert!(!Arc::ptr_eq(&second, &first), "they changed");

@@ -1,4 +1,4 @@
-//! Which remote store: an account with a provider, and a bucket.
+//! Identifies a remote store: a provider account and a bucket.
 
 use thiserror::Error;
 
@@ -20,7 +20,6 @@ pub(crate) enum Account {
     Oss(OssAccount),
 }
 
-/// What to build a client of.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Site {
     pub(crate) account: Account,
@@ -33,21 +32,20 @@ pub(crate) struct Site {
 /// Why a client cannot be built.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum SiteError {
-    /// `trustedCaCert` is no certificate.
-    #[error("trustedCaCert cannot be used: {0}")]
+    #[error("invalid trustedCaCert: {0}")]
     TrustedCa(#[from] Unreadable),
-    /// `cargo xtask rehearse` builds it so, for whoever tries it on a store of this machine.
+    /// `cargo xtask rehearse` builds without remote stores.
     #[cfg(not(feature = "full"))]
     #[error(
-        "this druid was built for Local stores alone: build it with `cargo build --package druid`"
+        "this druid binary supports only Local stores: rebuild it with `cargo build --package druid`"
     )]
     NotBuilt,
-    #[error("the store's configuration cannot be used: {0}")]
+    #[error("invalid backup store configuration: {0}")]
     Refused(String),
 }
 
 impl Site {
-    /// Where objects are, for messages.
+    /// Returns the bucket URL for messages.
     pub(crate) fn address(&self) -> String {
         let scheme = match &self.account {
             Account::S3(_) => "s3",
@@ -59,21 +57,20 @@ impl Site {
         format!("{scheme}://{}", self.container)
     }
 
-    /// How many parts of one upload the provider takes; one less than it says, as
-    /// etcd-backup-restore has it.
-    pub(crate) fn most_parts(&self) -> u64 {
+    /// Returns the maximum number of parts per upload: one below the provider's limit, as in etcd-backup-restore.
+    pub(crate) fn max_parts(&self) -> u64 {
         match &self.account {
             Account::Swift(_) => 999,
             Account::S3(_) | Account::Abs(_) | Account::Gcs(_) | Account::Oss(_) => 9999,
         }
     }
 
-    /// Whether a listing gives the size of an object that was uploaded in parts.
+    /// Returns whether listings report the size of multipart objects.
     pub(crate) fn lists_sizes(&self) -> bool {
         !matches!(&self.account, Account::Swift(_))
     }
 
-    /// Whether the bucket may keep what was written over or deleted, and can be asked for it.
+    /// Returns whether the provider may list overwritten and deleted versions.
     pub(crate) fn may_keep_versions(&self) -> bool {
         matches!(&self.account, Account::S3(_))
     }

@@ -1,4 +1,4 @@
-//! Stores that answer what none should: each is a server of the test's own.
+//! Tests against mock servers that return unusual or invalid responses.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -16,10 +16,10 @@ use super::tests::{body, flags, noise};
 use super::timeouts::Timeouts;
 use druid_core::backoff::Backoff;
 
-/// What is answered: the status, more headers, and the body.
+/// A response: status, additional headers and body.
 type Reply = (&'static str, String, String);
 
-/// A server, and what was asked of it: heads of requests, with their bodies.
+/// A mock server and the requests that it received.
 struct Scripted {
     url: String,
     asked: Arc<Mutex<Vec<String>>>,
@@ -123,7 +123,7 @@ fn ok(body: &str) -> Reply {
 }
 
 #[tokio::test]
-async fn no_credentials_and_no_key_go_where_a_store_sends_us() {
+async fn redirects_receive_no_credentials() {
     let other = Scripted::start(|_, _| ok("")).await;
     for status in ["302 Found", "307 Temporary Redirect"] {
         let location = format!("location: {}/b?signature=SECRET\r\n", other.url);
@@ -147,7 +147,10 @@ async fn no_credentials_and_no_key_go_where_a_store_sends_us() {
             swift.list("p/").await.unwrap_err(),
         ] {
             let reply = error.to_string();
-            assert!(reply.contains("it sends us to http://127.0.0.1"), "{reply}");
+            assert!(
+                reply.contains("the store redirects to http://127.0.0.1"),
+                "{reply}"
+            );
             assert!(!reply.contains("SECRET"), "{reply}");
         }
         assert!(!server.asked().is_empty());
@@ -156,7 +159,7 @@ async fn no_credentials_and_no_key_go_where_a_store_sends_us() {
 }
 
 #[tokio::test]
-async fn what_is_no_listing_or_has_no_end_is_no_empty_store() {
+async fn invalid_or_endless_listing_is_not_an_empty_store() {
     let endless = |more: &str| {
         format!("<ListVersionsResult><IsTruncated>true</IsTruncated>{more}</ListVersionsResult>")
     };
@@ -190,7 +193,7 @@ fn version(key: &str, id: &str, day: u8) -> String {
 }
 
 #[tokio::test]
-async fn a_bucket_that_lists_no_versions_any_more_is_read_in_those_that_are_known() {
+async fn known_versions_are_used_when_version_listing_is_denied() {
     let server = Scripted::start(|head, before| {
         let versions = [version(KEY, "forged", 2), version(KEY, "genuine", 1)].concat();
         match head {
@@ -219,7 +222,7 @@ async fn a_bucket_that_lists_no_versions_any_more_is_read_in_those_that_are_know
     assert!(read.contains("versionId=genuine"), "{read}");
 }
 
-/// What a restore would take, and what it passes over.
+/// Returns the snapshots that a restore would use and the skipped keys.
 async fn restored(location: &Location) -> (Vec<String>, Vec<String>) {
     let listing = location.listing().await.unwrap();
     let snapshots = listing.snapshots().iter().map(|it| it.key.to_string());
@@ -228,7 +231,7 @@ async fn restored(location: &Location) -> (Vec<String>, Vec<String>) {
 }
 
 #[tokio::test]
-async fn what_is_tagged_as_excluded_is_not_restored_from() {
+async fn excluded_snapshots_are_not_restored() {
     let s3 = Scripted::start(|head, _| {
         let deleted = |key: &str| {
             format!(
@@ -287,7 +290,7 @@ async fn what_is_tagged_as_excluded_is_not_restored_from() {
     }
 }
 
-/// A server with one backup, and what is told of it to whoever asks.
+/// Runs the access probes against a server with one backup.
 async fn access(provider: Provider, public: bool, buckets: &'static str) -> (Access, Vec<String>) {
     let server = Scripted::start(move |head, _| {
         let line = head.lines().next().unwrap_or_default();
@@ -321,7 +324,7 @@ async fn access(provider: Provider, public: bool, buckets: &'static str) -> (Acc
 }
 
 #[tokio::test]
-async fn who_else_may_read_a_bucket_is_found_out_and_nothing_is_changed() {
+async fn access_probes_are_read_only() {
     let own = "<Name>b</Name>";
     let others = "<Name>a</Name><Name>b</Name>";
     for provider in [Provider::S3, Provider::Abs] {
@@ -342,7 +345,7 @@ async fn who_else_may_read_a_bucket_is_found_out_and_nothing_is_changed() {
 }
 
 #[tokio::test]
-async fn a_huge_answer_to_a_login_is_not_read() {
+async fn oversized_login_response_is_rejected() {
     let server = Scripted::start(|_, _| ok(&" ".repeat(5 << 20))).await;
     let files = [
         ("authURL", server.url.as_str()),

@@ -1,5 +1,4 @@
-//! A store that fails: the real S3 server behind a proxy that answers for it, says nothing, or cuts
-//! the connection.
+//! Fault injection: a real S3 server behind a proxy that returns errors, hangs or drops connections.
 
 use std::io::Read as _;
 use std::net::SocketAddr;
@@ -173,7 +172,7 @@ const SHORT: Duration = Duration::from_millis(200);
 const LARGE: usize = (11 << 20) + 5;
 
 #[tokio::test]
-async fn a_store_that_is_busy_twice_does_everything_at_the_third_try() {
+async fn transient_errors_are_retried() {
     let server = S3Server::start();
     let proxy = Proxy::start(&server, |seen| match seen.before {
         0 => Act::Status(503),
@@ -200,7 +199,7 @@ async fn a_store_that_is_busy_twice_does_everything_at_the_third_try() {
 }
 
 #[tokio::test]
-async fn a_store_that_stays_busy_is_given_up_after_the_stated_tries() {
+async fn retries_stop_at_the_attempt_limit() {
     let server = S3Server::start();
     let proxy = Proxy::start(&server, |_| Act::Status(503)).await;
     let store = proxy.location(&server, LONG).store;
@@ -231,7 +230,7 @@ async fn a_store_that_stays_busy_is_given_up_after_the_stated_tries() {
 }
 
 #[tokio::test]
-async fn a_refusal_is_not_asked_for_again() {
+async fn denied_requests_are_not_retried() {
     let server = S3Server::start();
     let proxy = Proxy::start(&server, |_| Act::Status(403)).await;
     let store = proxy.location(&server, LONG).store;
@@ -254,7 +253,7 @@ async fn a_refusal_is_not_asked_for_again() {
 }
 
 #[tokio::test]
-async fn a_store_that_lists_no_versions_is_read_as_it_shows_itself() {
+async fn store_without_version_listing_uses_current_objects() {
     for status in [400, 403, 405, 501] {
         let server = S3Server::start();
         let proxy = Proxy::start(&server, move |seen| {
@@ -276,7 +275,7 @@ async fn a_store_that_lists_no_versions_is_read_as_it_shows_itself() {
 }
 
 #[tokio::test]
-async fn a_store_that_says_nothing_is_given_up_in_time() {
+async fn unresponsive_store_times_out() {
     let server = S3Server::start();
     let proxy = Proxy::start(&server, |_| Act::Hang).await;
     let store = proxy.location(&server, SHORT).store;
@@ -303,7 +302,7 @@ async fn a_store_that_says_nothing_is_given_up_in_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_connection_that_is_cut_is_taken_up_where_it_stopped() {
+async fn download_resumes_after_a_dropped_connection() {
     let server = S3Server::start();
     let content = noise(LARGE, 2);
     s3(&server, "p")
@@ -428,7 +427,7 @@ async fn an_upload_that_fails_leaves_neither_an_object_nor_parts() {
 }
 
 #[tokio::test]
-async fn an_upload_that_nobody_waits_for_any_more_is_aborted() {
+async fn dropped_upload_is_aborted() {
     let server = S3Server::start();
     let proxy = Proxy::start(&server, |_| Act::Pass).await;
     let location = proxy.location(&server, LONG);
@@ -465,7 +464,7 @@ async fn deleted(proxy: &Proxy) {
 }
 
 #[tokio::test]
-async fn an_upload_whose_last_answer_is_lost_has_succeeded() {
+async fn upload_succeeds_if_only_the_last_response_is_lost() {
     let server = S3Server::start();
     let proxy = Proxy::start(&server, |seen| {
         if seen.line.starts_with("POST") && !seen.line.contains("uploads") && seen.before == 0 {
@@ -490,7 +489,7 @@ async fn an_upload_whose_last_answer_is_lost_has_succeeded() {
 }
 
 #[tokio::test]
-async fn a_listing_whose_second_page_fails_is_no_listing() {
+async fn listing_fails_if_a_later_page_fails() {
     let server = S3Server::start();
     for at in 0..1001 {
         let file = server.objects().join(format!("p/{at:04}"));

@@ -1,11 +1,11 @@
-//! A bucket of S3 that keeps versions and locks them, on a real server.
+//! Versioning and object lock on a real S3 server.
 
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use druid_core::backup::leftovers::Parts;
 use druid_core::backup::names::Prefix;
-use druid_core::backup::retention::{Fulls, Policy};
+use druid_core::backup::retention::{FullSnapshotPolicy, Policy};
 use jiff::{SignedDuration, Timestamp, Unit};
 
 use super::tests::{body, noise, s3};
@@ -31,7 +31,7 @@ fn retention(until: Timestamp) -> String {
 }
 
 #[tokio::test]
-async fn what_is_locked_is_read_as_it_was_first_written() {
+async fn locked_object_is_read_in_its_original_version() {
     let server = S3Server::start_locked();
     let store = s3(&server, "p").store;
     put(&*store, OLD, 1).await;
@@ -44,7 +44,7 @@ async fn what_is_locked_is_read_as_it_was_first_written() {
         assert_eq!(found.immutable_until, Some(until));
     }
     let before = store.list("p/").await.unwrap();
-    // Somebody who may write writes over one, and deletes the other and what was written over.
+    // A writer overwrites one object, then deletes both.
     server.ask("PUT", OLD, "", &[], "forged");
     server.ask("DELETE", OLD, "", &[], "");
     server.ask("DELETE", NEW, "", &[], "");
@@ -61,14 +61,14 @@ async fn what_is_locked_is_read_as_it_was_first_written() {
 }
 
 #[tokio::test]
-async fn what_is_collected_goes_when_its_lock_ends_and_not_before() {
+async fn garbage_collection_waits_for_the_lock_to_expire() {
     let server = S3Server::start_locked();
     let store = s3(&server, "p").store;
     put(&*store, OLD, 1).await;
     put(&*store, NEW, 2).await;
     let prefix = Prefix::parse("p").unwrap();
     let policy = Policy {
-        fulls: Fulls::LimitBased(NonZeroUsize::MIN),
+        fulls: FullSnapshotPolicy::LimitBased(NonZeroUsize::MIN),
         deltas: SignedDuration::ZERO,
     };
     let round = async || {

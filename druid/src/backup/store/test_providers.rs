@@ -1,4 +1,4 @@
-//! What every store does, tried on servers of the other providers.
+//! Runs the store conformance tests against servers for Azure, GCS, Swift and OSS.
 
 use std::path::PathBuf;
 use std::process::Command;

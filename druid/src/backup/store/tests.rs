@@ -1,4 +1,4 @@
-//! What every store does, tried on a directory and on a real S3 server.
+//! Store conformance tests, run against a directory and a real S3 server.
 
 use std::io::{Read as _, Write as _};
 use std::ops::Range;
@@ -76,7 +76,7 @@ async fn keys(store: &dyn Store, prefix: &str) -> Vec<String> {
     keys
 }
 
-/// Where providers differ, and may.
+/// Permitted differences between providers.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ProviderQuirks {
     /// How many names are in a page of a listing.
@@ -230,7 +230,7 @@ async fn abandoned(store: &dyn Store) {
         assert_eq!(error.unwrap_err().kind, ErrorKind::Abandoned, "{size}");
         assert_eq!(keys(store, "").await, [""; 0], "{size}");
     }
-    // Whoever waits for it goes away while the bytes still come.
+    // The caller drops the upload while data is still arriving.
     let (sender, pieces) = mpsc::channel(1);
     let at_most = Some(12 << 20);
     let waiting = store.put("a/v2/a", Body { pieces, at_most });
@@ -341,7 +341,7 @@ async fn an_s3_server_does_what_every_store_does() {
 }
 
 #[tokio::test]
-async fn a_listing_holds_the_prefix_and_nothing_of_a_neighbour() {
+async fn listing_excludes_sibling_prefixes() {
     let server = S3Server::start();
     let store = s3(&server, "").store;
     let name = "Full-00000000-00000010-1700000000.gz";
@@ -350,7 +350,7 @@ async fn a_listing_holds_the_prefix_and_nothing_of_a_neighbour() {
     }
     let listing = s3(&server, "c").listing().await.unwrap();
     assert_eq!(listing.snapshots().len(), 1);
-    // The prefix below ours belongs to somebody else and is named as such.
+    // A nested prefix belongs to another cluster and is reported as foreign.
     assert_eq!(listing.foreign().len(), 1);
     let listing = s3(&server, "c/v1").listing().await.unwrap();
     assert_eq!(listing.snapshots().len(), 1);
@@ -369,7 +369,7 @@ async fn every_verb(store: &dyn Store) -> [StoreError; 4] {
 }
 
 #[tokio::test]
-async fn a_bucket_that_is_not_there_is_named() {
+async fn missing_bucket_is_reported() {
     let server = S3Server::start();
     let env = server.variables().into_iter().collect();
     let mut flags = flags(Provider::S3, "p");
@@ -405,7 +405,7 @@ async fn wrong_credentials_are_denied_at_once() {
 }
 
 #[tokio::test]
-async fn nobody_who_listens_is_a_store_that_is_not_available() {
+async fn refused_connection_is_reported_as_unavailable() {
     let server = S3Server::start();
     let url = format!("http://{}", test_support::stores::free_address());
     let env = server.variables_for(&url, S3_SECRET).into_iter().collect();

@@ -1,22 +1,21 @@
-//! How long a request may take, and how often it is tried: the same for all stores.
+//! The timeout and retry policy for store requests.
 
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::time::Duration;
 
 use druid_core::backoff::Backoff;
 
-/// How patient a client is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Timeouts {
-    /// How long one try may take, besides the time that its bytes need.
+    /// Timeout per attempt, excluding the time allowed for the transfer.
     pub(crate) deadline: Duration,
-    /// How often at most, the first time included.
+    /// Maximum number of attempts, including the first.
     pub(crate) tries: u32,
     pub(crate) backoff: Backoff,
 }
 
 impl Default for Timeouts {
-    /// Five tries, 7.5 s of pauses at most.
+    /// Five attempts with at most 7.5 s of total backoff.
     fn default() -> Self {
         Self {
             deadline: Duration::from_secs(30),
@@ -27,14 +26,14 @@ impl Default for Timeouts {
 }
 
 impl Timeouts {
-    /// How long to wait after so many tries failed. `None` when there were enough.
+    /// Returns the backoff after `failed` attempts, or `None` if no attempts remain.
     pub(crate) fn pause(&self, failed: u32) -> Option<Duration> {
         let chance = u16::try_from(random_number() % 1000).unwrap_or_default();
         (failed < self.tries).then(|| self.backoff.wait(failed, chance).unsigned_abs())
     }
 }
 
-/// A number that nobody foretells by accident; it keeps no secret.
+/// Returns a random number that is not suitable for cryptography.
 pub(crate) fn random_number() -> u64 {
     RandomState::new().build_hasher().finish()
 }

@@ -1,4 +1,4 @@
-//! Into a store from threads that block: code that compresses, on a thread of its own.
+//! Blocking writers for uploads, used by threads that compress.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -9,14 +9,13 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{Body, ErrorKind, Piece, Store, StoreError};
 
-/// How much is collected before it is handed on, bytes.
+/// Bytes to buffer before sending a piece to the store.
 const PIECE: usize = 256 << 10;
 
-/// How many pieces wait at most.
-const WAITING: usize = 4;
+const BUFFERED_PIECES: usize = 4;
 
-/// Where a thread writes the bytes of an object. What is dropped without [`Self::end`] is no
-/// object. For who waits for the store elsewhere; [`Upload`] does both.
+/// The writing end of an upload body. Dropping it without [`Self::end`] aborts the upload. The caller must drive the
+/// store's `put`; [`Upload`] does both.
 #[derive(Debug)]
 pub(crate) struct Sink {
     pieces: mpsc::Sender<Piece>,
@@ -24,10 +23,9 @@ pub(crate) struct Sink {
 }
 
 impl Sink {
-    /// One, and what the store is to read. `at_most` is how many bytes there can be, if that is
-    /// known.
+    /// Returns a sink and the body to pass to the store. `at_most` is an upper bound for the size, if known.
     pub(crate) fn new(at_most: Option<u64>) -> (Self, Body) {
-        let (sender, pieces) = mpsc::channel(WAITING);
+        let (sender, pieces) = mpsc::channel(BUFFERED_PIECES);
         let sink = Self {
             pieces: sender,
             piece: BytesMut::with_capacity(PIECE),
@@ -35,7 +33,7 @@ impl Sink {
         (sink, Body { pieces, at_most })
     }
 
-    /// Says that this is all.
+    /// Marks the body as complete.
     pub(crate) fn end(mut self) -> io::Result<()> {
         self.send()?;
         self.give(Piece::End)
@@ -50,7 +48,7 @@ impl Sink {
     }
 
     fn give(&self, piece: Piece) -> io::Result<()> {
-        let gone = |_| io::Error::new(io::ErrorKind::BrokenPipe, "the store reads no more");
+        let gone = |_| io::Error::new(io::ErrorKind::BrokenPipe, "the store closed the upload");
         self.pieces.blocking_send(piece).map_err(gone)
     }
 }
@@ -65,23 +63,22 @@ impl Write for Sink {
         Ok(now.len())
     }
 
-    /// Does nothing: what is written counts only once it is finished.
+    /// Does nothing, because only a finished object becomes visible.
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
 }
 
-/// An object on its way into a store. It is there once [`Upload::finish`] has succeeded; dropped
-/// before, it never is.
+/// An upload in progress. The object appears only if [`Upload::finish`] succeeds.
 ///
-/// Only for threads that may block.
+/// Use only on threads that may block.
 #[derive(Debug)]
 pub(crate) struct Upload {
     sink: Sink,
     answer: Answered,
 }
 
-/// What the store answers in the end. It says so once.
+/// The result of an upload, which can be received once.
 #[derive(Debug)]
 struct Answered {
     key: String,
@@ -89,7 +86,7 @@ struct Answered {
 }
 
 impl Upload {
-    /// Begins. `at_most` is how many bytes there can be, if that is known.
+    /// Starts an upload. `at_most` is an upper bound for the size, if known.
     pub(crate) fn start(
         runtime: &Handle,
         store: Arc<dyn Store>,
@@ -100,7 +97,7 @@ impl Upload {
         let (answer, end) = oneshot::channel();
         let name = key.clone();
         runtime.spawn(async move {
-            // That nobody listens any more is all that can fail.
+            // Sending fails only if the upload has been dropped.
             let _ = answer.send(store.put(&name, body).await);
         });
         let end = Some(end);
@@ -110,7 +107,7 @@ impl Upload {
         }
     }
 
-    /// Says that there are no more bytes, and waits until the object is there. Returns its size.
+    /// Completes the upload, waits until the object is stored, and returns its size.
     pub(crate) fn finish(mut self) -> Result<u64, StoreError> {
         match self.sink.end() {
             Ok(()) => self.answer.wait(),
@@ -118,16 +115,16 @@ impl Upload {
         }
     }
 
-    /// Gives up, and waits until the store has cleared away what came.
+    /// Aborts the upload and waits for the store to clean up.
     pub(crate) fn abandon(mut self) {
         drop(self.sink);
-        // It says that the writer gave up, which is known.
+        // The expected result is `Abandoned`.
         let _ = self.answer.wait();
     }
 }
 
 impl Answered {
-    /// Why the store takes no more.
+    /// Returns the error that made the store stop reading.
     fn why(&mut self) -> StoreError {
         self.wait().err().unwrap_or_else(|| stopping(&self.key))
     }
@@ -142,11 +139,11 @@ fn stopping(key: &str) -> StoreError {
     StoreError {
         verb: "write",
         object: key.to_owned(),
-        kind: ErrorKind::Other("the program is stopping".to_owned()),
+        kind: ErrorKind::Other("the process is shutting down".to_owned()),
     }
 }
 
-/// Errors have that of the store inside: see [`super::read::store_error`].
+/// Errors wrap the store's error: see [`super::read::store_error`].
 impl Write for Upload {
     fn write(&mut self, from: &[u8]) -> io::Result<usize> {
         let written = self.sink.write(from);

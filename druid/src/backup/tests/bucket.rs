@@ -1,4 +1,4 @@
-//! A bucket that fails in ways that a directory does not.
+//! Snapshotter behavior under failures that only remote stores have.
 
 use std::sync::atomic::AtomicBool;
 
@@ -7,7 +7,7 @@ use crate::backup::store::test_faults::{Act, Proxy};
 use test_support::stores::S3Server;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bucket_that_says_nothing_is_named_not_hammered_and_loses_nothing() {
+async fn unresponsive_bucket_is_reported_and_retried_without_data_loss() {
     let (server, mute) = (S3Server::start(), Arc::new(AtomicBool::new(false)));
     let is_mute = Arc::clone(&mute);
     let proxy = Proxy::start(&server, move |_| {
@@ -38,7 +38,7 @@ async fn a_bucket_that_says_nothing_is_named_not_hammered_and_loses_nothing() {
     let Answer::Refused(denial) = handle.delta(TIMEOUT).await else {
         panic!("a delta without a store");
     };
-    assert!(denial.to_string().contains("no answer"), "{denial}");
+    assert!(denial.to_string().contains("timed out after"), "{denial}");
     let before = proxy.count(|_| true);
     let failing = state.wait_for(|it| matches!(it.health, Health::Failing { .. }));
     let failing = tokio::time::timeout(TIMEOUT, failing)
@@ -48,7 +48,7 @@ async fn a_bucket_that_says_nothing_is_named_not_hammered_and_loses_nothing() {
     let says = failing.health.to_string();
     drop(failing);
     assert!(
-        says.contains("no answer") && says.contains("Incr-"),
+        says.contains("timed out after") && says.contains("Incr-"),
         "{says}"
     );
     tokio::time::sleep(Duration::from_secs(2)).await;

@@ -32,7 +32,7 @@ fn store() -> (TempDir, Failing) {
 
 async fn round(store: &Failing) -> Round {
     let policy = Policy {
-        fulls: Fulls::LimitBased(NonZeroUsize::new(2).unwrap()),
+        fulls: FullSnapshotPolicy::LimitBased(NonZeroUsize::new(2).unwrap()),
         deltas: SignedDuration::ZERO,
     };
     let prefix = Prefix::parse("p").unwrap();
@@ -46,7 +46,7 @@ async fn left(store: &Failing) -> usize {
 }
 
 #[tokio::test]
-async fn what_is_no_longer_kept_is_deleted_and_counted() {
+async fn expired_snapshots_are_deleted_and_counted() {
     let (_root, store) = store();
     let deleted = round(&store).await;
     let counted = [(CollectedKind::Full, 6), (CollectedKind::Delta, 7)];
@@ -72,7 +72,7 @@ async fn a_round_ends_after_five_errors_and_the_next_finds_the_rest() {
 }
 
 #[tokio::test]
-async fn what_is_immutable_is_passed_over() {
+async fn immutable_objects_are_skipped() {
     let (_root, mut store) = store();
     store.immutable = Some(("Full-", now() + SignedDuration::from_secs(1)));
     let skipped = round(&store).await;

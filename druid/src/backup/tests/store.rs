@@ -1,4 +1,4 @@
-//! A store that fails when told to.
+//! A store wrapper that injects failures.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use jiff::Timestamp;
 
 use crate::backup::store::{Answer, Body, ErrorKind, Listed, Store, StoreError};
 
-/// Another store that fails so many writes and deletions from now on; negative never ends.
+/// Fails the given number of writes and deletions. A negative number fails all of them.
 #[derive(Clone, Debug)]
 pub(crate) struct Failing {
     inner: Arc<dyn Store>,

@@ -1,4 +1,4 @@
-//! What is made of genuine databases without an etcd, against what etcd makes of them.
+//! Compares offline compaction and replay of real databases with etcd's own results.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

@@ -1,4 +1,4 @@
-//! One object from a store to another, checked on its way.
+//! Copying one object between stores with verification in transit.
 
 use std::fs;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::backup::tests::store::Failing;
 
 const NAME: &str = "Full-00000000-00000010-100.gz";
 
-/// A full snapshot; it has more bytes than fit into what waits anywhere on the way.
+/// Returns a full snapshot that is larger than every buffer in the pipeline.
 fn large() -> Vec<u8> {
     let mut history = History::puts(10);
     let noise = (0_u32..4 << 20).map(|at| at.wrapping_mul(2_654_435_761).to_be_bytes()[0]);
@@ -24,7 +24,7 @@ fn large() -> Vec<u8> {
     gz(&history.full(11, &[]))
 }
 
-/// Carries the one object of a store into another that fails so many writes. What comes of it.
+/// Copies a store's only object to a store that fails the given number of writes.
 fn carried(from: &Fixture, to: &Fixture, failures: i64) -> Result<u64, CarryError> {
     let mut destination = to.location();
     let failing = Failing::new(destination.store);
@@ -39,7 +39,7 @@ fn carried(from: &Fixture, to: &Fixture, failures: i64) -> Result<u64, CarryErro
 }
 
 #[test]
-fn an_object_arrives_as_it_was() {
+fn object_is_copied_unchanged() {
     let (from, to) = (Fixture::new(), Fixture::new());
     let bytes = large();
     from.put(NAME, &bytes);
@@ -48,7 +48,7 @@ fn an_object_arrives_as_it_was() {
 }
 
 #[test]
-fn a_damaged_object_does_not_arrive() {
+fn corrupt_object_is_not_copied() {
     let (from, to) = (Fixture::new(), Fixture::new());
     let mut bytes = large();
     let middle = bytes.len() / 2;
@@ -65,7 +65,7 @@ fn a_damaged_object_does_not_arrive() {
 }
 
 #[test]
-fn a_destination_that_fails_is_not_taken_for_damage_of_the_source() {
+fn destination_failure_is_not_reported_as_corruption() {
     let (from, to) = (Fixture::new(), Fixture::new());
     from.put(NAME, &large());
     let error = carried(&from, &to, 1).unwrap_err();

@@ -1,4 +1,4 @@
-//! What etcd-backup-restore cannot restore, or restores wrongly, and what is refused.
+//! Stores that etcd-backup-restore cannot restore correctly, and restores that must be refused.
 
 use super::*;
 
@@ -12,7 +12,7 @@ fn lease(id: i64, ttl: i64) -> Lease {
     }
 }
 
-/// Restores, and everything of the history is there.
+/// Restores and asserts that the history is complete.
 fn has_all(fixture: &Fixture, history: &History) -> RestoredDatabase {
     let restored = fixture.restore().map_err(|it| it.to_string()).unwrap();
     assert_eq!(restored.revision(), history.last());
@@ -49,7 +49,7 @@ fn a_base_that_is_newer_than_its_name_is_restored() {
 }
 
 #[test]
-fn leases_are_kept_and_young_ones_get_a_record() {
+fn leases_are_kept_and_new_leases_get_a_record() {
     let (fixture, mut history) = (Fixture::new(), History::puts(9));
     history.0.push(leased("old", 7, None));
     history.0.push(leased("told", 8, Some(77)));
@@ -74,7 +74,7 @@ fn leases_are_kept_and_young_ones_get_a_record() {
 }
 
 #[test]
-fn a_hole_is_refused_with_the_revisions_that_are_missing() {
+fn gap_is_refused_with_the_missing_revisions() {
     let (fixture, history) = (Fixture::new(), History::puts(40));
     fixture
         .put(BASE, &gz(&history.full(10, &[])))
@@ -124,7 +124,7 @@ fn one_revision_may_have_many_changes_and_many_bytes() {
 }
 
 #[test]
-fn a_newest_delta_that_is_cut_or_empty_is_refused_and_its_loss_can_be_accepted() {
+fn truncated_or_empty_newest_delta_requires_accept_loss() {
     let history = History::puts(30);
     let newest = gz(&history.delta(21, 30));
     for cut in [0, 1, newest.len() / 2, newest.len() - 1] {
@@ -145,7 +145,7 @@ fn a_newest_delta_that_is_cut_or_empty_is_refused_and_its_loss_can_be_accepted()
 }
 
 #[test]
-fn a_damaged_base_is_replaced_by_an_older_one_and_the_deltas_between() {
+fn corrupt_base_falls_back_to_an_older_chain() {
     let (fixture, history) = (Fixture::new(), History::puts(40));
     let newest = gz(&history.full(30, &[]));
     fixture
@@ -233,7 +233,7 @@ fn names_have_more_than_eight_digits_when_the_revision_has() {
 }
 
 #[test]
-fn a_prefix_that_ends_in_v1_and_a_sibling_are_told_apart() {
+fn prefix_ending_in_v1_is_separate_from_its_sibling() {
     let (fixture, history) = (Fixture::at("main/v1"), History::puts(20));
     fixture
         .put(BASE, &gz(&history.full(10, &[])))
@@ -264,13 +264,13 @@ fn two_histories_are_refused_and_one_can_be_chosen() {
 }
 
 #[test]
-fn an_object_whose_content_is_not_what_its_name_says_is_damaged() {
+fn content_that_contradicts_the_name_is_corrupt() {
     let (fixture, history) = (Fixture::new(), History::puts(40));
     fixture
         .put(BASE, &gz(&history.full(10, &[])))
         .put("Incr-00000011-00000030-110.gz", &gz(&history.delta(11, 20)));
     let refused = fixture.refused();
-    assert!(refused.contains("has 11 to 20"), "{refused}");
+    assert!(refused.contains("contains 11 to 20"), "{refused}");
     let fixture = Fixture::new();
     fixture.put("Full-00000000-00000030-110.gz", &gz(&history.full(20, &[])));
     let refused = fixture.refused();
@@ -278,7 +278,7 @@ fn an_object_whose_content_is_not_what_its_name_says_is_damaged() {
 }
 
 #[test]
-fn a_bomb_is_refused_before_it_unpacks() {
+fn decompression_bomb_is_refused_early() {
     let (fixture, history) = (Fixture::new(), History::puts(10));
     let mut packer = Packer::new(Packing::Gzip, 0, Vec::new()).unwrap();
     for _ in 0..1024 {

@@ -1,5 +1,5 @@
-//! Genuine etcd is the judge: what a live cluster acknowledged and the store covers is there again,
-//! with the same hash, on the same release and on another one.
+//! Restores checked with a real etcd: every acknowledged write that the store covers is restored with the same hash, on
+//! the same etcd version and on others.
 
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -69,7 +69,7 @@ async fn back_up(release: Release) -> Backup {
     write(&etcd, 1).await;
     let taken = |it| assert!(matches!(it, Answer::Taken(_)), "{it:?}");
     taken(handle.delta(TIMEOUT).await);
-    // A delta does not tell of compactions: it has to be in the full one.
+    // Deltas do not record compactions, so the compaction must precede the full snapshot.
     etcd.compact(50, true, D).await.unwrap();
     let long_lease = etcd.lease_grant(600, D).await.unwrap();
     etcd.put(b"long", b"1", Some(long_lease), D).await.unwrap();
@@ -192,7 +192,7 @@ async fn a_store_of_3_6_starts_as_3_6_and_as_three_members() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_of_3_7_starts_as_every_series() {
+async fn a_store_of_3_7_starts_as_every_minor_version() {
     let backup = back_up(Release::V3_7_2).await;
     tokio::join!(
         everything_is_there(&backup, Release::V3_7_2, 1),
@@ -209,7 +209,7 @@ async fn three_members_are_restored_apart_and_form_one_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_raised_revision_leaves_no_client_on_a_lost_one() {
+async fn revision_bump_prevents_resuming_from_a_lost_revision() {
     let backup = back_up(Release::V3_5_27).await;
     for release in [Release::V3_4_34, Release::V3_5_27] {
         let mut cluster = Cluster::prepare(&[release], "http", &[]);
@@ -268,7 +268,7 @@ async fn authentication_stays_on(release: Release) {
         "{refused:?}"
     );
     let etcd = etcd.with_login(Some(&login));
-    // The token of the old cluster is good for nothing, and is not used for ever.
+    // The old cluster's token is invalid, and the client must replace it.
     let _ = etcd.get(b"before", true, Duration::from_secs(1)).await;
     let values = keys(&etcd).await.into_values().map(|(value, _)| value);
     assert_eq!(values.collect::<Vec<_>>(), [b"2", b"1"]);
@@ -276,7 +276,7 @@ async fn authentication_stays_on(release: Release) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn users_are_restored_and_still_asked_for_their_password() {
+async fn users_and_authentication_are_restored() {
     tokio::join!(
         authentication_stays_on(Release::V3_4_34),
         authentication_stays_on(Release::V3_5_27),

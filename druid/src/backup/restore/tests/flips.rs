@@ -1,4 +1,4 @@
-//! A store that etcd-backup-restore wrote, with one byte or bit of it changed.
+//! Corruption detection: changes single bytes and bits in a store written by etcd-backup-restore.
 
 use std::io::Read as _;
 
@@ -102,7 +102,7 @@ fn every_changed_bit_of_a_delta_is_found() {
 }
 
 #[test]
-fn a_cut_at_any_byte_is_found_and_so_is_what_is_appended() {
+fn truncation_and_appended_bytes_are_detected() {
     let fixture = fixture();
     for (name, step) in [(FULL, 97), (DELTA, 1)] {
         let original = genuine(name);
@@ -137,7 +137,7 @@ fn a_cut_at_any_byte_is_found_and_so_is_what_is_appended() {
 }
 
 #[test]
-fn damage_that_no_restore_needs_is_found_too() {
+fn corruption_outside_the_newest_chain_is_detected() {
     let fixture = fixture();
     let history = History::puts(50);
     let mut old = gz(&history.full(50, &[]));

@@ -1,4 +1,4 @@
-//! Two snapshotters that write to one store at once, as two members do that believe to lead.
+//! Two snapshotters write to one store concurrently, as happens when two members both act as leader.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::etcd::data_dir::DataDir;
 use crate::etcd::{Client, Keys};
 use test_support::etcd::{Cluster, Node, Release};
 
-/// One that leads, or believes to.
+/// Starts a snapshotter that acts as leader.
 async fn writer(etcd: &Client, root: &TempDir, name: &str) -> (Handle, JoinHandle<()>) {
     let temporary = root.path().join(name);
     fs::create_dir_all(&temporary).unwrap();
@@ -31,7 +31,7 @@ async fn writer(etcd: &Client, root: &TempDir, name: &str) -> (Handle, JoinHandl
 
 fn not_refused(answer: &Answer) {
     match answer {
-        Answer::Taken(_) | Answer::Nothing | Answer::Refused(Denial::NotLeading) => {}
+        Answer::Taken(_) | Answer::Nothing | Answer::Refused(Denial::NotLeader) => {}
         Answer::Refused(denial) => panic!("{denial}"),
     }
 }
@@ -45,7 +45,7 @@ async fn write(etcd: &Client, round: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_that_write_at_once_leave_a_store_with_everything() {
+async fn concurrent_writers_leave_a_complete_store() {
     let mut cluster = Cluster::start(&[Release::V3_5_27; 3]);
     let (first, second) = (client(&cluster.nodes[0]), client(&cluster.nodes[1]));
     let root = tempfile::tempdir().unwrap();
@@ -65,7 +65,7 @@ async fn two_that_write_at_once_leave_a_store_with_everything() {
         both(&old),
         both(&new)
     );
-    // The first learns that it leads no more while it takes a full snapshot.
+    // The first snapshotter loses leadership during a full snapshot.
     let deposed = async {
         tokio::time::sleep(Duration::from_millis(5)).await;
         old.lead(Leadership::Deposed).await;

@@ -1,4 +1,4 @@
-//! What each provider needs to be told.
+//! The account settings of each storage provider.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -12,20 +12,19 @@ use super::oss_account::OssAccount;
 use super::{CredentialError, Env, Fields, Secret, StoreRole, slurp, usual};
 use crate::text;
 
-/// An account of S3, or of something that speaks as S3 does (ECS, OCS).
+/// An account for S3 or an S3-compatible service (ECS, OCS).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct S3Account {
-    /// How to prove who it is.
     pub(crate) login: S3Login,
     /// The region that requests are signed for.
     pub(crate) region: String,
-    /// Where the service is, with its scheme; AWS if `None`.
+    /// The service URL, including the scheme. `None` means AWS.
     pub(crate) endpoint: Option<String>,
-    /// Whether the bucket is a part of the path. AWS has it in the host name.
+    /// Whether to use path-style instead of virtual-hosted-style addressing.
     pub(crate) path_style: bool,
-    /// Whether certificates are not checked.
+    /// Disables certificate verification.
     pub(crate) insecure: bool,
-    /// PEM of an authority to trust besides the usual ones.
+    /// A CA certificate (PEM) to trust in addition to the system CAs.
     pub(crate) trusted_ca: Option<String>,
     /// SSE-C.
     pub(crate) sse: Option<SseKey>,
@@ -33,28 +32,28 @@ pub(crate) struct S3Account {
     pub(crate) checksums: bool,
 }
 
-/// A key of the customer's, with which S3 encrypts.
+/// A customer-provided key for server-side encryption (SSE-C).
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct SseKey([u8; 32]);
 
 impl SseKey {
-    /// The only algorithm that there is.
+    /// The only algorithm that SSE-C supports.
     pub(crate) const ALGORITHM: &str = "AES256";
 
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// As 32 characters, or as the base64 of 32 bytes: their lengths tell them apart.
+    /// Accepts 32 raw bytes or their base64 encoding. The length distinguishes the two.
     fn of(fields: &Fields) -> Result<Self, CredentialError> {
         let aes = [(Self::ALGORITHM, ())];
         fields.need("sseCustomerAlgorithm")?;
-        fields.one_of("sseCustomerAlgorithm", &aes, "it is AES256")?;
+        fields.one_of("sseCustomerAlgorithm", &aes, "must be AES256")?;
         let text = fields.need("sseCustomerKey")?;
         let plain = <[u8; 32]>::try_from(text.as_bytes());
         let decoded = || BASE64_STANDARD.decode(&text).ok()?.try_into().ok();
         let key = plain.ok().or_else(decoded);
-        let remedy = "it is 32 bytes, as they are or in base64";
+        let remedy = "must be 32 bytes, raw or base64-encoded";
         key.map(Self)
             .ok_or_else(|| fields.bad("sseCustomerKey", remedy))
     }
@@ -69,23 +68,20 @@ impl std::fmt::Debug for SseKey {
 /// How to log in to S3.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum S3Login {
-    /// With a key.
     Key {
-        /// Its name.
         id: String,
-        /// The key.
         secret: Secret,
     },
-    /// With a token that stands for a role.
+    /// Assumes a role with a web identity token.
     WebIdentity {
         role: String,
-        /// Where the token is; read again whenever one is needed.
+        /// Read again whenever a token is required.
         token_file: PathBuf,
     },
-    /// As all programs for AWS do: by variables, a profile, a workload's identity. That of the machine is
-    /// asked for only if somebody says so, as its address answers strangely outside of AWS.
+    /// The default AWS credential chain: variables, a profile or workload identity. Instance metadata is opt-in,
+    /// because its address behaves unpredictably outside AWS.
     Usual {
-        /// Whether the machine may be asked.
+        /// Whether the instance metadata service may be queried.
         machine: bool,
     },
 }
@@ -96,7 +92,7 @@ impl S3Account {
         const OWN: &str = "AWS_APPLICATION_CREDENTIALS";
         let fields = match Fields::find(env, store_role, OWN)? {
             Some(fields) => fields,
-            None if usual::aws::are_there(env) => return Self::usual(env),
+            None if usual::aws::is_configured(env) => return Self::usual(env),
             None => {
                 return Err(CredentialError::NotSet(format!(
                     "{}{OWN}",
@@ -109,7 +105,7 @@ impl S3Account {
             given => given,
         };
         let region = region.map_or_else(|| fields.need("region"), Ok)?;
-        // As etcd-backup-restore has it: a key goes before a role.
+        // An access key takes precedence over a role, as in etcd-backup-restore.
         let login = match (fields.get("accessKeyID")?, fields.get("roleARN")?) {
             (None, Some(role)) => S3Login::WebIdentity {
                 role,
@@ -133,7 +129,7 @@ impl S3Account {
         let endpoint = fields.get("endpoint")?;
         let endpoint = endpoint.map(|it| with_scheme(&it, "https"));
         let when = [("when_supported", true), ("when_required", false)];
-        let remedy = "it is when_supported or when_required";
+        let remedy = "must be when_supported or when_required";
         let checksums = fields.one_of("requestChecksumCalculation", &when, remedy)?;
         fields.one_of("responseChecksumValidation", &when, remedy)?;
         Ok(Self {
@@ -148,12 +144,12 @@ impl S3Account {
         })
     }
 
-    /// What every program for AWS finds.
+    /// Uses the default AWS credential chain.
     fn usual(env: &Env) -> Result<Self, CredentialError> {
         let region = usual::aws::region(env);
         Ok(Self {
             login: S3Login::Usual {
-                machine: usual::aws::asks_machine(env),
+                machine: usual::aws::allows_instance_metadata(env),
             },
             region: region.ok_or_else(|| CredentialError::Variable("AWS_REGION".to_owned()))?,
             endpoint: usual::aws::endpoint(env).map(|it| with_scheme(it, "https")),
@@ -184,8 +180,7 @@ impl S3Account {
         })
     }
 
-    /// `ECS_*`: S3 of Dell EMC ECS. It has no files, so nobody can have two: the variables have no
-    /// prefix.
+    /// Reads `ECS_*` for Dell EMC ECS. These variables have no role prefix, so all stores share one account.
     pub(crate) fn ecs(env: &Env) -> Result<Self, CredentialError> {
         let need = |name: &str| {
             let missing = || CredentialError::Variable(name.to_owned());
@@ -213,7 +208,7 @@ fn scheme(plain: bool) -> &'static str {
     if plain { "http" } else { "https" }
 }
 
-/// Whether an address has no name that another could be put before.
+/// Returns whether the host is an IP address, which cannot be prefixed with a bucket name.
 pub(crate) fn is_ip(address: &str) -> bool {
     let address = address.parse::<http::Uri>().ok();
     let host = address.as_ref().and_then(http::Uri::host);
@@ -225,7 +220,6 @@ pub(crate) fn is_ip(address: &str) -> bool {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AbsAccount {
     pub(crate) name: String,
-    /// How to log in.
     pub(crate) login: AbsLogin,
     pub(crate) endpoint: String,
 }
@@ -237,15 +231,15 @@ pub(crate) enum AbsLogin {
     Key(Secret),
     /// With a shared access signature.
     Signature(Secret),
-    /// As all programs for Azure do: as an application, or as a workload.
+    /// The default Azure credential chain: a service principal or workload identity.
     Usual {
-        /// Whether the machine may be asked who it is.
+        /// Whether the instance metadata service may be queried.
         machine: bool,
     },
 }
 
 impl AbsAccount {
-    /// `AZURE_APPLICATION_CREDENTIALS`, or else the usual places.
+    /// Reads `AZURE_APPLICATION_CREDENTIALS`, or else the default Azure variables.
     pub(crate) fn read(env: &Env, store_role: StoreRole) -> Result<Self, CredentialError> {
         const OWN: &str = "AZURE_APPLICATION_CREDENTIALS";
         let Some(fields) = Fields::find(env, store_role, OWN)? else {
@@ -256,7 +250,7 @@ impl AbsAccount {
         let domain = domain.unwrap_or_else(|| "blob.core.windows.net".to_owned());
         let key = fields.secret("storageKey")?;
         if BASE64_STANDARD.decode(key.reveal()).is_err() {
-            let remedy = "it is base64, as Azure shows it";
+            let remedy = "must be base64, as displayed by Azure";
             return Err(fields.bad("storageKey", remedy));
         }
         let name = fields.need("storageAccount")?;
@@ -286,26 +280,25 @@ impl AbsAccount {
 /// An account of Google Cloud Storage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct GcsAccount {
-    /// How to log in.
     pub(crate) login: GcsLogin,
-    /// Where the service is, without a path; Google's own if `None`.
+    /// The service URL without a path. `None` means Google.
     pub(crate) endpoint: Option<String>,
 }
 
 /// How to log in to GCS.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum GcsLogin {
-    /// With a service account or an identity of another provider: the file as it is.
+    /// The content of a credentials file for a service account or an external identity.
     Credential(Secret),
-    /// As what the machine, or GKE, says that this is.
+    /// The identity from the GCE or GKE metadata server.
     Machine,
-    /// Not at all: an emulator.
+    /// No authentication, for an emulator.
     None,
 }
 
 impl GcsAccount {
-    /// `GOOGLE_APPLICATION_CREDENTIALS`, a file, or else the usual places. An endpoint without TLS is an
-    /// emulator, which asks for none.
+    /// Reads the file in `GOOGLE_APPLICATION_CREDENTIALS`, or else the default locations. An endpoint without TLS is
+    /// treated as an emulator that requires no credentials.
     pub(crate) fn read(
         env: &Env,
         store_role: StoreRole,
@@ -313,7 +306,7 @@ impl GcsAccount {
     ) -> Result<Self, CredentialError> {
         let variable = format!("{}GOOGLE_APPLICATION_CREDENTIALS", store_role.variables());
         let path = env.get(&variable).map(PathBuf::from);
-        // etcd-backup-restore has it in a file beside the credentials.
+        // etcd-backup-restore reads the endpoint from a file next to the credentials.
         let beside = path.as_ref().map(|it| {
             let directory = if it.is_dir() {
                 Some(&**it)
@@ -335,7 +328,7 @@ impl GcsAccount {
         }
         let Some(path) = path.or_else(|| usual::google::file(env)) else {
             let login = GcsLogin::Machine;
-            return if usual::google::asks_machine(env) {
+            return if usual::google::allows_instance_metadata(env) {
                 Ok(Self { login, endpoint })
             } else {
                 Err(CredentialError::Variable(variable))
@@ -344,7 +337,11 @@ impl GcsAccount {
         let fields = Fields::at(variable.clone(), path)?;
         fields.need("type")?;
         let words = GOOGLE_TYPES.map(|it| (it, ()));
-        fields.one_of("type", &words, "it is service_account or external_account")?;
+        fields.one_of(
+            "type",
+            &words,
+            "must be service_account or external_account",
+        )?;
         let file = Secret(slurp(&variable, &fields.path)?);
         let universe = fields.get("universe_domain")?;
         let universe = universe.filter(|it| it != "googleapis.com");
@@ -363,7 +360,7 @@ const GOOGLE_TYPES: [&str; 4] = [
     "impersonated_service_account",
 ];
 
-/// Google's own clients take the address with the path of the API, ours without.
+/// Strips the API path, which Google's clients expect in the endpoint and opendal does not.
 fn google_address(address: &str) -> String {
     let address = with_scheme(address, "https");
     let address = address.trim_end_matches('/');
@@ -375,40 +372,33 @@ fn google_address(address: &str) -> String {
 /// An account of OpenStack Swift.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SwiftAccount {
-    /// The identity service, with its `/v3`.
+    /// The Keystone URL, including `/v3`.
     pub(crate) auth_url: String,
-    /// Where the object store is; `None` for the only region that has one.
+    /// May be `None` if only one region has an object store.
     pub(crate) region: Option<String>,
-    /// How to log in.
     pub(crate) login: SwiftLogin,
 }
 
 /// How to log in to Swift.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum SwiftLogin {
-    /// As a user.
     Password {
-        /// The name.
         user: String,
-        /// Where it is known.
+        /// The user's domain.
         domain: IdOrName,
         password: Secret,
         /// The project that has the store.
         project: IdOrName,
-        /// Where that is known.
         project_domain: IdOrName,
     },
-    /// As an application, which belongs to one project. Its name alone would need the user too; its id does
-    /// not.
+    /// An application credential, which is bound to one project. Unlike its name, its ID requires no user.
     Application { id: String, secret: Secret },
 }
 
-/// Something of OpenStack's, by one of its two names.
+/// A reference to an OpenStack domain or project.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum IdOrName {
-    /// By the one that is its own.
     Id(String),
-    /// By the one that people gave it.
     Name(String),
 }
 
@@ -485,7 +475,7 @@ impl SwiftAccount {
     }
 }
 
-/// People name the identity service with its version, and without.
+/// Normalizes a Keystone URL, which may be given with or without an API version.
 fn keystone_address(address: &str) -> String {
     let address = address.trim_end_matches('/');
     let bare = ["/v3", "/v2.0"]
@@ -504,8 +494,7 @@ impl OssAccount {
         };
         let endpoint = with_scheme(&fields.need("storageEndpoint")?, "https");
         if is_ip(&endpoint) {
-            let remedy =
-                "the name of the bucket is put before that of the endpoint, which has to be a name";
+            let remedy = "must be a host name, because the bucket name is prepended to it";
             return Err(fields.bad("storageEndpoint", remedy));
         }
         let region = fields.get("region")?;

@@ -1,6 +1,6 @@
-//! What the address of a store says.
+//! Helpers for endpoint URLs.
 
-/// An address may come without one.
+/// Adds `scheme` to an address that has none.
 pub(super) fn with_scheme(address: &str, scheme: &str) -> String {
     if address.contains("://") {
         address.to_owned()

@@ -1,17 +1,13 @@
-//! An account at Alibaba's object storage.
+//! Account settings for Alibaba Cloud OSS.
 
 use super::Secret;
 
-/// An account of Alibaba Cloud's object store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct OssAccount {
-    /// Where the service is.
     pub(crate) endpoint: String,
-    /// The name of the key.
+    /// The access key ID.
     pub(crate) id: String,
-    /// The key.
     pub(crate) secret: Secret,
-    /// What the fourth version of signatures wants to know, which Alibaba asks new accounts for. Without
-    /// one, the first version is used.
+    /// Required for V4 signatures, which Alibaba mandates for new accounts. Without a region, V1 is used.
     pub(crate) region: Option<String>,
 }

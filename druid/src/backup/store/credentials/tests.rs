@@ -42,7 +42,7 @@ fn files_are_read_without_the_line_ends_that_editors_add() {
 }
 
 #[test]
-fn files_are_read_however_they_were_saved_and_what_an_editor_left_is_not() {
+fn any_encoding_is_accepted_and_editor_files_are_ignored() {
     let text = |text: &str| text.as_bytes().to_vec();
     let wide = |text: &str| {
         let units = std::iter::once(0xfeff).chain(text.encode_utf16());
@@ -85,7 +85,7 @@ fn files_are_read_however_they_were_saved_and_what_an_editor_left_is_not() {
 }
 
 #[test]
-fn names_and_files_are_those_of_other_programs_too() {
+fn provider_cli_names_and_formats_are_accepted() {
     let read = |path: &Path| S3Account::s3(&env(&[(AWS, path)]), StoreRole::Main);
     let clean = directory(&FILES);
     let clean = read(clean.path()).unwrap();
@@ -123,7 +123,7 @@ fn names_and_files_are_those_of_other_programs_too() {
 }
 
 #[test]
-fn a_json_file_goes_before_the_files_beside_it_and_the_variable_of_one_before_both() {
+fn json_variable_precedes_json_file_precedes_field_files() {
     let json = |region: &str| {
         format!(
             r#"{{"region":"{region}","accessKeyID":"j","secretAccessKey":"k","s3ForcePathStyle":true,"x":{{}}}}"#
@@ -156,7 +156,7 @@ fn the_source_has_variables_of_its_own() {
 }
 
 #[test]
-fn what_is_missing_is_named_with_its_file() {
+fn missing_field_is_reported_with_its_file() {
     for (missing, _) in FILES {
         let dir = directory(&FILES);
         fs::remove_file(dir.path().join(missing)).unwrap();
@@ -183,12 +183,12 @@ fn what_is_missing_is_named_with_its_file() {
 }
 
 #[test]
-fn a_field_that_makes_no_sense_is_named_and_its_value_is_not_shown() {
+fn invalid_field_is_reported_without_its_value() {
     let bad = [
-        ("s3ForcePathStyle", "it is true or false"),
-        ("insecureSkipVerify", "it is true or false"),
-        ("requestChecksumCalculation", "it is when_supported or"),
-        ("responseChecksumValidation", "it is when_supported or"),
+        ("s3ForcePathStyle", "must be true or false"),
+        ("insecureSkipVerify", "must be true or false"),
+        ("requestChecksumCalculation", "must be when_supported or"),
+        ("responseChecksumValidation", "must be when_supported or"),
     ];
     for (field, remedy) in bad {
         // People paste a value into the wrong file.
@@ -291,7 +291,7 @@ fn the_other_providers_have_their_own_fields() {
     for ip in ["10.0.0.1", "http://127.0.0.1:80", "https://[::1]"] {
         let message = oss(ip).unwrap_err().to_string();
         assert!(
-            message.contains("storageEndpoint") && message.contains("a name"),
+            message.contains("storageEndpoint") && message.contains("a host name"),
             "{message}"
         );
     }
@@ -466,7 +466,7 @@ fn google_takes_a_service_account_or_an_identity_from_elsewhere() {
 }
 
 #[test]
-fn without_files_of_ours_the_usual_places_of_aws_count() {
+fn aws_default_credential_sources_are_the_fallback() {
     let variables = |all: &[(&str, &str)]| all.iter().copied().collect::<Env>();
     let read = |all: &[(&str, &str)]| S3Account::s3(&variables(all), StoreRole::Main);
     let key = ("AWS_ACCESS_KEY_ID", "id");
@@ -487,7 +487,7 @@ fn without_files_of_ours_the_usual_places_of_aws_count() {
         "eu-west-3"
     );
 
-    // The machine's address is asked only if somebody says so.
+    // Instance metadata is opt-in.
     let machine = |all: &[(&str, &str)]| {
         let login = read(&[&[home], all].concat()).unwrap().login;
         login == S3Login::Usual { machine: true }
@@ -500,7 +500,7 @@ fn without_files_of_ours_the_usual_places_of_aws_count() {
 }
 
 #[test]
-fn the_usual_places_of_azure_and_google_count_too() {
+fn azure_and_google_default_credential_sources_are_the_fallback() {
     let variables = |all: &[(&str, &str)]| all.iter().copied().collect::<Env>();
     let azure = |all: &[(&str, &str)]| AbsAccount::read(&variables(all), StoreRole::Main);
     let key = |name: &str, endpoint: &str| AbsAccount {
@@ -549,7 +549,7 @@ fn the_usual_places_of_azure_and_google_count_too() {
 }
 
 #[test]
-fn google_is_reached_where_its_own_clients_are_told_to() {
+fn gcs_endpoint_overrides_match_the_google_clients() {
     let google = |endpoint: &str, file: &str, beside: &str| {
         let dir = directory(&[("a.json", file), ("storageAPIEndpoint", beside)]);
         let env = env(&[("GOOGLE_APPLICATION_CREDENTIALS", &dir.path().join("a.json"))]);
@@ -632,7 +632,7 @@ fn keystone_is_named_with_its_version_or_without() {
     ] {
         let account = keystone(address).unwrap();
         assert_eq!(account.auth_url, "https://k:5000/v3");
-        // In what a person has chosen, a space may count.
+        // Spaces in a password are significant.
         let password = Secret::new(" a space ".to_owned());
         let found = match account.login {
             SwiftLogin::Password { password, .. } => password,

@@ -1,7 +1,7 @@
-//! Where a provider's own programs look for credentials: variables, profiles, the identity of a workload.
+//! The default credential sources of each provider's SDK: variables, profiles and workload identity.
 //!
-//! The machine's own identity is asked for only if a variable of the provider's says so: outside of its
-//! cloud, anybody may answer at that address, or nobody.
+//! Instance metadata is queried only if a provider variable enables it. Outside the provider's cloud, that address may
+//! be unreachable or untrusted.
 
 use std::path::PathBuf;
 
@@ -21,12 +21,11 @@ fn first<'a>(env: &'a Env, names: &[&str]) -> Option<&'a str> {
     names.iter().find_map(|name| env.get(name))
 }
 
-/// Amazon's.
 pub(super) mod aws {
     use super::{Env, Ini, PathBuf, boolean, first, of_home, text};
 
-    /// Whether there is a sign of them.
-    pub(in super::super) fn are_there(env: &Env) -> bool {
+    /// Returns whether any default credential source is configured.
+    pub(in super::super) fn is_configured(env: &Env) -> bool {
         let signs = [
             "AWS_ACCESS_KEY_ID",
             "AWS_PROFILE",
@@ -38,19 +37,19 @@ pub(super) mod aws {
         ];
         let file = |name: &str| of_home(env, name).is_some_and(|it| it.is_file());
         first(env, &signs).is_some()
-            || asks_machine(env)
+            || allows_instance_metadata(env)
             || file(".aws/credentials")
             || file(".aws/config")
     }
 
-    /// Whether the machine may be asked.
-    pub(in super::super) fn asks_machine(env: &Env) -> bool {
+    /// Returns whether the instance metadata service may be queried.
+    pub(in super::super) fn allows_instance_metadata(env: &Env) -> bool {
         let disabled = env.get("AWS_EC2_METADATA_DISABLED").and_then(boolean);
         let address = env.get("AWS_EC2_METADATA_SERVICE_ENDPOINT");
         disabled == Some(false) || address.is_some() && disabled.is_none()
     }
 
-    /// By a variable, or by the profile that counts.
+    /// Returns the region from the environment or the active profile.
     pub(in super::super) fn region(env: &Env) -> Option<String> {
         let variable = first(env, &["AWS_REGION", "AWS_DEFAULT_REGION"]);
         variable.map(str::to_owned).or_else(|| of_profile(env))
@@ -67,13 +66,12 @@ pub(super) mod aws {
         file.get_from(Some(section), "region").map(str::to_owned)
     }
 
-    /// Another service than Amazon's.
+    /// Returns the endpoint override.
     pub(in super::super) fn endpoint(env: &Env) -> Option<&str> {
         first(env, &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"])
     }
 }
 
-/// Microsoft's.
 pub(super) mod azure {
     use std::collections::BTreeMap;
 
@@ -82,11 +80,11 @@ pub(super) mod azure {
     /// An account as `az storage` finds it.
     pub(in super::super) struct Found<'a> {
         pub(in super::super) account: &'a str,
-        /// Without one, or a signature, somebody logs in.
+        /// Without a key or a signature, the default credential chain applies.
         pub(in super::super) key: Option<&'a str>,
         pub(in super::super) signature: Option<&'a str>,
         pub(in super::super) endpoint: String,
-        /// Whether the machine may be asked who it is.
+        /// Whether the instance metadata service may be queried.
         pub(in super::super) machine: bool,
     }
 
@@ -102,7 +100,7 @@ pub(super) mod azure {
         let key = first(env, &["AZURE_STORAGE_KEY", "AZURE_STORAGE_ACCOUNT_KEY"]);
         let part = |name: &str| parts.get(name).copied().filter(|it| !it.is_empty());
         let given = part("BlobEndpoint").map(|it| it.trim_end_matches('/'));
-        // With a signature there may be no name but that of the address.
+        // A connection string with a signature may name the account only in the endpoint.
         let of_address = || given?.split_once("://")?.1.split('.').next();
         let account = part("AccountName").or(account).or_else(of_address)?;
         let suffix = part("EndpointSuffix").unwrap_or("core.windows.net");
@@ -120,31 +118,30 @@ pub(super) mod azure {
 pub(super) mod google {
     use super::{Env, PathBuf, of_home, with_scheme};
 
-    /// Where Google's own clients find a server that is not Google's; it may come without a scheme.
+    /// Returns the emulator address that Google's clients use. The scheme is optional.
     pub(in super::super) fn emulator(env: &Env) -> Option<String> {
         let address = env.get("STORAGE_EMULATOR_HOST")?.trim_end_matches('/');
         Some(with_scheme(address, "http"))
     }
 
-    /// What `gcloud auth application-default login` leaves.
+    /// Returns the file written by `gcloud auth application-default login`.
     pub(in super::super) fn file(env: &Env) -> Option<PathBuf> {
         let path = of_home(env, ".config/gcloud/application_default_credentials.json")?;
         path.is_file().then_some(path)
     }
 
-    /// Whether the machine, or GKE, is to be asked who this is.
-    pub(in super::super) fn asks_machine(env: &Env) -> bool {
+    /// Returns whether the GCE or GKE metadata server may be queried.
+    pub(in super::super) fn allows_instance_metadata(env: &Env) -> bool {
         env.get("GCE_METADATA_HOST").is_some()
     }
 }
 
-/// OpenStack's.
 pub(super) mod openstack {
     use serde_json::Value;
 
     use super::{CredentialError, Env, PathBuf, of_home, text};
 
-    /// The cloud that `OS_CLOUD` names in `clouds.yaml`, as the variables that say the same.
+    /// Reads the `OS_CLOUD` entry of `clouds.yaml` as the equivalent `OS_*` variables.
     pub(in super::super) fn cloud(env: &Env, prefix: &str) -> Result<Env, CredentialError> {
         let variable = format!("{prefix}OS_CLOUD");
         let Some(name) = env.get(&variable) else {
@@ -167,7 +164,7 @@ pub(super) mod openstack {
         let file = text::read(&path).map_err(|error| failed(error.to_string()))?;
         let file: Value = text::yaml(&file).map_err(failed)?;
         let Some(cloud) = file.get("clouds").and_then(|it| it.get(name)) else {
-            return Err(failed("it does not have this cloud".to_owned()));
+            return Err(failed("the file does not define this cloud".to_owned()));
         };
         let fields = [Some(cloud), cloud.get("auth")].into_iter().flatten();
         let fields = fields.filter_map(Value::as_object).flatten();

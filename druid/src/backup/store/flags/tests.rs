@@ -57,12 +57,12 @@ fn nothing_given_is_no_store_and_the_source_follows_the_destination() {
     let error = cli.store.flags().open(&Env::default()).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "no store is given: set --storage-provider"
+        "no backup store specified: set --storage-provider"
     );
     let error = cli.source.flags().open(&Env::default()).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "no store is given: set --source-storage-provider"
+        "no backup store specified: set --source-storage-provider"
     );
     let cli = parse("--storage-provider GCS --store-prefix p");
     let source = cli.source.flags_beside(&cli.store.flags());
@@ -86,7 +86,7 @@ fn every_provider_is_known_by_its_name_and_no_other() {
 }
 
 #[test]
-fn what_cannot_be_opened_says_why() {
+fn open_errors_state_the_cause() {
     let none = Env::default();
     let message = |flags: &StoreFlags, env: &Env| flags.open(env).unwrap_err().to_string();
     let mut local = flags(Provider::Local, "p");
@@ -145,7 +145,7 @@ fn a_bucket_needs_a_name_and_no_slash_in_front_of_the_prefix() {
 }
 
 #[tokio::test]
-async fn credentials_that_are_exchanged_are_used_from_then_on() {
+async fn rotated_credentials_are_used() {
     let server = test_support::stores::S3Server::start();
     let env: Env = server
         .variables_for(&server.url(), "wrong")

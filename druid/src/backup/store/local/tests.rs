@@ -74,7 +74,7 @@ async fn links_are_not_followed() {
 }
 
 #[tokio::test]
-async fn what_is_being_written_is_not_listed_and_no_snapshot() {
+async fn upload_in_progress_is_not_listed() {
     let dir = TempDir::new().unwrap();
     let store = Local::new(dir.path().to_owned());
     let (sender, pieces) = mpsc::channel(1);
@@ -142,7 +142,7 @@ async fn a_file_where_a_directory_has_to_be_is_an_error() {
     let error = store.put("a/b", body(&[Piece::End])).await.unwrap_err();
     assert!(matches!(error.kind, ErrorKind::Other(_)), "{error}");
     let error = store.put("a/b/c", body(&[Piece::End])).await.unwrap_err();
-    let why = format!("the directory {}/a/b cannot be made", dir.path().display());
+    let why = format!("cannot create the directory {}/a/b (", dir.path().display());
     assert!(error.to_string().contains(&why), "{error}");
     assert_eq!(store.head("a/b").await.unwrap(), None);
     fs::create_dir(dir.path().join("d")).unwrap();
@@ -152,11 +152,11 @@ async fn a_file_where_a_directory_has_to_be_is_an_error() {
     assert_eq!(left.len(), 2, "{left:?}");
 }
 
-/// Where the store of [`a_disk_that_is_full_is_said_to_be`] is, in its child.
+/// The variable that passes the store path to the child process of the full-disk test.
 const FULL_ROOT: &str = "DRUID_TEST_FULL_ROOT";
 
 #[test]
-fn a_disk_that_is_full_is_said_to_be_and_nothing_is_left() {
+fn full_disk_is_reported_and_leaves_no_file() {
     let dir = TempDir::new().unwrap();
     let test = std::env::current_exe().unwrap();
     let name = "backup::store::local::tests::in_the_child_a_disk_is_full";

@@ -1,4 +1,4 @@
-//! Finds out who may read a bucket, and whether its credentials are for others, too. Nothing is changed.
+//! Read-only probes for public access to a bucket and for credentials that reach other buckets.
 
 use druid_core::backup::access::{Access, lists_others};
 use http::Request;
@@ -10,12 +10,11 @@ use super::http::Transport;
 use super::tags::Tags;
 use crate::backup::store::ErrorKind;
 
-/// Somebody without credentials.
+/// A client that sends no credentials.
 #[derive(Clone, Debug)]
 pub(crate) struct AnonymousClient {
-    /// Adds no credentials to what is asked.
     pub(crate) transport: Transport,
-    /// Whether it is Google's, where an object has another address.
+    /// GCS uses a different URL format for objects.
     pub(crate) google: bool,
 }
 
@@ -34,7 +33,7 @@ impl AnonymousClient {
     }
 }
 
-/// A refusal is an answer, too; silence is none.
+/// Interprets a rejection as `false` and any other failure as unknown.
 fn allowed(answer: &Result<bool, ErrorKind>) -> Option<bool> {
     match answer {
         Ok(allowed) => Some(*allowed),
@@ -43,7 +42,7 @@ fn allowed(answer: &Result<bool, ErrorKind>) -> Option<bool> {
     }
 }
 
-/// `bucket`: its address. `key`: an object in it.
+/// Runs both probes. `bucket` is the bucket URL, and `key` is an existing object.
 pub(super) async fn find(
     (anonymous, signed): (Option<&AnonymousClient>, Option<&Tags>),
     (bucket, container): (&str, &str),
@@ -66,7 +65,7 @@ pub(super) async fn find(
     }
 }
 
-/// The address that all buckets are below: a bucket is in its path, or in front of its name.
+/// Returns the service URL by removing the bucket name from the path or the host.
 fn account(bucket: &str, container: &str) -> Option<String> {
     if let Some(account) = bucket.strip_suffix(&format!("/{container}")) {
         return Some(account.to_owned());

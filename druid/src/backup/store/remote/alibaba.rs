@@ -1,5 +1,5 @@
-//! Signatures of Alibaba's fourth version. The library makes those of the first alone, so it makes none
-//! where the region is known, and each request is signed when it is sent.
+//! V4 request signing for Alibaba Cloud OSS. opendal supports only V1, so its signing is disabled when the region is
+//! known, and the transport signs each request.
 
 use http::{HeaderMap, Request};
 use opendal::Buffer;
@@ -30,7 +30,7 @@ impl Signer {
         Some(Self { credential, signer })
     }
 
-    /// The headers of a request, with its signature.
+    /// Returns the request's headers with the signature added.
     pub(super) async fn headers(&self, request: &Request<Buffer>) -> Result<HeaderMap, ErrorKind> {
         let (mut parts, ()) = Request::new(()).into_parts();
         parts.method = request.method().clone();

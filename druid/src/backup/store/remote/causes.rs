@@ -1,8 +1,8 @@
-//! An error of a request as text, without its URL, which may hold a signature.
+//! Formats request errors without the URL, which may contain a signature or token.
 
 use std::error::Error as _;
 
-/// An error with everything that led to it. Of the address it has no more than the host: a token may be in it.
+/// Formats an error and its causes. Only the host of the URL is included.
 pub(super) fn causes(error: reqwest::Error) -> String {
     let host = error.url().and_then(reqwest::Url::host_str);
     let host = host.map_or_else(String::new, |it| format!("{it}: "));

@@ -1,9 +1,8 @@
-//! The way of every request to a remote store: a deadline on each try, the one backoff policy, and
-//! answers that say no turned into an [`ErrorKind`].
+//! The HTTP transport for all remote stores: a timeout per attempt, retries with backoff, and the conversion of error
+//! responses into [`ErrorKind`].
 //!
-//! Requests and answers are whole in memory: none is larger than a part of an upload or a range that
-//! was asked for. So a connection that is cut, in the middle of a body too, costs one part, not the
-//! object.
+//! Requests and responses are buffered in memory, as they are no larger than an upload part or a requested range. A
+//! dropped connection therefore repeats one part, not the entire object.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -25,12 +24,11 @@ use crate::backup::store::ErrorKind;
 use crate::backup::store::timeouts::Timeouts;
 use crate::clock;
 
-/// A link that carries fewer bytes a second than this has failed.
-const SLOWEST: u64 = 128 << 10;
+/// A transfer that is slower than this times out.
+const MIN_BYTES_PER_SECOND: u64 = 128 << 10;
 
-/// The longest answer that is read where its length was not asked for. A page of a listing has less
-/// than 8 MiB.
-const LONGEST: u64 = 16 << 20;
+/// Limit for a response unless a larger range was requested. A listing page is smaller than 8 MiB.
+const MAX_RESPONSE_BYTES: u64 = 16 << 20;
 
 /// A client of one store.
 #[derive(Clone, Debug)]
@@ -42,10 +40,9 @@ pub(crate) struct Transport {
     signer: Option<Arc<Signer>>,
 }
 
-/// One try's end.
 enum AttemptOutcome {
     Answer(StatusCode, http::HeaderMap, Bytes),
-    Again(String),
+    Retry(String),
 }
 
 impl Transport {
@@ -60,19 +57,19 @@ impl Transport {
         }
     }
 
-    /// Every request is signed there.
+    /// Signs every request with `signer`.
     pub(crate) fn with_signer(mut self, signer: Option<Signer>) -> Self {
         self.signer = signer.map(Arc::new);
         self
     }
 
-    /// Every request gets its token and its address from there.
+    /// Takes the token and the endpoint of every request from Keystone.
     pub(crate) fn with_keystone(mut self, keystone: Keystone) -> Self {
         self.keystone = Some(Arc::new(keystone));
         self
     }
 
-    /// One request, tried as often as is sensible.
+    /// Sends a request and retries transient failures.
     pub(super) async fn send(
         &self,
         request: &Request<Buffer>,
@@ -86,7 +83,7 @@ impl Transport {
                 Ok(Ok(AttemptOutcome::Answer(status, headers, body))) => {
                     return answer(request.method(), status, headers, body, &self.container);
                 }
-                Ok(Ok(AttemptOutcome::Again(why))) => Some(why),
+                Ok(Ok(AttemptOutcome::Retry(why))) => Some(why),
                 Ok(Err(kind)) => return Err(kind),
                 Err(_) => None,
             };
@@ -97,8 +94,8 @@ impl Transport {
                         host = request.uri().host().unwrap_or_default(),
                         path = request.uri().path(),
                         failed,
-                        why = why.as_deref().unwrap_or("no answer in time"),
-                        "a request to the store is tried again"
+                        why = why.as_deref().unwrap_or("timed out"),
+                        "retrying backup store request"
                     );
                     tokio::time::sleep(pause).await;
                 }
@@ -127,7 +124,7 @@ impl Transport {
                     token.apply(&mut url, &mut headers);
                     Some(token)
                 }
-                Err(ErrorKind::Unavailable { why, .. }) => return Ok(AttemptOutcome::Again(why)),
+                Err(ErrorKind::Unavailable { why, .. }) => return Ok(AttemptOutcome::Retry(why)),
                 Err(kind) => return Err(kind),
             },
             None => None,
@@ -143,10 +140,10 @@ impl Transport {
         }
         let mut got = match sent.send().await {
             Ok(got) => got,
-            Err(error) => return Ok(AttemptOutcome::Again(causes(error))),
+            Err(error) => return Ok(AttemptOutcome::Retry(causes(error))),
         };
         let (status, headers) = (got.status(), got.headers().clone());
-        let longest = asked_for(request).unwrap_or(0).max(LONGEST);
+        let longest = range_length(request).unwrap_or(0).max(MAX_RESPONSE_BYTES);
         let length = match request.method() {
             &Method::HEAD => None,
             _ => got.content_length(),
@@ -156,22 +153,22 @@ impl Transport {
         loop {
             match got.chunk().await {
                 Ok(Some(piece)) if (body.len() + piece.len()) as u64 > longest => {
-                    let why = format!("it answered with more than {longest} bytes");
+                    let why = format!("the response exceeds {longest} bytes");
                     return Err(ErrorKind::Other(why));
                 }
                 Ok(Some(piece)) => body.extend_from_slice(&piece),
                 Ok(None) => break,
-                Err(error) => return Ok(AttemptOutcome::Again(causes(error))),
+                Err(error) => return Ok(AttemptOutcome::Retry(causes(error))),
             }
         }
         if length.is_some_and(|length| length != body.len() as u64) {
-            return Ok(AttemptOutcome::Again("its answer ended early".to_owned()));
+            return Ok(AttemptOutcome::Retry("truncated response".to_owned()));
         }
         if let (StatusCode::UNAUTHORIZED, Some(keystone), Some(token)) =
             (status, &self.keystone, &token)
             && keystone.forget(token).await
         {
-            return Ok(AttemptOutcome::Again("the token has expired".to_owned()));
+            return Ok(AttemptOutcome::Retry("the token has expired".to_owned()));
         }
         let body = if status.is_success() {
             body.freeze()
@@ -181,7 +178,7 @@ impl Transport {
         let (method, uri) = (request.method(), request.uri());
         let late = || refused::late(method, uri, status, &headers, &body);
         match refused::temporary(status, &headers, &body).or_else(late) {
-            Some(why) => Ok(AttemptOutcome::Again(why)),
+            Some(why) => Ok(AttemptOutcome::Retry(why)),
             None => Ok(AttemptOutcome::Answer(status, headers, body)),
         }
     }
@@ -204,12 +201,12 @@ impl HttpTransport for Transport {
     }
 }
 
-/// Ours within the library's, which hands it on.
+/// Wraps an [`ErrorKind`] so that it survives the passage through opendal.
 fn failed(kind: ErrorKind) -> opendal::Error {
     opendal::Error::new(opendal::ErrorKind::Unexpected, kind.to_string()).set_source(kind)
 }
 
-/// What services are to see of an answer; a refusal that means the same everywhere is an error here.
+/// Builds the response for opendal. Rejections with a provider-independent meaning become errors here.
 fn answer(
     method: &Method,
     status: StatusCode,
@@ -224,29 +221,29 @@ fn answer(
     *answer.status_mut() = status;
     *answer.headers_mut() = headers;
     if *method != Method::HEAD {
-        // The transport may have unpacked it.
+        // The HTTP client may have decompressed the body.
         let length = answer.body().len();
         answer.headers_mut().insert(CONTENT_LENGTH, length.into());
     }
     Ok(answer)
 }
 
-/// How many bytes a range asks for.
-fn asked_for(request: &Request<Buffer>) -> Option<u64> {
+/// Returns the length of the requested range.
+fn range_length(request: &Request<Buffer>) -> Option<u64> {
     let range = request.headers().get(RANGE)?.to_str().ok()?;
     let (first, last) = range.strip_prefix("bytes=")?.split_once('-')?;
     let (first, last): (u64, u64) = (first.parse().ok()?, last.parse().ok()?);
     Some(last.saturating_sub(first).saturating_add(1))
 }
 
-/// The time that the bytes of a request and its answer may take.
+/// Returns the extra time allowed for transferring the request and response bodies.
 fn allowance(request: &Request<Buffer>) -> Duration {
     let sent = request.body().len() as u64;
-    let bytes = sent.saturating_add(asked_for(request).unwrap_or(0));
-    Duration::from_millis(bytes.saturating_mul(1000) / SLOWEST)
+    let bytes = sent.saturating_add(range_length(request).unwrap_or(0));
+    Duration::from_millis(bytes.saturating_mul(1000) / MIN_BYTES_PER_SECOND)
 }
 
-/// The body of a request, its pieces sent as they are.
+/// A request body that sends its buffers without copying.
 struct BufferBody(Buffer);
 
 impl Body for BufferBody {

@@ -1,4 +1,4 @@
-//! Swift's door: a token, and where the object store is, from OpenStack's identity service (v3).
+//! Obtains the token and the Swift endpoint from Keystone v3, the OpenStack identity service.
 
 use std::sync::Arc;
 
@@ -14,14 +14,13 @@ use crate::backup::store::ErrorKind;
 use crate::backup::store::credentials::{IdOrName, Secret, SwiftAccount, SwiftLogin};
 use crate::{body_budget, clock};
 
-/// Stands in requests for the address that only the catalogue knows.
+/// Replaced in each request by the endpoint from the service catalog.
 pub(super) const PLACEHOLDER: &str = "http://object-store.invalid";
 
 const AUTH_TOKEN: &str = "x-auth-token";
 const SUBJECT_TOKEN: &str = "x-subject-token";
 
-/// The longest catalogue that is read.
-const LONGEST: usize = 4 << 20;
+const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
 /// Logs in when a token is needed, and again when it has expired.
 #[derive(Debug)]
@@ -30,7 +29,7 @@ pub(crate) struct Keystone {
     current: Mutex<Option<Arc<Token>>>,
 }
 
-/// What a login gave.
+/// The result of a login.
 #[derive(Debug)]
 pub(super) struct Token {
     value: Secret,
@@ -39,7 +38,7 @@ pub(super) struct Token {
 }
 
 impl Token {
-    /// Puts address and token into a request.
+    /// Sets the endpoint and the token of a request.
     pub(super) fn apply(&self, url: &mut String, headers: &mut HeaderMap) {
         if let Some(path) = url.strip_prefix(PLACEHOLDER) {
             *url = format!("{}{path}", self.endpoint);
@@ -72,7 +71,7 @@ struct Endpoint {
     interface: String,
     #[serde(default)]
     region: Option<String>,
-    /// What `region` is called since Keystone's third version.
+    /// The Keystone v3 name for `region`.
     #[serde(default)]
     region_id: Option<String>,
     url: String,
@@ -85,7 +84,6 @@ impl Endpoint {
 }
 
 impl Keystone {
-    /// Nothing is asked yet.
     pub(crate) fn new(account: SwiftAccount) -> Self {
         Self {
             account,
@@ -93,7 +91,7 @@ impl Keystone {
         }
     }
 
-    /// The token in use, or a new one. The caller sets the deadline.
+    /// Returns the current token, logging in if necessary. The caller applies the timeout.
     pub(super) async fn token(&self, client: &reqwest::Client) -> Result<Arc<Token>, ErrorKind> {
         let mut current = self.current.lock().await;
         if let Some(token) = &*current {
@@ -104,7 +102,7 @@ impl Keystone {
         Ok(token)
     }
 
-    /// A token was refused: the next request gets another. `false` if it already was another.
+    /// Discards a rejected token. Returns `false` if the token was already replaced.
     pub(super) async fn forget(&self, token: &Arc<Token>) -> bool {
         let mut current = self.current.lock().await;
         let was_current = current
@@ -131,7 +129,7 @@ impl Keystone {
             .await
             .map_err(|error| unavailable(causes(error)))?;
         let (status, headers) = (got.status(), got.headers().clone());
-        let body = body_budget::collect(reqwest::Body::from(got), LONGEST).await;
+        let body = body_budget::collect(reqwest::Body::from(got), MAX_RESPONSE_BYTES).await;
         let mut body = body.map_err(|error| unavailable(error.to_string()))?;
         if !status.is_success() {
             let (SwiftLogin::Password {
@@ -144,18 +142,20 @@ impl Keystone {
             return Err(unavailable(why));
         }
         if !status.is_success() {
-            let other = || ErrorKind::Other(format!("{url} answered {status}"));
+            let other = || ErrorKind::Other(format!("{url} returned {status}"));
             return Err(
                 refused::kind(status, &headers, &body, "", clock::now()).unwrap_or_else(other)
             );
         }
-        let bad = |what: &str| ErrorKind::Other(format!("{url} answered without {what}"));
+        let bad = |what: &str| {
+            ErrorKind::Other(format!("the response from {url} does not contain {what}"))
+        };
         let mut header = headers
             .get(SUBJECT_TOKEN)
             .cloned()
             .ok_or_else(|| bad("a token"))?;
         header.set_sensitive(true);
-        let answer: Answer = serde_json::from_slice(&body).map_err(|_| bad("a catalogue"))?;
+        let answer: Answer = serde_json::from_slice(&body).map_err(|_| bad("a service catalog"))?;
         let endpoint = endpoint(&answer, self.account.region.as_deref())
             .map_err(|regions| bad(&regions.to_string()))?;
         Ok(Token {
@@ -166,12 +166,12 @@ impl Keystone {
     }
 }
 
-/// No address, or more than one to choose from, and the regions that there are.
+/// The catalog has no matching endpoint, or the choice is ambiguous. Holds the available regions.
 #[derive(Debug, PartialEq, Eq, Error)]
-#[error("an object-store of the region that is set; its regions are: {0}")]
+#[error("an object-store endpoint for the configured region; available regions: {0}")]
 struct Regions(String);
 
-/// The public address of the object store in a region, or in the only one that there is.
+/// Returns the public object store endpoint of a region or, without a region, the only such endpoint.
 fn endpoint<'a>(answer: &'a Answer, region: Option<&str>) -> Result<&'a str, Regions> {
     let stores = answer.token.catalog.iter();
     let stores = stores.filter(|it| it.kind == "object-store");
@@ -241,7 +241,7 @@ mod tests {
         assert_eq!(endpoint(&answer, Some("eu")), Ok("http://eu/v1/AUTH_1"));
         let regions = Regions("us, eu".to_owned());
         assert_eq!(endpoint(&answer, Some("ap")), Err(regions));
-        // Which one, of two?
+        // Two regions are ambiguous.
         assert!(endpoint(&answer, None).is_err());
         let only: Answer = serde_json::from_value(json!({ "token": { "catalog": [
             { "type": "object-store", "endpoints": [

@@ -1,6 +1,5 @@
-//! The pages of a listing, looked at while they pass. The library takes a document that it does not know for a page
-//! without objects, and goes on for as long as a store says that there is more. A store that is taken for empty is
-//! worse than one that fails.
+//! Validates the pages of a listing. opendal treats an unknown document as an empty page and follows pagination without
+//! limit. Mistaking a store for empty is worse than failing.
 
 use std::collections::BTreeSet;
 
@@ -8,34 +7,34 @@ use http::{Method, Uri};
 
 use crate::backup::store::ErrorKind;
 
-/// No listing has more. A page has a thousand objects, more or less.
-const MOST: usize = 2000;
+/// A page has about 1,000 objects.
+const MAX_PAGES: usize = 2000;
 
-/// Those that were asked for in one listing.
+/// The page URLs requested during one listing.
 #[derive(Debug, Default)]
 pub(super) struct Pages(BTreeSet<String>);
 
 impl Pages {
-    /// The next one. What was listed last is in the address, so one that was there before would come for ever.
+    /// Records a page request. The URL contains the continuation marker, so a repeated URL indicates a loop.
     pub(super) fn ask(&mut self, method: &Method, uri: &Uri) -> Result<(), ErrorKind> {
         if Document::of(method, uri).is_none() {
             return Ok(());
         }
         if !self.0.insert(uri.to_string()) {
-            return Err(none("it begins anew after a page"));
+            return Err(invalid_listing("pagination repeats a page"));
         }
-        if self.0.len() > MOST {
-            return Err(none("it has no end"));
+        if self.0.len() > MAX_PAGES {
+            return Err(invalid_listing("too many pages"));
         }
         Ok(())
     }
 }
 
-fn none(why: &str) -> ErrorKind {
+fn invalid_listing(why: &str) -> ErrorKind {
     ErrorKind::NoListing(why.to_owned())
 }
 
-/// Whether an answer is what was asked for.
+/// Checks that the response to a list request is a listing.
 pub(super) fn check(method: &Method, uri: &Uri, body: &[u8]) -> Result<(), ErrorKind> {
     let Some(document) = Document::of(method, uri) else {
         return Ok(());
@@ -44,30 +43,34 @@ pub(super) fn check(method: &Method, uri: &Uri, body: &[u8]) -> Result<(), Error
     if document.begins().contains(&found.as_str()) {
         return Ok(());
     }
-    // Who does not know of versions lists what there is.
+    // A server without versioning support returns a plain listing.
     if document == Document::Versions && found == "ListBucketResult" {
-        return Err(ErrorKind::Other("it lists no versions".to_owned()));
+        return Err(ErrorKind::Other(
+            "the server does not list object versions".to_owned(),
+        ));
     }
-    Err(none(&format!("it begins with {found:?}")))
+    Err(invalid_listing(&format!(
+        "the response starts with {found:?}"
+    )))
 }
 
-/// What a listing is answered with.
+/// The document type of a listing response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Document {
-    /// By S3.
+    /// S3.
     Versions,
-    /// By S3 and OSS.
+    /// S3 and OSS.
     Bucket,
-    /// By Azure.
+    /// Azure.
     Blobs,
-    /// By Google.
+    /// GCS.
     Resources,
-    /// By Swift.
+    /// Swift.
     Array,
 }
 
 impl Document {
-    /// `None` if no listing is asked for.
+    /// Returns `None` if the request is not a list request.
     fn of(method: &Method, uri: &Uri) -> Option<Self> {
         let mut words = uri.query().unwrap_or_default().split('&');
         let of_word = |word| match word {
@@ -83,7 +86,7 @@ impl Document {
         asked.filter(|_| *method == Method::GET)
     }
 
-    /// The first word of it. Google's has members in any order.
+    /// Returns the expected root token. GCS is identified by `kind`, because JSON members have no order.
     fn begins(self) -> &'static [&'static str] {
         match self {
             Self::Versions => &["ListVersionsResult"],
@@ -95,7 +98,7 @@ impl Document {
     }
 }
 
-/// The name of the first element of XML, the kind of an object of Google's, or the first sign.
+/// Returns the name of the XML root element, the `kind` of a JSON object, or else the first character.
 fn begins(body: &[u8]) -> String {
     let text = String::from_utf8_lossy(body);
     let text = text.trim_start_matches('\u{feff}').trim_start();

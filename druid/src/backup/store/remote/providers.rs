@@ -1,7 +1,7 @@
-//! A client for each provider.
+//! Builds the client for each provider.
 //!
-//! The library reads nothing from the environment or from files of its own accord: an account is what our
-//! flags name. Only `Usual` has it look where the provider's own programs do.
+//! opendal's own configuration loading is disabled, so only the configured account is used. Only the `Usual` logins
+//! consult the provider's default credential sources.
 
 use std::sync::Arc;
 
@@ -28,17 +28,16 @@ use crate::web::certificates::{self, certificates};
 
 #[derive(Clone, Debug)]
 pub(crate) struct ProviderClients {
-    /// The library's.
     pub(crate) operator: Operator,
-    /// What deletes instead of the library, where that would leave something.
+    /// Replaces opendal's deletion where that would leave segments behind.
     pub(crate) deletes: Option<Deletes>,
-    /// What asks for tags, where objects have some.
+    /// Set if the provider supports object tags.
     pub(crate) tags: Option<Tags>,
-    /// What asks as anybody may, where that can be told from the answer.
+    /// Set if the provider can be probed for public access.
     pub(crate) anonymous: Option<AnonymousClient>,
 }
 
-/// Who asks Amazon's service.
+/// Returns the AWS credential chain for an account.
 fn aws(account: &S3Account) -> ProvideCredentialChain<reqsign_aws_v4::Credential> {
     let chain = ProvideCredentialChain::new();
     match &account.login {
@@ -62,7 +61,7 @@ fn aws(account: &S3Account) -> ProvideCredentialChain<reqsign_aws_v4::Credential
     }
 }
 
-/// Who asks Azure's service.
+/// Returns the Azure credential chain for an account.
 fn azure(account: &AbsAccount) -> ProvideCredentialChain<reqsign_azure_storage::Credential> {
     let chain = ProvideCredentialChain::new();
     match &account.login {
@@ -86,7 +85,7 @@ fn azure(account: &AbsAccount) -> ProvideCredentialChain<reqsign_azure_storage::
     }
 }
 
-/// Where S3 is in the regions that have clouds of their own; `None` in all others.
+/// Returns the S3 endpoint for a region in a sovereign partition, or `None` for other regions.
 fn sovereign(region: &str) -> Option<String> {
     let domain = match region.split('-').next()? {
         "cn" => "amazonaws.com.cn",
@@ -100,7 +99,7 @@ fn sovereign(region: &str) -> Option<String> {
     Some(format!("https://s3.{region}.{domain}"))
 }
 
-/// Trusts these besides the usual authorities, and a server that shows one of them.
+/// Trusts the given certificates in addition to the system CAs, both as CAs and as server certificates.
 fn trusting(pem: &str) -> Result<rustls::ClientConfig, SiteError> {
     let refused = |error: rustls::Error| SiteError::Refused(error.to_string());
     let authorities = certificates(pem.as_bytes())?;
@@ -116,7 +115,7 @@ fn trusting(pem: &str) -> Result<rustls::ClientConfig, SiteError> {
 }
 
 impl Site {
-    /// A client. Nothing is sent yet.
+    /// Creates the clients. Sends no request.
     pub(crate) fn connect(&self, timeouts: Timeouts) -> Result<ProviderClients, SiteError> {
         let refused = |error: opendal::Error| SiteError::Refused(error.to_string());
         let client = self.client()?;
@@ -145,7 +144,7 @@ impl Site {
             }
             Account::Swift(account) => {
                 transport = transport.with_keystone(Keystone::new(account.clone()));
-                // Address and token are put in when a request is sent: both may change.
+                // The endpoint and the token can change, so the transport sets them per request.
                 let swift = Swift::default()
                     .container(&self.container)
                     .endpoint(keystone::PLACEHOLDER)
@@ -176,7 +175,7 @@ impl Site {
     fn client(&self) -> Result<reqwest::Client, SiteError> {
         let mut client = reqwest::Client::builder()
             .pool_max_idle_per_host(4)
-            // Keys and tokens are for this address alone, and the library takes only some of them out.
+            // Credentials are meant for this host only, and reqwest strips only some of them on a redirect.
             .redirect(reqwest::redirect::Policy::none());
         if let Account::S3(account) = &self.account {
             if account.insecure {
@@ -189,11 +188,11 @@ impl Site {
         client.build().map_err(failed)
     }
 
-    /// Where the service is, if not where the library looks, and whether the bucket is a part of that name.
+    /// Returns the custom endpoint, if any, and whether to use virtual-hosted-style addressing.
     fn s3_address(&self, account: &S3Account) -> (Option<String>, bool) {
         let given = self.endpoint.as_ref().or(account.endpoint.as_ref());
         let endpoint = given.cloned().or_else(|| sovereign(&account.region));
-        // A certificate is not for a name with more dots than it expects.
+        // A wildcard certificate does not match a bucket name that contains dots.
         let has_name = !self.container.contains('.') && !endpoint.as_deref().is_some_and(is_ip);
         (endpoint, has_name && !account.path_style)
     }

@@ -1,5 +1,5 @@
-//! Takes credentials out of a refusal. Stores and proxies repeat the request that they refuse, and what they say goes
-//! to logs, Leases and conditions.
+//! Redacts credentials in error responses. Stores and proxies echo rejected requests, and their responses end up in
+//! logs, Leases and conditions.
 
 use std::collections::HashSet;
 
@@ -13,18 +13,18 @@ const HEADERS: [&str; 4] = [
     "x-auth-token",
 ];
 
-/// So many bytes in a row are taken for a part of a secret: it may come back cut short, or with characters escaped.
+/// Any run of this many bytes of a secret is redacted, because the echo may be truncated or escaped.
 const PART: usize = 8;
 
-/// No refusal has more to say.
-const LONGEST: usize = 64 << 10;
+/// Longer error responses are truncated.
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
-/// Those of a request.
+/// Returns the secrets in a request.
 pub(super) fn credentials<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> Vec<&'a str> {
     let values = HEADERS
         .iter()
         .filter_map(|it| headers.get(*it)?.to_str().ok());
-    // Before a token or a signature stand words that explain a refusal: the scheme, the account, the region.
+    // The scheme, account and region before the token or signature are kept, because they help explain the error.
     let values = values.filter_map(|it| it.rsplit("Signature=").next()?.rsplit([' ', ':']).next());
     let query = uri.query().unwrap_or_default().split('&');
     values
@@ -32,9 +32,9 @@ pub(super) fn credentials<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> Vec<&'a s
         .collect()
 }
 
-/// The same with asterisks.
+/// Replaces the secrets with asterisks.
 pub(super) fn without(secrets: &[&str], refusal: &[u8]) -> Bytes {
-    let refusal = &refusal[..refusal.len().min(LONGEST)];
+    let refusal = &refusal[..refusal.len().min(MAX_RESPONSE_BYTES)];
     let mut redacted = refusal.to_vec();
     for secret in secrets.iter().filter(|it| !it.is_empty()) {
         let length = secret.len().min(PART);

@@ -1,5 +1,5 @@
-//! What the refusals of the providers mean. S3, OSS and ABS say it in XML, GCS in JSON, Swift in
-//! plain words; the code is enough.
+//! Classifies error responses, mainly by error code. S3, OSS and ABS respond in XML, GCS in JSON, and Swift in plain
+//! text.
 
 use druid_core::lines::excerpt;
 use http::header::{DATE, LOCATION};
@@ -10,11 +10,11 @@ use serde::Deserialize;
 
 use crate::backup::store::ErrorKind;
 
-/// How much of what a store says is repeated, characters.
-const MOST: usize = 300;
+/// Maximum length of a quoted provider message.
+const MAX_MESSAGE_CHARS: usize = 300;
 
-/// Codes that say that an object is held by a retention policy (ABS, OSS, GCS).
-const HELD: [&str; 6] = [
+/// Error codes for an object under a retention policy or hold (ABS, OSS, GCS).
+const IMMUTABLE_CODES: [&str; 6] = [
     "BlobImmutableDueToLegalHold",
     "BlobImmutableDueToPolicy",
     "FileImmutable",
@@ -23,35 +23,36 @@ const HELD: [&str; 6] = [
     "retentionPolicyNotMet",
 ];
 
-/// Codes that say that the container is not there (S3 and OSS, ABS).
+/// Error codes for a missing container (S3 and OSS, ABS).
 const NO_CONTAINER: [&str; 2] = ["NoSuchBucket", "ContainerNotFound"];
 
-/// Codes of a 4xx that is worth another try.
-const AGAIN: [&str; 4] = [
+/// Error codes of retryable 4xx responses.
+const RETRYABLE_CODES: [&str; 4] = [
     "RequestTimeout",
     "OperationAborted",
     "SlowDown",
     "ServerBusy",
 ];
 
-/// Codes of the 5xx of S3.
-const LATE: [&str; 3] = ["InternalError", "ServiceUnavailable", "SlowDown"];
+/// S3 server errors, which can also appear in the body of a 200 response.
+const SERVER_ERROR_CODES: [&str; 3] = ["InternalError", "ServiceUnavailable", "SlowDown"];
 
-/// Whoever signs with a clock that is further off is refused, by some after 15 minutes, by others before.
-const SKEW: SignedDuration = SignedDuration::from_mins(4);
+/// Clock skew worth reporting. Some providers reject signatures at 15 minutes of skew, others earlier.
+const SKEW_THRESHOLD: SignedDuration = SignedDuration::from_mins(4);
 
-/// Why the same request may succeed when it is sent again.
+/// Returns a description of the error if it is transient.
 pub(super) fn temporary(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> Option<String> {
     let again = match status.as_u16() {
-        // 498 is what Swift says to whom it is to slow down.
+        // Swift uses 498 for rate limiting.
         408 | 425 | 429 | 498..=500 | 502 | 503 | 504 => true,
-        400..=497 => AGAIN.contains(&code(headers, body).as_str()),
+        400..=497 => RETRYABLE_CODES.contains(&code(headers, body).as_str()),
         _ => false,
     };
     again.then(|| describe(status, headers, body))
 }
 
-/// What went wrong after a 200 was begun. S3 does so at the end of an upload, which takes it a while.
+/// Returns a transient error embedded in a 200 response. S3 sends the status early when it completes a multipart
+/// upload, because that is slow.
 pub(super) fn late(
     method: &Method,
     uri: &Uri,
@@ -62,11 +63,11 @@ pub(super) fn late(
     let ends_upload =
         method == Method::POST && uri.query().is_some_and(|it| it.contains("uploadId="));
     let failed = status == StatusCode::OK && ends_upload;
-    let again = failed && LATE.contains(&code(headers, body).as_str());
+    let again = failed && SERVER_ERROR_CODES.contains(&code(headers, body).as_str());
     again.then(|| describe(status, headers, body))
 }
 
-/// What a refusal means, where it means the same whatever was asked for.
+/// Classifies the rejections whose meaning does not depend on the operation.
 pub(super) fn kind(
     status: StatusCode,
     headers: &HeaderMap,
@@ -76,7 +77,8 @@ pub(super) fn kind(
 ) -> Option<ErrorKind> {
     if let Some(elsewhere) = redirect_target(status, headers) {
         return Some(ErrorKind::Other(format!(
-            "it sends us to {elsewhere}, where no credentials go: set that address, or the region, of the store"
+            "the store redirects to {elsewhere}, and redirects are not followed to protect the credentials: correct \
+             the store's endpoint or region"
         )));
     }
     if !status.is_client_error() {
@@ -87,12 +89,12 @@ pub(super) fn kind(
     if NO_CONTAINER.contains(&code.as_str()) {
         return Some(ErrorKind::NoContainer(container.to_owned()));
     }
-    if HELD.contains(&code.as_str()) {
+    if IMMUTABLE_CODES.contains(&code.as_str()) {
         return Some(ErrorKind::Immutable(description()));
     }
     let text = String::from_utf8_lossy(body).to_ascii_lowercase();
     match status {
-        // S3 has no code of its own for an object that is locked, and MinIO no status.
+        // S3 has no dedicated error code for a locked object, and MinIO has no dedicated status.
         StatusCode::FORBIDDEN if text.contains("object lock") || text.contains("worm") => {
             Some(ErrorKind::Immutable(description()))
         }
@@ -110,8 +112,8 @@ pub(super) fn kind(
     }
 }
 
-/// Where a redirection leads, without its path: that may have a signature. Google has a 308 of its own, which leads
-/// nowhere.
+/// Returns the target of a redirect without its path, which may contain a signature. GCS also uses 308 without a
+/// target, which is not a redirect.
 fn redirect_target(status: StatusCode, headers: &HeaderMap) -> Option<String> {
     let location = headers.get(LOCATION).and_then(|it| it.to_str().ok());
     if !matches!(status.as_u16(), 301 | 302 | 303 | 307 | 308) {
@@ -130,11 +132,12 @@ fn redirect_target(status: StatusCode, headers: &HeaderMap) -> Option<String> {
     ))
 }
 
-/// That the clock here is wrong, if it is: signatures have a time, and nobody says so in plain words.
+/// Returns a hint if the local clock is skewed. Signatures contain a timestamp, but providers do not report skew
+/// clearly.
 fn skew(headers: &HeaderMap, now: Timestamp) -> Option<String> {
     let there = rfc2822::parse(headers.get(DATE)?.to_str().ok()?).ok()?;
     let ahead = now.duration_since(there.timestamp());
-    if ahead.abs() < SKEW {
+    if ahead.abs() < SKEW_THRESHOLD {
         return None;
     }
     let where_to = if ahead.is_negative() {
@@ -144,11 +147,11 @@ fn skew(headers: &HeaderMap, now: Timestamp) -> Option<String> {
     };
     let minutes = ahead.abs().as_mins();
     Some(format!(
-        "; the clock here is {minutes} minutes {where_to} that of the store: set it right"
+        "; the local clock is {minutes} minutes {where_to} the store's clock: synchronize it"
     ))
 }
 
-/// The status, and what the store says of it, on one line.
+/// Formats the status, error code and message on one line.
 fn describe(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> String {
     let code = code(headers, body);
     let message = message(body);
@@ -160,7 +163,7 @@ fn describe(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> String {
     }
     excerpt(
         &description.split_whitespace().collect::<Vec<_>>().join(" "),
-        MOST,
+        MAX_MESSAGE_CHARS,
     )
 }
 
@@ -183,7 +186,7 @@ struct JsonReason {
     reason: String,
 }
 
-/// The provider's code for it; empty if there is none.
+/// Returns the provider's error code, or an empty string.
 fn code(headers: &HeaderMap, body: &[u8]) -> String {
     if let Some(code) = headers.get("x-ms-error-code") {
         return code.to_str().unwrap_or_default().to_owned();
@@ -201,12 +204,14 @@ fn message(body: &[u8]) -> String {
     }
     let message = element(body, "Message");
     match std::str::from_utf8(body) {
-        Ok(plain) if message.is_empty() && !plain.contains('<') => excerpt(plain, MOST),
+        Ok(plain) if message.is_empty() && !plain.contains('<') => {
+            excerpt(plain, MAX_MESSAGE_CHARS)
+        }
         _ => message,
     }
 }
 
-/// The text of the first such element of an XML document, as it stands there.
+/// Returns the raw text of the first XML element with this name.
 pub(super) fn element(body: &[u8], name: &str) -> String {
     let text = String::from_utf8_lossy(body);
     let after = text.split_once(&format!("<{name}>")).map(|(_, it)| it);
@@ -262,7 +267,7 @@ mod tests {
         let Some(ErrorKind::Denied(description)) = kind_of(401, long.as_bytes()) else {
             panic!();
         };
-        assert_eq!(description.len(), MOST);
+        assert_eq!(description.len(), MAX_MESSAGE_CHARS);
     }
 
     #[test]
@@ -301,11 +306,11 @@ mod tests {
             ("2026-01-03T10:02:00Z", "403 Forbidden"),
             (
                 "2026-01-03T10:20:00Z",
-                "the clock here is 20 minutes ahead of",
+                "the local clock is 20 minutes ahead of",
             ),
             (
                 "2026-01-03T08:00:00Z",
-                "the clock here is 120 minutes behind",
+                "the local clock is 120 minutes behind",
             ),
         ] {
             let kind = kind(
@@ -347,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_can_succeed_later_is_tried_again() {
+    fn only_transient_errors_are_retried() {
         let again = |status: u16, body: &[u8]| {
             temporary(
                 StatusCode::from_u16(status).unwrap(),

@@ -1,9 +1,7 @@
-//! What providers say of objects and the library does not hand on: it is recorded from the response
-//! itself.
+//! Captures object metadata that opendal does not expose, directly from the HTTP responses.
 //!
-//! Until when an object is kept: S3 and Azure have a header (of `HeadObject` and Get Blob Properties), Google
-//! a field of the object's resource. Whether it is marked as not to be restored from: Google has that in its
-//! listings.
+//! S3 and Azure report the end of the retention period in a header (`HeadObject`, Get Blob Properties), and GCS in a
+//! field of the object resource. GCS also reports the exclude marker in its listings.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,14 +17,12 @@ use crate::backup::store::ErrorKind;
 /// With the value `true`, etcd-backup-restore leaves a snapshot out of a restore.
 pub(super) const EXCLUDE: &str = "x-etcd-snapshot-exclude";
 
-/// What responses said besides their content.
 #[derive(Debug, Default)]
 pub(super) struct ResponseMetadata {
-    /// Until when the object is kept.
+    /// The end of the object's retention period.
     pub(super) until: Option<Timestamp>,
-    /// The keys of those that are not to be restored from.
+    /// Keys that are excluded from restores.
     pub(super) excluded: BTreeSet<String>,
-    /// The pages that were asked for.
     pages: Pages,
     /// The address of the bucket or container that was listed.
     pub(super) listed: Option<String>,
@@ -36,7 +32,7 @@ tokio::task_local! {
     static NOTED: RefCell<ResponseMetadata>;
 }
 
-/// The result of a request, with the metadata of its responses.
+/// Runs a request and returns its result with the metadata of its responses.
 pub(super) async fn recording<T>(question: impl Future<Output = T>) -> (T, ResponseMetadata) {
     let noted = NOTED.scope(RefCell::default(), async {
         let answer = question.await;
@@ -45,7 +41,7 @@ pub(super) async fn recording<T>(question: impl Future<Output = T>) -> (T, Respo
     noted.await
 }
 
-/// Looks at a request before it is sent.
+/// Records a request before it is sent, and checks for endless pagination.
 pub(super) fn ask(method: &Method, uri: &Uri) -> Result<(), ErrorKind> {
     let asked = NOTED.try_with(|noted| {
         let mut noted = noted.borrow_mut();
@@ -54,7 +50,7 @@ pub(super) fn ask(method: &Method, uri: &Uri) -> Result<(), ErrorKind> {
         noted.listed = Some(address.trim_end_matches('/').to_owned());
         noted.pages.ask(method, uri)
     });
-    // That nobody wants to know is all that can fail.
+    // `try_with` fails only outside `recording`.
     asked.unwrap_or(Ok(()))
 }
 
@@ -65,7 +61,7 @@ pub(super) fn record(headers: &HeaderMap, body: &[u8]) {
         noted.until = until(headers, body);
         noted.excluded.extend(excluded(body));
     };
-    // That nobody wants to know is all that can fail.
+    // `try_with` fails only outside `recording`.
     let _ = NOTED.try_with(note);
 }
 
@@ -113,7 +109,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_provider_says_it_in_its_own_way() {
+    async fn retention_end_is_parsed_for_each_provider() {
         let at: Timestamp = "2026-01-03T10:00:00Z".parse().unwrap();
         let s3 = headers(
             "x-amz-object-lock-retain-until-date",

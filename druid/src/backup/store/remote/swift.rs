@@ -1,7 +1,6 @@
-//! Deleting from Swift. A large object is there a list of segments, which are objects themselves: a
-//! plain deletion takes the list and leaves the segments, which nobody sees and somebody pays for.
-//! With `multipart-manifest=delete` the segments go first ("Static Large Objects" in Swift's
-//! documentation of large objects); of an object that is no such list it does nothing.
+//! Deletes objects from Swift. A static large object is a manifest of segments, which are objects themselves. A plain
+//! deletion removes only the manifest and leaves segments that are still billed. `multipart-manifest=delete` removes
+//! the segments first, but has no effect on ordinary objects (see "Static Large Objects" in the Swift documentation).
 
 use http::{Method, Request, Response, StatusCode};
 use opendal::Buffer;
@@ -11,7 +10,7 @@ use super::http::Transport;
 use super::keystone::PLACEHOLDER;
 use crate::backup::store::ErrorKind;
 
-/// Says that an object is a list of segments.
+/// The header that identifies a manifest.
 const IS_LIST: &str = "x-static-large-object";
 
 #[derive(Clone, Debug)]
@@ -21,7 +20,7 @@ pub(crate) struct Deletes {
 }
 
 impl Deletes {
-    /// In a container, with the requests of a transport that knows where it is.
+    /// Requires a transport that resolves the endpoint through Keystone.
     pub(crate) fn new(transport: Transport, container: String) -> Self {
         Self {
             transport,
@@ -29,7 +28,7 @@ impl Deletes {
         }
     }
 
-    /// An object, with its segments if it has any. That there is none is no error.
+    /// Deletes an object and its segments. A missing object is not an error.
     pub(crate) async fn delete(&self, key: &str) -> Result<(), ErrorKind> {
         let found = self.ask(Method::HEAD, key, "").await?;
         let is_list = found.headers().get(IS_LIST);
@@ -47,7 +46,7 @@ impl Deletes {
             StatusCode::NOT_FOUND => Ok(()),
             status if status.is_success() && is_list => outcome(answer.body()),
             status if status.is_success() => Ok(()),
-            status => Err(ErrorKind::Other(format!("the store answered {status}"))),
+            status => Err(ErrorKind::Other(format!("the store returned {status}"))),
         }
     }
 
@@ -68,7 +67,7 @@ impl Deletes {
     }
 }
 
-/// How the deletion of many went. The status of the answer was sent before that was known.
+/// The result of a bulk deletion. Swift sends the HTTP status before the result is known.
 #[derive(Deserialize)]
 struct Outcome {
     #[serde(rename = "Response Status")]
@@ -78,13 +77,14 @@ struct Outcome {
 }
 
 fn outcome(body: &[u8]) -> Result<(), ErrorKind> {
-    let outcome: Outcome = serde_json::from_slice(body)
-        .map_err(|error| ErrorKind::Other(format!("what Swift says of a deletion: {error}")))?;
+    let outcome: Outcome = serde_json::from_slice(body).map_err(|error| {
+        ErrorKind::Other(format!("invalid deletion response from Swift: {error}"))
+    })?;
     if let Some((object, why)) = outcome.errors.first() {
         let why = why.lines().next().unwrap_or_default();
         return Err(ErrorKind::Other(format!("{object}: {why}")));
     }
-    // Segments that were gone already leave it at "200 OK".
+    // The status is also "200 OK" if some segments were already deleted.
     if outcome.status.starts_with("200") {
         return Ok(());
     }

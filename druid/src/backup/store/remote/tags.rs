@@ -1,6 +1,5 @@
-//! Which objects somebody has marked as not to be restored from, where that is a tag: at S3 and at Azure. The
-//! library asks for no tags, so these requests are made here. Google has the mark in its listings. What else is
-//! asked with the credentials and not by the library goes the same way.
+//! Signed requests that opendal does not support: reading the exclude tag on S3 and Azure, and listing buckets. GCS
+//! reports the exclude marker in its listings instead.
 
 use std::collections::BTreeSet;
 
@@ -17,10 +16,10 @@ use super::refused::element;
 use super::response_metadata::EXCLUDE;
 use crate::backup::store::ErrorKind;
 
-/// Azure has tags since an earlier one, and the library asks in this one.
-const AZURE: &str = "2022-11-02";
+/// The same API version as opendal uses. It supports tags.
+const AZURE_API_VERSION: &str = "2022-11-02";
 
-/// Asks for tags.
+/// A client for tag requests.
 #[derive(Clone, Debug)]
 pub(crate) struct Tags {
     transport: Transport,
@@ -34,7 +33,6 @@ enum Signing {
 }
 
 impl Tags {
-    /// Of a bucket of S3.
     pub(crate) fn of_s3(
         transport: &Transport,
         login: impl ProvideCredential<Credential = reqsign_aws_v4::Credential>,
@@ -47,7 +45,6 @@ impl Tags {
         }
     }
 
-    /// Of a container of Azure.
     pub(crate) fn of_azure(
         transport: &Transport,
         login: impl ProvideCredential<Credential = reqsign_azure_storage::Credential>,
@@ -59,7 +56,7 @@ impl Tags {
         }
     }
 
-    /// Whether a version of an object of S3 is marked. `bucket`: its address.
+    /// Returns whether a version of an S3 object has the exclude tag. `bucket` is the bucket URL.
     pub(super) async fn is_marked(
         &self,
         bucket: &str,
@@ -75,7 +72,7 @@ impl Tags {
         Ok(has_mark(&tags))
     }
 
-    /// The keys with a prefix that are marked at Azure. `container`: its address.
+    /// Returns the Azure blobs under `prefix` that have the exclude tag. `container` is the container URL.
     pub(super) async fn marked(
         &self,
         container: &str,
@@ -93,8 +90,8 @@ impl Tags {
             pages.ask(&Method::GET, &page.parse::<Uri>().map_err(bad)?)?;
             let listed = self.get(&page).await?;
             let blobs = listed.split("<Blob>").skip(1).filter(|it| has_mark(it));
-            marked.extend(blobs.map(|it| plain(&element(it.as_bytes(), "Name"))));
-            let next = plain(&element(listed.as_bytes(), "NextMarker"));
+            marked.extend(blobs.map(|it| unescape(&element(it.as_bytes(), "Name"))));
+            let next = unescape(&element(listed.as_bytes(), "NextMarker"));
             if next.is_empty() {
                 return Ok(marked);
             }
@@ -102,7 +99,7 @@ impl Tags {
         }
     }
 
-    /// All buckets, or containers, that the credentials see, below the address of an account.
+    /// Lists the buckets or containers that the credentials can see at a service URL.
     pub(super) async fn buckets(&self, account: &str) -> Result<String, ErrorKind> {
         match &self.signer {
             Signing::S3(_) => self.get(&format!("{account}/")).await,
@@ -117,7 +114,7 @@ impl Tags {
         let signed = match &self.signer {
             Signing::S3(signer) => signer.sign(&mut parts, None).await,
             Signing::Azure(signer) => {
-                let version = HeaderValue::from_static(AZURE);
+                let version = HeaderValue::from_static(AZURE_API_VERSION);
                 parts.headers.insert("x-ms-version", version);
                 signer.sign(&mut parts, None).await
             }
@@ -128,7 +125,7 @@ impl Tags {
         let answer = self.transport.send(&request).await?;
         let status = answer.status();
         if !status.is_success() {
-            return Err(ErrorKind::Other(format!("the store answered {status}")));
+            return Err(ErrorKind::Other(format!("the store returned {status}")));
         }
         Ok(String::from_utf8_lossy(answer.body()).into_owned())
     }
@@ -141,7 +138,7 @@ fn context(transport: &Transport) -> Context {
         .with_env(OsEnv)
 }
 
-/// Whether one of the tags in a piece of XML is the mark.
+/// Returns whether an XML fragment contains the exclude tag.
 fn has_mark(xml: &str) -> bool {
     xml.split("<Tag>").skip(1).any(|tag| {
         let [key, value] = ["Key", "Value"].map(|it| element(tag.as_bytes(), it));
@@ -149,8 +146,8 @@ fn has_mark(xml: &str) -> bool {
     })
 }
 
-/// The text that XML stands for.
-fn plain(xml: &str) -> String {
+/// Resolves the predefined XML entities.
+fn unescape(xml: &str) -> String {
     let signs = [
         ("&lt;", "<"),
         ("&gt;", ">"),

@@ -1,4 +1,4 @@
-//! The version of each object of a bucket that counts, as the last listing had it.
+//! Caches the oldest version of each object from the most recent listing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -6,36 +6,35 @@ use std::time::{Duration, Instant};
 
 use druid_core::backup::versions::Version;
 
-/// After a refusal, versions are asked for again when so much time has passed: a right may be given back.
-const AGAIN: Duration = Duration::from_mins(5);
+/// A refused version listing is retried after this time, because permissions may be restored.
+const RETRY_INTERVAL: Duration = Duration::from_mins(5);
 
-/// What a bucket is known to do with what is written over, or deleted.
 #[derive(Debug, Default)]
 pub(crate) struct Versions(Mutex<Bucket>);
 
 #[derive(Debug, Default)]
 struct Bucket {
-    /// When it last refused to list versions.
+    /// When a version listing was last refused.
     refused: Option<Instant>,
-    /// Those that have names. They count after a refusal, too.
+    /// Version IDs by key. They remain in use after a refusal.
     known: BTreeMap<String, String>,
-    /// The objects that somebody has deleted, and whose versions are still there.
+    /// Objects that have a delete marker.
     hidden: BTreeSet<String>,
 }
 
 impl Versions {
-    /// Whether it is worth asking for versions.
+    /// Returns whether a version listing should be attempted.
     pub(crate) fn may_be_listed(&self, now: Instant) -> bool {
         let refused = self.bucket().refused;
-        refused.is_none_or(|at| now.duration_since(at) >= AGAIN)
+        refused.is_none_or(|at| now.duration_since(at) >= RETRY_INTERVAL)
     }
 
-    /// It does not list them now. Whether that is news.
-    pub(crate) fn are_not_listed(&self, now: Instant) -> bool {
+    /// Records a refusal. Returns whether it is the first since the last successful listing.
+    pub(crate) fn record_refusal(&self, now: Instant) -> bool {
         self.bucket().refused.replace(now).is_none()
     }
 
-    /// Those of the objects with a prefix are these; `hidden` are those that somebody has deleted.
+    /// Replaces the cached versions under `prefix`. `hidden` are the objects with a delete marker.
     pub(crate) fn listed(
         &self,
         prefix: &str,
@@ -52,12 +51,12 @@ impl Versions {
         bucket.hidden.extend(hidden);
     }
 
-    /// Whether somebody has deleted an object whose versions are still there.
+    /// Returns whether an object has a delete marker.
     pub(crate) fn is_hidden(&self, key: &str) -> bool {
         self.bucket().hidden.contains(key)
     }
 
-    /// The version of an object that counts, if it has a name.
+    /// Returns the ID of the object's oldest version, if it is versioned.
     pub(crate) fn of(&self, key: &str) -> Option<String> {
         self.bucket().known.get(key).cloned()
     }
@@ -75,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_drops_no_protection_and_is_no_last_word() {
+    fn refusal_keeps_known_versions_and_is_retried() {
         let versions = Versions::default();
         let version = Version {
             key: "p/a".to_owned(),
@@ -86,12 +85,12 @@ mod tests {
         versions.listed("p/", &oldest([version]), BTreeSet::new());
         let now = Instant::now();
         assert!(versions.may_be_listed(now));
-        assert!(versions.are_not_listed(now));
+        assert!(versions.record_refusal(now));
         assert!(!versions.may_be_listed(now));
         assert_eq!(versions.of("p/a").as_deref(), Some("genuine"));
-        let later = now + AGAIN;
+        let later = now + RETRY_INTERVAL;
         assert!(versions.may_be_listed(later));
-        assert!(!versions.are_not_listed(later), "it is known");
+        assert!(!versions.record_refusal(later), "it is known");
         versions.listed("p/", &BTreeMap::new(), BTreeSet::new());
         assert!(versions.may_be_listed(later));
         assert_eq!(versions.of("p/a"), None);
