@@ -1,13 +1,12 @@
-//! What the two programs of a member decide: the one that starts etcd, and the one beside it that
-//! looks after its data. They are compatible with etcd-wrapper and etcd-backup-restore.
+//! The decisions of the two processes in a member pod: `druid start-etcd`, which runs etcd, and the sidecar, which
+//! manages its data. They are compatible with etcd-wrapper and etcd-backup-restore.
 //!
-//! Reading order: [`argv`] (command lines as Go takes them), [`handshake`] (when may etcd start),
-//! [`initialize`] (**with which data**: go on, restore, join, begin, wait or ask a person),
-//! [`config`] (what is it started with), [`membership`] (what a member list says of this member),
-//! [`history`] (whether the other members ever ran), [`caller`] (who may have something changed),
-//! [`marker`] (was it stopped in good order), [`lease`], [`recovery`] (what it is told when
-//! quorum is lost), [`relay`] (calls through the Lease),
-//! [`snapshot`] (how an object is told over HTTP), [`member`] (how a member is), [`metrics`].
+//! Start with [`initialize`], which decides with which data a member starts. Related modules:
+//! - Its inputs: [`membership`] (the member list), [`history`] (whether the peers have run), [`marker`] (clean
+//!   shutdown) and [`recovery`] (orders after quorum loss).
+//! - Starting etcd: [`argv`] (Go-style flags), [`handshake`] (when etcd may start) and [`config`].
+//! - Communication with the operator: [`lease`] and [`relay`] (calls through the Lease).
+//! - The HTTP API: [`caller`] (authorization), [`snapshot`], [`member`] and [`metrics`].
 
 pub mod argv;
 pub mod caller;

@@ -1,6 +1,7 @@
-//! `druid server`: looks after the data of one etcd member. Checks it before etcd starts and gives etcd
-//! its configuration, follows who leads, defragments, tells the operator through leases, serves
-//! numbers. Compatible with etcd-backup-restore.
+//! `druid server`: the sidecar of one etcd member, compatible with etcd-backup-restore.
+//!
+//! Before etcd starts, the sidecar prepares the data directory and renders the configuration. While etcd runs, it
+//! tracks leadership, takes snapshots, defragments, renews the Leases and exposes metrics.
 
 mod api;
 mod api_server;
@@ -67,17 +68,16 @@ use mounted::{MountedError, Source};
 use parts::Snapshots;
 use stored::StoredError;
 
-/// How long the last delta may take; a pod is given 30 s in all.
-const FLUSH: Duration = Duration::from_secs(24);
-/// When it is no longer waited for.
-const FLUSHED: Duration = Duration::from_secs(26);
-/// How long the leases may take to tell of it.
+/// The timeout of the final delta snapshot. The pod's termination grace period is 30 s.
+const FINAL_DELTA_TIMEOUT: Duration = Duration::from_secs(24);
+/// How long the shutdown waits for the snapshotter to exit.
+const SNAPSHOTTER_STOP_TIMEOUT: Duration = Duration::from_secs(26);
+/// How long the shutdown waits for the final update of the snapshot Leases.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// So much longer a delegated snapshot is waited for than its sidecar waits.
-const GRACE: Duration = Duration::from_secs(10);
+/// A forwarded snapshot request gets this much more time than the snapshot itself.
+const FORWARDING_MARGIN: Duration = Duration::from_secs(10);
 
-/// Why the server does not start.
 #[derive(Debug, Error)]
 pub(crate) enum ServerError {
     #[error(transparent)]
@@ -92,17 +92,17 @@ pub(crate) enum ServerError {
     Stored(#[from] StoredError),
     #[error(transparent)]
     Mounted(#[from] MountedError),
-    #[error("the Kubernetes API: {0}")]
+    #[error("cannot configure the Kubernetes API client: {0}")]
     Api(#[from] ApiError),
     #[error("--server-port {port}: {source}")]
     Listen { port: u16, source: std::io::Error },
-    #[error("{flag} must be longer than 1 s")]
+    #[error("{flag} must be at least 1s")]
     TooShort { flag: &'static str },
-    #[error("signals cannot be received: {0}")]
+    #[error("cannot install signal handlers: {0}")]
     Signals(std::io::Error),
 }
 
-/// The command line, or what the file says that `--config-file` names: it takes the place of all flags.
+/// Returns the effective command line. With `--config-file`, the file replaces all other flags.
 pub(crate) fn argv(all: Vec<OsString>) -> Result<Vec<OsString>, String> {
     let mut words = all.iter().skip_while(|it| !is_config_file(it));
     let Some(flag) = words.next() else {
@@ -111,7 +111,7 @@ pub(crate) fn argv(all: Vec<OsString>) -> Result<Vec<OsString>, String> {
     let (_, path) = flag.to_str().and_then(|it| it.split_once('=')).unzip();
     let path = path.map(PathBuf::from);
     let path = path.or_else(|| words.next().map(PathBuf::from));
-    let path = path.ok_or("--config-file names no file")?;
+    let path = path.ok_or("--config-file requires a path")?;
     let failed = |why: String| format!("--config-file {}: {why}", path.display());
     let text = crate::text::read(&path).map_err(|error| failed(error.to_string()))?;
     let file = crate::text::yaml(&text).map_err(failed)?;
@@ -119,7 +119,7 @@ pub(crate) fn argv(all: Vec<OsString>) -> Result<Vec<OsString>, String> {
     if !found.unknown.is_empty() {
         let unknown = found.unknown.join(", ");
         crate::logging::start_logrus();
-        let warning = failed(format!("nobody knows {unknown}, which has no effect"));
+        let warning = failed(format!("ignoring unknown keys: {unknown}"));
         tracing::warn!("{warning}");
     }
     let flags = found.flags.into_iter().map(OsString::from);
@@ -131,7 +131,7 @@ fn is_config_file(word: &OsString) -> bool {
     word == "--config-file" || word.starts_with("--config-file=")
 }
 
-/// Runs until it is told to stop.
+/// Runs `druid server` until SIGTERM or SIGINT.
 pub(crate) async fn run(args: Args, ignored: Vec<String>) -> ExitCode {
     crate::logging::start_logrus();
     for flag in ignored {
@@ -141,27 +141,27 @@ pub(crate) async fn run(args: Args, ignored: Vec<String>) -> ExitCode {
     match serve(&args).await {
         Ok(code) => code,
         Err(error) => {
-            tracing::error!(%error, "the server does not run");
+            tracing::error!(%error, "sidecar failed to start");
             ExitCode::FAILURE
         }
     }
 }
 
-/// Brings the data in order once, as it is done before etcd starts.
+/// Runs `druid initialize`: a single initialization, without the HTTP server.
 pub(crate) async fn initialize(args: InitializeArgs) -> ExitCode {
     crate::logging::start_logrus();
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o077));
-    match initialized(&args).await {
+    match initialize_once(&args).await {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
-            tracing::error!(%error, "nothing was done");
+            tracing::error!(%error, "initialization failed to start");
             ExitCode::FAILURE
         }
     }
 }
 
-async fn initialized(args: &InitializeArgs) -> Result<bool, ServerError> {
+async fn initialize_once(args: &InitializeArgs) -> Result<bool, ServerError> {
     let environment = Environment::read();
     let source = environment.source();
     let keys = json!({
@@ -194,10 +194,9 @@ async fn initialized(args: &InitializeArgs) -> Result<bool, ServerError> {
     }
 }
 
-/// Between two checks whether the data is in order.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Runs until it is told to stop. Dropped before, all of it ends.
+/// Serves until SIGTERM or SIGINT. Dropping the future stops the sidecar's tasks.
 pub(crate) async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
     check(args)?;
     let schedule = Schedule::parse(&args.defragmentation_schedule)?;
@@ -230,7 +229,7 @@ pub(crate) async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
     };
     tasks.spawn(follow.run(sender, stopped.clone()));
     shared.start(args, schedule, &mut tasks);
-    let telling = shared.report_snapshots(args, snapshots.as_ref());
+    let lease_updates = shared.report_snapshots(args, snapshots.as_ref());
     let api = shared.api(delegate, initialization, snapshots.clone(), refresh);
     let api = Arc::new(api);
     if args.enable_member_lease_renewal {
@@ -242,23 +241,25 @@ pub(crate) async fn serve(args: &Args) -> Result<ExitCode, ServerError> {
     if let Some(snapshots) = snapshots {
         flush(snapshots.as_ref()).await;
     }
-    if let Some(telling) = telling
-        && tokio::time::timeout(REPORT_TIMEOUT, telling).await.is_err()
+    if let Some(lease_updates) = lease_updates
+        && tokio::time::timeout(REPORT_TIMEOUT, lease_updates)
+            .await
+            .is_err()
     {
-        tracing::warn!("the leases of snapshots do not say what was taken last");
+        tracing::warn!("final update of the snapshot Leases timed out");
     }
     tasks.abort_all();
     let _ = server.await;
     Ok(ExitCode::SUCCESS)
 }
 
-/// What it takes to bring a member's data in order.
+/// The components that both `druid server` and `druid initialize` require.
 struct Prepared {
     shared: Shared,
     delegate: Arc<Delegate>,
     initialization: Arc<Initialization>,
     snapshots: Option<Arc<dyn Snapshots>>,
-    /// Who leads is told here.
+    /// Publishes the role of the local member.
     sender: watch::Sender<Leadership>,
 }
 
@@ -284,10 +285,10 @@ impl Prepared {
             port: args.server_port,
             certificate: args.server_cert.clone(),
             own: args.sidecar_cert.clone().zip(args.sidecar_key.clone()),
-            deadline: stored::full_deadline(args) + GRACE,
+            deadline: stored::full_deadline(args) + FORWARDING_MARGIN,
         });
         let dir = DataDir::new(&args.data_dir)?;
-        let stored = stored::open(args, &shared, dir.clone(), FLUSH, tasks)?;
+        let stored = stored::open(args, &shared, dir.clone(), FINAL_DELTA_TIMEOUT, tasks)?;
         let initialization = Arc::new(Initialization::new(Parts {
             source: shared.source.clone(),
             clients: Arc::clone(&shared.clients),
@@ -309,7 +310,7 @@ impl Prepared {
     }
 }
 
-/// What the parts have in common.
+/// State that the sidecar's tasks share.
 #[derive(Clone, Debug)]
 struct Shared {
     source: Source,
@@ -341,7 +342,7 @@ impl Shared {
         }
     }
 
-    /// What goes on beside the answers.
+    /// Spawns the background tasks.
     fn start(&self, args: &Args, schedule: Schedule, tasks: &mut JoinSet<()>) {
         let clients = || Arc::clone(&self.clients);
         let defragmenter = Defragmenter {
@@ -374,7 +375,7 @@ impl Shared {
         }
     }
 
-    /// Ends once nobody takes snapshots any more and the last is told.
+    /// Spawns the task that updates the snapshot Leases. It ends after reporting the final snapshot.
     fn report_snapshots(
         &self,
         args: &Args,
@@ -403,13 +404,13 @@ fn certificates(args: &Args) -> Result<Option<Certificates>, CertificateError> {
 }
 
 async fn flush(snapshots: &dyn Snapshots) {
-    let finished = tokio::time::timeout(FLUSHED, snapshots.finish()).await;
+    let finished = tokio::time::timeout(SNAPSHOTTER_STOP_TIMEOUT, snapshots.finish()).await;
     if finished.is_err() {
-        tracing::error!("what was not in the store yet did not get there in time");
+        tracing::error!("final delta snapshot timed out; the latest revisions are not backed up");
     }
 }
 
-/// The first signal ends it in order, the second at once.
+/// Waits for the first signal, which starts a graceful shutdown. A second signal exits immediately.
 async fn until_stopped(stop: &watch::Sender<bool>) -> Result<(), ServerError> {
     let mut terminate = signal(SignalKind::terminate()).map_err(ServerError::Signals)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(ServerError::Signals)?;
@@ -417,7 +418,7 @@ async fn until_stopped(stop: &watch::Sender<bool>) -> Result<(), ServerError> {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
     }
-    tracing::info!("asked to stop");
+    tracing::info!("shutdown requested");
     stop.send_replace(true);
     tokio::spawn(async move {
         tokio::select! {
@@ -447,7 +448,7 @@ fn check(args: &Args) -> Result<(), ServerError> {
     Ok(())
 }
 
-/// The local member, and the cluster: by flag, or by the mounted configuration.
+/// Creates the etcd clients. The cluster endpoints default to those in the mounted configuration.
 fn clients(args: &Args, source: &Source) -> Result<Clients, ClientsError> {
     let parse = |flag, url: &String| -> Result<Endpoint, ClientsError> {
         url.parse()
@@ -478,12 +479,12 @@ fn clients(args: &Args, source: &Source) -> Result<Clients, ClientsError> {
     Clients::new(local, service, tls, login)
 }
 
-/// The leases that the environment gives us, for commands too.
+/// Creates a Lease client from the environment, for commands other than `server`.
 pub(crate) fn leases() -> Result<Leases, ApiError> {
     Ok(Leases::new(Environment::read().api_server()?))
 }
 
-/// What is not given by flags.
+/// The settings from environment variables.
 #[derive(Debug)]
 struct Environment {
     etcd_conf: Option<PathBuf>,
@@ -505,7 +506,7 @@ impl Environment {
         }
     }
 
-    /// The configuration of etcd.
+    /// Returns the source of the etcd configuration.
     fn source(&self) -> Source {
         let (path, pod) = (self.etcd_conf.clone(), self.pod.clone());
         Source::new(path, pod, self.peer_service.clone())
@@ -519,12 +520,12 @@ impl Environment {
 
     fn api_server(&self) -> Result<Option<ApiServer>, ApiError> {
         let (Some(namespace), Some(_)) = (self.namespace.clone(), &self.pod) else {
-            tracing::info!("no leases are kept: POD_NAME or POD_NAMESPACE is not set");
+            tracing::info!("Leases are disabled: POD_NAME or POD_NAMESPACE is not set");
             return Ok(None);
         };
         let found = ApiServer::find(self.kubeconfig.clone(), namespace)?;
         if found.is_none() {
-            tracing::info!("no leases are kept: there is no API server (set KUBECONFIG)");
+            tracing::info!("Leases are disabled: no API server is configured (set KUBECONFIG)");
         }
         Ok(found)
     }

@@ -1,4 +1,4 @@
-//! `druid server`, mostly beside `druid start-etcd` and genuine etcd.
+//! Tests of `druid server`, mostly together with `druid start-etcd` and real etcd.
 
 mod initialization;
 mod leases;
@@ -45,7 +45,7 @@ fn three_members_without_data_are_given_their_configuration_within_three_seconds
         let mut pods = Pods::new(release, 3);
         let began = Instant::now();
         pods.members.iter_mut().for_each(Pod::start);
-        let reported = |it: &Pod| it.log("etcd").contains("the configuration is here");
+        let reported = |it: &Pod| it.log("etcd").contains("configuration received");
         let given = time("all have it", || pods.members.iter().all(reported));
         pods.members.iter().for_each(Pod::await_ready);
         let ready = began.elapsed();
@@ -94,7 +94,7 @@ fn the_paths_answer_as_etcd_backup_restore_does() {
     );
     assert_eq!(member.ask("/initialization/status").body, "New");
     assert_eq!(member.initialise("full"), "Successful");
-    // Whoever reads it takes nothing away.
+    // Reading the status does not reset it.
     assert_eq!(member.ask("/initialization/status").body, "Successful");
     assert_eq!(member.initialise("sanity"), "Successful");
     for path in [
@@ -135,14 +135,14 @@ fn the_paths_answer_as_etcd_backup_restore_does() {
     assert_eq!(listed.len(), 1, "{listed:?}");
     until("it leads", || member.leads());
     assert_eq!(member.ask("/healthz").body, "{\"health\":true}");
-    // etcd was started with the result: it is used up.
+    // Starting etcd resets the result.
     assert_eq!(member.ask("/initialization/status").body, "New");
     assert_eq!(member.ask("/backup/healthz").status, 200);
-    // Looking at data that etcd has open fails, and does no harm.
+    // Initialization fails harmlessly while etcd holds the database lock.
     assert_eq!(member.initialise("full"), "Failed");
     assert!(member.log("server").contains("another process holds"));
     assert!(member.is_ready());
-    // One that hangs is silent, too, and its sidecar is not.
+    // The sidecar still responds while its member hangs.
     let etcd = Pid::from_raw(member.etcd_pid());
     kill(etcd, Signal::SIGSTOP).unwrap();
     until("each of its threads has stopped", || is_stopped(etcd));
@@ -162,7 +162,7 @@ fn is_stopped(process: Pid) -> bool {
     })
 }
 
-/// What the sidecar says of its member.
+/// Returns the member status that the sidecar reports.
 fn said_of(member: &Pod) -> ClusterState {
     let reply = member.ask("/member");
     let reported = parse_answer(reply.status, reply.body.as_bytes()).unwrap();
@@ -180,7 +180,7 @@ fn is_silent(member: &Pod) {
 }
 
 #[test]
-fn who_leads_is_answered_at_once_after_a_hand_over() {
+fn leadership_is_reported_immediately_after_a_transfer() {
     let mut pods = Pods::new(V3_5_27, 2);
     pods.mounted["enable-grpc-gateway"] = json!(true);
     pods.write_mounted();
@@ -222,7 +222,7 @@ fn the_configuration_is_that_of_this_member_alone() {
     assert_eq!(config_line(member, "initial-cluster-state"), "new");
     assert_eq!(config_line(member, "quota-backend-bytes"), "8589934592");
     assert_eq!(config_line(member, "initial-cluster").split(',').count(), 3);
-    // It is read when it is asked for: a platform changes it while we run.
+    // The file is read on every request, because it can change at runtime.
     pods.mounted["advertise-client-urls"]
         .as_object_mut()
         .unwrap()
@@ -238,7 +238,7 @@ fn the_configuration_is_that_of_this_member_alone() {
 }
 
 #[test]
-fn another_s_volume_is_refused_and_left_as_it_is() {
+fn foreign_volume_is_refused_and_left_unchanged() {
     let mut pods = Pods::new(V3_5_27, 1);
     let member = &mut pods.members[0];
     let guard = member.home.join("data/safe_guard");
@@ -282,7 +282,9 @@ fn a_member_that_lost_its_data_joins_again_and_votes_again() {
         let log = member.log("server");
         assert!(log.contains("action=Rejoin"), "{log}");
         until("it votes", || {
-            member.log("server").contains("this learner may vote now")
+            member
+                .log("server")
+                .contains("learner promoted to voting member")
         });
         until("it says so", || {
             get(member.sidecar, "/metrics")
@@ -311,7 +313,7 @@ fn a_cluster_grows_by_learners_that_get_a_vote() {
         until("it votes", || {
             pods.members[index]
                 .log("server")
-                .contains("this learner may vote now")
+                .contains("learner promoted to voting member")
         });
     }
     // The first sidecar started with a configuration of one member.
@@ -336,7 +338,7 @@ fn a_member_with_data_does_not_wait_for_a_majority_that_is_gone() {
     for member in &mut pods.members {
         member.etcd_ended();
     }
-    // One comes back alone, and hangs for want of a majority; the next must not wait for it.
+    // The first member blocks without quorum. The second must not wait for it.
     pods.members[0].start_etcd();
     until("the first runs", || {
         pods.members[0]
@@ -366,14 +368,14 @@ fn peer_urls_that_differ_from_the_configuration_are_corrected() {
     until("they are corrected", || {
         member
             .log("server")
-            .contains("start etcd again, so that it listens")
+            .contains("restart etcd so that it listens")
     });
     let members = get(member.peer, "/members").unwrap().body;
     assert!(members.contains("http://127.0.0.1:9\""), "{members}");
 }
 
 #[test]
-fn a_server_ends_at_once_when_it_is_asked_to() {
+fn sidecar_exits_promptly_on_a_signal() {
     let mut pods = Pods::new(V3_5_27, 1);
     let member = &mut pods.members[0];
     member.start_server();
@@ -388,7 +390,7 @@ fn a_server_ends_at_once_when_it_is_asked_to() {
     assert!(took < Duration::from_secs(2), "{took:?}");
 }
 
-/// What the operator passes, but for the store.
+/// The operator's flags, except those of the backup store.
 #[test]
 fn the_operator_s_command_line_is_accepted() {
     let dir = tempfile::tempdir().unwrap();
@@ -440,7 +442,7 @@ fn the_operator_s_command_line_is_accepted() {
     let log = fs::read_to_string(dir.path().join("log")).unwrap();
     for reported in [
         "--auto-compaction-mode has no effect",
-        "no leases are kept: POD_NAME",
+        "Leases are disabled: POD_NAME",
     ] {
         assert!(log.contains(reported), "{log}");
     }
@@ -448,7 +450,7 @@ fn the_operator_s_command_line_is_accepted() {
 }
 
 #[test]
-fn a_command_line_that_makes_no_sense_is_refused_with_the_flag() {
+fn invalid_flag_is_named_in_the_error() {
     for (arg, says) in [
         (
             "--defragmentation-schedule=never",

@@ -1,5 +1,4 @@
-//! `druid server` with a store, beside `druid start-etcd` with genuine etcd: what was acknowledged and
-//! covered comes back.
+//! Backup and restore through `druid server`, with `druid start-etcd` and real etcd.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -35,7 +34,7 @@ fn moved_aside(member: &Pod) -> Vec<PathBuf> {
 }
 
 #[test]
-fn what_is_covered_comes_back_after_the_volume_is_lost() {
+fn backup_is_restored_after_the_volume_is_lost() {
     for release in [V3_4_34, V3_5_27] {
         let mut pods = with_store(release, &[]);
         let member = &mut pods.members[0];
@@ -77,8 +76,12 @@ fn what_is_covered_comes_back_after_the_volume_is_lost() {
             began.elapsed()
         );
         assert_eq!(everything(member), expected);
-        assert!(member.log("server").contains("restored from the store"));
-        // It goes on from there, and what it writes connects.
+        assert!(
+            member
+                .log("server")
+                .contains("restored from the backup store")
+        );
+        // New snapshots continue the existing chain.
         let next = put(member, "more", "z");
         assert_eq!(next, last + 1);
         until("it leads", || member.leads());
@@ -122,7 +125,7 @@ fn answers_have_the_fields_of_etcd_backup_restore() {
         "lastRevision": last,
         "isChunk": false,
         "isFinal": false,
-        // Only ours says these.
+        // Only druid reports these fields.
         "sizeBytes": stored.len(),
         "sha256": sha256(&stored),
     });
@@ -164,7 +167,7 @@ fn answers_have_the_fields_of_etcd_backup_restore() {
 }
 
 #[test]
-fn an_orderly_end_takes_what_is_not_in_the_store_yet_there() {
+fn graceful_shutdown_uploads_pending_revisions() {
     let mut pods = with_store(V3_5_27, &[]);
     let member = &mut pods.members[0];
     member.start();
@@ -186,7 +189,7 @@ fn an_orderly_end_takes_what_is_not_in_the_store_yet_there() {
 }
 
 #[test]
-fn an_end_together_with_etcd_flushes_too() {
+fn shutdown_together_with_etcd_uploads_pending_revisions() {
     let mut pods = with_store(V3_5_27, &[]);
     let member = &mut pods.members[0];
     member.start();
@@ -263,7 +266,7 @@ fn an_empty_listing_deletes_nothing() {
 }
 
 #[test]
-fn flags_that_make_no_sense_are_refused_with_a_remedy() {
+fn invalid_flags_are_rejected_with_a_remedy() {
     for (extra, says) in [
         (
             &["--storage-provider=Local", "--schedule=x"][..],
@@ -308,7 +311,7 @@ fn leader(pods: &Pods) -> usize {
 }
 
 #[test]
-fn the_sidecar_of_the_leader_takes_snapshots_and_the_next_one_goes_on() {
+fn new_leader_continues_the_snapshots() {
     let mut pods = Pods::new(V3_5_27, 3);
     pods.mounted["enable-grpc-gateway"] = json!(true);
     pods.write_mounted();
@@ -332,7 +335,7 @@ fn the_sidecar_of_the_leader_takes_snapshots_and_the_next_one_goes_on() {
     let last = put(&pods.members[follower], "a", "1");
     let delta = ask(&pods.members[first], "/snapshot/delta");
     assert_eq!(delta["lastRevision"], last);
-    // Sidecars of one host have other ports: a follower cannot hand on here, and says so.
+    // These sidecars share a host and use different ports, so forwarding fails with an error.
     assert_eq!(pods.members[follower].ask("/snapshot/delta").status, 405);
 
     pods.members[first].kill();
@@ -351,7 +354,7 @@ fn the_sidecar_of_the_leader_takes_snapshots_and_the_next_one_goes_on() {
 }
 
 #[test]
-fn periods_and_limits_work_without_anybody_asking() {
+fn period_and_size_limit_trigger_delta_snapshots() {
     let mut pods = with_store(V3_4_34, &["--delta-snapshot-memory-limit=4096"]);
     let member = &mut pods.members[0];
     member
@@ -372,7 +375,7 @@ fn periods_and_limits_work_without_anybody_asking() {
 }
 
 #[test]
-fn a_snapshot_is_read_again_all_of_it() {
+fn verification_reads_the_entire_snapshot() {
     let mut pods = with_store(V3_5_27, &[]);
     let member = &mut pods.members[0];
     member.start();
@@ -401,7 +404,7 @@ fn a_snapshot_is_read_again_all_of_it() {
     let reply = member.ask("/snapshot/verify?name=Full-00000000-00000001-1.gz");
     assert_eq!(reply.status, 500);
     assert!(
-        reply.body.contains("there is no snapshot"),
+        reply.body.contains("does not exist in the backup store"),
         "{}",
         reply.body
     );

@@ -1,4 +1,4 @@
-//! The leases of `druid server` in a real API server.
+//! Tests of the Leases of `druid server` against a real API server.
 
 mod recovery;
 mod relay;
@@ -179,7 +179,7 @@ fn renewed(leases: &BTreeMap<String, Value>, name: &str) -> String {
 }
 
 #[test]
-fn leases_tell_who_leads_and_how_far_snapshots_reach() {
+fn leases_report_the_leader_and_the_snapshot_revisions() {
     let namespace = Namespace::new("lead");
     let mut pods = three_with_one_store(&namespace);
     let all = ["a-0", "a-1", "a-2", "a-full-snap", "a-delta-snap"];
@@ -194,7 +194,7 @@ fn leases_tell_who_leads_and_how_far_snapshots_reach() {
         assert_eq!(
             lease["spec"],
             json!({}),
-            "{name}: nothing is told while nothing is known"
+            "{name}: no renewal while the role is unknown"
         );
     }
 
@@ -227,7 +227,7 @@ fn leases_tell_who_leads_and_how_far_snapshots_reach() {
     assert_eq!(ask(leader, "/snapshot/delta")["lastRevision"], last);
     namespace.await_holder("a-delta-snap", &last.to_string());
 
-    // Another leads: its sidecar tells, and the lease of the dead one stays as it was.
+    // The new leader's Lease shows its role, and the dead member's Lease is unchanged.
     let dead = pods.members[first].name.clone();
     pods.members[first].kill();
     let at_the_end = namespace.leases()[&dead].clone();
@@ -238,13 +238,13 @@ fn leases_tell_who_leads_and_how_far_snapshots_reach() {
     namespace.await_holder(&leader.name, &holder);
     put(leader, "a", "2");
     ask(leader, "/snapshot/delta");
-    // What is written as it ends is told, too.
+    // The final delta snapshot is also reported.
     let last = put(leader, "a", "3");
     terminate_server(leader);
     assert_eq!(namespace.holder("a-delta-snap"), last.to_string());
     assert_eq!(namespace.leases()[&dead], at_the_end);
 
-    // A member that ran, by its lease, does not begin anew while nobody can be asked.
+    // A member whose Lease shows that it has run does not bootstrap while its peers are down.
     pods.members.iter_mut().for_each(Pod::kill);
     let member = &mut pods.members[first];
     fs::remove_dir_all(member.data_dir()).unwrap();
@@ -254,7 +254,7 @@ fn leases_tell_who_leads_and_how_far_snapshots_reach() {
 }
 
 #[test]
-fn a_lease_that_is_forbidden_or_missing_is_named_and_told_once_it_may_be() {
+fn forbidden_or_missing_lease_is_logged_and_renewed_once_available() {
     let namespace = Namespace::new("forbidden");
     let mut pods = with_store(V3_4_34, &FLAGS);
     let dir = pods.dir.path().to_owned();
@@ -274,24 +274,15 @@ fn a_lease_that_is_forbidden_or_missing_is_named_and_told_once_it_may_be() {
                 .any(|line| words.iter().all(|word| line.contains(word)))
         });
     };
-    says(&["the member lease is not renewed", "a-0", "401"]);
-    says(&[
-        "the lease of full snapshots is not renewed",
-        "a-full-snap",
-        "401",
-    ]);
+    says(&["member Lease renewal failed", "a-0", "401"]);
+    says(&["full snapshot Lease renewal failed", "a-full-snap", "401"]);
 
     // The token is read again, as it is renewed; at first the account may do nothing.
     fs::write(dir.join("token"), cluster.token(namespace.name, "agent")).unwrap();
-    says(&[
-        "the member lease is not renewed",
-        "a-0",
-        "403",
-        "cannot patch",
-    ]);
+    says(&["member Lease renewal failed", "a-0", "403", "cannot patch"]);
     put(member, "a", "1");
     ask(member, "/snapshot/delta");
-    says(&["the lease of deltas is not renewed", "a-delta-snap", "403"]);
+    says(&["delta snapshot Lease renewal failed", "a-delta-snap", "403"]);
     let (beats, before) = (namespace.patches("a-0"), namespace.requests("a-full-snap"));
     std::thread::sleep(Duration::from_secs(3));
     let beats = namespace.patches("a-0") - beats;
@@ -300,9 +291,9 @@ fn a_lease_that_is_forbidden_or_missing_is_named_and_told_once_it_may_be() {
 
     namespace.allow("agent", "get");
     namespace.allow("agent", "patch");
-    says(&["there is no lease forbidden/a-0; the operator has to create it"]);
+    says(&["Lease forbidden/a-0 does not exist; the operator must create it"]);
     namespace.make(&["a-0", "a-full-snap", "a-delta-snap"], &dir);
-    says(&["the member lease is renewed again"]);
+    says(&["member Lease renewal resumed"]);
     let last = put(member, "a", "2");
     ask(member, "/snapshot/delta");
     namespace.await_holder("a-delta-snap", &last.to_string());
@@ -310,13 +301,13 @@ fn a_lease_that_is_forbidden_or_missing_is_named_and_told_once_it_may_be() {
     namespace.await_holder("a-full-snap", &full.to_string());
     namespace.await_holder("a-0", &format!("{}:Leader", identity(member)));
     let log = member.log("server");
-    let reported = log.matches("the member lease is not renewed").count();
-    assert!(reported <= 6, "each reason is told once: {log}");
+    let reported = log.matches("member Lease renewal failed").count();
+    assert!(reported <= 6, "each reason is logged once: {log}");
     assert!(!log.contains("panicked"), "{log}");
 }
 
 #[test]
-fn an_api_server_that_is_away_is_waited_for_and_holds_up_nothing() {
+fn api_server_outage_blocks_nothing() {
     let namespace = Namespace::new("away");
     let relay = relay(
         namespace.cluster.server().trim_start_matches("https://"),
@@ -334,7 +325,7 @@ fn an_api_server_that_is_away_is_waited_for_and_holds_up_nothing() {
     member.start();
     member.await_ready();
     await_based(member);
-    let reported = |member: &Pod| member.log("server").matches("lease is not renewed").count();
+    let reported = |member: &Pod| member.log("server").matches("Lease renewal failed").count();
     until("it says so", || reported(member) > 0);
     assert!(member.log("server").contains("Connection refused"));
     put(member, "a", "1");
@@ -357,7 +348,7 @@ fn an_api_server_that_is_away_is_waited_for_and_holds_up_nothing() {
     ask(member, "/snapshot/delta");
     namespace.await_holder("a-delta-snap", &last.to_string());
 
-    // It accepts and says nothing: snapshots and the end do not wait for it.
+    // A hanging API server delays neither snapshots nor the shutdown.
     relay.become_so(Mode::Mute);
     put(member, "a", "4");
     ask(member, "/snapshot/delta");
@@ -366,7 +357,10 @@ fn an_api_server_that_is_away_is_waited_for_and_holds_up_nothing() {
     assert!(took < Duration::from_secs(6), "{took:?}");
     assert!(is_covered(member, last), "{last}");
     let log = member.log("server");
-    assert!(log.contains("do not say what was taken last"), "{log}");
+    assert!(
+        log.contains("final update of the snapshot Leases timed out"),
+        "{log}"
+    );
 }
 
 /// A store that etcd-backup-restore wrote, below a home directory.
@@ -411,7 +405,7 @@ fn compact(home: &Path, namespace: &Namespace, lease: &str) -> Command {
 }
 
 #[test]
-fn a_compaction_tells_of_its_snapshot() {
+fn compaction_renews_the_full_snapshot_lease() {
     let namespace = Namespace::new("compact");
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
@@ -439,15 +433,15 @@ fn a_compaction_tells_of_its_snapshot() {
     assert_eq!(renewed, created);
     assert_eq!(leases["a-delta-snap"]["spec"], json!({}));
 
-    // The snapshot is what counts: a lease that is not there is told.
+    // A missing Lease is only a warning.
     let (report, reply) = run(&mut compact(home, &namespace, "another"));
     assert_eq!(report["lease_renewed"], false);
     assert!(
-        reply.contains("there is no lease compact/another"),
+        reply.contains("Lease compact/another does not exist"),
         "{reply}"
     );
     let (_, reply) = run(compact(home, &namespace, "a-full-snap").env_remove("POD_NAMESPACE"));
-    assert!(reply.contains("there is no API server"), "{reply}");
+    assert!(reply.contains("no API server is configured"), "{reply}");
     let refused = compact(home, &namespace, "a-full-snap")
         .env("KUBECONFIG", home.join("nowhere"))
         .output()

@@ -1,5 +1,4 @@
-//! `druid server` with an S3 store, and with an etcd that wants a password: what was acknowledged and
-//! covered comes back.
+//! Backup and restore through `druid server` with an S3 store, and with etcd authentication.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -42,11 +41,15 @@ fn loses_its_volume(member: &mut Pod) {
         log_in(member);
     }
     assert_eq!(everything(member), expected);
-    assert!(member.log("server").contains("restored from the store"));
+    assert!(
+        member
+            .log("server")
+            .contains("restored from the backup store")
+    );
 }
 
 #[test]
-fn a_bucket_brings_back_what_is_covered_and_keeps_no_more_than_it_has_to() {
+fn s3_backup_is_restored_and_garbage_collected() {
     for release in [V3_4_34, V3_5_27] {
         let server = S3Server::start();
         let collects = [
@@ -79,7 +82,7 @@ fn a_bucket_brings_back_what_is_covered_and_keeps_no_more_than_it_has_to() {
         terminate_server(member);
         assert!(is_covered(member, last), "{last}: {:?}", names(member));
         loses_its_volume(member);
-        // It goes on from there, and what it writes connects.
+        // New snapshots continue the existing chain.
         until("it leads", || member.leads());
         ask(member, "/snapshot/delta");
         let next = put(member, "more", "z");
@@ -91,7 +94,7 @@ fn a_bucket_brings_back_what_is_covered_and_keeps_no_more_than_it_has_to() {
 }
 
 #[test]
-fn a_bucket_that_is_away_or_busy_is_named_and_nothing_is_lost() {
+fn s3_outage_is_reported_and_loses_nothing() {
     let server = S3Server::start();
     let relay = relay(&server.address().to_string(), Mode::Up);
     let url = format!("http://127.0.0.1:{}", relay.address().port());
@@ -139,7 +142,7 @@ fn a_bucket_that_is_away_or_busy_is_named_and_nothing_is_lost() {
 }
 
 #[test]
-fn an_etcd_that_wants_a_password_is_backed_up_and_comes_back_with_it() {
+fn etcd_with_authentication_is_backed_up_and_restored() {
     for release in [V3_4_34, V3_5_27] {
         let login = ["--etcd-username=root", "--etcd-password=secret"];
         let mut pods = with_store(release, &login);
@@ -149,7 +152,7 @@ fn an_etcd_that_wants_a_password_is_backed_up_and_comes_back_with_it() {
         await_based(member);
         enable_auth(member);
         put(member, "a", "1");
-        // Deltas do not tell of users.
+        // Delta snapshots do not contain users.
         ask(member, "/snapshot/full");
         let last = put(member, "b", "2");
         assert_eq!(ask(member, "/snapshot/delta")["lastRevision"], last);
@@ -167,7 +170,7 @@ fn an_etcd_that_wants_a_password_is_backed_up_and_comes_back_with_it() {
         assert_eq!(delta["startRevision"], next, "{delta}");
         loses_its_volume(member);
 
-        // A wrong password is no reason to die, and every reason to say so.
+        // A wrong password is reported and does not crash the sidecar.
         terminate_server(member);
         let right = member.server_args.pop().unwrap();
         member.server_args.push(right.replace("secret", "wrong"));
@@ -181,14 +184,14 @@ fn an_etcd_that_wants_a_password_is_backed_up_and_comes_back_with_it() {
 }
 
 #[test]
-fn an_etcd_that_is_behind_its_store_is_told_and_nothing_is_written() {
+fn store_ahead_of_etcd_is_reported_and_not_written_to() {
     let mut pods = with_store(V3_5_27, &[]);
     let member = &mut pods.members[0];
     member.start();
     member.await_ready();
     await_based(member);
     terminate_server(member);
-    // While nobody looked, the store became another's, which is at revision 102.
+    // Replace the store with that of another cluster, which is at revision 102.
     let genuine = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/store/v2");
     fs::remove_dir_all(&member.store).unwrap();
     fs::create_dir_all(&member.store).unwrap();
@@ -198,7 +201,7 @@ fn an_etcd_that_is_behind_its_store_is_told_and_nothing_is_written() {
     }
     let before = names(member);
     member.start_server();
-    let says = "etcd is at revision 1 and the store has 102";
+    let says = "etcd is at revision 1, but the backup store has revision 102";
     until("its health says so", || {
         get(member.sidecar, "/backup/healthz")
             .is_some_and(|reply| reply.status == 503 && reply.body.contains(says))

@@ -1,4 +1,4 @@
-//! Both programs of a member and genuine etcd with TLS everywhere, as an operator sets it up.
+//! Tests of the sidecar, `start-etcd` and real etcd with TLS on all connections, as the operator configures it.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -181,7 +181,7 @@ fn set_up(release: Release) -> (Pods, Authority, Authority) {
 }
 
 #[test]
-fn both_programs_and_etcd_talk_tls_with_renewed_certificates_too_and_data_comes_back() {
+fn tls_works_across_certificate_renewal_and_a_restore() {
     for release in [V3_4_34, V3_5_27] {
         let (mut pods, etcd_ca, sidecar_ca) = set_up(release);
         let dir = pods.dir.path().to_owned();
@@ -199,7 +199,7 @@ fn both_programs_and_etcd_talk_tls_with_renewed_certificates_too_and_data_comes_
             "another CA"
         );
 
-        // All certificates are renewed; what runs takes them up.
+        // The running processes pick up the renewed certificates.
         let new_ca = Authority::new();
         issue(&new_ca, &dir, "sidecar");
         until("the new certificate is served", || {
@@ -209,7 +209,7 @@ fn both_programs_and_etcd_talk_tls_with_renewed_certificates_too_and_data_comes_
         until("the new certificate is used", || {
             member
                 .log("server")
-                .contains("the certificates for etcd were read again")
+                .contains("etcd client certificates reloaded")
         });
         until("it still leads", || {
             https(&new_ca, member.sidecar, "/healthz").is_some_and(|it| it.contains("true"))

@@ -1,4 +1,4 @@
-//! `druid start-etcd` with genuine etcd, beside `druid server`.
+//! Tests of `druid start-etcd` with real etcd and `druid server`.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -61,7 +61,7 @@ fn a_cold_start_adds_less_than_a_second_to_bare_etcd() {
 }
 
 #[test]
-fn an_orderly_stop_leaves_a_mark_and_the_next_start_looks_quickly() {
+fn clean_shutdown_leaves_a_marker_and_selects_sanity_validation() {
     let mut pods = Pods::new(V3_5_27, 1);
     let member = &mut pods.members[0];
     member.start();
@@ -82,14 +82,14 @@ fn an_orderly_stop_leaves_a_mark_and_the_next_start_looks_quickly() {
         let log = member.log("etcd");
         let asked = log
             .lines()
-            .rfind(|line| line.contains("waiting for the data"))
+            .rfind(|line| line.contains("waiting for initialization"))
             .unwrap();
         assert!(asked.contains("mode=\"sanity\""), "{asked}");
     }
 }
 
 #[test]
-fn no_etcd_outlives_a_killed_start_and_the_next_one_looks_thoroughly() {
+fn killing_start_etcd_kills_etcd_and_selects_full_validation() {
     for release in [V3_4_34, V3_5_27] {
         let mut pods = Pods::new(release, 1);
         let member = &mut pods.members[0];
@@ -106,14 +106,14 @@ fn no_etcd_outlives_a_killed_start_and_the_next_one_looks_thoroughly() {
         let log = member.log("etcd");
         let asked = log
             .lines()
-            .rfind(|line| line.contains("waiting for the data"))
+            .rfind(|line| line.contains("waiting for initialization"))
             .unwrap();
         assert!(asked.contains("mode=\"full\""), "{asked}");
     }
 }
 
 #[test]
-fn an_etcd_that_ends_by_itself_gives_its_exit_code_and_no_mark() {
+fn unexpected_exit_passes_on_the_code_and_leaves_no_marker() {
     let mut pods = Pods::new(V3_5_27, 1);
     let member = &mut pods.members[0];
     member.start();
@@ -139,7 +139,7 @@ fn a_second_signal_ends_an_etcd_that_hangs() {
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), Signal::SIGSTOP).unwrap();
     member.signal_etcd(Signal::SIGTERM);
     until("it was told", || {
-        member.log("etcd").contains("etcd is asked to stop")
+        member.log("etcd").contains("stopping etcd")
     });
     member.signal_etcd(Signal::SIGTERM);
     assert_eq!(member.etcd_ended().code(), Some(1));
@@ -148,7 +148,7 @@ fn a_second_signal_ends_an_etcd_that_hangs() {
 }
 
 #[test]
-fn stop_is_for_post_alone() {
+fn stop_requires_post() {
     let mut pods = Pods::new(V3_5_27, 1);
     let member = &mut pods.members[0];
     member.start();
@@ -184,12 +184,12 @@ fn readiness_follows_the_majority_both_ways() {
 }
 
 #[test]
-fn a_sidecar_that_comes_late_is_waited_for_and_why_is_told() {
+fn late_sidecar_is_awaited_and_the_reason_is_logged() {
     let mut pods = Pods::new(V3_5_27, 1);
     let member = &mut pods.members[0];
     member.start_etcd();
     until("the reason is told", || {
-        member.log("etcd").contains("the sidecar does not answer")
+        member.log("etcd").contains("sidecar does not respond")
     });
     assert!(
         member.log("etcd").contains("onnection refused"),
@@ -199,9 +199,9 @@ fn a_sidecar_that_comes_late_is_waited_for_and_why_is_told() {
     std::thread::sleep(Duration::from_secs(1));
     let reported = member
         .log("etcd")
-        .matches("the sidecar does not answer")
+        .matches("sidecar does not respond")
         .count();
-    assert_eq!(reported, 1, "the same trouble is told once");
+    assert_eq!(reported, 1, "the same failure is logged once");
     member.start_server();
     member.await_ready();
 }
@@ -213,7 +213,7 @@ fn a_stop_before_etcd_was_started_changes_nothing() {
     fs::write(member.marker(), "terminated").unwrap();
     member.start_etcd();
     until("it waits", || {
-        member.log("etcd").contains("waiting for the data")
+        member.log("etcd").contains("waiting for initialization")
     });
     member.signal_etcd(Signal::SIGTERM);
     assert_eq!(member.etcd_ended().code(), Some(0));
@@ -236,7 +236,7 @@ fn a_binary_that_is_not_there_is_named() {
 }
 
 #[test]
-fn orphans_of_the_container_are_buried() {
+fn orphans_are_reaped() {
     let mut pods = Pods::new(V3_5_27, 1);
     let member = &mut pods.members[0];
     let script = member.home.join("etcd.sh");

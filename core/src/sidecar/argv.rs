@@ -1,26 +1,26 @@
-//! Command lines as Go programs take them, brought to the one form that ours takes.
+//! Normalizes Go-style command lines so that clap can parse them.
 
 use std::ffi::OsString;
 
-/// What follows a flag that has no effect.
+/// Whether an ignored flag takes a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ignored {
-    /// Its value, if it has no `=`.
+    /// The next argument is the value, unless the flag has the form `--name=value`.
     WithValue,
-    /// The next argument.
+    /// The flag does not consume the next argument.
     Alone,
 }
 
 /// A command line without the flags that have no effect.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FilteredArgs {
-    /// What is left, in order.
+    /// The remaining arguments, in order.
     pub kept: Vec<OsString>,
-    /// The names of the flags that were there.
+    /// The names of the removed flags.
     pub ignored: Vec<String>,
 }
 
-/// Go's `flag` package takes one dash or two; ours takes two.
+/// Rewrites `-name` as `--name`. Go's `flag` package accepts both forms.
 pub fn two_dashes(args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     args.into_iter()
         .map(|arg| {
@@ -43,7 +43,7 @@ pub fn two_dashes(args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
         .collect()
 }
 
-/// Takes out what is to be ignored. `ignored` knows a flag by its name without dashes.
+/// Removes ignored flags and their values. `ignored` receives a flag name without dashes.
 pub fn sift(
     args: impl IntoIterator<Item = OsString>,
     ignored: impl Fn(&str) -> Option<Ignored>,
@@ -80,14 +80,14 @@ mod tests {
     }
 
     #[test]
-    fn one_dash_is_made_two_and_short_flags_and_values_stay() {
+    fn single_dash_is_doubled_only_for_long_flags() {
         let given = "-etcd-client-port=2379 --etcd-wrapper-port 9095 -h -1 - x-y";
         let expected = "--etcd-client-port=2379 --etcd-wrapper-port 9095 -h -1 - x-y";
         assert_eq!(two_dashes(words(given)), words(expected));
     }
 
     #[test]
-    fn ignored_flags_go_with_their_values_and_nothing_else_does() {
+    fn only_ignored_flags_and_their_values_are_removed() {
         let ignored = |name: &str| match name {
             "name" => Some(Ignored::WithValue),
             "profile" => Some(Ignored::Alone),

@@ -1,42 +1,41 @@
-//! Who may have something changed by a sidecar. Whoever reaches it may read.
+//! Authorization for the sidecar's HTTP API. Read-only routes are open to every client.
 
 use thiserror::Error;
 
-/// Who sends a request.
+/// The client that sent a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Caller {
-    /// It comes from the pod that the sidecar is in.
+    /// Whether the request comes from the sidecar's own pod.
     pub in_pod: bool,
-    /// Whether it has a certificate that the sidecar knows; `None`: the sidecar asks for none.
+    /// Whether the client has a trusted certificate. `None` if the sidecar does not request client certificates.
     pub known: Option<bool>,
 }
 
-/// Why something is not done for somebody.
+/// A client without a trusted certificate requested a mutating route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error(
-    "ClientCertificate: {path} changes something, and is for clients with a certificate of the CA in \
-     spec.backup.tls: come with that of clientTLSSecretRef"
+    "ClientCertificate: {path} changes state and requires a client certificate signed by the CA in \
+     spec.backup.tls; use the certificate in clientTLSSecretRef"
 )]
 pub struct Unknown {
-    /// What was asked for.
     path: &'static str,
 }
 
-/// What changes something: the path, and whether the program that starts etcd asks for it, which has no certificate.
-const CHANGES: [(&str, bool); 4] = [
+/// Each mutating route, and whether `start-etcd` calls it. `start-etcd` has no client certificate.
+const MUTATING_ROUTES: [(&str, bool); 4] = [
     ("/initialization/start", true),
-    // Whoever reads the result takes it away.
+    // In etcd-backup-restore, reading the result resets it.
     ("/initialization/status", true),
     ("/snapshot/delta", false),
     ("/snapshot/full", false),
 ];
 
-/// Whether it may have what is at this path.
+/// Checks that `caller` may request `path`.
 ///
 /// # Errors
-/// It may not.
+/// Fails if the route requires a client certificate that the caller lacks.
 pub fn allowed(caller: Caller, path: &str) -> Result<(), Unknown> {
-    let Some((path, starts_etcd)) = CHANGES.into_iter().find(|it| it.0 == path) else {
+    let Some((path, starts_etcd)) = MUTATING_ROUTES.into_iter().find(|it| it.0 == path) else {
         return Ok(());
     };
     if caller.known.unwrap_or(true) || (starts_etcd && caller.in_pod) {
@@ -50,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_known_clients_have_something_changed() {
+    fn mutating_routes_require_a_trusted_client() {
         let known = |known, in_pod| Caller { in_pod, known };
         let may = |caller, path| allowed(caller, path).is_ok();
         for path in ["/snapshot/full", "/snapshot/delta"] {

@@ -1,7 +1,6 @@
-//! The configuration that a member's etcd is started with, made from the one file that is mounted
-//! for all members of a cluster.
+//! Renders a member's etcd configuration from the file that all members of a cluster mount.
 //!
-//! In that file the addresses are given by member:
+//! That file lists the URLs per member:
 //!
 //! ```text
 //! initial-advertise-peer-urls:
@@ -9,7 +8,7 @@
 //!   etcd-1: [http://etcd-1.etcd-peer.ns.svc:2380]
 //! ```
 //!
-//! Keys that are not about the member itself pass as they are.
+//! Keys that are not specific to a member are passed through unchanged.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,44 +28,41 @@ const TOKEN: &str = "initial-cluster-token";
 const STATE: &str = "initial-cluster-state";
 const PREFIX: &str = "member-name-prefix";
 
-/// Why no configuration can be made.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ConfigError {
-    #[error("the etcd configuration is not a mapping of keys: write `key: value` lines")]
+    #[error("the etcd configuration is not a YAML mapping; use `key: value` lines")]
     NotAMapping,
     #[error("the etcd configuration has no {key}: add it")]
     Missing { key: &'static str },
-    /// A value is of the wrong kind.
-    #[error("{key} of the etcd configuration is not {wanted}")]
+    #[error("{key} in the etcd configuration is not {wanted}")]
     Wrong { key: String, wanted: &'static str },
-    /// The file does not speak of this member.
     #[error(
-        "{key} of the etcd configuration has no entry for member {member}: add one, or correct \
-         POD_NAME or member-name-prefix"
+        "{key} in the etcd configuration has no entry for member {member}; add one, or correct POD_NAME or \
+         member-name-prefix"
     )]
     UnknownMember {
         key: &'static str,
         member: MemberName,
     },
-    /// A founder without an address.
-    #[error("{CLUSTER} of the etcd configuration has {entry:?}: write NAME=PEER_URL,...")]
+    #[error(
+        "{CLUSTER} in the etcd configuration has the invalid entry {entry:?}; use NAME=PEER_URL,..."
+    )]
     Founder { entry: String },
-    /// Founders that cannot be members of one cluster.
-    #[error("the etcd configuration: {0}")]
+    #[error("invalid etcd configuration: {0}")]
     Founders(IdentityError),
 }
 
-/// How pods are called within their cluster. It is needed where no URL of a member has to lead to its pod.
+/// The in-cluster DNS names of the pods. Required when the advertised URLs may not resolve to the pods.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PodNames {
-    /// Our own.
+    /// The name of this pod.
     pub own: String,
-    /// The Service that gives them their names.
+    /// The Service that provides the pods' DNS names.
     pub service: String,
 }
 
 impl PodNames {
-    /// A URL that leads to the pod of a member, whose number is at the end of both names.
+    /// Returns the peer URL of a member's pod. Member name and pod name end with the same ordinal.
     fn url(&self, member: &MemberName) -> Option<String> {
         let (etcd, _) = self.own.rsplit_once('-')?;
         let (_, ordinal) = member.0.rsplit_once('-')?;
@@ -74,7 +70,7 @@ impl PodNames {
     }
 }
 
-/// The mounted file.
+/// The etcd configuration file that all members share.
 #[derive(Clone, Debug, PartialEq)]
 pub struct MountedConfig {
     keys: Map<String, Value>,
@@ -82,7 +78,6 @@ pub struct MountedConfig {
 }
 
 impl MountedConfig {
-    /// Takes the file as it was parsed.
     pub fn new(file: Value) -> Result<Self, ConfigError> {
         let Value::Object(keys) = file else {
             return Err(ConfigError::NotAMapping);
@@ -91,13 +86,13 @@ impl MountedConfig {
         Ok(Self { keys, founders })
     }
 
-    /// Whether the cluster is to have several members.
+    /// Returns whether `initial-cluster` lists more than one member.
     pub fn several(&self) -> bool {
         let names: BTreeSet<_> = self.founders.iter().map(|(name, _)| name).collect();
         names.len() > 1
     }
 
-    /// Where the cluster comes from.
+    /// Returns the configured `initial-cluster-state`.
     pub fn origin(&self) -> Origin {
         if text(&self.keys, STATE) == Ok("existing") {
             Origin::Existing
@@ -106,7 +101,7 @@ impl MountedConfig {
         }
     }
 
-    /// A member that the cluster has and this file has not.
+    /// Returns a member of the running cluster that `initial-cluster` does not list.
     pub fn unknown_member(&self, seen: &PeerState) -> Option<MemberName> {
         let PeerState::List(listed) = seen else {
             return None;
@@ -117,14 +112,14 @@ impl MountedConfig {
         listed.iter().map(|it| &it.name).find(is_unknown).cloned()
     }
 
-    /// The other members, and where their pods are to be reached.
+    /// Returns the other members with the URLs of their pods.
     pub fn others(
         &self,
         member: &MemberName,
         pods: Option<&PodNames>,
     ) -> BTreeMap<MemberName, String> {
         let others = self.founders.iter().filter(|(name, _)| name != member);
-        // The first address of each is its own; others lead to it from elsewhere.
+        // Keep the first URL of each member. Any further URLs are for access from outside.
         let mut others: BTreeMap<_, _> = others.rev().cloned().collect();
         for (name, url) in &mut others {
             if let Some(of_pod) = pods.and_then(|it| it.url(name)) {
@@ -134,7 +129,7 @@ impl MountedConfig {
         others
     }
 
-    /// The cluster that these members would begin.
+    /// Returns the ID of the cluster that the configured members would bootstrap.
     pub fn founded(&self) -> Result<ClusterId, ConfigError> {
         let token = match self.keys.get(TOKEN) {
             Some(_) => text(&self.keys, TOKEN)?,
@@ -144,7 +139,7 @@ impl MountedConfig {
         Ok(founders.map_err(ConfigError::Founders)?.id())
     }
 
-    /// The name of the member that runs in a pod.
+    /// Returns the name of the member that runs in `pod`.
     pub fn member(&self, pod: &str) -> Result<MemberName, ConfigError> {
         match self.keys.get(PREFIX) {
             None => Ok(MemberName(pod.to_owned())),
@@ -155,12 +150,12 @@ impl MountedConfig {
         }
     }
 
-    /// Where its peers are to reach a member.
+    /// Returns the advertised peer URLs of a member.
     pub fn peer_urls(&self, member: &MemberName) -> Result<Vec<String>, ConfigError> {
         self.urls(PEER_URLS, member)
     }
 
-    /// Where clients reach the members, each once.
+    /// Returns the client URLs of all members, without duplicates.
     pub fn all_client_urls(&self) -> Vec<String> {
         let mut all: Vec<String> = match self.keys.get(CLIENT_URLS) {
             Some(Value::String(urls)) => urls.split(',').map(str::to_owned).collect(),
@@ -179,13 +174,13 @@ impl MountedConfig {
         all
     }
 
-    /// The configuration of one member, YAML.
+    /// Renders the configuration of one member as YAML.
     pub fn render(&self, member: &MemberName, seen: &PeerState) -> Result<String, ConfigError> {
         let peer_urls = self.peer_urls(member)?;
         let client_urls = self.urls(CLIENT_URLS, member)?;
         let mut keys = self.keys.clone();
         let mut set = |key: &str, value: String| keys.insert(key.to_owned(), value.into());
-        set(CLUSTER, self.founders_in(member, seen));
+        set(CLUSTER, self.initial_cluster_for(member, seen));
         set(STATE, self.state(member, &peer_urls, seen).to_owned());
         set(PEER_URLS, peer_urls.join(","));
         set(CLIENT_URLS, client_urls.join(","));
@@ -193,9 +188,8 @@ impl MountedConfig {
         Ok(yaml::write(&keys))
     }
 
-    /// Those of the founders that the cluster has by now: one that is yet to be added would make
-    /// etcd refuse.
-    fn founders_in(&self, member: &MemberName, seen: &PeerState) -> String {
+    /// Returns `initial-cluster` without the peers that have not been added yet. etcd would refuse to start with them.
+    fn initial_cluster_for(&self, member: &MemberName, seen: &PeerState) -> String {
         let listed = match seen {
             PeerState::List(listed) if listed.len() > 1 => listed.as_slice(),
             PeerState::List(_) | PeerState::Silent => &[],
@@ -231,7 +225,7 @@ impl MountedConfig {
         };
         match self.keys.get(key) {
             None => Err(ConfigError::Missing { key }),
-            // As etcd itself takes it: the file is for one member.
+            // This is etcd's native form, used in a file for a single member.
             Some(Value::String(urls)) => Ok(urls.split(',').map(str::to_owned).collect()),
             Some(Value::Object(members)) => {
                 let of = members
@@ -262,7 +256,7 @@ fn text<'a>(keys: &'a Map<String, Value>, key: &'static str) -> Result<&'a str, 
         .as_str()
         .ok_or_else(|| ConfigError::Wrong {
             key: key.to_owned(),
-            wanted: "a text",
+            wanted: "a string",
         })
 }
 

@@ -1,11 +1,9 @@
-//! The file that `--config-file` of etcd-backup-restore names: it takes the place of all flags, and says
-//! what they say.
+//! Translates etcd-backup-restore's `--config-file` into the equivalent flags. The file replaces all other flags.
 
 use serde_json::{Map, Value};
 use thiserror::Error;
 
-/// Sections and keys, in any case as Go reads them, and the flag of each. An empty one tunes what is not
-/// here.
+/// The flag for each section and key. Keys are case-insensitive, as in Go. An empty flag marks an ignored key.
 const KEYS: [(&str, &[(&str, &str)]); 10] = [
     (
         "etcdConnectionConfig",
@@ -117,7 +115,7 @@ const KEYS: [(&str, &[(&str, &str)]); 10] = [
     ),
 ];
 
-/// Of a store. The flags of the secondary one begin with its name.
+/// The keys of a backup store. The flags of the secondary store have the prefix `secondary-`.
 const STORE: [(&str, &str); 9] = [
     ("provider", "storage-provider"),
     ("container", "store-container"),
@@ -130,24 +128,23 @@ const STORE: [(&str, &str); 9] = [
     ("isSource", ""),
 ];
 
-/// A file that says nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("it is no mapping: write sections such as etcdConnectionConfig and snapstoreConfig")]
+#[error("not a YAML mapping; expected sections such as etcdConnectionConfig and snapstoreConfig")]
 pub struct NotAMapping;
 
-/// What a file says.
+/// The content of a configuration file, as flags.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Flags {
     /// `--NAME=VALUE`.
     pub flags: Vec<String>,
-    /// Keys that nobody knows, by their paths.
+    /// The paths of unknown keys.
     pub unknown: Vec<String>,
 }
 
-/// Reads the file, as it was parsed from YAML.
+/// Converts the parsed YAML file into flags.
 ///
 /// # Errors
-/// It is no mapping.
+/// Fails if the file is not a mapping.
 pub fn flags(file: &Value) -> Result<Flags, NotAMapping> {
     let mut found = Flags::default();
     for (name, value) in file.as_object().ok_or(NotAMapping)? {
@@ -205,7 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_says_what_flags_say_and_what_nobody_knows_is_named() {
+    fn keys_become_flags_and_unknown_keys_are_reported() {
         let file = json!({
             "etcdConnectionConfig": { "endpoints": ["http://a:1", "http://b:1"], "keyFile": null },
             "snapshotterConfig": { "schedule": "0 1 * * *", "maxBackups": 7, "shedule": "x" },

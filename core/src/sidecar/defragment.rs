@@ -1,10 +1,9 @@
-//! Which member gives its free pages back next: followers first, the leader last, one at a time,
-//! and only while every member answers.
+//! Chooses the next member to defragment: one at a time, followers first, and only while all members are healthy.
 //!
-//! A member serves nothing while it is defragmented, and a leader that serves nothing holds up every
-//! write. So the leadership is handed over first, to a member that has been through it. etcd-backup-restore
-//! defragments the leader as it is, begins a whole new round when one member fails, defragments a member
-//! once for each of its addresses, and does it even where there is nothing to gain.
+//! A member serves no requests during defragmentation, and a blocked leader blocks all writes. Leadership is therefore
+//! transferred first, preferably to a member that is already defragmented. In contrast, etcd-backup-restore defragments
+//! the active leader, restarts the round when one member fails, defragments a member once per URL, and runs even if
+//! there is no space to reclaim.
 
 use std::collections::BTreeSet;
 
@@ -14,54 +13,46 @@ use crate::etcd::cluster::{self, AlarmKind, Answer, ClusterState, Status};
 use crate::etcd::health::Unhealthy;
 use crate::etcd::member::MemberId;
 
-/// Less than this is not worth it, bytes.
-const LITTLE: u64 = 1 << 20;
+/// Reclaiming less than this does not justify a defragmentation.
+const MIN_RECLAIMABLE_BYTES: u64 = 1 << 20;
 
-/// A member as it answered.
+/// The status that a member reported.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answered {
-    /// Which.
     pub id: MemberId,
-    /// Whether it leads.
     pub leads: bool,
-    /// Whether it votes.
     pub votes: bool,
-    /// Bytes of its file.
+    /// The size of the database file, in bytes.
     pub size: u64,
-    /// The part of them that holds data.
+    /// The number of bytes in use.
     pub in_use: u64,
 }
 
 /// A round over all members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Round {
-    whom: DefragmentScope,
+    scope: DefragmentScope,
     done: BTreeSet<MemberId>,
 }
 
-/// Who is defragmented.
+/// Which members are defragmented.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DefragmentScope {
-    /// Those of which at least 1 MiB and a twentieth of the file would become free.
+    /// Members that would reclaim at least 1 MiB and 5% of the file.
     Worthwhile,
-    /// All. After a compaction a member's own sum of its free pages is out of date until it writes
-    /// something.
+    /// All members. After a compaction, the free space that a member reports is stale until its next write.
     All,
 }
 
 /// What to do next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Hand the leadership over: the one that has it is next.
+    /// Transfer leadership, because the leader is the next member to defragment.
     HandOver {
-        /// The leader.
         from: MemberId,
-        /// Who is to lead.
         to: MemberId,
     },
-    /// Defragment this one.
     Defragment(MemberId),
-    /// All are done.
     Finished,
 }
 
@@ -71,7 +62,7 @@ pub enum DefragmentBlocker {
     /// Members differ in their data.
     #[error("alarm CORRUPT is raised")]
     Corrupt,
-    /// A member is not well, or nobody knows.
+    /// A member is unhealthy, its health is unknown, or an upgrade is in progress.
     #[error("{0}")]
     Because(String),
 }
@@ -88,73 +79,74 @@ impl From<&Status> for Answered {
     }
 }
 
-/// Whether a schedule's round may go on with what is next. Each sidecar has its schedule, and only the one of
-/// the leader begins; whoever leads after that may begin another round. So a round ends with the leadership,
-/// but for the member that has just handed it over, which is the last one. `own`: the sidecar's member.
-pub fn goes_on(own: MemberId, next: Next, members: &[Answered]) -> bool {
+/// Returns whether the sidecar of member `own` may perform the next step of a scheduled round.
+///
+/// Every sidecar runs the schedule, but only the leader's starts a round. A new leader may start its own round, so a
+/// round ends when leadership is lost. The exception is the last step, which defragments `own` after it has transferred
+/// leadership.
+pub fn may_continue(own: MemberId, next: Next, members: &[Answered]) -> bool {
     let leads = members.iter().any(|it| it.id == own && it.leads);
     leads || matches!(next, Next::Finished) || next == Next::Defragment(own)
 }
 
 impl Round {
-    /// One in which nobody was defragmented yet.
-    pub fn new(whom: DefragmentScope) -> Self {
+    pub fn new(scope: DefragmentScope) -> Self {
         Self {
-            whom,
+            scope,
             done: BTreeSet::new(),
         }
     }
 
-    /// Decides. `members` are all of the cluster, and each has answered.
+    /// Returns the next step. `members` must contain every member of the cluster.
     pub fn next(&self, members: &[Answered]) -> Next {
         let due = |member: &&Answered| {
-            let wanted = self.whom == DefragmentScope::All || worthwhile(member);
+            let wanted = self.scope == DefragmentScope::All || worthwhile(member);
             wanted && !self.done.contains(&member.id)
         };
         let next = members.iter().filter(due);
         let Some(member) = next.min_by_key(|it| (it.leads, it.id)) else {
             return Next::Finished;
         };
-        let heirs = members.iter().filter(|it| it.votes && it.id != member.id);
-        match heirs.min_by_key(|it| (!self.done.contains(&it.id), it.id)) {
-            Some(heir) if member.leads => Next::HandOver {
+        let successors = members.iter().filter(|it| it.votes && it.id != member.id);
+        match successors.min_by_key(|it| (!self.done.contains(&it.id), it.id)) {
+            Some(successor) if member.leads => Next::HandOver {
                 from: member.id,
-                to: heir.id,
+                to: successor.id,
             },
             Some(_) | None => Next::Defragment(member.id),
         }
     }
 
-    /// This one has been defragmented.
+    /// Records that a member has been defragmented.
     pub fn done(&mut self, id: MemberId) {
         self.done.insert(id);
     }
 }
 
-/// Whether all members are well. One that is short of space is: it is what it is done for.
+/// Checks that all members are healthy. A NOSPACE alarm does not block, because defragmentation is its remedy.
 ///
 /// # Errors
-/// Why not.
+/// Returns the first blocker.
 pub fn well(seen: &ClusterState) -> Result<(), DefragmentBlocker> {
     if seen.has_alarm(AlarmKind::Corrupt) {
         return Err(DefragmentBlocker::Corrupt);
     }
-    let unwell = |why: String| Err(DefragmentBlocker::Because(why));
+    let blocked = |why: String| Err(DefragmentBlocker::Because(why));
     if seen.members.is_empty() {
-        return unwell("nobody was asked".to_owned());
+        return blocked("no member was queried".to_owned());
     }
     if let cluster::Answered::Unknown(why) = &seen.alarms {
-        return unwell(format!("the alarms are not known: {why}"));
+        return blocked(format!("cannot list alarms: {why}"));
     }
     let Some(leader) = seen.leader().and_then(|name| seen.members[name].status()) else {
-        return unwell("there is no leader that most members agree on".to_owned());
+        return blocked("there is no leader that a majority agrees on".to_owned());
     };
     for (name, answer) in &seen.members {
         let status = match answer {
-            Answer::Silent(why) => return unwell(format!("{name}: {why}")),
+            Answer::Silent(why) => return blocked(format!("{name}: {why}")),
             Answer::Status(status) => status,
         };
-        return unwell(match seen.unhealthy(status) {
+        return blocked(match seen.unhealthy(status) {
             None if status.leader == leader.id => continue,
             None | Some(Unhealthy::NoLeader) => format!("{name} does not know the leader"),
             Some(Unhealthy::NotListed) => format!("{name} is not in the member list"),
@@ -166,26 +158,26 @@ pub fn well(seen: &ClusterState) -> Result<(), DefragmentBlocker> {
     Ok(())
 }
 
-/// Whether nobody is rolling the members: one that is sent a database while it is defragmented can end up
-/// with a damaged one (etcd 3.4 before 3.4.38, 3.5 before 3.5.23), and members that restart are sent one.
+/// Checks that no upgrade is in progress. Restarted members may be sent a raft snapshot, and receiving one during
+/// defragmentation can corrupt the database (etcd 3.4 before 3.4.38, 3.5 before 3.5.23).
 ///
 /// # Errors
-/// They run different releases.
+/// Fails if the members run different versions.
 pub fn same_release(seen: &ClusterState) -> Result<(), DefragmentBlocker> {
-    let releases: BTreeSet<_> = seen.answers().map(|(_, status)| status.version).collect();
-    if releases.len() < 2 {
+    let versions: BTreeSet<_> = seen.answers().map(|(_, status)| status.version).collect();
+    if versions.len() < 2 {
         return Ok(());
     }
-    let releases: Vec<_> = releases.iter().map(ToString::to_string).collect();
-    let releases = releases.join(" and ");
+    let versions: Vec<_> = versions.iter().map(ToString::to_string).collect();
+    let versions = versions.join(" and ");
     Err(DefragmentBlocker::Because(format!(
-        "members run {releases}: it waits for the end of the upgrade"
+        "members run {versions}; waiting for the upgrade to finish"
     )))
 }
 
 fn worthwhile(member: &Answered) -> bool {
     let free = member.size.saturating_sub(member.in_use);
-    free >= LITTLE && free >= member.size / 20
+    free >= MIN_RECLAIMABLE_BYTES && free >= member.size / 20
 }
 
 #[cfg(test)]
@@ -245,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_round_ends_with_the_leadership_but_for_the_one_that_handed_it_over() {
+    fn after_losing_leadership_only_the_own_member_is_defragmented() {
         let free = 5 << 20;
         let ours = [member(1, true, free), member(2, false, free)];
         let lost = [member(1, false, free), member(2, true, free)];
@@ -254,16 +246,16 @@ mod tests {
             from: other,
             to: own,
         };
-        assert!(goes_on(own, Next::Defragment(other), &ours));
-        assert!(!goes_on(own, Next::Defragment(other), &lost));
-        assert!(!goes_on(own, hand_over, &lost));
-        assert!(goes_on(own, Next::Defragment(own), &lost));
-        assert!(goes_on(own, Next::Finished, &lost));
-        assert!(!goes_on(own, Next::Defragment(other), &[]));
+        assert!(may_continue(own, Next::Defragment(other), &ours));
+        assert!(!may_continue(own, Next::Defragment(other), &lost));
+        assert!(!may_continue(own, hand_over, &lost));
+        assert!(may_continue(own, Next::Defragment(own), &lost));
+        assert!(may_continue(own, Next::Finished, &lost));
+        assert!(!may_continue(own, Next::Defragment(other), &[]));
     }
 
     #[test]
-    fn the_leadership_goes_to_one_that_is_done() {
+    fn leadership_moves_to_a_defragmented_member() {
         let free = 5 << 20;
         let mut round = Round::new(DefragmentScope::Worthwhile);
         round.done(MemberId(3));
@@ -277,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_become_the_leader_meanwhile_waits_for_the_rest() {
+    fn new_leader_is_defragmented_last() {
         let free = 5 << 20;
         let mut round = Round::new(DefragmentScope::Worthwhile);
         round.done(MemberId(1));
@@ -290,9 +282,9 @@ mod tests {
     }
 
     #[test]
-    fn a_member_with_nothing_to_gain_is_left_alone_unless_all_are_wanted() {
+    fn member_without_free_space_is_skipped_unless_scope_is_all() {
         let round = Round::new(DefragmentScope::Worthwhile);
-        let little = [member(1, true, LITTLE - 1)];
+        let little = [member(1, true, MIN_RECLAIMABLE_BYTES - 1)];
         assert_eq!(round.next(&little), Next::Finished);
         let large = Answered {
             id: MemberId(1),

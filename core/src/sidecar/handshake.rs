@@ -1,10 +1,8 @@
-//! When etcd may start: the sidecar's `/initialization/status` as the program that starts etcd reads
-//! it.
+//! The handshake in which `start-etcd` polls the sidecar's `/initialization/status` until etcd may start.
 //!
-//! etcd-backup-restore forgets `Successful` and `Failed` when they are read, and begins only when it
-//! is asked in `New`. Ours keeps them until it is asked again. So a result counts only if it is that
-//! of a run which was seen under way or asked for: one that was there before may be about an etcd
-//! which has long ended.
+//! etcd-backup-restore resets `Successful` and `Failed` when they are read, and starts an initialization only from
+//! `New`. druid's sidecar does not reset a result when it is read. In both, a result may be left over from a previous
+//! etcd process, so it counts only if `start-etcd` requested that initialization or saw it in progress.
 
 use std::fmt;
 use std::str::FromStr;
@@ -16,23 +14,22 @@ use crate::lines::excerpt;
 
 use crate::backoff::Backoff;
 
-/// What `/initialization/status` says.
+/// The response of `/initialization/status`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
-    /// Nobody asked yet.
+    /// No initialization has been requested.
     New,
-    /// It is under way.
     Progress,
     /// etcd may start.
     Successful,
-    /// It may not; the sidecar's log says why.
+    /// etcd must not start. The sidecar logs the reason.
     Failed,
 }
 
-/// Something else.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
-    "/initialization/status says {0:?}: is that a backup sidecar? check --backup-restore-host-port"
+    "/initialization/status returned the unknown status {0:?}; check that --backup-restore-host-port points to \
+     the sidecar"
 )]
 pub struct UnknownStatus(String);
 
@@ -61,61 +58,61 @@ impl FromStr for Status {
     }
 }
 
-/// What to do now.
+/// The next step of the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Ask the sidecar to begin.
+    /// Request an initialization.
     Begin,
-    /// Wait so long, and look again.
+    /// Poll again after this delay.
     Wait(Duration),
-    /// It failed: wait so long, and look again. The sidecar's log says why.
+    /// The initialization failed. Retry after this delay.
     Again(Duration),
     /// etcd may start.
     Done,
 }
 
-/// The way to a start.
+/// The client's state in the handshake.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Handshake {
-    /// Whether a run was asked for or seen, whose result is to come.
-    under_way: bool,
+    /// Whether an initialization was requested or observed, and its result is pending.
+    in_progress: bool,
     polls: u32,
     failures: u32,
 }
 
 impl Handshake {
-    /// A status was read.
+    /// Returns the next step after reading `status`.
     pub fn on(&mut self, status: Status) -> Next {
-        match (status, self.under_way) {
+        match (status, self.in_progress) {
             (Status::New, _) | (Status::Successful | Status::Failed, false) => Next::Begin,
             (Status::Progress, _) => {
-                self.under_way = true;
+                self.in_progress = true;
                 self.polls = self.polls.saturating_add(1);
                 Next::Wait(pause(self.polls))
             }
             (Status::Successful, true) => Next::Done,
             (Status::Failed, true) => {
-                self.under_way = false;
+                self.in_progress = false;
                 self.failures = self.failures.saturating_add(1);
                 Next::Again(backoff(self.failures))
             }
         }
     }
 
-    /// The sidecar was asked to begin, and said yes.
+    /// Records that the sidecar accepted the request. Returns the delay before the first poll.
     pub fn begun(&mut self) -> Duration {
-        self.under_way = true;
+        self.in_progress = true;
         self.polls = 0;
         pause(0)
     }
 }
 
-/// Between two checks of a run: short at first, as most take milliseconds; at most 1 s.
+/// Returns the poll interval. It starts short, because most initializations take milliseconds, and stays below 1 s.
 pub fn pause(polls: u32) -> Duration {
     Duration::from_millis(50 << (polls.min(8) / 2)).min(Duration::from_secs(1))
 }
 
-/// After so many failures in a row: 1, 2, 4 ... 30 s.
+/// Returns the delay after consecutive failures: 1 s, doubling up to 30 s.
 pub fn backoff(failures: u32) -> Duration {
     Backoff::from_millis(1_000, 30_000).delay(failures)
 }
@@ -125,42 +122,42 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_sidecar_is_asked_and_its_success_ends_it() {
-        let mut way = Handshake::default();
-        assert_eq!(way.on(Status::New), Next::Begin);
-        assert!(way.begun() < Duration::from_millis(100));
-        assert!(matches!(way.on(Status::Progress), Next::Wait(_)));
-        assert_eq!(way.on(Status::Successful), Next::Done);
+    fn requested_initialization_succeeds() {
+        let mut handshake = Handshake::default();
+        assert_eq!(handshake.on(Status::New), Next::Begin);
+        assert!(handshake.begun() < Duration::from_millis(100));
+        assert!(matches!(handshake.on(Status::Progress), Next::Wait(_)));
+        assert_eq!(handshake.on(Status::Successful), Next::Done);
     }
 
     #[test]
-    fn a_result_that_was_there_before_does_not_count() {
+    fn stale_result_is_ignored() {
         for old in [Status::Successful, Status::Failed] {
-            let mut way = Handshake::default();
-            assert_eq!(way.on(old), Next::Begin);
+            let mut handshake = Handshake::default();
+            assert_eq!(handshake.on(old), Next::Begin);
             // etcd-backup-restore ignores that and forgets the old result: it has to be asked again.
-            way.begun();
-            assert_eq!(way.on(Status::New), Next::Begin);
+            handshake.begun();
+            assert_eq!(handshake.on(Status::New), Next::Begin);
         }
     }
 
     #[test]
-    fn a_run_that_another_asked_for_counts() {
-        let mut way = Handshake::default();
-        assert!(matches!(way.on(Status::Progress), Next::Wait(_)));
-        assert_eq!(way.on(Status::Successful), Next::Done);
+    fn initialization_requested_by_another_client_counts() {
+        let mut handshake = Handshake::default();
+        assert!(matches!(handshake.on(Status::Progress), Next::Wait(_)));
+        assert_eq!(handshake.on(Status::Successful), Next::Done);
     }
 
     #[test]
-    fn failures_are_tried_again_ever_more_slowly() {
-        let mut way = Handshake::default();
+    fn failures_are_retried_with_backoff() {
+        let mut handshake = Handshake::default();
         let mut pauses = Vec::new();
         for _ in 0..8 {
-            // Ours stays Failed, theirs is New again: both are asked again.
-            assert_eq!(way.on(Status::Failed), Next::Begin);
-            way.begun();
-            let Next::Again(pause) = way.on(Status::Failed) else {
-                panic!("a failure is told");
+            // A new initialization is requested whether the status stays Failed or is reset to New.
+            assert_eq!(handshake.on(Status::Failed), Next::Begin);
+            handshake.begun();
+            let Next::Again(pause) = handshake.on(Status::Failed) else {
+                panic!("expected a retry");
             };
             pauses.push(pause.as_secs());
         }

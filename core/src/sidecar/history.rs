@@ -1,10 +1,10 @@
-//! Whether the other members of a cluster ever ran: what a member without data has to know before it begins
-//! a new one. Two members of three are a majority, and would make an empty cluster beside the third.
+//! Determines whether any other member has ever run. A member without data must know this before it bootstraps: two
+//! empty members of three are a majority, and would form an empty cluster next to the third.
 //!
-//! A member that ran has told its Lease, and its sidecar knows what is on its volume (`GET /member/history`, at
-//! the names that the configuration has). Both have to say no, and one that does not answer is waited for: its
-//! pod may come late. Only where the sidecar cannot say, because it is etcd-backup-restore's or an earlier
-//! release, or has a certificate that is not trusted, the Lease has to suffice.
+//! There are two sources per peer: its Lease, and its sidecar, which inspects the volume (`GET /member/history`, at the
+//! configured host name). Both must show that the peer has never run. An unreachable peer blocks the bootstrap, because
+//! its pod may only be late. The Lease alone suffices only if the sidecar cannot provide the history: it is
+//! etcd-backup-restore or an older version, or its certificate is not trusted.
 
 use std::collections::BTreeMap;
 
@@ -14,51 +14,49 @@ use super::lease::RunHistory;
 use crate::etcd::data_dir::ClusterId;
 use crate::etcd::member::MemberName;
 
-/// What a sidecar answers.
+/// The response of `/member/history`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
-    /// Whose it is: a name may lead elsewhere.
+    /// The responding member. A host name may resolve to a different member than expected.
     pub member: MemberName,
-    /// The cluster that it is of, or is to begin by its configuration; in hexadecimal.
+    /// The ID of the cluster that the member belongs to or would bootstrap, in hexadecimal.
     pub cluster: String,
-    /// Whether it was ever part of a cluster that had a leader, or holds data of which that is not known.
+    /// Whether the member was ever in a cluster with a leader, or has data for which that is unknown.
     pub ran: bool,
 }
 
-/// What another member's sidecar answers.
+/// The result of querying a peer's sidecar.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerAnswer {
-    /// This.
     History(History),
-    /// It does not know the question, is not trusted, or is our own.
+    /// The sidecar does not support the route, is not trusted, or is this sidecar itself.
     CannotSay,
-    /// Nothing, and why.
+    /// The request failed, for the given reason.
     Nothing(String),
 }
 
-/// Reads an answer. etcd-backup-restore and earlier releases do not know the path.
+/// Parses a response. etcd-backup-restore and older versions return 404.
 pub fn parse_peer_answer(status: u16, body: &[u8]) -> PeerAnswer {
     match (status, serde_json::from_slice(body)) {
         (200, Ok(history)) => PeerAnswer::History(history),
         (404, _) => PeerAnswer::CannotSay,
-        (_, _) => PeerAnswer::Nothing(format!("its sidecar says {status}")),
+        (_, _) => PeerAnswer::Nothing(format!("its sidecar returned HTTP {status}")),
     }
 }
 
-/// What is known of the other members.
+/// Whether any other member has ever run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerHistory {
-    /// Nobody was asked.
+    /// The peers have not been queried yet.
     NotYet,
-    /// None of them ever ran.
     NeverRan,
-    /// This one did.
+    /// This member has run.
     Ran(MemberName),
-    /// It is not known of this one, and why.
+    /// This member's history is unknown, for the given reason.
     Unknown(MemberName, String),
 }
 
-/// Judges all others. `founded`: the cluster that this member would begin.
+/// Combines the histories of all peers. `founded` is the ID of the cluster that this member would bootstrap.
 pub fn others(
     answered: &BTreeMap<MemberName, (PeerAnswer, RunHistory)>,
     founded: ClusterId,
@@ -74,7 +72,7 @@ pub fn others(
     unknown.unwrap_or(PeerHistory::NeverRan)
 }
 
-/// Whether one of them ever ran; `Err`: why that is not known.
+/// Returns whether one peer has ever run, or the reason why that is unknown.
 fn ran(
     member: &MemberName,
     answered: &PeerAnswer,
@@ -82,7 +80,7 @@ fn ran(
     founded: ClusterId,
 ) -> Result<bool, String> {
     match lease {
-        // Its volume may be a new one.
+        // The Lease overrides the sidecar, because the volume may have been replaced.
         RunHistory::Before => return Ok(true),
         RunHistory::Unknown(why) => return Err(why.clone()),
         RunHistory::Never | RunHistory::NotKept => {}
@@ -90,7 +88,7 @@ fn ran(
     match answered {
         PeerAnswer::History(it) if it.member == *member && it.ran => Ok(true),
         PeerAnswer::History(it) if it.member == *member && it.cluster != founded.to_string() => {
-            Err("its configuration names other members than ours".to_owned())
+            Err("its configuration lists different members".to_owned())
         }
         PeerAnswer::Nothing(why) => Err(why.clone()),
         PeerAnswer::History(_) | PeerAnswer::CannotSay => Ok(false),
@@ -116,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sidecar_is_believed_and_else_the_lease() {
+    fn history_combines_the_sidecar_response_and_the_lease() {
         let silent = || PeerAnswer::Nothing("refused".to_owned());
         let unread = || RunHistory::Unknown("503".to_owned());
         let unknown = |why: &str| PeerHistory::Unknown("b".into(), why.to_owned());
@@ -133,9 +131,9 @@ mod tests {
             (
                 says("b", "cd", false),
                 RunHistory::Never,
-                unknown("its configuration names other members than ours"),
+                unknown("its configuration lists different members"),
             ),
-            // Another one answers there.
+            // A different member responds at that address.
             (says("a", "ab", false), RunHistory::Before, ran()),
             (
                 says("a", "ab", true),
@@ -167,7 +165,7 @@ mod tests {
     #[test]
     fn an_answer_is_read_as_it_was_written() {
         let PeerAnswer::History(history) = says("b", "ab", true) else {
-            panic!("it is one");
+            panic!("expected a history");
         };
         let text = serde_json::to_vec(&history).unwrap();
         assert_eq!(text, br#"{"member":"b","cluster":"ab","ran":true}"#);
@@ -183,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_ran_counts_more_than_one_that_is_not_known() {
+    fn peer_that_has_run_takes_precedence_over_an_unknown_peer() {
         let all = [
             (
                 "a".into(),

@@ -1,13 +1,19 @@
-//! What a member does with its data before etcd starts: [`decide`] looks at what is on its volume, in the
-//! store, in its Lease and among the other members, and says whether it goes on, restores, joins, begins,
-//! waits, or asks a person. `RULES` is the whole decision, the most cautious first; `model` searches what
-//! can happen to a cluster that follows it.
+//! The member start decision: what a member does with its data directory before etcd starts.
 //!
-//! Data is moved aside and never deleted. What is not known is waited for: a store that does not answer is
-//! not an empty one, and a Lease that cannot be read is not that of a member which never ran. A new
-//! cluster begins only where it is proven that there was none.
+//! [`decide`] takes the state of the volume, the backup store, the member Lease and the other members. The member then
+//! keeps its data, restores a backup, joins a cluster, bootstraps a new cluster, waits, or refuses to start. `RULES`
+//! lists the rules in order of precedence, and `model` searches the states of a cluster that follows them.
+//!
+//! The rules maintain three invariants:
+//! - Replaced data is moved aside, not deleted.
+//! - Unknown is not the same as absent. An unreachable store is not an empty store, and an unreadable Lease does not
+//!   mean that the member has never run.
+//! - A new cluster is bootstrapped only if no earlier cluster can exist, or if the user has accepted the data loss.
 
-#![allow(clippy::unnecessary_wraps, reason = "every rule has the same form")]
+#![allow(
+    clippy::unnecessary_wraps,
+    reason = "all rules have the same signature"
+)]
 
 use std::time::Duration;
 
@@ -22,116 +28,109 @@ use crate::backup::history::History;
 use crate::etcd::Revision;
 use crate::etcd::member::MemberName;
 
-/// What is known. What a [`Probe`] asks for is filled in, and [`decide`] asked again.
+/// The inputs of [`decide`]. Expensive inputs start as `NotYet`. When [`decide`] returns a [`Probe`], the caller fills
+/// in that input and calls it again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StartInputs {
-    /// Whose volume it is, by `safe_guard` beside the data directory.
+    /// The owner of the volume, according to the `safe_guard` file next to the data directory.
     pub volume: Volume,
-    /// The data directory.
     pub data: Data,
-    /// The newest revision of a member that is rebuilt from its database and what can be read of its log.
+    /// The revision that the member would reach if it were rebuilt from its database and the readable part of its WAL.
     pub rebuilt: OnDemand<Revision>,
-    /// What a recovery has begun or done to this volume.
+    /// The last recovery order that was started or completed on this volume.
     pub memory: Option<Memory>,
-    /// Whether the volume remembers that its member was told to wait.
+    /// Whether the volume records that a recovery put this member on hold.
     pub held: bool,
-    /// Whether this member ever ran, by its Lease.
+    /// Whether this member has ever run, according to its Lease.
     pub ran: RunHistory,
-    /// What its Lease tells it to do.
+    /// The operator's instruction in the member Lease.
     pub instruction: LeaseInstruction,
-    /// The store.
     pub store: Store,
-    /// Whether the store, where it reaches further than the data, has the same history.
+    /// Whether the backups continue the history of the local data. Required only if the store is ahead of the data.
     pub continued: OnDemand<History>,
-    /// What the cluster says of this member.
+    /// This member's status in the running cluster.
     pub cluster: Cluster,
-    /// Whether the other members ever ran.
+    /// Whether any other member has ever run.
     pub others: PeerHistory,
-    /// Whether this is one of several members, by `initial-cluster`.
+    /// Whether `initial-cluster` lists more than one member.
     pub several: bool,
-    /// Where its cluster comes from, by `initial-cluster-state`.
+    /// The configured `initial-cluster-state`.
     pub origin: Origin,
-    /// A member of the cluster that answers, which `initial-cluster` does not name.
+    /// A member of the running cluster that `initial-cluster` does not list.
     pub unknown_member: Option<MemberName>,
-    /// Whether every page and the whole log are to be checked.
+    /// How thoroughly the data directory is validated.
     pub mode: Mode,
-    /// `--accept-empty-store`: a person wants a member that lost its data to begin anew.
+    /// `--accept-empty-store`: the user allows a single member that has lost its data to start empty.
     pub accept_empty_store: bool,
 }
 
-/// Where a cluster comes from.
+/// Whether the configured members create a cluster or join one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// These members begin it.
+    /// The members bootstrap a new cluster.
     New,
-    /// It runs elsewhere, and these members join it.
+    /// The members join a cluster that already runs elsewhere.
     Existing,
 }
 
-/// Whose volume it is.
+/// The owner of the data volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Volume {
-    /// Ours, new, or it is not known who we are.
+    /// The volume belongs to this namespace or is new, or the sidecar does not know its own namespace.
     Ours,
-    /// Another namespace's.
+    /// The volume belongs to another namespace.
     Foreign(String),
 }
 
-/// The data directory.
+/// The state of the data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Data {
-    /// There is none.
     Absent,
-    /// `member/snap` or `member/wal` is missing: nothing was ever committed.
+    /// There is no WAL, and the database has no writes: nothing was ever committed.
     Incomplete,
-    /// Another process holds the database.
+    /// Another process holds the database lock.
     Locked,
-    /// It cannot be read.
+    /// The data is corrupt, for the given reason.
     Broken(String),
-    /// It can be read.
     Readable {
-        /// The newest revision in the database.
+        /// The latest revision in the database.
         database: Revision,
-        /// The newest one with the write-ahead log.
+        /// The latest revision, including the entries in the WAL.
         log: OnDemand<Revision>,
-        /// The check of every page and the whole log.
+        /// The result of validating every database page and the entire WAL.
         deep: OnDemand<()>,
     },
 }
 
-/// The answer to a question that costs something.
+/// The result of an expensive check that runs only when a rule requires it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OnDemand<T> {
-    /// Not asked.
+    /// The check has not run yet.
     NotYet,
-    /// The answer.
     Found(T),
-    /// The data is broken there.
+    /// The check failed, for the given reason.
     Broken(String),
 }
 
-/// What a member's Lease tells it to do.
+/// The operator's instruction in a member Lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaseInstruction {
-    /// Nothing.
     Nothing,
-    /// This.
     Order(Instruction),
-    /// Not to join again: it has left, or is about to.
+    /// The member must not rejoin: a scale-in has removed it or is about to.
     Leave,
-    /// It was read, and has an order that makes no sense.
+    /// The Lease contains a recovery instruction that cannot be parsed.
     Malformed {
-        /// What is wrong with that.
         why: String,
-        /// Whether it also says not to join again.
+        /// Whether the Lease also forbids the member to rejoin.
         leaves: bool,
     },
-    /// It cannot be read.
+    /// The Lease cannot be read.
     Unknown(String),
 }
 
 impl LeaseInstruction {
-    /// By the lease.
+    /// Reads the instruction from a Lease object.
     pub fn of(lease: &Value) -> Self {
         match Instruction::of(lease) {
             Ok(None) if lease::leaves(lease) => Self::Leave,
@@ -145,253 +144,246 @@ impl LeaseInstruction {
     }
 }
 
-/// The store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Store {
-    /// None is configured.
+    /// No backup store is configured.
     None,
-    /// Not asked.
+    /// The store has not been listed yet.
     NotYet,
-    /// It does not answer.
+    /// Listing the store failed.
     Unknown(String),
-    /// It lists no snapshot.
+    /// The store contains no snapshots.
     Empty,
-    /// The revision up to which it says it can restore.
+    /// According to its listing, the store can restore up to this revision.
     Holds(Revision),
 }
 
-/// What the cluster says of this member.
+/// This member's status in the member list of the running cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cluster {
-    /// Not asked.
+    /// The member list has not been requested yet.
     NotYet,
-    /// It is a member, and has run.
+    /// The member is listed and has run.
     Listed,
-    /// It was added and never ran.
+    /// The member was added but has never run.
     Added,
-    /// It is not a member.
+    /// The member was never added, or was removed.
     NotListed,
-    /// Another one that runs has this member's name.
+    /// Another running member has the same name.
     Taken,
-    /// It has a member of this name, whose data this is not.
+    /// A member of this name is listed, but the local data has a different member ID.
     OtherData,
-    /// It has this member as a learner at other addresses.
+    /// The member is listed as a learner with different peer URLs.
     Elsewhere,
-    /// No other member answers.
+    /// No other member responds.
     Silent,
 }
 
-/// How thoroughly to look: `mode` of `/initialization/start`.
+/// The validation mode: the `mode` parameter of `/initialization/start`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// After etcd was stopped in good order.
+    /// A quick check, used after a clean shutdown.
     Sanity,
-    /// After it was not.
+    /// A check of every database page and the entire WAL, used after an unclean shutdown.
     Full,
 }
 
-/// What has to be found out first.
+/// A missing input that the caller must supply before [`decide`] can continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Probe {
-    /// The newest revision in the write-ahead log.
+    /// Read the latest revision from the WAL.
     Log,
-    /// Every page and the whole log.
+    /// Validate every database page and the entire WAL.
     Deep,
-    /// How far the member gets if it is rebuilt.
+    /// Determine the revision that a rebuild would reach.
     Rebuilt,
-    /// How far the store reaches.
+    /// List the backup store.
     Store,
-    /// Whether it goes on from the data.
+    /// Check whether the backups continue the history of the local data.
     History,
-    /// What the cluster says.
+    /// Request the member list.
     Cluster,
-    /// Whether the other members ever ran.
+    /// Check whether any other member has ever run.
     Others,
 }
 
-/// What comes next.
+/// The outcome of [`decide`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// Do this; then etcd may start.
+    /// Perform the action, then let etcd start.
     Do(Action),
-    /// The same, because a recovery orders it.
+    /// Perform the action on behalf of a recovery order, then let etcd start.
     Obey(Order, Action),
-    /// Change nothing, and look again in a moment.
+    /// Change nothing, and decide again after [`Wait::retry_delay`].
     Wait(Wait),
-    /// Change nothing, and say why. It is looked at again when etcd is to start again.
-    Ask(Refusal),
+    /// Change nothing, and fail the initialization. The next attempt to start etcd decides again.
+    Refuse(Refusal),
 }
 
-/// What to do. Whatever is in the data directory is moved aside first, except by [`Action::Keep`] and
-/// [`Action::Alone`].
+/// How to prepare the data directory. All actions except [`Action::Keep`] and [`Action::Alone`] move the existing data
+/// aside.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Start with the data as it is.
+    /// Start with the existing data.
     Keep,
-    /// The same, as a cluster of its own.
+    /// Start with the existing data as a single-member cluster.
     Alone,
-    /// Make a new log for the database, from what can be read of the old one.
+    /// Keep the database, and create a new WAL from the readable part of the old one.
     Rebuild,
-    /// Restore the newest chain.
+    /// Restore the latest full snapshot and its delta snapshots.
     Restore,
-    /// Start without data, as a new cluster.
+    /// Start without data and bootstrap a new cluster.
     Begin,
-    /// Start without data: the cluster has this member already.
+    /// Start without data: the member has already been added to the cluster.
     Follow,
     /// Add this member as a learner and start without data.
     Join,
-    /// Remove this member, then the same.
+    /// Remove this member from the cluster, then proceed as for [`Action::Join`].
     Rejoin,
 }
 
-/// What is waited for. It ends by itself.
+/// Why the start is postponed. The initialization stays in progress and continues when the condition clears.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Wait {
-    /// A recovery.
-    #[error("the cluster is being recovered, and this member is told to wait (task {task})")]
+    #[error("this member is on hold while the cluster is being recovered (task {task})")]
     Held { task: String },
-    /// A recovery, of which nothing is to be heard.
     #[error(
-        "this member was told to wait for a recovery, and its Lease, which would say for how long, cannot be \
-         read: {why}"
+        "this member is on hold for a recovery, and cannot read its Lease to check whether the hold has ended: \
+         {why}"
     )]
-    HeldBefore { why: String },
-    /// Its pod is about to go.
-    #[error("this member has left the cluster, which is to have fewer (spec.replicas)")]
+    HoldUnverified { why: String },
+    /// The operator is about to delete the pod.
+    #[error("this member has left the cluster because spec.replicas was reduced")]
     Left,
     #[error(
-        "this member is to join a running cluster, and no member of that answers: see that its clientEndpoints are \
-         reached from here, and that both sides trust each other's certificates"
+        "cannot join the existing cluster because none of its members responds; check that its clientEndpoints \
+         are reachable from this pod and that both sides trust each other's certificates"
     )]
     Source,
     #[error(
-        "the cluster has the member {member}, which the configuration of this one does not name: the cluster has \
-         moved, or is moving, and this member does not join it"
+        "not joining the cluster because its member {member} is missing from this member's configuration: the \
+         cluster has been or is being migrated"
     )]
     UnknownMember { member: MemberName },
     #[error(
-        "there is no data here, and whether there ever was is in this member's Lease, which cannot be read: {why}"
+        "this member has no data, and cannot read its Lease to check whether it has run before: {why}"
     )]
     Lease { why: String },
     #[error(
-        "the cluster does not have this member, and whether it may join is in its Lease, which cannot be read: {why}"
+        "this member is not in the member list, and cannot read its Lease to check whether it may join: {why}"
     )]
     Unlisted { why: String },
     #[error(
-        "there is no data here, and member {member} ran before: it is waited for; if its data is lost too, \
-         recover the cluster: kubectl druid recover"
+        "this member has no data and is waiting for member {member}, which has run before; if that member has \
+         also lost its data, run kubectl druid recover"
     )]
     Member { member: String },
-    #[error("there is no data here, and it is not known whether member {member} has any: {why}")]
-    Unheard { member: String, why: String },
+    #[error("this member has no data, and cannot determine whether member {member} has any: {why}")]
+    PeerUnknown { member: String, why: String },
 }
 
-/// Why nothing is done.
+/// Why etcd must not start. Most refusals require manual intervention.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Refusal {
-    /// A wrong volume.
-    #[error("the volume belongs to {owner}: mount this member's own, or remove its safe_guard")]
-    ForeignVolume {
-        /// What its `safe_guard` says.
-        owner: String,
-    },
-    /// An etcd still runs, or hangs.
-    #[error("another process holds the database: stop it")]
-    Locked,
-    /// Two members with one name.
     #[error(
-        "another member with the name of this one runs in its cluster: give each its own (POD_NAME, \
+        "the volume belongs to {owner}; mount this member's own volume, or remove the safe_guard file"
+    )]
+    ForeignVolume { owner: String },
+    /// A previous etcd process is still running or hangs.
+    #[error("another process holds the database lock; stop that process")]
+    Locked,
+    #[error(
+        "another member with the same name is running in the cluster; give each member a unique name (POD_NAME, \
          member-name-prefix)"
     )]
     NameTaken,
-    /// A volume of another member, or of another cluster.
+    /// The volume belongs to another member or another cluster.
     #[error(
-        "the data is not that of this member of the cluster that answers: mount the member's own volume, or \
-         move the data directory aside, so that it joins again"
+        "the data directory belongs to a different member or cluster; mount this member's own volume, or move the \
+         data directory aside so that the member rejoins"
     )]
     OtherData,
-    /// It is not known whether there is anything to restore.
-    #[error("the store does not answer: {why}; check its credentials and endpoint")]
+    /// The store may contain newer data than the volume.
+    #[error("cannot read the backup store: {why}; check its credentials and endpoint")]
     StoreUnknown { why: String },
-    /// Whole data, and more in the store, which may be of another cluster.
+    /// The data is intact and the store is ahead of it, but the backups may belong to another cluster.
     #[error(
-        "the data reaches revision {reached} and the store {newest}, and neither says whether the store goes \
-         on from the data: to restore the store, move the data directory aside; to go on with the data, give \
-         another --store-prefix"
+        "the data is at revision {reached} and the backup store at revision {newest}, but it is unknown whether \
+         they share the same history; to restore the backup, move the data directory aside; to keep the data, set \
+         a different --store-prefix"
     )]
-    Unproven {
-        /// How far the data reaches.
-        reached: Revision,
-        /// How far the store does.
-        newest: Revision,
-    },
-    /// Broken data and no backup, though one is configured.
+    UnknownHistory { reached: Revision, newest: Revision },
     #[error(
-        "the data is broken ({broken}) and the store lists no snapshot: check --store-container \
-         and --store-prefix; to begin without data, accept the empty store explicitly"
+        "the data is corrupt ({broken}) and the backup store has no snapshots; check --store-container and \
+         --store-prefix, or set --accept-empty-store to start without data"
     )]
     StoreEmpty { broken: String },
-    /// Broken data and no store.
     #[error(
-        "the data is broken ({broken}) and there is no backup; it is left as it is: repair it, or, to begin \
-         without data, give --accept-empty-store or a new volume"
+        "the data is corrupt ({broken}) and there is no backup; the data was left unchanged: repair it, or start \
+         without data by setting --accept-empty-store or mounting a new volume"
     )]
     NoBackup { broken: String },
-    /// A volume that is empty and was not.
+    /// The volume was emptied or replaced.
     #[error(
-        "this member ran before, by its Lease, and now there is neither data nor a backup: mount the volume \
-         that it had; to begin without data, delete this member's Lease, which is made anew"
+        "the Lease shows that this member has run before, but it has neither data nor a backup; mount its \
+         previous volume, or, to start without data, delete the member Lease (the operator recreates it)"
     )]
-    Gone,
-    /// One of several members, without data, and nobody to join.
+    DataLost,
     #[error(
-        "this member of several has no usable data ({why}) and no other member answers: start a \
-         majority of the others; if they are lost, recover the cluster: kubectl druid recover"
+        "this member has no usable data ({why}) and no other member responds; start enough other members for a \
+         quorum, or, if they are lost, run kubectl druid recover"
     )]
-    NoQuorum {
-        /// What is wrong with the data.
-        why: String,
-    },
-    /// Told to join.
-    #[error("no answer of the cluster while its member list was to be changed; it is tried again")]
-    NobodyToJoin,
-    /// An order that was begun and must not be ended.
+    NoQuorum { why: String },
+    /// A recovery ordered the member to join, but the recovered cluster is not available.
+    #[error("cannot join because the cluster does not respond; the join will be retried")]
+    NoClusterToJoin,
+    /// An interrupted recovery order cannot be completed, because that would create a second cluster.
     #[error(
-        "this member was about to be made a cluster of its own, and its cluster answers by now: move its data \
-         directory aside, so that it joins"
+        "a recovery started to convert this member into a single-member cluster, but its cluster now responds; \
+         move the data directory aside so that the member rejoins"
     )]
-    Halfway,
+    InterruptedRecovery,
 }
 
 impl Wait {
-    /// Before it is looked at again. `waited`: for how long it has been waited already.
-    pub fn pause(&self, waited: Duration) -> Duration {
+    /// Returns the delay before the next decision, given the time already spent waiting.
+    pub fn retry_delay(&self, waited: Duration) -> Duration {
         match self {
-            Self::Held { .. } | Self::HeldBefore { .. } | Self::Left => Duration::from_secs(1),
+            Self::Held { .. } | Self::HoldUnverified { .. } | Self::Left => Duration::from_secs(1),
             Self::Lease { .. }
             | Self::Source
             | Self::UnknownMember { .. }
             | Self::Unlisted { .. }
             | Self::Member { .. }
-            | Self::Unheard { .. } => {
+            | Self::PeerUnknown { .. } => {
                 (waited / 8).clamp(Duration::from_millis(100), Duration::from_secs(5))
             }
         }
     }
 }
 
-/// A rule decides, leaves it to the next one, or has to know more.
+/// A rule returns a decision, `None` to defer to the next rule, or the [`Probe`] for an input that it requires.
 type Rule = fn(&StartInputs) -> Result<Option<Decision>, Probe>;
 
-/// Every rule, the most cautious first.
+/// The rules in order of precedence. The first decision wins, so each rule may assume that no earlier rule applies.
 const RULES: [Rule; 11] = [
-    foreign, ordered, locked, listed, whole, rejoined, existing, rebuilt, restored, lost, unproven,
+    refuse_foreign_volume,
+    follow_recovery_order,
+    refuse_locked_database,
+    check_membership,
+    keep_intact_data,
+    rejoin_running_cluster,
+    wait_for_existing_cluster,
+    rebuild_wal,
+    restore_backup,
+    refuse_data_loss,
+    require_no_previous_cluster,
 ];
 
-/// Decides. The same values always give the same decision.
+/// Decides how the member starts. If no rule applies, the member bootstraps a new cluster.
 ///
 /// # Errors
-/// What has to be known first.
+/// Returns the [`Probe`] for a missing input.
 pub fn decide(inputs: &StartInputs) -> Result<Decision, Probe> {
     for rule in RULES {
         if let Some(decision) = rule(inputs)? {
@@ -401,32 +393,34 @@ pub fn decide(inputs: &StartInputs) -> Result<Decision, Probe> {
     Ok(Decision::Do(Action::Begin))
 }
 
-/// The files of another Etcd are not touched.
-fn foreign(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
+/// Refuses to use or change a volume that belongs to another namespace.
+fn refuse_foreign_volume(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
     Ok(match &inputs.volume {
         Volume::Ours => None,
-        Volume::Foreign(owner) => ask(Refusal::ForeignVolume {
+        Volume::Foreign(owner) => refuse(Refusal::ForeignVolume {
             owner: owner.clone(),
         }),
     })
 }
 
-/// A recovery goes before everything else: the member waits, or does what it is told.
+/// Follows the instruction of a recovery, regardless of the state of the data.
 ///
-/// A member that has data, and was never told to wait, does not wait for an API server that does not answer:
-/// it may be what that is waiting for.
-fn ordered(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
+/// An unreadable Lease stops the member here only if the volume records a hold or an interrupted order. Otherwise a
+/// member with data must be able to start without the API server, which may itself depend on this etcd.
+fn follow_recovery_order(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
     let instruction = match &inputs.instruction {
-        // Until it has left, it is needed as every other.
+        // A leaving member counts toward quorum until it is removed, so it starts like any other member.
         LeaseInstruction::Nothing | LeaseInstruction::Leave => return Ok(None),
         LeaseInstruction::Order(instruction) => instruction,
         LeaseInstruction::Unknown(why) | LeaseInstruction::Malformed { why, .. } => {
             let begun = inputs.memory.as_ref().is_some_and(|it| it.begun);
             let why = why.clone();
-            return Ok((inputs.held || begun).then_some(Decision::Wait(Wait::HeldBefore { why })));
+            return Ok(
+                (inputs.held || begun).then_some(Decision::Wait(Wait::HoldUnverified { why }))
+            );
         }
     };
-    let (order, ends) = match instruction.follow(inputs.memory.as_ref()) {
+    let (order, resumes) = match instruction.follow(inputs.memory.as_ref()) {
         InstructionAction::Done => return Ok(None),
         InstructionAction::Hold => return Ok(Some(hold(instruction))),
         InstructionAction::Obey(order) => (order, false),
@@ -438,16 +432,16 @@ fn ordered(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
         (_, Cluster::NotYet) => return Err(Probe::Cluster),
         (Order::Alone, Cluster::Silent) => obey(Action::Alone),
         (Order::Restore, Cluster::Silent) => obey(Action::Restore),
-        // Its cluster answers: another one must not begin beside it.
-        (Order::Alone | Order::Restore, _) if ends => ask(Refusal::Halfway),
+        // The cluster responds. Creating a second cluster next to it would cause a split brain.
+        (Order::Alone | Order::Restore, _) if resumes => refuse(Refusal::InterruptedRecovery),
         (Order::Alone | Order::Restore, _) => None,
-        (Order::Join, Cluster::Taken) => ask(Refusal::NameTaken),
+        (Order::Join, Cluster::Taken) => refuse(Refusal::NameTaken),
         (Order::Join, Cluster::Listed | Cluster::OtherData | Cluster::Elsewhere) => {
             obey(Action::Rejoin)
         }
         (Order::Join, Cluster::Added) => obey(Action::Follow),
         (Order::Join, Cluster::NotListed) => obey(Action::Join),
-        (Order::Join, Cluster::Silent) => ask(Refusal::NobodyToJoin),
+        (Order::Join, Cluster::Silent) => refuse(Refusal::NoClusterToJoin),
     })
 }
 
@@ -456,22 +450,24 @@ fn hold(instruction: &Instruction) -> Decision {
     Decision::Wait(Wait::Held { task })
 }
 
-/// Nothing is decided over data that an etcd has open.
-fn locked(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
+/// Refuses to evaluate or replace a database that another process has open.
+fn refuse_locked_database(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
     let locked = inputs.data == Data::Locked;
-    Ok(locked.then_some(Decision::Ask(Refusal::Locked)))
+    Ok(locked.then_some(Decision::Refuse(Refusal::Locked)))
 }
 
-/// One of several that its cluster does not have yet, or has and never saw.
-fn listed(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
+/// Checks this member against the member list of a multi-member cluster. The list is authoritative: a member that is
+/// not listed must join as a new member, even if its data is intact.
+fn check_membership(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
     if !inputs.several {
         return Ok(None);
     }
     Ok(match (inputs.cluster, &inputs.data) {
         (Cluster::NotYet, _) => return Err(Probe::Cluster),
-        (Cluster::Taken, _) => ask(Refusal::NameTaken),
-        (Cluster::OtherData, _) => ask(Refusal::OtherData),
-        // It may have been removed. The cluster serves, so nobody waits for this member.
+        (Cluster::Taken, _) => refuse(Refusal::NameTaken),
+        (Cluster::OtherData, _) => refuse(Refusal::OtherData),
+        // A scale-in may have removed the member, and only the Lease records that. Waiting for the Lease is safe,
+        // because the cluster is available without this member.
         (Cluster::NotListed, _) => match &inputs.instruction {
             LeaseInstruction::Unknown(why) => {
                 let why = why.clone();
@@ -482,110 +478,119 @@ fn listed(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
             }
             LeaseInstruction::Nothing
             | LeaseInstruction::Order(_)
-            | LeaseInstruction::Malformed { leaves: false, .. } => Some(join(inputs, Action::Join)),
+            | LeaseInstruction::Malformed { leaves: false, .. } => {
+                Some(join_if_members_known(inputs, Action::Join))
+            }
         },
-        // The others may have to reach it before it can vote, and before etcd 3.5.31 and 3.6.12 a learner
-        // whose addresses are changed never votes.
-        (Cluster::Elsewhere, _) => Some(join(inputs, Action::Rejoin)),
+        // The peers may have to reach the learner before it can be promoted. Updating its peer URLs is not an option:
+        // before etcd 3.5.31 and 3.6.12, a learner whose URLs were changed never becomes a voter.
+        (Cluster::Elsewhere, _) => Some(join_if_members_known(inputs, Action::Rejoin)),
         (Cluster::Added, Data::Absent | Data::Incomplete) => Some(Decision::Do(Action::Follow)),
         (Cluster::Added | Cluster::Listed | Cluster::Silent, _) => None,
     })
 }
 
-/// Whole data that reaches as far as the backups is kept.
-fn whole(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
-    Ok(match worth(inputs)? {
-        DataCondition::Good => Some(Decision::Do(Action::Keep)),
-        DataCondition::Nothing(_) | DataCondition::Behind(_) | DataCondition::Broken(_) => None,
-        DataCondition::Unknown(why) => ask(why),
+/// Keeps intact data unless the backups continue it. Refuses to start if that cannot be determined.
+fn keep_intact_data(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
+    Ok(match assess_data(inputs)? {
+        DataCondition::Intact => Some(Decision::Do(Action::Keep)),
+        DataCondition::Missing(_) | DataCondition::Behind(_) | DataCondition::Broken(_) => None,
+        DataCondition::Unknown(why) => refuse(why),
     })
 }
 
-/// The others have what this member lacks.
-fn rejoined(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
-    let answers = matches!(inputs.cluster, Cluster::Listed | Cluster::Added);
-    Ok((inputs.several && answers).then(|| join(inputs, Action::Rejoin)))
+/// Replaces missing or corrupt data by rejoining the running cluster, which replicates its data to the member.
+fn rejoin_running_cluster(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
+    let is_member = matches!(inputs.cluster, Cluster::Listed | Cluster::Added);
+    Ok((inputs.several && is_member).then(|| join_if_members_known(inputs, Action::Rejoin)))
 }
 
-/// etcd does not start in a cluster of which it is not told every member, and would stay a learner that is in the
-/// way. That also keeps a member out that the Etcd which its cluster has moved to has removed.
-fn join(inputs: &StartInputs, how: Action) -> Decision {
+/// Joins the cluster, or waits if the cluster has a member that `initial-cluster` does not list.
+///
+/// etcd does not start unless its configuration lists every member, and the stranded learner would block other joins.
+/// The check also keeps out a member that was removed after its cluster migrated to another Etcd.
+fn join_if_members_known(inputs: &StartInputs, action: Action) -> Decision {
     match inputs.unknown_member.clone() {
         Some(member) => Decision::Wait(Wait::UnknownMember { member }),
-        None => Decision::Do(how),
+        None => Decision::Do(action),
     }
 }
 
-/// Data comes from the cluster that is joined and from nowhere else, however long that is silent.
-fn existing(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
-    let joins = inputs.several && inputs.origin == Origin::Existing;
-    Ok(joins.then_some(Decision::Wait(Wait::Source)))
+/// Waits indefinitely for the existing cluster that the member is configured to join. That cluster is the only valid
+/// source of data, so the member must not rebuild, restore or bootstrap.
+fn wait_for_existing_cluster(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
+    let joins_existing = inputs.several && inputs.origin == Origin::Existing;
+    Ok(joins_existing.then_some(Decision::Wait(Wait::Source)))
 }
 
-/// A damaged log does not make the database beside it worthless. What it takes is a cluster of this member
-/// alone: with others it would forget what it has promised them.
-fn rebuilt(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
-    let DataCondition::Broken(_) = worth(inputs)? else {
+/// Rebuilds a corrupt WAL next to an intact database, unless a restore would reach a later revision.
+///
+/// The probe succeeds only for the data of a single-member cluster. A member with peers would forget the votes it has
+/// cast and the entries it has acknowledged.
+fn rebuild_wal(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
+    let DataCondition::Broken(_) = assess_data(inputs)? else {
         return Ok(None);
     };
-    let reaches = match &inputs.rebuilt {
+    let rebuilt_revision = match &inputs.rebuilt {
         OnDemand::NotYet => return Err(Probe::Rebuilt),
         OnDemand::Broken(_) => return Ok(None),
-        OnDemand::Found(reaches) => reaches,
+        OnDemand::Found(rebuilt_revision) => rebuilt_revision,
     };
     Ok(match &inputs.store {
-        Store::Holds(newest) if newest > reaches => None,
+        Store::Holds(newest) if newest > rebuilt_revision => None,
         Store::NotYet => return Err(Probe::Store),
-        Store::Unknown(why) => ask(Refusal::StoreUnknown { why: why.clone() }),
+        Store::Unknown(why) => refuse(Refusal::StoreUnknown { why: why.clone() }),
         Store::None | Store::Empty | Store::Holds(_) => Some(Decision::Do(Action::Rebuild)),
     })
 }
 
-/// A single member has its backups. Of several, one that restored would be a cluster beside the others.
-fn restored(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
-    let why = match worth(inputs)? {
-        DataCondition::Nothing(why) => why.to_owned(),
-        DataCondition::Good | DataCondition::Unknown(_) => String::new(),
+/// Restores a single member from the backup store. In a multi-member cluster the start is refused instead, because the
+/// restored member would form a second cluster.
+fn restore_backup(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
+    let why = match assess_data(inputs)? {
+        DataCondition::Missing(why) => why.to_owned(),
+        DataCondition::Intact | DataCondition::Unknown(_) => String::new(),
         DataCondition::Behind(why) | DataCondition::Broken(why) => why,
     };
     Ok(match &inputs.store {
         Store::NotYet => return Err(Probe::Store),
         Store::None | Store::Empty => None,
-        Store::Unknown(why) => ask(Refusal::StoreUnknown { why: why.clone() }),
-        Store::Holds(_) if inputs.several => ask(Refusal::NoQuorum { why }),
+        Store::Unknown(why) => refuse(Refusal::StoreUnknown { why: why.clone() }),
+        Store::Holds(_) if inputs.several => refuse(Refusal::NoQuorum { why }),
         Store::Holds(_) => Some(Decision::Do(Action::Restore)),
     })
 }
 
-/// There was data, and nobody has it any more: only a person can say that it may go.
-fn lost(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
-    let (why, broken) = match worth(inputs)? {
-        DataCondition::Nothing(why) => (why.to_owned(), false),
-        DataCondition::Good | DataCondition::Unknown(_) => return Ok(None),
+/// Refuses to start empty if the member had data and no usable copy is left. The user must accept the loss explicitly.
+fn refuse_data_loss(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
+    let (why, broken) = match assess_data(inputs)? {
+        DataCondition::Missing(why) => (why.to_owned(), false),
+        DataCondition::Intact | DataCondition::Unknown(_) => return Ok(None),
         DataCondition::Behind(why) | DataCondition::Broken(why) => (why, true),
     };
     if !broken && inputs.ran != RunHistory::Before {
         return Ok(None);
     }
     Ok(if inputs.several {
-        ask(Refusal::NoQuorum { why })
+        refuse(Refusal::NoQuorum { why })
     } else if inputs.accept_empty_store {
         Some(Decision::Do(Action::Begin))
     } else if !broken {
-        ask(Refusal::Gone)
+        refuse(Refusal::DataLost)
     } else if inputs.store == Store::Empty {
-        ask(Refusal::StoreEmpty { broken: why })
+        refuse(Refusal::StoreEmpty { broken: why })
     } else {
-        ask(Refusal::NoBackup { broken: why })
+        refuse(Refusal::NoBackup { broken: why })
     })
 }
 
-/// A new cluster begins where it is proven that no member of it ever ran.
-fn unproven(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
-    // A single member that takes backups begins with one: where there is none, it never ran.
-    let proven = !inputs.several && inputs.store == Store::Empty;
+/// Postpones the bootstrap until it is known that no member has ever run.
+fn require_no_previous_cluster(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
+    // A single member with a backup store takes a full snapshot when it first starts. An empty store therefore shows
+    // that the member has never run, even if the Lease is unreadable.
+    let never_ran = !inputs.several && inputs.store == Store::Empty;
     if let RunHistory::Unknown(why) = &inputs.ran
-        && !proven
+        && !never_ran
     {
         let why = why.clone();
         return Ok(Some(Decision::Wait(Wait::Lease { why })));
@@ -599,36 +604,38 @@ fn unproven(inputs: &StartInputs) -> Result<Option<Decision>, Probe> {
         PeerHistory::Ran(member) => Some(Decision::Wait(Wait::Member {
             member: member.to_string(),
         })),
-        PeerHistory::Unknown(member, why) => Some(Decision::Wait(Wait::Unheard {
+        PeerHistory::Unknown(member, why) => Some(Decision::Wait(Wait::PeerUnknown {
             member: member.to_string(),
             why: why.clone(),
         })),
     })
 }
 
-fn ask(why: Refusal) -> Option<Decision> {
-    Some(Decision::Ask(why))
+fn refuse(why: Refusal) -> Option<Decision> {
+    Some(Decision::Refuse(why))
 }
 
-/// What the data is worth.
+/// Whether etcd can start with the local data.
 enum DataCondition {
-    Good,
-    /// Nothing was ever in it.
-    Nothing(&'static str),
-    /// It is whole, and the backups go on from it.
+    Intact,
+    /// No data was ever committed to the data directory.
+    Missing(&'static str),
+    /// The data is intact, but the backups continue its history to a later revision.
     Behind(String),
     Broken(String),
-    /// The store does not say whether it has more of it.
+    /// The store may or may not contain later revisions of this data.
     Unknown(Refusal),
 }
 
-/// Looks at the data, and of a single member at how far the store reaches: of several, the others hold what
-/// this one lacks, and the store may lag behind or be ahead of all.
-fn worth(inputs: &StartInputs) -> Result<DataCondition, Probe> {
+/// Assesses the local data and, for a single member, compares it with the backup store.
+///
+/// A multi-member cluster skips the comparison: a lagging member catches up from its peers, and the store may be behind
+/// or ahead of all members.
+fn assess_data(inputs: &StartInputs) -> Result<DataCondition, Probe> {
     let (database, log, deep) = match &inputs.data {
-        Data::Absent => return Ok(DataCondition::Nothing("there is no data directory")),
-        Data::Incomplete => return Ok(DataCondition::Nothing("the data directory is incomplete")),
-        Data::Locked => return Ok(DataCondition::Broken("another process holds it".to_owned())),
+        Data::Absent => return Ok(DataCondition::Missing("the data directory does not exist")),
+        Data::Incomplete => return Ok(DataCondition::Missing("the data directory is incomplete")),
+        Data::Locked => return Ok(DataCondition::Broken("the database is locked".to_owned())),
         Data::Broken(why) => return Ok(DataCondition::Broken(why.clone())),
         Data::Readable {
             database,
@@ -640,61 +647,65 @@ fn worth(inputs: &StartInputs) -> Result<DataCondition, Probe> {
         match &inputs.store {
             Store::NotYet => return Err(Probe::Store),
             Store::None | Store::Empty => {}
-            Store::Unknown(why) => return Ok(silent(why)),
+            Store::Unknown(why) => return Ok(store_unavailable(why)),
             Store::Holds(newest) if database >= *newest => {}
             Store::Holds(newest) => match log {
                 OnDemand::NotYet => return Err(Probe::Log),
                 OnDemand::Broken(why) => return Ok(DataCondition::Broken(why.clone())),
                 OnDemand::Found(reached) if reached < newest => match &inputs.continued {
                     OnDemand::NotYet => return Err(Probe::History),
-                    OnDemand::Broken(why) => return Ok(silent(why)),
+                    OnDemand::Broken(why) => return Ok(store_unavailable(why)),
                     OnDemand::Found(History::Same) => {
-                        let why = format!("it reaches revision {reached}, the store {newest}");
+                        let why =
+                            format!("the data is at revision {reached}, the backup at {newest}");
                         return Ok(DataCondition::Behind(why));
                     }
                     OnDemand::Found(History::Unknown) => {
                         let (reached, newest) = (*reached, *newest);
-                        return Ok(DataCondition::Unknown(Refusal::Unproven {
+                        return Ok(DataCondition::Unknown(Refusal::UnknownHistory {
                             reached,
                             newest,
                         }));
                     }
-                    // What the store has is somebody else's.
+                    // The backups belong to another cluster and must not replace this data.
                     OnDemand::Found(History::Other) => {}
                 },
                 OnDemand::Found(_) => {}
             },
         }
     }
-    // etcd-backup-restore lets a member of several with a store pass without it.
-    let wanted = inputs.mode == Mode::Full && (!inputs.several || inputs.store == Store::None);
+    // As in etcd-backup-restore, a multi-member cluster with a backup store skips the full validation.
+    let requires_full_validation =
+        inputs.mode == Mode::Full && (!inputs.several || inputs.store == Store::None);
     match deep {
-        OnDemand::NotYet if wanted => Err(Probe::Deep),
-        OnDemand::NotYet | OnDemand::Found(()) => Ok(DataCondition::Good),
+        OnDemand::NotYet if requires_full_validation => Err(Probe::Deep),
+        OnDemand::NotYet | OnDemand::Found(()) => Ok(DataCondition::Intact),
         OnDemand::Broken(why) => Ok(DataCondition::Broken(why.clone())),
     }
 }
 
-fn silent(why: &str) -> DataCondition {
+fn store_unavailable(why: &str) -> DataCondition {
     let why = why.to_owned();
     DataCondition::Unknown(Refusal::StoreUnknown { why })
 }
 
 impl StartInputs {
-    /// What the operator is told of an order that is not carried out: it was done before, or must not be
-    /// done any more. Of a member that waits it wants to know what that holds.
-    pub fn course(&self, decision: &Decision) -> Option<OrderProgress> {
+    /// Returns the progress to report for a recovery order that `decision` does not execute, because the order is
+    /// already complete or cannot be executed. The caller reports holds and executed orders itself.
+    pub fn skipped_order_progress(&self, decision: &Decision) -> Option<OrderProgress> {
         let LeaseInstruction::Order(instruction) = &self.instruction else {
             return None;
         };
-        if let Decision::Ask(why @ (Refusal::Halfway | Refusal::NobodyToJoin)) = decision {
+        if let Decision::Refuse(why @ (Refusal::InterruptedRecovery | Refusal::NoClusterToJoin)) =
+            decision
+        {
             let why = why.to_string();
             return Some(OrderProgress::Failed { why });
         }
         match (instruction.follow(self.memory.as_ref()), decision) {
             (InstructionAction::Done, _) => Some(OrderProgress::Done),
             (InstructionAction::Obey(_), Decision::Do(_)) => {
-                let why = "its cluster answers, so it goes on as a member of that".to_owned();
+                let why = "the cluster responds, so this member stays in it".to_owned();
                 Some(OrderProgress::Failed { why })
             }
             (

@@ -1,4 +1,4 @@
-//! The part of a kubeconfig that a program needs to reach one API server: its current context.
+//! Parses the current context of a kubeconfig: the API server's address and the credentials.
 
 use std::path::PathBuf;
 
@@ -7,47 +7,45 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 use thiserror::Error;
 
-/// Bytes, or where they are.
+/// Inline data, or the path of a file that contains it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DataOrFile {
-    /// In the file itself.
     Inline(Vec<u8>),
-    /// In another file.
     File(PathBuf),
 }
 
 /// How to reach the API server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Kubeconfig {
-    /// Without a slash at the end.
+    /// The URL, without a trailing slash.
     pub server: String,
-    /// The CA of its certificate, PEM.
+    /// The server's CA certificate, as PEM.
     pub ca: Option<DataOrFile>,
-    /// Our certificate and its key, PEM.
+    /// The client certificate and its key, as PEM.
     pub pair: Option<(DataOrFile, DataOrFile)>,
     /// A bearer token.
     pub token: Option<DataOrFile>,
 }
 
-/// Why it cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum KubeconfigError {
-    /// Something is not there.
     #[error("the kubeconfig has no {0}")]
     Missing(String),
-    /// A field is not base64.
     #[error("{0} of the kubeconfig is not base64")]
     Base64(&'static str),
-    /// A way to log in that takes another program.
-    #[error("the kubeconfig logs in through `{0}`: give a token or a client certificate")]
+    /// An unsupported authentication method.
+    #[error(
+        "the kubeconfig authenticates with `{0}`, which is not supported; use a token or a client certificate"
+    )]
     LoginBy(&'static str),
-    /// It does not check who answers.
-    #[error("the kubeconfig has insecure-skip-tls-verify: give certificate-authority instead")]
+    #[error(
+        "the kubeconfig sets insecure-skip-tls-verify, which is not supported; use certificate-authority"
+    )]
     Insecure,
 }
 
 impl Kubeconfig {
-    /// Reads it, as it was parsed.
+    /// Extracts the current context from a parsed kubeconfig.
     pub fn new(file: &Value) -> Result<Self, KubeconfigError> {
         let current = text(file, "current-context")
             .ok_or_else(|| KubeconfigError::Missing("current-context".to_owned()))?;
@@ -68,12 +66,12 @@ impl Kubeconfig {
         }
         let server = text(cluster, "server")
             .ok_or_else(|| KubeconfigError::Missing("server of the cluster".to_owned()))?;
-        let cert = given(user, "client-certificate", "client-certificate-data")?;
-        let key = given(user, "client-key", "client-key-data")?;
+        let cert = data_or_file(user, "client-certificate", "client-certificate-data")?;
+        let key = data_or_file(user, "client-key", "client-key-data")?;
         let token = text(user, "token").map(|token| DataOrFile::Inline(token.as_bytes().to_vec()));
         Ok(Self {
             server: server.trim_end_matches('/').to_owned(),
-            ca: given(
+            ca: data_or_file(
                 cluster,
                 "certificate-authority",
                 "certificate-authority-data",
@@ -105,7 +103,7 @@ fn entry<'a>(
         .ok_or_else(|| KubeconfigError::Missing(format!("{kind} named {name}")))
 }
 
-fn given(
+fn data_or_file(
     value: &Value,
     file: &str,
     inline: &'static str,

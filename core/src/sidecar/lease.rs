@@ -1,5 +1,5 @@
-//! What the leases of the Kubernetes API say: the operator learns from them who leads, and up to
-//! which revisions there are snapshots. All are merge patches; the leases are made by the operator.
+//! The content of the member and snapshot Leases. They show the operator which member is the leader and which revisions
+//! the snapshots reach. The operator creates the Leases, and the sidecar updates them with merge patches.
 
 use std::collections::BTreeMap;
 
@@ -11,30 +11,26 @@ use crate::etcd::Revision;
 use crate::etcd::member::MemberId;
 use crate::lines::excerpt;
 
-/// The annotation that says whether every peer address of a member is `https`.
+/// The annotation that shows whether all peer URLs of a member use `https`.
 pub const TLS_ENABLED: &str = "member.etcd.gardener.cloud/tls-enabled";
 
-/// The annotation that says why the member's etcd does not start, or what has to be known of its start.
+/// The annotation that explains why etcd does not start, or carries a warning about its start.
 pub const START: &str = "druid.gardener.cloud/start";
-/// The annotation that says that the member leaves a cluster that is to have fewer, and is not to join again.
+/// The annotation that marks a member for scale-in. The member must not rejoin.
 pub const LEAVES: &str = "druid.gardener.cloud/leaves";
-/// No longer text is written there, characters.
-const LONGEST: usize = 1000;
+/// The maximum length of the [`START`] annotation.
+const MAX_START_MESSAGE_CHARS: usize = 1000;
 
-/// A member, as its lease tells it.
+/// The member state that a Lease renewal publishes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
-    /// The member.
     pub member: MemberId,
-    /// The cluster's number.
+    /// The cluster ID.
     pub cluster: u64,
-    /// Whether it leads.
     pub leads: bool,
-    /// Where its peers reach it.
     pub peer_urls: Vec<String>,
 }
 
-/// A lease as it is.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaseState {
     /// `spec.holderIdentity`, if there is any.
@@ -44,7 +40,7 @@ pub struct LeaseState {
 }
 
 impl LeaseState {
-    /// Reads a lease. What is not there is `None`.
+    /// Reads a Lease object. Missing and empty fields become `None`.
     pub fn of(lease: &Value) -> Self {
         let text = |pointer: &str| {
             let text = lease.pointer(pointer).and_then(Value::as_str);
@@ -56,7 +52,7 @@ impl LeaseState {
         }
     }
 
-    /// Whether the member whose lease it is ever ran.
+    /// Returns whether the Lease's member has ever run.
     pub fn ran(&self) -> RunHistory {
         match self.holder {
             Some(_) => RunHistory::Before,
@@ -65,53 +61,53 @@ impl LeaseState {
     }
 }
 
-/// Whether the member is not to join again.
+/// Returns whether the Lease forbids the member to rejoin.
 pub fn leaves(lease: &Value) -> bool {
     let annotations = lease.pointer("/metadata/annotations");
     annotations.is_some_and(|it| it.get(LEAVES).is_some_and(|it| !it.is_null()))
 }
 
-/// Whether a member stays in its cluster, by [`LEAVES`]. To a sidecar, every value of that is the same.
+/// The scale-in state in the [`LEAVES`] annotation. The sidecar only checks whether the annotation exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Membership {
-    /// It is a member, or may join.
+    /// The member is in the cluster or may join it.
     Stays,
-    /// It does not join again, and may still be a member.
+    /// The member must not rejoin, but may still be in the member list.
     Leaves,
-    /// The cluster has said that it is no member any more.
+    /// The cluster has confirmed that the member was removed.
     Left,
 }
 
 impl Membership {
     const LEFT: &str = "done";
 
-    /// What the annotations of a lease say.
+    /// Reads the state from the annotations of a Lease.
     pub fn of(annotations: &BTreeMap<String, String>) -> Self {
         match annotations.get(LEAVES) {
             None => Self::Stays,
-            Some(says) if says == Self::LEFT => Self::Left,
+            Some(value) if value == Self::LEFT => Self::Left,
             Some(_) => Self::Leaves,
         }
     }
 
-    /// The patch that makes a lease say it. `version`: the resource version at which the lease was looked at.
+    /// Returns the patch that records this state. `version` is the resource version at which the Lease was read.
     pub fn patch(self, version: Option<&str>) -> Value {
-        let says = match self {
+        let value = match self {
             Self::Stays => None,
             Self::Leaves => Some("true"),
             Self::Left => Some(Self::LEFT),
         };
-        json!({"metadata": {"resourceVersion": version, "annotations": {LEAVES: says}}})
+        json!({"metadata": {"resourceVersion": version, "annotations": {LEAVES: value}}})
     }
 }
 
-/// The patch of the lease of a member that does not run.
-pub fn start(says: &str) -> Value {
-    let says = excerpt(says, LONGEST);
-    json!({"metadata": {"annotations": {START: says}}})
+/// Returns the patch that sets the [`START`] annotation of a member that is not running.
+pub fn start(value: &str) -> Value {
+    let value = excerpt(value, MAX_START_MESSAGE_CHARS);
+    json!({"metadata": {"annotations": {START: value}}})
 }
 
-/// The patch of the lease of one that does.
+/// Returns the patch that renews the Lease of a running member.
 pub fn heartbeat(beat: &Heartbeat, now: Timestamp) -> Value {
     let role = if beat.leads { "Leader" } else { "Member" };
     let tls =
@@ -126,8 +122,8 @@ pub fn heartbeat(beat: &Heartbeat, now: Timestamp) -> Value {
     })
 }
 
-/// The patch of the full snapshots' lease; `None` if it speaks of a newer one already. It fails if
-/// another writes the lease at the same time.
+/// Returns the patch for the full snapshot Lease, or `None` if the Lease already records a later revision. A concurrent
+/// update makes the patch fail.
 pub fn full(held: &LeaseState, last: Revision, created: Timestamp) -> Option<Value> {
     let holder = held
         .holder
@@ -145,7 +141,7 @@ pub fn full(held: &LeaseState, last: Revision, created: Timestamp) -> Option<Val
     Some(patch)
 }
 
-/// The patch of the deltas' lease. `newest`: the last revision of the newest delta in the store.
+/// Returns the patch for the delta snapshot Lease. `newest` is the last revision of the latest delta snapshot.
 pub fn delta(held: &LeaseState, newest: Option<Revision>, now: Timestamp) -> Value {
     let mut spec = json!({"renewTime": micro_time(now)});
     match (newest, &held.holder) {
@@ -161,12 +157,11 @@ fn micro_time(time: Timestamp) -> String {
     time.strftime("%Y-%m-%dT%H:%M:%S%.6fZ").to_string()
 }
 
-/// Whether a member ever ran, by its Lease.
+/// Whether a member has ever run, according to its Lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RunHistory {
-    /// It did.
     Before,
-    /// Its Lease was read, and nobody ever held it.
+    /// The Lease has never had a holder.
     Never,
     /// The Lease cannot be read.
     Unknown(String),
@@ -194,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_tells_its_numbers_in_hexadecimal_and_its_role() {
+    fn heartbeat_has_hexadecimal_ids_and_the_role() {
         let mut beat = Heartbeat {
             member: MemberId(0x8e9e_05c5_2164_694d),
             cluster: 0xcdf8_1819_4e3a_8c32,
@@ -227,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_full_snapshot_is_not_taken_back() {
+    fn full_snapshot_revision_never_decreases() {
         let patch = full(&holds("100"), revision(101), now()).unwrap();
         assert_eq!(patch["spec"]["holderIdentity"], "101");
         assert_eq!(patch["metadata"]["resourceVersion"], "7");
@@ -239,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn no_delta_yet_is_zero_only_where_nothing_was_said() {
+    fn delta_revision_defaults_to_zero_only_without_a_holder() {
         let holder = |patch: Value| patch["spec"].get("holderIdentity").cloned();
         let newest = Some(revision(9));
         assert_eq!(holder(delta(&holds("5"), newest, now())), Some(json!("9")));
@@ -251,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_that_nobody_held_is_of_a_member_that_never_ran() {
+    fn lease_without_a_holder_means_the_member_never_ran() {
         for (lease, ran) in [
             (
                 json!({"spec": {"holderIdentity": "1:2:Member"}}),

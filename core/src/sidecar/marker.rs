@@ -1,12 +1,12 @@
-//! The file that says how etcd was stopped (`exit_code` beside the data directory): the name of the
-//! signal, as etcd-wrapper writes it. With it, a quick look at the data is enough.
+//! The clean shutdown marker: the file `exit_code` next to the data directory. It contains the signal name in
+//! etcd-wrapper's format. If it exists, a quick validation of the data is sufficient.
 //!
-//! etcd-wrapper writes it when the signal comes. Ours waits until etcd, which was ready before, has
-//! ended because of it: a stop that was cut short is not one in good order.
+//! etcd-wrapper writes the marker when the signal arrives. `start-etcd` writes it only after an etcd that had been
+//! ready has exited because of the signal, since an interrupted shutdown is not clean.
 
 use super::initialize::Mode;
 
-/// The signals that stop etcd in good order.
+/// The signals that shut etcd down gracefully.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Signal {
     /// SIGTERM, or a request to stop.
@@ -16,7 +16,7 @@ pub enum Signal {
 }
 
 impl Signal {
-    /// What the file says.
+    /// Returns the content of the marker.
     pub fn text(self) -> &'static str {
         match self {
             Self::Terminate => "terminated",
@@ -25,7 +25,7 @@ impl Signal {
     }
 }
 
-/// How thoroughly the data has to be looked at. `None`: there is no such file.
+/// Returns the validation mode for the marker's content. `None` means that the marker does not exist.
 pub fn mode(content: Option<&str>) -> Mode {
     match content.map(str::trim) {
         Some("terminated" | "interrupt") => Mode::Sanity,
@@ -33,7 +33,7 @@ pub fn mode(content: Option<&str>) -> Mode {
     }
 }
 
-/// The word for `mode=` of `/initialization/start`.
+/// Returns the value of the `mode` parameter of `/initialization/start`.
 pub fn word(mode: Mode) -> &'static str {
     match mode {
         Mode::Sanity => "sanity",
@@ -41,42 +41,40 @@ pub fn word(mode: Mode) -> &'static str {
     }
 }
 
-/// How etcd ended.
+/// The exit status of etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// It returned this.
     Code(i32),
-    /// This signal ended it.
     Signal(i32),
 }
 
-/// What is left to say when etcd has ended.
+/// What `start-etcd` records after etcd has exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ExitRecord {
-    /// What the file is to say, if there is to be one.
+    /// The marker to write, if any.
     pub marker: Option<Signal>,
-    /// Our own exit code.
+    /// The exit code of `start-etcd`.
     pub code: u8,
 }
 
-/// SIGINT and SIGTERM, with which etcd ends itself when it has stopped in good order, unless it is
-/// process 1, which ends with 0.
-const IN_ORDER: [i32; 2] = [2, 15];
+/// SIGINT and SIGTERM. etcd re-raises the signal after a graceful shutdown, except as PID 1, where it exits with code
+/// 0.
+const GRACEFUL_SIGNALS: [i32; 2] = [2, 15];
 
-/// Judges an end. `asked`: how it was asked to stop; `ready`: whether it ever served.
+/// Classifies an exit. `asked` is the signal that requested the shutdown, and `ready` whether etcd was ever ready.
 pub fn exit_record(end: End, asked: Option<Signal>, ready: bool) -> ExitRecord {
-    let in_order = match end {
+    let is_clean = match end {
         End::Code(code) => code == 0,
-        End::Signal(signal) => IN_ORDER.contains(&signal),
+        End::Signal(signal) => GRACEFUL_SIGNALS.contains(&signal),
     };
     match (asked, end) {
-        (Some(signal), _) if in_order => ExitRecord {
+        (Some(signal), _) if is_clean => ExitRecord {
             marker: ready.then_some(signal),
             code: 0,
         },
         (_, End::Code(code)) => ExitRecord {
             marker: None,
-            // An etcd that ends unasked has failed, whatever it says.
+            // An exit that was not requested is a failure, even with code 0.
             code: u8::try_from(code)
                 .ok()
                 .filter(|code| *code != 0)
@@ -94,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_two_words_make_a_quick_look_and_all_else_a_thorough_one() {
+    fn only_a_valid_marker_selects_sanity_mode() {
         assert_eq!(mode(Some("terminated")), Mode::Sanity);
         assert_eq!(mode(Some("interrupt\n")), Mode::Sanity);
         for other in [None, Some(""), Some("killed"), Some("Terminated")] {
@@ -104,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_served_and_orderly_end_leaves_a_mark() {
+    fn marker_requires_a_clean_shutdown_of_a_ready_etcd() {
         let term = Some(Signal::Terminate);
         for (end, asked, ready, marker, code) in [
             (End::Signal(15), term, true, term, 0),

@@ -1,5 +1,5 @@
-//! What a sidecar says of the member beside it (`GET /member`), and what several say, put together as if the
-//! members had been asked themselves.
+//! Parses the sidecars' `GET /member` responses, and merges them into the cluster state that querying the members
+//! directly would give.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::etcd::cluster::{Alarm, Answer, Answered, ClusterState, Listed};
 use crate::etcd::member::MemberName;
 
-/// What one member answers, and what it knows of its cluster.
+/// One member's status and its view of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberAnswer {
     member: Answer,
@@ -16,15 +16,15 @@ pub struct MemberAnswer {
     alarms: Answered<Vec<Alarm>>,
 }
 
-/// Reads the answer to `/member`, which may have come through the API server. It is a JSON of [`ClusterState`] with one
-/// member.
+/// Parses a `/member` response, which may have been proxied by the API server. The body is a JSON [`ClusterState`] with
+/// one member.
 ///
 /// # Errors
-/// Why the member could not be asked in this way, which is no "no" of the member.
+/// Returns why the sidecar could not be queried. This does not imply that the member is unhealthy.
 pub fn parse_answer(status: u16, body: &[u8]) -> Result<MemberAnswer, String> {
     if status == 200 {
         let etcd: ClusterState = serde_json::from_slice(body)
-            .map_err(|error| format!("its sidecar's answer is not understood: {error}"))?;
+            .map_err(|error| format!("invalid response from its sidecar: {error}"))?;
         let mut members = etcd.members.into_values();
         return match (members.next(), members.next()) {
             (Some(member), None) => Ok(MemberAnswer {
@@ -32,25 +32,25 @@ pub fn parse_answer(status: u16, body: &[u8]) -> Result<MemberAnswer, String> {
                 membership: etcd.membership,
                 alarms: etcd.alarms,
             }),
-            (Some(_) | None, _) => Err("its sidecar does not tell of one member".to_owned()),
+            (Some(_) | None, _) => Err("its sidecar did not report exactly one member".to_owned()),
         };
     }
     let json: Value = serde_json::from_slice(body).unwrap_or_default();
-    // The API server says so of what it does not reach, does not know, or does not allow.
+    // The API server returns a message if the pod is unreachable or missing, or if access is forbidden.
     if let Some(message) = json["message"].as_str() {
         return Err(message.to_owned());
     }
     if status == 404 {
         return Err(
-            "its sidecar is not that of druid and cannot say; set spec.backup.image to the image of druid, or \
-             name the members with --endpoints"
+            "its sidecar is not druid's and does not report member status; set spec.backup.image to the druid \
+             image, or specify the members with --endpoints"
                 .to_owned(),
         );
     }
-    Err(format!("its sidecar says {status}"))
+    Err(format!("its sidecar returned HTTP {status}"))
 }
 
-/// What all of them say. `None` if none could be asked.
+/// Merges the responses. Returns `None` if there are none.
 pub fn joined(message: BTreeMap<MemberName, MemberAnswer>) -> Option<ClusterState> {
     let mut all = message.into_iter();
     let (name, first) = all.next()?;
@@ -59,12 +59,12 @@ pub fn joined(message: BTreeMap<MemberName, MemberAnswer>) -> Option<ClusterStat
         membership: first.membership,
         alarms: first.alarms,
     };
-    for (name, instruction) in all {
-        joined.members.insert(name, instruction.member);
-        joined.membership = match (joined.membership, instruction.membership) {
+    for (name, answer) in all {
+        joined.members.insert(name, answer.member);
+        joined.membership = match (joined.membership, answer.membership) {
             (it @ Answered::Known(_), _) | (Answered::Unknown(_), it) => it,
         };
-        joined.alarms = match (joined.alarms, instruction.alarms) {
+        joined.alarms = match (joined.alarms, answer.alarms) {
             (Answered::Known(some), Answered::Known(more)) => {
                 let all: BTreeSet<_> = some.into_iter().chain(more).collect();
                 Answered::Known(all.into_iter().collect())
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_over_http_is_read_again() {
+    fn response_round_trips() {
         for etcd in [silent("refused"), knowing(&[1])] {
             let read = over_http(&etcd);
             assert_eq!(Some(&read.member), etcd.members.values().next());
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_could_not_be_asked_is_no_silent_member() {
+    fn sidecar_error_is_not_an_unresponsive_member() {
         let of = |status, body: &str| parse_answer(status, body.as_bytes()).unwrap_err();
         let forbidden = json!({ "kind": "Status", "message": "pods \"main-0\" is forbidden" });
         assert_eq!(
@@ -144,8 +144,8 @@ mod tests {
         let missing = json!({ "kind": "Status", "message": "pods \"main-0\" not found" });
         assert_eq!(of(404, &missing.to_string()), "pods \"main-0\" not found");
         assert!(of(404, "404 page not found").contains("spec.backup.image"));
-        assert_eq!(of(500, "{}"), "its sidecar says 500");
-        assert!(of(200, "hello").contains("not understood"));
+        assert_eq!(of(500, "{}"), "its sidecar returned HTTP 500");
+        assert!(of(200, "hello").contains("invalid response"));
         let mut two = silent("a");
         let none = ClusterState {
             members: BTreeMap::new(),
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn several_are_put_together_and_who_knows_counts() {
+    fn merge_prefers_known_values() {
         assert_eq!(joined(BTreeMap::new()), None);
         let message = [
             (name("main-0"), over_http(&silent("first"))),
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn alarms_of_all_are_told_once() {
+    fn merge_deduplicates_alarms() {
         let message = [
             (name("main-0"), over_http(&knowing(&[1, 2]))),
             (name("main-1"), over_http(&knowing(&[2, 3]))),

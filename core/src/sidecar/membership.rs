@@ -1,37 +1,34 @@
-//! What a cluster's member list says of one of its members.
+//! Derives a member's status from the cluster's member list.
 
 use std::collections::BTreeSet;
 
 use super::initialize::Cluster;
 use crate::etcd::member::{MemberId, MemberName};
 
-/// A line of a member list.
+/// An entry of the member list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
-    /// Its number.
     pub id: MemberId,
-    /// Empty for one that was added and never ran.
+    /// Empty if the member was added but has never run.
     pub name: MemberName,
-    /// Where its peers reach it.
     pub peer_urls: Vec<String>,
-    /// Whether it is a learner.
     pub learner: bool,
-    /// Where clients reach it. It tells that itself: one without any never ran with the others.
+    /// The member publishes these URLs itself, so they are empty until it has run in the cluster.
     pub client_urls: Vec<String>,
 }
 
 /// What is known of the other members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerState {
-    /// None of them answers.
+    /// No other member responds.
     Silent,
-    /// They agree on this list.
+    /// The member list that the cluster agrees on.
     List(Vec<Listed>),
 }
 
 impl Listed {
-    /// Whether it is the member of that name, or was added for these addresses and never ran. TLS may have
-    /// come to them since.
+    /// Returns whether this entry is the given member. An entry without a name is matched by peer URL, ignoring the
+    /// scheme, because TLS may have been enabled since the member was added.
     pub fn is(&self, name: &MemberName, peer_urls: &[String]) -> bool {
         let address = |url: &str| url.split_once("://").map(|it| it.1.to_owned());
         let known = |url: &String| peer_urls.iter().any(|it| address(it) == address(url));
@@ -42,18 +39,18 @@ impl Listed {
         }
     }
 
-    /// Whether the others reach it there, and nowhere else.
+    /// Returns whether the entry has exactly these peer URLs.
     pub fn is_at(&self, peer_urls: &[String]) -> bool {
         let sorted = |urls: &[String]| urls.iter().cloned().collect::<BTreeSet<_>>();
         sorted(&self.peer_urls) == sorted(peer_urls)
     }
 }
 
-/// Where a member that does not run stands. `answers`: whether one of its name does, all the same. `data`:
-/// whose data it has, if any.
+/// Returns the status of a member whose etcd is not running. `answers` is whether a member of the same name responds
+/// nevertheless. `data` is the member ID in the local data, if any.
 ///
-/// A founder that comes late is listed under its name before it ever ran.
-pub fn standing(
+/// An initial member that starts late is listed by name before it has ever run.
+pub fn member_status(
     seen: &PeerState,
     name: &MemberName,
     peer_urls: &[String],
@@ -94,7 +91,7 @@ mod tests {
     fn a_member_is_found_by_its_name_or_by_the_address_it_was_added_for() {
         let own = ["http://c:2380".to_owned()];
         let of = |members: &[Listed]| {
-            standing(
+            member_status(
                 &PeerState::List(members.to_vec()),
                 &"c".into(),
                 &own,
@@ -117,11 +114,11 @@ mod tests {
             Cluster::Added
         );
         let all = PeerState::List(vec![a.clone()]);
-        let as_a = |answers, data| standing(&all, &"a".into(), &own, answers, data);
+        let as_a = |answers, data| member_status(&all, &"a".into(), &own, answers, data);
         assert_eq!(as_a(true, None), Cluster::Taken);
         assert_eq!(as_a(false, Some(MemberId(1))), Cluster::Listed);
         assert_eq!(as_a(false, Some(MemberId(2))), Cluster::OtherData);
-        // At an address that TLS has come to since, or gone from.
+        // Peer TLS has been enabled or disabled since the member was added.
         for (name, learner, expected) in [
             ("", true, Cluster::Elsewhere),
             ("c", true, Cluster::Elsewhere),
@@ -133,7 +130,7 @@ mod tests {
             };
             assert_eq!(of(&[a.clone(), moved]), expected, "{name} {learner}");
         }
-        // Another's name at our address is not us.
+        // An entry with the same URL but another name is a different member.
         assert_eq!(
             of(&[a, listed("d", "http://c:2380", true)]),
             Cluster::NotListed

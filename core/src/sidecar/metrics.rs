@@ -1,7 +1,7 @@
-//! The numbers of `/metrics`, under etcd-backup-restore's names, as text that Prometheus reads
-//! (format 0.0.4). Every combination of labels is there from the start, and labels have few values:
-//! an error is told by its class, never by its text. Only how the backup stands is left out where that
-//! is not known: no number would be true, and 0 would raise an alarm or hide one.
+//! The sidecar's metrics in Prometheus text format 0.0.4, with etcd-backup-restore's names.
+//!
+//! Every label combination exists from the start, and cardinality is low: errors are labeled by class, never by
+//! message. Only the backup health gauges are omitted while unknown, because 0 would either fire or hide an alert.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
@@ -9,116 +9,89 @@ use std::time::Duration;
 
 use crate::exposition::{Histogram, escaped, head, text};
 
-/// The kinds of snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// A full one.
     Full,
-    /// A delta.
     Incr,
     /// A part of an upload.
     Chunk,
 }
 
-/// Why a snapshot failed, in classes.
+/// The class of a snapshot failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Failure {
-    /// etcd did not give what it was asked for.
     Etcd,
-    /// The store did not.
     Store,
-    /// The local disk did not.
     Disk,
-    /// The history does not fit what is in the store.
+    /// The history of etcd does not match the backup store.
     History,
-    /// It was cut short by our own end, or by losing the lead.
+    /// The sidecar shut down, or its member lost leadership.
     Cancelled,
 }
 
 /// What was restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Restore {
-    /// The only member, from the store.
+    /// A single member, from the backup store.
     SingleNode,
-    /// One of several, from the others.
+    /// One member of a multi-member cluster, from its peers.
     SingleMember,
 }
 
-/// Things that take time and can fail.
+/// The operations that have a duration histogram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Work {
-    /// Taking a snapshot.
     Snapshot(Kind),
-    /// Looking at the data directory.
     Validation,
-    /// Making a new one.
     Restoration(Restore),
-    /// Adding this member as a learner.
     AddLearner,
-    /// Removing a member.
     RemoveMember,
-    /// Letting this member vote.
     Promote,
 }
 
-/// A single number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Gauge {
-    /// The last revision of the newest snapshot of a kind.
     LatestRevision(Kind),
-    /// When it was taken, Unix seconds.
     LatestTimestamp(Kind),
-    /// 1 while a snapshot of that kind is wanted.
     Required(Kind),
-    /// How many deltas follow the newest full snapshot.
     Deltas,
-    /// How many revisions are in them.
     DeltaRevisions,
-    /// How many members the cluster has.
     ClusterSize,
-    /// 1 while this member is a learner.
     IsLearner,
-    /// Seconds since the newest state that is covered by the store. Left out where nobody knows.
+    /// Seconds since the latest state that is backed up. Omitted if unknown.
     CoveredAge,
-    /// 1 while that is within what was promised. Left out without a store.
+    /// 1 while the backups are on schedule. Omitted without a backup store.
     Healthy,
 }
 
-/// A number that only grows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Counter {
-    /// Objects that were deleted, or not.
+    /// Garbage collection deletions, by kind and success.
     Collected(Kind, bool),
-    /// Failed snapshots.
     Failed(Failure),
-    /// How often this member was promoted, or not.
+    /// Promotions of this member, by success.
     Promoted(bool),
-    /// Bytes that the pod's network sent.
     Transmitted,
-    /// Bytes that it received.
     Received,
 }
 
-/// What the system says of this process.
+/// The resource usage of this process.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Process {
     /// User and system time, seconds.
     pub cpu_seconds: f64,
-    /// Memory that is resident, bytes.
     pub resident_bytes: u64,
-    /// Open files.
     pub open_files: u64,
-    /// When it started, Unix seconds.
+    /// The start time, in Unix seconds.
     pub started: f64,
 }
 
-/// All of them.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Metrics {
     gauges: BTreeMap<Gauge, f64>,
     counters: BTreeMap<Counter, u64>,
     work: BTreeMap<(Work, bool), Histogram>,
-    /// By endpoint: there are as many as members.
+    /// Keyed by endpoint, so the number of members bounds the cardinality.
     defragmentations: BTreeMap<(String, bool), Histogram>,
 }
 
@@ -174,7 +147,7 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// Nothing yet. `endpoints`: those of the members, for what is counted by endpoint.
+    /// Creates zeroed metrics, including the per-endpoint series of `endpoints`.
     pub fn new<'a>(endpoints: impl IntoIterator<Item = &'a str>) -> Self {
         let both = |endpoint: &str| {
             let endpoint = endpoint.to_owned();
@@ -186,28 +159,26 @@ impl Metrics {
         }
     }
 
-    /// This number is so now.
     pub fn set(&mut self, gauge: Gauge, value: f64) {
         self.gauges.insert(gauge, value);
     }
 
-    /// Nobody knows this number: it is left out.
-    pub fn leave_out(&mut self, gauge: Gauge) {
+    /// Omits a gauge whose value is unknown.
+    pub fn omit(&mut self, gauge: Gauge) {
         self.gauges.remove(&gauge);
     }
 
-    /// So many more.
     pub fn add(&mut self, counter: Counter, more: u64) {
         let value = self.counters.entry(counter).or_default();
         *value = value.saturating_add(more);
     }
 
-    /// It is counted elsewhere, and stands there.
-    pub fn stands_at(&mut self, counter: Counter, value: u64) {
+    /// Sets a counter that is maintained elsewhere.
+    pub fn set_counter(&mut self, counter: Counter, value: u64) {
         self.counters.insert(counter, value);
     }
 
-    /// Something was done, or failed, and took so long.
+    /// Records the duration and outcome of an operation.
     pub fn took(&mut self, work: Work, succeeded: bool, time: Duration) {
         self.work
             .entry((work, succeeded))
@@ -215,13 +186,13 @@ impl Metrics {
             .observe(time);
     }
 
-    /// A member was defragmented.
+    /// Records the duration and outcome of a defragmentation.
     pub fn defragmented(&mut self, endpoint: &str, succeeded: bool, time: Duration) {
         let key = (endpoint.to_owned(), succeeded);
         self.defragmentations.entry(key).or_default().observe(time);
     }
 
-    /// The text.
+    /// Renders the metrics in Prometheus text format.
     pub fn text(&self, process: Process) -> String {
         text(|it| self.write(it, process))
     }
@@ -249,7 +220,7 @@ impl Metrics {
                 text,
                 &mut last,
                 name,
-                "Time that a member's defragmentation took.",
+                "Duration of member defragmentations in seconds.",
                 "histogram",
             )?;
             let endpoint = escaped(endpoint);
@@ -275,27 +246,27 @@ impl Process {
         let cpu = self.cpu_seconds.to_string();
         one(
             "process_cpu_seconds_total",
-            "User and system time.",
+            "User and system CPU time in seconds.",
             "counter",
             cpu,
         )?;
         let bytes = self.resident_bytes.to_string();
         one(
             "process_resident_memory_bytes",
-            "Resident memory.",
+            "Resident memory in bytes.",
             "gauge",
             bytes,
         )?;
         one(
             "process_open_fds",
-            "Open files.",
+            "Number of open file descriptors.",
             "gauge",
             self.open_files.to_string(),
         )?;
         let started = self.started.to_string();
         one(
             "process_start_time_seconds",
-            "When it started, Unix time.",
+            "Process start time in Unix seconds.",
             "gauge",
             started,
         )
@@ -329,43 +300,43 @@ impl Gauge {
         match self {
             Self::LatestRevision(kind) => (
                 "etcdbr_snapshot_latest_revision",
-                "Last revision of the newest snapshot.",
+                "Last revision in the latest snapshot.",
                 Some(kind),
             ),
             Self::LatestTimestamp(kind) => (
                 "etcdbr_snapshot_latest_timestamp",
-                "When the newest snapshot was taken, Unix time.",
+                "Creation time of the latest snapshot in Unix seconds.",
                 Some(kind),
             ),
             Self::Required(kind) => (
                 "etcdbr_snapshot_required",
-                "1 while a snapshot is wanted.",
+                "1 if a snapshot is required, otherwise 0.",
                 Some(kind),
             ),
             Self::Deltas => (
                 "etcdbr_snapstore_latest_deltas_total",
-                "Deltas after the newest full snapshot.",
+                "Number of delta snapshots since the latest full snapshot.",
                 None,
             ),
             Self::DeltaRevisions => (
                 "etcdbr_snapstore_latest_deltas_revisions_total",
-                "Revisions in the deltas after the newest full snapshot.",
+                "Number of revisions in the delta snapshots since the latest full snapshot.",
                 None,
             ),
-            Self::ClusterSize => ("etcdbr_cluster_size", "Members of the cluster.", None),
+            Self::ClusterSize => ("etcdbr_cluster_size", "Number of cluster members.", None),
             Self::IsLearner => (
                 "etcdbr_is_learner",
-                "1 while this member is a learner.",
+                "1 if this member is a learner, otherwise 0.",
                 None,
             ),
             Self::CoveredAge => (
                 "druid_backup_covered_age_seconds",
-                "Age of the newest state that the store covers.",
+                "Age in seconds of the latest etcd state that is backed up.",
                 None,
             ),
             Self::Healthy => (
                 "druid_backup_healthy",
-                "1 while the store covers what the schedule promises.",
+                "1 if the backups are on schedule, otherwise 0.",
                 None,
             ),
         }
@@ -377,27 +348,27 @@ impl Counter {
         match self {
             Self::Collected(kind, succeeded) => (
                 "etcdbr_snapshot_gc_total",
-                "Snapshots that garbage collection deleted.",
+                "Number of snapshot deletions by garbage collection.",
                 format!("{{kind=\"{kind}\",succeeded=\"{succeeded}\"}}"),
             ),
             Self::Failed(failure) => (
                 "etcdbr_snapshotter_failure",
-                "Snapshots that failed.",
+                "Number of failed snapshots.",
                 format!("{{error=\"{}\"}}", failure.word()),
             ),
             Self::Promoted(succeeded) => (
                 "etcdbr_is_learner_count_total",
-                "Times that this member was a learner to be promoted.",
+                "Number of attempts to promote this member from learner to voter.",
                 format!("{{succeeded=\"{succeeded}\"}}"),
             ),
             Self::Transmitted => (
                 "etcdbr_network_transmitted_bytes",
-                "Bytes that the pod sent.",
+                "Network bytes sent by the pod.",
                 String::new(),
             ),
             Self::Received => (
                 "etcdbr_network_received_bytes",
-                "Bytes that the pod received.",
+                "Network bytes received by the pod.",
                 String::new(),
             ),
         }
@@ -405,18 +376,18 @@ impl Counter {
 }
 
 impl Work {
-    /// Name, help, and labels that end in a comma.
+    /// Returns the name, the help text, and the labels with a trailing comma.
     fn describe(self) -> (&'static str, &'static str, String) {
         let bare = |name, help| (name, help, String::new());
         match self {
             Self::Snapshot(kind) => (
                 "etcdbr_snapshot_duration_seconds",
-                "Time that a snapshot took.",
+                "Duration of snapshots in seconds.",
                 format!("kind=\"{kind}\","),
             ),
             Self::Validation => bare(
                 "etcdbr_validation_duration_seconds",
-                "Time that the check of the data directory took.",
+                "Duration of data directory validations in seconds.",
             ),
             Self::Restoration(restore) => {
                 let word = match restore {
@@ -425,21 +396,21 @@ impl Work {
                 };
                 (
                     "etcdbr_restoration_duration_seconds",
-                    "Time that a restoration took.",
+                    "Duration of restores in seconds.",
                     format!("restore=\"{word}\","),
                 )
             }
             Self::AddLearner => bare(
                 "etcdbr_add_learner_duration_seconds",
-                "Time that adding this member as a learner took.",
+                "Duration of adding this member as a learner in seconds.",
             ),
             Self::RemoveMember => bare(
                 "etcdbr_member_remove_duration_seconds",
-                "Time that removing a member took.",
+                "Duration of member removals in seconds.",
             ),
             Self::Promote => bare(
                 "etcdbr_member_promote_duration_seconds",
-                "Time that promoting this member took.",
+                "Duration of promoting this member in seconds.",
             ),
         }
     }
@@ -457,7 +428,7 @@ mod tests {
         metrics.set(Gauge::LatestRevision(Kind::Full), 12_345_678.0);
         metrics.add(Counter::Collected(Kind::Full, true), 2);
         metrics.add(Counter::Failed(Failure::Store), 1);
-        metrics.stands_at(Counter::Received, 77);
+        metrics.set_counter(Counter::Received, 77);
         metrics.set(Gauge::CoveredAge, 12.5);
         metrics.set(Gauge::Healthy, 1.0);
         let full = Work::Snapshot(Kind::Full);
@@ -516,14 +487,14 @@ mod tests {
     }
 
     #[test]
-    fn how_the_backup_stands_is_left_out_where_nobody_knows() {
+    fn unknown_backup_health_is_omitted() {
         let mut metrics = Metrics::new([]);
         let reported =
             |metrics: &Metrics| metrics.text(Process::default()).contains("druid_backup");
         assert!(!reported(&metrics));
         metrics.set(Gauge::CoveredAge, 1.0);
         assert!(reported(&metrics));
-        metrics.leave_out(Gauge::CoveredAge);
+        metrics.omit(Gauge::CoveredAge);
         assert!(!reported(&metrics));
     }
 

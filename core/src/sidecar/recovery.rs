@@ -1,10 +1,10 @@
-//! What the operator and the member agree on while a cluster is recovered from the loss of its quorum.
+//! The protocol between the operator and the sidecars during a recovery from quorum loss.
 //!
-//! The operator writes an instruction into an annotation of the member's lease; the sidecar reads it
-//! before etcd starts, follows it, and reports in another annotation. Both survive whoever wrote them.
-//! What was begun and what was carried out is remembered on the volume too ([`Memory`]), so that it is done
-//! once for each volume, however often the pod restarts, and again on a volume that is new
-//! ([`Instruction::follow`]).
+//! The operator writes an [`Instruction`] to an annotation of the member Lease. The sidecar follows it before etcd
+//! starts, and writes a [`Report`] to a second annotation. Both annotations survive a restart of their writer.
+//!
+//! The sidecar also records started and completed orders on the volume ([`Memory`]). An order therefore takes effect
+//! once per volume: a pod restart does not repeat it, but a new volume does ([`Instruction::follow`]).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,21 +15,21 @@ use thiserror::Error;
 
 use crate::etcd::data_dir::alone::RaftState;
 
-/// The annotation with the instruction.
+/// The Lease annotation that contains the [`Instruction`].
 pub const INSTRUCTION: &str = "druid.gardener.cloud/recovery";
-/// The annotation with the report.
+/// The Lease annotation that contains the [`Report`].
 pub const REPORT: &str = "druid.gardener.cloud/recovery-report";
 
-/// What a member is to do before its etcd starts.
+/// What a member must do before etcd starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Order {
-    /// Wait, and report what it holds. Nothing is changed.
+    /// Keep etcd stopped, change nothing, and report the state of the local data.
     Hold,
-    /// Go on with its data as a cluster of its own.
+    /// Continue with the local data as a single-member cluster.
     Alone,
-    /// Put its data aside, and restore the newest backup as a cluster of its own.
+    /// Move the data aside, and restore the latest backup as a single-member cluster.
     Restore,
-    /// Put its data aside, and join the cluster as a learner, as soon as that answers.
+    /// Move the data aside, and join the cluster as a learner as soon as the cluster responds.
     Join,
 }
 
@@ -37,128 +37,115 @@ impl fmt::Display for Order {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Hold => "hold",
-            Self::Alone => "go on alone",
+            Self::Alone => "continue as a single member",
             Self::Restore => "restore the backup",
             Self::Join => "join",
         })
     }
 }
 
-/// An order, and for which task.
+/// An order and the task that issued it.
 ///
-/// The sidecar may be older than the operator: it passes over fields that it does not know. So what a member
-/// has to do otherwise is a new order, which an older one refuses, and never a new field.
+/// A sidecar may be older than the operator, and ignores unknown fields. New member behavior must therefore be a new
+/// [`Order`], which an older sidecar rejects, and never a new field.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Instruction {
-    /// The uid of the `EtcdOpsTask`.
+    /// The UID of the `EtcdOpsTask`.
     pub task: String,
-    /// What to do.
     pub order: Order,
-    /// The uid of the pod that has to go first, because its etcd was started before the order. It is for
-    /// the operator.
+    /// The UID of a pod that must be deleted first, because its etcd started before the order. Only the operator reads
+    /// this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod: Option<String>,
-    /// The uid of the `PersistentVolumeClaim` that has to go first. It is for the operator.
+    /// The UID of a PVC that must be deleted first. Only the operator reads this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume: Option<String>,
-    /// The order that this one takes back, unless that was begun.
+    /// The order that this instruction revokes. An order that has already started is completed regardless.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revokes: Option<Order>,
 }
 
-/// What a volume remembers of the last instruction that changed it.
+/// The record on a volume of the last order that changed the volume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Memory {
-    /// For which task.
+    /// The UID of the `EtcdOpsTask`.
     pub task: String,
-    /// What was done.
     pub order: Order,
-    /// Whether it was begun, and is not known to be done.
+    /// Whether the order was started and is not known to be complete.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub begun: bool,
 }
 
-/// What a member does about an instruction.
+/// How a member responds to an instruction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InstructionAction {
-    /// Nothing: it was done on this volume.
+    /// Do nothing: the order is already complete on this volume.
     Done,
-    /// It waits.
+    /// Keep etcd stopped.
     Hold,
-    /// It carries out what it is told.
+    /// Start executing the order.
     Obey(Order),
-    /// It ends what it has begun, although that may have been taken back.
+    /// Complete an interrupted order, even if it has since been revoked.
     End(Order),
 }
 
-/// What a member holds.
+/// The state of a member's data, from which the operator chooses the recovery source.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", tag = "is")]
 pub enum MemberData {
-    /// No data.
     Nothing,
-    /// Data that etcd would not start with, or that is not to be used.
+    /// The data is corrupt, or is not eligible as a recovery source.
     Broken {
-        /// What is wrong.
         why: String,
     },
-    /// Data.
     Data {
-        /// The cluster that it is of, in hexadecimal.
+        /// The cluster ID, in hexadecimal.
         cluster: String,
-        /// The term of the last entry of its log.
+        /// The term of the last WAL entry.
         term: u64,
-        /// The index of the last entry of its log.
+        /// The index of the last WAL entry.
         index: u64,
-        /// The newest revision that it may reach, counting what is in the log alone.
+        /// The highest revision that the member may reach, including entries that are only in the WAL.
         revision: i64,
-        /// The recovery that made it what it is, if one did.
+        /// The recovery order that produced this data, if any.
         #[serde(rename = "made", default, skip_serializing_if = "Option::is_none")]
         recovered_by: Option<Memory>,
     },
 }
 
-/// How it goes.
+/// A member's progress on an order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", tag = "state")]
 pub enum OrderProgress {
-    /// It waits.
+    /// The member is on hold.
     Holds {
-        /// What it has.
         data: MemberData,
     },
-    /// The order was carried out.
     Done,
-    /// It cannot be; it is tried again.
+    /// The order failed and will be retried.
     Failed {
-        /// Why.
         why: String,
     },
 }
 
-/// What a member reports.
+/// A member's response to an [`Instruction`]. `task`, `order` and `revokes` identify the instruction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    /// Of which task.
     pub task: String,
-    /// Of which order.
     pub order: Order,
-    /// The order that it takes back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revokes: Option<Order>,
-    /// How it goes.
     #[serde(flatten)]
     pub course: OrderProgress,
 }
 
-/// Why an annotation says nothing.
+/// An instruction or a record on the volume cannot be parsed.
 #[derive(Debug, Error)]
-#[error("it cannot be read ({0}); remove the annotation, or make a new task")]
+#[error("invalid recovery instruction ({0}); remove the annotation, or create a new task")]
 pub struct Unreadable(#[from] serde_json::Error);
 
 impl Instruction {
-    /// An order of a task.
     pub fn new(task: &str, order: Order) -> Self {
         Self {
             task: task.to_owned(),
@@ -169,8 +156,8 @@ impl Instruction {
         }
     }
 
-    /// Takes an order of a task back. The pod that may be carrying it out goes first, so that it was begun
-    /// or never will be.
+    /// Creates a hold that revokes `order`. The operator first deletes `pod`, which may be executing the order. After
+    /// that, the order has either started or will never start.
     pub fn revoking(task: &str, order: Order, pod: Option<String>) -> Self {
         Self {
             pod,
@@ -179,23 +166,24 @@ impl Instruction {
         }
     }
 
-    /// Reads what [`Self::to_text`] wrote.
+    /// Parses the output of [`Self::to_text`].
     ///
     /// # Errors
-    /// If it is something else.
+    /// Fails if the text is not a valid instruction.
     pub fn parse(text: &str) -> Result<Self, Unreadable> {
         Ok(serde_json::from_str(text)?)
     }
 
-    /// As an annotation has it, and a file on the volume.
+    /// Serializes the instruction as JSON.
     pub fn to_text(&self) -> String {
-        // Strings and a word: this cannot fail.
+        // Serializing strings and unit variants cannot fail.
         serde_json::to_string(self).unwrap_or_default()
     }
 
-    /// The merge patch of a lease: what its member is told, or that it is told nothing any more. What it
-    /// has reported goes. `version`: the resource version at which the lease was looked at; the patch is
-    /// refused if it has changed since, as somebody may have told it something else.
+    /// Returns the merge patch that sets or removes the instruction of a Lease, and removes the previous report.
+    ///
+    /// `version` is the resource version at which the Lease was read. The API server rejects the patch if the Lease has
+    /// changed since, so a concurrent instruction is not overwritten.
     pub fn patch(instruction: Option<&Self>, version: Option<&str>) -> Value {
         json!({"metadata": {
             "resourceVersion": version,
@@ -203,19 +191,19 @@ impl Instruction {
         }})
     }
 
-    /// What a lease says, if anything.
+    /// Returns the instruction in a Lease, if any.
     ///
     /// # Errors
-    /// If it cannot be read.
+    /// Fails if the annotation cannot be parsed.
     pub fn of(lease: &Value) -> Result<Option<Self>, Unreadable> {
         let text = annotation(lease, INSTRUCTION);
         text.map(Self::parse).transpose()
     }
 
-    /// What the annotations of a lease say, if anything.
+    /// Returns the instruction in the annotations of a Lease, if any.
     ///
     /// # Errors
-    /// If it cannot be read.
+    /// Fails if the annotation cannot be parsed.
     pub fn in_annotations(
         annotations: Option<&BTreeMap<String, String>>,
     ) -> Result<Option<Self>, Unreadable> {
@@ -223,11 +211,13 @@ impl Instruction {
         text.map(|it| Self::parse(it)).transpose()
     }
 
-    /// What to do about it on a volume that remembers this. Who has done anything for a task has nothing to
-    /// wait for in it, and who has begun something ends it: what it has changed by then is not known.
+    /// Decides how to respond to this instruction, given the record on the volume.
+    ///
+    /// A hold does not apply to a member that has completed an order of the same task. It also does not stop an
+    /// interrupted order, because that order has left the data in an unknown state.
     pub fn follow(&self, memory: Option<&Memory>) -> InstructionAction {
-        let ours = memory.filter(|it| it.task == self.task);
-        match (ours, self.order) {
+        let same_task = memory.filter(|it| it.task == self.task);
+        match (same_task, self.order) {
             (Some(memory), Order::Hold) if memory.begun => InstructionAction::End(memory.order),
             (Some(_), Order::Hold) => InstructionAction::Done,
             (Some(memory), order) if memory.order == order && memory.begun => {
@@ -239,7 +229,7 @@ impl Instruction {
         }
     }
 
-    /// The report on it.
+    /// Creates a report for this instruction.
     pub fn report(&self, course: OrderProgress) -> Report {
         Report {
             task: self.task.clone(),
@@ -249,7 +239,7 @@ impl Instruction {
         }
     }
 
-    /// What the volume remembers once this order is begun for it.
+    /// Returns the record to write to the volume before `order` is executed.
     pub fn begin(&self, order: Order) -> Memory {
         Memory {
             task: self.task.clone(),
@@ -260,7 +250,7 @@ impl Instruction {
 }
 
 impl Memory {
-    /// The same, carried out.
+    /// Marks the order as complete.
     #[must_use]
     pub fn done(self) -> Self {
         Self {
@@ -269,23 +259,23 @@ impl Memory {
         }
     }
 
-    /// Reads what [`Self::to_text`] wrote.
+    /// Parses the output of [`Self::to_text`].
     ///
     /// # Errors
-    /// If it is something else.
+    /// Fails if the text is not a valid record.
     pub fn parse(text: &str) -> Result<Self, Unreadable> {
         Ok(serde_json::from_str(text)?)
     }
 
-    /// As a file on the volume has it.
+    /// Serializes the record as JSON.
     pub fn to_text(&self) -> String {
-        // Strings and a word: this cannot fail.
+        // Serializing strings, booleans and unit variants cannot fail.
         serde_json::to_string(self).unwrap_or_default()
     }
 }
 
 impl Order {
-    /// Whether it makes a cluster of its own out of a member.
+    /// Returns whether the order creates a single-member cluster.
     pub fn founds(self) -> bool {
         match self {
             Self::Alone | Self::Restore => true,
@@ -295,19 +285,21 @@ impl Order {
 }
 
 impl Report {
-    /// What a lease says, if it says anything that can be read.
+    /// Returns the report in a Lease, or `None` if it is missing or invalid.
     pub fn of(lease: &Value) -> Option<Self> {
         serde_json::from_str(annotation(lease, REPORT)?).ok()
     }
 
-    /// Whether it is the report on this instruction.
+    /// Returns whether this report belongs to `instruction`.
     pub fn answers(&self, instruction: &Instruction) -> bool {
         (&self.task, self.order, self.revokes)
             == (&instruction.task, instruction.order, instruction.revokes)
     }
 
-    /// The merge patch of this version of a lease, unless that says so already, or tells its member something else by
-    /// now: nobody would take a late report away again.
+    /// Returns the merge patch that writes this report, conditional on the resource version of `lease`.
+    ///
+    /// Returns `None` if the Lease already has the report, or if its instruction has changed or been removed. The
+    /// operator would never clean up such a late report.
     pub fn patch(&self, lease: &Value) -> Option<Value> {
         let instruction = Instruction::of(lease).ok()??;
         if !self.answers(&instruction) || Self::of(lease).as_ref() == Some(self) {
@@ -320,7 +312,7 @@ impl Report {
 }
 
 impl MemberData {
-    /// Of a log, the newest revision that it may lead to, and what its volume remembers.
+    /// Describes readable data. The data of a learner is not eligible as a recovery source.
     pub fn data(raft_state: &RaftState, revision: i64, recovered_by: Option<Memory>) -> Self {
         if !raft_state.votes {
             let why = format!("member {} is a learner", raft_state.member);
@@ -349,7 +341,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_instruction_is_read_from_a_lease_as_it_was_written() {
+    fn instruction_round_trips_through_a_lease() {
         let instruction = Instruction {
             pod: Some("p".to_owned()),
             ..Instruction::new("t", Order::Join)
@@ -371,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_is_read_as_it_was_written() {
+    fn report_round_trips_through_a_lease() {
         let instruction = Instruction::new("t", Order::Hold);
         let data = MemberData::Data {
             cluster: "1f".to_owned(),
@@ -400,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_is_written_once_and_only_beside_its_instruction() {
+    fn report_is_written_once_and_only_for_the_current_instruction() {
         let hold = Instruction::new("t", Order::Hold);
         let report = hold.report(OrderProgress::Done);
         let lease = |instruction| Instruction::patch(instruction, Some("7"));
@@ -424,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn an_order_is_carried_out_once_for_each_volume_and_task() {
+    fn order_is_executed_once_per_volume_and_task() {
         let of = |task: &str, order| Instruction::new(task, order);
         let done = |order| of("t", order).begin(order).done();
         for order in [Order::Alone, Order::Restore, Order::Join] {
@@ -443,7 +435,7 @@ mod tests {
                 instruction.follow(Some(&done(order))),
                 InstructionAction::Done
             );
-            // Who has done anything for it does not wait.
+            // A member that has completed an order of this task ignores the hold.
             assert_eq!(
                 of("t", Order::Hold).follow(Some(&done(order))),
                 InstructionAction::Done
@@ -466,7 +458,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_back_is_ended_if_it_was_begun() {
+    fn revoked_order_is_completed_if_it_has_started() {
         for order in [Order::Alone, Order::Restore] {
             let revoking = Instruction::revoking("t", order, None);
             let begun = revoking.begin(order);
@@ -476,7 +468,7 @@ mod tests {
                 revoking.follow(Some(&begun.done())),
                 InstructionAction::Done
             );
-            // An answer to what was asked before says nothing of it.
+            // A report for the earlier hold must not acknowledge the revocation.
             let holds = |instruction: &Instruction| {
                 instruction.report(OrderProgress::Holds {
                     data: MemberData::Nothing,
@@ -487,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_remembers_what_it_was_told_before_this_release_too() {
+    fn volume_record_of_an_older_version_is_readable() {
         let memory = Instruction::new("t", Order::Restore).begin(Order::Restore);
         assert_eq!(Memory::parse(&memory.to_text()).unwrap(), memory);
         let done = memory.done();

@@ -66,7 +66,6 @@ pub enum Operation {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Request {
-    /// What to do.
     pub operation: Operation,
     /// How long the operation itself may take.
     pub timeout: Duration,

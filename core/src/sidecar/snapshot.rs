@@ -1,6 +1,5 @@
-//! A snapshot as `/snapshot/...` tells it: the field names are etcd-backup-restore's, down to the
-//! misspelt one. `sizeBytes` and `sha256` are ours, of the object as it is stored; they are there
-//! where they are known.
+//! The JSON form of a snapshot in `/snapshot/...` responses. The field names are etcd-backup-restore's, including the
+//! misspelled one. druid adds `sizeBytes` and `sha256` of the stored object if they are known.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -11,8 +10,8 @@ use crate::backup::names::{Key, Kind, Layout, Prefix, Suffix};
 /// Go's zero time: "none".
 const NEVER: &str = "0001-01-01T00:00:00Z";
 
-/// One snapshot. `place` is where the layout's directory is, such as `main/v2` of a bucket; `sha256`
-/// the digest of the object, in hexadecimal.
+/// Describes one snapshot. `place` is the layout directory, such as `main/v2`. `sha256` is the object's digest in
+/// hexadecimal.
 pub fn describe(
     object: &Object,
     place: &str,
@@ -56,8 +55,8 @@ pub fn describe(
     description
 }
 
-/// Where the directory of a key's layout is. In a bucket that is a part of the key. `root` is that of
-/// a store that is a directory; there it is an absolute path, which ends in a slash.
+/// Returns the layout directory of a key. In a bucket, this is a key prefix. In a local store at `root`, it is an
+/// absolute path with a trailing slash.
 pub fn place(key: &Key, prefix: &Prefix, root: Option<&str>) -> String {
     let layout = match key.layout {
         Layout::V1 { .. } => "v1",
@@ -73,7 +72,7 @@ pub fn place(key: &Key, prefix: &Prefix, root: Option<&str>) -> String {
     }
 }
 
-/// The answer of `/snapshot/latest`: the newest full snapshot and the deltas after it.
+/// Returns the response of `/snapshot/latest`: the latest full snapshot and its delta snapshots.
 pub fn latest(full: Option<&Value>, deltas: Vec<Value>) -> Value {
     let deltas = if deltas.is_empty() {
         Value::Null
@@ -99,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_is_told_with_the_names_that_are_known() {
+    fn description_uses_the_upstream_field_names() {
         let expected = json!({
             "createdOn": "2026-11-22T15:04:06Z",
             "immutabilityExpriyTime": "0001-01-01T00:00:00Z",

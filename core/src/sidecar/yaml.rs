@@ -1,10 +1,10 @@
-//! Writes YAML that every reader takes: mappings in blocks, everything else as JSON, which is YAML.
+//! Writes portable YAML: mappings in block style, and all other values as JSON, which is valid YAML.
 
 use std::fmt::Write as _;
 
 use serde_json::{Map, Value};
 
-/// A document. Keys are in order.
+/// Renders a document, with the keys in order.
 pub fn write(mapping: &Map<String, Value>) -> String {
     let mut text = String::new();
     block(mapping, 0, &mut text);

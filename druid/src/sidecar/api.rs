@@ -1,4 +1,4 @@
-//! The paths of the server, with etcd-backup-restore's answers.
+//! The sidecar's HTTP routes. The responses are compatible with etcd-backup-restore.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,21 +26,20 @@ use crate::etcd::observe;
 use crate::web::serve::{self, Answer, Service};
 
 const JSON: &str = "application/json";
-/// For the member to answer. Three of them pass if it hangs.
-const MEMBER: Duration = Duration::from_secs(2);
-/// What Prometheus reads.
-const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
+/// The timeout of each request to the local member. `/member` takes three times as long if the member hangs.
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
+const METRICS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// Why no configuration can be given.
 #[derive(Debug, Error)]
 enum RenderError {
     #[error(transparent)]
     Mounted(#[from] MountedError),
-    #[error("this member joins a running cluster, and no member of it answers: start a majority")]
+    #[error(
+        "cannot get the member list of the cluster to join: no member responds; start enough members for a quorum"
+    )]
     NoList,
 }
 
-/// What answers.
 #[derive(Debug)]
 pub(crate) struct Api {
     pub(crate) source: Source,
@@ -104,7 +103,7 @@ impl Api {
                     self.snapshot(request, move |it| it.verify(name)).await
                 }
                 Some(_) | None => {
-                    let why = "say which: /snapshot/verify?name=NAME\n";
+                    let why = "missing parameter: use /snapshot/verify?name=NAME\n";
                     serve::text(StatusCode::BAD_REQUEST, why)
                 }
             },
@@ -115,16 +114,16 @@ impl Api {
         }
     }
 
-    /// By what the member says now. By the last look alone, no sidecar would lead for seconds after an election,
-    /// or two would.
-    async fn leads(&self) -> bool {
+    /// Returns whether the local member is the leader, after refreshing its status. With the periodic poll alone, zero
+    /// or two sidecars would claim leadership for seconds after an election.
+    async fn is_leader(&self) -> bool {
         self.refresh.now().await;
         *self.leadership.borrow() == Leadership::Leads
     }
 
-    /// Whether this is the leader's, which is how it is found.
+    /// Succeeds only on the leader. Clients use this route to find the leader's sidecar.
     async fn healthz(&self) -> Answer {
-        let health = self.leads().await;
+        let health = self.is_leader().await;
         json(
             if health {
                 StatusCode::OK
@@ -135,69 +134,72 @@ impl Api {
         )
     }
 
-    /// Whether the backup is as it should be.
+    /// Reports whether the backups are up to date.
     fn backup_healthz(&self) -> Answer {
         let Some(snapshots) = &self.snapshots else {
-            let says = json!({"healthy": true, "says": "no store is configured"});
+            let says = json!({"healthy": true, "says": "no backup store is configured"});
             return json(StatusCode::OK, &says);
         };
-        let standing = snapshots.health();
-        let status = if standing.good {
+        let health = snapshots.health();
+        let status = if health.good {
             StatusCode::OK
         } else {
             StatusCode::SERVICE_UNAVAILABLE
         };
         let body = json!({
-            "healthy": standing.good,
-            "says": standing.says,
-            "coveredAgeSeconds": standing.age,
+            "healthy": health.good,
+            "says": health.says,
+            "coveredAgeSeconds": health.age,
         });
         json(status, &body)
     }
 
-    /// By whichever member is asked: nobody leads when it matters.
+    /// Runs a test restore locally. The request is not forwarded, because there is no leader after quorum loss.
     async fn restorable(&self) -> Answer {
         let Some(snapshots) = &self.snapshots else {
             return serve::text(StatusCode::METHOD_NOT_ALLOWED, NO_STORE);
         };
-        answered(snapshots.restorable().await)
+        to_response(snapshots.restorable().await)
     }
 
-    /// By whichever member is asked: the store is the same.
+    /// Checks the store's access settings locally. All members use the same store.
     async fn access(&self) -> Answer {
         let Some(snapshots) = &self.snapshots else {
             return serve::text(StatusCode::METHOD_NOT_ALLOWED, NO_STORE);
         };
-        answered(snapshots.access().await)
+        to_response(snapshots.access().await)
     }
 
-    /// By the leader's sidecar, which knows the digests of what it wrote; by ours if that is not reached:
-    /// the store is the same.
+    /// Forwards the request to the leader's sidecar, which knows the digests of its uploads. If that sidecar is
+    /// unreachable, lists the store locally.
     async fn latest(&self, request: &Request<()>) -> Answer {
         let Some(snapshots) = &self.snapshots else {
             return serve::text(StatusCode::METHOD_NOT_ALLOWED, NO_STORE);
         };
-        if !self.leads().await && !request.headers().contains_key(delegate::HEADER) {
-            match self.delegate.try_hand_on("/snapshot/latest").await {
+        if !self.is_leader().await && !request.headers().contains_key(delegate::HEADER) {
+            match self.delegate.try_forward("/snapshot/latest").await {
                 Ok(answer) => return answer,
-                Err(why) => tracing::info!(why, "the store is listed here, without the leader"),
+                Err(why) => tracing::info!(
+                    why,
+                    "forwarding to the leader failed; listing the store locally"
+                ),
             }
         }
-        answered(snapshots.latest().await)
+        to_response(snapshots.latest().await)
     }
 
-    /// What the member beside us answers, and what it knows of its cluster, for those who do not reach it.
+    /// Reports the local member's status and view of the cluster, for clients that cannot reach etcd.
     async fn member(&self) -> Answer {
         let local = self.clients.local();
         let name = local.endpoint().as_str().into();
-        let seen = observe::etcd(&[(name, local)], MEMBER).await;
+        let seen = observe::etcd(&[(name, local)], MEMBER_TIMEOUT).await;
         match serde_json::to_value(&seen) {
             Ok(seen) => json(StatusCode::OK, &seen),
             Err(error) => serve::text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
         }
     }
 
-    /// For the preflight on the way to 3.6.
+    /// Reports the content of the data directory for the preflight checks of an upgrade to 3.6.
     async fn member_files(&self) -> Answer {
         match self.initialization.member_files().await {
             Ok(files) => json(StatusCode::OK, &json!(files)),
@@ -205,7 +207,7 @@ impl Api {
         }
     }
 
-    /// Whether the member beside us ever ran, for one that has no data.
+    /// Reports to a peer without data whether the local member has ever run.
     async fn history(&self) -> Answer {
         match self.initialization.history().await {
             Ok(history) => json(StatusCode::OK, &json!(history)),
@@ -215,41 +217,41 @@ impl Api {
 
     fn metrics(&self) -> Answer {
         if let Some(snapshots) = &self.snapshots {
-            let standing = snapshots.health();
+            let health = snapshots.health();
             self.metrics.with(|it| {
-                it.set(Gauge::Healthy, if standing.good { 1.0 } else { 0.0 });
-                match standing.age {
+                it.set(Gauge::Healthy, if health.good { 1.0 } else { 0.0 });
+                match health.age {
                     Some(age) => it.set(Gauge::CoveredAge, age),
-                    None => it.leave_out(Gauge::CoveredAge),
+                    None => it.omit(Gauge::CoveredAge),
                 }
             });
         }
-        serve::reply(StatusCode::OK, METRICS, self.metrics.text())
+        serve::reply(StatusCode::OK, METRICS_CONTENT_TYPE, self.metrics.text())
     }
 
     async fn config(&self) -> Answer {
         match self.render().await {
             Ok(yaml) => serve::reply(StatusCode::OK, "application/yaml", yaml),
             Err(error) => {
-                tracing::error!(%error, "no configuration can be given");
+                tracing::error!(%error, "rendering the etcd configuration failed");
                 serve::text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n"))
             }
         }
     }
 
     async fn render(&self) -> Result<String, RenderError> {
-        let ours = self.source.ours()?;
-        let seen = if ours.file.several() {
+        let config = self.source.member_config()?;
+        let seen = if config.file.several() {
             let recent = self.members.recent(&self.clients.service()).await;
             recent.ok_or(RenderError::NoList)?
         } else {
             PeerState::Silent
         };
-        let rendered = ours.file.render(&ours.name, &seen);
+        let rendered = config.file.render(&config.name, &seen);
         Ok(rendered.map_err(|error| self.source.error(error))?)
     }
 
-    /// By us if our member leads, else by the leader's sidecar.
+    /// Handles a snapshot request locally on the leader, and otherwise forwards it to the leader's sidecar.
     async fn snapshot(
         &self,
         request: &Request<()>,
@@ -258,21 +260,21 @@ impl Api {
         let Some(snapshots) = &self.snapshots else {
             return serve::text(StatusCode::METHOD_NOT_ALLOWED, NO_STORE);
         };
-        if !self.leads().await {
+        if !self.is_leader().await {
             if request.headers().contains_key(delegate::HEADER) {
-                let why = "this member does not lead any more: ask again\n";
+                let why = "this member is no longer the leader; retry the request\n";
                 return serve::text(StatusCode::METHOD_NOT_ALLOWED, why);
             }
             let path = request.uri().path_and_query().map_or("/", |it| it.as_str());
-            return self.delegate.hand_on(path).await;
+            return self.delegate.forward(path).await;
         }
-        answered(take(snapshots.as_ref()).await)
+        to_response(take(snapshots.as_ref()).await)
     }
 }
 
-const NO_STORE: &str = "no store is configured: give --storage-provider\n";
+const NO_STORE: &str = "no backup store is configured; set --storage-provider\n";
 
-fn answered(answer: Result<Value, NoSnapshot>) -> Answer {
+fn to_response(answer: Result<Value, NoSnapshot>) -> Answer {
     match answer {
         Ok(body) => json(StatusCode::OK, &body),
         Err(why @ NoSnapshot::Failed(_)) => {
@@ -301,7 +303,7 @@ fn parameter<'a>(query: &'a str, name: &str) -> Option<&'a str> {
         .find_map(|(key, value)| (key == name).then_some(value))
 }
 
-/// Anything but `sanity` is thorough.
+/// Parses the `mode` parameter. Any value other than `sanity` selects the full validation.
 fn mode(query: &str) -> Mode {
     match parameter(query, "mode") {
         Some("sanity") => Mode::Sanity,
@@ -309,7 +311,7 @@ fn mode(query: &str) -> Mode {
     }
 }
 
-/// As Go's `strconv.ParseBool` has it.
+/// Parses the `final` parameter like Go's `strconv.ParseBool`.
 fn is_final(query: &str) -> Result<bool, String> {
     match parameter(query, "final") {
         Some("1" | "t" | "T" | "true" | "TRUE" | "True") => Ok(true),

@@ -1,5 +1,5 @@
-//! The Kubernetes API, as far as leases need it: read one, patch one, watch one. What a whole client library
-//! holds in memory would be more than all the rest of the server.
+//! A minimal Kubernetes client that gets, patches and watches one Lease. A full client library would use more memory
+//! than the rest of the sidecar.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
@@ -16,8 +16,7 @@ use thiserror::Error;
 use crate::files::stamp::Stamp;
 use crate::web::{HttpClient, HttpError, Trust};
 
-/// Where a pod finds its credentials.
-const MOUNTED: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 /// The API server ends a watch after this time.
 const WATCH_DURATION: Duration = Duration::from_mins(5);
@@ -31,29 +30,24 @@ const MAX_EVENT_BYTES: usize = 4 << 20;
 pub(crate) enum ApiError {
     #[error(transparent)]
     HttpClient(#[from] HttpError),
-    /// A file of the credentials.
+    /// A credentials file cannot be read.
     #[error("{}: {source}", path.display())]
     Read {
         path: PathBuf,
         source: std::io::Error,
     },
-    /// The kubeconfig.
     #[error("{}: {source}", path.display())]
     Kubeconfig {
         path: PathBuf,
         source: KubeconfigError,
     },
-    /// The kubeconfig is no YAML.
-    #[error("{}: not YAML: {why}", path.display())]
+    #[error("{}: invalid YAML: {why}", path.display())]
     Yaml { path: PathBuf, why: String },
-    /// There is no such lease.
-    #[error("there is no lease {namespace}/{name}; the operator has to create it")]
+    #[error("Lease {namespace}/{name} does not exist; the operator must create it")]
     NoLease { namespace: String, name: String },
-    /// Another wrote it meanwhile.
-    #[error("lease {0} was changed by another meanwhile")]
+    #[error("Lease {0} was modified concurrently")]
     Conflict(String),
-    /// It answered something else.
-    #[error("{method} of lease {name}: {status}: {text}")]
+    #[error("{method} of Lease {name} failed: {status}: {text}")]
     Status {
         /// `GET` or `PATCH`.
         method: Method,
@@ -61,19 +55,19 @@ pub(crate) enum ApiError {
         status: StatusCode,
         text: String,
     },
-    #[error("lease {name}: {source}")]
+    #[error("invalid JSON in Lease {name}: {source}")]
     Json {
         name: String,
         source: serde_json::Error,
     },
-    /// The request cannot be made.
+    /// The request cannot be built.
     #[error("{0}")]
     Http(#[from] http::Error),
 }
 
 impl ApiError {
-    /// Whether the same request may go through a moment later.
-    pub(crate) fn may_pass(&self) -> bool {
+    /// Returns whether a retry may succeed.
+    pub(crate) fn is_transient(&self) -> bool {
         match self {
             Self::HttpClient(_) | Self::Conflict(_) => true,
             Self::Status { status, .. } => {
@@ -89,7 +83,7 @@ impl ApiError {
     }
 }
 
-/// An API server, and as whom we come to it.
+/// The address of an API server and the credentials for it.
 #[derive(Debug)]
 pub(crate) struct ApiServer {
     access: Kubeconfig,
@@ -98,7 +92,7 @@ pub(crate) struct ApiServer {
 }
 
 impl ApiServer {
-    /// `kubeconfig`: `KUBECONFIG`. Without it, what a pod is given; `None` if this is no pod.
+    /// Uses `kubeconfig` if it is set, otherwise the pod's service account. Returns `None` if there is neither.
     pub(crate) fn find(
         kubeconfig: Option<PathBuf>,
         namespace: String,
@@ -114,12 +108,11 @@ impl ApiServer {
         }))
     }
 
-    /// Reads a lease.
     pub(crate) async fn lease(&self, name: &str, deadline: Duration) -> Result<Value, ApiError> {
         self.send(Method::GET, name, Bytes::new(), deadline).await
     }
 
-    /// Writes what differs.
+    /// Applies a merge patch to a Lease.
     pub(crate) async fn patch(
         &self,
         name: &str,
@@ -138,7 +131,7 @@ impl ApiServer {
             WATCH_DURATION.as_secs()
         );
         let request = self.request(&Method::GET, &query, Bytes::new())?;
-        let answer = self.web()?.stream(request, WATCH_MARGIN).await?;
+        let answer = self.http_client()?.stream(request, WATCH_MARGIN).await?;
         if !answer.status().is_success() {
             return Err(ApiError::Status {
                 method: Method::GET,
@@ -181,7 +174,7 @@ impl ApiServer {
         if method == Method::PATCH {
             request = request.header(CONTENT_TYPE, "application/merge-patch+json");
         }
-        // Read each time: it is renewed.
+        // The token is rotated, so it is read for every request.
         if let Some(token) = &self.access.token {
             let token = bytes_of(token)?;
             let token = String::from_utf8_lossy(&token);
@@ -198,7 +191,7 @@ impl ApiServer {
         deadline: Duration,
     ) -> Result<Value, ApiError> {
         let request = self.request(&method, &format!("/{name}"), body)?;
-        let answer = self.web()?.send(request, deadline).await?;
+        let answer = self.http_client()?.send(request, deadline).await?;
         let name = name.to_owned();
         match answer.status {
             status if status.is_success() => serde_json::from_slice(&answer.body)
@@ -217,15 +210,15 @@ impl ApiServer {
         }
     }
 
-    /// Made again when a file that it was made of changes.
-    fn web(&self) -> Result<HttpClient, ApiError> {
+    /// Returns the cached HTTP client, and rebuilds it if a certificate file has changed.
+    fn http_client(&self) -> Result<HttpClient, ApiError> {
         let mut connection = self
             .connection
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         let stamps = stamps(&self.access);
-        if let Some((http_client, made_of)) = connection.as_ref()
-            && *made_of == stamps
+        if let Some((http_client, cached_stamps)) = connection.as_ref()
+            && *cached_stamps == stamps
         {
             return Ok(http_client.clone());
         }
@@ -280,7 +273,7 @@ fn read_kubeconfig(path: PathBuf) -> Result<Kubeconfig, ApiError> {
         path: path.clone(),
         source,
     })?;
-    // Other files are named relative to it.
+    // Paths in a kubeconfig are relative to that file.
     let dir = path.parent().unwrap_or(Path::new("."));
     let resolve = |given: &mut DataOrFile| match given {
         DataOrFile::File(path) => *path = dir.join(&*path),
@@ -306,7 +299,7 @@ fn in_pod() -> Option<Kubeconfig> {
     } else {
         host
     };
-    let mounted = Path::new(MOUNTED);
+    let mounted = Path::new(SERVICE_ACCOUNT_DIR);
     Some(Kubeconfig {
         server: format!("https://{host}:{port}"),
         ca: Some(DataOrFile::File(mounted.join("ca.crt"))),

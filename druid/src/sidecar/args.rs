@@ -1,5 +1,5 @@
-//! The command line: etcd-backup-restore's flags. Those of the store and of taking snapshots are with
-//! the parts that they are for.
+//! The flags of `druid server` and `druid initialize`, compatible with etcd-backup-restore. The store and snapshot
+//! flags are defined in the modules that use them.
 
 use std::path::PathBuf;
 
@@ -10,7 +10,7 @@ use druid_core::sidecar::argv::Ignored;
 use crate::backup::snapshot_args::SnapshotArgs;
 use crate::backup::store::flags::{SecondaryStoreArgs, StoreArgs};
 
-/// Flags that etcd-backup-restore has and that have no effect here, as what they tune is not there.
+/// Identifies the etcd-backup-restore flags that are accepted and ignored, because druid has nothing for them to tune.
 pub(crate) fn ignored(flag: &str) -> Option<Ignored> {
     match flag {
         "log-level"
@@ -34,11 +34,11 @@ pub(crate) fn ignored(flag: &str) -> Option<Ignored> {
     }
 }
 
-/// Look after the data of one etcd member: check it before etcd starts, back it up, defragment, tell who leads.
+/// Run the sidecar of an etcd member: validate its data before it starts, back it up, defragment, and report its role.
 #[derive(Clone, Debug, clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "flags of another program")]
 pub(crate) struct Args {
-    /// The client URL of the member beside us; of several the first counts
+    /// Client URL of the local member. Only the first URL is used
     #[arg(
         short,
         long,
@@ -47,48 +47,48 @@ pub(crate) struct Args {
         value_name = "URL"
     )]
     pub(super) endpoints: Vec<String>,
-    /// Client URLs of the cluster; those of the mounted configuration if not given
+    /// Client URLs of the cluster. Default: the URLs in the mounted etcd configuration
     #[arg(long, value_delimiter = ',', value_name = "URL")]
     pub(super) service_endpoints: Vec<String>,
-    /// The CA of the members' client addresses, PEM
+    /// CA certificate for verifying etcd's server certificates (PEM)
     #[arg(long, value_name = "FILE")]
     pub(super) cacert: Option<PathBuf>,
-    /// Our certificate for them, PEM
+    /// Client certificate for etcd (PEM)
     #[arg(long, value_name = "FILE")]
     pub(super) cert: Option<PathBuf>,
-    /// Its key, PEM
+    /// Private key for --cert (PEM)
     #[arg(long, value_name = "FILE")]
     pub(super) key: Option<PathBuf>,
-    /// Accepted; the scheme of --endpoints decides
+    /// Ignored. The scheme of --endpoints determines whether TLS is used
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = true,
         default_missing_value = "true", action = Set, value_parser = crate::text::boolean, value_name = "BOOL")]
     pub(super) insecure_transport: bool,
-    /// Accepted; certificates are always verified
+    /// Ignored. Certificates are always verified
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false,
         default_missing_value = "true", action = Set, value_parser = crate::text::boolean, value_name = "BOOL")]
     pub(super) insecure_skip_tls_verify: bool,
-    /// How long a heartbeat or a delegated request may take
+    /// Timeout for on-demand delta snapshots and backup store queries
     #[arg(long, default_value = "30s", value_name = "DURATION")]
     pub(super) etcd_connection_timeout: GoDuration,
-    /// How long the defragmentation of one member may take
+    /// Timeout for defragmenting one member
     #[arg(long, default_value = "8m", value_name = "DURATION")]
     pub(super) etcd_defrag_timeout: GoDuration,
-    /// Between two looks at who leads
+    /// Interval between leadership checks
     #[arg(long, default_value = "5s", value_name = "DURATION")]
     pub(super) reelection_period: GoDuration,
-    /// How long such a look may take
+    /// Timeout for a leadership check
     #[arg(long, default_value = "5s", value_name = "DURATION")]
     pub(super) etcd_connection_timeout_leader_election: GoDuration,
-    /// The port to serve on
+    /// Port of the sidecar's HTTP API
     #[arg(short = 'p', long, default_value_t = 8080, value_name = "PORT")]
     pub(super) server_port: u16,
-    /// The certificate to serve with, PEM; read again when it changes
+    /// Server certificate of the HTTP API (PEM). Reloaded when the file changes
     #[arg(long, value_name = "FILE", requires = "server_key")]
     pub(super) server_cert: Option<PathBuf>,
-    /// Its key, PEM
+    /// Private key for --server-cert (PEM)
     #[arg(long, value_name = "FILE", requires = "server_cert")]
     pub(super) server_key: Option<PathBuf>,
-    /// Take snapshots on demand only for clients with a certificate of this CA, PEM; for anybody if not given
+    /// Require a client certificate signed by this CA (PEM) for on-demand snapshots. Default: allow all clients
     #[arg(
         long,
         env = "SERVER_CLIENT_CA",
@@ -96,7 +96,7 @@ pub(crate) struct Args {
         requires = "server_cert"
     )]
     pub(super) server_client_ca: Option<PathBuf>,
-    /// Our certificate for the other members' sidecars, PEM
+    /// Client certificate for requests to the other members' sidecars (PEM)
     #[arg(
         long,
         env = "SIDECAR_CERT",
@@ -104,7 +104,7 @@ pub(crate) struct Args {
         requires = "sidecar_key"
     )]
     pub(super) sidecar_cert: Option<PathBuf>,
-    /// Its key, PEM
+    /// Private key for --sidecar-cert (PEM)
     #[arg(
         long,
         env = "SIDECAR_KEY",
@@ -112,78 +112,80 @@ pub(crate) struct Args {
         requires = "sidecar_cert"
     )]
     pub(super) sidecar_key: Option<PathBuf>,
-    /// The member's data directory
+    /// Data directory of the member
     #[arg(short, long, default_value = "default.etcd", value_name = "DIRECTORY")]
     pub(super) data_dir: PathBuf,
-    /// When to defragment, as five fields of cron, local time
+    /// Defragmentation schedule, as a five-field cron expression in local time
     #[arg(long, default_value = "0 0 */3 * *", value_name = "CRON")]
     pub(super) defragmentation_schedule: String,
-    /// Whether to tell who this member is in its Kubernetes lease
+    /// Publish the member's ID and role in its Lease
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false,
         default_missing_value = "true", action = Set, value_parser = crate::text::boolean, value_name = "BOOL")]
     pub(super) enable_member_lease_renewal: bool,
-    /// How often
+    /// Interval between renewals of the member Lease
     #[arg(long, default_value = "30s", value_name = "DURATION")]
     pub(super) k8s_heartbeat_duration: GoDuration,
-    /// Whether to tell of snapshots in their Kubernetes leases
+    /// Publish the revisions of the latest snapshots in the snapshot Leases
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false,
         default_missing_value = "true", action = Set, value_parser = crate::text::boolean, value_name = "BOOL")]
     pub(super) enable_snapshot_lease_renewal: bool,
-    /// The lease of full snapshots
+    /// Name of the full snapshot Lease
     #[arg(long, default_value = "full-snapshot-revisions", value_name = "NAME")]
     pub(super) full_snapshot_lease_name: String,
-    /// The lease of deltas
+    /// Name of the delta snapshot Lease
     #[arg(long, default_value = "delta-snapshot-revisions", value_name = "NAME")]
     pub(super) delta_snapshot_lease_name: String,
-    /// Whether etcd is run by etcd-wrapper, or `druid start-etcd`, and can be restarted through it
+    /// Whether etcd runs under etcd-wrapper or `druid start-etcd`, through which the sidecar can restart it
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false,
         default_missing_value = "true", action = Set, value_parser = crate::text::boolean, value_name = "BOOL")]
     pub(super) use_etcd_wrapper: bool,
-    /// Let a member whose data is broken or gone begin anew where there is no backup
+    /// Allow a single member to start empty if its data is corrupt or lost and there is no backup
     #[arg(long)]
     pub(super) accept_empty_store: bool,
-    /// The user of etcd that it is asked as, which needs the role root
+    /// User name for etcd authentication. The user requires the root role
     #[arg(long, value_name = "NAME")]
     pub(super) etcd_username: Option<String>,
-    /// Its password
+    /// Password for --etcd-username
     #[arg(long, value_name = "PASSWORD")]
     pub(super) etcd_password: Option<String>,
     #[command(flatten)]
     pub(super) snapshots: SnapshotArgs,
     #[command(flatten)]
     pub(super) store: StoreArgs,
-    /// Copy each snapshot into a second store, too
+    /// Copy every snapshot to a secondary backup store
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false,
         default_missing_value = "true", action = Set, value_parser = crate::text::boolean, value_name = "BOOL")]
     pub(super) secondary_backup_sync_enabled: bool,
-    /// Between two looks at what is to be copied
+    /// Interval between copies to the secondary backup store
     #[arg(long, default_value = "1h", value_name = "DURATION")]
     pub(super) secondary_backup_sync_period: GoDuration,
     #[command(flatten)]
     pub(super) secondary: SecondaryStoreArgs,
 }
 
-/// Bring the data of a member in order once, before its etcd starts: check it, restore it if it needs to be.
+/// Validate a member's data directory once before etcd starts, and restore it if necessary.
 #[derive(Clone, Debug, clap::Args)]
-#[command(after_long_help = "Exit codes: 0 etcd may start, 1 it may not, and the log says why.")]
+#[command(
+    after_long_help = "Exit codes: 0 if etcd may start, 1 if it must not (see the log for the reason)."
+)]
 pub(crate) struct InitializeArgs {
-    /// How thoroughly to look at the data
+    /// Validation mode: full checks every database page and the entire WAL, sanity is a quick check
     #[arg(long, default_value = "full", value_parser = ["full", "sanity"], value_name = "MODE")]
     pub(super) validation_mode: String,
-    /// The name of the member
+    /// Name of the member
     #[arg(long, default_value = "default", value_name = "NAME")]
     pub(super) name: String,
-    /// All members of the cluster, `NAME=PEER_URL`,...
+    /// All members of the cluster, as comma-separated `NAME=PEER_URL` pairs
     #[arg(
         long,
         default_value = "default=http://localhost:2380",
         value_name = "LIST"
     )]
     pub(super) initial_cluster: String,
-    /// A word that members of another cluster do not have
+    /// Token that distinguishes this cluster from other clusters
     #[arg(long, default_value = "etcd-cluster", value_name = "WORD")]
     pub(super) initial_cluster_token: String,
-    /// The peer URLs of this member, as in --initial-cluster
+    /// Peer URLs of this member, as listed in --initial-cluster
     #[arg(long, default_value = "http://localhost:2380", value_name = "LIST")]
     pub(super) initial_advertise_peer_urls: Vec<String>,
     #[command(flatten)]
@@ -203,7 +205,7 @@ mod tests {
         args: Args,
     }
 
-    /// Everything that etcd-backup-restore's own file can say.
+    /// A configuration file with every section that etcd-backup-restore supports.
     const FILE: &str = r#"
 etcdConnectionConfig:
   endpoints: ["http://localhost:2379"]

@@ -1,4 +1,4 @@
-//! The store, as far as a member's start needs it.
+//! The backup store operations of an initialization: list, compare histories, and restore.
 
 use std::fs::DirBuilder;
 use std::hash::{BuildHasher as _, RandomState};
@@ -24,15 +24,13 @@ use crate::backup::store::location::Location;
 use crate::clock;
 use crate::etcd::data_dir::DataDir;
 
-/// How long a listing may take. The store has a deadline of its own on each request.
-const LISTING: Duration = Duration::from_mins(5);
+/// The timeout of a complete listing. Each request to the store also has its own timeout.
+const LISTING_TIMEOUT: Duration = Duration::from_mins(5);
 
-/// Those of one store.
 #[derive(Clone, Debug)]
 pub(crate) struct StoreBackups {
-    /// The store.
     pub(crate) location: Location,
-    /// Whose data directory it is.
+    /// The target of a restore.
     pub(crate) dir: DataDir,
     /// `--restoration-temp-snapshots-dir`.
     pub(crate) spool: PathBuf,
@@ -43,7 +41,7 @@ impl parts::Backups for StoreBackups {
         Box::pin(async {
             let left = self.dir.left_in_store().map_err(|error| error.to_string());
             match (self.listing().await, left) {
-                (Ok(listing), Ok(left)) => wanted(reach(&listing), left),
+                (Ok(listing), Ok(left)) => without_skipped_revisions(store_state(&listing), left),
                 (Err(why), _) | (_, Err(why)) => Store::Unknown(why),
             }
         })
@@ -55,8 +53,8 @@ impl parts::Backups for StoreBackups {
             let Some(object) = object_covering(&listing, happened.revision).cloned() else {
                 return Ok(History::Unknown);
             };
-            let (all, runtime) = (self.clone(), Handle::current());
-            let work = move || all.compare(&runtime, &object, happened);
+            let (this, runtime) = (self.clone(), Handle::current());
+            let work = move || this.compare(&runtime, &object, happened);
             let compared = tokio::task::spawn_blocking(work).await;
             compared.map_err(|error| error.to_string())?
         })
@@ -66,8 +64,8 @@ impl parts::Backups for StoreBackups {
         Box::pin(async move {
             let listing = self.listing().await?;
             let identity = identity(&target).map_err(|error| error.to_string())?;
-            let (all, runtime) = (self.clone(), Handle::current());
-            let work = move || all.restore_blocking(&runtime, &listing, &identity);
+            let (this, runtime) = (self.clone(), Handle::current());
+            let work = move || this.restore_blocking(&runtime, &listing, &identity);
             let restored = match tokio::task::spawn_blocking(work).await {
                 Ok(restored) => restored?,
                 Err(error) => return Err(error.to_string()),
@@ -78,7 +76,7 @@ impl parts::Backups for StoreBackups {
                 deltas = chain.deltas.len(),
                 revision = %restored.replayed.report.revision,
                 bytes = restored.replayed.bytes,
-                "restored from the store"
+                "restored from the backup store"
             );
             if let Some(aside) = restored.aside {
                 tracing::warn!(at = %aside.display(), "the old data was moved aside");
@@ -90,10 +88,10 @@ impl parts::Backups for StoreBackups {
 
 impl StoreBackups {
     async fn listing(&self) -> Result<Listing, String> {
-        let listed = tokio::time::timeout(LISTING, self.location.listing()).await;
+        let listed = tokio::time::timeout(LISTING_TIMEOUT, self.location.listing()).await;
         let text = |error: StoreError| error.to_string();
         listed
-            .map_err(|_| format!("no listing within {} s", LISTING.as_secs()))?
+            .map_err(|_| format!("listing timed out after {} s", LISTING_TIMEOUT.as_secs()))?
             .map_err(text)
     }
 
@@ -109,7 +107,7 @@ impl StoreBackups {
         match read::happened(runtime, store, object, at, &self.spool) {
             Ok(reported) => Ok(happened.compare(reported)),
             Err(ReadError::Damaged(why)) => {
-                tracing::warn!(object = %object.key, why, "damaged");
+                tracing::warn!(object = %object.key, why, "snapshot is corrupt");
                 Ok(History::Unknown)
             }
             Err(error) => Err(error.to_string()),
@@ -133,10 +131,12 @@ impl StoreBackups {
             spool: &self.spool,
         };
         let mut on_progress = |progress: Progress<'_>| match progress {
-            Progress::Base(key) => tracing::info!(%key, "unpacking a full snapshot"),
-            Progress::Delta(key, number, of) => tracing::info!(%key, number, of, "replaying"),
+            Progress::Base(key) => tracing::info!(%key, "decompressing full snapshot"),
+            Progress::Delta(key, number, of) => {
+                tracing::info!(%key, number, of, "applying delta snapshot");
+            }
             Progress::Damaged(key, why) => {
-                tracing::warn!(%key, why, "damaged; what it had may be elsewhere");
+                tracing::warn!(%key, why, "snapshot is corrupt; other snapshots may cover its revisions");
             }
             Progress::Bytes(_) => {}
         };
@@ -147,7 +147,7 @@ impl StoreBackups {
     }
 }
 
-/// Makes a directory that only we can read, with those above it.
+/// Creates a directory and its parents with mode 0700.
 pub(crate) fn create_dir(directory: &Path) -> Result<(), String> {
     let created = DirBuilder::new()
         .recursive(true)
@@ -156,19 +156,17 @@ pub(crate) fn create_dir(directory: &Path) -> Result<(), String> {
     created.map_err(|error: io::Error| format!("{}: {error}", directory.display()))
 }
 
-/// What a listing promises. Snapshots that nobody can read are not the same as none.
-fn reach(listing: &Listing) -> Store {
+/// Derives the state of the store from its listing. A store with only unreadable snapshots is not empty.
+fn store_state(listing: &Listing) -> Store {
     match (claimed(listing), listing.snapshots().len()) {
         (Some(reach), _) => Store::Holds(reach.last),
         (None, 0) => Store::Empty,
-        (None, count) => Store::Unknown(format!(
-            "it lists {count} snapshots and none of them can be read"
-        )),
+        (None, count) => Store::Unknown(format!("none of its {count} snapshots is readable")),
     }
 }
 
-/// What somebody had left out when the data was restored is not restored by itself.
-fn wanted(store: Store, left: Option<Revision>) -> Store {
+/// Hides the revisions that an earlier restore deliberately left out, so that they do not trigger an automatic restore.
+fn without_skipped_revisions(store: Store, left: Option<Revision>) -> Store {
     if matches!(store, Store::Holds(last) if left >= Some(last)) {
         Store::Holds(Revision::FIRST)
     } else {
@@ -176,8 +174,8 @@ fn wanted(store: Store, left: Option<Revision>) -> Store {
     }
 }
 
-/// A cluster of this member alone. Its token is a new one each time, so that members of the cluster
-/// that was before do not take it for theirs.
+/// Returns the identity of a new single-member cluster. The token is random, so that members of the previous cluster
+/// cannot mistake the new cluster for theirs.
 fn identity(target: &Target) -> Result<Identity, IdentityError> {
     let pairs = target.peer_urls.iter();
     let pairs: Vec<String> = pairs
@@ -198,7 +196,7 @@ mod tests {
 
     fn of(keys: &[(&str, u64)]) -> Store {
         let prefix = Prefix::parse("p").unwrap();
-        reach(&Listing::read(
+        store_state(&Listing::read(
             &prefix,
             keys.iter().map(|(key, bytes)| (*key, Some(*bytes))),
         ))
@@ -213,19 +211,22 @@ mod tests {
     }
 
     #[test]
-    fn what_was_left_in_the_store_on_purpose_is_not_restored() {
+    fn deliberately_skipped_revisions_are_not_restored() {
         let [before, last, after] = [69, 70, 71].map(Revision::new);
         let holds = |it: Option<Revision>| Store::Holds(it.unwrap());
-        assert_eq!(wanted(holds(last), None), holds(last));
-        assert_eq!(wanted(holds(last), before), holds(last));
+        assert_eq!(without_skipped_revisions(holds(last), None), holds(last));
+        assert_eq!(without_skipped_revisions(holds(last), before), holds(last));
         for left in [last, after] {
-            assert_eq!(wanted(holds(last), left), Store::Holds(Revision::FIRST));
+            assert_eq!(
+                without_skipped_revisions(holds(last), left),
+                Store::Holds(Revision::FIRST)
+            );
         }
-        assert_eq!(wanted(Store::Empty, last), Store::Empty);
+        assert_eq!(without_skipped_revisions(Store::Empty, last), Store::Empty);
     }
 
     #[test]
-    fn a_restored_member_is_of_a_new_cluster_each_time() {
+    fn each_restore_creates_a_new_cluster_id() {
         let target = Target {
             name: MemberName("a-0".to_owned()),
             peer_urls: vec!["http://b:2380".to_owned(), "http://a:2380".to_owned()],

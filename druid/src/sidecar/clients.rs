@@ -1,4 +1,4 @@
-//! Clients of etcd for the flags, made again when the certificates are renewed.
+//! The sidecar's etcd clients. They are rebuilt when the certificates are renewed.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
@@ -10,31 +10,27 @@ use crate::etcd::endpoint::ParseEndpointError;
 use crate::etcd::{self, Client, Endpoint, Login, Tls, TlsConfig, TlsError};
 use crate::files::stamp::Stamp;
 
-/// How often the certificates are looked at, at most.
-const EVERY: Duration = Duration::from_secs(5);
+/// The minimum interval between checks for changed certificate files.
+const RELOAD_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Why there can be no client.
 #[derive(Debug, Error)]
 pub(crate) enum ClientsError {
-    /// A flag is no address.
     #[error("{flag}: {source}")]
     Endpoint {
         flag: &'static str,
         source: ParseEndpointError,
     },
-    /// No address at all.
-    #[error("--endpoints is empty: give the client URL of the member beside us")]
+    #[error("--endpoints is empty; specify the client URL of the local member")]
     None,
-    #[error("--etcd-username and --etcd-password are given together or not at all")]
+    #[error("--etcd-username and --etcd-password must be set together")]
     Login,
-    /// Certificates.
     #[error(transparent)]
     Tls(#[from] TlsError),
     #[error("--endpoints, --service-endpoints: {0}")]
     Client(#[from] etcd::Error),
 }
 
-/// The member beside us, and the cluster.
+/// Clients for the local member and for the cluster.
 #[derive(Debug)]
 pub(crate) struct Clients {
     local: Endpoint,
@@ -54,7 +50,7 @@ struct CachedClients {
 }
 
 impl Clients {
-    /// `service` may be empty: then the local member speaks for the cluster.
+    /// Creates the clients. If `service` is empty, cluster requests go to the local member.
     pub(crate) fn new(
         local: Endpoint,
         service: Vec<Endpoint>,
@@ -71,12 +67,12 @@ impl Clients {
         })
     }
 
-    /// The member beside us.
+    /// Returns the client for the local member.
     pub(crate) fn local(&self) -> Client {
         self.with(|cached| cached.local.clone())
     }
 
-    /// The cluster, through any of its members.
+    /// Returns one client per cluster endpoint.
     pub(crate) fn service(&self) -> Vec<Client> {
         self.with(|cached| {
             if cached.service.is_empty() {
@@ -87,7 +83,7 @@ impl Clients {
         })
     }
 
-    /// A member by its address.
+    /// Creates a client for `url`.
     pub(crate) fn at(&self, url: &str) -> Result<Client, ClientsError> {
         let endpoint: Endpoint = url.parse().map_err(|source| ClientsError::Endpoint {
             flag: "a member's client URL",
@@ -97,8 +93,8 @@ impl Clients {
         Ok(Client::new(endpoint, config.as_ref())?.with_login(self.login.as_ref()))
     }
 
-    /// A member by those of its addresses that it answers at: not each has to lead to its pod. The last one
-    /// if it answers nowhere.
+    /// Returns a client for the first of a member's URLs that responds, or for the last URL if none does. Not every
+    /// advertised URL is reachable from this pod.
     pub(crate) async fn one_of(
         &self,
         urls: &[String],
@@ -115,28 +111,27 @@ impl Clients {
         last
     }
 
-    /// The address of the member beside us.
     pub(crate) fn local_endpoint(&self) -> &Endpoint {
         &self.local
     }
 
-    /// The CA of the members.
+    /// Returns the path of etcd's CA certificate.
     pub(crate) fn ca(&self) -> Option<&Path> {
         self.tls.ca.as_deref()
     }
 
     fn with<T>(&self, take: impl FnOnce(&CachedClients) -> T) -> T {
         let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
-        if cached.checked_at.elapsed() >= EVERY {
+        if cached.checked_at.elapsed() >= RELOAD_CHECK_INTERVAL {
             cached.checked_at = Instant::now();
             if cached.stamp != stamp(&self.tls) {
                 match build_clients(&self.local, &self.service, &self.tls, self.login.as_ref()) {
                     Ok(new) => {
-                        tracing::info!("the certificates for etcd were read again");
+                        tracing::info!("etcd client certificates reloaded");
                         *cached = new;
                     }
                     Err(error) => {
-                        tracing::warn!(%error, "the certificates for etcd changed and are not used");
+                        tracing::warn!(%error, "reloading etcd client certificates failed; keeping the old ones");
                     }
                 }
             }

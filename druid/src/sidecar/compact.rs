@@ -1,4 +1,4 @@
-//! `druid compact`: the newest chain as one full snapshot.
+//! `druid compact`: merges the latest snapshot chain into one full snapshot.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -21,39 +21,38 @@ use crate::sidecar::leases::Leases;
 use crate::sidecar::{self, ApiError};
 use crate::units;
 
-/// Make one full snapshot of the newest one and the deltas after it.
+/// Merge the latest full snapshot and its delta snapshots into a new full snapshot.
 ///
-/// It holds what etcd would hold after a compaction at the last revision and a defragmentation: the
-/// last value of every key. No etcd is needed. A restore is quicker with it, and what it replaces
-/// stays until garbage collection takes it. It is read back before the command says that it is there.
+/// The new snapshot contains the latest value of every key, like etcd after compaction at the last revision and
+/// defragmentation. It makes restores faster, and is read back before the command reports success. The old snapshots
+/// remain until garbage collection deletes them. The command does not require etcd.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
-Exit codes: 0 the new full snapshot is in the store, 1 it is not, and the store is as it was. A lease
-that cannot be renewed is told, and changes nothing.
+Exit codes: 0 if the new full snapshot is in the backup store, 1 if it is not (the store is unchanged).
+A failure to renew the Lease is only a warning.
 
 Example:
   druid compact s3://bucket/etcd-main")]
 pub(crate) struct Args {
     #[command(flatten)]
     at: StoreAt,
-    /// Where there is room for the unpacked database, twice. The system's place for such things if
-    /// not given.
+    /// Temporary directory with space for twice the uncompressed database. Default: the system's temporary directory.
     #[arg(long, alias = "restoration-temp-snapshots-dir", value_name = "DIR")]
     temp_dir: Option<PathBuf>,
-    /// How to say it.
+    /// Output format.
     #[arg(long, short, value_enum, default_value_t)]
     output: Format,
-    /// Whether to tell of the new snapshot in its Kubernetes lease, where there is an API server
+    /// Record the new snapshot in the full snapshot Lease, if an API server is configured
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false,
         default_missing_value = "true", action = Set, value_parser = crate::text::boolean, value_name = "BOOL")]
     enable_snapshot_lease_renewal: bool,
-    /// The lease of full snapshots, in the namespace `POD_NAMESPACE`
+    /// Name of the full snapshot Lease in the namespace `POD_NAMESPACE`
     #[arg(long, default_value = "full-snapshot-revisions", value_name = "NAME")]
     full_snapshot_lease_name: String,
-    /// Accepted: the lease of deltas stays as it is
+    /// Ignored. The delta snapshot Lease is not changed
     #[arg(long, hide = true)]
     delta_snapshot_lease_name: Option<String>,
-    /// Accepted: nothing is restored into a data directory
+    /// Ignored. Compaction does not use a data directory
     #[arg(short, long, hide = true)]
     data_dir: Option<PathBuf>,
     #[arg(long, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -78,16 +77,16 @@ enum Error {
     Compact(#[from] CompactError),
     #[error("--enable-snapshot-lease-renewal: {0}")]
     Api(#[from] ApiError),
-    #[error("{}: {source}; give another --temp-dir", path.display())]
+    #[error("{}: {source}; specify a different --temp-dir", path.display())]
     Temporary {
         path: PathBuf,
         source: std::io::Error,
     },
-    #[error("whoever compacts died: {0}")]
+    #[error("the compaction task failed: {0}")]
     Died(#[from] tokio::task::JoinError),
 }
 
-/// What was done, for programs.
+/// The JSON output.
 #[derive(Serialize)]
 struct Report {
     object: String,
@@ -102,14 +101,14 @@ struct Report {
     lease_renewed: bool,
 }
 
-/// Compacts and says what came of it.
+/// Runs the compaction and prints the result.
 pub(crate) async fn run(args: Args) -> ExitCode {
     let began = Instant::now();
     let output = args.output;
     let lease = args
         .enable_snapshot_lease_renewal
         .then(|| args.full_snapshot_lease_name.clone());
-    match compacted(args).await {
+    match compact_latest(args).await {
         Err(error) => output::fail("compact", &error),
         Ok((compacted, leases)) => {
             let took = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
@@ -120,14 +119,14 @@ pub(crate) async fn run(args: Args) -> ExitCode {
             let report = report(&compacted, took, lease_renewed);
             match output {
                 Format::Json => output::json(&report),
-                Format::Text => output::say(words(&report)),
+                Format::Text => output::say(summary(&report)),
             }
             ExitCode::SUCCESS
         }
     }
 }
 
-/// Whether the lease says it now. If not, says why.
+/// Renews the full snapshot Lease. On failure, prints a warning and returns `false`.
 async fn renew(leases: &Leases, name: &str, compacted: &Compacted) -> bool {
     let (last, created) = {
         let name = &compacted.object.key.name;
@@ -136,18 +135,18 @@ async fn renew(leases: &Leases, name: &str, compacted: &Compacted) -> bool {
     let why = match leases.report_full_snapshot(name, last, created).await {
         Ok(true) => return true,
         Ok(false) => {
-            "there is no API server (set POD_NAME, POD_NAMESPACE and, outside of a pod, KUBECONFIG)"
+            "no API server is configured (set POD_NAME, POD_NAMESPACE and, outside a pod, KUBECONFIG)"
                 .to_owned()
         }
         Err(error) => error.to_string(),
     };
-    let why = format!("the snapshot is in the store; lease {name} is not renewed: {why}");
+    let why = format!("the snapshot was uploaded, but Lease {name} was not renewed: {why}");
     output::warn("compact", &why);
     false
 }
 
-async fn compacted(args: Args) -> Result<(Compacted, Leases), Error> {
-    // One that cannot be reached is an error only once there is something to tell.
+async fn compact_latest(args: Args) -> Result<(Compacted, Leases), Error> {
+    // This does not connect yet, so an unreachable API server does not prevent the compaction.
     let leases = if args.enable_snapshot_lease_renewal {
         sidecar::leases()?
     } else {
@@ -199,9 +198,9 @@ fn report(compacted: &Compacted, milliseconds: u64, lease_renewed: bool) -> Repo
     }
 }
 
-fn words(report: &Report) -> Line {
+fn summary(report: &Report) -> Line {
     Line::new(format_args!(
-        "Compacted {} and {} into {}: revision {}, {} of {} rows are left, {}, packed {}, {}.",
+        "Compacted {} and {} into {}: revision {}, {} of {} rows kept, {} ({} compressed), {}.",
         report.base.rsplit('/').next().unwrap_or(&report.base),
         units::counted(report.deltas as u64, "delta"),
         report.object,

@@ -1,4 +1,4 @@
-//! The data directory on disk, off the threads that serve.
+//! Runs the data directory operations on blocking threads, so that they do not stall the HTTP server.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -24,7 +24,7 @@ pub(crate) struct OnDisk {
 }
 
 impl OnDisk {
-    /// `namespace`: `POD_NAMESPACE`; without it the volume is anybody's.
+    /// `namespace` is `POD_NAMESPACE`. Without it, the volume's owner is not checked.
     pub(crate) fn new(dir: DataDir, namespace: Option<String>) -> Self {
         Self { dir, namespace }
     }
@@ -85,7 +85,7 @@ impl parts::DataDir for OnDisk {
     }
 
     fn member_files(&self) -> BoxFuture<'_, Result<MemberFiles, String>> {
-        // Anybody may ask, and all of the log is read for it.
+        // The route is unauthenticated and reads the entire WAL, so requests are serialized.
         static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
         let dir = self.dir.clone();
         Box::pin(async {
@@ -103,9 +103,9 @@ impl parts::DataDir for OnDisk {
         Box::pin(blocking(move || dir.clear_removal_marks()))
     }
 
-    fn holding(&self) -> BoxFuture<'_, Result<MemberData, String>> {
+    fn member_data(&self) -> BoxFuture<'_, Result<MemberData, String>> {
         let dir = self.dir.clone();
-        Box::pin(blocking(move || holding(&dir)))
+        Box::pin(blocking(move || member_data(&dir)))
     }
 
     fn make_alone(&self) -> BoxFuture<'_, Result<Vec<MemberId>, String>> {
@@ -134,7 +134,7 @@ impl parts::DataDir for OnDisk {
     }
 }
 
-fn holding(dir: &DataDir) -> Result<MemberData, DataDirError> {
+fn member_data(dir: &DataDir) -> Result<MemberData, DataDirError> {
     let (database, log) = match dir.inspect(&[Probe::Log, Probe::Deep])?.data {
         Data::Absent | Data::Incomplete => return Ok(MemberData::Nothing),
         Data::Broken(why) => return Ok(MemberData::Broken { why }),
@@ -157,7 +157,11 @@ fn holding(dir: &DataDir) -> Result<MemberData, DataDirError> {
         OnDemand::Broken(why) => return Ok(MemberData::Broken { why }),
     };
     match dir.raft_state_of() {
-        Ok(Some(standing)) => Ok(MemberData::data(&standing, newest.get(), dir.recovered()?)),
+        Ok(Some(raft_state)) => Ok(MemberData::data(
+            &raft_state,
+            newest.get(),
+            dir.recovered()?,
+        )),
         Ok(None) => Ok(MemberData::Nothing),
         Err(RaftStateError::Broken(why)) => Ok(MemberData::Broken { why }),
         Err(RaftStateError::DataDir(error)) => Err(error),

@@ -1,11 +1,11 @@
-//! Defragments the cluster at the slots of its schedule, while this member leads.
+//! Scheduled defragmentation of the cluster. Only the leader's sidecar starts a round.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use druid_core::etcd::member::MemberName;
 use druid_core::sidecar::defragment::{
-    Answered, DefragmentScope, Next, Round, goes_on, same_release, well,
+    Answered, DefragmentScope, Next, Round, may_continue, same_release, well,
 };
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -20,28 +20,25 @@ use crate::clock;
 use crate::etcd::Client;
 use crate::etcd::observe;
 
-/// For a member's answer.
-const ANSWER: Duration = Duration::from_secs(10);
-/// Between two checks of members that have yet to hear of their leader.
-const SETTLING: Duration = Duration::from_millis(100);
-/// Before a round that failed goes on.
-const PAUSE: Duration = Duration::from_mins(1);
-/// The longest sleep: the clock may be set meanwhile.
-const NAP: Duration = Duration::from_mins(1);
-/// So often in a row before the slot is given up.
-const TRIES: u32 = 30;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The poll interval while the members learn of a new leader.
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_mins(1);
+/// Long sleeps are split, because the wall clock may change.
+const MAX_SLEEP: Duration = Duration::from_mins(1);
+/// After this many failures, the round is abandoned until the next scheduled time.
+const MAX_ATTEMPTS: u32 = 30;
 
-/// A schedule that makes no sense.
 #[derive(Debug, Error)]
 #[error(
-    "--defragmentation-schedule {text:?}: {why}; write five fields of cron, for example \"0 3 * * *\""
+    "--defragmentation-schedule {text:?}: {why}; use a five-field cron expression such as \"0 3 * * *\""
 )]
 pub(crate) struct ScheduleError {
     text: String,
     why: String,
 }
 
-/// Slots in local time.
+/// A cron schedule in local time.
 #[derive(Clone, Debug)]
 pub(crate) struct Schedule(Cron);
 
@@ -54,29 +51,28 @@ impl Schedule {
         Cron::parse(text).map(Self).map_err(failed)
     }
 
-    /// The first slot after a time; `None` if there is none.
+    /// Returns the first scheduled time after `after`, if any.
     pub(crate) fn next(&self, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
         self.0.next_after(after, zone)
     }
 }
 
-/// What it works with.
 #[derive(Debug)]
 pub(crate) struct Defragmenter {
     pub(crate) clients: Arc<Clients>,
     pub(crate) metrics: SharedMetrics,
     pub(crate) schedule: Schedule,
-    /// For one member.
+    /// The timeout for one member.
     pub(crate) deadline: Duration,
 }
 
 impl Defragmenter {
-    /// For ever.
+    /// Runs a round at each scheduled time at which the local member is the leader.
     pub(crate) async fn run(self, leadership: watch::Receiver<Leadership>) {
         let zone = TimeZone::system();
         loop {
             let Some(slot) = self.schedule.next(clock::now(), &zone) else {
-                tracing::warn!("--defragmentation-schedule has no slot any more");
+                tracing::warn!("--defragmentation-schedule has no future run");
                 return;
             };
             sleep_until(slot).await;
@@ -88,43 +84,43 @@ impl Defragmenter {
 
     async fn round(&self, leadership: &watch::Receiver<Leadership>) {
         let mut round = Round::new(DefragmentScope::Worthwhile);
-        for _ in 0..TRIES {
-            match self.go_on(&mut round).await {
+        for _ in 0..MAX_ATTEMPTS {
+            match self.continue_round(&mut round).await {
                 Ok(()) => return,
-                Err(why) => tracing::warn!(why, "the defragmentation waits"),
+                Err(why) => tracing::warn!(why, "defragmentation postponed"),
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
             if *leadership.borrow() != Leadership::Leads {
-                tracing::info!("the defragmentation is left to the new leader's next slot");
+                tracing::info!("leadership lost; the new leader defragments on its schedule");
                 return;
             }
         }
-        tracing::error!("the defragmentation is given up until its next slot");
+        tracing::error!("defragmentation abandoned until the next scheduled run");
     }
 
-    /// Until all are done or something fails.
-    async fn go_on(&self, round: &mut Round) -> Result<(), String> {
+    /// Defragments the remaining members, and stops at the first error.
+    async fn continue_round(&self, round: &mut Round) -> Result<(), String> {
         loop {
-            let members = self.answers().await?;
+            let members = self.healthy_members().await?;
             let answered: Vec<_> = members.iter().map(|(it, _)| it.clone()).collect();
             let next = round.next(&answered);
-            let own = self.clients.local().status(ANSWER).await;
+            let own = self.clients.local().status(REQUEST_TIMEOUT).await;
             let own = own.map_err(|error| error.to_string())?.id;
-            if !goes_on(own, next, &answered) {
-                return Err("another member leads now".to_owned());
+            if !may_continue(own, next, &answered) {
+                return Err("this member is no longer the leader".to_owned());
             }
             let id = match next {
                 Next::Finished => return Ok(()),
                 Next::Defragment(id) | Next::HandOver { from: id, .. } => id,
             };
             let Some((before, client)) = members.into_iter().find(|(it, _)| it.id == id) else {
-                return Err(format!("member {id} is gone"));
+                return Err(format!("member {id} is no longer in the cluster"));
             };
             if let Next::HandOver { from, to } = next {
-                let handed = client.move_leader(to, ANSWER).await;
+                let handed = client.move_leader(to, REQUEST_TIMEOUT).await;
                 handed.map_err(|error| error.to_string())?;
-                tracing::info!(%from, %to, "the leadership was handed over to defragment its holder");
-                self.settled().await;
+                tracing::info!(%from, %to, "leadership transferred for defragmentation");
+                self.wait_for_leader().await;
                 continue;
             }
             let began = Instant::now();
@@ -136,37 +132,39 @@ impl Defragmenter {
             round.done(id);
             tracing::info!(
                 member = %id, took = ?began.elapsed(), bytes = before.size, in_use = before.in_use,
-                "defragmented"
+                "member defragmented"
             );
         }
     }
 
-    /// Waits until all members know the new leader. With the leadership gone, a round that fails is not
-    /// gone on with.
-    async fn settled(&self) {
+    /// Waits until all members know the new leader. After the transfer, a failed round would not be retried.
+    async fn wait_for_leader(&self) {
         let began = Instant::now();
-        while self.answers().await.is_err() && began.elapsed() < ANSWER {
-            tokio::time::sleep(SETTLING).await;
+        while self.healthy_members().await.is_err() && began.elapsed() < REQUEST_TIMEOUT {
+            tokio::time::sleep(LEADER_POLL_INTERVAL).await;
         }
     }
 
-    /// Every member, and the client that it answered through. One that is not well is an error: it may
-    /// just be defragmented, by a task or by another sidecar, and serves nothing then.
-    async fn answers(&self) -> Result<Vec<(Answered, Client)>, String> {
+    /// Returns the status and client of every member. Fails if a member is unhealthy, because a task or another sidecar
+    /// may be defragmenting it.
+    async fn healthy_members(&self) -> Result<Vec<(Answered, Client)>, String> {
         let local = self.clients.local();
-        let listed = local.member_list(ANSWER).await;
+        let listed = local.member_list(REQUEST_TIMEOUT).await;
         let listed = listed.map_err(|error| error.to_string())?;
         let mut members = Vec::new();
         for member in listed {
             if member.client_urls.is_empty() {
                 return Err(format!("member {} has not started yet", member.id));
             }
-            let client = self.clients.one_of(&member.client_urls, ANSWER).await?;
+            let client = self
+                .clients
+                .one_of(&member.client_urls, REQUEST_TIMEOUT)
+                .await?;
             members.push((MemberName(member.id.to_string()), client));
         }
-        let seen = observe::etcd(&members, ANSWER).await;
+        let seen = observe::etcd(&members, REQUEST_TIMEOUT).await;
         let well = well(&seen).and_then(|()| same_release(&seen));
-        well.map_err(|unwell| unwell.to_string())?;
+        well.map_err(|blocker| blocker.to_string())?;
         let answered = |(name, client): (MemberName, Client)| {
             let status = seen.members.get(&name)?.status()?;
             Some((Answered::from(status), client))
@@ -184,7 +182,7 @@ async fn sleep_until(slot: Timestamp) {
         if left.is_zero() {
             return;
         }
-        tokio::time::sleep(left.min(NAP)).await;
+        tokio::time::sleep(left.min(MAX_SLEEP)).await;
     }
 }
 
@@ -220,7 +218,7 @@ mod tests {
         Arc::new(Clients::new(local, urls, crate::etcd::Tls::default(), None).unwrap())
     }
 
-    /// Makes the member that the clients are beside the leader.
+    /// Makes the local member the leader.
     async fn lead(clients: &Clients) {
         let own = clients.local().status(D).await.unwrap();
         for client in clients.service() {
@@ -243,7 +241,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn every_member_gives_its_free_pages_back_once_and_only_if_all_answer() {
+    async fn each_member_is_defragmented_once_and_only_if_all_respond() {
         let mut cluster = Cluster::start(&[Release::V3_5_27; 3]);
         let clients = clients(&cluster);
         let local = clients.local();
@@ -265,15 +263,14 @@ mod tests {
         };
         cluster.nodes[2].stop();
         let mut round = Round::new(DefragmentScope::Worthwhile);
-        assert!(defragmenter.go_on(&mut round).await.is_err());
+        assert!(defragmenter.continue_round(&mut round).await.is_err());
         assert_eq!(
             round,
             Round::new(DefragmentScope::Worthwhile),
-            "nobody was touched"
+            "no member was defragmented"
         );
         cluster.restart(2, Release::V3_5_27);
-        // A compaction frees pages in the background, and its sum comes with the next commit: there is
-        // one if something is written.
+        // Compaction frees pages in the background. The reported size changes only with the next write.
         for client in clients.service() {
             let free = async || {
                 let status = client.status(D).await.unwrap();
@@ -287,9 +284,9 @@ mod tests {
             }
         }
         let before = sizes().await;
-        // The one that was away knows no leader for a moment.
+        // The restarted member briefly has no leader.
         for _ in 0..50 {
-            if defragmenter.go_on(&mut round).await.is_ok() {
+            if defragmenter.continue_round(&mut round).await.is_ok() {
                 break;
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -306,7 +303,7 @@ mod tests {
         };
         assert_eq!(text.lines().filter(done).count(), 3, "{text}");
         let mut again = Round::new(DefragmentScope::Worthwhile);
-        defragmenter.go_on(&mut again).await.unwrap();
+        defragmenter.continue_round(&mut again).await.unwrap();
         assert_eq!(
             metrics.text().lines().filter(done).count(),
             3,
@@ -315,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_schedule_is_refused() {
+    fn invalid_schedule_is_rejected() {
         for text in ["", "* * * *", "* * * * * *", "61 * * * *", "a b c d e"] {
             assert!(Schedule::parse(text).is_err(), "{text:?}");
         }

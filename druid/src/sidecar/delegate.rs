@@ -1,5 +1,4 @@
-//! Asks other members' sidecars: hands a request for a snapshot to the leader's, and learns of each whether
-//! its member ever ran.
+//! Requests to other members' sidecars: forwards snapshot requests to the leader, and queries whether a peer has run.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,52 +12,58 @@ use super::clients::Clients;
 use crate::web::serve::{self, Answer};
 use crate::web::{HttpClient, HttpError, Trust};
 
-/// For questions.
-const QUICK: Duration = Duration::from_secs(5);
-/// Where a sidecar says whether its member ever ran.
+/// The timeout of each request that locates the leader's sidecar.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// The route that reports whether a member has ever run.
 pub(crate) const HISTORY: &str = "/member/history";
-/// For that. It is asked again soon.
+/// This is short, because the query is retried soon.
 const HISTORY_DEADLINE: Duration = Duration::from_secs(2);
-/// Says that a request was handed on once: two sidecars that each take the other for the leader's must
-/// not pass it to and fro.
+/// Marks a forwarded request. This prevents a loop between two sidecars that each consider the other the leader.
 pub(crate) const HEADER: &str = "x-druid-delegated";
 
-/// Where sidecars listen.
+/// A client for the other sidecars.
 #[derive(Debug)]
 pub(crate) struct Delegate {
     pub(crate) clients: Arc<Clients>,
-    /// Ours, and by convention everybody's.
+    /// The port of this sidecar. By convention, all sidecars use the same port.
     pub(crate) port: u16,
-    /// Our certificate, if they speak TLS.
+    /// This sidecar's server certificate. If it is set, the other sidecars are assumed to use TLS too.
     pub(crate) certificate: Option<PathBuf>,
-    /// What we show them: a certificate and its key.
+    /// The client certificate and its key.
     pub(crate) own: Option<(PathBuf, PathBuf)>,
-    /// For a snapshot.
+    /// The timeout of a forwarded request.
     pub(crate) deadline: Duration,
 }
 
 impl Delegate {
-    /// The leader's answer, or 405 with the reason, which is what etcd-backup-restore answers.
-    pub(crate) async fn hand_on(&self, path_and_query: &str) -> Answer {
-        match self.try_hand_on(path_and_query).await {
+    /// Forwards a request to the leader's sidecar. On failure, returns 405 with the reason, like etcd-backup-restore.
+    pub(crate) async fn forward(&self, path_and_query: &str) -> Answer {
+        match self.try_forward(path_and_query).await {
             Ok(answer) => answer,
             Err(why) => {
-                tracing::warn!(why, path_and_query, "the leader's sidecar was not reached");
+                tracing::warn!(
+                    why,
+                    path_and_query,
+                    "forwarding to the leader's sidecar failed"
+                );
                 serve::text(StatusCode::METHOD_NOT_ALLOWED, format!("{why}\n"))
             }
         }
     }
 
-    /// The same, or why there is no answer.
-    pub(crate) async fn try_hand_on(&self, path_and_query: &str) -> Result<Answer, String> {
+    /// Forwards a request to the leader's sidecar, and returns its response.
+    pub(crate) async fn try_forward(&self, path_and_query: &str) -> Result<Answer, String> {
         let trust = self.trust().map_err(|error| error.to_string())?;
         let http_client = HttpClient::new(&trust).map_err(|error| error.to_string())?;
-        // Not each of a member's URLs has to lead to its pod.
+        // Not every advertised URL reaches the member's pod.
         let mut base = Err("the leader has no client URL".to_owned());
-        for beside in self.leader().await? {
-            base = match http_client.get(&format!("{beside}/healthz"), QUICK).await {
-                Ok(health) if health.status == StatusCode::OK => Ok(beside),
-                Ok(health) => Err(format!("{beside}/healthz says {}", health.status)),
+        for sidecar_url in self.leader().await? {
+            base = match http_client
+                .get(&format!("{sidecar_url}/healthz"), LOOKUP_TIMEOUT)
+                .await
+            {
+                Ok(health) if health.status == StatusCode::OK => Ok(sidecar_url),
+                Ok(health) => Err(format!("{sidecar_url}/healthz returned {}", health.status)),
                 Err(error) => Err(error.to_string()),
             };
             if base.is_ok() {
@@ -84,7 +89,7 @@ impl Delegate {
         Ok(passed)
     }
 
-    /// Whether the member with this peer URL ever ran, by its sidecar.
+    /// Queries the sidecar at the host of `peer_url` for its member's history.
     pub(crate) async fn history(&self, peer_url: &str) -> PeerAnswer {
         match self.try_history(peer_url).await {
             Ok(answered) => answered,
@@ -93,7 +98,9 @@ impl Delegate {
     }
 
     async fn try_history(&self, peer_url: &str) -> Result<PeerAnswer, String> {
-        let base = self.beside(peer_url).ok_or("its peer URL is no URL")?;
+        let base = self
+            .sidecar_url(peer_url)
+            .ok_or("its peer URL is invalid")?;
         let trust = self.trust().map_err(|error| error.to_string())?;
         let http_client = HttpClient::new(&trust).map_err(|error| error.to_string())?;
         match http_client
@@ -106,8 +113,8 @@ impl Delegate {
         }
     }
 
-    /// The address of the sidecar of a member with this URL.
-    fn beside(&self, url: &str) -> Option<String> {
+    /// Returns the base URL of the sidecar on the host of `url`.
+    fn sidecar_url(&self, url: &str) -> Option<String> {
         let (_, address) = url.split_once("://")?;
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let scheme = match self.certificate {
@@ -117,21 +124,21 @@ impl Delegate {
         Some(format!("{scheme}://{host}:{}", self.port))
     }
 
-    /// The CA of etcd, and whoever signed our own certificate: the leader's sidecar has one like it.
+    /// Trusts etcd's CA and the issuer of this sidecar's certificate, which also signs those of the other sidecars.
     fn trust(&self) -> Result<Trust, HttpError> {
         let Some(own) = &self.certificate else {
             return Ok(Trust::default());
         };
-        // A Secret of a certificate has its CA beside it, or in the chain.
-        let beside = own.with_file_name("ca.crt");
-        let beside = Some(beside.as_path()).filter(|it| it.exists());
+        // A TLS Secret has the CA in `ca.crt` or in the certificate chain.
+        let ca_file = own.with_file_name("ca.crt");
+        let ca_file = Some(ca_file.as_path()).filter(|it| it.exists());
         let mut ca = Vec::new();
         for path in self
             .clients
             .ca()
             .into_iter()
             .chain([own.as_path()])
-            .chain(beside)
+            .chain(ca_file)
         {
             ca.extend(Trust::of_file(path)?.ca);
             ca.push(b'\n');
@@ -149,18 +156,18 @@ impl Delegate {
         Ok(Trust { ca, pair })
     }
 
-    /// Where the leader's sidecar may be reached.
+    /// Returns the candidate URLs of the leader's sidecar.
     async fn leader(&self) -> Result<Vec<String>, String> {
         let local = self.clients.local();
         let text = |error: crate::etcd::Error| error.to_string();
-        let status = local.status(QUICK).await.map_err(text)?;
-        let members = local.member_list(QUICK).await.map_err(text)?;
+        let status = local.status(LOOKUP_TIMEOUT).await.map_err(text)?;
+        let members = local.member_list(LOOKUP_TIMEOUT).await.map_err(text)?;
         let leader = members
             .iter()
             .find(|member| member.id == status.leader)
-            .ok_or("nobody leads")?;
+            .ok_or("the cluster has no leader")?;
         let urls = leader.client_urls.iter();
-        Ok(urls.filter_map(|url| self.beside(url)).collect())
+        Ok(urls.filter_map(|url| self.sidecar_url(url)).collect())
     }
 }
 
@@ -206,7 +213,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_request_goes_to_the_leader_s_sidecar_and_its_answer_comes_back() {
+    async fn request_is_forwarded_to_the_leader() {
         let cluster = Cluster::start(&[Release::V3_5_27, Release::V3_5_27]);
         let local = cluster.nodes[1].client_url.parse().unwrap();
         let tls = crate::etcd::Tls::default();
@@ -220,27 +227,27 @@ mod tests {
             port,
             certificate: None,
             own: None,
-            deadline: QUICK,
+            deadline: LOOKUP_TIMEOUT,
         };
-        let answer = delegate.hand_on("/snapshot/full?final=true").await;
+        let answer = delegate.forward("/snapshot/full?final=true").await;
         assert_eq!(answer.status(), StatusCode::OK);
         assert_eq!(answer.headers()["content-type"], "application/json");
         assert_eq!(
             body(answer).await,
             "{\"asked\":\"/snapshot/full?final=true\"}"
         );
-        // What the leader's sidecar says is passed on, also if it is no.
-        let answer = delegate.hand_on("/snapshot/delta").await;
+        // Error responses are passed through too.
+        let answer = delegate.forward("/snapshot/delta").await;
         assert_eq!(answer.status(), StatusCode::INTERNAL_SERVER_ERROR);
         stop.send_replace(true);
         served.await.unwrap();
-        let answer = delegate.hand_on("/snapshot/full").await;
+        let answer = delegate.forward("/snapshot/full").await;
         assert_eq!(answer.status(), StatusCode::METHOD_NOT_ALLOWED);
         assert!(body(answer).await.contains("refused"));
     }
 
     #[tokio::test]
-    async fn the_leader_s_sidecar_is_trusted_if_its_certificate_is_of_the_ca_of_ours() {
+    async fn leader_is_trusted_if_its_certificate_has_the_same_ca() {
         use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
         let cluster = Cluster::start(&[Release::V3_5_27]);
         let directory = tempfile::tempdir().unwrap();
@@ -272,22 +279,22 @@ mod tests {
             port,
             certificate: Some(cert.clone()),
             own: Some((cert, key)),
-            deadline: QUICK,
+            deadline: LOOKUP_TIMEOUT,
         };
-        let alone = delegate.hand_on("/snapshot/full").await;
+        let alone = delegate.forward("/snapshot/full").await;
         assert_eq!(alone.status(), StatusCode::METHOD_NOT_ALLOWED);
         let peer = "https://127.0.0.1:2380";
         assert_eq!(delegate.history(peer).await, PeerAnswer::CannotSay);
         std::fs::write(at("ca.crt"), ca).unwrap();
-        let answer = delegate.hand_on("/snapshot/full").await;
+        let answer = delegate.forward("/snapshot/full").await;
         assert_eq!(answer.status(), StatusCode::OK, "{}", body(answer).await);
         let PeerAnswer::History(history) = delegate.history(peer).await else {
-            panic!("it says so");
+            panic!("expected a history");
         };
         assert!(history.ran && history.member.0 == "b");
-        // It is known by its certificate.
+        // Without a client certificate, the request is forbidden.
         delegate.own = None;
-        let unknown_member = delegate.hand_on("/snapshot/full").await;
+        let unknown_member = delegate.forward("/snapshot/full").await;
         assert_eq!(unknown_member.status(), StatusCode::FORBIDDEN);
         stop.send_replace(true);
         served.await.unwrap();

@@ -1,8 +1,8 @@
-//! Brings the data in order before etcd starts: finds out what `druid_core::sidecar::initialize` needs
-//! to know, and does what it decides.
+//! Prepares the data directory before etcd starts: gathers the inputs of the start decision
+//! (`druid_core::sidecar::initialize`), and executes its outcome.
 //!
-//! The result stays until it is asked for again, or until etcd has been seen running: then it has been
-//! used, and the next start of etcd needs one of its own.
+//! A result is kept until the next initialization is requested. A success is also reset once etcd is seen running,
+//! because every start of etcd requires its own initialization.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,7 +17,7 @@ use druid_core::sidecar::initialize::{
     Action, Cluster, Data, Decision, LeaseInstruction, Mode, OnDemand, Probe, Refusal, StartInputs,
     Store, Wait, decide,
 };
-use druid_core::sidecar::membership::{Listed, PeerState, standing};
+use druid_core::sidecar::membership::{Listed, PeerState, member_status};
 use druid_core::sidecar::metrics::{Restore, Work};
 use thiserror::Error;
 use tokio::sync::watch;
@@ -33,16 +33,16 @@ use super::parts::{Backups, DataDir, Target};
 use crate::etcd;
 use crate::etcd::data_dir::inspect::MembershipHistory;
 
-/// For one change of the member list.
-const CHANGE: Duration = Duration::from_secs(10);
-/// What people are told of a member that was rebuilt.
-const REBUILT: &str = "its log was damaged: it goes on with its database and what of the log can be read, and \
-                       what was written last may be lost; the damaged data is beside the data directory";
-/// For a sign of life of one that has our name.
-const LIFE: Duration = Duration::from_millis(700);
-/// Between two tries to become a learner: another may be one, and etcd wants its members to have been
-/// connected for 5 s.
-const JOIN_PAUSES: [Duration; 6] = [
+/// The timeout for reading or changing the member list.
+const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The message in the member Lease after a rebuild.
+const REBUILT_MESSAGE: &str = "the WAL was corrupt and was rebuilt from its readable part; the latest writes may be \
+    lost; the corrupt data is kept next to the data directory";
+/// The timeout for checking whether another member runs under this member's name.
+const LIVENESS_TIMEOUT: Duration = Duration::from_millis(700);
+/// The delays between attempts to join as a learner. etcd rejects the request while another learner exists, or until
+/// its members have been connected for 5 s.
+const JOIN_RETRY_DELAYS: [Duration; 6] = [
     Duration::from_secs(1),
     Duration::from_secs(2),
     Duration::from_secs(3),
@@ -51,7 +51,7 @@ const JOIN_PAUSES: [Duration; 6] = [
     Duration::from_secs(5),
 ];
 
-/// Why etcd may not start.
+/// Why etcd must not start.
 #[derive(Debug, Error)]
 pub(crate) enum InitError {
     #[error(transparent)]
@@ -60,19 +60,19 @@ pub(crate) enum InitError {
     Data(String),
     #[error(transparent)]
     Refused(#[from] Refusal),
-    #[error("the old data cannot be moved aside: {0}")]
+    #[error("cannot move the old data aside: {0}")]
     Aside(String),
-    #[error("the log cannot be made anew: {0}; the old data was left as it is")]
+    #[error("cannot rebuild the WAL: {0}; the old data is unchanged")]
     Rebuild(String),
-    #[error("the restore failed: {0}; the old data was left as it is")]
+    #[error("the restore failed: {0}; the old data is unchanged")]
     Restore(String),
-    #[error("this member cannot be made part of its cluster: {0}")]
+    #[error("cannot join the cluster: {0}")]
     Join(etcd::Error),
-    #[error("no answer of the cluster while its member list was to be changed; it is tried again")]
+    #[error("cannot join because the cluster does not respond; the join will be retried")]
     Silent,
 }
 
-/// What it works with.
+/// The dependencies of an initialization.
 #[derive(Debug)]
 pub(crate) struct Parts {
     pub(crate) source: Source,
@@ -86,7 +86,7 @@ pub(crate) struct Parts {
     pub(crate) accept_empty_store: bool,
 }
 
-/// At most one run at a time.
+/// Runs at most one initialization at a time, and tracks its status.
 #[derive(Debug)]
 pub(crate) struct Initialization {
     parts: Arc<Parts>,
@@ -101,22 +101,22 @@ impl Initialization {
         }
     }
 
-    /// How it stands. Reading changes nothing.
+    /// Returns the status without resetting it.
     pub(crate) fn status(&self) -> Status {
         *self.status.borrow()
     }
 
-    /// Whether this member ever ran, for the others.
+    /// Returns whether this member has ever run.
     pub(crate) async fn history(&self) -> Result<history::History, InitError> {
         self.parts.history().await
     }
 
-    /// What etcd 3.6 would find in the data directory.
+    /// Returns what etcd 3.6 would find in the data directory.
     pub(crate) async fn member_files(&self) -> Result<MemberFiles, String> {
         self.parts.data.member_files().await
     }
 
-    /// Begins a run, unless one is under way.
+    /// Starts an initialization unless one is in progress.
     pub(crate) fn start(&self, mode: Mode) {
         let begun = self.status.send_if_modified(|status| {
             let idle = *status != Status::Progress;
@@ -129,17 +129,17 @@ impl Initialization {
         let (parts, status) = (Arc::clone(&self.parts), self.status.clone());
         let run = Arc::clone(&parts);
         tokio::spawn(async move {
-            // A run that panics has failed; nobody waits for ever.
+            // The nested task turns a panic into `Failed`, so that `start-etcd` does not wait forever.
             let run = tokio::spawn(async move { run.run(mode).await }).await;
             let result = match run {
                 Ok(Ok(())) => Status::Successful,
                 Ok(Err(error)) => {
-                    tracing::error!(%error, "etcd may not start");
+                    tracing::error!(%error, "initialization failed; etcd cannot start");
                     parts.report_start(&error.to_string()).await;
                     Status::Failed
                 }
                 Err(error) => {
-                    tracing::error!(%error, "the initialisation ended early");
+                    tracing::error!(%error, "initialization aborted");
                     Status::Failed
                 }
             };
@@ -147,7 +147,7 @@ impl Initialization {
         });
     }
 
-    /// etcd runs: the result has been used.
+    /// Resets a successful result after etcd has started with it.
     pub(crate) fn etcd_runs(&self) {
         self.status.send_if_modified(|status| {
             let used = *status == Status::Successful;
@@ -162,13 +162,13 @@ impl Initialization {
 impl Parts {
     async fn run(&self, mode: Mode) -> Result<(), InitError> {
         let began = Instant::now();
-        let mut message = None;
+        let mut last_reported = None;
         loop {
-            // It may name other members by now.
-            let ours = self.source.ours()?;
-            let (inputs, decision) = self.decide(&ours, mode).await?;
-            if let Some(course) = inputs.course(&decision) {
-                self.report(&inputs.instruction, course, &ours).await;
+            // The configured members may change while this member waits.
+            let config = self.source.member_config()?;
+            let (inputs, decision) = self.decide(&config, mode).await?;
+            if let Some(progress) = inputs.skipped_order_progress(&decision) {
+                self.report(&inputs.instruction, progress, &config).await;
             }
             let wait = match decision {
                 Decision::Do(action) => {
@@ -177,45 +177,47 @@ impl Parts {
                     {
                         tracing::warn!(
                             why,
-                            "it is not known whether the cluster is being recovered"
+                            "cannot check the Lease for a recovery order; starting anyway"
                         );
                     }
-                    self.act(action, &ours).await?;
+                    self.act(action, &config).await?;
                     return self.data.hold(false).await.map_err(InitError::Data);
                 }
                 Decision::Obey(order, action) => {
-                    return self.obey(&inputs.instruction, order, action, &ours).await;
+                    return self
+                        .execute_order(&inputs.instruction, order, action, &config)
+                        .await;
                 }
-                Decision::Ask(refusal) => return Err(refusal.into()),
+                Decision::Refuse(refusal) => return Err(refusal.into()),
                 Decision::Wait(wait) => wait,
             };
             if let Wait::Held { .. } = wait {
-                self.hold(&inputs.instruction, &ours).await?;
+                self.hold(&inputs.instruction, &config).await?;
             }
-            let pause = wait.pause(began.elapsed());
-            if message.as_ref() != Some(&wait) {
-                tracing::warn!(%wait, "etcd may not start yet");
+            let pause = wait.retry_delay(began.elapsed());
+            if last_reported.as_ref() != Some(&wait) {
+                tracing::warn!(%wait, "etcd start postponed");
                 self.report_start(&wait.to_string()).await;
-                message = Some(wait);
+                last_reported = Some(wait);
             }
             tokio::time::sleep(pause).await;
         }
     }
 
-    async fn report_start(&self, says: &str) {
-        if let Ok(ours) = self.source.ours() {
-            self.leases.report_start(&ours.name, says).await;
+    async fn report_start(&self, message: &str) {
+        if let Ok(config) = self.source.member_config() {
+            self.leases.report_start(&config.name, message).await;
         }
     }
 
-    /// Finds out what the decision needs to know.
+    /// Calls the start decision, and runs the probes that it requests until it decides.
     async fn decide(
         &self,
-        ours: &MemberConfig,
+        config: &MemberConfig,
         mode: Mode,
     ) -> Result<(StartInputs, Decision), InitError> {
-        let looks = Instant::now();
-        let mut inputs = self.start_inputs(ours, mode).await?;
+        let started = Instant::now();
+        let mut inputs = self.start_inputs(config, mode).await?;
         let mut probes = Vec::new();
         let decision = loop {
             match decide(&inputs) {
@@ -229,25 +231,28 @@ impl Parts {
                 }
                 Some(Probe::Rebuilt) => inputs.rebuilt = self.data.rebuilt().await.map_err(data)?,
                 Some(Probe::Store) => inputs.store = self.store().await,
-                Some(Probe::History) => inputs.continued = self.continued(&inputs.data).await?,
+                Some(Probe::History) => {
+                    inputs.continued = self.compare_history(&inputs.data).await?;
+                }
                 Some(Probe::Cluster) => {
                     (inputs.cluster, inputs.unknown_member) =
-                        self.cluster(ours, &inputs.data).await?;
-                    // Whoever removes a member has told it before.
-                    inputs.instruction = self.leases.read(&ours.name).await.1;
+                        self.cluster(config, &inputs.data).await?;
+                    // Read the Lease again after the member list. The operator marks the Lease before it removes a
+                    // member, so this order cannot see the removal without the mark.
+                    inputs.instruction = self.leases.read(&config.name).await.1;
                 }
-                Some(Probe::Others) => inputs.others = self.others(ours).await?,
+                Some(Probe::Others) => inputs.others = self.others(config).await?,
                 None => {}
             }
         };
-        let took = looks.elapsed();
+        let took = started.elapsed();
         let work = |ok| self.metrics.with(|it| it.took(Work::Validation, ok, took));
         match &decision {
             Decision::Wait(_) => {}
-            Decision::Ask(_) => work(false),
+            Decision::Refuse(_) => work(false),
             Decision::Do(action) | Decision::Obey(_, action) => {
                 work(true);
-                tracing::info!(?action, ?took, cluster = ?inputs.cluster, "decided what to start with");
+                tracing::info!(?action, ?took, cluster = ?inputs.cluster, "start action chosen");
             }
         }
         Ok((inputs, decision))
@@ -255,11 +260,11 @@ impl Parts {
 
     async fn start_inputs(
         &self,
-        ours: &MemberConfig,
+        config: &MemberConfig,
         mode: Mode,
     ) -> Result<StartInputs, InitError> {
         let volume = self.data.volume().await.map_err(InitError::Data)?;
-        let (ran, instruction) = self.leases.read(&ours.name).await;
+        let (ran, instruction) = self.leases.read(&config.name).await;
         Ok(StartInputs {
             volume,
             data: self.data.inspect(&[]).await.map_err(InitError::Data)?,
@@ -272,8 +277,8 @@ impl Parts {
             continued: OnDemand::NotYet,
             cluster: Cluster::NotYet,
             others: PeerHistory::NotYet,
-            several: ours.file.several(),
-            origin: ours.file.origin(),
+            several: config.file.several(),
+            origin: config.file.origin(),
             unknown_member: None,
             mode,
             accept_empty_store: self.accept_empty_store,
@@ -287,8 +292,8 @@ impl Parts {
         }
     }
 
-    /// Whether the store has the history of the data. Before the first write all have the same.
-    async fn continued(&self, data: &Data) -> Result<OnDemand<History>, InitError> {
+    /// Checks whether the backups continue the history of the data. A database without writes matches any history.
+    async fn compare_history(&self, data: &Data) -> Result<OnDemand<History>, InitError> {
         let written = |it: &Data| {
             !matches!(
                 it,
@@ -305,16 +310,14 @@ impl Parts {
             (None, _) | (_, None) => Ok(History::Same),
         };
         if found == Ok(History::Other) {
-            tracing::warn!(
-                "the store has newer backups, which are of another history: they are not restored"
-            );
+            tracing::warn!("newer backups belong to a different history and will not be restored");
         }
         Ok(found.map_or_else(OnDemand::Broken, OnDemand::Found))
     }
 
     async fn cluster(
         &self,
-        ours: &MemberConfig,
+        config: &MemberConfig,
         data: &Data,
     ) -> Result<(Cluster, Option<MemberName>), InitError> {
         let retries = match data {
@@ -322,17 +325,17 @@ impl Parts {
             Data::Absent | Data::Incomplete | Data::Broken(_) => Retries::Several,
         };
         let seen = self.members.ask(&self.clients.service(), retries).await;
-        let taken = self.taken(&seen, &ours.name).await;
+        let taken = self.is_name_taken(&seen, &config.name).await;
         let member = self.data.member().await.map_err(InitError::Data)?;
-        let peer_urls = &ours.peer_urls;
+        let peer_urls = &config.peer_urls;
         Ok((
-            standing(&seen, &ours.name, peer_urls, taken, member),
-            ours.file.unknown_member(&seen),
+            member_status(&seen, &config.name, peer_urls, taken, member),
+            config.file.unknown_member(&seen),
         ))
     }
 
-    /// Whether a member with the name of this one answers, which does not run.
-    async fn taken(&self, seen: &PeerState, name: &MemberName) -> bool {
+    /// Returns whether a member with this name responds. The local etcd is stopped, so that is another process.
+    async fn is_name_taken(&self, seen: &PeerState, name: &MemberName) -> bool {
         let PeerState::List(members) = seen else {
             return false;
         };
@@ -341,7 +344,7 @@ impl Parts {
         let urls: Vec<_> = urls.collect();
         for (id, url) in urls {
             if let Ok(client) = self.clients.at(&url)
-                && let Ok(status) = client.status(LIFE).await
+                && let Ok(status) = client.status(LIVENESS_TIMEOUT).await
                 && status.id == id
             {
                 return true;
@@ -350,10 +353,10 @@ impl Parts {
         false
     }
 
-    async fn others(&self, ours: &MemberConfig) -> Result<PeerHistory, InitError> {
-        let founded = self.source.founded(&ours.file)?;
+    async fn others(&self, config: &MemberConfig) -> Result<PeerHistory, InitError> {
+        let founded = self.source.founded(&config.file)?;
         let mut all = JoinSet::new();
-        for (name, url) in ours.file.others(&ours.name, ours.pods.as_ref()) {
+        for (name, url) in config.file.others(&config.name, config.pods.as_ref()) {
             let (delegate, leases) = (Arc::clone(&self.delegate), Arc::clone(&self.leases));
             all.spawn(async move {
                 let (answered, (ran, _)) = tokio::join!(delegate.history(&url), leases.read(&name));
@@ -364,23 +367,23 @@ impl Parts {
         Ok(others(&answered, founded))
     }
 
-    /// What this member says when another one asks that.
+    /// Builds the response of `/member/history`.
     async fn history(&self) -> Result<history::History, InitError> {
-        let ours = self.source.ours()?;
-        let founded = self.source.founded(&ours.file)?;
+        let config = self.source.member_config()?;
+        let founded = self.source.founded(&config.file)?;
         let (cluster, ran) = match self.data.past().await.map_err(InitError::Data)? {
             MembershipHistory::Nothing => (founded, false),
             MembershipHistory::Begun(cluster) => (cluster, false),
             MembershipHistory::Ran => (founded, true),
         };
         Ok(history::History {
-            member: ours.name,
+            member: config.name,
             cluster: cluster.to_string(),
             ran,
         })
     }
 
-    pub(super) async fn act(&self, action: Action, ours: &MemberConfig) -> Result<(), InitError> {
+    pub(super) async fn act(&self, action: Action, config: &MemberConfig) -> Result<(), InitError> {
         let joins = match action {
             Action::Follow | Action::Join | Action::Rejoin => true,
             Action::Keep | Action::Alone | Action::Rebuild | Action::Begin | Action::Restore => {
@@ -395,22 +398,22 @@ impl Parts {
             }
             Action::Alone => {
                 let removed = self.data.make_alone().await.map_err(InitError::Data)?;
-                tracing::warn!(?removed, "this member is a cluster of its own now");
+                tracing::warn!(?removed, "converted to a single-member cluster");
                 Ok(())
             }
             Action::Rebuild => {
                 let aside = self.data.rebuild().await.map_err(InitError::Rebuild)?;
-                tracing::warn!(at = ?aside, "the database has a new log; the old data was moved aside");
-                self.report_start(REBUILT).await;
+                tracing::warn!(at = ?aside, "WAL rebuilt; the old data was moved aside");
+                self.report_start(REBUILT_MESSAGE).await;
                 Ok(())
             }
-            Action::Begin | Action::Follow => self.aside().await,
-            Action::Restore => self.restore(ours).await,
-            Action::Join => self.join(ours, None).await,
+            Action::Begin | Action::Follow => self.move_data_aside().await,
+            Action::Restore => self.restore(config).await,
+            Action::Join => self.join(config, None).await,
             Action::Rejoin => {
                 let began = Instant::now();
-                let own = self.own(ours).await?.map(|it| it.id);
-                let done = self.join(ours, own).await;
+                let own = self.own_entry(config).await?.map(|it| it.id);
+                let done = self.join(config, own).await;
                 let work = Work::Restoration(Restore::SingleMember);
                 self.metrics
                     .with(|it| it.took(work, done.is_ok(), began.elapsed()));
@@ -431,21 +434,23 @@ impl Parts {
         }
     }
 
-    async fn aside(&self) -> Result<(), InitError> {
+    async fn move_data_aside(&self) -> Result<(), InitError> {
         if let Some(now_at) = self.data.move_aside().await.map_err(InitError::Aside)? {
             tracing::warn!(at = %now_at.display(), "the old data was moved aside");
         }
         Ok(())
     }
 
-    async fn restore(&self, ours: &MemberConfig) -> Result<(), InitError> {
+    async fn restore(&self, config: &MemberConfig) -> Result<(), InitError> {
         let Some(backups) = &self.backups else {
-            return Err(InitError::Restore("no store is configured".to_owned()));
+            return Err(InitError::Restore(
+                "no backup store is configured".to_owned(),
+            ));
         };
         let began = Instant::now();
         let target = Target {
-            name: ours.name.clone(),
-            peer_urls: ours.peer_urls.clone(),
+            name: config.name.clone(),
+            peer_urls: config.peer_urls.clone(),
         };
         let done = backups.restore(target).await;
         let work = Work::Restoration(Restore::SingleNode);
@@ -454,14 +459,14 @@ impl Parts {
         done.map_err(InitError::Restore)
     }
 
-    /// This member, as the cluster lists it.
-    async fn own(&self, ours: &MemberConfig) -> Result<Option<Listed>, InitError> {
+    /// Returns this member's entry in the member list.
+    async fn own_entry(&self, config: &MemberConfig) -> Result<Option<Listed>, InitError> {
         let mut failed = None;
         for client in self.clients.service() {
-            match client.member_list(CHANGE).await {
+            match client.member_list(MEMBERSHIP_TIMEOUT).await {
                 Ok(members) => {
                     let mut members = members.into_iter().map(listed);
-                    return Ok(members.find(|it| it.is(&ours.name, &ours.peer_urls)));
+                    return Ok(members.find(|it| it.is(&config.name, &config.peer_urls)));
                 }
                 Err(error) => failed = Some(error),
             }
@@ -469,28 +474,30 @@ impl Parts {
         Err(failed.map_or(InitError::Silent, InitError::Join))
     }
 
-    /// Becomes a learner, after it was removed if it was a member. The cluster is changed first: if
-    /// that fails, the data is as it was.
-    async fn join(&self, ours: &MemberConfig, remove: Option<MemberId>) -> Result<(), InitError> {
+    /// Adds this member as a learner, after removing its old entry `remove`. The removal precedes moving the data
+    /// aside, so a failed removal leaves the data unchanged.
+    async fn join(&self, config: &MemberConfig, remove: Option<MemberId>) -> Result<(), InitError> {
         if let Some(id) = remove {
             let began = Instant::now();
-            let done = self.change(&Change::Remove(id)).await;
+            let done = self.change_membership(&Change::Remove(id)).await;
             self.metrics
                 .with(|it| it.took(Work::RemoveMember, done.is_ok(), began.elapsed()));
             done?;
-            tracing::warn!(member = %id, "this member was removed, to join again without data");
+            tracing::warn!(member = %id, "member removed in order to rejoin without data");
         }
-        self.aside().await?;
+        self.move_data_aside().await?;
         let began = Instant::now();
-        let mut pauses = JOIN_PAUSES.iter();
+        let mut pauses = JOIN_RETRY_DELAYS.iter();
         let done = loop {
-            let added = self.change(&Change::Add(&ours.peer_urls)).await;
+            let added = self
+                .change_membership(&Change::Add(&config.peer_urls))
+                .await;
             match (added, pauses.next()) {
                 (Err(error), Some(pause)) => {
-                    tracing::warn!(%error, ?pause, "cannot join yet");
+                    tracing::warn!(%error, ?pause, "joining failed; retrying");
                     tokio::time::sleep(*pause).await;
-                    // An answer that was lost may have done it.
-                    if self.own(ours).await.is_ok_and(|own| own.is_some()) {
+                    // The request may have succeeded even though its response was lost.
+                    if self.own_entry(config).await.is_ok_and(|own| own.is_some()) {
                         break Ok(());
                     }
                 }
@@ -503,23 +510,23 @@ impl Parts {
         done
     }
 
-    /// Through the first member that answers.
-    async fn change(&self, change: &Change<'_>) -> Result<(), InitError> {
+    /// Sends a membership change to the first endpoint that responds.
+    async fn change_membership(&self, change: &Change<'_>) -> Result<(), InitError> {
         let mut failed = None;
         for client in self.clients.service() {
             let done = match *change {
-                Change::Remove(id) => client.member_remove(id, CHANGE).await,
+                Change::Remove(id) => client.member_remove(id, MEMBERSHIP_TIMEOUT).await,
                 Change::Add(peer_urls) => client
-                    .member_add_learner(peer_urls, CHANGE)
+                    .member_add_learner(peer_urls, MEMBERSHIP_TIMEOUT)
                     .await
                     .map(|id| tracing::info!(member = %id, "joined as a learner")),
             };
             match done {
                 Ok(()) => return Ok(()),
                 Err(error) => {
-                    let elsewhere = error.is_retryable() && !error.is_ambiguous();
+                    let try_next_endpoint = error.is_retryable() && !error.is_ambiguous();
                     failed = Some(error);
-                    if !elsewhere {
+                    if !try_next_endpoint {
                         break;
                     }
                 }
@@ -533,6 +540,6 @@ impl Parts {
 #[derive(Clone, Copy, Debug)]
 enum Change<'a> {
     Remove(MemberId),
-    /// A learner at these addresses.
+    /// Adds a learner with these peer URLs.
     Add(&'a [String]),
 }

@@ -1,4 +1,4 @@
-//! Follows the member beside us: whether it leads, whether it is a learner, whether it answers.
+//! Polls the local member for its role, and promotes it while it is a learner.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,25 +13,24 @@ use super::leadership::{Leadership, Refresh, RefreshRequests};
 use super::metrics::SharedMetrics;
 use crate::etcd::{Client, Error, MemberStatus};
 
-/// What the others need.
 #[derive(Debug)]
 pub(crate) struct LeaderWatch {
     pub(crate) clients: Arc<Clients>,
     pub(crate) metrics: SharedMetrics,
     pub(crate) initialization: Arc<Initialization>,
     pub(crate) refresh_requests: RefreshRequests,
-    /// Between two looks.
+    /// The poll interval.
     pub(crate) period: Duration,
     pub(crate) deadline: Duration,
 }
 
-/// After a failure, and while it is not known who leads, a look costs little and says much.
-const SOON: Duration = Duration::from_millis(250);
-/// How often that, before it is as slow as always.
-const SOON_TIMES: u32 = 8;
+/// The poll interval while the member does not respond or has no leader.
+const FAST_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The number of fast polls before the normal interval applies again.
+const MAX_FAST_POLLS: u32 = 8;
 
 impl LeaderWatch {
-    /// Until `stop`.
+    /// Publishes the member's role until `stop` is set.
     pub(crate) async fn run(
         mut self,
         sender: watch::Sender<Leadership>,
@@ -48,14 +47,14 @@ impl LeaderWatch {
             sender.send_if_modified(|known| {
                 let changed = *known != found;
                 if changed {
-                    tracing::info!(was = ?known, is = ?found, "leadership");
+                    tracing::info!(was = ?known, is = ?found, "leadership changed");
                     *known = found;
                 }
                 changed
             });
             waiters.clear();
-            let pause = if (1..=SOON_TIMES).contains(&unknown) {
-                SOON.min(self.period)
+            let pause = if (1..=MAX_FAST_POLLS).contains(&unknown) {
+                FAST_POLL_INTERVAL.min(self.period)
             } else {
                 self.period
             };
@@ -71,7 +70,7 @@ impl LeaderWatch {
         let client = self.clients.local();
         match client.status(self.deadline).await {
             Err(error) => {
-                tracing::debug!(%error, "the member beside us does not answer");
+                tracing::debug!(%error, "local member does not respond");
                 Leadership::Unknown
             }
             Ok(status) => {
@@ -86,13 +85,13 @@ impl LeaderWatch {
         }
     }
 
-    /// A learner that has caught up gets a vote. One that has not is refused, and asked for again.
+    /// Requests the learner's promotion. etcd rejects it until the learner has caught up, and the next poll retries.
     async fn promote(&self, client: &Client, status: &MemberStatus) {
         let began = Instant::now();
         let done = self.try_promote(client, status).await;
         match &done {
-            Ok(()) => tracing::info!(member = %status.id, "this learner may vote now"),
-            Err(error) => tracing::info!(%error, "this learner may not vote yet"),
+            Ok(()) => tracing::info!(member = %status.id, "learner promoted to voting member"),
+            Err(error) => tracing::info!(%error, "learner promotion failed; retrying"),
         }
         self.metrics.with(|it| {
             it.took(Work::Promote, done.is_ok(), began.elapsed());
@@ -100,7 +99,7 @@ impl LeaderWatch {
         });
     }
 
-    /// A learner passes nothing on: a member that votes has to be asked.
+    /// Sends the promotion to the other members, because a learner does not forward requests.
     async fn try_promote(&self, local: &Client, status: &MemberStatus) -> Result<(), Error> {
         let mut last = None;
         for client in self.clients.service() {

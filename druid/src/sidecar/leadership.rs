@@ -1,31 +1,29 @@
-//! Whether the member beside this sidecar leads.
+//! The role of the local member, and on-demand refreshes of it.
 
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 
-/// What is known of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Leadership {
-    /// It does not answer, or knows no leader.
+    /// The member does not respond or has no leader.
     #[default]
     Unknown,
-    /// Another leads.
     Follows,
     Leads,
 }
 
-/// Has the member asked now, and not when its period is over.
+/// Requests an immediate poll of the local member.
 #[derive(Clone, Debug)]
 pub(crate) struct Refresh(mpsc::Sender<oneshot::Sender<()>>);
 
-/// Those who wait for the member's next answer. Each goes on when its sender is dropped.
+/// The callers that wait for the next poll. Dropping a sender wakes its caller.
 pub(crate) type RefreshRequests = mpsc::Receiver<oneshot::Sender<()>>;
 
 impl Refresh {
-    /// So many wait at once; more take what is known.
+    /// The maximum number of waiting callers. Further callers use the last known role.
     pub(crate) const WAITERS: usize = 16;
-    /// Health is answered within a second, also beside a member that hangs.
+    /// Keeps `/healthz` below one second even if the member hangs.
     const DEADLINE: Duration = Duration::from_millis(500);
 
     pub(crate) fn channel() -> (Self, RefreshRequests) {

@@ -1,4 +1,4 @@
-//! The leases that tell the operator of this member and of its snapshots.
+//! Reads and renews the member Lease and the snapshot Leases.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,19 +19,19 @@ use super::mounted::Source;
 use crate::backup::store::timeouts::Timeouts;
 use crate::clock;
 
-/// For one answer of the API server, or of etcd.
+/// The timeout of one request to the API server or etcd.
 const DEADLINE: Duration = Duration::from_secs(10);
-/// Before a lease that could not be written is tried again.
-const RETRY: Duration = Duration::from_mins(1);
-/// Before a report that nobody has heard is said again.
+/// The delay before a failed update of a snapshot Lease is retried.
+const RETRY_INTERVAL: Duration = Duration::from_mins(1);
+/// The delay before a failed recovery report is retried.
 const REPORT_RETRY: Duration = Duration::from_secs(1);
-/// How often a conflict is tried again at once.
-const CONFLICTS: u32 = 5;
+/// Conflicts are retried without a delay.
+const MAX_CONFLICT_RETRIES: u32 = 5;
 
-/// What the snapshots' leases say. Sent again at each tick of the deltas, also if nothing changed.
+/// The state to publish in the snapshot Leases. It is sent in every delta snapshot period, even if unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Progress {
-    /// Counts, so that equal progress is told again.
+    /// Increases in every period, so that the Lease is renewed even without new revisions.
     pub(crate) tick: u64,
     /// The newest full snapshot's last revision and time.
     pub(crate) full: Option<(Revision, Timestamp)>,
@@ -39,7 +39,7 @@ pub(crate) struct Progress {
     pub(crate) delta: Option<Revision>,
 }
 
-/// Reads and writes them, where there is an API server.
+/// The Lease client. Without an API server, its operations do nothing.
 #[derive(Debug)]
 pub(crate) struct Leases {
     api: Option<ApiServer>,
@@ -60,14 +60,14 @@ impl Leases {
         self.api.as_ref()
     }
 
-    /// What a member's lease says of its past, and what it tells it to do.
+    /// Reads a member's run history and the operator's instruction from the member Lease.
     pub(crate) async fn read(&self, member: &MemberName) -> (RunHistory, LeaseInstruction) {
         let Some(api) = &self.api else {
             return (RunHistory::NotKept, LeaseInstruction::Nothing);
         };
         match api.lease(&member.0, self.deadline).await {
             Ok(lease) => (LeaseState::of(&lease).ran(), LeaseInstruction::of(&lease)),
-            // The operator makes it after the pod.
+            // The operator may create the Lease after the pod.
             Err(ApiError::NoLease { .. }) => (RunHistory::Never, LeaseInstruction::Nothing),
             Err(error) => {
                 let why = error.to_string();
@@ -79,17 +79,18 @@ impl Leases {
         }
     }
 
-    /// Tells the operator how an order goes. If nobody hears it, it is said again beside everything else, until it is
-    /// heard or out of date: the operator may be waiting for it, and etcd may be what the API server waits for.
+    /// Reports the progress of a recovery order. A failed report is retried until it is written or obsolete, because
+    /// the operator may be waiting for it. The retries run in the background, because the API server may in turn be
+    /// waiting for this etcd.
     pub(super) async fn report(self: &Arc<Self>, member: &MemberName, report: Report) {
         let mut retry = self.report_retry.lock().await;
-        if let Some(of_an_older_report) = retry.take() {
-            of_an_older_report.abort();
+        if let Some(previous_retry) = retry.take() {
+            previous_retry.abort();
         }
         let Err(error) = self.try_report(member, &report).await else {
             return;
         };
-        tracing::warn!(%error, "the operator cannot be told; it is tried again");
+        tracing::warn!(%error, "writing the recovery report failed; retrying");
         let (leases, member) = (Arc::clone(self), member.clone());
         *retry = Some(tokio::spawn(async move {
             loop {
@@ -113,19 +114,19 @@ impl Leases {
         }
     }
 
-    /// Tells the operator of the start of a member. Whoever starts it again says it again.
-    pub(crate) async fn report_start(&self, member: &MemberName, says: &str) {
+    /// Writes the start message to the member Lease. A failure is not retried: the next initialization reports again.
+    pub(crate) async fn report_start(&self, member: &MemberName, message: &str) {
         if let Some(api) = &self.api
             && let Err(error) = api
-                .patch(&member.0, &lease::start(says), self.deadline)
+                .patch(&member.0, &lease::start(message), self.deadline)
                 .await
         {
-            tracing::info!(%error, "the operator is not told");
+            tracing::info!(%error, "writing the start message to the Lease failed");
         }
     }
 
-    /// Says that there is a full snapshot which was not made by a server. A failure that may pass is
-    /// tried again for some seconds. `false`: there is no API server.
+    /// Records a full snapshot that a command other than `server` created. Retries transient failures for a few
+    /// seconds. Returns `false` if no API server is configured.
     pub(crate) async fn report_full_snapshot(
         &self,
         name: &str,
@@ -140,7 +141,7 @@ impl Leases {
             };
             failed += 1;
             let pause = Timeouts::default().pause(failed);
-            match pause.filter(|_| error.may_pass()) {
+            match pause.filter(|_| error.is_transient()) {
                 Some(pause) => tokio::time::sleep(pause).await,
                 None => return Err(error),
             }
@@ -156,7 +157,7 @@ impl Leases {
                 return Ok(());
             };
             match api.patch(name, &patch, self.deadline).await {
-                Err(ApiError::Conflict(_)) if conflicts < CONFLICTS => conflicts += 1,
+                Err(ApiError::Conflict(_)) if conflicts < MAX_CONFLICT_RETRIES => conflicts += 1,
                 done => return done,
             }
         }
@@ -170,7 +171,7 @@ impl Leases {
     }
 }
 
-/// Tells of this member, every period, from its first answer on.
+/// Renews the member Lease once per period.
 pub(crate) async fn heartbeat(
     leases: Arc<Leases>,
     clients: Arc<Clients>,
@@ -181,7 +182,7 @@ pub(crate) async fn heartbeat(
     let Some(api) = &leases.api else { return };
     let mut reported = String::new();
     loop {
-        // As etcd-backup-restore does, nothing is told while nothing is known.
+        // As in etcd-backup-restore, the Lease is not renewed while the member's role is unknown.
         if leadership
             .wait_for(|it| *it != Leadership::Unknown)
             .await
@@ -189,15 +190,15 @@ pub(crate) async fn heartbeat(
         {
             return;
         }
-        let why = match beat(api, &clients, &source).await {
+        let why = match renew_member_lease(api, &clients, &source).await {
             Ok(()) => String::new(),
             Err(why) => why,
         };
         if why != reported {
             if why.is_empty() {
-                tracing::info!("the member lease is renewed again");
+                tracing::info!("member Lease renewal resumed");
             } else {
-                tracing::warn!(why, "the member lease is not renewed");
+                tracing::warn!(why, "member Lease renewal failed");
             }
             reported = why;
         }
@@ -205,18 +206,22 @@ pub(crate) async fn heartbeat(
     }
 }
 
-async fn beat(api: &ApiServer, clients: &Clients, source: &Source) -> Result<(), String> {
-    let ours = source.ours().map_err(|error| error.to_string())?;
+async fn renew_member_lease(
+    api: &ApiServer,
+    clients: &Clients,
+    source: &Source,
+) -> Result<(), String> {
+    let config = source.member_config().map_err(|error| error.to_string())?;
     let local = clients.local();
     let text = |error: crate::etcd::Error| error.to_string();
     let status = local.status(DEADLINE).await.map_err(text)?;
-    // A learner answers no linearizable read.
+    // A learner does not serve the member list, so fall back to the configured URLs.
     let peer_urls = match local.member_list(DEADLINE).await {
         Ok(listed) => listed
             .into_iter()
             .find(|member| member.id == status.id)
-            .map_or(ours.peer_urls, |member| member.peer_urls),
-        Err(_) => ours.peer_urls,
+            .map_or(config.peer_urls, |member| member.peer_urls),
+        Err(_) => config.peer_urls,
     };
     let beat = Heartbeat {
         member: status.id,
@@ -225,20 +230,19 @@ async fn beat(api: &ApiServer, clients: &Clients, source: &Source) -> Result<(),
         peer_urls,
     };
     let patch = lease::heartbeat(&beat, clock::now());
-    api.patch(&ours.name.0, &patch, DEADLINE)
+    api.patch(&config.name.0, &patch, DEADLINE)
         .await
         .map_err(|error| error.to_string())
 }
 
-/// The names of the snapshots' leases.
+/// The names of the snapshot Leases.
 #[derive(Clone, Debug)]
 pub(crate) struct Names {
     pub(crate) full: String,
     pub(crate) delta: String,
 }
 
-/// Tells of snapshots as they are taken, until nobody takes any more. What was said last is told even
-/// then.
+/// Updates the snapshot Leases until the snapshotter has stopped and its final state has been processed.
 pub(crate) async fn follow_snapshots(
     leases: Arc<Leases>,
     names: Names,
@@ -255,19 +259,19 @@ pub(crate) async fn follow_snapshots(
         {
             match leases.full(&names.full, last, created).await {
                 Ok(()) => reported.full = now.full,
-                Err(error) => tracing::warn!(%error, "the lease of full snapshots is not renewed"),
+                Err(error) => tracing::warn!(%error, "full snapshot Lease renewal failed"),
             }
         }
         if reported.tick != now.tick {
             match leases.delta(&names.delta, now.delta).await {
                 Ok(()) => reported.tick = now.tick,
-                Err(error) => tracing::warn!(%error, "the lease of deltas is not renewed"),
+                Err(error) => tracing::warn!(%error, "delta snapshot Lease renewal failed"),
             }
         }
         let changed = if (reported.full, reported.tick) == (now.full, now.tick) {
             progress.changed().await
         } else {
-            match tokio::time::timeout(RETRY, progress.changed()).await {
+            match tokio::time::timeout(RETRY_INTERVAL, progress.changed()).await {
                 Ok(changed) => changed,
                 Err(_) => Ok(()),
             }

@@ -1,9 +1,9 @@
-//! What the cluster says of its members, as the member beside us may not run yet.
+//! Gets the member list from the other members while the local etcd may not be running.
 //!
-//! When a cluster is created, no member answers, and each waits for the others: so nobody there is an
-//! answer, and at once. etcd accepts connections before it has a majority and then says nothing, so
-//! that is one too. Only where it cannot be told, a network that swallows packets or a cluster
-//! without a majority, is it asked as often as etcd-backup-restore does.
+//! During a bootstrap, every member waits for the others and none responds. A refused connection therefore counts as
+//! "no cluster" immediately. So does a connection without a response, because etcd accepts connections before it has
+//! quorum. Only inconclusive results, such as dropped packets or a cluster that has lost quorum, are retried, as often
+//! as in etcd-backup-restore.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -15,51 +15,49 @@ use tokio::task::JoinSet;
 
 use crate::etcd::{Client, Kind, Member};
 
-/// For a connection.
-const CONNECT: Duration = Duration::from_secs(2);
-/// For a sign of life.
-const LIFE: Duration = Duration::from_millis(700);
-const LIST: Duration = Duration::from_secs(5);
-/// Between two tries where it could not be told; after the last one nobody is there.
-const PAUSES: [Duration; 3] = [
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const LIVENESS_TIMEOUT: Duration = Duration::from_millis(700);
+const LIST_TIMEOUT: Duration = Duration::from_secs(5);
+/// The delays after inconclusive results. After the last retry, the cluster is assumed to be absent.
+const RETRY_DELAYS: [Duration; 3] = [
     Duration::from_secs(2),
     Duration::from_secs(4),
     Duration::from_secs(8),
 ];
-/// How long what was seen counts.
-const RECENT: Duration = Duration::from_secs(10);
+/// How long a result is reused.
+const CACHE_TTL: Duration = Duration::from_secs(10);
 
-/// What one address says.
+/// The result of querying one endpoint.
 #[derive(Debug)]
 enum EndpointAnswer {
-    /// Nothing listens there, or there is no such name.
-    Nobody,
-    /// It listens and says nothing.
-    Mute,
-    /// It cannot be told.
+    /// The connection was refused, or the host name does not resolve.
+    Unreachable,
+    /// The endpoint accepts connections but does not respond.
+    Unresponsive,
+    /// The result is inconclusive.
     Unclear(String),
     List(Vec<Listed>),
 }
 
-/// What depends on the answer.
+/// Whether inconclusive results are retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Retries {
-    /// Whether data is made anew.
+    /// The result determines how missing data is replaced.
     Several,
-    /// Little: this member starts with what it has.
+    /// The result matters little, because the member can start with its own data.
     Never,
 }
 
-/// Asks, and remembers for a moment.
+/// Queries the member list and caches it briefly.
 #[derive(Debug, Default)]
 pub(crate) struct Members {
     last: Mutex<Option<(Instant, PeerState)>>,
-    /// Whether this member is to be part of a cluster that runs, so that there is a list.
+    /// Whether this member joins a running cluster, which means that a member list must exist.
     listed: AtomicBool,
 }
 
 impl Members {
-    /// Asks now. With [`Retries::Several`], several times over half a minute where it cannot be told.
+    /// Queries the member list. With [`Retries::Several`], inconclusive results are retried for about 30 s.
     pub(crate) async fn ask(&self, clients: &[Client], retries: Retries) -> PeerState {
         let seen = ask(clients, retries).await;
         *self.last.lock().unwrap_or_else(PoisonError::into_inner) =
@@ -67,7 +65,7 @@ impl Members {
         seen
     }
 
-    /// What was seen a moment ago, or asks. `None`: there is a list, and nobody gives it.
+    /// Returns the cached result or queries again. Returns `None` if a list is required but no member responds.
     pub(crate) async fn recent(&self, clients: &[Client]) -> Option<PeerState> {
         let last = self
             .last
@@ -76,7 +74,7 @@ impl Members {
             .clone();
         let listed = self.listed.load(Ordering::Relaxed);
         let seen = match last {
-            Some((when, seen)) if when.elapsed() < RECENT => seen,
+            Some((when, seen)) if when.elapsed() < CACHE_TTL => seen,
             Some(_) | None => {
                 let retries = if listed {
                     Retries::Several
@@ -89,13 +87,13 @@ impl Members {
         (seen != PeerState::Silent || !listed).then_some(seen)
     }
 
-    /// Says whether this member joins a cluster that runs. Without its list, its configuration would
-    /// make a new one.
+    /// Sets whether this member joins a running cluster. Without the member list, its rendered configuration would
+    /// bootstrap a new cluster.
     pub(crate) fn expect_list(&self, joins: bool) {
         self.listed.store(joins, Ordering::Relaxed);
     }
 
-    /// The list was changed.
+    /// Invalidates the cache after a membership change.
     pub(crate) fn forget(&self) {
         *self.last.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
@@ -103,20 +101,20 @@ impl Members {
 
 async fn ask(clients: &[Client], retries: Retries) -> PeerState {
     let mut pauses = match retries {
-        Retries::Several => PAUSES.iter(),
+        Retries::Several => RETRY_DELAYS.iter(),
         Retries::Never => [].iter(),
     };
-    // Twice, as a busy member may be mute for a moment.
-    let mut mute_once = false;
+    // An unresponsive endpoint gets a second attempt, because the member may only be busy.
+    let mut retried_unresponsive = false;
     loop {
-        let voices = voices(clients).await;
+        let answers = query_all(clients).await;
         let mut unclear = None;
-        let mut mute = false;
-        for voice in voices {
-            match voice {
+        let mut unresponsive = false;
+        for answer in answers {
+            match answer {
                 EndpointAnswer::List(list) => return PeerState::List(list),
-                EndpointAnswer::Nobody => {}
-                EndpointAnswer::Mute => mute = true,
+                EndpointAnswer::Unreachable => {}
+                EndpointAnswer::Unresponsive => unresponsive = true,
                 EndpointAnswer::Unclear(why) => unclear = Some(why),
             }
         }
@@ -125,57 +123,59 @@ async fn ask(clients: &[Client], retries: Retries) -> PeerState {
                 let Some(pause) = pauses.next() else {
                     tracing::warn!(
                         why,
-                        "the cluster's members cannot be listed: taken for absent"
+                        "listing members failed; assuming that no cluster is running"
                     );
                     return PeerState::Silent;
                 };
-                tracing::warn!(why, ?pause, "the cluster's members cannot be listed");
+                tracing::warn!(why, ?pause, "listing members failed; retrying");
                 tokio::time::sleep(*pause).await;
             }
-            None if mute && !mute_once => mute_once = true,
+            None if unresponsive && !retried_unresponsive => retried_unresponsive = true,
             None => return PeerState::Silent,
         }
     }
 }
 
-/// All at once; the first list ends it.
-async fn voices(clients: &[Client]) -> Vec<EndpointAnswer> {
+/// Queries all endpoints concurrently, and stops at the first member list.
+async fn query_all(clients: &[Client]) -> Vec<EndpointAnswer> {
     let mut asked = JoinSet::new();
     for client in clients {
-        asked.spawn(voice(client.clone()));
+        asked.spawn(query_endpoint(client.clone()));
     }
-    let mut voices = Vec::new();
-    while let Some(voice) = asked.join_next().await {
-        let Ok(voice) = voice else { continue };
-        let is_list = matches!(voice, EndpointAnswer::List(_));
-        voices.push(voice);
+    let mut answers = Vec::new();
+    while let Some(answer) = asked.join_next().await {
+        let Ok(answer) = answer else { continue };
+        let is_list = matches!(answer, EndpointAnswer::List(_));
+        answers.push(answer);
         if is_list {
             break;
         }
     }
-    voices
+    answers
 }
 
-async fn voice(client: Client) -> EndpointAnswer {
+async fn query_endpoint(client: Client) -> EndpointAnswer {
     let url = client.endpoint().as_str();
     let address = url.split_once("://").map_or(url, |(_, address)| address);
-    match tokio::time::timeout(CONNECT, TcpStream::connect(address)).await {
+    match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
         Err(_) => {
-            return EndpointAnswer::Unclear(format!("{url}: no connection within {CONNECT:?}"));
+            return EndpointAnswer::Unclear(format!(
+                "{url}: connection timed out after {CONNECT_TIMEOUT:?}"
+            ));
         }
-        Ok(Err(_)) => return EndpointAnswer::Nobody,
+        Ok(Err(_)) => return EndpointAnswer::Unreachable,
         Ok(Ok(_)) => {}
     }
-    if let Err(error) = client.status(LIFE).await {
+    if let Err(error) = client.status(LIVENESS_TIMEOUT).await {
         return if matches!(error.kind, Kind::DeadlineExceeded(_)) {
-            EndpointAnswer::Mute
+            EndpointAnswer::Unresponsive
         } else if matches!(error.kind, Kind::Unreachable(_)) {
-            EndpointAnswer::Nobody
+            EndpointAnswer::Unreachable
         } else {
             EndpointAnswer::Unclear(error.to_string())
         };
     }
-    match client.member_list(LIST).await {
+    match client.member_list(LIST_TIMEOUT).await {
         Ok(list) => EndpointAnswer::List(list.into_iter().map(listed).collect()),
         Err(error) => EndpointAnswer::Unclear(error.to_string()),
     }

@@ -1,4 +1,4 @@
-//! The numbers of `/metrics`, shared by whoever counts.
+//! The sidecar's shared metrics, including the process and network statistics from `/proc`.
 
 use std::fs;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,12 +17,12 @@ pub(crate) struct SharedMetrics {
     started: Timestamp,
 }
 
-/// What Linux counts CPU time in, whatever the machine: `USER_HZ`.
+/// `USER_HZ`, the unit of CPU time in `/proc`.
 const TICKS_PER_SECOND: f64 = 100.0;
 const PAGE: u64 = 4096;
 
 impl SharedMetrics {
-    /// `endpoints`: the members'.
+    /// Creates zeroed metrics for the given member endpoints.
     pub(crate) fn new<'a>(endpoints: impl IntoIterator<Item = &'a str>) -> Self {
         Self {
             metrics: Arc::new(Mutex::new(Metrics::new(endpoints))),
@@ -34,12 +34,12 @@ impl SharedMetrics {
         count(&mut self.metrics.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
-    /// The text of now.
+    /// Renders the current values.
     pub(crate) fn text(&self) -> String {
         let network = network(&fs::read_to_string("/proc/self/net/dev").unwrap_or_default());
         let mut metrics = self.metrics.lock().unwrap_or_else(PoisonError::into_inner);
-        metrics.stands_at(Counter::Received, network.0);
-        metrics.stands_at(Counter::Transmitted, network.1);
+        metrics.set_counter(Counter::Received, network.0);
+        metrics.set_counter(Counter::Transmitted, network.1);
         metrics.text(self.process())
     }
 
@@ -68,8 +68,8 @@ pub(super) fn track_cluster_size(
         let members = u32::try_from(members).unwrap_or(u32::MAX);
         metrics.with(|it| it.set(Gauge::ClusterSize, f64::from(members)));
     };
-    if let Ok(ours) = source.ours() {
-        set(ours.file.others(&ours.name, None).len() + 1);
+    if let Ok(config) = source.member_config() {
+        set(config.file.others(&config.name, None).len() + 1);
     }
     async move {
         loop {
@@ -81,8 +81,7 @@ pub(super) fn track_cluster_size(
     }
 }
 
-/// User and system time of `/proc/PID/stat`. The name of the program comes before, and may contain
-/// anything.
+/// Returns user plus system time from `/proc/PID/stat`. The preceding process name may contain any character.
 fn cpu_ticks(stat: &str) -> f64 {
     let after = stat.rsplit_once(") ").map_or("", |(_, after)| after);
     let field = |index: usize| -> f64 {

@@ -1,4 +1,4 @@
-//! The mounted etcd configuration, read when it is needed: it changes while we run.
+//! The mounted etcd configuration. It is read on every use, because it can change while the sidecar runs.
 
 use std::path::{Path, PathBuf};
 
@@ -8,44 +8,39 @@ use druid_core::sidecar::config::{ConfigError, MountedConfig, PodNames};
 use serde_json::Value;
 use thiserror::Error;
 
-/// Why it cannot be used.
 #[derive(Debug, Error)]
 pub(crate) enum MountedError {
-    #[error("{}: {source}; mount etcd's configuration there, or name it in ETCD_CONF", path.display())]
+    #[error("{}: {source}; mount the etcd configuration there, or set ETCD_CONF to its path", path.display())]
     Read {
         path: PathBuf,
         source: std::io::Error,
     },
-    #[error("{}: not YAML: {why}", path.display())]
+    #[error("{}: invalid YAML: {why}", path.display())]
     Yaml { path: PathBuf, why: String },
-    /// It does not say what it should.
     #[error("{}: {source}", path.display())]
     Config { path: PathBuf, source: ConfigError },
-    /// It is not known which member this is.
-    #[error("POD_NAME is not set: it says which member of the configuration this is")]
+    #[error("POD_NAME is not set; it identifies this member in the etcd configuration")]
     NoPodName,
 }
 
-/// Where it is, and who we are.
+/// The location of the configuration and the identity of this pod.
 #[derive(Clone, Debug)]
 pub(crate) struct Source {
     path: PathBuf,
     pod: Option<String>,
     service: Option<String>,
-    /// What counts where no file is mounted.
+    /// The configuration from flags, used if no file is mounted.
     given: Option<MountedConfig>,
 }
 
-/// It and the name of this member.
+/// The configuration, resolved for this member.
 #[derive(Debug)]
 pub(crate) struct MemberConfig {
-    /// The file of all members.
+    /// The file that all members share.
     pub(crate) file: MountedConfig,
-    /// Which of them we are.
     pub(crate) name: MemberName,
-    /// Where peers are to reach us.
     pub(crate) peer_urls: Vec<String>,
-    /// How pods are called, if the URLs of members do not say it.
+    /// The pods' DNS names, if the member URLs do not contain them.
     pub(crate) pods: Option<PodNames>,
 }
 
@@ -60,7 +55,7 @@ impl Source {
         }
     }
 
-    /// The same, and what flags say of a member if no file is mounted.
+    /// Falls back to the given member name and keys if no file is mounted.
     pub(crate) fn or(self, name: &str, keys: Value) -> Result<Self, MountedError> {
         if self.path.exists() {
             return Ok(self);
@@ -73,7 +68,7 @@ impl Source {
         })
     }
 
-    /// The file as it is.
+    /// Returns the unparsed file.
     pub(crate) fn text(&self) -> Result<String, MountedError> {
         crate::text::read(&self.path).map_err(|source| MountedError::Read {
             path: self.path.clone(),
@@ -93,8 +88,8 @@ impl Source {
         MountedConfig::new(value).map_err(config(&self.path))
     }
 
-    /// Reads it, and says who we are in it.
-    pub(crate) fn ours(&self) -> Result<MemberConfig, MountedError> {
+    /// Reads the configuration and resolves this member's name and URLs.
+    pub(crate) fn member_config(&self) -> Result<MemberConfig, MountedError> {
         let pod = self.pod.as_deref().ok_or(MountedError::NoPodName)?;
         let file = self.read()?;
         let name = file.member(pod).map_err(config(&self.path))?;
@@ -110,12 +105,12 @@ impl Source {
         })
     }
 
-    /// The cluster that its members would begin.
+    /// Returns the ID of the cluster that the configured members would bootstrap.
     pub(crate) fn founded(&self, file: &MountedConfig) -> Result<ClusterId, MountedError> {
         file.founded().map_err(config(&self.path))
     }
 
-    /// For an error that is found later.
+    /// Adds the file's path to an error.
     pub(crate) fn error(&self, source: ConfigError) -> MountedError {
         config(&self.path)(source)
     }

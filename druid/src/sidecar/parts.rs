@@ -1,5 +1,4 @@
-//! What the server takes from the other parts: the data directory, the store, and whoever takes
-//! snapshots.
+//! The sidecar's interfaces to the data directory, the backup store and the snapshotter.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -20,118 +19,111 @@ use tokio::sync::watch;
 use super::leases::Progress;
 use crate::etcd::data_dir::inspect::MembershipHistory;
 
-/// An answer that takes time.
 pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// The data directory, and the volume that it is on.
 pub(crate) trait DataDir: fmt::Debug + Send + Sync {
-    /// Whose volume it is. The first to ask owns it.
+    /// Returns the volume's owner, and claims a volume that has none.
     fn volume(&self) -> BoxFuture<'_, Result<Volume, String>>;
-    /// Looks at it, as far as that is cheap, and at what is asked for besides.
+    /// Runs the cheap checks, and the expensive checks that `probes` requests.
     fn inspect<'a>(&'a self, probes: &'a [Probe]) -> BoxFuture<'a, Result<Data, String>>;
-    /// Moves it aside, if there is one. Returns where it is then.
+    /// Moves the directory aside if it exists, and returns its new path.
     fn move_aside(&self) -> BoxFuture<'_, Result<Option<PathBuf>, String>>;
-    /// How far its member gets if it is rebuilt.
+    /// Returns the revision that a rebuild would reach.
     fn rebuilt(&self) -> BoxFuture<'_, Result<OnDemand<Revision>, String>>;
-    /// Gives its database a new log. Returns where the old directory is then.
+    /// Creates a new WAL for the database, and returns the new path of the old directory.
     fn rebuild(&self) -> BoxFuture<'_, Result<Option<PathBuf>, String>>;
-    /// Whether it was ever part of a cluster. An etcd may run on it.
+    /// Returns whether the member was ever part of a cluster. Safe while etcd runs.
     fn past(&self) -> BoxFuture<'_, Result<MembershipHistory, String>>;
-    /// What happened at the last revision of its database, if that still tells.
+    /// Returns the fingerprint of the database's last revision, if it is still available.
     fn last(&self) -> BoxFuture<'_, Result<Option<Fingerprint>, String>>;
-    /// Whose it is, by its log.
+    /// Returns the member ID in the WAL.
     fn member(&self) -> BoxFuture<'_, Result<Option<MemberId>, String>>;
-    /// What etcd 3.6 would find in it. An etcd may run on it.
+    /// Returns what etcd 3.6 would find in the directory. Safe while etcd runs.
     fn member_files(&self) -> BoxFuture<'_, Result<MemberFiles, String>>;
     /// Clears the marks of live members that its database lists as removed. Returns those members.
     fn clear_removal_marks(&self) -> BoxFuture<'_, Result<BTreeSet<MemberId>, String>>;
-    /// What it holds, as far as a recovery has to know.
-    fn holding(&self) -> BoxFuture<'_, Result<MemberData, String>>;
-    /// Makes its member a cluster of its own. Returns whom that had besides.
+    /// Returns the state of the data for a recovery report.
+    fn member_data(&self) -> BoxFuture<'_, Result<MemberData, String>>;
+    /// Converts the data to a single-member cluster, and returns the removed members.
     fn make_alone(&self) -> BoxFuture<'_, Result<Vec<MemberId>, String>>;
-    /// What a recovery has begun or done to it last.
+    /// Returns the last recovery order that was started or completed on the volume.
     fn recovered(&self) -> BoxFuture<'_, Result<Option<Memory>, String>>;
     fn remember(&self, memory: Memory) -> BoxFuture<'_, Result<(), String>>;
-    /// Whether a recovery told its member to wait.
+    /// Returns whether the volume records a hold.
     fn held(&self) -> BoxFuture<'_, Result<bool, String>>;
-    /// Remembers that, or forgets it.
+    /// Records or clears a hold.
     fn hold(&self, held: bool) -> BoxFuture<'_, Result<(), String>>;
 }
 
-/// Whose data is made from the store.
+/// The member for which a backup is restored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Target {
     pub(crate) name: MemberName,
-    /// Where peers reach it.
     pub(crate) peer_urls: Vec<String>,
 }
 
-/// The store, as far as a member's start needs it.
+/// The backup store operations of an initialization.
 pub(crate) trait Backups: fmt::Debug + Send + Sync {
-    /// How far it reaches.
+    /// Lists the store and returns its latest revision.
     fn newest(&self) -> BoxFuture<'_, Store>;
-    /// Whether it has the history in which this happened.
+    /// Checks whether the history in the backups contains this fingerprint.
     fn has(&self, happened: Fingerprint) -> BoxFuture<'_, Result<History, String>>;
-    /// Makes the data directory from the newest chain. The old one is moved aside, and only once the
-    /// new one is whole.
+    /// Restores the latest snapshot chain. The old data directory is moved aside only once the new one is complete.
     fn restore(&self, target: Target) -> BoxFuture<'_, Result<(), String>>;
 }
 
-/// Why there is no snapshot, or nothing is known of one.
+/// Why a snapshot request failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum NoSnapshot {
     #[error("{0}")]
     Failed(String),
-    /// What is in the store cannot be used, and will not be by itself.
+    /// The content of the store is unusable, and a retry will not help.
     #[error("{0}")]
     Damaged(String),
-    #[error(
-        "a backup is being unpacked, and there is room for one at a time: ask again in {RETRY_AFTER} s"
-    )]
+    #[error("another verification or test restore is in progress; retry in {RETRY_AFTER} s")]
     Busy,
 }
 
-/// When to ask again, seconds.
+/// The value of the `Retry-After` header, in seconds.
 pub(crate) const RETRY_AFTER: u16 = 10;
 
-/// Whether the backup is as recent as it should be.
+/// Whether the backups are up to date.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct BackupHealth {
-    /// Whether nobody has to look.
     pub(crate) good: bool,
-    /// In words.
+    /// A human-readable description.
     pub(crate) says: String,
-    /// The age of the newest state that the store covers, seconds.
+    /// The age of the latest state that is backed up, in seconds.
     pub(crate) age: Option<f64>,
 }
 
-/// Whoever takes snapshots while this member leads.
+/// The snapshotter, which is active while this member is the leader.
 pub(crate) trait Snapshots: fmt::Debug + Send + Sync {
-    /// Takes a full one. The answer is that of `/snapshot/full`.
+    /// Takes a full snapshot, and returns the body for `/snapshot/full`.
     fn full(&self, is_final: bool) -> BoxFuture<'_, Result<Value, NoSnapshot>>;
-    /// Takes a delta; null if nothing happened.
+    /// Takes a delta snapshot. Returns null if there are no new revisions.
     fn delta(&self) -> BoxFuture<'_, Result<Value, NoSnapshot>>;
-    /// The newest chain. The answer is that of `/snapshot/latest`.
+    /// Returns the latest snapshot chain, as the body for `/snapshot/latest`.
     fn latest(&self) -> BoxFuture<'_, Result<Value, NoSnapshot>>;
-    /// Who may do more with the store than is needed.
+    /// Reports excessive access permissions on the store.
     fn access(&self) -> BoxFuture<'_, Result<Value, NoSnapshot>>;
-    /// Reads a full snapshot again, all of it.
+    /// Downloads and verifies a full snapshot.
     fn verify(&self, name: String) -> BoxFuture<'_, Result<Value, NoSnapshot>>;
-    /// Restores the newest chain without keeping the result: how far does that go?
+    /// Runs a test restore of the latest chain, and returns the revision that it reaches.
     fn restorable(&self) -> BoxFuture<'_, Result<Value, NoSnapshot>>;
-    /// How the backup stands.
     fn health(&self) -> BackupHealth;
-    /// What the leases are to say.
+    /// Subscribes to the state for the snapshot Leases.
     fn progress(&self) -> watch::Receiver<Progress>;
-    /// Takes what is not in the store yet there, as this program ends.
+    /// Uploads the pending revisions during shutdown.
     fn finish(&self) -> BoxFuture<'_, ()>;
 }
 
-/// What comes with a store.
+/// The services that exist only if a backup store is configured.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct BackupServices {
-    /// For a member's start.
+    /// Used before etcd starts.
     pub(crate) backups: Option<Arc<dyn Backups>>,
-    /// For the time after it.
+    /// Used while etcd runs.
     pub(crate) snapshots: Option<Arc<dyn Snapshots>>,
 }

@@ -1,5 +1,4 @@
-//! Peer addresses that the configuration gives and the cluster does not know yet: the member list is
-//! corrected, and etcd is started again to listen there.
+//! Applies changed peer URLs from the configuration: updates the member list, then restarts etcd to listen on them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,12 +13,11 @@ use super::mounted::Source;
 use crate::web::{HttpClient, Trust};
 
 const DEADLINE: Duration = Duration::from_secs(10);
-/// Between two tries.
-const PAUSE: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// Where etcd-wrapper listens.
 const WRAPPER_PORT: u16 = 9095;
 
-/// Once, after etcd is part of its cluster.
+/// Applies the configured peer URLs once, after the member has a leader.
 pub(crate) async fn correct(
     clients: Arc<Clients>,
     source: Source,
@@ -37,43 +35,44 @@ pub(crate) async fn correct(
         match correct_once(&clients, &source).await {
             Ok(false) => return,
             Ok(true) => break,
-            Err(why) => tracing::warn!(why, "the peer URLs are not compared; it is tried again"),
+            Err(why) => tracing::warn!(why, "updating peer URLs failed; retrying"),
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
     if !restart {
-        tracing::warn!("start etcd again, so that it listens at its new peer URLs");
+        tracing::warn!("restart etcd so that it listens on its new peer URLs");
     } else if let Err(why) = stop_etcd(&clients).await {
         tracing::error!(
             why,
-            "etcd cannot be asked to start again: restart its container"
+            "restarting etcd failed; restart its container manually"
         );
     }
 }
 
-/// Whether there was something to correct.
+/// Returns whether the member list was changed.
 async fn correct_once(clients: &Clients, source: &Source) -> Result<bool, String> {
-    let ours = source.ours().map_err(|error| error.to_string())?;
+    let config = source.member_config().map_err(|error| error.to_string())?;
     let local = clients.local();
     let text = |error: crate::etcd::Error| error.to_string();
     let status = local.status(DEADLINE).await.map_err(text)?;
     let listed = local.member_list(DEADLINE).await.map_err(text)?;
     let Some(own) = listed.into_iter().find(|member| member.id == status.id) else {
-        return Err(format!("the member list lacks this member, {}", status.id));
+        return Err(format!(
+            "this member ({}) is not in the member list",
+            status.id
+        ));
     };
     let own = super::members::listed(own);
-    if own.is_at(&ours.peer_urls) {
+    if own.is_at(&config.peer_urls) {
         return Ok(false);
     }
-    // etcd before 3.5.31 and 3.6.12 would list it as a voter then, and never let it vote.
+    // Before 3.5.31 and 3.6.12, etcd would list the updated learner as a voter but never let it vote.
     if own.learner {
-        return Err(
-            "this member is a learner, and they are not changed before it votes".to_owned(),
-        );
+        return Err("this member is a learner; waiting for its promotion".to_owned());
     }
-    tracing::warn!(was = ?own.peer_urls, is = ?ours.peer_urls, "this member's peer URLs change");
+    tracing::warn!(was = ?own.peer_urls, is = ?config.peer_urls, "updating peer URLs");
     local
-        .member_update(status.id, &ours.peer_urls, DEADLINE)
+        .member_update(status.id, &config.peer_urls, DEADLINE)
         .await
         .map_err(text)?;
     Ok(true)
@@ -98,6 +97,6 @@ async fn stop_etcd(clients: &Clients) -> Result<(), String> {
     if answer.status.is_success() {
         Ok(())
     } else {
-        Err(format!("/stop answers {}", answer.status))
+        Err(format!("/stop returned {}", answer.status))
     }
 }

@@ -42,8 +42,8 @@ pub(super) async fn serve(leases: Arc<Leases>, api: Arc<Api>) {
     let Some(server) = leases.api() else { return };
     let lease = loop {
         // The heartbeat logs why the configuration cannot be read.
-        match api.source.ours() {
-            Ok(ours) => break ours.name.0,
+        match api.source.member_config() {
+            Ok(config) => break config.name.0,
             Err(_) => sleep(RETRY_INTERVAL).await,
         }
     };
@@ -149,7 +149,7 @@ impl Worker {
             }
             Operation::Sidecar(request) => timeout(deadline, self.route(&request))
                 .await
-                .unwrap_or_else(|_| Response::Failed(format!("no answer within {deadline:?}"))),
+                .unwrap_or_else(|_| Response::Failed(format!("timed out after {deadline:?}"))),
         }
     }
 

@@ -1,4 +1,4 @@
-//! A second store, which gets a copy of each snapshot while this member leads.
+//! Copies snapshots to the secondary backup store while this member is the leader.
 
 use std::time::Duration;
 
@@ -13,22 +13,22 @@ use crate::backup::commands::copy;
 use crate::backup::store::location::Location;
 use crate::clock;
 
-/// So many full snapshots, with their deltas, are copied at a time.
-const AT_ONCE: usize = 10;
+/// The number of chains (a full snapshot and its delta snapshots) that are copied concurrently.
+const MAX_CONCURRENT_CHAINS: usize = 10;
 
-/// Copies from one store to the other, and deletes there what is no longer to be kept.
+/// Copies snapshots to the secondary store and runs garbage collection there.
 #[derive(Debug)]
 pub(super) struct Secondary {
     pub(super) from: Location,
     pub(super) to: Location,
     pub(super) period: Duration,
-    /// What is deleted there in time; nothing if `None`.
+    /// The retention policy for the secondary store. `None` disables garbage collection.
     pub(super) retention: Option<Policy>,
     pub(super) parts: Parts,
 }
 
 impl Secondary {
-    /// For ever.
+    /// Copies once per period while this member is the leader.
     pub(super) async fn run(self, mut leadership: watch::Receiver<Leadership>) {
         loop {
             if *leadership.borrow_and_update() == Leadership::Leads {
@@ -45,11 +45,15 @@ impl Secondary {
 
     async fn copy(&self) {
         let store = &self.to.address;
-        match self.copied().await {
-            Err(error) => tracing::error!(%error, store, "the secondary store gets no copy"),
+        match self.copy_missing().await {
+            Err(error) => tracing::error!(%error, store, "copying to the secondary store failed"),
             Ok(report) => {
                 for why in &report.failed {
-                    tracing::error!(why, store, "not copied to the secondary store");
+                    tracing::error!(
+                        why,
+                        store,
+                        "copying a snapshot to the secondary store failed"
+                    );
                 }
                 let objects = report.copied.len();
                 tracing::info!(objects, store, "copied to the secondary store");
@@ -61,14 +65,21 @@ impl Secondary {
         let (store, prefix) = (self.to.store.as_ref(), &self.to.prefix);
         let collected = collect(store, prefix, retention, self.parts, clock::now()).await;
         if let Err(error) = collected {
-            tracing::warn!(%error, "nothing is deleted in the secondary store");
+            tracing::warn!(%error, "garbage collection in the secondary store failed");
         }
     }
 
-    async fn copied(&self) -> Result<copy::Report, copy::Error> {
+    async fn copy_missing(&self) -> Result<copy::Report, copy::Error> {
         let source = self.from.listing().await?;
         let (from, to) = (self.from.clone(), self.to.clone());
-        copy::between((from, &source), to, Limits::default(), AT_ONCE, false).await
+        copy::between(
+            (from, &source),
+            to,
+            Limits::default(),
+            MAX_CONCURRENT_CHAINS,
+            false,
+        )
+        .await
     }
 }
 
@@ -92,7 +103,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn the_second_store_gets_what_the_first_one_has_as_long_as_this_member_leads() {
+    async fn leader_copies_snapshots_to_the_secondary_store() {
         let places = [(); 2].map(|()| tempfile::tempdir().unwrap());
         let [from, to] = places.each_ref().map(|it| it.path().join("v2"));
         let genuine = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/store/v2"));

@@ -1,4 +1,4 @@
-//! The metrics of the snapshotter.
+//! Converts the snapshotter's notices and state into metrics.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use super::metrics::SharedMetrics;
 use crate::backup::collect::{CollectedKind, Round};
 use crate::backup::snapshots::Notice;
 
-/// Counts until the snapshotter ends.
+/// Updates the metrics until the snapshotter stops.
 pub(crate) async fn count(
     metrics: SharedMetrics,
     mut notices: broadcast::Receiver<Notice>,
@@ -26,7 +26,7 @@ pub(crate) async fn count(
             notice = notices.recv() => match notice {
                 Ok(notice) => metrics.with(|it| tail.note(it, notice)),
                 Err(RecvError::Lagged(missed)) => {
-                    tracing::debug!(missed, "not everything was counted");
+                    tracing::debug!(missed, "metrics missed snapshotter notices");
                 }
                 Err(RecvError::Closed) => return,
             },
@@ -36,17 +36,17 @@ pub(crate) async fn count(
                 }
                 let now = state.borrow_and_update().clone();
                 metrics.with(|it| required(it, &now));
-                let is = matches!(now.health, Health::Diverged(_));
-                if is && !diverged {
+                let is_diverged = matches!(now.health, Health::Diverged(_));
+                if is_diverged && !diverged {
                     metrics.with(|it| it.add(Counter::Failed(Failure::History), 1));
                 }
-                diverged = is;
+                diverged = is_diverged;
             }
         }
     }
 }
 
-/// What follows the newest full snapshot.
+/// Totals of the delta snapshots since the latest full snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Tail {
     deltas: u64,
@@ -59,31 +59,31 @@ impl Tail {
             Notice::Surveyed { full, deltas } => {
                 *self = Self::default();
                 if let Some(full) = full {
-                    newest(metrics, Kind::Full, &full);
+                    record_latest(metrics, Kind::Full, &full);
                 }
                 for delta in &deltas {
                     self.add(delta);
-                    newest(metrics, Kind::Incr, delta);
+                    record_latest(metrics, Kind::Incr, delta);
                 }
             }
             Notice::SpoolLost => metrics.add(Counter::Failed(Failure::Disk), 1),
             Notice::Full { outcome, took } => {
-                // One that was not needed took no time.
+                // A skipped snapshot is not recorded in the histogram.
                 let taken = outcome.as_ref().map(Option::as_ref);
                 if let Ok(Some(full)) = taken {
                     *self = Self::default();
-                    newest(metrics, Kind::Full, full);
+                    record_latest(metrics, Kind::Full, full);
                 }
                 if !matches!(taken, Ok(None)) {
-                    over(metrics, Kind::Full, outcome.as_ref().err().copied(), took);
+                    record_attempt(metrics, Kind::Full, outcome.as_ref().err().copied(), took);
                 }
             }
             Notice::Delta { outcome, took } => {
                 if let Ok(delta) = &outcome {
                     self.add(delta);
-                    newest(metrics, Kind::Incr, delta);
+                    record_latest(metrics, Kind::Incr, delta);
                 }
-                over(metrics, Kind::Incr, outcome.err(), took);
+                record_attempt(metrics, Kind::Incr, outcome.err(), took);
             }
             Notice::Collected(round) => collected(metrics, round.as_ref().ok()),
         }
@@ -101,14 +101,14 @@ impl Tail {
     }
 }
 
-fn over(metrics: &mut Metrics, kind: Kind, failure: Option<Failure>, took: Duration) {
+fn record_attempt(metrics: &mut Metrics, kind: Kind, failure: Option<Failure>, took: Duration) {
     metrics.took(Work::Snapshot(kind), failure.is_none(), took);
     if let Some(failure) = failure {
         metrics.add(Counter::Failed(failure), 1);
     }
 }
 
-fn newest(metrics: &mut Metrics, kind: Kind, object: &Object) {
+fn record_latest(metrics: &mut Metrics, kind: Kind, object: &Object) {
     let name = &object.key.name;
     let last = name.last().get().unsigned_abs();
     metrics.set(Gauge::LatestRevision(kind), number(last));
@@ -125,7 +125,7 @@ fn required(metrics: &mut Metrics, state: &State) {
     }
 }
 
-/// A round that found no listing deleted nothing.
+/// Records a garbage collection round. `None` means that listing the store failed.
 fn collected(metrics: &mut Metrics, round: Option<&Round>) {
     let Some(round) = round else {
         metrics.add(Counter::Failed(Failure::Store), 1);
@@ -143,11 +143,8 @@ fn collected(metrics: &mut Metrics, round: Option<&Round>) {
     }
 }
 
-/// As exact as the format is: whole up to 2^53.
-#[expect(
-    clippy::cast_precision_loss,
-    reason = "Prometheus has no other numbers"
-)]
+/// Converts a count to a sample value, which is exact up to 2^53.
+#[expect(clippy::cast_precision_loss, reason = "Prometheus samples are floats")]
 fn number(number: u64) -> f64 {
     number as f64
 }
@@ -168,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_follow_what_is_in_the_store() {
+    fn metrics_follow_the_store_content() {
         let (mut tail, mut metrics) = (Tail::default(), Metrics::default());
         let took = Duration::from_secs(1);
         tail.note(

@@ -1,4 +1,4 @@
-//! Snapshots while this member leads: the snapshotter, as the server's other parts want it.
+//! Adapts the snapshotter to the sidecar's HTTP API, Leases and shutdown.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -20,18 +20,18 @@ use crate::backup::snapshots::{Handle, Leadership as Led, Leases};
 use crate::backup::store::digests::Digests;
 use crate::clock;
 
-/// How long a request may take, and the end.
+/// The timeouts of snapshot operations.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Deadlines {
     /// A full snapshot.
     pub(crate) full: Duration,
-    /// A delta, or a listing.
+    /// A delta snapshot or a listing.
     pub(crate) quick: Duration,
-    /// The last delta, as this program ends.
+    /// The final delta snapshot during shutdown.
     pub(crate) end: Duration,
 }
 
-/// The one of this member.
+/// The snapshotter of this member.
 #[derive(Debug)]
 pub(crate) struct MemberSnapshots {
     handle: Handle,
@@ -39,7 +39,7 @@ pub(crate) struct MemberSnapshots {
     progress: watch::Receiver<Progress>,
     deadlines: Deadlines,
     prefix: Prefix,
-    /// Of a store that is a directory.
+    /// The root directory of a local store.
     root: Option<String>,
     digests: Arc<Digests>,
     verifier: Verifier,
@@ -47,7 +47,7 @@ pub(crate) struct MemberSnapshots {
 }
 
 impl MemberSnapshots {
-    /// Around one that runs. `root` is for a store that is a directory.
+    /// Wraps a running snapshotter.
     pub(crate) fn new(
         (handle, task): (Handle, JoinHandle<()>),
         deadlines: Deadlines,
@@ -83,7 +83,7 @@ impl MemberSnapshots {
                 let asked = self.handle.immutable_until(&object);
                 let until = match tokio::time::timeout(self.deadlines.quick, asked).await {
                     Ok(Ok(until)) => until,
-                    // It is in the store all the same.
+                    // The snapshot was uploaded even if its immutability period is unknown.
                     Ok(Err(_)) | Err(_) => None,
                 };
                 Ok(self.describe_object(&object, until))
@@ -96,7 +96,7 @@ impl MemberSnapshots {
     async fn listed(&self) -> Result<Value, NoSnapshot> {
         let asked = tokio::time::timeout(self.deadlines.quick, self.handle.latest()).await;
         let (listing, listed) = asked
-            .map_err(|_| NoSnapshot::Failed("the store was not listed in time".to_owned()))?
+            .map_err(|_| NoSnapshot::Failed("listing the backup store timed out".to_owned()))?
             .map_err(|error| NoSnapshot::Failed(error.to_string()))?;
         let describe_object = |object: &Object| {
             let key = object.key.to_string();
@@ -132,7 +132,7 @@ impl parts::Snapshots for MemberSnapshots {
         Box::pin(async {
             let asked = tokio::time::timeout(self.deadlines.quick, self.handle.access()).await;
             let access = asked
-                .map_err(|_| NoSnapshot::Failed("the store did not answer in time".to_owned()))?
+                .map_err(|_| NoSnapshot::Failed("the backup store request timed out".to_owned()))?
                 .map_err(|error| NoSnapshot::Failed(error.to_string()))?;
             Ok(json!(access))
         })
@@ -150,7 +150,7 @@ impl parts::Snapshots for MemberSnapshots {
         if self.state.has_changed().is_err() {
             return BackupHealth {
                 good: false,
-                says: "no more snapshots are taken: this program is about to end".to_owned(),
+                says: "snapshots have stopped because the sidecar is shutting down".to_owned(),
                 age: None,
             };
         }
@@ -178,7 +178,7 @@ impl parts::Snapshots for MemberSnapshots {
             if let Some(task) = task
                 && let Err(error) = task.await
             {
-                tracing::error!(%error, "the snapshotter died");
+                tracing::error!(%error, "snapshotter task failed");
             }
         })
     }
@@ -190,7 +190,7 @@ fn age(as_of: Timestamp, now: Timestamp) -> f64 {
         .as_secs_f64()
 }
 
-/// Tells the snapshotter who leads, until nobody knows any more.
+/// Forwards leadership changes to the snapshotter until the channel closes.
 pub(crate) async fn follow(handle: Handle, mut leadership: watch::Receiver<Leadership>) {
     loop {
         let led = match &*leadership.borrow_and_update() {
@@ -205,7 +205,7 @@ pub(crate) async fn follow(handle: Handle, mut leadership: watch::Receiver<Leade
     }
 }
 
-/// Counts what the leases are to say.
+/// Converts the snapshotter's Lease state into [`Progress`] updates.
 async fn publish_progress(mut leases: watch::Receiver<Leases>, sender: watch::Sender<Progress>) {
     let mut announced = None;
     while leases.changed().await.is_ok() {

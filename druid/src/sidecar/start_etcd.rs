@@ -1,6 +1,5 @@
-//! `druid start-etcd`: the first process of the etcd container. Asks the backup sidecar whether the
-//! data is in order and what to start with, runs the real etcd as its child, and tells whether it
-//! serves. Compatible with etcd-wrapper.
+//! `druid start-etcd`: PID 1 of the etcd container, compatible with etcd-wrapper. It waits for the sidecar to
+//! initialize the data directory, fetches the configuration, runs etcd as a child process, and serves its readiness.
 
 mod args;
 mod child;
@@ -41,24 +40,24 @@ enum StartError {
     HttpClient(#[from] HttpError),
     #[error(transparent)]
     File(#[from] FileError),
-    #[error("the configuration that the sidecar gave: {0}")]
+    #[error("invalid etcd configuration from the sidecar: {0}")]
     Settings(#[from] SettingsError),
-    #[error("the server certificate of /readyz: {0}")]
+    #[error("cannot load the server certificate for /readyz: {0}")]
     Certificate(#[from] CertificateError),
-    #[error("port {port}: {source}; give a free one with --etcd-wrapper-port")]
+    #[error("cannot listen on port {port}: {source}; set --etcd-wrapper-port to a free port")]
     Listen { port: u16, source: std::io::Error },
-    #[error("{binary:?} cannot be started: {source}; give the etcd binary with --etcd-binary")]
+    #[error("cannot start {binary:?}: {source}; set --etcd-binary to the path of etcd")]
     Spawn {
         binary: std::path::PathBuf,
         source: std::io::Error,
     },
     #[error("--write-version: {0}")]
     VersionFile(std::io::Error),
-    #[error("this process cannot be set up: {0}")]
+    #[error("cannot set up process supervision: {0}")]
     Process(std::io::Error),
 }
 
-/// What came from outside.
+/// An external request to stop etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StopRequest {
     Signal(Signal),
@@ -66,24 +65,25 @@ pub(crate) enum StopRequest {
     Stop,
 }
 
-/// Brings a command line of Go's `flag` package to ours.
+/// Normalizes a command line in the style of Go's `flag` package.
 pub(crate) fn argv(args: Vec<OsString>) -> Vec<OsString> {
     druid_core::sidecar::argv::two_dashes(args)
 }
 
-/// Runs until etcd has ended. Its exit code is ours.
+/// Runs until etcd exits, and derives the exit code from etcd's.
 pub(crate) async fn run(args: Args) -> ExitCode {
     crate::logging::start();
     match start(&args).await {
         Ok(code) => code.into(),
         Err(error) => {
-            tracing::error!(%error, "etcd was not started");
+            tracing::error!(%error, "start-etcd failed");
             ExitCode::FAILURE
         }
     }
 }
 
-/// In a pod's termination message, the operator reads it without a right to read logs.
+/// Writes the output of `etcd --version` to `file`. If that is the pod's termination message, the operator can read it
+/// without RBAC permissions for logs.
 fn write_version(binary: &Path, file: &Path) -> Result<u8, StartError> {
     let file = std::fs::File::create(file).map_err(StartError::VersionFile)?;
     let ended = std::process::Command::new(binary)
@@ -102,25 +102,25 @@ async fn start(args: &Args) -> Result<u8, StartError> {
         return write_version(&args.etcd_binary, file);
     }
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o077));
-    // What etcd might leave behind is ours to bury, also when we are not process 1.
+    // Reap etcd's orphans even if this process is not PID 1.
     nix::sys::prctl::set_child_subreaper(true)
         .map_err(|error| StartError::Process(error.into()))?;
-    let (asks, mut asked) = mpsc::channel(8);
-    listen_to_signals(asks.clone()).map_err(StartError::Process)?;
+    let (stop_sender, mut asked) = mpsc::channel(8);
+    listen_to_signals(stop_sender.clone()).map_err(StartError::Process)?;
     let files = Files::new(args)?;
     let mode = marker::mode(files.marker()?.as_deref());
     let sidecar = Sidecar::new(args)?;
     let prepared = tokio::select! {
         config = sidecar.prepare(mode) => config,
         Some(ask) = asked.recv() => {
-            tracing::info!(?ask, "asked to stop before etcd was started");
+            tracing::info!(?ask, "shutdown requested before etcd started");
             return Ok(0);
         }
     };
     let settings = Settings::parse(&prepared)?;
     let config = files.write_config(&settings::translate_skip_san(prepared.into())?)?;
     files::protect_data(&settings.data_dir)?;
-    files.forget_marker()?;
+    files.remove_marker()?;
     let certificates = settings
         .server_pair
         .as_ref()
@@ -140,7 +140,7 @@ async fn start(args: &Args) -> Result<u8, StartError> {
     let serving = Serving {
         listener,
         certificates,
-        asks,
+        stop_sender,
     };
     supervise(args, &files, &child, probe, serving, asked).await
 }
@@ -148,10 +148,10 @@ async fn start(args: &Args) -> Result<u8, StartError> {
 struct Serving {
     listener: TcpListener,
     certificates: Option<Certificates>,
-    asks: mpsc::Sender<StopRequest>,
+    stop_sender: mpsc::Sender<StopRequest>,
 }
 
-/// Until etcd has ended.
+/// Serves readiness and handles stop requests until etcd exits.
 async fn supervise(
     args: &Args,
     files: &Files,
@@ -161,35 +161,35 @@ async fn supervise(
     mut asked: mpsc::Receiver<StopRequest>,
 ) -> Result<u8, StartError> {
     let (stop, stopped) = watch::channel(false);
-    let service = ready::Answers::new(Arc::clone(&probe), serving.asks);
+    let service = ready::Answers::new(Arc::clone(&probe), serving.stop_sender);
     let server = tokio::spawn(serve::serve(
         serving.listener,
         serving.certificates,
         Arc::new(service),
         stopped,
     ));
-    let mut how = None;
+    let mut first_request = None;
     let limit = args.etcd_ready_timeout.0;
-    let mut late = std::pin::pin!(tokio::time::sleep(limit));
+    let mut ready_timeout = std::pin::pin!(tokio::time::sleep(limit));
     let mut waiting = !limit.is_zero();
     let end = loop {
         tokio::select! {
             end = child.ended() => break end,
-            () = &mut late, if waiting => {
+            () = &mut ready_timeout, if waiting => {
                 waiting = false;
                 if !probe.was_ready() {
-                    tracing::error!(patience = ?limit, "etcd is not ready; it is waited for further");
+                    tracing::error!(patience = ?limit, "etcd is not ready; still waiting");
                 }
             }
-            Some(ask) = asked.recv() => match (how, ask) {
+            Some(ask) = asked.recv() => match (first_request, ask) {
                 (None, ask) => {
-                    tracing::info!(?ask, "etcd is asked to stop");
-                    how = Some(ask);
+                    tracing::info!(?ask, "stopping etcd");
+                    first_request = Some(ask);
                     child.signal(Kill::SIGTERM);
                 }
                 (Some(_), StopRequest::Stop) => {}
                 (Some(_), StopRequest::Signal(_)) => {
-                    tracing::warn!("asked a second time: etcd is killed");
+                    tracing::warn!("second stop request; killing etcd");
                     child.signal(Kill::SIGKILL);
                     child.ended().await;
                     return Ok(1);
@@ -199,11 +199,16 @@ async fn supervise(
     };
     stop.send_replace(true);
     let _ = tokio::time::timeout(Duration::from_secs(1), server).await;
-    Ok(finish(files, end, how, probe.was_ready())?)
+    Ok(finish(files, end, first_request, probe.was_ready())?)
 }
 
-fn finish(files: &Files, end: End, how: Option<StopRequest>, ready: bool) -> Result<u8, FileError> {
-    let asked = how.map(|ask| match ask {
+fn finish(
+    files: &Files,
+    end: End,
+    first_request: Option<StopRequest>,
+    ready: bool,
+) -> Result<u8, FileError> {
+    let asked = first_request.map(|ask| match ask {
         StopRequest::Signal(signal) => signal,
         StopRequest::Stop => Signal::Terminate,
     });
@@ -211,11 +216,11 @@ fn finish(files: &Files, end: End, how: Option<StopRequest>, ready: bool) -> Res
     if let Some(signal) = exit_record.marker {
         files.write_marker(signal)?;
     }
-    tracing::info!(?end, code = exit_record.code, "etcd has ended");
+    tracing::info!(?end, code = exit_record.code, "etcd exited");
     Ok(exit_record.code)
 }
 
-fn listen_to_signals(asks: mpsc::Sender<StopRequest>) -> std::io::Result<()> {
+fn listen_to_signals(stop_sender: mpsc::Sender<StopRequest>) -> std::io::Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     tokio::spawn(async move {
@@ -224,7 +229,7 @@ fn listen_to_signals(asks: mpsc::Sender<StopRequest>) -> std::io::Result<()> {
                 _ = terminate.recv() => Signal::Terminate,
                 _ = interrupt.recv() => Signal::Interrupt,
             };
-            if asks.send(StopRequest::Signal(signal)).await.is_err() {
+            if stop_sender.send(StopRequest::Signal(signal)).await.is_err() {
                 return;
             }
         }

@@ -1,4 +1,4 @@
-//! What comes with a store: the parts that the flags ask for.
+//! Opens the backup store and starts the services that depend on it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,8 +36,8 @@ pub(crate) enum StoredError {
     Temporary(String),
 }
 
-/// Opens the store and starts what goes on beside. Nothing without `--storage-provider`. `end` is how
-/// long the last delta may take.
+/// Opens the store and spawns its background tasks. Does nothing without `--storage-provider`. `end` is the timeout of
+/// the final delta snapshot.
 pub(super) fn open(
     args: &Args,
     shared: &Shared,
@@ -47,13 +47,13 @@ pub(super) fn open(
 ) -> Result<BackupServices, StoredError> {
     let flags = args.store.flags();
     let Some(provider) = flags.provider else {
-        tracing::info!("no store is configured: no snapshots are taken, and nothing is restored");
+        tracing::info!("no backup store is configured; snapshots and restores are disabled");
         return Ok(BackupServices::default());
     };
     let location = renewing::open(flags, Env::of_process())?;
     let options = options(args, provider, &location)?;
     backups::create_dir(&options.temporary).map_err(StoredError::Temporary)?;
-    tracing::info!(store = location.address, prefix = %location.prefix, "a store is configured");
+    tracing::info!(store = location.address, prefix = %location.prefix, "backup store configured");
     let clients = Arc::clone(&shared.clients);
     let etcd = Arc::new(move || clients.local());
     let digests = Arc::new(Digests::new(Arc::clone(&location.store)));
@@ -73,12 +73,14 @@ pub(super) fn open(
         end,
     };
     if args.secondary_backup_sync_enabled {
-        // A member is not to wait for it: its own store is what counts.
+        // A misconfigured secondary store must not keep the member from starting.
         match secondary(args, &location, retention) {
             Ok(secondary) => {
                 tasks.spawn(secondary.run(shared.leadership.clone()));
             }
-            Err(error) => tracing::error!(%error, "the secondary store gets no copies"),
+            Err(error) => {
+                tracing::error!(%error, "opening the secondary store failed; copying is disabled");
+            }
         }
     }
     let root = (provider == Provider::Local).then(|| location.address.clone());
@@ -98,7 +100,7 @@ pub(super) fn open(
     })
 }
 
-/// How long whoever asks for a full snapshot waits for it.
+/// Returns the timeout of an on-demand full snapshot.
 pub(crate) fn full_deadline(args: &Args) -> Duration {
     let snapshot = args.snapshots.etcd_snapshot_timeout.0;
     snapshot.max(args.etcd_connection_timeout.0)
@@ -111,8 +113,7 @@ fn options(args: &Args, provider: Provider, location: &Location) -> Result<Optio
     Ok(args.snapshots.options(provider, prefix, temporary, now)?)
 }
 
-/// Between two checks of what the secondary store lacks.
-const SHORTEST: Duration = Duration::from_secs(1);
+const MIN_SYNC_PERIOD: Duration = Duration::from_secs(1);
 
 fn secondary(
     args: &Args,
@@ -124,7 +125,7 @@ fn secondary(
     Ok(Secondary {
         from: from.clone(),
         to: renewing::open(flags, Env::of_process())?,
-        period: args.secondary_backup_sync_period.0.max(SHORTEST),
+        period: args.secondary_backup_sync_period.0.max(MIN_SYNC_PERIOD),
         retention,
         parts: parts_of(provider),
     })

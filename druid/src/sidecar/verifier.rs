@@ -1,4 +1,4 @@
-//! Reads a full snapshot again, all of it, or the newest chain as a restore would.
+//! Verifies a stored full snapshot, or runs a test restore of the latest snapshot chain.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,17 +18,16 @@ use crate::backup::restore::read;
 use crate::backup::restore::source::Source;
 use crate::backup::store::location::Location;
 
-/// Of one store.
 #[derive(Clone, Debug)]
 pub(crate) struct Verifier {
     location: Location,
     spool: PathBuf,
-    /// For one at a time: it is etcd's own volume that a database is unpacked on.
+    /// Allows one operation at a time, because the database is decompressed onto etcd's own volume.
     permits: Arc<Semaphore>,
 }
 
 impl Verifier {
-    /// `spool`: where a snapshot is unpacked; it has the room of a database.
+    /// `spool` is the directory for decompressed snapshots. It requires space for one database.
     pub(crate) fn new(location: Location, spool: PathBuf) -> Self {
         Self {
             location,
@@ -37,27 +36,27 @@ impl Verifier {
         }
     }
 
-    /// What the full snapshot of this name has in it: `name`, `lastRevision`, and `sizeBytes` and
-    /// `sha256` of what is stored. An error if it is not whole.
+    /// Verifies the named full snapshot. Returns `name`, `lastRevision`, and the stored object's `sizeBytes` and
+    /// `sha256`. Fails if the snapshot is corrupt.
     pub(crate) async fn verify(&self, name: &str) -> Result<Value, NoSnapshot> {
         let name = name.to_owned();
-        self.alone(move |all, runtime, listing| {
+        self.run_exclusively(move |this, runtime, listing| {
             let mut found = listing.snapshots().iter();
             let found = found.find(|it| last(it) == name);
-            let missing = || format!("there is no snapshot {name} in the store");
+            let missing = || format!("snapshot {name} does not exist in the backup store");
             let object = found.ok_or_else(missing).map_err(NoSnapshot::Failed)?;
             if object.key.name.kind() != Kind::Full {
-                return Err(NoSnapshot::Failed(format!("{name} is no full snapshot")));
+                return Err(NoSnapshot::Failed(format!("{name} is not a full snapshot")));
             }
-            let read = all.read(runtime, object, &name);
+            let read = this.read(runtime, object, &name);
             read.map_err(NoSnapshot::Failed)
         })
         .await
     }
 
-    /// Does what unpacks a database, unless another one is being unpacked. It goes on, and keeps the
-    /// room, when nobody waits for it any more.
-    async fn alone(
+    /// Runs `work` unless another operation is in progress. If the caller is canceled, the work continues and keeps its
+    /// permit, because it still occupies disk space.
+    async fn run_exclusively(
         &self,
         work: impl FnOnce(&Self, &Handle, &Listing) -> Result<Value, NoSnapshot> + Send + 'static,
     ) -> Result<Value, NoSnapshot> {
@@ -65,9 +64,9 @@ impl Verifier {
         let permits = permits.map_err(|_| NoSnapshot::Busy)?;
         let listing = self.location.listing().await;
         let listing = listing.map_err(|it| NoSnapshot::Failed(it.to_string()))?;
-        let (all, runtime) = (self.clone(), Handle::current());
+        let (this, runtime) = (self.clone(), Handle::current());
         let work = move || {
-            let done = work(&all, &runtime, &listing);
+            let done = work(&this, &runtime, &listing);
             drop(permits);
             done
         };
@@ -91,11 +90,11 @@ impl Verifier {
         }))
     }
 
-    /// Restores the newest chain into a file without a name, and says how far that went: `revision`,
-    /// `base`, `deltas`, `writtenAt` of the newest of them, and `bytes` of the database. An error if a
-    /// restore would be refused: [`NoSnapshot::Damaged`] if what is in the store is the reason.
+    /// Restores the latest chain into an unnamed temporary file. Returns `revision`, `base`, `deltas`, `writtenAt` of
+    /// the latest snapshot, and the database's `bytes`. Fails with [`NoSnapshot::Damaged`] if the content of the store
+    /// prevents a restore.
     pub(crate) async fn restorable(&self) -> Result<Value, NoSnapshot> {
-        self.alone(Self::replay).await
+        self.run_exclusively(Self::replay).await
     }
 
     fn replay(&self, runtime: &Handle, listing: &Listing) -> Result<Value, NoSnapshot> {
@@ -130,7 +129,7 @@ impl Verifier {
     }
 }
 
-/// The last part of an object's key.
+/// Returns the last segment of an object's key.
 fn last(object: &Object) -> String {
     let key = object.key.to_string();
     let (_, last) = key.rsplit_once('/').unwrap_or(("", &key));
@@ -192,7 +191,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn one_database_is_unpacked_at_a_time_even_if_nobody_waits_for_it() {
+    async fn only_one_operation_runs_even_after_its_caller_is_canceled() {
         let root = tempfile::tempdir().unwrap();
         fs::create_dir_all(root.path().join("p/v2")).unwrap();
         fs::write(root.path().join("p/v2").join(FULL), "no snapshot").unwrap();
@@ -231,7 +230,7 @@ mod tests {
             "{restorable:?}"
         );
     }
-    /// Where the child of [`a_trial_without_room_says_nothing_of_the_backup`] unpacks.
+    /// The spool directory for the child process of [`full_disk_is_not_reported_as_a_corrupt_backup`].
     const CRAMPED: &str = "DRUID_TEST_CRAMPED";
 
     fn genuine(spool: &Path) -> Verifier {
@@ -245,7 +244,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_trial_without_room_says_nothing_of_the_backup() {
+    async fn full_disk_is_not_reported_as_a_corrupt_backup() {
         let spool = tempfile::tempdir().unwrap();
         genuine(spool.path()).restorable().await.unwrap();
         let output = Command::new("sh")
@@ -271,6 +270,6 @@ mod tests {
         let Err(NoSnapshot::Failed(why)) = tried else {
             panic!("{tried:?}");
         };
-        assert!(why.contains("free some space"), "{why}");
+        assert!(why.contains("free disk space"), "{why}");
     }
 }

@@ -1,4 +1,4 @@
-//! With which data a member starts, where a wrong answer would lose writes or make a second cluster.
+//! End-to-end tests of the start decision, in cases where a wrong choice would lose writes or create a second cluster.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt as _;
@@ -58,7 +58,7 @@ fn says(member: &Pod, what: &str) {
 }
 
 #[test]
-fn a_member_that_wakes_as_one_of_three_keeps_its_data_and_the_others_join_it() {
+fn member_resumed_with_three_replicas_keeps_its_data_and_the_others_join() {
     let (mut pods, leases) = leased(3);
     mount(&mut pods, 1);
     let member = &mut pods.members[0];
@@ -75,7 +75,7 @@ fn a_member_that_wakes_as_one_of_three_keeps_its_data_and_the_others_join_it() {
     // Two of three are a majority, and the one with the data comes late.
     for at in [1, 2] {
         pods.members[at].start();
-        says(&pods.members[at], "member a-0 ran before");
+        says(&pods.members[at], "member a-0, which has run before");
         assert_eq!(starts(&pods.members[at]), 0);
     }
     pods.members[0].start();
@@ -88,7 +88,7 @@ fn a_member_that_wakes_as_one_of_three_keeps_its_data_and_the_others_join_it() {
 }
 
 #[test]
-fn a_member_without_its_volume_waits_for_its_lease_and_joins_as_another() {
+fn member_without_its_volume_waits_for_its_lease_and_rejoins_with_a_new_id() {
     let (mut pods, leases) = leased(3);
     pods.members.iter_mut().for_each(Pod::start);
     pods.members.iter().for_each(Pod::await_ready);
@@ -102,8 +102,11 @@ fn a_member_without_its_volume_waits_for_its_lease_and_joins_as_another() {
     leases.go_away(true);
     let before = starts(member);
     member.start();
-    says(member, "this member's Lease, which cannot be read");
-    // Nobody but a member with data: it does not wait for the API server.
+    says(
+        member,
+        "cannot read its Lease to check whether it has run before",
+    );
+    // A member with data does not wait for the API server.
     pods.members[0].start();
     until("the first runs", || starts(&pods.members[0]) == 2);
     std::thread::sleep(Duration::from_secs(2));
@@ -116,7 +119,7 @@ fn a_member_without_its_volume_waits_for_its_lease_and_joins_as_another() {
 }
 
 #[test]
-fn a_member_that_was_told_to_wait_waits_on_when_its_sidecar_starts_again() {
+fn hold_survives_a_sidecar_restart() {
     let (mut pods, leases) = leased(1);
     let member = &mut pods.members[0];
     member.start();
@@ -124,16 +127,16 @@ fn a_member_that_was_told_to_wait_waits_on_when_its_sidecar_starts_again() {
     member.kill();
     leases.order("a-0", Some("Hold"));
     member.start();
-    says(member, "is told to wait");
+    says(member, "is on hold while the cluster is being recovered");
     member.kill();
     leases.go_away(true);
     member.start();
-    says(member, "was told to wait for a recovery");
+    says(member, "is on hold for a recovery");
     assert_eq!(starts(member), 1);
     leases.order("a-0", None);
     leases.go_away(false);
     member.await_ready();
-    // It was told that it is over, and does not wait for that again.
+    // The hold has ended, so an unreadable Lease no longer blocks the start.
     member.kill();
     leases.go_away(true);
     member.start();
@@ -144,7 +147,7 @@ fn a_member_that_was_told_to_wait_waits_on_when_its_sidecar_starts_again() {
 struct Disk(PathBuf);
 
 impl Disk {
-    /// `None` without the right to mount one.
+    /// Returns `None` without permission to mount.
     fn new(at: PathBuf) -> Option<Self> {
         let disk = Self(at);
         let options = ["-t", "tmpfs", "-o", "size=200m", "tmpfs"];
@@ -165,14 +168,14 @@ impl Drop for Disk {
 }
 
 #[test]
-fn a_volume_that_is_full_or_read_only_is_told_of_and_waited_for() {
+fn full_or_read_only_volume_is_reported_and_retried() {
     let mut pods = with_store(V3_5_27, &HEARTBEAT);
     let leases = Leases::new(&["a-0"]);
     pods.members[0].kubeconfig = Some(leases.kubeconfig(pods.dir.path()));
     let member = &mut pods.members[0];
     let volume = member.home.join("data");
     let Some(disk) = Disk::new(volume.clone()) else {
-        println!("skipped: nothing can be mounted here");
+        test_support::skip("mounting a file system is not possible here");
         return;
     };
     member.start();
@@ -183,7 +186,7 @@ fn a_volume_that_is_full_or_read_only_is_told_of_and_waited_for() {
     kill_all(member);
     let store = names(member);
 
-    // There is a backup, and no room for it.
+    // There is a backup, but no space to restore it.
     fs::remove_dir_all(member.data_dir()).unwrap();
     let filler = volume.join("filler");
     let full = fs::write(&filler, vec![0; 250 << 20]).unwrap_err();
@@ -210,7 +213,7 @@ fn a_volume_that_is_full_or_read_only_is_told_of_and_waited_for() {
     member.await_ready();
     assert_eq!(keys(member), 1);
     assert!(aside(member).is_empty());
-    until("nothing stands against it any more", || {
+    until("the start message is cleared", || {
         leases.of("a-0")["metadata"]["annotations"]["druid.gardener.cloud/start"].is_null()
     });
 }
@@ -235,7 +238,7 @@ fn a_store_with_newer_backups_of_another_cluster_replaces_nothing() {
     for n in 0..20 {
         put(member, &format!("k{n}"), "v");
     }
-    // What has just been written is in the log alone.
+    // The latest writes are only in the WAL.
     std::thread::sleep(Duration::from_millis(300));
     kill_all(member);
     fs::remove_dir_all(&member.store).unwrap();
@@ -246,11 +249,11 @@ fn a_store_with_newer_backups_of_another_cluster_replaces_nothing() {
     assert_eq!(keys(member), 20);
     assert!(aside(member).is_empty());
     until("it leads", || member.leads());
-    until("it says that the store is another's", || {
+    until("the history mismatch is reported", || {
         member
             .ask("/backup/healthz")
             .body
-            .contains("do not have the same history")
+            .contains("the histories have diverged")
     });
     assert_eq!(names(member), store);
     // Its own backups are there again.
@@ -260,7 +263,7 @@ fn a_store_with_newer_backups_of_another_cluster_replaces_nothing() {
     });
 }
 
-/// What was moved aside.
+/// Returns the directories that were moved aside.
 fn aside(member: &Pod) -> Vec<PathBuf> {
     let parent = member.data_dir().parent().unwrap().to_owned();
     let paths = fs::read_dir(parent).unwrap().map(|it| it.unwrap().path());
@@ -269,7 +272,7 @@ fn aside(member: &Pod) -> Vec<PathBuf> {
         .collect()
 }
 
-/// One byte in the middle of the log.
+/// Corrupts one byte in the middle of the WAL.
 fn damage(member: &Pod) {
     let wal = fs::read_dir(member.data_dir().join("member/wal")).unwrap();
     let mut segments = wal.map(|it| it.unwrap().path());
@@ -282,7 +285,7 @@ fn damage(member: &Pod) {
 }
 
 #[test]
-fn a_damaged_log_costs_no_write_with_an_older_backup_or_without_any() {
+fn corrupt_wal_loses_no_write_with_an_older_backup_or_none() {
     for stored in [false, true] {
         let mut pods = if stored {
             with_store(V3_5_27, &[])
@@ -295,7 +298,7 @@ fn a_damaged_log_costs_no_write_with_an_older_backup_or_without_any() {
         for n in 0..200 {
             put(member, &format!("k{n}"), "acknowledged");
         }
-        // The last ones may be in the log alone.
+        // The latest writes may be only in the WAL.
         member.kill();
         damage(member);
         member.start();
@@ -309,7 +312,7 @@ fn a_damaged_log_costs_no_write_with_an_older_backup_or_without_any() {
 }
 
 #[test]
-fn data_that_is_lost_altogether_is_left_to_a_person() {
+fn total_data_loss_requires_manual_intervention() {
     let (mut pods, _leases) = leased(1);
     let member = &mut pods.members[0];
     member.start();
@@ -326,12 +329,12 @@ fn data_that_is_lost_altogether_is_left_to_a_person() {
 }
 
 #[test]
-fn a_second_member_of_the_same_name_does_not_take_the_place_of_the_first() {
+fn duplicate_member_name_is_refused() {
     let (mut pods, _leases) = leased(3);
     pods.members.iter_mut().for_each(Pod::start);
     pods.members.iter().for_each(Pod::await_ready);
     put(&pods.members[0], "k", "v");
-    // A pod of another volume that is taken for a-2.
+    // A second pod with another volume and the name a-2.
     let twin = &mut pods.members[2];
     let lived = twin.data_dir();
     let port = twin.sidecar;
@@ -342,7 +345,7 @@ fn a_second_member_of_the_same_name_does_not_take_the_place_of_the_first() {
     fs::rename(&lived, &away).unwrap();
     twin.start_server();
     assert_eq!(twin.initialise("full"), "Failed");
-    says(twin, "another member with the name of this one runs");
+    says(twin, "another member with the same name is running");
     assert!(get(port, "/healthz").is_some());
     twin.etcd = etcd;
     assert!(twin.is_ready());
@@ -350,7 +353,7 @@ fn a_second_member_of_the_same_name_does_not_take_the_place_of_the_first() {
 }
 
 #[test]
-fn the_volume_of_another_cluster_is_left_as_it_is_until_the_right_one_is_there() {
+fn volume_of_another_cluster_is_left_unchanged() {
     let (mut pods, _leases) = leased(3);
     pods.members.iter_mut().for_each(Pod::start);
     pods.members.iter().for_each(Pod::await_ready);
@@ -366,7 +369,10 @@ fn the_volume_of_another_cluster_is_left_as_it_is_until_the_right_one_is_there()
     fs::rename(&foreign, member.data_dir()).unwrap();
     let before = starts(member);
     member.start_etcd();
-    says(member, "the data is not that of this member");
+    says(
+        member,
+        "the data directory belongs to a different member or cluster",
+    );
     assert_eq!(starts(member), before);
     fs::rename(member.data_dir(), &foreign).unwrap();
     fs::rename(&own, member.data_dir()).unwrap();

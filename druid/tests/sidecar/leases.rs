@@ -1,4 +1,4 @@
-//! An API server that keeps Leases and can be away.
+//! A fake API server that stores Leases and can simulate an outage.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -22,7 +22,7 @@ pub(crate) struct Leases {
 }
 
 impl Leases {
-    /// Of these members, none of which ever ran.
+    /// Creates a Lease without a holder for each member.
     pub(crate) fn new(members: &[&str]) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
@@ -63,14 +63,14 @@ impl Leases {
         state.leases[member]["spec"]["holderIdentity"].is_string()
     }
 
-    /// As the operator does. `None`: nothing any more.
+    /// Sets or clears the recovery instruction, as the operator does.
     pub(crate) fn instruct(&self, member: &str, instruction: Option<&Instruction>) {
         let mut state = self.state.lock().unwrap();
         let lease = state.leases.entry(member.to_owned()).or_default();
         merge(lease, &Instruction::patch(instruction, None));
     }
 
-    /// It is made anew, and nobody has held it.
+    /// Recreates the Lease without a holder.
     pub(crate) fn forget(&self, member: &str) {
         let empty = json!({"metadata": {}, "spec": {}});
         self.state
@@ -84,7 +84,7 @@ impl Leases {
         self.state.lock().unwrap().leases[member].clone()
     }
 
-    /// `None`: nothing any more.
+    /// `None` removes the value.
     pub(crate) fn order(&self, member: &str, order: Option<&str>) {
         let instruction = order.map(|order| json!({ "task": "t", "order": order }).to_string());
         let annotations = json!({"druid.gardener.cloud/recovery": instruction});

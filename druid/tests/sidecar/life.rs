@@ -1,14 +1,14 @@
-//! The whole life of an Etcd with real processes, by a seed: whatever happens to it, no acknowledged write is
-//! lost, and what its backup restores is what it has.
+//! A seeded lifecycle test with real processes and random faults. No acknowledged write may be lost, and a restore must
+//! reproduce the cluster's data.
 //!
-//! The check lives a few short ones. For a long run:
+//! The test suite runs a few short scenarios. For a long run:
 //!
 //! ```text
-//! LIFE_MINUTES=120 LIFE_SEED=1 cargo test -p druid --test integration server::life -- --nocapture
+//! LIFE_MINUTES=120 LIFE_SEED=1 cargo test -p druid --test integration sidecar::life -- --nocapture
 //! ```
 //!
-//! It lives one seed after the other, and ends with the first that fails, with the shortest sequence of its steps
-//! that still does. What that has left stays in the directory that it names.
+//! The run tries consecutive seeds until one fails, and then shrinks the failing sequence of steps. It keeps the files
+//! of the failure and prints their directory.
 
 mod cluster;
 mod operator;
@@ -20,19 +20,19 @@ use std::time::{Duration, Instant};
 use cluster::TestCluster;
 use plan::{Life, Step, shortest};
 
-/// How often a sequence is lived before it is said not to fail.
+/// The number of runs after which a sequence counts as passing.
 const TRIES: usize = 2;
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|it| it.parse().unwrap())
 }
 
-/// What has gone wrong, without the numbers.
+/// Returns the failure message without its numbers.
 fn kind(why: &str) -> &str {
     why.split([':', '\n']).next().unwrap_or_default()
 }
 
-/// Lives a seed. Returns how many writes were acknowledged.
+/// Runs one seed, and returns the number of acknowledged writes.
 fn lives(seed: u64, life: &Life) -> u64 {
     let why = match TestCluster::live(life) {
         Ok(acknowledged) => return acknowledged,

@@ -1,4 +1,4 @@
-//! What a member does that its lease tells to hold, to go on alone, to restore or to join.
+//! End-to-end tests of the recovery orders `Hold`, `Alone`, `Restore` and `Join`.
 
 use std::fs;
 
@@ -15,7 +15,7 @@ const INSTRUCTION: &str = "druid.gardener.cloud/recovery";
 const REPORT: &str = "druid.gardener.cloud/recovery-report";
 
 impl Namespace {
-    /// Tells a member something, as the operator does.
+    /// Writes an order to a member Lease, as the operator does.
     fn instruct(&self, member: &str, order: &str) {
         let instruction = json!({ "task": "t", "order": order }).to_string();
         let annotation = format!("{INSTRUCTION}={instruction}");
@@ -78,7 +78,7 @@ fn again(member: &mut Pod) {
 }
 
 #[test]
-fn a_member_that_is_told_to_hold_waits_and_then_does_as_it_is_told_once() {
+fn held_member_waits_and_then_executes_its_order_once() {
     let namespace = Namespace::new("recovery");
     let mut pods = three_with_one_store(&namespace);
     let all = ["a-0", "a-1", "a-2", "a-full-snap", "a-delta-snap"];
@@ -92,7 +92,7 @@ fn a_member_that_is_told_to_hold_waits_and_then_does_as_it_is_told_once() {
     put(leader, "b", "2");
     let others: Vec<usize> = (0..3).filter(|it| *it != first).collect();
     pods.members.iter_mut().for_each(Pod::kill);
-    // One has lost its volume, the other one has the data of before.
+    // One member has lost its volume, and the other has stale data.
     fs::remove_dir_all(pods.members[others[0]].data_dir()).unwrap();
 
     let started: Vec<usize> = pods.members.iter().map(starts).collect();
@@ -107,7 +107,7 @@ fn a_member_that_is_told_to_hold_waits_and_then_does_as_it_is_told_once() {
     assert_eq!(survivor["cluster"], behind["cluster"]);
     assert!(survivor["index"].as_u64() >= behind["index"].as_u64());
     assert!(survivor["revision"].as_i64() > covered.as_i64());
-    // No etcd runs, and whoever is asked can tell what the backup is good for.
+    // Any sidecar can report on the backup while etcd is stopped.
     let now: Vec<usize> = pods.members.iter().map(starts).collect();
     assert_eq!(now, started);
     let reply = get(pods.members[others[0]].sidecar, "/backup/restorable").unwrap();
@@ -130,7 +130,7 @@ fn a_member_that_is_told_to_hold_waits_and_then_does_as_it_is_told_once() {
         assert!(has(&pods.members[at], "c"));
     }
     assert_eq!(members(&pods.members[first]), 3);
-    // What the one held is on its volume; the survivor's was not moved.
+    // The stale data was moved aside, and the survivor's data was not.
     let moved = |pods: &super::Pods| pods.members.iter().map(aside).collect::<Vec<_>>();
     let before = moved(&pods);
     assert_eq!(
@@ -138,7 +138,7 @@ fn a_member_that_is_told_to_hold_waits_and_then_does_as_it_is_told_once() {
         (0, 0, 1)
     );
 
-    // Told once, done once: another start changes nothing, whoever is told what still.
+    // A restart does not repeat an order that is still in the Lease.
     for at in 0..3 {
         let member = &mut pods.members[at];
         again(member);
@@ -147,7 +147,7 @@ fn a_member_that_is_told_to_hold_waits_and_then_does_as_it_is_told_once() {
     assert_eq!(members(&pods.members[first]), 3);
     assert_eq!(moved(&pods), before);
 
-    // On a new volume it is done again.
+    // A new volume repeats the order.
     let member = &mut pods.members[others[1]];
     member.signal_etcd(Signal::SIGTERM);
     member.etcd_ended();
@@ -161,7 +161,7 @@ fn a_member_that_is_told_to_hold_waits_and_then_does_as_it_is_told_once() {
 }
 
 #[test]
-fn a_member_restores_the_backup_when_it_is_told_so_and_puts_its_own_data_aside() {
+fn restore_order_restores_the_backup_and_moves_the_data_aside() {
     let namespace = Namespace::new("told-restore");
     let mut pods = three_with_one_store(&namespace);
     let all = ["a-0", "a-1", "a-2", "a-full-snap", "a-delta-snap"];
@@ -173,7 +173,7 @@ fn a_member_restores_the_backup_when_it_is_told_so_and_puts_its_own_data_aside()
     ask(&pods.members[first], "/snapshot/full");
     put(&pods.members[first], "b", "2");
     pods.members.iter_mut().for_each(Pod::kill);
-    // What cannot be read is no instruction, and holds up nobody.
+    // A malformed instruction does not block the start.
     let broken = format!("{INSTRUCTION}=?");
     namespace
         .cluster
@@ -193,12 +193,12 @@ fn a_member_restores_the_backup_when_it_is_told_so_and_puts_its_own_data_aside()
     assert!(
         member
             .log("server")
-            .contains("it is not known whether the cluster is being recovered")
+            .contains("cannot check the Lease for a recovery order")
     );
 }
 
 #[test]
-fn what_a_member_has_done_is_reported_until_it_is_heard() {
+fn recovery_report_is_retried_until_it_is_written() {
     let namespace = Namespace::new("unheard");
     let mut pods = with_store(V3_5_27, &FLAGS);
     let dir = pods.dir.path().to_owned();
@@ -223,7 +223,7 @@ fn what_a_member_has_done_is_reported_until_it_is_heard() {
     member.await_ready();
     assert!(has(member, "a") && !has(member, "b"));
     let log = member.log("server");
-    assert!(log.contains("the operator cannot be told"), "{log}");
+    assert!(log.contains("writing the recovery report failed"), "{log}");
     assert_eq!(namespace.report("a-0"), Value::Null);
     namespace.allow("agent", "patch");
     namespace.await_report("a-0", "Restore", "done");

@@ -51,7 +51,7 @@ fn line(members: usize, me: &str, seen: &PeerState, key: &str) -> String {
 }
 
 #[test]
-fn the_configuration_of_one_member_is_made_of_the_file_of_all() {
+fn member_configuration_is_rendered_from_the_shared_file() {
     let text = MountedConfig::new(file(2))
         .unwrap()
         .render(&"a-1".into(), &PeerState::Silent)
@@ -87,7 +87,7 @@ fn several_addresses_of_a_member_are_joined() {
 }
 
 #[test]
-fn the_founders_are_those_that_the_cluster_has_and_this_one() {
+fn initial_cluster_has_the_listed_members_and_this_member() {
     let two = PeerState::List(vec![listed(0, false), listed(1, false)]);
     let names = |text: String| -> Vec<String> {
         text.split(',')
@@ -98,13 +98,13 @@ fn the_founders_are_those_that_the_cluster_has_and_this_one() {
         names(line(5, "a-3", &two, "initial-cluster")),
         ["a-0", "a-1", "a-3"]
     );
-    // One member tells nothing: it may be the first of a cluster that is being made.
+    // A list with one member is inconclusive: the cluster may still be bootstrapping.
     let one = PeerState::List(vec![listed(0, false)]);
     assert_eq!(
         names(line(3, "a-0", &one, "initial-cluster")),
         ["a-0", "a-1", "a-2"]
     );
-    // One that was added and has no name yet counts by its address.
+    // An added member without a name is matched by URL.
     let mut nameless = listed(2, true);
     nameless.name = MemberName(String::new());
     let three = PeerState::List(vec![listed(0, false), listed(1, false), nameless]);
@@ -115,7 +115,7 @@ fn the_founders_are_those_that_the_cluster_has_and_this_one() {
 }
 
 #[test]
-fn other_members_are_asked_at_their_pods_where_no_url_has_to_lead_there() {
+fn peer_service_overrides_advertised_urls() {
     let elsewhere = json!({
         "initial-cluster": "p-a-0=https://x:1,p-a-0=https://y:1,p-a-1=https://z:1",
     });
@@ -131,7 +131,7 @@ fn other_members_are_asked_at_their_pods_where_no_url_has_to_lead_there() {
 }
 
 #[test]
-fn a_member_joins_what_exists_only_when_it_was_added() {
+fn cluster_state_is_existing_only_for_an_added_member() {
     let state = |members, seen: &PeerState| line(members, "a-1", seen, "initial-cluster-state");
     assert_eq!(state(3, &PeerState::Silent), "new");
     assert_eq!(
@@ -180,7 +180,7 @@ fn a_member_is_named_after_its_pod_with_a_prefix_if_there_is_one() {
 }
 
 #[test]
-fn what_cannot_be_used_is_refused_by_its_key() {
+fn errors_name_the_invalid_key() {
     let with = |key: &str, value: Value| {
         let mut file = file(1);
         file[key] = value;
@@ -190,12 +190,12 @@ fn what_cannot_be_used_is_refused_by_its_key() {
             .to_string()
     };
     for (key, value, says) in [
-        ("initial-cluster", json!(""), "write NAME=PEER_URL"),
-        ("initial-cluster", json!("a"), "write NAME=PEER_URL"),
+        ("initial-cluster", json!(""), "use NAME=PEER_URL"),
+        ("initial-cluster", json!("a"), "use NAME=PEER_URL"),
         (
             "initial-cluster",
             json!(["a=b"]),
-            "initial-cluster of the etcd configuration is not a text",
+            "initial-cluster in the etcd configuration is not a string",
         ),
         (
             "advertise-client-urls",
@@ -231,7 +231,7 @@ fn what_cannot_be_used_is_refused_by_its_key() {
 }
 
 #[test]
-fn addresses_of_one_member_pass_as_etcd_takes_them() {
+fn native_url_format_is_accepted() {
     let mut file = file(1);
     file["initial-advertise-peer-urls"] = json!("http://x:1,http://y:2");
     let mounted = MountedConfig::new(file).unwrap();
@@ -240,7 +240,7 @@ fn addresses_of_one_member_pass_as_etcd_takes_them() {
 }
 
 #[test]
-fn all_client_addresses_are_known_once() {
+fn client_urls_are_deduplicated() {
     let urls = MountedConfig::new(file(2)).unwrap().all_client_urls();
     let expected = [
         "http://a-0.a-peer.ns.svc:2379",

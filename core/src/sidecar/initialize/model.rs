@@ -1,11 +1,13 @@
-//! Everything that can happen to an Etcd of one member that is scaled to three, or of three, within small
-//! bounds: pods that start late or die, also between two steps of what was decided, a volume that is lost, a log
-//! that is damaged, an API server and peers that do not answer. Whatever can be written is written at once, and
-//! told to the Lease and the store as soon as those can hear it.
+//! An exhaustive, bounded state search over the start decision, for three members and for one member that is scaled out
+//! to three.
+//!
+//! The faults are late pods, crashes (also between two steps of an action), a lost volume, a corrupt WAL, an
+//! unavailable API server and unreachable peers. A cluster with quorum accepts a write immediately, and updates the
+//! Leases and the backup store as soon as they are available.
 
 #![allow(
     clippy::struct_excessive_bools,
-    reason = "what is true of a member, not how to treat it"
+    reason = "the fields are independent facts about a member"
 )]
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -15,17 +17,17 @@ use super::*;
 use crate::etcd::data_dir::ClusterId;
 use crate::etcd::member::MemberName;
 
-/// What a rule relies on. Without any of them the search has to find a fault.
+/// A safeguard to disable. The search must find a violation without each of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum DisabledGuard {
     Nothing,
-    /// The other members are not asked.
+    /// The other members are not queried.
     Others,
-    /// A damaged log makes the database worthless.
+    /// A corrupt WAL is never rebuilt.
     Rebuilt,
-    /// A Lease that cannot be read is that of a member that never ran.
+    /// An unreadable Lease is taken to mean that the member has never run.
     Lease,
-    /// The volume does not remember that its member was told to wait.
+    /// The volume does not record a hold.
     Held,
 }
 
@@ -40,7 +42,7 @@ enum Pod {
 struct Disk {
     cluster: usize,
     /// Whether its cluster ever had a leader.
-    led: bool,
+    had_leader: bool,
     written: bool,
     damaged: bool,
 }
@@ -51,20 +53,19 @@ struct Member {
     disk: Option<Disk>,
     /// Whether data with the write was moved aside on its volume.
     aside: bool,
-    /// By its Lease.
+    /// Whether the Lease shows that the member has run.
     ran: bool,
-    /// What its volume remembers.
+    /// Whether the volume records a hold.
     held: bool,
-    /// Whether it ever knew that it has to wait.
+    /// Whether the member has seen the current hold order.
     answered: bool,
 }
 
-/// Of a member in a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum MemberRole {
     None,
     Learner,
-    /// One that has a vote and never ran.
+    /// A voting member that has never run.
     Founder,
     Voter,
 }
@@ -72,39 +73,38 @@ enum MemberRole {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Backups {
     None,
-    /// There is one of everything.
+    /// The backups include every write.
     All,
-    /// There is one from before the write.
+    /// The backups predate the write.
     Old,
 }
 
-/// What is in the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Backup {
     NoStore,
     Nothing,
-    /// All but the write.
+    /// The backup lacks the write.
     Old,
     All,
 }
 
-/// The cluster that one member begins, the one that three begin, and one that is made from a backup.
+/// The possible clusters: bootstrapped by one member, bootstrapped by three members, and restored from a backup.
 const CLUSTERS: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct ModelState {
     size: usize,
     api: bool,
-    /// Whether member 0 is told to wait.
+    /// Whether member 0 has a hold order.
     hold: bool,
     members: [Member; 3],
     roles: [[MemberRole; 3]; CLUSTERS],
     /// Whether a write was ever acknowledged.
     written: bool,
     backup: Backup,
-    /// Whether there never is a backup with the write.
+    /// Whether the write never reaches the backup store.
     lags: bool,
-    /// Whether the sidecars are of a release that does not know whether its member ever ran.
+    /// Whether the sidecars predate `/member/history`.
     old: bool,
     /// How many volumes may still be lost or damaged.
     faults: u8,
@@ -172,7 +172,7 @@ impl ModelState {
         self.running(cluster).filter(|it| votes(*it)).count() * 2 > all
     }
 
-    /// What clusters do by themselves. `Err`: what must never be.
+    /// Lets a cluster with quorum make progress. Returns the violated invariant as an error.
     fn settle(&mut self) -> Result<(), &'static str> {
         let serving: Vec<_> = (0..CLUSTERS).filter(|it| self.serves(*it)).collect();
         let [cluster] = serving[..] else {
@@ -184,9 +184,10 @@ impl ModelState {
         };
         let running: Vec<_> = self.running(cluster).collect();
         let has = |it: &Member| it.disk.is_some_and(|disk| disk.written);
-        let there = self.members.iter().any(|it| has(it) || it.aside) || self.backup == Backup::All;
+        let write_survives =
+            self.members.iter().any(|it| has(it) || it.aside) || self.backup == Backup::All;
         let served = running.iter().any(|it| has(&self.members[*it]));
-        if self.written && there && !served {
+        if self.written && write_survives && !served {
             return Err("a write is lost");
         }
         self.written = true;
@@ -195,7 +196,7 @@ impl ModelState {
             let member = &mut self.members[at];
             member.ran |= self.api;
             if let Some(disk) = &mut member.disk {
-                (disk.led, disk.written) = (true, true);
+                (disk.had_leader, disk.written) = (true, true);
             }
         }
         self.backup = match self.backup {
@@ -222,8 +223,8 @@ impl ModelState {
         }
     }
 
-    /// `reached`: whether the others are.
-    fn decide(&self, at: usize, reached: bool, without: DisabledGuard) -> Decision {
+    /// Runs the start decision for member `at`, and answers its probes from the model.
+    fn decide(&self, at: usize, peers_reachable: bool, without: DisabledGuard) -> Decision {
         let member = &self.members[at];
         let broken = || "broken".to_owned();
         let mut inputs = StartInputs {
@@ -261,7 +262,7 @@ impl ModelState {
             match decide(&inputs) {
                 Ok(decision) => return decision,
                 Err(Probe::Rebuilt) => {
-                    // A cluster with others is not rebuilt.
+                    // Only the data of a single-member cluster can be rebuilt.
                     let alone = member.disk.is_some_and(|disk| {
                         let roles = self.roles[disk.cluster];
                         roles.iter().filter(|it| **it != MemberRole::None).count() == 1
@@ -273,7 +274,7 @@ impl ModelState {
                     };
                 }
                 Err(Probe::Cluster) => {
-                    let serves = (0..CLUSTERS).find(|it| reached && self.serves(*it));
+                    let serves = (0..CLUSTERS).find(|it| peers_reachable && self.serves(*it));
                     inputs.cluster = match serves.map(|it| self.roles[it][at]) {
                         None => Cluster::Silent,
                         Some(MemberRole::None) => Cluster::NotListed,
@@ -285,7 +286,7 @@ impl ModelState {
                     inputs.others = if without == DisabledGuard::Others {
                         PeerHistory::NeverRan
                     } else {
-                        self.others(at, reached, without)
+                        self.others(at, peers_reachable, without)
                     };
                 }
                 Err(probe @ (Probe::Log | Probe::Deep | Probe::Store | Probe::History)) => {
@@ -295,7 +296,7 @@ impl ModelState {
         }
     }
 
-    fn others(&self, at: usize, reached: bool, without: DisabledGuard) -> PeerHistory {
+    fn others(&self, at: usize, peers_reachable: bool, without: DisabledGuard) -> PeerHistory {
         let id = |cluster: usize| ClusterId(cluster as u64);
         let answered: BTreeMap<_, _> = (0..self.size)
             .filter(|it| *it != at)
@@ -303,12 +304,12 @@ impl ModelState {
                 let member = &self.members[it];
                 let answered = if self.old {
                     PeerAnswer::CannotSay
-                } else if reached && member.pod != Pod::Off {
+                } else if peers_reachable && member.pod != Pod::Off {
                     let cluster = member.disk.map_or(self.founded(), |disk| disk.cluster);
                     PeerAnswer::History(History {
                         member: name(it),
                         cluster: id(cluster).to_string(),
-                        ran: member.disk.is_some_and(|disk| disk.led),
+                        ran: member.disk.is_some_and(|disk| disk.had_leader),
                     })
                 } else {
                     PeerAnswer::Nothing(String::new())
@@ -319,11 +320,11 @@ impl ModelState {
         others(&answered, id(self.founded()))
     }
 
-    /// What a member has done by the time it dies, after each of its steps, and at last with its etcd running.
+    /// Returns the state after a crash at each step of the action, and the final state in which etcd runs.
     fn act(mut self, at: usize, action: Action) -> Result<Vec<Self>, &'static str> {
         let disk = |cluster| Disk {
             cluster,
-            led: false,
+            had_leader: false,
             written: false,
             damaged: false,
         };
@@ -351,7 +352,7 @@ impl ModelState {
                 let cluster = if action == Action::Begin {
                     self.founded()
                 } else {
-                    serves.ok_or("nobody to follow")?
+                    serves.ok_or("no cluster to follow")?
                 };
                 self.members[at].disk = None;
                 steps.push(self);
@@ -361,12 +362,12 @@ impl ModelState {
                     }
                 }
                 if self.roles[cluster][at] == MemberRole::Voter {
-                    return Err("a member votes again as its old self");
+                    return Err("a member without data reuses its ID");
                 }
                 self.members[at].disk = Some(disk(cluster));
             }
             Action::Join | Action::Rejoin => {
-                let cluster = serves.ok_or("nobody to join")?;
+                let cluster = serves.ok_or("no cluster to join")?;
                 self.roles[cluster][at] = MemberRole::None;
                 steps.push(self);
                 self.members[at].disk = None;
@@ -384,14 +385,18 @@ impl ModelState {
         Ok(steps)
     }
 
-    /// A member looks at what to do, and does it.
-    fn decided(mut self, at: usize, without: DisabledGuard) -> Result<Vec<Self>, &'static str> {
+    /// Decides and acts for one member, with reachable and with unreachable peers.
+    fn decide_and_act(
+        mut self,
+        at: usize,
+        without: DisabledGuard,
+    ) -> Result<Vec<Self>, &'static str> {
         let mut next = Vec::new();
-        for reached in [true, false] {
-            match self.decide(at, reached, without) {
+        for peers_reachable in [true, false] {
+            match self.decide(at, peers_reachable, without) {
                 Decision::Do(action) | Decision::Obey(_, action) => {
                     if self.hold && self.members[at].answered {
-                        return Err("a member starts that was told to wait");
+                        return Err("a member starts while on hold");
                     }
                     next.extend(self.act(at, action)?);
                 }
@@ -399,13 +404,13 @@ impl ModelState {
                     (self.members[at].held, self.members[at].answered) = (true, true);
                     next.push(self);
                 }
-                Decision::Wait(_) | Decision::Ask(_) => {}
+                Decision::Wait(_) | Decision::Refuse(_) => {}
             }
         }
         Ok(next)
     }
 
-    /// Everything that can happen next.
+    /// Returns all successor states.
     fn next(self, holds: bool, without: DisabledGuard) -> Result<Vec<Self>, &'static str> {
         let mut next = Vec::new();
         let mut with = |change: &dyn Fn(&mut Self)| {
@@ -413,9 +418,9 @@ impl ModelState {
             change(&mut model);
             next.push(model);
         };
-        // Where Leases have to suffice, they have to be told before the API server goes away.
-        let instruction = self.members.iter().all(|it| it.ran || it.disk.is_none());
-        if instruction || !self.api || !self.old {
+        // Old sidecars rely on the Leases alone, so the model assumes that the Leases are renewed before an outage.
+        let leases_current = self.members.iter().all(|it| it.ran || it.disk.is_none());
+        if leases_current || !self.api || !self.old {
             with(&|it| it.api = !it.api);
         }
         if self.size == 1 && self.api && !holds {
@@ -450,7 +455,7 @@ impl ModelState {
         }
         for at in 0..self.size {
             if self.members[at].pod == Pod::Sidecar {
-                next.extend(self.decided(at, without)?);
+                next.extend(self.decide_and_act(at, without)?);
             }
         }
         for model in &mut next {
@@ -460,7 +465,8 @@ impl ModelState {
     }
 }
 
-/// Goes everywhere. `Err`: the first fault; else what was seen to serve, and how many states there are.
+/// Visits every reachable state. Returns the clusters that ever had quorum and the number of states, or the first
+/// violation.
 fn search(
     start: ModelState,
     holds: bool,
@@ -482,7 +488,7 @@ fn search(
 }
 
 #[test]
-fn there_is_one_cluster_with_every_write_whatever_happens() {
+fn no_split_brain_and_no_lost_write_in_any_state() {
     for (size, store, clusters) in [
         (1, Backups::None, &[0, 1][..]),
         (1, Backups::All, &[0, 1, 2]),
@@ -503,7 +509,7 @@ fn there_is_one_cluster_with_every_write_whatever_happens() {
 }
 
 #[test]
-fn the_search_finds_what_each_guard_is_for() {
+fn disabling_a_guard_causes_a_violation() {
     let one = |store| ModelState::new(1, store);
     let old = ModelState {
         old: true,
@@ -515,12 +521,12 @@ fn the_search_finds_what_each_guard_is_for() {
         (
             DisabledGuard::Lease,
             old,
-            "a member votes again as its old self",
+            "a member without data reuses its ID",
         ),
         (
             DisabledGuard::Held,
             one(Backups::None),
-            "a member starts that was told to wait",
+            "a member starts while on hold",
         ),
     ] {
         let found = search(start, without == DisabledGuard::Held, without).unwrap_err();

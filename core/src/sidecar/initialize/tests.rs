@@ -16,7 +16,7 @@ fn broken() -> String {
     "broken".to_owned()
 }
 
-/// The only member of an Etcd without a store, that never ran.
+/// The first start of a single member without a backup store.
 fn inputs() -> StartInputs {
     StartInputs {
         volume: Volume::Ours,
@@ -74,8 +74,8 @@ const CLUSTERS: [Cluster; 8] = [
     Cluster::Silent,
 ];
 
-/// Every combination of what the data, the store, the Lease and the others say.
-fn everything() -> Vec<StartInputs> {
+/// Returns every combination of data, store, Lease and peer states.
+fn all_inputs() -> Vec<StartInputs> {
     let holds = |it| Store::Holds(revision(it));
     let unknown = || "503".to_owned();
     let stores = [
@@ -138,8 +138,8 @@ fn had_data(inputs: &StartInputs) -> bool {
 }
 
 #[test]
-fn what_holds_for_every_combination() {
-    let all = everything();
+fn invariants_hold_for_every_combination() {
+    let all = all_inputs();
     assert_eq!(all.len(), 16 * 6 * 8 * 4 * 4 * 3 * 4);
     for inputs in all {
         let answers = !matches!(inputs.cluster, Cluster::Silent | Cluster::NotYet);
@@ -165,7 +165,7 @@ fn what_holds_for_every_combination() {
             },
             Ok(Decision::Obey(..)) => false,
             Ok(Decision::Wait(_)) => !had_data(&inputs),
-            Ok(Decision::Ask(_)) => true,
+            Ok(Decision::Refuse(_)) => true,
             Err(probe) => match (probe, &inputs.data) {
                 (Probe::Log, Data::Readable { log, .. }) => *log == OnDemand::NotYet,
                 (Probe::Deep, Data::Readable { deep, .. }) => *deep == OnDemand::NotYet,
@@ -182,24 +182,24 @@ fn what_holds_for_every_combination() {
 }
 
 #[test]
-fn data_that_was_checked_and_is_no_older_than_the_store_is_never_replaced() {
+fn validated_data_that_is_not_behind_the_store_is_never_replaced() {
     let whole = readable(OnDemand::Found(revision(60)), OnDemand::Found(()));
-    for inputs in everything().into_iter().filter(|it| it.data == whole) {
+    for inputs in all_inputs().into_iter().filter(|it| it.data == whole) {
         let replaced = matches!(decide(&inputs), Ok(Decision::Do(it)) if it != Action::Keep);
-        // Their cluster answers, and has all that they could have.
+        // The running cluster has all the data that these members could have.
         let no_voter = matches!(inputs.cluster, Cluster::NotListed | Cluster::Elsewhere);
         assert_eq!(replaced, inputs.several && no_voter, "{inputs:?}");
     }
 }
 
 #[test]
-fn the_only_member() {
+fn single_member_decisions() {
     let holds = |it| Store::Holds(revision(it));
     let fresh = || readable(OnDemand::NotYet, OnDemand::NotYet);
     let log = |it| readable(OnDemand::Found(revision(it)), OnDemand::NotYet);
     let deep = |it| readable(OnDemand::NotYet, it);
     let act = |it| Ok(Decision::Do(it));
-    let ask = |it| Ok(Decision::Ask(it));
+    let ask = |it| Ok(Decision::Refuse(it));
     for (data, store, mode, expected) in [
         (fresh(), holds(50), Mode::Sanity, act(Action::Keep)),
         (fresh(), holds(60), Mode::Sanity, Err(Probe::Log)),
@@ -253,7 +253,7 @@ fn the_only_member() {
 }
 
 #[test]
-fn a_store_that_does_not_answer_is_not_an_empty_one() {
+fn unreachable_store_is_not_treated_as_empty() {
     let fresh = readable(OnDemand::NotYet, OnDemand::NotYet);
     for data in [Data::Absent, Data::Broken(broken()), fresh] {
         let store = Store::Unknown("503".to_owned());
@@ -264,13 +264,13 @@ fn a_store_that_does_not_answer_is_not_an_empty_one() {
         });
         assert!(matches!(
             next,
-            Ok(Decision::Ask(Refusal::StoreUnknown { .. }))
+            Ok(Decision::Refuse(Refusal::StoreUnknown { .. }))
         ));
     }
 }
 
 #[test]
-fn backups_that_do_not_go_on_from_the_data_do_not_take_its_place() {
+fn backups_of_another_history_do_not_replace_the_data() {
     let of = |continued, deep| {
         decide(&StartInputs {
             data: readable(OnDemand::Found(revision(50)), deep),
@@ -293,20 +293,20 @@ fn backups_that_do_not_go_on_from_the_data_do_not_take_its_place() {
     let unproven = of(OnDemand::Found(History::Unknown), whole());
     assert!(matches!(
         unproven,
-        Ok(Decision::Ask(Refusal::Unproven { .. }))
+        Ok(Decision::Refuse(Refusal::UnknownHistory { .. }))
     ));
     let silent = of(OnDemand::Broken("503".to_owned()), whole());
     assert!(matches!(
         silent,
-        Ok(Decision::Ask(Refusal::StoreUnknown { .. }))
+        Ok(Decision::Refuse(Refusal::StoreUnknown { .. }))
     ));
-    // Of data that is broken besides, a newer backup is what there is.
+    // If the data is also corrupt, the newer backup is the only copy left.
     let broken = of(OnDemand::Found(History::Other), OnDemand::Broken(broken()));
     assert_eq!(broken, act(Action::Restore));
 }
 
 #[test]
-fn a_damaged_log_costs_no_database_unless_the_backup_is_newer() {
+fn corrupt_wal_is_rebuilt_unless_the_backup_is_newer() {
     for data in [
         readable(OnDemand::Broken(broken()), OnDemand::Broken(broken())),
         Data::Broken(broken()),
@@ -347,7 +347,7 @@ fn one_of_three(
 }
 
 #[test]
-fn one_of_three_members() {
+fn multi_member_decisions() {
     let old = || readable(OnDemand::NotYet, OnDemand::NotYet);
     let holds = || Store::Holds(revision(60));
     let of = one_of_three;
@@ -410,7 +410,7 @@ fn one_of_three_members() {
 }
 
 #[test]
-fn one_of_three_members_without_data_or_a_quorum_does_not_begin_anew() {
+fn member_without_data_or_quorum_does_not_bootstrap() {
     let (of, silent) = (one_of_three, Cluster::Silent);
     for (data, store, ran) in [
         (Data::Absent, Store::Holds(revision(60)), RunHistory::Never),
@@ -418,7 +418,7 @@ fn one_of_three_members_without_data_or_a_quorum_does_not_begin_anew() {
         (Data::Broken(broken()), Store::Empty, RunHistory::Never),
     ] {
         let next = of(data, store, silent, ran);
-        let asks = matches!(next, Ok(Decision::Ask(Refusal::NoQuorum { .. })));
+        let asks = matches!(next, Ok(Decision::Refuse(Refusal::NoQuorum { .. })));
         assert!(asks, "{next:?}");
     }
     let unread = RunHistory::Unknown("503".to_owned());
@@ -431,7 +431,7 @@ fn instruction(order: Order) -> LeaseInstruction {
 }
 
 #[test]
-fn a_recovery_is_followed_before_everything_else() {
+fn recovery_order_takes_precedence() {
     let data = || readable(OnDemand::NotYet, OnDemand::Found(()));
     let begun = |order| Some(Instruction::new("t", order).begin(order));
     let of = |order, cluster, memory| {
@@ -444,7 +444,7 @@ fn a_recovery_is_followed_before_everything_else() {
             ..inputs()
         };
         let decision = decide(&it).unwrap();
-        let course = it.course(&decision);
+        let course = it.skipped_order_progress(&decision);
         (decision, course)
     };
     let task = "t".to_owned();
@@ -464,24 +464,24 @@ fn a_recovery_is_followed_before_everything_else() {
         assert_eq!(of(order, cluster, begun(order)), expected);
     }
     for order in [Order::Alone, Order::Restore] {
-        // It goes on as a member of the cluster that answers.
+        // The member stays in the running cluster.
         let (decision, course) = of(order, Cluster::Listed, None);
         assert_eq!(decision, Decision::Do(Action::Keep));
         assert!(matches!(course, Some(OrderProgress::Failed { .. })));
         let (decision, course) = of(order, Cluster::Listed, begun(order));
-        assert_eq!(decision, Decision::Ask(Refusal::Halfway));
+        assert_eq!(decision, Decision::Refuse(Refusal::InterruptedRecovery));
         assert!(matches!(course, Some(OrderProgress::Failed { .. })));
         let done = begun(order).map(Memory::done);
         let expected = (Decision::Do(Action::Keep), Some(OrderProgress::Done));
         assert_eq!(of(order, Cluster::Silent, done), expected);
     }
     let (decision, course) = of(Order::Join, Cluster::Silent, None);
-    assert_eq!(decision, Decision::Ask(Refusal::NobodyToJoin));
+    assert_eq!(decision, Decision::Refuse(Refusal::NoClusterToJoin));
     assert!(matches!(course, Some(OrderProgress::Failed { .. })));
 }
 
 #[test]
-fn a_member_that_was_told_to_wait_waits_for_the_next_word() {
+fn held_member_waits_for_the_next_instruction() {
     let of = |held, memory| {
         decide(&StartInputs {
             data: readable(OnDemand::NotYet, OnDemand::Found(())),
@@ -491,7 +491,7 @@ fn a_member_that_was_told_to_wait_waits_for_the_next_word() {
             ..inputs()
         })
     };
-    let waits = |next| matches!(next, Ok(Decision::Wait(Wait::HeldBefore { .. })));
+    let waits = |next| matches!(next, Ok(Decision::Wait(Wait::HoldUnverified { .. })));
     assert_eq!(of(false, None), Ok(Decision::Do(Action::Keep)));
     assert!(waits(of(true, None)));
     let begun = Instruction::new("t", Order::Join).begin(Order::Join);
@@ -503,7 +503,7 @@ fn a_member_that_was_told_to_wait_waits_for_the_next_word() {
 }
 
 #[test]
-fn who_leaves_is_a_member_until_it_has_left_and_does_not_join_again() {
+fn leaving_member_starts_until_removed_and_does_not_rejoin() {
     use lease::Membership::{Leaves, Left, Stays};
     let annotated = |says: lease::Membership| LeaseInstruction::of(&says.patch(None));
     let leaves = annotated(Leaves);
@@ -535,13 +535,14 @@ fn who_leaves_is_a_member_until_it_has_left_and_does_not_join_again() {
 }
 
 #[test]
-fn pauses_grow_but_for_a_recovery() {
+fn retry_delay_grows_except_during_a_recovery() {
     let (task, why) = ("t".to_owned(), "w".to_owned());
     let (held, lease) = (Wait::Held { task }, Wait::Lease { why });
-    let pause = |wait: &Wait, seconds| wait.pause(Duration::from_secs(seconds)).as_millis();
+    let retry_delay =
+        |wait: &Wait, seconds| wait.retry_delay(Duration::from_secs(seconds)).as_millis();
     assert_eq!(
-        [0, 1, 8, 400].map(|it| pause(&lease, it)),
+        [0, 1, 8, 400].map(|it| retry_delay(&lease, it)),
         [100, 125, 1000, 5000]
     );
-    assert_eq!([0, 400].map(|it| pause(&held, it)), [1000, 1000]);
+    assert_eq!([0, 400].map(|it| retry_delay(&held, it)), [1000, 1000]);
 }

@@ -43,9 +43,7 @@ pub enum SidecarRequest {
 /// The HTTP answer to a relayed [`SidecarRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SidecarReply {
-    /// The status code.
     pub status: u16,
-    /// The body.
     pub body: String,
 }
 

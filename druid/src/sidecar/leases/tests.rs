@@ -1,5 +1,5 @@
-//! What a real API server cannot be made to do when it is wanted: lose every race, fail, say nothing.
-//! All else is in `tests/server_leases/`.
+//! Tests with a fake API server, for conflicts, errors and hangs that a real one cannot produce on demand. The other
+//! Lease tests are in `tests/sidecar_leases.rs`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,9 +19,9 @@ use crate::web::serve::{self, Answer, Service};
 #[derive(Debug, Default)]
 struct FakeLeases {
     leases: Mutex<BTreeMap<String, Value>>,
-    /// So many patches to come are refused, as another was faster.
+    /// The number of upcoming patches that fail with a conflict.
     conflicts: Mutex<u32>,
-    /// Everything is answered so.
+    /// The status for every response.
     fails: Mutex<Option<StatusCode>>,
     asked: AtomicU32,
 }
@@ -130,7 +130,7 @@ fn lease(holder: &str, version: &str) -> Value {
 }
 
 #[tokio::test]
-async fn a_full_snapshot_is_told_once_conflicts_are_over() {
+async fn full_snapshot_lease_update_retries_conflicts() {
     let dir = tempfile::tempdir().unwrap();
     let (leases, keeper, _stop) = api(dir.path(), &[("full", lease("7", "1"))]).await;
     *keeper.conflicts.lock().unwrap() = 3;
@@ -140,7 +140,7 @@ async fn a_full_snapshot_is_told_once_conflicts_are_over() {
     let spec = &keeper.of("full")["spec"];
     assert_eq!(spec["holderIdentity"], "8");
     assert_eq!(spec["renewTime"], "2026-11-24T00:00:00.000000Z");
-    // An older one says nothing.
+    // An older snapshot does not update the Lease.
     leases
         .full("full", Revision::new(5).unwrap(), created)
         .await
@@ -151,18 +151,19 @@ async fn a_full_snapshot_is_told_once_conflicts_are_over() {
     let error = leases.full("full", last, created).await.unwrap_err();
     assert!(matches!(error, ApiError::Conflict(_)), "{error}");
     let asked = keeper.asked.load(Ordering::SeqCst) - before;
-    assert_eq!(asked, 2 * (CONFLICTS + 1), "it is not tried for ever");
+    assert_eq!(asked, 2 * (MAX_CONFLICT_RETRIES + 1), "retries are limited");
 }
 
 #[tokio::test]
-async fn an_api_server_that_fails_is_named_with_the_lease() {
+async fn api_error_names_the_lease() {
     let dir = tempfile::tempdir().unwrap();
     let (leases, keeper, _stop) = api(dir.path(), &[("delta", lease("7", "1"))]).await;
     *keeper.fails.lock().unwrap() = Some(StatusCode::INTERNAL_SERVER_ERROR);
     let error = leases.delta("delta", None).await.unwrap_err().to_string();
-    let expected = "GET of lease delta: 500 Internal Server Error: etcdserver: request timed out";
+    let expected =
+        "GET of Lease delta failed: 500 Internal Server Error: etcdserver: request timed out";
     assert_eq!(error, expected);
-    // Not to know is neither yes nor no.
+    // An unreadable Lease makes the run history unknown.
     let (ran, reported) = leases.read(&"m".into()).await;
     assert!(matches!(
         (ran, reported),
@@ -171,7 +172,7 @@ async fn an_api_server_that_fails_is_named_with_the_lease() {
 }
 
 #[tokio::test]
-async fn an_api_server_that_says_nothing_is_given_up_and_tried_again_later() {
+async fn hanging_api_server_times_out_and_is_retried() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let dir = tempfile::tempdir().unwrap();
     let mut leases = of_port(dir.path(), listener.local_addr().unwrap().port());
@@ -206,7 +207,7 @@ async fn an_api_server_that_says_nothing_is_given_up_and_tried_again_later() {
 }
 
 #[tokio::test]
-async fn a_report_that_was_not_heard_is_not_said_over_a_newer_one() {
+async fn retried_report_does_not_overwrite_a_newer_one() {
     let dir = tempfile::tempdir().unwrap();
     let instruction = Instruction::new("t", Order::Restore);
     let told = Instruction::patch(Some(&instruction), Some("1"));

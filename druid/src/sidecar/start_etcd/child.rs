@@ -1,6 +1,6 @@
-//! etcd as our child. A thread of its own starts it and waits for its end, and buries whatever else
-//! ends: process 1 inherits every orphan of its container. The kernel kills etcd when that thread
-//! ends (see [`crate::etcd::shim`]), so it lives exactly as long, and dies with us whatever happens.
+//! Runs etcd as a child process. A dedicated thread spawns etcd, waits for it, and reaps the orphans that PID 1
+//! inherits. The kernel kills etcd when that thread ends (see [`crate::etcd::shim`]), so etcd never outlives
+//! `start-etcd`.
 
 use std::io;
 use std::os::unix::process::CommandExt as _;
@@ -18,18 +18,18 @@ use tokio::sync::watch;
 
 use crate::etcd::shim::Shim;
 
-/// An etcd that was started. It may have ended.
+/// An etcd process, which may have exited.
 #[derive(Debug)]
 pub(crate) struct Child {
-    /// Its number, also after its end.
+    /// The process ID, kept after the exit.
     pub(crate) pid: i32,
-    /// `None` once it is buried: the number may then be another's.
+    /// `None` once the process is reaped, because its ID may then be reused.
     target: Arc<Mutex<Option<Pid>>>,
     ended: watch::Receiver<Option<End>>,
 }
 
 impl Child {
-    /// Starts it with a configuration file; its output is ours.
+    /// Starts etcd with a configuration file. It inherits stdout and stderr.
     pub(crate) fn start(binary: &Path, config: &Path) -> io::Result<Self> {
         let shim = Shim::of_this_binary()?;
         let args = vec!["--config-file".into(), config.as_os_str().to_owned()];
@@ -38,10 +38,10 @@ impl Child {
             .args(shim.args(false, binary.to_owned(), args))
             .env_remove("ETCD_BINARY")
             .stdin(Stdio::null())
-            // Ctrl-C in a terminal is for us: we stop it in order.
+            // Ctrl-C must reach only this process, which then stops etcd gracefully.
             .process_group(0);
         let (sender, started) = std::sync::mpsc::sync_channel(1);
-        let (tell_end, ended) = watch::channel(None);
+        let (exit_sender, ended) = watch::channel(None);
         thread::Builder::new()
             .name("etcd".to_owned())
             .spawn(move || {
@@ -54,7 +54,7 @@ impl Child {
                 };
                 let target = Arc::new(Mutex::new(Some(pid)));
                 let _ = sender.send(Ok((pid, Arc::clone(&target))));
-                tell_end.send_replace(Some(bury_until(pid, &target)));
+                exit_sender.send_replace(Some(reap_until(pid, &target)));
             })?;
         let (pid, target) = started.recv().map_err(io::Error::other)??;
         Ok(Self {
@@ -64,35 +64,35 @@ impl Child {
         })
     }
 
-    /// Sends a signal, unless it has ended.
+    /// Sends a signal unless etcd has exited.
     pub(crate) fn signal(&self, signal: Signal) {
         if let Some(pid) = *self.target.lock().unwrap_or_else(PoisonError::into_inner) {
-            // It can only have ended meanwhile.
+            // This fails only if the process has just exited.
             let _ = kill(pid, signal);
         }
     }
 
-    /// Waits for its end.
+    /// Waits for etcd to exit.
     pub(crate) async fn ended(&self) -> End {
         let mut ended = self.ended.clone();
         let killed = End::Signal(Signal::SIGKILL as i32);
         match ended.wait_for(Option::is_some).await {
             Ok(end) => end.unwrap_or(killed),
-            // Its thread is gone, and with it the process.
+            // The thread has ended, so the kernel has killed the process.
             Err(_) => killed,
         }
     }
 }
 
-/// Waits for any child, until it is this one.
-fn bury_until(pid: Pid, target: &Mutex<Option<Pid>>) -> End {
+/// Reaps children until `pid` exits.
+fn reap_until(pid: Pid, target: &Mutex<Option<Pid>>) -> End {
     loop {
-        // Burying frees the number, and must not happen while somebody sends a signal.
+        // Reaping frees the process ID and must not race with `signal`, so wait first and reap under the lock.
         let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
         let dead = match waitid(Id::All, flags) {
             Ok(status) => status.pid(),
             Err(Errno::EINTR) => continue,
-            // There is none: it was buried by another.
+            // No child is left: etcd was reaped elsewhere.
             Err(_) => return End::Signal(Signal::SIGKILL as i32),
         };
         let Some(dead) = dead else { continue };

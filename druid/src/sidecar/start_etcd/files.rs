@@ -1,4 +1,4 @@
-//! The files: etcd's configuration, the marker of an orderly stop, and who may read the data.
+//! The files of `start-etcd`: etcd's configuration, the clean shutdown marker, and the permissions of the data.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Write as _};
@@ -10,11 +10,9 @@ use thiserror::Error;
 
 use super::Args;
 
-/// A file that cannot be dealt with.
 #[derive(Debug, Error)]
 pub(crate) enum FileError {
-    /// There is nowhere to write the configuration.
-    #[error("HOME is not set: etcd's configuration is written there")]
+    #[error("HOME is not set; set it to a writable directory for the etcd configuration")]
     NoHome,
     #[error("{}: {source}", path.display())]
     Io { path: PathBuf, source: io::Error },
@@ -32,7 +30,7 @@ fn at(path: &Path) -> impl FnOnce(io::Error) -> FileError {
 }
 
 impl Files {
-    /// By the flags and `HOME`.
+    /// Derives the paths from the flags and `HOME`.
     pub(crate) fn new(args: &Args) -> Result<Self, FileError> {
         let home = std::env::var_os("HOME").filter(|home| !home.is_empty());
         Ok(Self {
@@ -41,7 +39,7 @@ impl Files {
         })
     }
 
-    /// What the marker says; `None` if there is none.
+    /// Returns the content of the marker, or `None` if it does not exist.
     pub(crate) fn marker(&self) -> Result<Option<String>, FileError> {
         match fs::read(&self.marker) {
             Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
@@ -50,8 +48,8 @@ impl Files {
         }
     }
 
-    /// From now on the data may be in any state. Also removes the file of an older etcd-wrapper.
-    pub(crate) fn forget_marker(&self) -> Result<(), FileError> {
+    /// Removes the marker before etcd changes the data. Also removes the marker of older etcd-wrapper versions.
+    pub(crate) fn remove_marker(&self) -> Result<(), FileError> {
         for path in [
             self.marker.clone(),
             self.marker.with_file_name("validation_marker"),
@@ -65,19 +63,19 @@ impl Files {
         Ok(())
     }
 
-    /// etcd was stopped in good order.
+    /// Records a clean shutdown.
     pub(crate) fn write_marker(&self, signal: Signal) -> Result<(), FileError> {
         replace(&self.marker, signal.text().as_bytes())
     }
 
-    /// Writes etcd's configuration. Returns where.
+    /// Writes etcd's configuration and returns its path.
     pub(crate) fn write_config(&self, yaml: &[u8]) -> Result<PathBuf, FileError> {
         replace(&self.config, yaml)?;
         Ok(self.config.clone())
     }
 }
 
-/// Makes every file of the data readable by us alone.
+/// Sets every file in the data directory to mode 0600.
 pub(crate) fn protect_data(data_dir: &Path) -> Result<(), FileError> {
     match protect(data_dir) {
         Err(FileError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => Ok(()),
@@ -99,15 +97,15 @@ fn protect(dir: &Path) -> Result<(), FileError> {
     Ok(())
 }
 
-/// The old file or the new one, never a part.
+/// Replaces a file atomically.
 fn replace(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
-    let beside = path.with_extension("part");
+    let temporary = path.with_extension("part");
     let write = || {
-        let mut file = File::create(&beside)?;
+        let mut file = File::create(&temporary)?;
         file.set_permissions(Permissions::from_mode(0o600))?;
         file.write_all(bytes)?;
         file.sync_all()?;
-        fs::rename(&beside, path)
+        fs::rename(&temporary, path)
     };
     write().map_err(at(path))
 }

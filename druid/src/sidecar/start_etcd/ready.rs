@@ -1,4 +1,4 @@
-//! Whether etcd serves: a linearizable read through it, over and over.
+//! The readiness probe: etcd is ready while it serves a periodic linearizable read.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,18 +14,16 @@ use super::{Args, StopRequest};
 use crate::etcd::{Client, Endpoint, Error, Kind, Tls};
 use crate::web::serve::{self, Answer, Service};
 
-/// Between two reads while it does not serve.
-const WHILE_NOT: Duration = Duration::from_millis(100);
-/// Between two reads while it does.
-const WHILE_READY: Duration = Duration::from_secs(1);
-/// How long a read may take. One that waits for a majority succeeds as soon as there is one.
+const INTERVAL_WHILE_UNREADY: Duration = Duration::from_millis(100);
+const INTERVAL_WHILE_READY: Duration = Duration::from_secs(1);
+/// The timeout of a read. A read that waits for quorum succeeds as soon as quorum is reached.
 const DEADLINE: Duration = Duration::from_secs(2);
-/// So many failures later the certificates are read again: they may have been renewed.
-const REREAD: u32 = 10;
-/// What is read. It need not be there.
+/// The certificates are reloaded after this many failures, because they may have been renewed.
+const RELOAD_AFTER_FAILURES: u32 = 10;
+/// The key to read. It does not have to exist.
 const KEY: &[u8] = b"foo";
 
-/// Watches over it.
+/// The readiness state of etcd.
 #[derive(Debug)]
 pub(crate) struct Probe {
     endpoint: String,
@@ -35,7 +33,7 @@ pub(crate) struct Probe {
 }
 
 impl Probe {
-    /// Begins. It ends with the last clone.
+    /// Starts probing in the background, until the last `Arc` is dropped.
     pub(crate) fn start(args: &Args, settings: &Settings) -> Arc<Self> {
         let scheme = if settings.client_tls { "https" } else { "http" };
         let host = match args.etcd_server_name.as_str() {
@@ -57,12 +55,12 @@ impl Probe {
         probe
     }
 
-    /// Whether it served when it was last asked.
+    /// Returns whether the last read succeeded.
     pub(crate) fn is_ready(&self) -> bool {
         self.ready.load(Ordering::Relaxed)
     }
 
-    /// Whether it ever did.
+    /// Returns whether etcd has ever been ready.
     pub(crate) fn was_ready(&self) -> bool {
         self.ever.load(Ordering::Relaxed)
     }
@@ -76,13 +74,13 @@ impl Probe {
         Client::new(endpoint, tls.as_ref()).map_err(|error| error.to_string())
     }
 
-    fn found(&self, ready: bool, why: &dyn std::fmt::Display) {
+    fn record(&self, ready: bool, why: &dyn std::fmt::Display) {
         if self.ready.swap(ready, Ordering::Relaxed) != ready {
             if ready {
                 self.ever.store(true, Ordering::Relaxed);
-                tracing::info!("etcd serves");
+                tracing::info!("etcd is ready");
             } else {
-                tracing::warn!(%why, "etcd does not serve any more");
+                tracing::warn!(%why, "etcd is no longer ready");
             }
         }
     }
@@ -93,31 +91,36 @@ async fn watch(probe: std::sync::Weak<Probe>) {
     let mut failures: u32 = 0;
     loop {
         let Some(probe) = probe.upgrade() else { return };
-        if client.is_none() || failures % REREAD == REREAD - 1 {
+        if client.is_none() || failures % RELOAD_AFTER_FAILURES == RELOAD_AFTER_FAILURES - 1 {
             match probe.client() {
                 Ok(new) => client = Some(new),
-                Err(why) if failures.is_multiple_of(REREAD * 60) => {
-                    tracing::error!(why, "etcd cannot be asked whether it serves");
+                Err(why) if failures.is_multiple_of(RELOAD_AFTER_FAILURES * 60) => {
+                    tracing::error!(why, "creating the readiness probe client failed");
                 }
                 Err(_) => {}
             }
         }
         let (ready, why) = match &client {
-            None => (false, "it cannot be asked".to_owned()),
+            None => (false, "no etcd client".to_owned()),
             Some(client) => match client.get(KEY, true, DEADLINE).await {
                 Ok(_) => (true, String::new()),
-                Err(error) => (serves_nevertheless(&error), error.to_string()),
+                Err(error) => (is_auth_error(&error), error.to_string()),
             },
         };
-        probe.found(ready, &why);
+        probe.record(ready, &why);
         failures = if ready { 0 } else { failures.wrapping_add(1) };
         drop(probe);
-        tokio::time::sleep(if ready { WHILE_READY } else { WHILE_NOT }).await;
+        tokio::time::sleep(if ready {
+            INTERVAL_WHILE_READY
+        } else {
+            INTERVAL_WHILE_UNREADY
+        })
+        .await;
     }
 }
 
-/// Who may read is asked after a majority was.
-fn serves_nevertheless(error: &Error) -> bool {
+/// An authorization error also proves readiness, because etcd confirms quorum before it checks permissions.
+fn is_auth_error(error: &Error) -> bool {
     matches!(
         error.kind,
         Kind::Unauthenticated(_) | Kind::PermissionDenied(_)
@@ -128,12 +131,12 @@ fn serves_nevertheless(error: &Error) -> bool {
 #[derive(Debug)]
 pub(crate) struct Answers {
     probe: Arc<Probe>,
-    asks: mpsc::Sender<StopRequest>,
+    stop_sender: mpsc::Sender<StopRequest>,
 }
 
 impl Answers {
-    pub(crate) fn new(probe: Arc<Probe>, asks: mpsc::Sender<StopRequest>) -> Self {
-        Self { probe, asks }
+    pub(crate) fn new(probe: Arc<Probe>, stop_sender: mpsc::Sender<StopRequest>) -> Self {
+        Self { probe, stop_sender }
     }
 }
 
@@ -144,8 +147,8 @@ impl Service for Answers {
             "/readyz" => serve::empty(StatusCode::SERVICE_UNAVAILABLE),
             "/stop" => {
                 if request.method() == Method::POST {
-                    // A full queue has such a request in it already.
-                    let _ = self.asks.try_send(StopRequest::Stop);
+                    // A full queue already contains a stop request.
+                    let _ = self.stop_sender.try_send(StopRequest::Stop);
                 }
                 serve::empty(StatusCode::OK)
             }

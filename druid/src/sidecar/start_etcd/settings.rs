@@ -1,4 +1,4 @@
-//! What we need to know of the configuration that etcd gets.
+//! Extracts the settings that `start-etcd` requires from etcd's configuration.
 
 use std::path::PathBuf;
 
@@ -10,14 +10,12 @@ use crate::text::place_in_yaml;
 /// Why the configuration cannot be used.
 #[derive(Debug, Error)]
 pub(crate) enum SettingsError {
-    #[error("it is not YAML: {0}")]
+    #[error("invalid YAML: {0}")]
     Yaml(String),
-    /// There is no data directory in it.
-    #[error("it has no data-dir; add it to the mounted file")]
+    #[error("data-dir is missing; add it to the mounted file")]
     NoDataDir,
 }
 
-/// The part of it that we need.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Settings {
     pub(crate) data_dir: PathBuf,
@@ -25,12 +23,11 @@ pub(crate) struct Settings {
     pub(crate) client_tls: bool,
     /// The CA of clients and, by convention, of the server.
     pub(crate) ca: Option<PathBuf>,
-    /// The server's certificate and key, if clients have to show certificates of that CA.
+    /// The server certificate and key. Set only if a client CA is configured.
     pub(crate) server_pair: Option<(PathBuf, PathBuf)>,
 }
 
 impl Settings {
-    /// Reads the configuration.
     pub(crate) fn parse(yaml: &[u8]) -> Result<Self, SettingsError> {
         let config = parse_yaml(yaml)?;
         let path = |pointer: &str| {
@@ -90,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_configuration_is_refused() {
+    fn invalid_configuration_is_rejected() {
         for yaml in ["", "<html>", "name: a", "data-dir: ''", "a: ["] {
             assert!(Settings::parse(yaml.as_bytes()).is_err(), "{yaml:?}");
         }

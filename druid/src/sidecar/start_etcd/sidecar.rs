@@ -1,5 +1,5 @@
-//! Asks the sidecar: is the data in order, and what does etcd start with? It may not be there yet, so
-//! nothing is given up, and why it takes so long is told.
+//! The client with which `start-etcd` requests an initialization and fetches the configuration. The sidecar may not be
+//! running yet, so failures are logged and retried indefinitely.
 
 use std::time::{Duration, Instant};
 
@@ -12,11 +12,10 @@ use http::StatusCode;
 use super::Args;
 use crate::web::{Answer, HttpClient, HttpError, Trust};
 
-/// For an answer that costs nothing.
-const QUICK: Duration = Duration::from_secs(10);
-/// `/config` asks the other members, and etcd-backup-restore takes its time over it.
-const SLOW: Duration = Duration::from_secs(90);
-/// How often the same trouble is told.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// `/config` queries the other members, which is slow in etcd-backup-restore.
+const CONFIG_TIMEOUT: Duration = Duration::from_secs(90);
+/// The minimum interval between identical log messages.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
@@ -25,30 +24,30 @@ pub(crate) struct Sidecar {
     http_client: HttpClient,
 }
 
-/// Tells each trouble once, and again from time to time.
+/// Logs a failure when it changes, and otherwise once per [`LOG_INTERVAL`].
 #[derive(Debug, Default)]
 struct ThrottledLog {
     last: Option<(String, Instant)>,
-    row: u32,
+    failures: u32,
 }
 
 impl ThrottledLog {
-    /// Returns how long to wait before it is tried again.
+    /// Records a failure and returns the retry delay.
     fn on(&mut self, what: &'static str, why: String) -> Duration {
-        let old = self
+        let is_repeat = self
             .last
             .as_ref()
             .is_some_and(|(message, when)| *message == why && when.elapsed() < LOG_INTERVAL);
-        if !old {
-            tracing::warn!(why, "{what}; it is tried again");
+        if !is_repeat {
+            tracing::warn!(why, "{what}; retrying");
             self.last = Some((why, Instant::now()));
         }
-        self.row = self.row.saturating_add(1);
-        handshake::pause(self.row)
+        self.failures = self.failures.saturating_add(1);
+        handshake::pause(self.failures)
     }
 
-    fn over(&mut self) {
-        self.row = 0;
+    fn reset(&mut self) {
+        self.failures = 0;
     }
 }
 
@@ -64,25 +63,25 @@ impl Sidecar {
         })
     }
 
-    /// Returns etcd's configuration, once the data is in order.
+    /// Waits for a successful initialization, then returns etcd's configuration.
     pub(crate) async fn prepare(&self, mode: Mode) -> Bytes {
-        self.initialise(mode).await;
+        self.initialize(mode).await;
         self.config().await
     }
 
-    async fn initialise(&self, mode: Mode) {
+    async fn initialize(&self, mode: Mode) {
         let mut handshake = Handshake::default();
         let mut problems = ThrottledLog::default();
         tracing::info!(
             sidecar = self.url,
             mode = marker::word(mode),
-            "waiting for the data"
+            "waiting for initialization"
         );
         loop {
             let next = match self.status().await {
                 Ok(status) => handshake.on(status),
                 Err(why) => {
-                    let pause = problems.on("the sidecar does not answer", why);
+                    let pause = problems.on("sidecar does not respond", why);
                     tokio::time::sleep(pause).await;
                     continue;
                 }
@@ -91,15 +90,12 @@ impl Sidecar {
                 Next::Done => return,
                 Next::Wait(pause) => pause,
                 Next::Again(pause) => {
-                    tracing::error!(
-                        ?pause,
-                        "the sidecar cannot bring the data in order: see its log"
-                    );
+                    tracing::error!(?pause, "initialization failed; see the sidecar's log");
                     pause
                 }
                 Next::Begin => match self.begin(mode).await {
                     Ok(()) => handshake.begun(),
-                    Err(why) => problems.on("the sidecar does not begin", why),
+                    Err(why) => problems.on("initialization request failed", why),
                 },
             };
             tokio::time::sleep(pause).await;
@@ -107,7 +103,7 @@ impl Sidecar {
     }
 
     async fn status(&self) -> Result<Status, String> {
-        let answer = self.ok("/initialization/status", QUICK).await?;
+        let answer = self.ok("/initialization/status", REQUEST_TIMEOUT).await?;
         answer
             .text()
             .parse()
@@ -116,20 +112,20 @@ impl Sidecar {
 
     async fn begin(&self, mode: Mode) -> Result<(), String> {
         let path = format!("/initialization/start?mode={}", marker::word(mode));
-        self.ok(&path, QUICK).await.map(|_| ())
+        self.ok(&path, REQUEST_TIMEOUT).await.map(|_| ())
     }
 
     async fn config(&self) -> Bytes {
         let mut problems = ThrottledLog::default();
         loop {
-            match self.ok("/config", SLOW).await {
+            match self.ok("/config", CONFIG_TIMEOUT).await {
                 Ok(answer) => {
-                    problems.over();
-                    tracing::info!("the data is in order and the configuration is here");
+                    problems.reset();
+                    tracing::info!("initialization complete; configuration received");
                     return answer.body;
                 }
                 Err(why) => {
-                    let pause = problems.on("the sidecar gives no configuration", why);
+                    let pause = problems.on("fetching the etcd configuration failed", why);
                     tokio::time::sleep(pause).await;
                 }
             }

@@ -1,5 +1,4 @@
-//! The pods of an Etcd, and all that they need: a platform without Kubernetes that does to them what a
-//! [`Step`] says.
+//! Simulates the pods of an Etcd as local processes, without Kubernetes, and applies each [`Step`] to them.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -17,11 +16,11 @@ use super::writer::{Writer, ask, keys};
 use crate::sidecar::leases::Leases;
 use test_support::sidecar::{Pod, Pods, get, is_alive};
 
-/// Between two checks of what runs.
+/// The poll interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// For everything to become well.
+/// The timeout for the cluster to become healthy.
 const TIMEOUT: Duration = Duration::from_mins(4);
-/// For a pod to stop in good order.
+/// The termination grace period of a pod.
 const GRACE: Duration = Duration::from_secs(3);
 
 pub(crate) struct TestCluster {
@@ -62,7 +61,7 @@ fn flags(member: &Pod, store: Option<&str>) -> Vec<String> {
 }
 
 impl TestCluster {
-    /// Lives it. Returns how many writes were acknowledged.
+    /// Runs the steps, and returns the number of acknowledged writes.
     pub(crate) fn live(life: &Life) -> Result<u64, String> {
         let mut cluster = Self::new(life);
         let done = cluster.all(&life.steps);
@@ -103,7 +102,7 @@ impl TestCluster {
     }
 
     fn all(&mut self, steps: &[Step]) -> Result<(), String> {
-        // An Etcd that is made is left alone until it is there.
+        // No faults are injected until the cluster has bootstrapped.
         self.check()?;
         for (at, step) in steps.iter().enumerate() {
             let done = self.take(*step);
@@ -275,7 +274,7 @@ impl TestCluster {
         self.pods.dir.path().join("bkp-away")
     }
 
-    /// Whoever opens a link to itself is told that this does not end, and not that nothing is there.
+    /// A symbolic link to itself makes the store fail instead of appearing empty.
     fn store(&mut self, there: bool) {
         let (store, away) = (self.pods.dir.path().join("bkp"), self.away());
         if there && away.exists() {
@@ -312,14 +311,14 @@ impl TestCluster {
         }
     }
 
-    /// Everything is there again, and nobody has a reason not to be well.
+    /// Ends all faults.
     pub(super) fn repair(&mut self) {
         self.leases.go_away(false);
         self.store(true);
         self.each(Self::start);
     }
 
-    /// All is made well, and everything that was acknowledged has to be there.
+    /// Ends all faults, and checks that every acknowledged write exists.
     pub(super) fn check(&mut self) -> Result<(), String> {
         self.repair();
         self.until("all are members of one cluster", |it| it.whole())?;
@@ -421,7 +420,7 @@ impl TestCluster {
         ))
     }
 
-    /// What the sidecars said last.
+    /// Returns the end of each sidecar's log.
     fn said(&self) -> String {
         let mut said = format!("see {}\n", self.pods.dir.path().display());
         for member in &self.pods.members {

@@ -1,5 +1,4 @@
-//! What the operator does to the members of an Etcd: more of them, one of them, and a recovery, by orders in
-//! their Leases.
+//! Simulates the operator: scale-out, scale-in, and recovery through orders in the member Leases.
 
 use druid_core::sidecar::recovery::{Instruction, MemberData, Order, OrderProgress, Report};
 
@@ -67,14 +66,14 @@ impl TestCluster {
         Ok(())
     }
 
-    /// Whoever has most goes on alone, or one restores the backup if that has more. `covered`: how far that
-    /// reaches. Returns who.
+    /// Recovers from the most up-to-date member, or from the backup if its revision `covered` is later. Returns the
+    /// chosen member.
     fn found(&mut self, covered: Option<i64>) -> Result<usize, String> {
         self.tasks += 1;
         self.each(|it, member| it.instruct(member, Some(Order::Hold)));
         self.each(Self::start);
         let mut all = Vec::new();
-        self.until("all say what they hold", |it| {
+        self.until("all members report their data", |it| {
             all = (0..it.size)
                 .map(|member| it.holds(member))
                 .collect::<Result<_, _>>()?;
@@ -100,7 +99,7 @@ impl TestCluster {
         Ok(seed)
     }
 
-    /// `None`: nothing any more.
+    /// Sets or clears a member's order.
     fn instruct(&self, member: usize, order: Option<Order>) {
         let instruction = order.map(|order| Instruction::new(&format!("t{}", self.tasks), order));
         self.leases

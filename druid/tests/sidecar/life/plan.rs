@@ -1,11 +1,11 @@
-//! What happens to an Etcd in its life, by a seed, and the least of it that still fails.
+//! Generates a sequence of faults and operations from a seed, and shrinks a failing sequence.
 
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use test_support::etcd::Release::{self, V3_4_34, V3_5_27};
 
-/// A number is that of a member; one that there is not at the time is counted around.
+/// One step of a scenario. Member indexes wrap around at the current cluster size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     /// Its node is gone: all of the pod is killed, and stays away.
@@ -22,7 +22,7 @@ pub(crate) enum Step {
     Hang(usize),
     /// Its volume is lost, and its pod starts with an empty one.
     Lose(usize),
-    /// A full snapshot is asked for; nobody waits for it.
+    /// Requests a full snapshot without waiting for it.
     Full,
     /// The same for a delta.
     Delta,
@@ -38,7 +38,7 @@ pub(crate) enum Step {
     Recover(usize),
     /// Tenths of a second.
     Pass(u8),
-    /// All is made well, and everything that was acknowledged has to be there.
+    /// Ends all faults, and checks that every acknowledged write exists.
     Check,
 }
 

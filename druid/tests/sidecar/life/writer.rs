@@ -1,4 +1,4 @@
-//! Somebody who writes all the time, and remembers what was acknowledged.
+//! A client that writes continuously and records the acknowledged writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read as _, Write as _};
@@ -28,7 +28,7 @@ pub(crate) struct Acknowledged {
     pub(crate) writes: BTreeMap<i64, u64>,
     /// The clusters that acknowledged them, in the order of their first answer.
     clusters: Vec<String>,
-    /// What must never be.
+    /// A violated invariant.
     pub(crate) fault: Option<String>,
     /// How many writes were acknowledged.
     pub(crate) count: u64,
@@ -160,7 +160,7 @@ fn key(number: u64) -> String {
     format!("k{number}")
 }
 
-/// All keys by a read that needs a majority.
+/// Returns all keys, using a linearizable read.
 pub(crate) fn keys(port: u16) -> Result<BTreeSet<String>, String> {
     let all = STANDARD.encode([0]);
     let body = json!({"key": all, "range_end": all, "keys_only": true});
@@ -173,7 +173,7 @@ pub(crate) fn keys(port: u16) -> Result<BTreeSet<String>, String> {
         .collect())
 }
 
-/// The answer of an etcd, unless it says no or nothing.
+/// Returns etcd's response, or `None` on an error or timeout.
 pub(crate) fn ask(port: u16, path: &str, body: &Value, timeout: Duration) -> Option<Value> {
     let address = SocketAddr::from(([127, 0, 0, 1], port));
     let mut stream = TcpStream::connect_timeout(&address, timeout).ok()?;
